@@ -39,6 +39,9 @@ struct Options {
     /// Make the routes Ingresses with TLS, so that each host has a listener.
     #[arg(long)]
     ingress: bool,
+    /// Give the route another host with every edit; with --ingress that changes the listeners of a Gateway.
+    #[arg(long)]
+    new_host: bool,
     /// Write the routes as JSON, as an API server sends them, instead of YAML.
     #[arg(long)]
     json: bool,
@@ -62,8 +65,8 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> anyhow::Result<bool> {
-    let Options { routes, services, endpoints, edits, one_host, ingress, json, limit } = *options;
-    let size = Size { routes, services, endpoints, one_host, ingress, json };
+    let Options { routes, services, endpoints, edits, one_host, ingress, new_host, json, limit } = *options;
+    let size = Size { routes, services, endpoints, one_host, ingress, new_host, json };
     // On tmpfs where there is one, so that the disk is not what is measured.
     let memory = std::path::Path::new("/dev/shm");
     let folder = if memory.is_dir() { tempfile::tempdir_in(memory)? } else { tempfile::tempdir()? };

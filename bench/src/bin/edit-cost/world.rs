@@ -18,6 +18,8 @@ pub struct Size {
     pub one_host: bool,
     /// The routes are Ingresses with TLS.
     pub ingress: bool,
+    /// Every edit gives the route another host.
+    pub new_host: bool,
     /// They are written as JSON.
     pub json: bool,
 }
@@ -56,6 +58,7 @@ pub fn edit(folder: &Path, size: Size, index: u32, edits: u32) -> anyhow::Result
     // Aside and renamed, so that nobody reads half a file.
     let aside = folder.join(".new");
     let host = if size.one_host { "all".to_owned() } else { format!("r{index:05}") };
+    let host = if size.new_host { format!("{host}-{edits}") } else { host };
     let manifest = if size.ingress { ingress } else { route };
     let mut text = manifest(index, index % size.services.max(1), &host, edits);
     if size.json {

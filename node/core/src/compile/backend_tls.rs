@@ -8,15 +8,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::endpoints;
+use super::ingress::key;
 use super::ingress_class::{self, Member};
 use super::listener_refs::{Unresolved, bundle};
+use super::shadows::Entrant;
 use super::status::{ACCEPTED, RESOLVED_REFS, no, status, yes};
 use super::store::Objects;
 use super::users::Users;
 use super::{Condition, Finding, ObjectStatus, ParentStatus, codes};
-use crate::intent::{
-    BackendTlsPolicy, Ingress, Meta, ObjectKind, ObjectRef, ParentRef, PolicyTarget, PortRef, ServicePort,
-};
+use crate::intent::{BackendRef, BackendTlsPolicy, Meta, ObjectKind, ParentRef, PolicyTarget, PortRef, ServicePort};
 use crate::snapshot::{AppProtocol, Authorities, BackendTls, Key, Kind};
 
 /// Policies by Service.
@@ -26,7 +26,9 @@ pub(crate) struct Policies {
     judged: Vec<Judged>,
     /// Which of them are for a Service.
     of_service: BTreeMap<Key, Vec<usize>>,
-    /// What is wrong.
+    /// What each Ingress says.
+    heard: BTreeMap<Key, Vec<Said>>,
+    /// What is wrong with policies.
     pub(crate) findings: Vec<Finding>,
 }
 
@@ -40,9 +42,10 @@ struct Ports {
 }
 
 /// What an Ingress says of a port.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 struct Said {
-    by: ObjectRef,
+    by: Entrant,
+    service: Key,
     port: PortRef,
     spoken: Spoken,
 }
@@ -96,9 +99,9 @@ impl Policies {
         all.into_iter().for_each(|(meta, policy)| policies.add(objects, meta, policy));
         let speaks =
             |member: &Member<'_>| member.1.options.speaks() && ingress_class::is_of(objects, controller, *member);
-        let mut ingresses: Vec<Member<'_>> = objects.ingresses().filter(speaks).collect();
-        ingresses.sort_by_key(|(meta, _)| (meta.created.unwrap_or(0), &meta.object.namespace, &meta.object.name));
-        ingresses.into_iter().for_each(|(meta, ingress)| policies.hear(objects, meta, ingress));
+        for member in objects.ingresses().filter(speaks) {
+            policies.hear(&key(member.0), says(objects, member));
+        }
         policies
     }
 
@@ -125,12 +128,12 @@ impl Policies {
     }
 
     /// Says an Ingress something else of how a port is spoken to over TLS than what holds of all that Ingresses say?
-    pub(crate) fn is_overruled(&self, by: &ObjectRef, service: &Key, port: &ServicePort) -> bool {
+    pub(crate) fn is_overruled(&self, by: &Key, service: &Key, port: &ServicePort) -> bool {
         let Some(ports) = self.services.get(service).filter(|ports| ports.section(port).is_none()) else {
             return false;
         };
         let holds = ports.said(port).map(|spoken| &spoken.tls);
-        ports.all_said(port).any(|said| said.by == *by && Some(&said.spoken.tls) != holds)
+        ports.all_said(port).any(|said| Some(&said.spoken.tls) != holds && said.by.key() == *by)
     }
 
     /// Services for which something else holds than before.
@@ -144,10 +147,7 @@ impl Policies {
         let of = |ports: &'a Ports| {
             ports.sections.values().chain(ports.said.iter().filter_map(|said| said.spoken.tls.as_ref()))
         };
-        self.services.values().flat_map(of).flat_map(|tls| match &tls.authorities {
-            Authorities::Bundles(bundles) => bundles.as_slice(),
-            Authorities::System | Authorities::Anybody => &[],
-        })
+        self.services.values().flat_map(of).flat_map(bundles)
     }
 
     /// The conditions of every policy, for each Gateway whose routes lead to one of its Services.
@@ -212,36 +212,52 @@ impl Policies {
         self.judged.push(Judged { meta: meta.clone(), services, accepted, resolved });
     }
 
-    /// What an Ingress says of its backends.
-    fn hear(&mut self, objects: &Objects, meta: &Meta, ingress: &Ingress) {
-        let pods = ingress.options.pods.as_ref();
-        let authorities = match pods.and_then(|tls| tls.authorities.as_ref()) {
-            None => Authorities::Anybody,
-            Some(reference) => Authorities::Bundles(match bundle(objects, &meta.object, reference) {
-                Ok(key) => vec![key],
-                Err(Unresolved { code, message, kept, .. }) => {
-                    let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/proxy-ssl-secret\"]";
-                    self.findings.push(code.at(&meta.object, field, message));
-                    kept.into_iter().map(|key| *key).collect()
-                }
-            }),
-        };
-        for backend in ingress.paths.iter().map(|path| &path.backend).chain(&ingress.default_backend) {
-            let Some(port) = &backend.port else { continue };
-            let service = Key::new(Kind::Service, &meta.object.namespace, &backend.name);
-            // Whose certificate is checked must have a name.
-            let name = || match authorities {
-                Authorities::Anybody => String::new(),
-                _ => format!("{}.{}.svc", service.name, service.namespace),
-            };
-            let tls = pods.map(|tls| BackendTls {
-                hostname: tls.name.clone().unwrap_or_else(name),
-                names: Vec::new(),
-                authorities: authorities.clone(),
-            });
-            let spoken = Spoken { app: ingress.options.app.unwrap_or_default(), tls };
-            let said = Said { by: meta.object.clone(), port: port.clone(), spoken };
-            self.services.entry(service).or_default().said.push(said);
+    /// An Ingress is `now`; `None` where it is gone, or not ours. Returns the Services whose ports are spoken to in
+    /// another way for it, and the bundles that it trusted or trusts, but not both.
+    pub(crate) fn hear_again(
+        &mut self,
+        objects: &Objects,
+        ingress: &Key,
+        now: Option<Member<'_>>,
+    ) -> (Vec<Key>, Vec<Key>) {
+        let now = now.map(|member| says(objects, member)).unwrap_or_default();
+        let before = self.heard.get(ingress).map_or(&[][..], Vec::as_slice);
+        if before == now {
+            return Default::default();
+        }
+        let trusted = [before, &now].map(|all| -> BTreeSet<&Key> {
+            all.iter().filter_map(|said| said.spoken.tls.as_ref()).flat_map(bundles).collect()
+        });
+        let trusted = trusted[0].symmetric_difference(&trusted[1]).copied().cloned().collect();
+        let services: BTreeSet<&Key> = before.iter().chain(&now).map(|said| &said.service).collect();
+        let mut services: BTreeMap<Key, _> =
+            services.into_iter().map(|service| (service.clone(), self.holds(objects, service))).collect();
+        self.hear(ingress, now);
+        services.retain(|service, held| self.holds(objects, service) != *held);
+        (services.into_keys().collect(), trusted)
+    }
+
+    /// What holds of all that Ingresses say, for each port of a Service.
+    fn holds(&self, objects: &Objects, service: &Key) -> Vec<Option<Spoken>> {
+        let ports = objects.service(&service.namespace, &service.name).into_iter().flat_map(|(_, found)| &found.ports);
+        ports.map(|port| self.services.get(service)?.said(port).cloned()).collect()
+    }
+
+    /// An Ingress says this, and no more what it said before.
+    fn hear(&mut self, ingress: &Key, now: Vec<Said>) {
+        for Said { by, service, .. } in self.heard.remove(ingress).unwrap_or_default() {
+            let Some(ports) = self.services.get_mut(&service) else { continue };
+            ports.said.retain(|said| said.by != by);
+            if *ports == Ports::default() {
+                self.services.remove(&service);
+            }
+        }
+        for said in &now {
+            let all = &mut self.services.entry(said.service.clone()).or_default().said;
+            all.insert(all.partition_point(|other| other.by <= said.by), said.clone());
+        }
+        if !now.is_empty() {
+            self.heard.insert(ingress.clone(), now);
         }
     }
 
@@ -289,6 +305,51 @@ impl Policies {
         }
         (Some(Authorities::Bundles(bundles)), problem)
     }
+}
+
+fn bundles(tls: &BackendTls) -> &[Key] {
+    match &tls.authorities {
+        Authorities::Bundles(bundles) => bundles,
+        Authorities::System | Authorities::Anybody => &[],
+    }
+}
+
+/// Whose certificates an Ingress accepts of its pods, and what is wrong with that.
+pub(crate) fn trusted_by(objects: &Objects, (meta, ingress): Member<'_>) -> (Authorities, Option<Finding>) {
+    let reference = ingress.options.pods.as_ref().and_then(|tls| tls.authorities.as_ref());
+    match reference.map(|reference| bundle(objects, &meta.object, reference)) {
+        None => (Authorities::Anybody, None),
+        Some(Ok(key)) => (Authorities::Bundles(vec![key]), None),
+        Some(Err(Unresolved { code, message, kept, .. })) => {
+            let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/proxy-ssl-secret\"]";
+            let kept = kept.into_iter().map(|key| *key).collect();
+            (Authorities::Bundles(kept), Some(code.at(&meta.object, field, message)))
+        }
+    }
+}
+
+/// What an Ingress says of its backends.
+fn says(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Said> {
+    if !ingress.options.speaks() {
+        return Vec::new();
+    }
+    let (authorities, _) = trusted_by(objects, (meta, ingress));
+    let of = |backend: &BackendRef| {
+        let service = Key::new(Kind::Service, &meta.object.namespace, &backend.name);
+        // Whose certificate is checked must have a name.
+        let name = || match authorities {
+            Authorities::Anybody => String::new(),
+            _ => format!("{}.{}.svc", service.name, service.namespace),
+        };
+        let tls = ingress.options.pods.as_ref().map(|tls| BackendTls {
+            hostname: tls.name.clone().unwrap_or_else(name),
+            names: Vec::new(),
+            authorities: authorities.clone(),
+        });
+        let spoken = Spoken { app: ingress.options.app.unwrap_or_default(), tls };
+        Some(Said { by: Entrant::new(&key(meta), meta.created), service, port: backend.port.clone()?, spoken })
+    };
+    ingress.paths.iter().map(|path| &path.backend).chain(&ingress.default_backend).filter_map(of).collect()
 }
 
 /// What there is not of a target: the field, and in words.

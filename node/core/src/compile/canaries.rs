@@ -32,7 +32,7 @@ pub(crate) fn of<'a>(
 /// The canaries on a host that are of an Ingress's namespace: those of others would take its requests away.
 fn on<'a>(world: &'a World, class: &Class, meta: &Meta, host: &HostPattern) -> Vec<Member<'a>> {
     let here = class.canaries(host).filter(|key| key.namespace == meta.object.namespace);
-    here.filter_map(|key| member(world, &key)).collect()
+    here.filter_map(|key| member(&world.objects, &key)).collect()
 }
 
 /// The rules that a path's rule becomes. Those that ask for a header come before others of the same path.
@@ -122,7 +122,7 @@ fn unused(world: &World, class: &Class, meta: &Meta, path: &IngressPath) -> Opti
         return Some(format!("{} is an older canary of the same host and path, and there can be one", other.object));
     }
     let mains = class.mains(&host).filter(|key| key.namespace == meta.object.namespace);
-    let mut mains = mains.filter_map(|key| member(world, &key));
+    let mut mains = mains.filter_map(|key| member(&world.objects, &key));
     let found = mains.any(|(_, main)| main.paths.iter().any(|other| other.is_same(path)));
     (!found).then(|| {
         let message = "no other Ingress of this namespace and class has the same host, path and pathType: a canary \

@@ -1,5 +1,6 @@
 //! Keeps all objects and what they compile to, and compiles no more than a change demands.
 
+mod ingresses;
 mod whole;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -7,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::attached::Attached;
 use super::dirty::Dirty;
 use super::frontends::Frontends;
+use super::hosts::HostSets;
 use super::regexes::Regexes;
 use super::routes::{self, Unit};
 use super::shadows::Shadows;
@@ -29,7 +31,9 @@ pub struct Compiler {
     resources: BTreeMap<Key, Resource>,
     /// Of routes and Ingresses.
     units: BTreeMap<Key, Unit>,
-    /// Of Gateways, classes and policies, and about the TLS of Ingresses, by object.
+    /// By their [`Unit::hosts`].
+    ingresses_by_host: HostSets<Key>,
+    /// Of Gateways, classes and policies, by object.
     findings: HashMap<ObjectRef, Vec<Finding>>,
     /// Between routes.
     shadows: Shadows,
@@ -86,6 +90,7 @@ impl Compiler {
             world,
             resources: BTreeMap::new(),
             units: BTreeMap::new(),
+            ingresses_by_host: HostSets::default(),
             findings: HashMap::new(),
             shadows: Shadows::default(),
             users: Users::default(),
@@ -121,8 +126,9 @@ impl Compiler {
             let old = self.world.objects.set(&name, object);
             dirty.note(&mut self.world, name, old.as_ref());
         }
-        dirty.spread(&self.world);
         let mut delta = Delta::default();
+        self.hear_ingresses(&mut dirty, &mut delta);
+        dirty.spread(&self.world);
         // Whether pods matter is known only after the routes.
         let (last, alone): (BTreeSet<ObjectRef>, BTreeSet<_>) =
             std::mem::take(&mut dirty.alone).into_iter().partition(|name| OF_MESH.contains(&name.kind));
@@ -273,9 +279,13 @@ impl Compiler {
     fn replace(&mut self, name: &ObjectRef, key: &Key, made: Option<Made>, delta: &mut Delta) {
         let (resource, mut unit) = made.map_or((None, None), |(resource, unit)| (resource, Some(unit)));
         self.set_status(name, unit.as_mut().and_then(|unit| unit.status.take()));
-        let [before, now] =
-            [self.units.get(key), unit.as_ref()].map(|unit| unit.map_or(&[][..], |unit| &unit.attached));
-        self.attached.change(before, now);
+        let none = Unit::default();
+        let [before, now] = [self.units.get(key), unit.as_ref()].map(|unit| unit.unwrap_or(&none));
+        self.attached.change(&before.attached, &now.attached);
+        if before.hosts != now.hosts {
+            before.hosts.iter().for_each(|host| self.ingresses_by_host.remove(host, key));
+            now.hosts.iter().for_each(|host| self.ingresses_by_host.insert(host, key));
+        }
         match unit {
             Some(unit) => self.units.insert(key.clone(), Unit { claims: Vec::new(), ..unit }),
             None => self.units.remove(key),
@@ -326,8 +336,7 @@ impl Compiler {
         self.effort += 1;
         let Some(object) = made_from(key) else { return };
         let unit = self.units.get(key);
-        let mut findings = self.findings.get(&object).cloned().unwrap_or_default();
-        findings.extend(unit.into_iter().flat_map(|unit| &unit.findings).cloned());
+        let mut findings = unit.map(|unit| unit.findings.clone()).unwrap_or_default();
         if let Some(route) = self.resources.get(key).and_then(route) {
             findings.extend(self.shadows.findings(key, route, unit));
         }

@@ -1,13 +1,14 @@
 //! What has to be compiled again after a change.
 //!
 //! A Service or EndpointSlice is a resource by itself. A route or an Ingress depends on others, but
-//! none on it, except for its rivals (`rivals.rs`) and for Ingresses on its hosts. What others refer to
-//! concerns those who do. Everything else may change what any of them means.
+//! none on it, except for its rivals (`rivals.rs`) and for Ingresses on its hosts or with its Services
+//! (`compiler/ingresses.rs`). What others refer to concerns those who do.
+//! Everything else may change what any of them means.
 
 use std::collections::BTreeSet;
 
 use super::endpoints;
-use super::ingress_class::{self, Classes, Member, gateway_key};
+use super::ingress_class::{self, Classes, Member, as_member, gateway_key};
 use super::routes;
 use super::store::Objects;
 use super::world::World;
@@ -44,8 +45,12 @@ impl Dirty {
                 }
                 self.alone.insert(name);
             }
-            ObjectKind::Secret | ObjectKind::ConfigMap if objects.referrers.of(&name).next().is_none() => {}
-            ObjectKind::Secret | ObjectKind::ConfigMap if same_use(old, new) => drop(self.alone.insert(name)),
+            ObjectKind::Secret | ObjectKind::ConfigMap => {
+                if !same_use(old, new) {
+                    self.concern(objects.referrers.of(&name));
+                }
+                self.alone.insert(name);
+            }
             ObjectKind::ReferenceGrant => self.concern(objects.referrers.outsiders(&name.namespace)),
             ObjectKind::Namespace => {
                 // Its labels say which listeners take its routes, and which Gateways its listeners.
@@ -67,13 +72,11 @@ impl Dirty {
         }
     }
 
-    /// Adds what depends on the Ingresses that are compiled again: those whose requests they share, and Services of
-    /// which they say something.
+    /// Adds what depends on the Ingresses that are compiled again: those whose requests they share.
     pub(crate) fn spread(&mut self, World { objects, classes, .. }: &World) {
         let ingresses = self.units.iter().filter(|name| name.kind == ObjectKind::Ingress);
         let company = ingresses.filter_map(|name| {
-            let (meta, ingress) = member(objects.get(name.kind, &name.namespace, &name.name)?)?;
-            self.all |= ingress.options.speaks();
+            let (meta, ingress) = as_member(objects.get(name.kind, &name.namespace, &name.name)?)?;
             let class = ingress_class::of(objects, (meta, ingress)).ok()?;
             Some(classes.get(&gateway_key(class))?.company(ingress))
         });
@@ -99,8 +102,7 @@ impl Dirty {
         }
     }
 
-    /// The listeners of a class are made from the TLS of its Ingresses; and who has a rule for everything
-    /// on a host takes it from others' default backends.
+    /// Who has a rule for everything on a host takes it from others' default backends.
     fn ingress(
         &mut self,
         objects: &Objects,
@@ -108,15 +110,7 @@ impl Dirty {
         name: ObjectRef,
         (old, new): (Option<&Object>, Option<&Object>),
     ) {
-        let (old, new) = (old.and_then(member), new.and_then(member));
-        let tls = |(meta, ingress): Member<'_>| {
-            (!ingress.tls.is_empty()).then(|| (ingress.tls.clone(), ingress.class.clone(), meta.created))
-        };
-        let speaks = |(_, ingress): &Member<'_>| ingress.options.speaks();
-        if old.and_then(tls) != new.and_then(tls) || old.iter().chain(&new).any(speaks) {
-            self.all = true;
-            return;
-        }
+        let (old, new) = (old.and_then(as_member), new.and_then(as_member));
         self.units.insert(name);
         let class = |member: Option<Member<'_>>| ingress_class::of(objects, member?).ok().map(gateway_key);
         let (was, is) = (class(old), class(new));
@@ -139,13 +133,6 @@ impl Dirty {
 
 fn ingress_name(Key { namespace, name, .. }: Key) -> ObjectRef {
     ObjectRef { kind: ObjectKind::Ingress, namespace, name }
-}
-
-fn member(object: &Object) -> Option<Member<'_>> {
-    match &object.spec {
-        Spec::Ingress(ingress) => Some((&object.meta, ingress)),
-        _ => None,
-    }
 }
 
 /// Is it still there, and looks it the same to those who refer to it?

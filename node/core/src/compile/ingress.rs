@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use super::backend_tls;
 use super::backends::{self, Style};
 use super::canaries;
 use super::grants::permitted;
 use super::hosts::ingress_host;
-use super::ingress_class::{self, Class, gateway_key};
+use super::ingress_class::{self, Class, Member, gateway_key};
 use super::ingress_paths::{common_start, is_challenge, on_path, path_match, prefix, stand_in};
 use super::regexes::{Place, Regexes};
 use super::routes::{self, NEVER, Unit};
@@ -54,9 +55,17 @@ pub(crate) fn compile(
         Err(finding) => return (None, Unit { findings: vec![*finding], ..Unit::default() }),
     };
     let Some(class) = class else { return Default::default() };
-    if ingress.options.canary.is_some() {
-        return (None, canaries::judge(world, class, gateway_key(&class.meta), regexes, meta, ingress));
-    }
+    let (resource, mut unit) = match ingress.options.canary {
+        Some(_) => (None, canaries::judge(world, class, gateway_key(&class.meta), regexes, meta, ingress)),
+        None => route(world, class, regexes, (meta, ingress)),
+    };
+    unit.findings.extend(class.tls.findings(&world.objects, (meta, ingress)));
+    unit.findings.extend(backend_tls::trusted_by(&world.objects, (meta, ingress)).1);
+    (resource, unit)
+}
+
+/// The route of an Ingress that is no canary.
+fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): Member<'_>) -> (Option<Resource>, Unit) {
     let mut unit = Unit::default();
     let whole = WholeHosts::read(world, class, (meta, ingress), &mut unit.findings);
     let (declared, ingress) = (ingress, &*whole.ingress);
@@ -87,6 +96,7 @@ pub(crate) fn compile(
     let gateway = &gateway_key(&class.meta);
     let attachments = attachments(gateway, class, &hosts);
     let Body { mut unit, rules, unresolved, .. } = body;
+    unit.hosts.extend(hosts);
     let resource = (!attachments.is_empty() && !rules.is_empty()).then(|| {
         Resource::Route(Route {
             generation: meta.generation,
@@ -331,7 +341,7 @@ impl<'a> Body<'a> {
         let declared = self.world.objects.service(&service.namespace, &service.name);
         let declared = declared.and_then(|(_, declared)| declared.ports.iter().find(|one| one.port == *port));
         let Some(declared) = declared else { return };
-        if self.world.policies.is_overruled(&self.meta.object, service, declared) {
+        if self.world.policies.is_overruled(&key(self.meta), service, declared) {
             let message = format!(
                 "another Ingress says otherwise how port {port} of {service} is spoken to over TLS, and counts: one that \
                  checks certificates, or else the oldest; give all of them the same proxy-ssl annotations"

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::addresses::{Allotment, Wanted, carriers};
-use super::hosts::HostSets;
 use super::ingress::{host, key, other_way};
 use super::ingress_paths::path_match;
+use super::ingress_tls::{TlsHosts, claims};
 use super::shadows::Entrant;
 use super::store::Objects;
-use super::world::World;
 use super::{Finding, codes, unavailable};
-use crate::intent::{Ingress, IngressClass, Meta, ObjectKind, Spec};
-use crate::snapshot::{HostPattern, Key, Kind, Listener, PathMatch};
+use crate::intent::{Ingress, IngressClass, Meta, Object, ObjectKind, Spec};
+use crate::snapshot::{
+    Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, PathMatch, Protocol, TlsVersions,
+};
 
 /// By key of their Gateway.
 pub(crate) type Classes = BTreeMap<Key, Class>;
@@ -24,10 +25,12 @@ pub(crate) type Member<'a> = (&'a Meta, &'a Ingress);
 pub(crate) struct Class {
     /// The class.
     pub(crate) meta: Meta,
-    /// The listeners that are served; none without an address.
-    served: Vec<Listener>,
-    /// Their positions by hostname: there is one for each host with TLS.
-    by_hostname: HostSets<usize>,
+    /// Its listener on port 80, for every host.
+    http: Listener,
+    /// Its others.
+    pub(crate) tls: TlsHosts,
+    /// The ports that it got; none without an address.
+    served: Vec<u16>,
     hosts: BTreeMap<HostPattern, Uses>,
     members: usize,
 }
@@ -162,19 +165,39 @@ impl Uses {
 }
 
 impl Class {
-    /// These listeners are served.
-    pub(crate) fn serve(&mut self, listeners: &[Listener]) {
-        for listener in listeners {
-            self.by_hostname.insert(&listener.hostname, &self.served.len());
-            self.served.push(listener.clone());
-        }
+    fn new(meta: &Meta) -> Self {
+        let http = Listener {
+            name: "http".to_owned(),
+            port: 80,
+            protocol: Protocol::Http,
+            hostname: HostPattern::Any,
+            certificates: Vec::new(),
+            versions: TlsVersions::default(),
+            clients: None,
+        };
+        let (tls, served, hosts) = Default::default();
+        Class { meta: meta.clone(), http, tls, served, hosts, members: 0 }
     }
 
     /// The served listeners that may have a name in common with any of these hosts, in their order.
     pub(crate) fn listeners<'h>(&self, hosts: impl IntoIterator<Item = &'h HostPattern>) -> Vec<&Listener> {
-        let near: BTreeSet<&usize> =
-            hosts.into_iter().flat_map(|host| self.by_hostname.meeting(host)).flatten().collect();
-        near.into_iter().filter_map(|position| self.served.get(*position)).collect()
+        self.served(self.tls.near(hosts)).collect()
+    }
+
+    /// Its Gateway.
+    pub(crate) fn gateway(&self, address: GatewayAddress, parameters: Parameters) -> Gateway {
+        let listeners = self.served(self.tls.listeners()).cloned().collect();
+        Gateway { generation: self.meta.generation, address, listeners, client_certificate: None, parameters }
+    }
+
+    /// Of that for HTTP and of these, the listeners whose port it got.
+    fn served<'a>(&'a self, tls: impl Iterator<Item = &'a Listener>) -> impl Iterator<Item = &'a Listener> {
+        [&self.http].into_iter().chain(tls).filter(|listener| self.served.contains(&listener.port))
+    }
+
+    /// A listener for each port that it wants.
+    fn one_a_port(&self) -> impl Iterator<Item = &Listener> {
+        [&self.http].into_iter().chain(self.tls.listeners().next())
     }
 
     /// An Ingress of the class was `old` and is `new` now. Returns the others whom that concerns.
@@ -256,18 +279,21 @@ impl Class {
     }
 
     /// What the class's Gateway wants of addresses.
-    pub(crate) fn wanted<'a>(&self, listeners: &[Listener], http3: bool) -> Wanted<'a> {
+    pub(crate) fn wanted<'a>(&self, http3: bool) -> Wanted<'a> {
         let carried = |one: &Listener| {
             let port = one.port;
             carriers(one.protocol, http3).iter().map(move |transport| (port, *transport))
         };
-        let ports = listeners.iter().flat_map(carried).collect();
+        let ports = self.one_a_port().flat_map(carried).collect();
         Wanted { key: gateway_key(&self.meta), created: self.meta.created, requested: &[], ports }
     }
 
-    /// Takes those listeners away whose port the Gateway did not get; what is wrong with its address.
-    pub(crate) fn lose(&self, listeners: &mut Vec<Listener>, allotment: &Allotment) -> Vec<Finding> {
-        listeners.retain(|listener| !allotment.lost.contains_key(&(listener.port, listener.protocol.transport())));
+    /// Serves the ports that its Gateway got. Returns what is wrong with its address.
+    pub(crate) fn serve(&mut self, allotment: &Allotment) -> Vec<Finding> {
+        let got = |one: &&Listener| {
+            allotment.address.is_some() && !allotment.lost.contains_key(&(one.port, one.protocol.transport()))
+        };
+        self.served = self.one_a_port().filter(got).map(|listener| listener.port).collect();
         let mut findings = unavailable::findings(&self.meta, allotment);
         let lost = allotment.lost.values();
         findings.extend(lost.map(|message| codes::PORT_UNAVAILABLE.at(&self.meta.object, "", message.clone())));
@@ -276,8 +302,12 @@ impl Class {
 }
 
 /// An Ingress by its key.
-pub(crate) fn member<'a>(world: &'a World, key: &Key) -> Option<Member<'a>> {
-    let object = world.objects.get(ObjectKind::Ingress, &key.namespace, &key.name)?;
+pub(crate) fn member<'a>(objects: &'a Objects, key: &Key) -> Option<Member<'a>> {
+    as_member(objects.get(ObjectKind::Ingress, &key.namespace, &key.name)?)
+}
+
+/// An object, if it is an Ingress.
+pub(crate) fn as_member(object: &Object) -> Option<Member<'_>> {
     match &object.spec {
         Spec::Ingress(ingress) => Some((&object.meta, ingress)),
         _ => None,
@@ -289,25 +319,18 @@ pub(crate) fn gateway_key(class: &Meta) -> Key {
     Key { kind: Kind::Gateway, namespace: "".into(), name: class.object.name.clone() }
 }
 
-/// The classes of ours, used or not, each with its Ingresses, the oldest first.
-pub(crate) fn all<'a>(objects: &'a Objects, controller: &str) -> BTreeMap<Key, (Class, Vec<Member<'a>>)> {
+/// The classes of ours, used or not, with what their Ingresses say.
+pub(crate) fn all(objects: &Objects, controller: &str) -> Classes {
     let ours = objects.ingress_classes().filter(|(_, class)| class.controller == controller);
-    let mut classes: BTreeMap<Key, (Class, Vec<Member<'a>>)> = ours
-        .map(|(meta, _)| {
-            let (served, by_hostname, hosts) = Default::default();
-            let class = Class { meta: meta.clone(), served, by_hostname, hosts, members: 0 };
-            (gateway_key(meta), (class, Vec::new()))
-        })
-        .collect();
+    let mut classes: Classes = ours.map(|(meta, _)| (gateway_key(meta), Class::new(meta))).collect();
     for member in objects.ingresses() {
-        let Ok(class) = of(objects, member) else { continue };
-        let Some((class, members)) = classes.get_mut(&gateway_key(class)) else { continue };
+        let Some(class) = of(objects, member).ok().and_then(|class| classes.get_mut(&gateway_key(class))) else {
+            continue;
+        };
         class.replace(None, Some(member));
-        members.push(member);
+        class.tls.set(&key(member.0), claims(objects, member));
     }
-    for (_, members) in classes.values_mut() {
-        members.sort_by_cached_key(|(meta, _)| Entrant::new(&key(meta), meta.created));
-    }
+    classes.values_mut().for_each(|class| drop(class.tls.settle()));
     classes
 }
 

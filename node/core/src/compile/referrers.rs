@@ -14,14 +14,12 @@ pub(crate) struct Referrers {
 impl Referrers {
     /// An object was `old` and is `new` now.
     pub(crate) fn change(&mut self, object: &ObjectRef, old: Option<&Object>, new: Option<&Object>) {
+        let targets = [old, new].map(|object| object.map(Object::refers_to).unwrap_or_default());
         // As most edits leave it.
-        if old.zip(new).is_some_and(|(old, new)| old.refers_to() == new.refers_to()) {
+        if targets[0] == targets[1] {
             return;
         }
-        let targets = |object: Option<&Object>| -> BTreeSet<ObjectRef> {
-            object.into_iter().flat_map(Object::refers_to).collect()
-        };
-        let (old, new) = (targets(old), targets(new));
+        let [old, new] = targets.map(BTreeSet::from_iter);
         for target in old.difference(&new) {
             let Some(referrers) = self.to.get_mut(target) else { continue };
             referrers.remove(object);

@@ -28,6 +28,8 @@ pub(crate) const NEVER: &str = r"[^\s\S]";
 /// What was made from a route or an Ingress besides its resource.
 #[derive(Debug, Default)]
 pub(crate) struct Unit {
+    /// Of an Ingress: the hosts whose listeners it depends on.
+    pub(crate) hosts: Vec<HostPattern>,
     /// What is wrong with it.
     pub(crate) findings: Vec<Finding>,
     /// Its conditions, if it is ours.

@@ -32,7 +32,8 @@ impl<'a> WholeHosts<'a> {
         let mut names: BTreeMap<HostPattern, Vec<String>> = BTreeMap::new();
         for at in hosts {
             for key in class.speakers(&at) {
-                let Some((other, by)) = member(world, &key).filter(|(other, _)| other.object != meta.object) else {
+                let Some((other, by)) = member(&world.objects, &key).filter(|(other, _)| other.object != meta.object)
+                else {
                     continue;
                 };
                 if !by.paths.iter().any(|path| !path.alias && host(path) == at) {

@@ -150,10 +150,13 @@ fn some_ingress(bits: &mut Bits) -> Object {
     let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
     let object = with_ingress(ingress(&name, class, &paths), |ingress| {
         ingress.default_backend = bits.maybe().then(|| backend("web:80"));
-        let hosts = vec![bits.one(&HOSTS).to_owned()];
-        let aliases = vec!["x.com".to_owned(); bits.below(2)];
-        let entry = IngressTls { hosts, aliases, secret: Some("cert".into()) };
-        ingress.tls = vec![entry; bits.below(2)];
+        let entries = 0..bits.below(3);
+        let entry = |_| IngressTls {
+            hosts: (0..bits.below(3)).map(|_| bits.one(&["x.com", "www.x.com", "*.x.com"]).to_owned()).collect(),
+            aliases: vec!["x.com".to_owned(); bits.below(2)],
+            secret: Some(bits.one(&["cert", "other"]).into()),
+        };
+        ingress.tls = entries.map(entry).collect();
         ingress.options.regex = bits.below(4) == 0;
         ingress.options.www = bits.maybe();
         ingress.paths.iter_mut().for_each(|path| path.alias = path.host.is_some() && bits.below(3) == 0);
@@ -161,7 +164,8 @@ fn some_ingress(bits: &mut Bits) -> Object {
         ingress.options.aliases = further.filter_map(|path| path.host.clone()).collect();
         ingress.options.closes_hosts = bits.below(4) == 0;
         ingress.options.app = [None, Some(AppProtocol::H2c)][bits.below(2)];
-        ingress.options.pods = (bits.below(3) == 0).then(PodTls::default);
+        let authorities = bits.maybe().then(|| reference("ConfigMap", "ca"));
+        ingress.options.pods = (bits.below(3) == 0).then(|| PodTls { authorities, ..PodTls::default() });
         let share = Canary { weight: 20, total: 100, ..Canary::default() };
         ingress.options.canary = (bits.below(3) == 0).then_some(share);
     });
@@ -173,6 +177,7 @@ fn some_service(bits: &mut Bits) -> Object {
     let mut object = service(&name(bits, &["web", "api"]), ports);
     if let Spec::Service(service) = &mut object.spec {
         service.external_name = (bits.below(3) == 0).then(|| "example.com".into());
+        service.ports[0].app_protocol = (bits.below(3) == 0).then(|| "https".into());
         if bits.maybe() {
             service.ports.push(ServicePort { protocol: "UDP".into(), ..service.ports[0].clone() });
         }
@@ -189,6 +194,9 @@ fn some_policy(bits: &mut Bits) -> Object {
 /// How many kinds [`some_object`] knows; some of them stand for several.
 pub const KINDS: u8 = 18;
 
+/// Mostly Ingresses, what they refer to, and routes to the same Services.
+pub const OF_INGRESSES: &[u8] = &[1, 4, 4, 4, 4, 4, 4, 5, 7, 7, 13];
+
 /// Some object of a kind.
 pub fn some_object(kind: u8, bits: u64) -> Object {
     let bits = &mut Bits(bits);
@@ -200,7 +208,7 @@ pub fn some_object(kind: u8, bits: u64) -> Object {
         4 => some_ingress(bits),
         5 => some_service(bits),
         6 => slice(&name(bits, &["e", "f"]), [None, Some("web")][bits.below(2)], bits.below(3)),
-        7 => secret(&name(bits, &["cert"])),
+        7 => secret(&name(bits, &["cert", "other"])),
         8 => {
             let kinds = bits.one(&["Gateway", "HTTPRoute", "GRPCRoute", "ListenerSet"]);
             let from = format!("{kinds} {}", bits.one(&NAMESPACES));

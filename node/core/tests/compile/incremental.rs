@@ -4,25 +4,30 @@ use std::collections::BTreeMap;
 
 use meshgate_core::compile::{Allocations, Change, Refused};
 use meshgate_core::intent::*;
-use meshgate_core::snapshot::Resource;
+use meshgate_core::snapshot::{AppProtocol, Resource};
 use proptest::prelude::*;
 
-use crate::any::{KINDS, some_object};
+use crate::any::{KINDS, OF_INGRESSES, some_object};
 use crate::fixtures::*;
 
-fn change() -> impl Strategy<Value = Change> {
-    (0..KINDS, any::<u64>(), prop::bool::weighted(0.2)).prop_map(|(kind, bits, remove)| {
+fn change(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = Change> {
+    (kind, any::<u64>(), prop::bool::weighted(0.2)).prop_map(|(kind, bits, remove)| {
         let object = some_object(kind, bits);
         if remove { gone(&object) } else { put(object) }
     })
 }
 
 /// An object that is refused, or not any more.
-fn refusal() -> impl Strategy<Value = Refused> {
-    (0..KINDS, any::<u64>(), any::<bool>()).prop_map(|(kind, bits, ends)| {
+fn refusal(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = Refused> {
+    (kind, any::<u64>(), any::<bool>()).prop_map(|(kind, bits, ends)| {
         let (name, refusal) = refuse(some_object(kind, bits));
         (name, refusal.filter(|_| !ends))
     })
+}
+
+fn steps(kind: impl Strategy<Value = u8> + Clone) -> impl Strategy<Value = Vec<(Vec<Change>, Vec<Refused>)>> {
+    use prop::collection::vec;
+    vec((vec(change(kind.clone()), 1..4), vec(refusal(kind), 0..2)), 0..25)
 }
 
 /// What always matters, so that most cases reach the depths.
@@ -42,7 +47,7 @@ fn base() -> Vec<Change> {
 proptest! {
     #[test]
     fn order_does_not_matter(
-        (plain, shuffled) in prop::collection::vec(change(), 0..40).prop_flat_map(|changes| {
+        (plain, shuffled) in prop::collection::vec(change(0..KINDS), 0..40).prop_flat_map(|changes| {
             // One change an object, else the order does matter.
             let last: BTreeMap<ObjectRef, Change> =
                 base().into_iter().chain(changes).map(|change| (change.0.clone(), change)).collect();
@@ -59,10 +64,7 @@ proptest! {
 
     #[test]
     fn steps_lead_where_a_start_from_scratch_leads(
-        steps in prop::collection::vec(
-            (prop::collection::vec(change(), 1..4), prop::collection::vec(refusal(), 0..2)),
-            0..25,
-        )
+        steps in prop_oneof![steps(0..KINDS), steps(prop::sample::select(OF_INGRESSES))]
     ) {
         let mut world = World::of([]);
         let (mut objects, mut refusals) = (BTreeMap::new(), BTreeMap::new());
@@ -172,6 +174,38 @@ fn what_others_refer_to_concerns_only_them() {
     let costs = costs(|_| Vec::new(), &changes);
     assert_eq!(costs.iter().map(|(_, resources, _)| *resources).collect::<Vec<_>>(), resources);
     assert!(costs.iter().all(|(effort, ..)| *effort < 20), "{costs:?}");
+}
+
+#[test]
+fn what_an_ingress_says_of_tls_and_of_its_pods_concerns_only_its_hosts_and_services() {
+    let secure = |name: &str, host: &str, secret: &str| {
+        with_ingress(ingress(&format!("a/{name}"), None, &[&format!("{name}.org / web:80")]), |ingress| {
+            ingress.tls = vec![IngressTls { hosts: vec![host.into()], aliases: vec![], secret: Some(secret.into()) }];
+        })
+    };
+    let speaks = |path: &str| {
+        let plain = ingress("a/rpc", None, &[&format!("rpc.com {path} rpc:80")]);
+        with_ingress(plain, |ingress| ingress.options.app = Some(AppProtocol::H2c))
+    };
+    let more = |count: usize| -> Vec<Object> {
+        let two =
+            |n| [secure(&format!("s{n}"), &format!("s{n}.org"), "cert"), secure(&format!("w{n}"), "*.net", "cert")];
+        (0..count).flat_map(two).chain([service("a/rpc", &["80"])]).collect()
+    };
+    let changes = [
+        (put(secure("young", "*.net", "cert")), 1),
+        (gone(&secure("w0", "*.net", "cert")), 1),
+        // As with cert-manager: the Secret follows, and brings the listener.
+        (put(secure("new", "new.org", "issued")), 1),
+        (put(secret("a/issued")), 3),
+        (put(secure("new", "new.org", "cert")), 2),
+        (gone(&secure("new", "new.org", "cert")), 2),
+        (put(speaks("/")), 2),
+        (put(speaks("/other")), 1),
+        (gone(&speaks("/")), 2),
+    ];
+    let (changes, resources): (Vec<Change>, Vec<usize>) = changes.into_iter().unzip();
+    assert_eq!(costs(more, &changes).iter().map(|(_, resources, _)| *resources).collect::<Vec<_>>(), resources);
 }
 
 #[test]

@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::{Compiler, Delta, Finding, Key, Kind, ObjectKind, ObjectRef, Resource, World, made_from, make, routes};
 use crate::compile::addresses::{self, Allotment};
 use crate::compile::backend_tls::Policies;
+use crate::compile::hosts::HostSets;
 use crate::compile::rivals::Rivals;
 use crate::compile::status::status;
 use crate::compile::{
-    AddressMode, Asks, ObjectStatus, authorization, codes, gateways, ingress_class, ingress_tls, listener_refs,
-    parameters,
+    AddressMode, Asks, ObjectStatus, authorization, codes, gateways, ingress_class, listener_refs, parameters,
 };
 use crate::intent::GatewayParameters;
 use crate::session;
-use crate::snapshot::{Certificate, Gateway};
+use crate::snapshot::Certificate;
 
 /// What is made here, by key.
 type Next = BTreeMap<Key, Resource>;
@@ -23,6 +23,7 @@ impl Compiler {
     pub(super) fn compile_all(&mut self, delta: &mut Delta) {
         self.regexes.renew();
         self.units.clear();
+        self.ingresses_by_host = HostSets::default();
         self.findings.clear();
         self.compile_policies(delta);
         let mut next = Next::new();
@@ -94,6 +95,7 @@ impl Compiler {
         for object in all {
             let (resource, mut unit) = make(world, &mut self.regexes, object);
             let key = routes::key(&object.meta.object);
+            unit.hosts.iter().for_each(|host| self.ingresses_by_host.insert(host, &key));
             if !unit.claims.is_empty() {
                 claims.push((key.clone(), object.meta.created, std::mem::take(&mut unit.claims)));
             }
@@ -117,25 +119,20 @@ impl Compiler {
     fn compile_gateways(&mut self, next: &mut Next) -> Vec<ObjectStatus> {
         let (objects, settings) = (&self.world.objects, &self.settings);
         let mut findings = Vec::new();
-        let (mut classes, mut statuses) = (Vec::new(), Vec::new());
+        let mut statuses = Vec::new();
         let mut wanted = gateways::wanted(objects, settings);
-        for (key, (class, members)) in ingress_class::all(objects, &settings.ingress_controller) {
-            let (listeners, found) = ingress_tls::listeners(objects, &members);
-            findings.extend(found);
-            // A load balancer costs, and the nodes' own ports are others' too: a class that is not used takes none.
-            let costs = matches!(settings.addresses, AddressMode::Service { .. } | AddressMode::Host);
-            if !(class.is_unused() && costs) {
-                wanted.push(class.wanted(&listeners, settings.http3));
-            }
-            classes.push((key, class, listeners));
-        }
+        let classes = ingress_class::all(objects, &settings.ingress_controller);
+        // A load balancer costs, and the nodes' own ports are others' too: a class that is not used takes none.
+        let costs = matches!(settings.addresses, AddressMode::Service { .. } | AddressMode::Host);
+        let wanting = classes.values().filter(|class| !(class.is_unused() && costs));
+        wanted.extend(wanting.map(|class| class.wanted(settings.http3)));
         let mut allotments = addresses::allocate(&settings.addresses, wanted, &self.allocations);
         let given = |(key, allotment): (&Key, &Allotment)| Some((key.clone(), allotment.address.clone()?));
         self.allocations = allotments.iter().filter_map(given).collect();
         self.world.classes.clear();
-        for (key, mut class, mut listeners) in classes {
+        for (key, mut class) in classes {
             let allotment = allotments.remove(&key).unwrap_or_default();
-            findings.extend(class.lose(&mut listeners, &allotment));
+            findings.extend(class.serve(&allotment));
             let meta = &class.meta;
             let of_class = parameters::of_class(objects, meta.object.kind, &meta.object.name);
             let unsettled = of_class.is_err();
@@ -146,10 +143,7 @@ impl Compiler {
             let asks = Some(Asks { service, unsettled, ..Asks::default() });
             statuses.push(ObjectStatus { asks, ..status(meta, None, Vec::new()) });
             if let Some(address) = allotment.address {
-                let (generation, client_certificate) = (meta.generation, None);
-                class.serve(&listeners);
-                let gateway = Gateway { generation, address, listeners, client_certificate, parameters };
-                next.insert(key.clone(), Resource::Gateway(gateway));
+                next.insert(key.clone(), Resource::Gateway(class.gateway(address, parameters)));
             }
             self.world.classes.insert(key, class);
         }
