@@ -177,6 +177,15 @@ fn filters_that_contradict_are_refused() {
 }
 
 #[test]
+fn a_redirect_keeps_each_of_its_codes() {
+    for code in [301, 302, 303, 307, 308] {
+        let filter = json!({"type": "RequestRedirect", "requestRedirect": {"statusCode": code}});
+        let filters = &good_route(route(json!({"filters": [filter]}))).rules[0].filters;
+        assert!(matches!(&filters[..], [Plain(Filter::Redirect(redirect))] if redirect.status == code), "{filters:?}");
+    }
+}
+
+#[test]
 fn what_is_not_supported_is_listed_not_ignored() {
     let rule = json!({
         "filters": [{"type": "Teleport"}],

@@ -46,15 +46,6 @@ pub struct RedirectContext<'a> {
     pub matched: MatchedPath<'a>,
 }
 
-/// What `URLRewrite` filters make of the request's host and path.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rewritten {
-    /// New host, if changed.
-    pub host: Option<String>,
-    /// New path without query, if changed. Normalised.
-    pub path: Option<String>,
-}
-
 /// Where copies of a request go. `random` gives a number for each mirror, evenly distributed.
 pub fn mirrors(filters: &[Filter], mut random: impl FnMut() -> u32) -> impl Iterator<Item = &BackendTarget> {
     filters.iter().filter_map(move |filter| match filter {
@@ -100,7 +91,7 @@ pub fn redirect_location(redirect: &Redirect, context: &RedirectContext<'_>) -> 
     };
     let implied = redirect.scheme.as_ref().and(well_known).unwrap_or(context.listener_port);
     let port = redirect.port.unwrap_or(implied);
-    let path = redirect.path.as_ref().and_then(|path| rewrite_path(path, context.path, context.matched));
+    let path = redirect.path.as_ref().and_then(|path| rewrite_path(path, context.path, context.matched).ok()?);
     let path = path.as_deref().unwrap_or(context.path);
     let mut location = format!("{scheme}://{host}");
     if well_known != Some(port) {
@@ -114,34 +105,33 @@ pub fn redirect_location(redirect: &Redirect, context: &RedirectContext<'_>) -> 
     location
 }
 
-/// A path after a rewrite: normalised, never with dot segments. `None` when a prefix is to be
-/// replaced but none matched, or what is put into a template leads out of it.
-fn rewrite_path(rewrite: &PathRewrite, path: &str, matched: MatchedPath<'_>) -> Option<String> {
+/// A path after a rewrite: normalised, never with dot segments. `None` when a prefix is to be replaced but none matched;
+/// refused where what is put into a template leads out of it.
+fn rewrite_path(rewrite: &PathRewrite, path: &str, matched: MatchedPath<'_>) -> Result<Option<String>, Refused> {
     let is_dots = |segment: &str| matches!(segment, "." | "..");
+    let within = |template: &str| assembled(&filled(template, path, matched)).ok_or(LEAVES_REWRITE);
     match rewrite {
-        PathRewrite::Full(full) => Some(rewritten(full)),
+        PathRewrite::Full(full) => Ok(Some(rewritten(full))),
         // It may have dot segments of its own: any that is there without those is the client's.
         PathRewrite::Template(template) if template.split('/').any(is_dots) => {
             let without: Vec<&str> = template.split('/').filter(|segment| !is_dots(segment)).collect();
-            assembled(&filled(&without.join("/"), path, matched))?;
-            Some(rewritten(&filled(template, path, matched)))
+            within(&without.join("/"))?;
+            Ok(Some(rewritten(&filled(template, path, matched))))
         }
-        PathRewrite::Template(template) => assembled(&filled(template, path, matched)),
-        PathRewrite::Prefix(replacement) => {
-            let MatchedPath::Prefix(prefix) = matched else { return None };
-            let rest = path.strip_prefix(prefix.trim_end_matches('/'))?;
-            if rest.is_empty() {
-                return Some(rewritten(replacement));
-            }
-            if !rest.starts_with('/') {
-                return None;
-            }
-            // `rest` starts with the `/` that ended the prefix, and is a part of a normalised
-            // path: only the replacement needs to be made fit.
-            let replacement = rewritten(replacement);
-            Some(format!("{}{rest}", replacement.trim_end_matches('/')))
-        }
+        PathRewrite::Template(template) => within(template).map(Some),
+        PathRewrite::Prefix(replacement) => Ok(replace_prefix(replacement, path, matched)),
     }
+}
+
+fn replace_prefix(replacement: &str, path: &str, matched: MatchedPath<'_>) -> Option<String> {
+    let MatchedPath::Prefix(prefix) = matched else { return None };
+    let rest = path.strip_prefix(prefix.trim_end_matches('/'))?;
+    // `rest` is a part of a normalised path: only the replacement needs to be made fit.
+    let replacement = rewritten(replacement);
+    if rest.is_empty() {
+        return Some(replacement);
+    }
+    rest.starts_with('/').then(|| format!("{}{rest}", replacement.trim_end_matches('/')))
 }
 
 /// A template with `$1` to `$9` replaced by what the groups of the expression caught in `path`;
@@ -200,8 +190,8 @@ pub fn modifiable(name: &str) -> Option<HeaderName> {
     HeaderName::from_bytes(name.as_bytes()).ok().filter(|name| !OURS.contains(name))
 }
 
-/// Applies the request-side filters to headers and returns what the URL becomes. A new host is
-/// put into `Host` too. Of several rewrites the last counts, each starting from `path`.
+/// Applies the request-side filters to headers and returns the new path, if there is one. A new host is
+/// put into `Host`. Of several rewrites the last counts, each starting from `path`.
 ///
 /// # Errors
 /// The client's: its path would lead out of a template.
@@ -210,8 +200,8 @@ pub fn apply_request(
     path: &str,
     matched: MatchedPath<'_>,
     headers: &mut HeaderMap,
-) -> Result<Rewritten, Refused> {
-    let mut result = Rewritten::default();
+) -> Result<Option<String>, Refused> {
+    let mut result = None;
     for filter in filters {
         match filter {
             Filter::RequestHeaders(modifier) => modify_headers(modifier, headers),
@@ -220,12 +210,9 @@ pub fn apply_request(
                     && let Ok(value) = HeaderValue::from_str(host)
                 {
                     headers.insert(HOST, value);
-                    result.host = Some(host.clone());
                 }
-                match new.as_ref().and_then(|new| rewrite_path(new, path, matched)) {
-                    Some(new) => result.path = Some(new),
-                    None if matches!(new, Some(PathRewrite::Template(_))) => return Err(LEAVES_REWRITE),
-                    None => {}
+                if let Some(new) = new {
+                    result = rewrite_path(new, path, matched)?.or(result);
                 }
             }
             Filter::ResponseHeaders(_) | Filter::Redirect(_) | Filter::Mirror(_) | Filter::Cors(_) => {}
@@ -328,10 +315,10 @@ mod tests {
             ("/foo/bar", "/foo", "/a/../b", "/b/bar"),
         ];
         for (path, prefix, replacement, expected) in cases {
-            let new = rewrite_path(&PathRewrite::Prefix(replacement.into()), path, MatchedPath::Prefix(prefix));
+            let new = replace_prefix(replacement, path, MatchedPath::Prefix(prefix));
             assert_eq!(new.as_deref(), Some(expected), "{path} {prefix} {replacement}");
         }
-        assert_eq!(rewrite_path(&PathRewrite::Prefix("/x".into()), "/foo", MatchedPath::Exact), None);
+        assert_eq!(replace_prefix("/x", "/foo", MatchedPath::Exact), None);
     }
 
     fn modifier(set: &[(&str, &str)], add: &[(&str, &str)], remove: &[&str]) -> HeaderModifier {
@@ -370,7 +357,7 @@ mod tests {
         let filters = [Filter::RequestHeaders(modifier(&[("x-a", "b")], &[], &[])), Filter::Rewrite(rewrite)];
         let mut headers = HeaderMap::new();
         let result = apply_request(&filters, "/foo", MatchedPath::Exact, &mut headers).expect("no template");
-        assert_eq!(result, Rewritten { host: Some("one.example".into()), path: Some("/x".into()) });
+        assert_eq!(result.as_deref(), Some("/x"));
         assert_eq!(headers.get(HOST), Some(&HeaderValue::from_static("one.example")));
         assert_eq!(headers.get("x-a"), Some(&HeaderValue::from_static("b")));
     }
@@ -403,11 +390,20 @@ mod tests {
         ];
         for (template, path, expected) in cases {
             let template = PathRewrite::Template(template.into());
-            let new = rewrite_path(&template, path, MatchedPath::Regex(&regex)).expect("a path");
+            let new = rewrite_path(&template, path, MatchedPath::Regex(&regex)).ok().flatten().expect("a path");
             assert!(new.eq_ignore_ascii_case(expected), "{template:?} {path}: {new}");
         }
         let plain = rewrite_path(&PathRewrite::Template("/x$1".into()), "/a", MatchedPath::Prefix("/a"));
-        assert_eq!(plain.as_deref(), Some("/x"));
+        assert_eq!(plain, Ok(Some("/x".into())));
+    }
+
+    #[test]
+    fn a_clients_dots_are_told_from_those_of_the_template() {
+        let regex = crate::compile::path_prefix_regex("/api(.*)").expect("it parses");
+        let template = PathRewrite::Template("/a/../public/$1".into());
+        let new = |path| rewrite_path(&template, path, MatchedPath::Regex(&regex));
+        assert_eq!(new("/apix"), Ok(Some("/public/x".into())));
+        assert_eq!(new("/api../secret"), Err(LEAVES_REWRITE));
     }
 
     #[test]

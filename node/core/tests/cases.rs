@@ -246,11 +246,13 @@ fn matched_shown(matched: &Matched<'_>, head: &RequestHead<'_>, port: u16) -> St
         };
         let _ = write!(shown, ", {} {}", redirect.status, redirect_location(redirect, &context));
     }
-    let rewritten = apply_request(&matched.action.filters, head.path, matched.path(), &mut HeaderMap::new())
-        .expect("within the template");
-    if rewritten.host.is_some() || rewritten.path.is_some() {
-        let host = rewritten.host.as_deref().unwrap_or(head.host);
-        let _ = write!(shown, ", as {host}{}", rewritten.path.as_deref().unwrap_or(head.path));
+    let mut headers = HeaderMap::new();
+    let path =
+        apply_request(&matched.action.filters, head.path, matched.path(), &mut headers).expect("within the template");
+    let host = headers.get("host").and_then(|host| host.to_str().ok());
+    if host.is_some() || path.is_some() {
+        let host = host.unwrap_or(head.host);
+        let _ = write!(shown, ", as {host}{}", path.as_deref().unwrap_or(head.path));
     }
     shown + &targets(matched)
 }

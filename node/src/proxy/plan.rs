@@ -132,7 +132,7 @@ fn rewrite(
         }
         let before = path.as_deref().unwrap_or(&canonical.path);
         let rewritten = filter::apply_request(filters, before, matched.path(), &mut parts.headers);
-        path = rewritten.map_err(answer::refused)?.path.or(path);
+        path = rewritten.map_err(answer::refused)?.or(path);
     }
     parts.uri = address(canonical, path, std::mem::take(&mut parts.uri)).ok_or(answer::RULE_BROKEN)?;
     parts.version = Version::HTTP_11;
