@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meshgate_core::intent::{Finding, Object, ObjectRef, Spec};
 use serde_json::Value;
 
-use super::MAX_OBJECT;
+use super::{MAX_OBJECT, yaml};
 use crate::translate::{PrivateKey, Translated, code, refuse, translate};
 
 /// An object as one document declares it.
@@ -170,30 +170,11 @@ fn value(text: &str, format: Format) -> Result<Value, Broken> {
             code: code::SYNTAX,
             message: without_place(&error.to_string()),
         }),
-        Format::Yaml => serde_saphyr::from_str_with_options(text, options()).map_err(|error| Broken {
+        Format::Yaml => yaml::parse(text).map_err(|error| Broken {
             line: error.location().map_or(0, |at| usize::try_from(at.line()).unwrap_or(0).saturating_sub(1)),
             code: code::SYNTAX,
             message: without_place(&error.to_string()),
         }),
-    }
-}
-
-/// The library's budgets are for small documents; ours is bounded by the file's size.
-fn options() -> serde_saphyr::Options {
-    serde_saphyr::options! {
-        budget: serde_saphyr::budget! {
-            max_events: 20_000_000,
-            max_nodes: 10_000_000,
-            max_documents: 1,
-            max_total_scalar_bytes: 64 << 20,
-            max_depth: 100,
-            max_aliases: 10_000,
-            max_anchors: 10_000,
-        },
-        alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: 100_000 },
-        // YAML 1.2: a host or header value `no` is a text.
-        strict_booleans: true,
-        with_snippet: false,
     }
 }
 

@@ -11,6 +11,7 @@ mod file;
 mod listing;
 mod memory;
 mod watch;
+mod yaml;
 
 use std::collections::BTreeSet;
 use std::io;
