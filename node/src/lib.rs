@@ -21,6 +21,7 @@ pub mod seats;
 pub mod telemetry;
 pub mod timer;
 pub mod tunnel;
+pub mod turn;
 pub mod watchdog;
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ const ROWS: &[(usize, &[&str])] = &[
     (3, &["proxy", "replicate"]),
     (2, &["reconcile", "cluster", "tunnel", "h1", "join"]),
     (1, &["huge_pages", "identity", "telemetry", "relay"]),
-    (0, &["config", "drain", "golden", "seats", "timer", "watchdog"]),
+    (0, &["config", "drain", "golden", "seats", "timer", "turn", "watchdog"]),
 ];
 
 /// Foreign crates and the only modules of `node/src` that may name them.

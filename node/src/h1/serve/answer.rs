@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use http::header::CONNECTION;
 use http::{Method, Response, StatusCode, Version};
@@ -17,6 +17,7 @@ use crate::h1::framing;
 use crate::h1::prefixed::Prefixed;
 use crate::h1::{AnswerBody, BodyError, Refused, Socket, Upgraded, give_headers};
 use crate::relay;
+use crate::turn::Turn;
 
 /// An answer on its way.
 struct Writing<B> {
@@ -25,6 +26,8 @@ struct Writing<B> {
     ended: bool,
     /// Why the body broke off: what was queued before is written, and nothing behind it.
     broken: Option<BodyError>,
+    /// Before the first write.
+    turn: Turn,
 }
 
 /// How far an answer has come.
@@ -109,7 +112,7 @@ where
         if until_close {
             self.shared.lock().stream.reset_on_drop(true);
         }
-        let mut writing = Writing { ended: encoder.is_full(), body, encoder, broken: None };
+        let mut writing = Writing { ended: encoder.is_full(), body, encoder, broken: None, turn: Turn::default() };
         self.deadline.push(self.settings.idle_timeout);
         poll_fn(|cx| self.poll_writing(&mut writing, cx)).await?;
         if until_close {
@@ -125,6 +128,7 @@ where
                 (writing.broken, writing.ended) = (Some(error), true);
                 Step::Ended
             });
+            ready!(writing.turn.poll(cx));
             let mut inner = self.shared.lock();
             let before = inner.out.total;
             let written = inner.poll_write(cx);
