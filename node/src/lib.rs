@@ -10,6 +10,7 @@ pub mod demo;
 pub mod drain;
 pub mod edge;
 pub mod h1;
+pub mod http2;
 pub mod huge_pages;
 pub mod identity;
 pub mod join;

@@ -14,7 +14,7 @@ const ROWS: &[(usize, &[&str])] = &[
     (5, &["app"]),
     (4, &["edge", "capture", "admin"]),
     (3, &["proxy", "replicate"]),
-    (2, &["reconcile", "cluster", "tunnel", "h1", "join"]),
+    (2, &["reconcile", "cluster", "tunnel", "h1", "http2", "join"]),
     (1, &["huge_pages", "identity", "telemetry", "relay"]),
     (0, &["config", "drain", "golden", "seats", "timer", "turn", "watchdog"]),
 ];
@@ -40,11 +40,12 @@ const IMPURE: &[&str] = &["tokio", "kube", "quinn", "hyper", "rustls", "prost", 
 
 /// Where something is spawned outside `app`, and who ends it.
 const SPAWNS: &[(&str, &str)] = &[
-    ("node/src/edge/connect.rs", "copies for one WebSocket over HTTP/2: ends with its stream"),
     ("node/src/edge/listen.rs", "a listener's acceptor: ended and awaited by the acceptor thread"),
     ("node/src/edge/mod.rs", "the acceptor thread: joined by the edge's future"),
-    ("node/src/edge/streams.rs", "a stream of an HTTP/2 connection: ends with it"),
+    ("node/src/edge/http2.rs", "a stream of an HTTP/2 connection: ends with it"),
     ("node/src/edge/worker.rs", "a worker thread: joined by the edge's future"),
+    ("node/src/http2/client.rs", "uploads one request's body: ends with its stream"),
+    ("node/src/http2/duplex.rs", "holds a reset back: bounded in time"),
     ("node/src/proxy/mirror.rs", "sends one copy of a request: bounded in number and time"),
     ("node/src/proxy/pool/connect.rs", "drives one upstream connection: ends with it"),
     ("node/src/replicate/store/mod.rs", "the disk's thread: joined by the replica's future"),

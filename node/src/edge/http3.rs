@@ -22,12 +22,15 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use super::accept::Bound;
-use super::serve::{MAX_HEAD, MAX_STREAMS, WINDOWS, flooded, idle, met};
+use super::responses::{self, Next};
+use super::serve::met;
 use super::stats::{Open, count};
-use super::streams::{Busy, Streams};
+use super::streams::{Busy, MAX_STREAMS, Streams, WINDOWS, flooded, idle};
 use super::tls::failed;
 use super::worker::Worker;
-use crate::proxy::{ClientBody, ConnectionInfo, handle};
+use crate::h1::MAX_HEAD;
+use crate::proxy::{ClientBody, ConnectionInfo};
+use crate::relay::Interim;
 use body::{Answer, Received};
 
 /// What is spoken, by ALPN (RFC 9114 3.1).
@@ -217,7 +220,14 @@ async fn exchange(
     let body = timeout(info.header_timeout, Received::of(&request, receive)).await??;
     let (head, ()) = request.into_parts();
     let body = ClientBody::Other(body.boxed_unsync());
-    let response = Box::pin(handle(Arc::clone(&worker.local), info, Box::new(head), body)).await;
+    let interim = Interim::default();
+    let mut responses = responses::to(&worker, info, Box::new(head), body, &interim);
+    let response = loop {
+        match responses.next().await {
+            Next::Interim(head) => answer.head(head).await?,
+            Next::Final(response) => break response,
+        }
+    };
     let _busy = busy.answered();
     answer.write(response).await
 }

@@ -7,13 +7,14 @@
 
 mod accept;
 mod captured;
-mod connect;
 mod flows;
 mod guard;
+mod http2;
 mod http3;
 mod layer4;
 mod listen;
 mod proxied;
+mod responses;
 mod serve;
 mod sniff;
 mod sockets;

@@ -3,56 +3,26 @@
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::BytesMut;
-use http::{Request, Response, request};
-use hyper::body::Incoming;
-use hyper::server::conn::http2;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use http::{Response, request};
 use meshgate_core::sanitize;
 use meshgate_core::snapshot::{Kind, Parameters, Protocol};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::accept::{Accepted, Bound};
-use super::connect;
-use super::guard::Guard;
+use super::http2;
 use super::layer4;
 use super::proxied;
 use super::sniff::sniff;
-use super::stats::count;
-use super::streams::{Busy, Impatient, Sent, Streams};
 use super::tls::shake_hands;
 use super::worker::Worker;
 use crate::h1::{self, Closing, Interim, Socket};
 use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, refuse};
-
-/// Bytes of a request's head over HTTP/2.
-pub(super) const MAX_HEAD: usize = h1::MAX_HEAD;
-
-/// HTTP/2 streams at the same time on a connection.
-pub(super) const MAX_STREAMS: u32 = 100;
-
-/// HTTP/2 windows: of a stream, of a connection.
-pub(super) const WINDOWS: (u32, u32) = (64 * 1024, 1024 * 1024);
-
-/// Bytes of answers that wait on an HTTP/2 stream.
-const SEND_BUFFER: usize = 64 * 1024;
-
-/// Streams that a client's errors may make us reset before the connection is closed.
-const MAX_ERROR_RESETS: usize = 32;
-
-/// Streams that a client may reset before they were looked at.
-const MAX_PENDING_RESETS: usize = 20;
-
-/// How often an HTTP/2 client is asked whether it is alive, and how long it may take to answer.
-const PING: Duration = Duration::from_secs(30);
 
 /// Serves a connection to its end.
 pub async fn serve(worker: Arc<Worker>, accepted: Accepted) {
@@ -140,7 +110,6 @@ pub(super) fn met(worker: &Worker, bound: &Bound, (client, dialled): (SocketAddr
         idle_timeout: parameters.idle_timeout.unwrap_or(worker.config.idle_timeout),
         logged: parameters.access_log.unwrap_or(true),
         tls_version: None,
-        interim: None,
         alternative: worker.config.alternative(bound),
         verdicts: Arc::default(),
     }
@@ -155,7 +124,7 @@ async fn plain(worker: &Arc<Worker>, closing: &Closing, info: ConnectionInfo, st
         () = last_words(worker, closing) => return Ok(()),
     };
     if is_h2 {
-        Box::pin(h2(worker, closing, info, stream)).await
+        Box::pin(http2::serve(worker, closing, info, stream)).await
     } else {
         h1(worker, closing, info, stream.inner, stream.prefix).await
     }
@@ -179,7 +148,7 @@ where
 {
     let is_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     if is_h2 {
-        Box::pin(h2(worker, closing, info, stream)).await
+        Box::pin(http2::serve(worker, closing, info, stream)).await
     } else {
         h1(worker, closing, info, stream, BytesMut::new()).await
     }
@@ -188,7 +157,7 @@ where
 async fn h1<S>(
     worker: &Arc<Worker>,
     closing: &Closing,
-    mut info: ConnectionInfo,
+    info: ConnectionInfo,
     stream: S,
     input: BytesMut,
 ) -> io::Result<()>
@@ -196,7 +165,6 @@ where
     S: Socket,
 {
     let interim = Interim::default();
-    info.interim = Some(interim.clone());
     let settings = h1::Settings {
         timer: &worker.local.timer,
         header_timeout: info.header_timeout,
@@ -206,7 +174,7 @@ where
         closing,
         interim: &interim,
     };
-    let client = Client { worker: Arc::clone(worker), info: Arc::new(info) };
+    let client = Client { worker: Arc::clone(worker), info: Arc::new(info), interim: interim.clone() };
     h1::serve(stream, input, settings, &client).await
 }
 
@@ -214,13 +182,14 @@ where
 struct Client {
     worker: Arc<Worker>,
     info: Arc<ConnectionInfo>,
+    interim: Interim,
 }
 
 impl h1::Service for Client {
     type Body = ResponseBody;
 
     fn call(&self, head: Box<request::Parts>, body: h1::Body) -> impl Future<Output = Response<ResponseBody>> + Send {
-        handle(Arc::clone(&self.worker.local), Arc::clone(&self.info), head, ClientBody::H1(body))
+        handle(Arc::clone(&self.worker.local), Arc::clone(&self.info), head, ClientBody::H1(body), &self.interim)
     }
 
     fn refuse(&self, refused: h1::Refused) -> Response<ResponseBody> {
@@ -229,79 +198,5 @@ impl h1::Service for Client {
 
     fn leaves(&self) -> bool {
         self.worker.leaving.load(Ordering::Relaxed)
-    }
-}
-
-async fn h2<S>(worker: &Arc<Worker>, closing: &Closing, info: ConnectionInfo, stream: S) -> io::Result<()>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let streams = Streams::new(worker.local.context().clock.now());
-    let idle_timeout = info.idle_timeout;
-    let (served, by, info) = (Arc::clone(&streams), Arc::clone(worker), Arc::new(info));
-    let service = service_fn(move |mut request: Request<Incoming>| {
-        let connects = connect::arrives(&mut request);
-        let busy = Busy::new(&served, &by);
-        // It is large, and would be moved at each step from here into its task.
-        let (head, body) = request.into_parts();
-        let answer = handle(Arc::clone(&by.local), Arc::clone(&info), Box::new(head), ClientBody::H2(body));
-        let answer = Box::pin(answer);
-        async move {
-            let answer = answer.await;
-            let busy = busy.answered();
-            Ok::<_, std::convert::Infallible>(match connects {
-                Some(client) => connect::leaves(answer, client, busy),
-                None => answer.map(|body| Sent::new(body, Some(busy))),
-            })
-        }
-    });
-    let executor = Impatient { timer: worker.local.timer.clone(), limit: idle_timeout };
-    let connection = http2::Builder::new(executor)
-        .timer(TokioTimer::new())
-        .max_concurrent_streams(MAX_STREAMS)
-        .max_local_error_reset_streams(MAX_ERROR_RESETS)
-        .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
-        .max_header_list_size(MAX_HEAD as u32)
-        .initial_stream_window_size(WINDOWS.0)
-        .initial_connection_window_size(WINDOWS.1)
-        .keep_alive_interval(PING)
-        .keep_alive_timeout(PING)
-        .max_send_buf_size(SEND_BUFFER)
-        .enable_connect_protocol()
-        .serve_connection(TokioIo::new(Guard::new(stream, Arc::clone(&worker.stats))), service);
-    let mut connection = pin!(connection);
-    let mut idled = false;
-    tokio::select! {
-        biased;
-        ended = connection.as_mut() => return ended.map_err(io::Error::other),
-        () = streams.abused.cancelled() => return flooded(worker),
-        () = closing.closed() => {}
-        () = idle(worker, &streams, idle_timeout) => idled = true,
-    }
-    connection.as_mut().graceful_shutdown();
-    tokio::select! {
-        ended = connection => ended.map_err(io::Error::other),
-        () = streams.abused.cancelled() => flooded(worker),
-        // All answers were given; a client that does not take the last of them has had its time.
-        () = worker.local.timer.after(idle_timeout), if idled => Ok(()),
-    }
-}
-
-pub(super) fn flooded(worker: &Worker) -> io::Result<()> {
-    count(&worker.stats.floods);
-    Err(io::Error::other("too many requests broke off before they were answered"))
-}
-
-/// Ends once a connection has had no stream for as long as a connection may be idle.
-pub(super) async fn idle(worker: &Worker, streams: &Streams, timeout: Duration) {
-    let limit = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
-    loop {
-        let since = worker.local.context().clock.now().saturating_sub(streams.last.load(Ordering::Relaxed));
-        let unused = streams.open.load(Ordering::Relaxed) == 0;
-        if unused && since >= limit {
-            return;
-        }
-        let rest = if unused { limit - since } else { limit };
-        worker.local.timer.at(Instant::now() + Duration::from_nanos(rest)).await;
     }
 }

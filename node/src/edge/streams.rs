@@ -1,22 +1,20 @@
-//! The streams of one HTTP/2 connection: how many are in use, which of them stand still, and how
-//! many were asked for in vain.
+//! The streams of one connection of HTTP/2 or HTTP/3: how many are in use, and how many were asked for in vain.
 
-use std::future::Future;
-use std::pin::Pin;
+use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::task::{Context, Poll};
-use std::time::Duration;
+use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use http_body::{Body, Frame, SizeHint};
-use hyper::rt::Executor;
 use tokio_util::sync::CancellationToken;
 
+use super::stats::count;
 use super::worker::Worker;
-use crate::proxy::ResponseBody;
-use crate::timer::{CoarseTimer, Deadline};
-use crate::tunnel::BodyError;
+
+/// Streams at the same time on a connection.
+pub(super) const MAX_STREAMS: u32 = 100;
+
+/// Windows, in bytes: of a stream, of a connection.
+pub(super) const WINDOWS: (u32, u32) = (64 * 1024, 1024 * 1024);
 
 /// Requests that may break off before they were answered, beyond those that were. Who is reset by
 /// an error of its own making (MadeYouReset, CVE-2025-8671) has its request dropped as well, so that
@@ -86,116 +84,22 @@ impl Drop for Busy {
     }
 }
 
-tokio::task_local! {
-    /// The stream whose task this is.
-    static STREAM: Arc<Flow>;
+/// Counts a connection that is [`Streams::abused`]; how it ends.
+pub(super) fn flooded(worker: &Worker) -> io::Result<()> {
+    count(&worker.stats.floods);
+    Err(io::Error::other("too many requests broke off before they were answered"))
 }
 
-/// How a stream's answer flows.
-#[derive(Default)]
-struct Flow {
-    /// What was given to the codec was not taken yet: it waits for the client.
-    waits: AtomicBool,
-    /// Pieces that were asked for.
-    asked: AtomicUsize,
-}
-
-/// An answer's body on its way into the codec.
-pub struct Sent {
-    body: ResponseBody,
-    flow: Option<Arc<Flow>>,
-    _busy: Option<Busy>,
-}
-
-impl Sent {
-    /// A body; the stream is in use until its end.
-    pub fn new(body: ResponseBody, busy: Option<Busy>) -> Self {
-        let flow = STREAM.try_with(Arc::clone).ok();
-        if let Some(flow) = &flow {
-            // The codec asks for the first piece once the client takes it.
-            flow.waits.store(true, Ordering::Relaxed);
+/// Ends once a connection has had no stream for as long as a connection may be idle.
+pub(super) async fn idle(worker: &Worker, streams: &Streams, timeout: Duration) {
+    let limit = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
+    loop {
+        let since = worker.local.context().clock.now().saturating_sub(streams.last.load(Ordering::Relaxed));
+        let unused = streams.open.load(Ordering::Relaxed) == 0;
+        if unused && since >= limit {
+            return;
         }
-        Sent { body, flow, _busy: busy }
-    }
-}
-
-impl Body for Sent {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let polled = Pin::new(&mut self.body).poll_frame(cx);
-        if let Some(flow) = &self.flow {
-            flow.asked.fetch_add(1, Ordering::Relaxed);
-            flow.waits.store(polled.is_ready(), Ordering::Relaxed);
-        }
-        polled
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
-
-/// Spawns the tasks of a connection. One whose client takes nothing of its answer for `limit` ends,
-/// which resets its stream and frees what it holds.
-#[derive(Clone)]
-pub struct Impatient {
-    /// The thread's timers.
-    pub timer: CoarseTimer,
-    /// How long a client may take nothing.
-    pub limit: Duration,
-}
-
-impl<F> Executor<F> for Impatient
-where
-    F: Future + Send + 'static,
-    F::Output: Send,
-{
-    fn execute(&self, task: F) {
-        let flow = Arc::<Flow>::default();
-        let watched = Watched {
-            task: Box::pin(task),
-            flow: Arc::clone(&flow),
-            asked: 0,
-            deadline: None,
-            timer: self.timer.clone(),
-            limit: self.limit,
-        };
-        tokio::spawn(STREAM.scope(flow, watched));
-    }
-}
-
-struct Watched<F> {
-    task: Pin<Box<F>>,
-    flow: Arc<Flow>,
-    asked: usize,
-    deadline: Option<Deadline>,
-    timer: CoarseTimer,
-    limit: Duration,
-}
-
-impl<F: Future> Future for Watched<F> {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = &mut *self;
-        if this.task.as_mut().poll(cx).is_ready() {
-            return Poll::Ready(());
-        }
-        if !this.flow.waits.load(Ordering::Relaxed) {
-            return Poll::Pending;
-        }
-        let asked = this.flow.asked.load(Ordering::Relaxed);
-        let deadline = this.deadline.get_or_insert_with(|| this.timer.after(this.limit));
-        if this.asked != asked {
-            this.asked = asked;
-            deadline.push(this.limit);
-        }
-        Pin::new(deadline).poll(cx)
+        let rest = if unused { limit - since } else { limit };
+        worker.local.timer.at(Instant::now() + Duration::from_nanos(rest)).await;
     }
 }

@@ -20,15 +20,13 @@ use super::out::Out;
 use super::prefixed::Prefixed;
 use super::spare;
 use super::{BodyError, Interim, MAX_HEAD, Upgraded};
+use crate::relay::MAX_INTERIM_READ;
 
 /// Bytes of a read: the head and the body of most answers.
 const READ: usize = 16 * 1024;
 
 /// Bytes of a read once an answer has proved to be long.
 const READ_LONG: usize = 64 * 1024;
-
-/// Interim responses before an answer; a pod that sends more is broken.
-const MAX_SKIPPED: usize = 64;
 
 /// A connection that no request uses.
 #[derive(Debug)]
@@ -146,7 +144,7 @@ where
                     return Poll::Ready(Ok(parts));
                 }
                 self.skipped += 1;
-                if self.skipped > MAX_SKIPPED {
+                if self.skipped > MAX_INTERIM_READ {
                     return Poll::Ready(Err("too many interim responses".into()));
                 }
                 if let Some(interim) = interim {

@@ -3,18 +3,31 @@
 use std::cell::RefCell;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use http::HeaderValue;
+
 thread_local! {
-    static LAST: RefCell<(u64, String)> = const { RefCell::new((0, String::new())) };
+    static LAST: RefCell<(u64, HeaderValue)> = const { RefCell::new((0, HeaderValue::from_static(""))) };
 }
 
 /// Appends the date of now.
 pub(super) fn append(into: &mut Vec<u8>) {
+    with(|date| into.extend_from_slice(date.as_bytes()));
+}
+
+/// The date of now.
+pub fn date() -> HeaderValue {
+    with(HeaderValue::clone)
+}
+
+fn with<T>(read: impl FnOnce(&HeaderValue) -> T) -> T {
     let now = SystemTime::now();
     let second = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    LAST.with_borrow_mut(|(last, text)| {
-        if *last != second {
-            (*last, *text) = (second, httpdate::fmt_http_date(now));
+    LAST.with_borrow_mut(|last| {
+        if last.0 != second
+            && let Ok(date) = httpdate::fmt_http_date(now).try_into()
+        {
+            *last = (second, date);
         }
-        into.extend_from_slice(text.as_bytes());
-    });
+        read(&last.1)
+    })
 }

@@ -32,6 +32,7 @@ mod tests;
 pub use body::{AnswerBody, Body};
 pub use client::{Connection, Incoming, SendFailure};
 pub use closing::Closing;
+pub use date::date;
 pub use prefixed::Prefixed;
 pub use refused::Refused;
 pub use serve::{Service, Settings, serve};

@@ -5,12 +5,10 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 
 use super::grpc::Decoded;
-use super::poll_h2;
-use crate::h1;
 use crate::tunnel::{self, BodyError};
+use crate::{h1, http2};
 
 /// The body of a client's request.
 #[derive(Debug)]
@@ -18,7 +16,7 @@ pub enum ClientBody {
     /// Over HTTP/1.
     H1(h1::Body),
     /// Over HTTP/2.
-    H2(Incoming),
+    H2(http2::Received),
     /// Over what else there is.
     Other(tunnel::Body),
     /// Of a browser that speaks gRPC-Web in base64.
@@ -32,7 +30,7 @@ impl Body for ClientBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self {
             ClientBody::H1(body) => Pin::new(body).poll_frame(cx),
-            ClientBody::H2(body) => poll_h2(body, cx),
+            ClientBody::H2(body) => Pin::new(body).poll_frame(cx),
             ClientBody::Other(body) => Pin::new(body).poll_frame(cx),
             ClientBody::Text(body) => body.poll_frame(cx),
         }

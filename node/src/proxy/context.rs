@@ -27,7 +27,6 @@ use super::remote::Remote;
 use super::secure::UpstreamTls;
 use super::spans::Spans;
 use super::view::View;
-use crate::h1::Interim;
 use crate::identity::{ClientCertificate, KeyStore, NodeName};
 use crate::timer::CoarseTimer;
 use crate::tunnel::Speaker;
@@ -118,8 +117,6 @@ pub struct ConnectionInfo {
     pub idle_timeout: Duration,
     /// Its requests are written to the access log, where there is one.
     pub logged: bool,
-    /// Where interim responses of a backend are put, if the client can be sent any.
-    pub interim: Option<Interim>,
     /// Where else the client may ask, for `Alt-Svc`.
     pub alternative: Option<HeaderValue>,
     /// What policies have said to it.

@@ -28,9 +28,10 @@ use super::tee::{Copy, Watched};
 use super::upgrade;
 use super::view::View;
 use crate::h1;
+use crate::relay::Interim;
 use crate::tunnel::Replay;
 
-/// Answers a request of a client.
+/// Answers a request of a client. A backend's interim responses are put into `interim`.
 ///
 /// Dropping the future drops whatever was asked of a backend: the client has left.
 pub async fn handle(
@@ -38,10 +39,11 @@ pub async fn handle(
     connection: Arc<ConnectionInfo>,
     parts: Box<request::Parts>,
     body: ClientBody,
+    interim: &Interim,
 ) -> Response<ResponseBody> {
     let call = grpc::Call::of(&parts.headers);
     let alternative = connection.alternative.clone();
-    let mut response = answer(local, connection, parts, body).await;
+    let mut response = answer(local, connection, parts, body, interim).await;
     if let Some(alternative) = alternative {
         response.headers_mut().insert(header::ALT_SVC, alternative);
     }
@@ -56,6 +58,7 @@ async fn answer(
     connection: Arc<ConnectionInfo>,
     mut parts: Box<request::Parts>,
     body: ClientBody,
+    interim: &Interim,
 ) -> Response<ResponseBody> {
     let context = local.context();
     let view = local.view();
@@ -89,7 +92,7 @@ async fn answer(
     if matched.route.kind == Kind::Ingress {
         connection.tell_address(&mut parts.headers);
     }
-    let served = Served { local: &local, connection: &connection, view: &view, matched, rpc, canonical };
+    let served = Served { local: &local, connection: &connection, view: &view, interim, matched, rpc, canonical };
     let mut response = match served.matched.action.guarded {
         false => served.answer(&mut parts, body, exchange).await,
         // Seldom, so that it has no place in every request's future.
@@ -110,6 +113,7 @@ pub(super) struct Served<'a> {
     pub(super) local: &'a Arc<Local>,
     pub(super) connection: &'a Arc<ConnectionInfo>,
     pub(super) view: &'a Arc<View>,
+    interim: &'a Interim,
     pub(super) matched: Matched<'a>,
     /// Its pods speak HTTP/2, whatever their port says.
     rpc: bool,
@@ -186,7 +190,7 @@ impl Served<'_> {
             sender: Sender {
                 local: self.local,
                 connection: self.connection,
-                interim: self.connection.interim.as_ref(),
+                interim: Some(self.interim),
                 table: &self.view.table,
                 asked: &self.canonical.path,
                 app,

@@ -60,16 +60,12 @@ pub use source::{PodSource, Source};
 pub use spans::Spans;
 pub use upgrade::WEBSOCKET;
 
-use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::Poll;
 
 use bytes::Bytes;
-use http_body::{Body as _, Frame};
-use hyper::body::Incoming;
+use http_body::Frame;
 use meshgate_core::sanitize;
-
-use crate::tunnel::BodyError;
 
 /// What was read of a body, without the trailers that may only stand in a head.
 fn clean<E>(polled: Poll<Option<Result<Frame<Bytes>, E>>>) -> Poll<Option<Result<Frame<Bytes>, E>>> {
@@ -79,17 +75,6 @@ fn clean<E>(polled: Poll<Option<Result<Frame<Bytes>, E>>>) -> Poll<Option<Result
         }
         frame
     })
-}
-
-/// The next piece of a body over HTTP/2. hyper takes a stream that was reset with NO_ERROR for one
-/// that has ended; what is cut off must not look whole.
-fn poll_h2(incoming: &mut Incoming, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-    match Pin::new(&mut *incoming).poll_frame(cx) {
-        Poll::Ready(None) if !incoming.is_end_stream() => {
-            Poll::Ready(Some(Err(h2::Error::from(h2::Reason::CANCEL).into())))
-        }
-        polled => polled.map_err(Into::into),
-    }
 }
 
 /// Locks; what a panicked thread left behind is used as it is.

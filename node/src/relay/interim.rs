@@ -9,9 +9,8 @@ use meshgate_core::sanitize;
 
 use super::MAX_INTERIM;
 
-/// The place for the interim responses of the request that a connection serves. Whoever waits for
-/// its answer puts them in, from the task of the client's connection; the connection writes them.
-/// Clones are the same place.
+/// The place for the interim responses of a request. Whoever waits for its answer puts them in, from the task that
+/// writes them to the client, which so needs no waking. Clones are the same place.
 #[derive(Clone, Debug, Default)]
 pub struct Interim(Arc<Slot>);
 

@@ -15,3 +15,6 @@ pub use wire::Wire;
 
 /// Interim responses of one request that are passed on.
 pub const MAX_INTERIM: usize = 16;
+
+/// Interim responses before an answer; a pod that sends more is broken.
+pub const MAX_INTERIM_READ: usize = 64;

@@ -27,6 +27,7 @@ use super::{
 use crate::identity::NodeName;
 use crate::relay::{Interim, MAX_INTERIM, Upgraded};
 use crate::timer::within;
+use crate::turn;
 
 /// How long a request waits for a connection to be dialled.
 pub(super) const CONNECT_LIMIT: Duration = Duration::from_millis(1500);
@@ -81,6 +82,10 @@ impl Tunnel {
             Box::pin(switched(reader, slot, upload.writer, interim.as_ref())).await
         } else {
             let upload = upload.spawn(body);
+            if upload.is_some() {
+                // It asks for the body first: behind an answer's head it is too late for a 100.
+                turn::wait().await;
+            }
             respond(reader, slot, upload, interim.as_ref()).await
         };
         responded.map_err(|error| match error {

@@ -105,3 +105,30 @@ async fn a_pod_that_forbids_extended_connect_is_a_502_with_a_reason() {
         way.end().await;
     }
 }
+
+#[tokio::test]
+async fn a_websocket_that_breaks_does_not_look_ended() {
+    let pod = Pod::start().await;
+    for (round, way) in Way::all(pod.address, AppProtocol::H2c).await.into_iter().enumerate() {
+        let (mut response, mut stream) = open(way.address, "/reset", "websocket").await;
+        assert_eq!(exactly(response.body_mut(), 4).await, b"some");
+        send(&mut stream, "x".into(), false).await;
+        let end = next(response.body_mut()).await;
+        assert!(matches!(&end, Some(Err(error)) if error.is_reset()), "{}: {end:?}", way.name);
+        let (_response, mut stream) = open(way.address, "/", "websocket").await;
+        stream.send_reset(h2::Reason::CANCEL);
+        until("the pod hears of it", || pod.resets.lock().unwrap().len() > round).await;
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn the_last_words_of_a_pod_come_before_its_reset() {
+    let pod = switching().await;
+    let way = Way::direct(pod.address, AppProtocol::Http1).await;
+    let (mut response, mut stream) = open(way.address, "/abort", "websocket").await;
+    send(&mut stream, "x".into(), false).await;
+    assert_eq!(exactly(response.body_mut(), 8).await, b"somelast");
+    assert!(matches!(next(response.body_mut()).await, Some(Err(_))));
+    way.end().await;
+}

@@ -220,3 +220,38 @@ async fn weights_hold_for_calls_of_one_connection() {
     assert!((220..=340).contains(&of_one), "{of_one} of 400");
     way.end().await;
 }
+
+#[tokio::test]
+async fn an_answer_without_trailers_gets_no_status_and_is_not_repeated() {
+    let pod = Pod::start().await;
+    for way in Way::all(pod.address, AppProtocol::H2c).await {
+        let before = pod.asked();
+        let (response, _) = connect(way.address).await.send_request(call("/bare"), true).unwrap();
+        let (head, mut body) = answer(response).await.into_parts();
+        assert_eq!(exactly(&mut body, 3).await, b"bye", "{}", way.name);
+        while let Some(piece) = next(&mut body).await {
+            assert!(piece.unwrap().is_empty());
+        }
+        // Its client makes an error of that, as it would without a proxy.
+        assert!(body.trailers().await.unwrap().is_none() && !head.headers.contains_key("grpc-status"), "{}", way.name);
+        assert_eq!(pod.asked(), before + 1);
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_upload_that_waits_for_the_pods_window_ends_with_its_client() {
+    let pod = Pod::start().await;
+    for (round, way) in Way::all(pod.address, AppProtocol::H2c).await.into_iter().enumerate() {
+        let mut sender = connect(way.address).await;
+        let (response, mut stream) = sender.send_request(call("/deaf"), false).unwrap();
+        let _response = answer(response).await;
+        // More than the pod's window, less than that and the edge's.
+        send(&mut stream, vec![0; 100_000].into(), false).await;
+        // Time to get there: a reset overtakes it.
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        stream.send_reset(Reason::CANCEL);
+        until("the pod hears of it", || pod.resets.lock().unwrap().len() > round).await;
+        way.end().await;
+    }
+}

@@ -87,6 +87,9 @@ impl Pod {
                     count.fetch_add(1, Ordering::Relaxed);
                     streams.spawn(serve(request, respond, Arc::clone(&told)));
                 }
+                drop(connection);
+                // They may not have seen yet what came last.
+                while streams.join_next().await.is_some() {}
             }
         });
         let serving = serving.await;
@@ -103,7 +106,8 @@ impl Pod {
 const TYPE: HeaderName = HeaderName::from_static("x-type");
 
 /// Echoes; `/only` is trailers only, `/meta` 8 KiB of metadata, `/reset` breaks off, `/hang` waits
-/// until the client breaks off. The answer says which `te` came.
+/// until the client breaks off, `/hints?2` begins with two 103, `/bare` ends without trailers.
+/// `/deaf` answers and reads nothing. The answer says which `te` came.
 async fn serve(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, told: Arc<Mutex<Vec<Reason>>>) {
     let (parts, mut body) = request.into_parts();
     let te = parts.headers.get_all("te").iter().map(|te| te.to_str().unwrap()).collect::<Vec<_>>().join("|");
@@ -121,6 +125,12 @@ async fn serve(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, t
             let large = HeaderValue::from_str(&"m".repeat(8 * 1024)).unwrap();
             response.headers_mut().insert("x-large_one", large);
         }
+        "/hints" => {
+            for number in 0..parts.uri.query().unwrap().parse::<u8>().unwrap() {
+                let hint = Response::builder().status(103).header("link", format!("</{number}>"));
+                let _ = respond.send_informational(hint.header("x-meshgate-node", "pod").body(()).unwrap());
+            }
+        }
         "/hang" => {
             let reason = std::future::poll_fn(|cx| respond.poll_reset(cx)).await;
             told.lock().unwrap().extend(reason.ok());
@@ -129,6 +139,10 @@ async fn serve(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, t
         _ => {}
     }
     let mut stream = respond.send_response(response, false).unwrap();
+    if parts.uri.path() == "/deaf" {
+        let reason = std::future::poll_fn(|cx| stream.poll_reset(cx)).await;
+        return told.lock().unwrap().extend(reason.ok());
+    }
     if parts.uri.path() == "/reset" {
         send(&mut stream, Bytes::from_static(b"some"), false).await;
         // A reset overtakes what was not sent yet.
@@ -145,7 +159,7 @@ async fn serve(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, t
             Err(error) => return told.lock().unwrap().extend(error.reason()),
         }
     }
-    if parts.method == Method::CONNECT {
+    if parts.method == Method::CONNECT || parts.uri.path() == "/bare" {
         return send(&mut stream, Bytes::from_static(b"bye"), true).await;
     }
     let mut trailers = HeaderMap::new();

@@ -17,6 +17,7 @@ use rustls_pki_types::CertificateDer;
 
 use crate::backend::Backend;
 use crate::client::{Answer, Client, PATIENCE, until};
+use crate::interim::Hinting;
 use crate::log::{Log, lines};
 use crate::mesh::Options;
 use crate::shaky::{Act, Shaky};
@@ -219,5 +220,19 @@ async fn idle_connections_end_and_give_their_places_back() {
     assert_eq!(mesh.stats.active.load(Ordering::Relaxed), 1);
     tokio::time::timeout(Duration::from_secs(20), client.connection.closed()).await.expect("it stays open");
     until("it is counted no more", || mesh.stats.active.load(Ordering::Relaxed) == 0).await;
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn hints_come_before_the_answer() {
+    let (a, pod) = (Backend::start("a").await, Hinting::start(1).await);
+    let (mut mesh, address, _) = two_hosts(options(EdgeConfig::default()), &a).await;
+    mesh.resources.endpoints("a", &[(pod.address, None)]);
+    mesh.apply().await;
+    let mut client = H3::connect(address, "a.example").await.unwrap();
+    let mut stream = client.begin(Method::GET, "https://a.example/").await;
+    stream.finish().await.unwrap();
+    assert_eq!(stream.recv_response().await.unwrap().status(), 103);
+    assert_eq!(read(&mut stream).await.unwrap().text(), "ok");
     mesh.stop().await;
 }

@@ -3,26 +3,30 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use h2::client::ResponseFuture;
+use http::{Request, Response};
 use meshgate_core::snapshot::AppProtocol;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
-use crate::backend::Backend;
-use crate::client::{Client, PATIENCE, raw, read_to_end};
+use crate::backend::{Backend, Speaks};
+use crate::client::{PATIENCE, raw, read_to_end};
+use crate::grpc::answer;
+use crate::h2c::{Pod, connect, exactly, send};
 use crate::serving::{Serving, serving};
 use crate::upgrade::read_head;
 use crate::ways::Way;
 
 /// A pod that says hints before it answers; the answer to `/wait` waits to be asked for.
-struct Hinting {
-    address: SocketAddr,
+pub struct Hinting {
+    pub address: SocketAddr,
     answers: Arc<Notify>,
     _serving: Serving,
 }
 
 impl Hinting {
-    async fn start(hints: usize) -> Hinting {
+    pub async fn start(hints: usize) -> Hinting {
         let answers = Arc::new(Notify::new());
         let asked = Arc::clone(&answers);
         let serving = serving(move |mut stream| {
@@ -66,7 +70,6 @@ async fn hints_reach_the_client_in_order_and_before_the_answer() {
         let statuses: Vec<&str> = statuses.iter().map(|line| &line[..3]).collect();
         assert_eq!(statuses, ["103", "103", "200"], "{}: {all}", way.name);
         // Whom none can be sent gets the answer.
-        assert_eq!(Client::h2(way.address).await.get("http://s/").await.text(), "ok", "{}", way.name);
         let old = raw(way.address, b"GET / HTTP/1.0\r\nHost: s\r\n\r\n").await;
         assert!(old.starts_with("HTTP/1.1 200 "), "{}: {old}", way.name);
         way.end().await;
@@ -109,5 +112,75 @@ async fn a_client_that_waits_is_told_to_go_on_once_the_body_has_a_taker() {
         let mut rest = Vec::new();
         tokio::time::timeout(PATIENCE, stream.read_to_end(&mut rest)).await.expect("it waits for the body").unwrap();
         way.end().await;
+    }
+}
+
+/// The next interim response over HTTP/2; `None` where the final one is next.
+async fn early(response: &mut ResponseFuture) -> Option<Response<()>> {
+    let next = std::future::poll_fn(|cx| response.poll_informational(cx));
+    tokio::time::timeout(PATIENCE, next).await.expect("nothing comes").transpose().unwrap()
+}
+
+#[tokio::test]
+async fn each_request_over_http2_gets_its_own_hints_before_its_answer() {
+    let pod = Hinting::start(2).await;
+    for way in Way::all(pod.address, AppProtocol::Http1).await {
+        let mut sender = connect(way.address).await;
+        let mut responses = ["http://s/wait", "http://s/"]
+            .map(|url| sender.send_request(Request::get(url).body(()).unwrap(), true).unwrap().0);
+        for response in &mut responses {
+            for link in ["</0>", "</1>"] {
+                let hint = early(response).await.expect(way.name);
+                assert!(
+                    hint.status() == 103 && hint.headers()["link"] == link && hint.headers().len() == 1,
+                    "{hint:?}"
+                );
+            }
+        }
+        pod.answers.notify_one();
+        for mut response in responses {
+            assert!(early(&mut response).await.is_none(), "{}", way.name);
+            assert_eq!(exactly(answer(response).await.body_mut(), 2).await, b"ok", "{}", way.name);
+        }
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn hints_of_a_pod_that_speaks_http2_pass_within_the_same_bounds() {
+    let pod = Pod::start().await;
+    for way in Way::all(pod.address, AppProtocol::H2c).await {
+        for (sent, passed, status) in [(2, 2, 200), (40, 16, 200), (100, 16, 502)] {
+            let request = format!("POST /hints?{sent} HTTP/1.1\r\nHost: s\r\nConnection: close\r\n\r\n");
+            let all = raw(way.address, request.as_bytes()).await;
+            assert!(all.starts_with("HTTP/1.1 103 Early Hints\r\nlink: </0>\r\n\r\n"), "{}: {all}", way.name);
+            assert_eq!(all.matches("HTTP/1.1 103 ").count(), passed, "{}: {all}", way.name);
+            assert!(all.contains(&format!("HTTP/1.1 {status} ")), "{}: {all}", way.name);
+        }
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_client_of_http2_that_waits_is_told_to_go_on_too() {
+    let expects = || Request::post("http://s/echo").header("expect", "100-continue").body(()).unwrap();
+    let pods = [
+        (Backend::start("a").await, AppProtocol::Http1),
+        (Backend::speaking("a", Speaks::H2c).await, AppProtocol::H2c),
+    ];
+    for (pod, app) in pods {
+        for mut way in Way::all(pod.address, app).await {
+            let mut sender = connect(way.address).await;
+            let (mut response, mut stream) = sender.send_request(expects(), false).unwrap();
+            assert_eq!(early(&mut response).await.expect(way.name).status(), 100);
+            send(&mut stream, "hello".into(), true).await;
+            assert_eq!(exactly(answer(response).await.body_mut(), 5).await, b"hello", "{}", way.name);
+            way.mesh.resources.endpoints("a", &[]);
+            way.mesh.apply().await;
+            let (mut response, _stream) = sender.send_request(expects(), false).unwrap();
+            assert!(early(&mut response).await.is_none(), "{}: nobody takes the body", way.name);
+            assert_eq!(answer(response).await.status(), 503);
+            way.end().await;
+        }
     }
 }

@@ -46,12 +46,17 @@ async fn serve(mut stream: TcpStream) {
         "/plain" => format!("HTTP/1.1 200 OK\r\nContent-Length: 2\r\nX-Saw: {upgrade}\r\n\r\nok"),
         "/first" => switch(&upgrade) + "first",
         "/unasked" => switch("x"),
-        "/cut" => switch(&upgrade) + "some",
+        "/cut" | "/abort" => switch(&upgrade) + "some",
         _ => switch(&upgrade),
     };
     stream.write_all(answer.as_bytes()).await.unwrap();
     match path {
         "/plain" | "/cut" => {}
+        "/abort" => {
+            stream.read_u8().await.unwrap();
+            stream.write_all(b"last").await.unwrap();
+            stream.set_zero_linger().unwrap();
+        }
         "/first" => {
             stream.shutdown().await.unwrap();
             let mut all = Vec::new();

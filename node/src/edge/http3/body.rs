@@ -3,14 +3,14 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use h3::error::Code;
 use h3::server::RequestStream;
-use http::header::{CONNECTION, CONTENT_LENGTH, DATE, TRANSFER_ENCODING, UPGRADE};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::header::CONTENT_LENGTH;
+use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
@@ -128,20 +128,22 @@ impl Answer {
         Answer { stream, bare: *method == Method::HEAD, patience, whole: false }
     }
 
-    /// Writes all of it.
+    /// Writes a head.
+    ///
+    /// # Errors
+    /// The client takes no more.
+    pub async fn head(&mut self, head: Response<()>) -> Result<(), Failure> {
+        Ok(timeout(self.patience, self.stream.send_response(head)).await??)
+    }
+
+    /// Writes all of the final response.
     ///
     /// # Errors
     /// The client takes no more, or the backend broke off.
     pub async fn write(&mut self, response: Response<ResponseBody>) -> Result<(), Failure> {
-        let (mut parts, mut body) = response.into_parts();
-        for name in [CONNECTION, TRANSFER_ENCODING, UPGRADE] {
-            parts.headers.remove(name);
-        }
-        if let Ok(now) = HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now())) {
-            parts.headers.entry(DATE).or_insert(now);
-        }
+        let (parts, mut body) = response.into_parts();
         let bare = self.bare || matches!(parts.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
-        timeout(self.patience, self.stream.send_response(Response::from_parts(parts, ()))).await??;
+        self.head(Response::from_parts(parts, ())).await?;
         while !bare && let Some(frame) = body.frame().await {
             match frame?.into_data() {
                 Ok(data) => timeout(self.patience, self.stream.send_data(data)).await??,

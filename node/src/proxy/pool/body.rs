@@ -7,11 +7,11 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 
 use super::{Place, Pool};
 use crate::h1;
-use crate::proxy::{clean, poll_h2};
+use crate::http2::Received;
+use crate::proxy::clean;
 use crate::relay::Wire;
 use crate::tunnel::{self, Attempt, BodyError};
 
@@ -23,21 +23,6 @@ pub enum RequestBody {
     Attempt(Attempt),
     /// Of another peer.
     Other(tunnel::Body),
-}
-
-/// The client broke off. A pod that speaks HTTP/2 is told so, whatever the client speaks and the way
-/// that the request came: the codec takes the reason from the source.
-#[derive(Debug, thiserror::Error)]
-#[error("{why}")]
-struct Cancelled {
-    why: BodyError,
-    source: h2::Error,
-}
-
-impl Cancelled {
-    fn of(why: BodyError) -> BodyError {
-        Cancelled { why, source: h2::Reason::CANCEL.into() }.into()
-    }
 }
 
 impl From<Attempt> for RequestBody {
@@ -53,8 +38,8 @@ impl Body for RequestBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self {
             RequestBody::Empty => Poll::Ready(None),
-            RequestBody::Attempt(body) => clean(Pin::new(body).poll_frame(cx)).map_err(Cancelled::of),
-            RequestBody::Other(body) => clean(Pin::new(body).poll_frame(cx)).map_err(Cancelled::of),
+            RequestBody::Attempt(body) => clean(Pin::new(body).poll_frame(cx)),
+            RequestBody::Other(body) => clean(Pin::new(body).poll_frame(cx)),
         }
     }
 
@@ -100,7 +85,7 @@ enum Inner {
     Whole(Bytes),
     H1(Box<Pieces>),
     H2 {
-        incoming: Incoming,
+        incoming: Received,
         stream: Option<Stream>,
     },
 }
@@ -132,9 +117,8 @@ impl PooledBody {
         PooledBody(Inner::H1(Box::new(pieces)))
     }
 
-    /// `whole`: the head has said all. hyper may not tell: a pod that has answered before the request's end
-    /// resets the stream behind its answer (RFC 9113 8.1).
-    pub(super) fn h2(incoming: Incoming, stream: Stream, whole: bool) -> Self {
+    /// `whole`: the head has said all. Whatever follows it is not read.
+    pub(super) fn h2(incoming: Received, stream: Stream, whole: bool) -> Self {
         if whole {
             return PooledBody::none();
         }
@@ -177,7 +161,7 @@ impl Body for PooledBody {
             Inner::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
             Inner::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
             Inner::H1(pieces) => Pin::new(&mut pieces.incoming).poll_frame(cx),
-            Inner::H2 { incoming, .. } => poll_h2(incoming, cx),
+            Inner::H2 { incoming, .. } => Pin::new(incoming).poll_frame(cx),
         };
         match &polled {
             Poll::Ready(None | Some(Err(_))) => self.ended(),

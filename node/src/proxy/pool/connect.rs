@@ -5,20 +5,21 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use hyper::client::conn::http2 as h2;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use bytes::Bytes;
+use h2::client::SendRequest;
 use meshgate_core::snapshot::AppProtocol;
 use rustls::ClientConfig;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 
-use super::{H1, H2_STREAMS, RequestBody, Target};
+use super::{H1, H2_STREAMS, Target};
 use crate::h1::Connection;
+use crate::http2::{Client, lost};
 use crate::proxy::secure::Secure;
 use crate::relay::{Abrupt, Wire};
 
@@ -39,75 +40,74 @@ const MAX_HEAD: usize = 64 * 1024;
 const STREAM_WINDOW: u32 = 128 * 1024;
 const CONNECTION_WINDOW: u32 = STREAM_WINDOW * H2_STREAMS as u32;
 
-/// How often an HTTP/2 connection is asked whether it is alive.
-const PING: Duration = Duration::from_secs(10);
+/// How long an HTTP/2 connection may be silent before TCP asks whether its other end is there, and how long that may take
+/// to answer.
+const PROBE: Duration = Duration::from_secs(10);
+
+/// How often the pod's process is asked, too. Servers of gRPC close a connection that gets more than one PING in five
+/// minutes while they have nothing to say (gRFC A8).
+const PING: Duration = Duration::from_secs(6 * 60);
 
 /// A new HTTP/1 connection.
 pub(super) async fn http1(target: &Target, source: Option<IpAddr>) -> io::Result<H1> {
     Ok(Connection::new(reach(target, source).await?))
 }
 
-/// A new HTTP/2 connection, by prior knowledge, with the number of streams that the pod allows on it.
-pub(super) async fn http2(target: &Target, source: Option<IpAddr>) -> io::Result<(H2Sender, Arc<AtomicUsize>)> {
+/// A new HTTP/2 connection, by prior knowledge.
+pub(super) async fn http2(target: &Target, source: Option<IpAddr>) -> io::Result<Client> {
     let (sender, connection) = shake_hands(target, source).await?;
-    Ok((sender, drive(target.address, connection)))
+    Ok(drive(target.address, sender, connection))
 }
 
 /// A new HTTP/2 connection to a pod that allows extended CONNECT. `None`: it does not say so in time.
-pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io::Result<Option<H2Sender>> {
+pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io::Result<Option<Client>> {
     let (sender, mut connection) = shake_hands(target, source).await?;
     let settled = poll_fn(|cx| {
         let ended = Pin::new(&mut connection).poll(cx).is_ready();
-        let allows = connection.is_extended_connect_protocol_enabled();
+        let allows = sender.is_extended_connect_protocol_enabled();
         if ended || allows { Poll::Ready(allows && !ended) } else { Poll::Pending }
     });
-    if !tokio::time::timeout(SETTINGS, settled).await.unwrap_or(false) {
-        return Ok(None);
-    }
-    drive(target.address, connection);
-    Ok(Some(sender))
+    let allows = tokio::time::timeout(SETTINGS, settled).await.unwrap_or(false);
+    Ok(allows.then(|| drive(target.address, sender, connection)))
 }
 
-/// What requests are sent by.
-type H2Sender = h2::SendRequest<RequestBody>;
-
 /// What must be polled.
-type H2Connection = h2::Connection<TokioIo<Wire>, RequestBody, TokioExecutor>;
+type H2Connection = h2::client::Connection<Wire>;
 
-async fn shake_hands(target: &Target, source: Option<IpAddr>) -> io::Result<(H2Sender, H2Connection)> {
+async fn shake_hands(target: &Target, source: Option<IpAddr>) -> io::Result<(SendRequest<Bytes>, H2Connection)> {
     let stream = reach(target, source).await?;
-    h2::Builder::new(TokioExecutor::new())
-        .timer(TokioTimer::new())
-        .initial_stream_window_size(STREAM_WINDOW)
+    h2::client::Builder::new()
+        .initial_max_send_streams(H2_STREAMS)
+        .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(MAX_HEAD as u32)
-        .keep_alive_interval(PING)
-        .keep_alive_timeout(PING)
-        .handshake(TokioIo::new(stream))
+        .enable_push(false)
+        .handshake(stream)
         .await
         .map_err(io::Error::other)
 }
 
-/// Keeps a connection going. Returns how many streams the pod allows, as it says so last.
-fn drive(address: SocketAddr, mut connection: H2Connection) -> Arc<AtomicUsize> {
-    let allows = Arc::new(AtomicUsize::new(connection.current_max_send_streams()));
-    let told = Arc::clone(&allows);
+/// Keeps a connection going until nobody has a client or a stream of it.
+fn drive(address: SocketAddr, sender: SendRequest<Bytes>, mut connection: H2Connection) -> Client {
+    let lost = lost(connection.ping_pong(), PING, PROBE);
     tokio::spawn(async move {
-        let ended = poll_fn(|cx| {
-            let polled = Pin::new(&mut connection).poll(cx);
-            told.store(connection.current_max_send_streams(), Ordering::Relaxed);
-            polled
-        });
-        if let Err(error) = ended.await {
-            tracing::trace!(%address, %error, "upstream connection ended");
+        tokio::select! {
+            biased;
+            ended = connection => tracing::trace!(%address, ?ended, "upstream connection ended"),
+            () = lost => tracing::debug!(%address, "a pod does not answer a PING"),
         }
     });
-    allows
+    Client::new(sender)
 }
 
 /// A stream to speak on: the pod's own, or TLS on it.
 async fn reach(target: &Target, source: Option<IpAddr>) -> io::Result<Wire> {
     let stream = introduced(target, source).await?;
+    if target.app == AppProtocol::H2c {
+        let socket = SockRef::from(&stream);
+        socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE).with_interval(PROBE / 4))?;
+        socket.set_tcp_user_timeout(Some(2 * PROBE))?;
+    }
     let Some(tls) = &target.tls else { return Ok(Wire::Plain(stream)) };
     let config = match target.app {
         AppProtocol::Http1 => &tls.http1,

@@ -6,11 +6,11 @@ use std::sync::atomic::AtomicUsize;
 
 use http::uri::{Authority, Parts as UriParts, PathAndQuery, Scheme};
 use http::{Request, Response, Uri, Version, header, request};
-use hyper::client::conn::http2;
 
 use super::body::Stream;
 use super::{H1, Place, Pool, PooledBody, RequestBody, Target, websocket};
 use crate::h1::{Interim, SendFailure};
+use crate::http2;
 use crate::tunnel::BodyError;
 
 /// A live connection, checked out for one request. Dropped unused, an HTTP/1 connection is closed.
@@ -22,7 +22,7 @@ pub struct Lease<'a> {
 
 enum Way {
     H1(Pool, Option<Place>, H1),
-    H2(Pool, Target, http2::SendRequest<RequestBody>, Stream),
+    H2(Pool, Target, http2::Client, Stream),
 }
 
 /// A request that got no answer.
@@ -39,6 +39,12 @@ pub struct SendError {
     pub error: BodyError,
 }
 
+impl SendError {
+    pub(super) fn of_h2(http2::Failure { unsent, error }: http2::Failure, reused: bool) -> Self {
+        SendError { unsent, silent: true, reused, error }
+    }
+}
+
 impl fmt::Display for SendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.error)
@@ -53,7 +59,7 @@ impl<'a> Lease<'a> {
     pub(super) fn h2(
         pool: Pool,
         target: Target,
-        sender: http2::SendRequest<RequestBody>,
+        sender: http2::Client,
         streams: Arc<AtomicUsize>,
         reused: bool,
     ) -> Self {
@@ -90,64 +96,28 @@ impl<'a> Lease<'a> {
                 Box::pin(websocket::send(pool.0.source, &target, stream, head)).await
             }
             Way::H2(_, target, sender, stream) => {
-                let request = absolute(request(head, body), target.tls.is_some());
-                send_h2(sender, stream, reused, request).await
+                // Boxed, so that requests over HTTP/1 don't carry its size.
+                let sent = Box::pin(sender.send(absolute(head, target.tls.is_some()), body, self.interim)).await;
+                let response = sent.map_err(|failure| SendError::of_h2(failure, reused))?;
+                // gRPC's "Trailers-Only".
+                let whole = response.headers().contains_key("grpc-status");
+                Ok(response.map(|incoming| PooledBody::h2(incoming, stream, whole)))
             }
         }
     }
 }
 
-pub(super) fn request(head: &request::Parts, body: RequestBody) -> Request<RequestBody> {
-    let mut request = Request::new(body);
-    *request.method_mut() = head.method.clone();
-    *request.uri_mut() = head.uri.clone();
-    *request.headers_mut() = head.headers.clone();
-    request
-}
-
-async fn send_h2(
-    mut sender: http2::SendRequest<RequestBody>,
-    stream: Stream,
-    reused: bool,
-    request: Request<RequestBody>,
-) -> Result<Response<PooledBody>, SendError> {
-    match sender.try_send_request(request).await {
-        Ok(response) => {
-            // gRPC's "Trailers-Only".
-            let whole = response.headers().contains_key("grpc-status");
-            Ok(response.map(|incoming| PooledBody::h2(incoming, stream, whole)))
-        }
-        Err(mut refused) => {
-            let returned = refused.take_message().is_some();
-            let error = refused.into_error();
-            let unsent = returned || not_looked_at(&error);
-            Err(SendError { unsent, silent: true, reused, error: error.into() })
-        }
-    }
-}
-
-/// The pod refused the stream, or went away before it looked at it (RFC 9113 6.8 and 8.7).
-fn not_looked_at(error: &hyper::Error) -> bool {
-    let mut cause = std::error::Error::source(error);
-    while let Some(inner) = cause {
-        if let Some(error) = inner.downcast_ref::<h2::Error>() {
-            return error.is_remote() && error.reason() == Some(h2::Reason::REFUSED_STREAM)
-                || error.is_remote() && error.is_go_away() && error.reason() == Some(h2::Reason::NO_ERROR);
-        }
-        cause = inner.source();
-    }
-    false
-}
-
 /// From origin form and `Host` to what HTTP/2 wants.
-pub(super) fn absolute(mut request: Request<RequestBody>, tls: bool) -> Request<RequestBody> {
+pub(super) fn absolute(head: &request::Parts, tls: bool) -> Request<()> {
+    let mut request = Request::new(());
+    *request.method_mut() = head.method.clone();
+    *request.headers_mut() = head.headers.clone();
     let host = request.headers_mut().remove(header::HOST);
     let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let mut parts = UriParts::default();
     parts.scheme = Some(if tls { Scheme::HTTPS } else { Scheme::HTTP });
     parts.authority = Some(authority.unwrap_or_else(|| Authority::from_static("localhost")));
-    parts.path_and_query =
-        Some(request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/")));
+    parts.path_and_query = Some(head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/")));
     if let Ok(uri) = Uri::from_parts(parts) {
         *request.uri_mut() = uri;
     }

@@ -17,7 +17,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
-use hyper::client::conn::http2;
 use meshgate_core::snapshot::AppProtocol;
 
 pub(in crate::proxy) use connect::{connect, fits};
@@ -29,6 +28,7 @@ use super::lock;
 use super::proxied::Ends;
 use super::secure::Secure;
 use crate::h1::Connection;
+use crate::http2;
 use crate::relay::Wire;
 
 /// Idle HTTP/1 connections kept an endpoint: as many as a thread's clients use at once, or each
@@ -101,10 +101,8 @@ struct Idle {
 /// An HTTP/2 connection.
 #[derive(Clone)]
 struct Shared {
-    sender: http2::SendRequest<RequestBody>,
+    sender: http2::Client,
     streams: Arc<AtomicUsize>,
-    /// Streams that the pod allows.
-    allows: Arc<AtomicUsize>,
     used: Instant,
 }
 
@@ -137,8 +135,8 @@ impl Pool {
                 Ok(Lease::h1(self.clone(), target.place(), connection, false))
             }
             AppProtocol::H2c => {
-                let (sender, allows) = connect::http2(target, self.0.source).await?;
-                let shared = Shared { sender, streams: Arc::default(), allows, used: Instant::now() };
+                let sender = connect::http2(target, self.0.source).await?;
+                let shared = Shared { sender, streams: Arc::default(), used: Instant::now() };
                 let (sender, streams) = (shared.sender.clone(), Arc::clone(&shared.streams));
                 let lease = Lease::h2(self.clone(), target.clone(), sender, streams, false);
                 if let Some(place) = target.place() {
@@ -201,7 +199,7 @@ impl Pool {
     }
 
     /// The connection with the fewest streams, where that is few or no more may be opened.
-    fn shared_h2(&self, place: Place) -> Option<(http2::SendRequest<RequestBody>, Arc<AtomicUsize>)> {
+    fn shared_h2(&self, place: Place) -> Option<(http2::Client, Arc<AtomicUsize>)> {
         let mut state = lock(&self.0.state);
         let shared = state.h2.get_mut(&place)?;
         shared.retain(|shared| !shared.sender.is_closed());
@@ -245,7 +243,7 @@ fn is_full(shared: &[Shared]) -> bool {
 impl Shared {
     /// Streams that it may have before another one is opened. One that allows none for now is as good as any.
     fn room(&self) -> usize {
-        self.allows.load(Ordering::Relaxed).clamp(1, H2_STREAMS)
+        self.sender.max_streams().clamp(1, H2_STREAMS)
     }
 
     fn wanted(&self, now: Instant) -> bool {

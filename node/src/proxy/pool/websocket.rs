@@ -3,14 +3,14 @@
 
 use std::net::IpAddr;
 
+use h2::ext::Protocol;
 use http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};
 use http::{HeaderValue, Method, Response, StatusCode, request};
-use hyper::ext::Protocol;
-use hyper_util::rt::TokioIo;
 
 use super::body::Stream;
-use super::lease::{absolute, request};
-use super::{PooledBody, RequestBody, SendError, Target, connect};
+use super::lease::absolute;
+use super::{PooledBody, SendError, Target, connect};
+use crate::http2::Duplex;
 use crate::proxy::upgrade::{WEBSOCKET, accept};
 use crate::relay::Upgraded;
 
@@ -28,29 +28,27 @@ pub(super) async fn send(
     head: &request::Parts,
 ) -> Result<Response<PooledBody>, SendError> {
     let unsent = |error: std::io::Error| SendError { unsent: true, silent: true, reused: false, error: error.into() };
-    let Some(mut sender) = connect::http2_connect(target, source).await.map_err(unsent)? else {
+    let Some(sender) = connect::http2_connect(target, source).await.map_err(unsent)? else {
         let mut refused = Response::new(PooledBody::none());
         *refused.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         return Ok(refused);
     };
-    let mut request = absolute(request(head, RequestBody::Empty), target.tls.is_some());
+    let mut request = absolute(head, target.tls.is_some());
     *request.method_mut() = Method::CONNECT;
     request.extensions_mut().insert(Protocol::from_static(WEBSOCKET));
-    for name in [CONNECTION, UPGRADE, SEC_WEBSOCKET_KEY] {
-        request.headers_mut().remove(name);
+    request.headers_mut().remove(SEC_WEBSOCKET_KEY);
+    let (response, outgoing) = sender.connect(request).await.map_err(|failure| SendError::of_h2(failure, false))?;
+    if response.status() != StatusCode::OK {
+        outgoing.end();
+        return Ok(response.map(|incoming| PooledBody::h2(incoming, stream, false)));
     }
-    let broken = |error: hyper::Error| SendError { unsent: false, silent: true, reused: false, error: error.into() };
-    let mut response = sender.send_request(request).await.map_err(broken)?;
-    if response.status() == StatusCode::OK {
-        let opened = hyper::upgrade::on(&mut response).await.map_err(broken)?;
-        response.extensions_mut().insert(Upgraded::new(TokioIo::new(opened)));
-        *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-        let headers = response.headers_mut();
-        headers.insert(UPGRADE, HeaderValue::from_static(WEBSOCKET));
-        headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-        if let Some(accept) = head.headers.get(SEC_WEBSOCKET_KEY).and_then(accept) {
-            headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
-        }
+    let (mut parts, received) = response.into_parts();
+    parts.extensions.insert(Upgraded::new(Duplex::new(outgoing, received)));
+    parts.status = StatusCode::SWITCHING_PROTOCOLS;
+    parts.headers.insert(UPGRADE, HeaderValue::from_static(WEBSOCKET));
+    parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    if let Some(accept) = head.headers.get(SEC_WEBSOCKET_KEY).and_then(accept) {
+        parts.headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
     }
-    Ok(response.map(|incoming| PooledBody::h2(incoming, stream, false)))
+    Ok(Response::from_parts(parts, PooledBody::none()))
 }

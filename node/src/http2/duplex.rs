@@ -1,0 +1,85 @@
+//! A stream that carries bytes both ways, as one does behind a CONNECT (RFC 9113 8.5).
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::Reason;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use super::{Outgoing, Received};
+
+/// How long a reset waits. It discards what is not on the wire yet, which may say why: a WebSocket's Close.
+const LAST_WORDS: Duration = Duration::from_millis(250);
+
+/// Both halves of a stream. END_STREAM is the end of one way; a reset is an error, and is what the other side gets when
+/// this is dropped before its shutdown.
+#[derive(Debug)]
+pub struct Duplex {
+    /// Until its end was sent.
+    outgoing: Option<Outgoing>,
+    received: Received,
+    unread: Bytes,
+}
+
+impl Duplex {
+    /// Of a stream whose heads were exchanged.
+    pub fn new(outgoing: Outgoing, received: Received) -> Self {
+        Duplex { outgoing: Some(outgoing), received, unread: Bytes::new() }
+    }
+}
+
+impl Drop for Duplex {
+    fn drop(&mut self) {
+        if let Some(mut outgoing) = self.outgoing.take().filter(|_| Handle::try_current().is_ok()) {
+            tokio::spawn(async move { timeout(LAST_WORDS, poll_fn(|cx| outgoing.poll_reset(cx))).await });
+        }
+    }
+}
+
+/// Who has said all may ask not to be sent more (RFC 9113 8.1). That is no error: it would cost what was said.
+fn forgiven(sent: Result<(), h2::Error>, outgoing: &mut Outgoing, cx: &mut Context<'_>) -> io::Result<()> {
+    sent.or_else(|error| match outgoing.poll_reset(cx) {
+        Poll::Ready(reset) if reset.reason() == Some(Reason::NO_ERROR) => Ok(()),
+        _ => Err(broken(error)),
+    })
+}
+
+fn broken(error: h2::Error) -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionReset, error)
+}
+
+impl AsyncRead for Duplex {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        while self.unread.is_empty() {
+            let Some(data) = ready!(self.received.poll_data(cx)).map_err(broken)? else { break };
+            self.unread = data;
+        }
+        let fits = self.unread.len().min(buf.remaining());
+        buf.put_slice(&self.unread.split_to(fits));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Duplex {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let outgoing = self.outgoing.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+        let sent = ready!(outgoing.poll_room(cx)).and_then(|()| outgoing.data(Bytes::copy_from_slice(buf), false));
+        Poll::Ready(forgiven(sent, outgoing, cx).map(|()| buf.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The connection's task writes.
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Some(mut outgoing) = self.outgoing.take() else { return Poll::Ready(Ok(())) };
+        Poll::Ready(forgiven(outgoing.data(Bytes::new(), true), &mut outgoing, cx))
+    }
+}
