@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 
 use crate::backend::{Backend, Speaks};
-use crate::client::{PATIENCE, raw, read_to_end};
+use crate::client::{Client, PATIENCE, raw, read_to_end};
 use crate::grpc::answer;
 use crate::h2c::{Pod, connect, exactly, send};
 use crate::serving::{Serving, serving};
@@ -69,7 +69,8 @@ async fn hints_reach_the_client_in_order_and_before_the_answer() {
         let statuses: Vec<&str> = all.lines().filter_map(|line| line.strip_prefix("HTTP/1.1 ")).collect();
         let statuses: Vec<&str> = statuses.iter().map(|line| &line[..3]).collect();
         assert_eq!(statuses, ["103", "103", "200"], "{}: {all}", way.name);
-        // Whom none can be sent gets the answer.
+        // Who ignores them, or can be sent none, gets the answer.
+        assert_eq!(Client::h2(way.address).await.get("http://s/").await.text(), "ok", "{}", way.name);
         let old = raw(way.address, b"GET / HTTP/1.0\r\nHost: s\r\n\r\n").await;
         assert!(old.starts_with("HTTP/1.1 200 "), "{}: {old}", way.name);
         way.end().await;

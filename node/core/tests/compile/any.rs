@@ -150,9 +150,10 @@ fn some_ingress(bits: &mut Bits) -> Object {
     let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
     let object = with_ingress(ingress(&name, class, &paths), |ingress| {
         ingress.default_backend = bits.maybe().then(|| backend("web:80"));
+        let names = [&HOSTS[..], &["www.x.com"]].concat();
         let entries = 0..bits.below(3);
         let entry = |_| IngressTls {
-            hosts: (0..bits.below(3)).map(|_| bits.one(&["x.com", "www.x.com", "*.x.com"]).to_owned()).collect(),
+            hosts: (0..bits.below(3)).map(|_| bits.one(&names).to_owned()).collect(),
             aliases: vec!["x.com".to_owned(); bits.below(2)],
             secret: Some(bits.one(&["cert", "other"]).into()),
         };

@@ -61,6 +61,11 @@ proptest! {
         prop_assert_eq!(one.compiler.resources(), other.compiler.resources());
         prop_assert_eq!(one.last, other.last);
     }
+}
+
+proptest! {
+    // As many as usual for each of the two kinds of steps.
+    #![proptest_config(ProptestConfig::with_cases(2 * ProptestConfig::default().cases))]
 
     #[test]
     fn steps_lead_where_a_start_from_scratch_leads(
