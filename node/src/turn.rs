@@ -2,7 +2,7 @@
 //!
 //! A request does so before it is written to its pod, and its answer before it is written to the client. A busy thread so
 //! decides all requests that came together, and then writes them all: the code of each step stays in the processor's
-//! caches, and who reads at the other end is woken once, not for each. That saves more than a quarter of a request's CPU
+//! caches, and who reads at the other end is woken once, not for each. That saves about a fifth of a request's CPU
 //! time (bench/README.md). With nobody else ready it costs one more poll.
 //!
 //! Not `tokio::task::yield_now`, which waits until the runtime has asked the kernel for events.

@@ -59,7 +59,8 @@ impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
     /// The next response; not to be asked for behind the final one.
     pub fn next(&mut self) -> impl Future<Output = Next> {
         poll_fn(|cx| {
-            let is_answered = self.answer.poll_unpin(cx).is_ready();
+            // It keeps its output until all that came before it has gone.
+            let _ = self.answer.poll_unpin(cx);
             if let Some(Poll::Ready(asked)) = self.asked.as_mut().map(|asked| asked.poll_unpin(cx)) {
                 self.asked = None;
                 if asked.is_ok() {
@@ -69,8 +70,7 @@ impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
             if let Some((status, headers)) = self.interim.take() {
                 return Poll::Ready(interim(status, headers));
             }
-            let answer = if is_answered { Pin::new(&mut self.answer).take_output() } else { None };
-            let Some(mut response) = answer else { return Poll::Pending };
+            let Some(mut response) = Pin::new(&mut self.answer).take_output() else { return Poll::Pending };
             http2::strip_connection_fields(response.headers_mut());
             response.headers_mut().entry(DATE).or_insert_with(h1::date);
             Poll::Ready(Next::Final(response))

@@ -148,9 +148,7 @@ where
                     return Poll::Ready(Err("too many interim responses".into()));
                 }
                 if let Some(interim) = interim {
-                    let mut headers = parts.headers;
-                    meshgate_core::sanitize::interim(&mut headers);
-                    interim.put(parts.status, headers);
+                    interim.put(parts.status, parts.headers);
                 }
             }
             match poll_fill(&mut self.stream, &mut self.input, READ, cx) {

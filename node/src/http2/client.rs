@@ -10,7 +10,6 @@ use h2::client::{ResponseFuture, SendRequest};
 use http::header::CONTENT_LENGTH;
 use http::{Method, Request, Response};
 use http_body::Body;
-use meshgate_core::sanitize;
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -127,9 +126,8 @@ async fn answer(mut response: ResponseFuture, interim: Option<&Interim>) -> Resu
             let body = Received::new(stream, &head.headers);
             return Ok(Response::from_parts(head, body));
         };
-        let (mut head, ()) = early?.into_parts();
+        let (head, ()) = early?.into_parts();
         if let Some(interim) = interim {
-            sanitize::interim(&mut head.headers);
             interim.put(head.status, head.headers);
         }
     }

@@ -35,6 +35,7 @@ impl Interim {
             return;
         }
         // Neither framing nor what hops say to each other has a place in them.
+        sanitize::interim(&mut headers);
         sanitize::trailers(&mut headers);
         let mut state = self.lock();
         if state.count < MAX_INTERIM {

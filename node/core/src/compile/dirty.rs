@@ -94,7 +94,7 @@ impl Dirty {
 
     fn concern<'a>(&mut self, objects: impl Iterator<Item = &'a ObjectRef>) {
         for object in objects {
-            if object.kind == ObjectKind::Ingress || routes::KINDS.contains(&object.kind) {
+            if is_unit(object) {
                 self.units.insert(object.clone());
             } else {
                 self.all = true;
@@ -129,6 +129,11 @@ impl Dirty {
         // Perhaps it has no address without any (modes `service` and `host`).
         self.all |= class.is_unused() != unused;
     }
+}
+
+/// Is it a route or an Ingress?
+pub(crate) fn is_unit(object: &ObjectRef) -> bool {
+    object.kind == ObjectKind::Ingress || routes::KINDS.contains(&object.kind)
 }
 
 fn ingress_name(Key { namespace, name, .. }: Key) -> ObjectRef {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::{
     Compiler, Delta, Dirty, Key, Kind, ObjectKind, ObjectRef, Resource, World, listener_refs, made_from, routes,
 };
+use crate::compile::dirty::is_unit;
 use crate::compile::ingress_class::{self, gateway_key, member};
 use crate::compile::ingress_tls;
 
@@ -31,8 +32,7 @@ impl Compiler {
             secrets.extend(bundles);
             for Key { namespace, name, .. } in services {
                 let service = ObjectRef { kind: ObjectKind::Service, namespace, name };
-                let leads = |name: &&ObjectRef| is_ingress(name) || routes::KINDS.contains(&name.kind);
-                dirty.units.extend(objects.referrers.of(&service).filter(leads).cloned());
+                dirty.units.extend(objects.referrers.of(&service).filter(|name| is_unit(name)).cloned());
                 dirty.alone.insert(service);
             }
         }
