@@ -1,6 +1,6 @@
 //! Which object counts under each name, over all files.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use meshgate_core::intent::{Finding, Meta, Object, ObjectKind, ObjectRef, Severity, Spec};
@@ -11,7 +11,7 @@ use super::{Batch, PrivateKeyChange};
 use crate::translate::code;
 
 /// The files of a directory, by path.
-pub(super) type Files = BTreeMap<Arc<str>, FileState>;
+pub(super) type Files = HashMap<Arc<str>, FileState>;
 
 /// What was handed out, and who declares what.
 #[derive(Default)]
@@ -64,11 +64,11 @@ impl Board {
                 self.moved.insert(name.clone());
             }
         }
-        self.stale |= self.at_fault.remove(path);
-        if after.is_some_and(|state| !state.is_faultless()) {
-            self.at_fault.insert(Arc::clone(path));
-            self.stale = true;
-        }
+        let was_at_fault = self.at_fault.remove(path);
+        let is_at_fault = after.is_some_and(|state| !state.is_faultless()) && self.at_fault.insert(Arc::clone(path));
+        // Thousands of files may have a warning that their edits leave as it is.
+        let same = || before.zip(after).is_some_and(|(before, after)| before.has_the_faults_of(after));
+        self.stale |= (was_at_fault || is_at_fault) && !same();
         for name in before.into_iter().flat_map(|state| state.names.keys()) {
             if declared(after, name).is_none() {
                 self.release(path, name);
@@ -251,7 +251,7 @@ impl Board {
     }
 
     /// Every name with its place.
-    pub(super) fn places(&self, files: &Files) -> BTreeMap<ObjectRef, (String, usize)> {
+    pub(super) fn places(&self, files: &Files) -> std::collections::BTreeMap<ObjectRef, (String, usize)> {
         let place = |name: &ObjectRef| self.place(files, name).map(|(path, line)| (path.to_owned(), line));
         self.holders.keys().filter_map(|name| Some((name.clone(), place(name)?))).collect()
     }

@@ -104,7 +104,7 @@ impl Directory {
         for (path, stamp) in listing.files {
             match stamp {
                 Ok(stamp) if self.files.get(&path).is_some_and(|file| file.stamp == Some(stamp)) => {}
-                Ok(_) => self.load(&path),
+                Ok(_) => self.load(&path, listing::read(&self.root.join(&*path))),
                 Err(message) => self.fail(&path, None, &message),
             }
         }
@@ -129,8 +129,10 @@ impl Directory {
                 continue;
             }
             let name: Arc<str> = name.into();
-            if fs::symlink_metadata(self.root.join(path)).is_ok() {
-                self.load(&name);
+            let path = self.root.join(path);
+            let read = listing::read(&path);
+            if read.is_ok() || fs::symlink_metadata(path).is_ok() {
+                self.load(&name, read);
             } else if identity(&self.root)? == self.identity {
                 self.remove(&name);
             }
@@ -220,10 +222,10 @@ impl Directory {
         }
     }
 
-    /// Reads one file. Whatever goes wrong, its last good objects stay.
-    fn load(&mut self, path: &Arc<str>) {
+    /// Takes what was read of one file. Whatever goes wrong, its last good objects stay.
+    fn load(&mut self, path: &Arc<str>, read: Result<(Stamp, String), ReadError>) {
         let Some(format) = listing::format(path) else { return };
-        let (stamp, text) = match listing::read(&self.root.join(&**path)) {
+        let (stamp, text) = match read {
             Ok(read) => read,
             // The next look finds out whether it is really gone.
             Err(ReadError::Gone) => return self.fail(path, None, "is not there, or is a link to nothing"),

@@ -62,7 +62,7 @@ impl Document {
         let mut document = Document { hash, text: "".into(), entries: Vec::new(), notes: Vec::new(), broken: None };
         match value(text, format) {
             Ok(value) => {
-                let mut shown = Shown { text: text.to_owned(), at: 0 };
+                let mut shown = Shown { text: text.to_owned(), at: 0, is_small: is_small(text) };
                 document.unpack(value, &mut shown, keys);
                 document.text = shown.text.into();
             }
@@ -111,7 +111,7 @@ impl Document {
     fn add(&mut self, value: Value, shown: &mut Shown, keys: &mut Vec<PrivateKey>) {
         let secret = ["data", "stringData"].iter().filter_map(|data| value.get(data)?.get("tls.key")?.as_str());
         secret.flat_map(str::split_whitespace).for_each(|word| shown.hide(word));
-        let size = size(&value);
+        let size = if shown.is_small { 0 } else { size(&value) };
         let Translated { name, object, key, findings, .. } = if size > MAX_OBJECT {
             let message = format!("has {size} bytes; an object of at most {MAX_OBJECT} bytes is allowed");
             refuse(&value, code::LIMIT, message)
@@ -134,6 +134,8 @@ struct Shown {
     text: String,
     /// What comes next is behind this, most likely: lists may be long.
     at: usize,
+    /// None of its objects can be too large.
+    is_small: bool,
 }
 
 impl Shown {
@@ -144,6 +146,11 @@ impl Shown {
         self.at = start + word.len();
         self.text.replace_range(start..self.at, &"\0".repeat(word.len()));
     }
+}
+
+/// Without aliases no byte of a text becomes as many as 32 of JSON.
+fn is_small(text: &str) -> bool {
+    text.len() < MAX_OBJECT / 32 && !text.contains('&')
 }
 
 /// The length of a value as compact JSON.

@@ -92,6 +92,16 @@ impl FileState {
         self.problem.is_none() && self.twice.is_empty() && self.documents.iter().all(silent)
     }
 
+    /// Surely the same is to be found about both.
+    pub(super) fn has_the_faults_of(&self, other: &FileState) -> bool {
+        let found = |state: &FileState| {
+            let mut found = Vec::new();
+            state.findings("", &mut found, |entry| if entry.object.is_some() { "" } else { "refused" });
+            found
+        };
+        self.twice.is_empty() && other.twice.is_empty() && found(self) == found(other)
+    }
+
     /// The same objects, with a problem of the file as a whole.
     pub(super) fn with_problem(mut self, stamp: Option<Stamp>, problem: Finding) -> Self {
         self.stamp = stamp;

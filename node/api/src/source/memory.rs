@@ -2,8 +2,8 @@
 //! (another leader, a new process) can keep the objects of a file that is broken by then.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::io::{self, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use super::MAX_FILE;
@@ -11,6 +11,8 @@ use super::listing::Identity;
 
 const TEXTS: &str = "good";
 const IDENTITY: &str = "directory";
+/// Bytes that every kernel writes whole or not at all when the writer is killed.
+const PAGE: usize = 4096;
 
 /// A folder with the last good texts. It may hold private keys (of Secrets), so it belongs where
 /// those may be: on tmpfs, readable by its owner only.
@@ -83,15 +85,8 @@ impl Memory {
 
     /// A failure costs memory, never service.
     fn write(&mut self, path: &Path, parts: &[&str]) {
-        let temporary = path.with_extension("new");
-        let written = File::options()
-            .create(true)
-            .truncate(true)
-            .write(true)
-            .mode(0o600)
-            .open(&temporary)
-            .and_then(|mut file| file.write_all(parts.concat().as_bytes()))
-            .and_then(|()| fs::rename(&temporary, path));
+        let text = parts.concat();
+        let written = overwrite(path, &text).or_else(|_| replace(path, &text));
         if let Err(error) = &written
             && !self.failed
         {
@@ -99,5 +94,46 @@ impl Memory {
             tracing::warn!(%folder, %error, "last good manifests can't be kept; a later leader may miss broken files");
         }
         self.failed = written.is_err();
+    }
+}
+
+/// Writes over a small file in one step, for a third of what a new file costs.
+///
+/// # Errors
+/// Also where there is none yet, or one of both texts is larger than a [`PAGE`].
+fn overwrite(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = File::options().write(true).open(path)?;
+    let before = usize::try_from(file.seek(SeekFrom::End(0))?).unwrap_or(usize::MAX);
+    if before.max(text.len()) > PAGE {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    if before <= text.len() {
+        return file.write_all_at(text.as_bytes(), 0);
+    }
+    // Whoever dies between these two leaves empty lines behind the text, and nothing of the last one.
+    file.write_all_at([text, &"\n".repeat(before - text.len())].concat().as_bytes(), 0)?;
+    file.set_len(text.len() as u64)
+}
+
+/// Puts a new file in a file's place.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    File::options().create(true).truncate(true).write(true).mode(0o600).open(&temporary)?.write_all(text.as_bytes())?;
+    fs::rename(&temporary, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_takes_the_place_of_a_longer_and_of_a_shorter_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut memory = Memory::open(folder.path(), Path::new("/manifests")).unwrap();
+        for (letter, length) in ('a'..).zip([10, 10, 500, 3, 2 * PAGE, 3 * PAGE, 7, 0]) {
+            let text = letter.to_string().repeat(length);
+            memory.keep("a.yaml", &text);
+            assert_eq!(memory.texts(), [("a.yaml".to_owned(), text)]);
+        }
     }
 }

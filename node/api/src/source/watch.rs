@@ -4,6 +4,7 @@
 //! write never does. The `..data` swap of a mounted ConfigMap counts too.
 
 use std::collections::{BTreeSet, HashMap};
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use inotify::{EventMask, EventOwned, Inotify, WatchDescriptor, WatchMask};
+use inotify::{Event, EventMask, Inotify, WatchDescriptor, WatchMask};
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 use super::SourceError;
@@ -24,8 +25,8 @@ const QUIET: Duration = Duration::from_millis(2);
 /// or after this long, whatever happens.
 const BURST: Duration = Duration::from_millis(50);
 
-/// How often a lost directory is looked for.
-const LOST: Duration = Duration::from_millis(100);
+/// How often it is looked whether the directory is back, or is another one: no event tells.
+const LOOK: Duration = Duration::from_millis(100);
 
 /// What to read again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +69,8 @@ pub struct Watcher {
     places: HashMap<WatchDescriptor, PathBuf>,
     /// The directory that is watched; `None` while it is not there.
     watched: Option<Identity>,
+    /// When it was looked at last.
+    checked: Instant,
     changes: Changes,
     /// Directories came or went: watch anew.
     reshaped: bool,
@@ -84,6 +87,7 @@ impl Watcher {
             inotify: Inotify::init().map_err(failed)?,
             places: HashMap::new(),
             watched: None,
+            checked: Instant::now(),
             changes: Changes::Files(BTreeSet::new()),
             reshaped: false,
             waker: Arc::new(waker),
@@ -112,20 +116,22 @@ impl Watcher {
 
     fn wait_io(&mut self, timeout: Duration) -> io::Result<bool> {
         let deadline = Instant::now() + timeout;
-        self.check_root()?;
         loop {
+            // Also where events never cease.
+            if self.checked.elapsed() >= LOOK {
+                self.check_root()?;
+            }
             if !self.changes.is_empty() {
                 return Ok(true);
             }
             let left = deadline.saturating_duration_since(Instant::now());
-            let slice = if self.watched.is_some() { left } else { left.min(LOST) };
-            let (happened, woken) = self.poll(slice)?;
+            let (happened, woken) = self.poll(left.min(LOOK))?;
             if woken {
                 let _ = rustix::io::read(&*self.waker, &mut [0_u8; 8]);
                 return Ok(false);
             }
             if happened {
-                self.drain()?;
+                self.read_events()?;
                 self.settle()?;
             } else {
                 self.check_root()?;
@@ -140,7 +146,7 @@ impl Watcher {
     fn settle(&mut self) -> io::Result<()> {
         let end = Instant::now() + BURST;
         while !self.changes.is_empty() && Instant::now() < end && self.poll(QUIET)?.0 {
-            self.drain()?;
+            self.read_events()?;
         }
         if self.reshaped {
             self.rewatch()?;
@@ -160,18 +166,15 @@ impl Watcher {
         }
     }
 
-    fn drain(&mut self) -> io::Result<()> {
+    /// Notes as many events as one read brings: the next poll tells whether there are more.
+    fn read_events(&mut self) -> io::Result<()> {
         let mut buffer = [0; 2 << 10];
-        loop {
-            let events: Vec<EventOwned> = match self.inotify.read_events(&mut buffer) {
-                Ok(events) => events.map(|event| event.to_owned()).collect(),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(error),
-            };
-            for event in events {
-                self.note(&event);
-            }
+        match self.inotify.read_events(&mut buffer) {
+            Ok(events) => events.for_each(|event| self.note(&event)),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
         }
+        Ok(())
     }
 
     fn everything(&mut self) {
@@ -179,7 +182,7 @@ impl Watcher {
         self.reshaped = true;
     }
 
-    fn note(&mut self, event: &EventOwned) {
+    fn note(&mut self, event: &Event<&OsStr>) {
         let ends = EventMask::DELETE_SELF | EventMask::MOVE_SELF | EventMask::IGNORED | EventMask::UNMOUNT;
         if event.mask.intersects(EventMask::Q_OVERFLOW) {
             return self.everything();
@@ -188,7 +191,7 @@ impl Watcher {
         if event.mask.intersects(ends) {
             return self.everything();
         }
-        let Some(name) = event.name.as_deref() else { return };
+        let Some(name) = event.name else { return };
         let path = place.join(name);
         let name = name.to_string_lossy();
         if name == "..data" {
@@ -213,6 +216,7 @@ impl Watcher {
 
     /// Notices that the directory went away, came back, or is another one now.
     fn check_root(&mut self) -> io::Result<()> {
+        self.checked = Instant::now();
         let now = self.directory();
         if now != self.watched {
             self.rewatch()?;
