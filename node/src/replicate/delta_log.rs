@@ -9,6 +9,8 @@ use meshgate_wire::Commit;
 
 /// Deltas that are kept.
 const MAX_DELTAS: usize = 512;
+/// And fewer than so many more, which clones don't share yet.
+const RECENT: usize = 32;
 /// Bytes of changes that are kept.
 const MAX_BYTES: usize = 8 * 1024 * 1024;
 /// A delta of no more bytes is kept however little there is in all.
@@ -16,10 +18,11 @@ const SMALL: usize = 256 * 1024;
 /// The largest merged delta; more goes as a full snapshot.
 pub(super) const MAX_DELTA_BYTES: usize = 4 * 1024 * 1024;
 
-/// Deltas that follow one another. Cloning copies at most [`MAX_DELTAS`] pointers.
+/// Deltas that follow one another. Cloning copies at most [`RECENT`] pointers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeltaLog {
-    deltas: VecDeque<Arc<Commit>>,
+    older: Arc<VecDeque<Arc<Commit>>>,
+    recent: Vec<Arc<Commit>>,
     bytes: usize,
 }
 
@@ -32,25 +35,32 @@ impl DeltaLog {
             *self = DeltaLog::default();
             return;
         }
-        if self.deltas.back().is_some_and(|last| last.head.id() != commit.base) {
+        if self.deltas().next_back().is_some_and(|last| last.head.id() != commit.base) {
             *self = DeltaLog::default();
         }
         self.bytes += bytes;
-        self.deltas.push_back(commit);
-        while self.deltas.len() > MAX_DELTAS || self.bytes > MAX_BYTES {
-            let Some(oldest) = self.deltas.pop_front() else { break };
+        self.recent.push(commit);
+        if self.recent.len() < RECENT && self.bytes <= MAX_BYTES {
+            return;
+        }
+        let older = Arc::make_mut(&mut self.older);
+        older.extend(self.recent.drain(..));
+        while older.len() > MAX_DELTAS || self.bytes > MAX_BYTES {
+            let Some(oldest) = older.pop_front() else { break };
             self.bytes = self.bytes.saturating_sub(oldest.bytes());
         }
     }
 
     /// One delta from `held` to the newest head; `None` when that is not known or too large.
     pub(super) fn since(&self, held: HeadId) -> Option<Commit> {
-        let start = self.deltas.iter().rposition(|commit| commit.base == held)?;
-        let mut rest = self.deltas.iter().skip(start);
-        let first = Commit::clone(rest.next()?);
-        let rest: Vec<&Arc<Commit>> = rest.collect();
-        let merged = rest.into_iter().fold(first, |merged, next| merged.merge(Commit::clone(next)));
+        let behind = self.deltas().rev().position(|commit| commit.base == held)?;
+        let wanted = self.deltas().skip(self.older.len() + self.recent.len() - 1 - behind);
+        let merged = wanted.map(|commit| Commit::clone(commit)).reduce(Commit::merge)?;
         (merged.bytes() <= MAX_DELTA_BYTES).then_some(merged)
+    }
+
+    fn deltas(&self) -> impl DoubleEndedIterator<Item = &Arc<Commit>> {
+        self.older.iter().chain(&self.recent)
     }
 }
 
@@ -91,16 +101,20 @@ mod tests {
         log.push(commit(20, 21, 1), WHOLE);
         assert_eq!(since(&log, 9), None);
         assert_eq!(since(&log, 20), Some((21, 1)));
+        (21..100).for_each(|rev| log.push(commit(rev, rev + 1, 1), WHOLE));
+        for held in (20..100).map(|rev| HeadId { epoch: 1, rev }) {
+            assert_eq!(log.since(held).map(|merged| (merged.base, merged.head.id().rev)), Some((held, 100)));
+        }
     }
 
     #[test]
     fn is_bounded() {
         let mut log = DeltaLog::default();
         (0..2 * MAX_DELTAS as u64).for_each(|rev| log.push(commit(rev, rev + 1, 1), WHOLE));
-        assert_eq!(log.deltas.len(), MAX_DELTAS);
+        assert_eq!(log.deltas().count(), MAX_DELTAS);
         (2 * MAX_DELTAS as u64..).take(20).for_each(|rev| log.push(commit(rev, rev + 1, 1024 * 1024), WHOLE));
-        assert!(log.bytes <= MAX_BYTES && log.deltas.len() < 10);
-        assert_eq!(log.bytes, log.deltas.iter().map(|commit| commit.bytes()).sum::<usize>());
+        assert!(log.bytes <= MAX_BYTES && log.deltas().count() < 10);
+        assert_eq!(log.bytes, log.deltas().map(|commit| commit.bytes()).sum::<usize>());
     }
 
     #[test]

@@ -199,3 +199,19 @@ async fn without_a_usable_folder_applying_goes_on() {
     assert_eq!(peer.head(), history.id);
     assert_eq!(*peer.handles.fence.borrow(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_folder_that_is_taken_away_is_made_again() {
+    let dir = tempdir().unwrap();
+    let peer = Peer::start("a", dir.path()).await;
+    let mut history = Leader::new(1);
+    commit(&peer, &mut history, 5, 100).await;
+    fs::rename(dir.path().join("a"), dir.path().join("away")).unwrap();
+    commit(&peer, &mut history, 1, 100).await;
+    let mut failed = peer.handles.persist_failed.clone();
+    for alarm in [true, false] {
+        tokio::time::timeout(WAIT, failed.wait_for(|failed| failed.is_some() == alarm)).await.unwrap().unwrap();
+    }
+    peer.stop().await;
+    assert_eq!(Peer::start("a", dir.path()).await.head(), history.id);
+}

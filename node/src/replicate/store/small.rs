@@ -1,9 +1,9 @@
-//! Small files that are replaced whole: the fence, the marker, the quarantine, what serves instead of it.
+//! Small files that are written whole: the fence, the marker, the quarantine, what serves instead of it.
 //! Each ends with a digest of what precedes it, so that half a file is no file.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use super::{Pair, Serving};
 
 /// The highest epoch ever accepted.
 const FENCE: &str = "fence";
-/// What is being applied; there only while it is.
+/// What is being applied; empty or absent while nothing is.
 const MARKER: &str = "applying";
 /// What a process died of, until something is applied.
 const SUSPECTS: &str = "suspects";
@@ -66,11 +66,41 @@ pub(super) fn write_fence(dir: &Path, epoch: u64) -> io::Result<()> {
     replace(dir, FENCE, &epoch.to_be_bytes(), true)
 }
 
-/// Writes the marker. It is meant to survive the process, not the machine: no fsync.
+/// The marker's file, held open: to make and remove one for each head would be a fifth of what the head costs. It is meant
+/// to survive the process, not the machine: no fsync.
+pub(super) struct Marker {
+    file: File,
+    is_set: bool,
+}
+
+impl Marker {
+    /// Makes the file, empty.
+    pub(super) fn create(dir: &Path) -> io::Result<Marker> {
+        Ok(Marker { file: File::create(dir.join(MARKER))?, is_set: false })
+    }
+
+    /// These are being applied.
+    pub(super) fn set(&mut self, suspects: &Suspects) -> io::Result<()> {
+        self.clear()?;
+        self.is_set = true;
+        self.file.write_all(&sealed(&encode_suspects(suspects)))
+    }
+
+    /// Nothing is.
+    pub(super) fn clear(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.is_set) { self.file.set_len(0).and_then(|()| self.file.rewind()) } else { Ok(()) }
+    }
+}
+
+/// Puts another marker in the place of one, in one step.
 pub(super) fn write_marker(dir: &Path, marker: &Suspects) -> io::Result<()> {
-    let mut body = marker.deaths.to_be_bytes().to_vec();
-    encode_pairs(&marker.pairs, &mut body);
-    replace(dir, MARKER, &body, false)
+    replace(dir, MARKER, &encode_suspects(marker), false)
+}
+
+fn encode_suspects(suspects: &Suspects) -> Vec<u8> {
+    let mut body = suspects.deaths.to_be_bytes().to_vec();
+    encode_pairs(&suspects.pairs, &mut body);
+    body
 }
 
 /// Removes the marker, and what was suspected before: it went well.
@@ -200,6 +230,9 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     };
     let mut body = Vec::new();
     file.take(MAX_BYTES).read_to_end(&mut body)?;
+    if body.is_empty() && path.ends_with(MARKER) {
+        return Ok(None);
+    }
     let Some((content, digest)) = body.split_last_chunk::<DIGEST_BYTES>() else {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "it is cut off"));
     };
@@ -213,13 +246,17 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 fn replace(dir: &Path, name: &str, content: &[u8], sync: bool) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;
-    file.write_all(content)?;
-    file.write_all(blake3::hash(content).as_bytes())?;
+    file.write_all(&sealed(content))?;
     if sync {
         file.sync_all()?;
     }
     fs::rename(&temporary, dir.join(name))?;
     if sync { sync_dir(dir) } else { Ok(()) }
+}
+
+/// A content with its digest.
+fn sealed(content: &[u8]) -> Vec<u8> {
+    [content, blake3::hash(content).as_bytes()].concat()
 }
 
 /// Makes renames in a folder durable.

@@ -59,6 +59,19 @@ fn an_unmarked_apply_is_no_death() {
     assert_eq!(small::count_deaths(dir.path()), (Suspects::default(), BTreeSet::new()));
 }
 
+#[test]
+fn an_open_marker_tells_what_was_set_last() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut marker = small::Marker::create(dir.path()).unwrap();
+    let of = |deaths, names: &[&str]| Suspects { deaths, pairs: names.iter().map(|name| pair(name)).collect() };
+    marker.set(&of(0, &["a"])).unwrap();
+    marker.clear().unwrap();
+    assert_eq!((small::count_damaged(dir.path()), small::count_deaths(dir.path()).0), (0, Suspects::default()));
+    marker.set(&of(0, &["a", "b"])).unwrap();
+    marker.set(&of(0, &["c"])).unwrap();
+    assert_eq!(small::count_deaths(dir.path()).0, of(1, &["c"]));
+}
+
 /// Believes one key.
 struct Believes(Vec<u8>);
 
@@ -177,7 +190,7 @@ async fn a_write_that_hangs_raises_the_alarm_until_one_is_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = Store::open(dir.path(), "mesh", &NoLeader);
     // To open a pipe for writing hangs until somebody reads it.
-    let marker = dir.path().join("applying.tmp");
+    let marker = dir.path().join("applying");
     mknodat(CWD, &marker, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
     store.mark(vec![pair("a")]).await;
     let failed = store.failed();
@@ -190,6 +203,7 @@ async fn a_write_that_hangs_raises_the_alarm_until_one_is_in_time() {
     let read = tokio::task::spawn_blocking(move || std::fs::read(marker).unwrap());
     let mut failed = store.failed();
     tokio::time::timeout(Duration::from_secs(10), failed.wait_for(Option::is_none)).await.unwrap().unwrap();
+    drop(store);
     assert!(!read.await.unwrap().is_empty());
 }
 

@@ -42,6 +42,9 @@ pub(super) struct Writer {
     open: Option<Open>,
     newest: u64,
     suspects: Suspects,
+    marker: Option<small::Marker>,
+    /// Files of earlier processes may say that somebody is suspected.
+    inherited: bool,
     /// The highest fence that this thread has written.
     fence: u64,
     /// After an error: when to try again.
@@ -56,7 +59,8 @@ impl Writer {
         newest: u64,
         suspects: Suspects,
     ) -> Writer {
-        let mut writer = Writer { dir, shared, open: None, newest, suspects, fence: 0, retry: None };
+        let mut writer =
+            Writer { dir, shared, open: None, newest, suspects, marker: None, inherited: true, fence: 0, retry: None };
         if let Some(resume) = resume {
             match writer.reopen(resume) {
                 Ok(open) => writer.open = Some(open),
@@ -114,18 +118,23 @@ impl Writer {
                 let _ = done.send(written.is_ok());
             }
             Command::Mark(pairs, done) => {
-                self.mark(pairs);
+                if let Err(error) = self.mark(pairs) {
+                    self.failed("the marker can't be written", &error);
+                }
                 let _ = done.send(());
             }
             Command::Unmark => {
-                self.suspects = Suspects::default();
-                if let Err(error) = small::remove_marker(&self.dir) {
+                if let Err(error) = self.unmark() {
                     self.failed("the marker can't be removed", &error);
                 }
             }
             Command::Close(done) => {
                 self.maintain();
                 self.sync();
+                // Other versions take an empty marker for a damaged one; nothing is lost where it stays.
+                if self.marker.take().is_some() {
+                    let _ = small::remove_marker(&self.dir);
+                }
                 let _ = done.send(());
             }
         }
@@ -161,10 +170,20 @@ impl Writer {
         }
     }
 
-    fn mark(&mut self, pairs: Vec<Pair>) {
-        if let Err(error) = small::write_marker(&self.dir, &self.suspects.mark(pairs)) {
-            self.failed("the marker can't be written", &error);
+    fn mark(&mut self, pairs: Vec<Pair>) -> io::Result<()> {
+        let marker = self.marker.take().map_or_else(|| small::Marker::create(&self.dir), Ok)?;
+        self.marker.insert(marker).set(&self.suspects.mark(pairs))
+    }
+
+    fn unmark(&mut self) -> io::Result<()> {
+        self.suspects = Suspects::default();
+        if let Some(marker) = self.marker.as_mut().filter(|_| !self.inherited) {
+            return marker.clear();
         }
+        self.marker = None;
+        small::remove_marker(&self.dir)?;
+        self.inherited = false;
+        Ok(())
     }
 
     fn append(&mut self, commit: &Commit) {
@@ -260,8 +279,10 @@ impl Writer {
 
     fn sync(&mut self) {
         let Some(open) = &mut self.open else { return };
+        // Open files take what is written also after somebody removed them.
+        let is_there = |()| std::fs::metadata(base::log_path(&self.dir, open.state.generation));
         if open.dirty.take().is_some()
-            && let Err(error) = open.log.sync_data()
+            && let Err(error) = open.log.sync_data().and_then(is_there)
         {
             self.failed("the log can't be synced", &error);
         }
@@ -269,7 +290,7 @@ impl Writer {
 
     /// Raises the alarm; a fresh base is tried later and clears it.
     fn failed(&mut self, what: &str, error: &io::Error) {
-        self.open = None;
+        (self.open, self.marker) = (None, None);
         self.retry = Some(Instant::now() + RETRY_AFTER);
         self.shared.report(Some(format!("{}: {what}: {error}", self.dir.display())));
     }
