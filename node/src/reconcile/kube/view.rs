@@ -1,6 +1,6 @@
 //! What the API server holds about objects that somebody here writes to: read by those who write.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use meshgate_core::intent::{ObjectKind, ObjectRef};
@@ -70,36 +70,64 @@ impl Seen {
     }
 }
 
+#[derive(Debug, Default)]
+struct Objects {
+    kinds: HashMap<ObjectKind, HashMap<ObjectRef, Arc<Seen>>>,
+    /// Those of them that came or changed since the last [`ObjectsView::take_news`].
+    news: HashSet<ObjectRef>,
+}
+
+/// The kinds that the Services of Gateways depend on.
+const OF_ADDRESSES: [ObjectKind; 5] = [
+    ObjectKind::GatewayClass,
+    ObjectKind::Gateway,
+    ObjectKind::IngressClass,
+    ObjectKind::Service,
+    ObjectKind::EndpointSlice,
+];
+
 /// The reading end: every object of a kind that has a status, and Services and EndpointSlices with
 /// the label [`MANAGED_BY`]. Complete, and kept up to date, while this process leads.
 #[derive(Clone, Debug)]
 pub struct ObjectsView {
-    objects: Arc<RwLock<HashMap<ObjectRef, Arc<Seen>>>>,
+    objects: Arc<RwLock<Objects>>,
     changed: watch::Receiver<u64>,
+    of_addresses: watch::Receiver<()>,
 }
 
 impl ObjectsView {
     /// The object, if it is there.
     pub fn get(&self, object: &ObjectRef) -> Option<Arc<Seen>> {
-        self.objects.read().unwrap_or_else(PoisonError::into_inner).get(object).cloned()
+        self.objects.read().unwrap_or_else(PoisonError::into_inner).kinds.get(&object.kind)?.get(object).cloned()
     }
 
     /// All objects of a kind, in no order.
     pub fn of_kind(&self, kind: ObjectKind) -> Vec<(ObjectRef, Arc<Seen>)> {
         let objects = self.objects.read().unwrap_or_else(PoisonError::into_inner);
-        let of_kind = objects.iter().filter(|(object, _)| object.kind == kind);
+        let of_kind = objects.kinds.get(&kind).into_iter().flatten();
         of_kind.map(|(object, seen)| (object.clone(), Arc::clone(seen))).collect()
     }
 
     /// All objects, in no order.
     pub fn all(&self) -> Vec<(ObjectRef, Arc<Seen>)> {
         let objects = self.objects.read().unwrap_or_else(PoisonError::into_inner);
-        objects.iter().map(|(object, seen)| (object.clone(), Arc::clone(seen))).collect()
+        objects.kinds.values().flatten().map(|(object, seen)| (object.clone(), Arc::clone(seen))).collect()
     }
 
     /// Moves when anything in it does; 0 while it is not complete.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.changed.clone()
+    }
+
+    /// Moves when something does that the Services of Gateways depend on; routes are not among it.
+    pub fn changed_for_addresses(&self) -> watch::Receiver<()> {
+        self.of_addresses.clone()
+    }
+
+    /// The objects that came or changed since the last call, and are there. For one reader: whoever takes news takes them
+    /// from all.
+    pub fn take_news(&self) -> HashSet<ObjectRef> {
+        std::mem::take(&mut self.objects.write().unwrap_or_else(PoisonError::into_inner).news)
     }
 
     /// Was everything read since this process began to lead?
@@ -111,8 +139,9 @@ impl ObjectsView {
 /// The writing end: one, the source's.
 #[derive(Debug)]
 pub(super) struct ViewWriter {
-    objects: Arc<RwLock<HashMap<ObjectRef, Arc<Seen>>>>,
+    objects: Arc<RwLock<Objects>>,
     changed: watch::Sender<u64>,
+    of_addresses: watch::Sender<()>,
     /// Changes since the view was made; told to readers only once it is complete.
     count: u64,
     complete: bool,
@@ -120,30 +149,43 @@ pub(super) struct ViewWriter {
 
 impl ViewWriter {
     pub(super) fn new() -> Self {
-        ViewWriter { objects: Arc::default(), changed: watch::Sender::new(0), count: 0, complete: false }
+        ViewWriter {
+            objects: Arc::default(),
+            changed: watch::Sender::new(0),
+            of_addresses: watch::Sender::new(()),
+            count: 0,
+            complete: false,
+        }
     }
 
     pub(super) fn reader(&self) -> ObjectsView {
-        ObjectsView { objects: Arc::clone(&self.objects), changed: self.changed.subscribe() }
+        ObjectsView {
+            objects: Arc::clone(&self.objects),
+            changed: self.changed.subscribe(),
+            of_addresses: self.of_addresses.subscribe(),
+        }
     }
 
     /// What the API server shows of an object now.
     pub(super) fn put(&mut self, object: &ObjectRef, seen: Option<Seen>) {
         let mut objects = self.objects.write().unwrap_or_else(PoisonError::into_inner);
-        let news = match seen {
-            Some(seen) => {
-                let same = objects.get(object).is_some_and(|known| **known == seen);
-                if !same {
-                    objects.insert(object.clone(), Arc::new(seen));
-                }
-                !same
-            }
-            None => objects.remove(object).is_some(),
-        };
+        let Objects { kinds, news } = &mut *objects;
+        let of_kind = kinds.entry(object.kind).or_default();
+        if of_kind.get(object).map(Arc::as_ref) == seen.as_ref() {
+            return;
+        }
+        if let Some(seen) = seen {
+            of_kind.insert(object.clone(), Arc::new(seen));
+            news.insert(object.clone());
+        } else {
+            of_kind.remove(object);
+            news.remove(object);
+        }
         drop(objects);
-        if news {
-            self.count += 1;
-            self.tell();
+        self.count += 1;
+        self.tell();
+        if self.complete && OF_ADDRESSES.contains(&object.kind) {
+            self.of_addresses.send_replace(());
         }
     }
 
@@ -156,7 +198,7 @@ impl ViewWriter {
 
     /// The term is over.
     pub(super) fn clear(&mut self) {
-        *self.objects.write().unwrap_or_else(PoisonError::into_inner) = HashMap::new();
+        *self.objects.write().unwrap_or_else(PoisonError::into_inner) = Objects::default();
         self.complete = false;
         self.changed.send_replace(0);
     }
@@ -190,9 +232,11 @@ mod tests {
         assert_eq!((seen.uid.as_str(), seen.resource_version.as_str(), seen.generation), ("u", "7", 2));
         assert_eq!((seen.status(), seen.object()), (json!({"parents": []}), Value::Null));
 
+        assert_eq!(view.take_news(), HashSet::from([route.clone()]));
         let before = *view.changed().borrow();
         writer.put(&route, Some(Seen::new(&object, false)));
         assert_eq!(*view.changed().borrow(), before, "nothing changed");
+        assert!(view.take_news().is_empty());
         writer.put(&route, Some(Seen::new(&object, true)));
         assert!(*view.changed().borrow() > before);
         assert_eq!(view.of_kind(ObjectKind::HttpRoute)[0].1.object(), object);
@@ -200,6 +244,10 @@ mod tests {
 
         writer.put(&route, None);
         assert!(view.get(&route).is_none() && view.is_complete());
+        assert!(view.take_news().is_empty(), "nothing is kept of what is gone");
+        assert!(!view.changed_for_addresses().has_changed().unwrap());
+        writer.put(&ObjectRef::new(ObjectKind::Gateway, "shop", "web"), Some(Seen::default()));
+        assert!(view.changed_for_addresses().has_changed().unwrap());
         writer.clear();
         assert!(!view.is_complete());
     }

@@ -104,7 +104,7 @@ impl Writer {
 
     async fn write_while(&self, term: &Term, drain: &Drain) {
         let leads = || term.holds() && drain.phase() < Phase::Draining;
-        let (mut scene, mut view) = (self.scene.clone(), self.view.changed());
+        let (mut scene, mut view) = (self.scene.clone(), self.view.changed_for_addresses());
         // What this term has not published is not known; nothing may be taken away before.
         while leads() && !(self.view.is_complete() && scene.borrow().head.epoch == term.epoch) {
             tokio::time::sleep(LOOK_AROUND).await;

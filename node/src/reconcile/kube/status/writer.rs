@@ -206,9 +206,11 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Looks at every object that the API server shows otherwise than it was right or written.
+    /// Looks at every object that changed, and that the API server shows otherwise than it was right or written.
     fn look_through(&mut self) {
-        for (object, _) in self.writer.leader.book().statuses() {
+        let book = self.writer.leader.book();
+        // While reading begins anew the book is empty; what enters it then is news of its own.
+        for object in self.writer.view.take_news().into_iter().filter(|object| book.status(object).is_some()) {
             let Some(seen) = self.writer.view.get(&object) else { continue };
             let known = self.records.get(&object);
             if known.is_none_or(|known| known.right != seen.resource_version) {
