@@ -67,6 +67,7 @@ fn facts(identity: &NodeIdentity, at: SocketAddr) -> Facts {
         cert_not_after: 1,
         authorities: Vec::new(),
         settled: true,
+        tls_hosts: true,
     }
 }
 

@@ -30,6 +30,7 @@ fn facts(identity: &NodeIdentity, tunnel: SocketAddr) -> Facts {
         cert_not_after: 0,
         authorities: Vec::new(),
         settled: true,
+        tls_hosts: true,
     }
 }
 

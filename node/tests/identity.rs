@@ -182,10 +182,11 @@ fn listener_keys_outlive_the_process_but_not_their_use() {
     assert!(fs::read_dir(&folder).unwrap().all(|file| mode(&file.unwrap().path()) == 0o600));
     assert_eq!(format!("{store:?}"), "KeyStore { keys: 2, .. }");
 
-    store.give_out([second_hash].into());
+    store.give_out(&[second_hash, second_hash], &[]);
+    store.give_out(&[], &[second_hash]);
     store.forget(&[second_hash].into());
     assert!(store.get(&second_hash).is_some(), "the next head needs it");
-    store.give_out(Default::default());
+    store.give_out(&[], &[second_hash]);
     store.forget(&[second_hash].into());
     fs::write(folder.join(format!("{}.key", "0".repeat(64))), b"rubbish").unwrap();
     let again = KeyStore::open(&run, &node).unwrap();

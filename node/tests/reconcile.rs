@@ -1,4 +1,4 @@
-//! A reconciler on a real directory and a real lease file, with its commits applied to a snapshot.
+//! A reconciler on a real directory and a real lease file, with its commits applied to a snapshot. And it says whether there are older peers.
 
 #![allow(clippy::unwrap_used, reason = "an integration test")]
 
@@ -59,7 +59,7 @@ spec:
 
 /// Stands for the replica: applies commits, in order, to a snapshot.
 #[derive(Clone, Default)]
-struct Applied(Arc<Mutex<(HeadId, Snapshot)>>);
+struct Applied(Arc<Mutex<(HeadId, Snapshot)>>, Arc<AtomicBool>);
 
 impl ReplicaView for Applied {
     fn held(&self) -> (HeadId, Snapshot) {
@@ -70,6 +70,9 @@ impl ReplicaView for Applied {
     }
     fn newest(&self) -> HeadId {
         self.head()
+    }
+    fn has_older_peers(&self) -> bool {
+        self.1.load(Ordering::Relaxed)
     }
 }
 
@@ -433,4 +436,51 @@ async fn what_a_pass_found_is_kept_though_it_can_not_be_published() {
     assert_eq!(running.leader.book().changed(&cart).unwrap().head, later);
     assert_eq!(running.leader.book().changed(&other).unwrap().head, later);
     running.end().await;
+}
+
+fn secure_ingress() -> String {
+    let made = rcgen::generate_simple_self_signed(["a.example".to_owned()]).unwrap();
+    let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    format!(
+        "\
+apiVersion: networking.k8s.io/v1
+kind: IngressClass
+metadata: {{name: class}}
+spec: {{controller: meshgate.dev/ingress-controller}}
+---
+apiVersion: v1
+kind: Secret
+type: kubernetes.io/tls
+metadata: {{name: tls, namespace: shop}}
+stringData: {{tls.crt: {chain:?}, tls.key: {key:?}}}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {{name: cart, namespace: shop}}
+spec:
+  ingressClassName: class
+  tls: [{{hosts: [a.example], secretName: tls}}]
+  defaultBackend: {{service: {{name: cart, port: {{number: 80}}}}}}
+"
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tls_hosts_are_resources_while_every_peer_knows_them() {
+    let (folder, applied, text) = (folders(), Applied::default(), secure_ingress());
+    write(folder.path(), "ingress", &text);
+    applied.1.store(true, Ordering::Relaxed);
+    let mut running = reconciler(folder.path(), 1, &applied);
+    for older in [true, false, true, false] {
+        applied.1.store(older, Ordering::Relaxed);
+        running.next(&applied).await;
+        assert_eq!(applied.held().1.get(&Key::new(Kind::TlsHost, "shop", "class/a.example")).is_none(), older);
+    }
+    write(folder.path(), "ingress", &text.replace("[a.example]", "[a.example, b.example]"));
+    let edit = running.next(&applied).await;
+    assert_eq!(Vec::from_iter(edit.changes.iter().map(|change| &*change.key.name)), ["class/b.example"]);
+    let book = running.leader.book().clone();
+    running.end().await;
+    let changed = book.changed(&ObjectRef::new(ObjectKind::Ingress, "shop", "cart"));
+    assert_eq!(changed.unwrap().head, edit.head.id(), "who waits for the Ingress waits for its new host");
 }

@@ -331,7 +331,7 @@ pub struct BackendRef {
 }
 
 /// A Service's port, by number or name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PortRef {
     /// By number.
     Number(u16),

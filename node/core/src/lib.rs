@@ -9,6 +9,7 @@
 
 pub mod balance;
 pub mod client_hello;
+pub mod collections;
 pub mod compile;
 pub mod filter;
 pub mod htpasswd;

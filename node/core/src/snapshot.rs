@@ -18,6 +18,7 @@ mod mesh;
 mod policy;
 mod route;
 mod tls;
+mod tls_host;
 
 pub use guard::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords};
 pub use host::{HostPattern, Specificity};
@@ -37,6 +38,7 @@ pub use route::{
 pub use tls::{
     Authorities, BackendTls, ClientValidation, ClientValidationMode, SubjectName, TlsVersion, TlsVersions, TrustBundle,
 };
+pub use tls_host::TlsHost;
 
 /// Features of resources that an older peer must not overlook ([`Route::needs`] and its like), by
 /// number; numbers are never reused.
@@ -109,6 +111,8 @@ pub enum Resource {
     Endpoints(EndpointSlice),
     /// For [`Kind::TrustBundle`].
     TrustBundle(TrustBundle),
+    /// For [`Kind::TlsHost`].
+    TlsHost(TlsHost),
     /// For [`Kind::Workload`].
     Workload(Workload),
     /// For [`Kind::Namespace`]: its labels.
@@ -130,10 +134,19 @@ pub struct Gateway {
     pub address: GatewayAddress,
     /// Its listeners that can be served, in declared order.
     pub listeners: Vec<Listener>,
+    /// Its listener of HTTPS serves its [`TlsHost`]s and no other hosts, and shows their certificates.
+    pub tls_hosts: bool,
     /// Key of the [`Certificate`] that it shows to pods over TLS.
     pub client_certificate: Option<Key>,
     /// What is otherwise than the peers are configured.
     pub parameters: Parameters,
+}
+
+impl Gateway {
+    /// The certificates and trust bundles that it and its listeners refer to, each as often as they do.
+    pub fn references(&self) -> impl Iterator<Item = &Key> {
+        self.listeners.iter().flat_map(Listener::references).chain(&self.client_certificate)
+    }
 }
 
 /// How a Gateway's clients are served, where that is otherwise than the peers are configured.
@@ -214,6 +227,13 @@ pub struct Listener {
     pub versions: TlsVersions,
     /// Client certificates that it asks for (HTTPS only).
     pub clients: Option<ClientValidation>,
+}
+
+impl Listener {
+    /// The certificates and trust bundles that it refers to.
+    pub fn references(&self) -> impl Iterator<Item = &Key> {
+        self.certificates.iter().chain(self.clients.iter().flat_map(|clients| &clients.trust))
+    }
 }
 
 /// What a listener speaks.

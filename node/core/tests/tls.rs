@@ -3,17 +3,21 @@
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use http::{HeaderMap, Method};
 use meshgate_core::snapshot::{
-    Attachment, ClientValidation, ClientValidationMode, Gateway, GatewayAddress, HeadId, HostPattern, HttpMatch, Key,
-    Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule, Timeouts, TlsVersions,
+    Attachment, Certificate, ClientValidation, ClientValidationMode, Gateway, GatewayAddress, HeadId, HostPattern,
+    HttpMatch, Key, Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule, Timeouts, TlsHost,
+    TlsVersions,
 };
-use meshgate_core::table::{Decision, RequestHead, Table};
+use meshgate_core::table::{Change, Decision, Listening, RequestHead, Table};
+use proptest::prelude::*;
+use proptest::sample::{select, subsequence};
 
 fn gateway_key() -> Key {
-    Key::new(Kind::Gateway, "infra", "web")
+    Key::new(Kind::Gateway, "", "web")
 }
 
 fn bundle(name: &str) -> Key {
@@ -67,7 +71,7 @@ fn route(listener: &str, hosts: &[&str]) -> (Key, Arc<Resource>) {
 fn table(listeners: Vec<Listener>, routes: Vec<(Key, Arc<Resource>)>) -> Table {
     let (client_certificate, parameters) = Default::default();
     let address = GatewayAddress::Loopback(1);
-    let gateway = Gateway { generation: 1, address, listeners, client_certificate, parameters };
+    let gateway = Gateway { generation: 1, address, listeners, tls_hosts: false, client_certificate, parameters };
     let mut all = routes;
     all.push((gateway_key(), Arc::new(Resource::Gateway(gateway))));
     let (table, held) = Table::build(HeadId::default(), all.iter().map(|(key, resource)| (key, resource)));
@@ -188,4 +192,103 @@ fn a_connection_older_than_the_protocol_of_its_port_is_misdirected() {
     assert_eq!(decide_over(&secure, None, "a.example", None), "421", "without TLS, where TLS is wanted");
     assert_eq!(decide_over(&plain, Some("a.example"), "a.example", None), "421");
     assert_eq!(decide_over(&secure, Some("a.example"), "a.example", None), "a");
+}
+
+const NAMES: [&str; 7] = ["a.test", "b.test", "x.a.test", "y.x.a.test", ".test", "test", ""];
+const ROUTED: [&str; 2] = ["a.test", "*.a.test"];
+
+/// A TLS host or a certificate comes, changes or goes.
+fn tls_change() -> impl Strategy<Value = Change> {
+    let secrets = Vec::from(["c1", "c2", "c3"].map(|name| Key::new(Kind::Certificate, "infra", name)));
+    let hostname = select(&["a.test", "x.a.test", "*.test", "*.a.test", "*"][..]);
+    let host = (select(&["n1", "n2"][..]), hostname, subsequence(secrets.clone(), 1..3));
+    let host = host.prop_map(|(namespace, host, certificates)| {
+        let key = TlsHost::key(&gateway_key(), namespace, &HostPattern::of_ingress(host));
+        (key, Resource::TlsHost(TlsHost { certificates }))
+    });
+    let certificate = (select(secrets), 0..3u8).prop_map(|(key, hash)| {
+        let certificate = Certificate { chain: Vec::new(), key_hash: [hash; 32], dns_names: Vec::new(), not_after: 0 };
+        (key, Resource::Certificate(certificate))
+    });
+    (prop_oneof![host, certificate], any::<bool>()).prop_map(|((key, one), stays)| (key, stays.then(|| Arc::new(one))))
+}
+
+/// A class's Gateway with a route, before it has any host.
+fn of_class() -> Table {
+    let (client_certificate, parameters) = Default::default();
+    let (address, listeners) = (GatewayAddress::Loopback(1), vec![TlsHost::listener()]);
+    let gateway = Gateway { generation: 1, address, listeners, tls_hosts: true, client_certificate, parameters };
+    let routed = table(Vec::new(), vec![route(TlsHost::LISTENER, &ROUTED)]);
+    routed.update(HeadId::default(), &[(gateway_key(), Some(Arc::new(Resource::Gateway(gateway))))]).0
+}
+
+/// The TLS hosts among resources as the listeners of a Gateway of the Gateway API; the one route is on them all.
+fn as_listeners(resources: &BTreeMap<Key, Option<Arc<Resource>>>) -> Vec<Listener> {
+    let listeners = resources.iter().filter_map(|(key, resource)| {
+        let Resource::TlsHost(TlsHost { certificates }) = resource.as_deref()?.clone() else { return None };
+        Some(Listener { hostname: TlsHost::place(key)?.1, certificates, ..TlsHost::listener() })
+    });
+    listeners.collect()
+}
+
+proptest! {
+    #[test]
+    fn tls_hosts_answer_as_a_listener_for_each_would(
+        steps in prop::collection::vec(prop::collection::vec(tls_change(), 1..5), 1..10),
+    ) {
+        let (mut hosts, mut resources) = (of_class(), BTreeMap::new());
+        for changes in steps {
+            hosts = hosts.update(HeadId::default(), &changes).0;
+            resources.extend(changes);
+            let listeners = as_listeners(&resources);
+            let referred = listeners.iter().flat_map(|listener| &listener.certificates);
+            let here: BTreeSet<&Key> = referred.filter(|key| matches!(resources.get(key), Some(Some(_)))).collect();
+            prop_assert_eq!(hosts.certificates().map(|(key, _)| key).collect::<BTreeSet<_>>(), here);
+            let oracle = table(listeners, vec![route(TlsHost::LISTENER, &ROUTED)]);
+            for sni in NAMES {
+                let met = [&hosts, &oracle].map(|table| table.listener(&gateway_key(), 443, Some(sni)));
+                let met = met.map(|met| met.map(|met| (&met.hostname, &met.certificates)));
+                prop_assert_eq!(met[0], met[1], "{}", sni);
+                let answers = |table| NAMES.map(|host| decide(table, sni, host, None));
+                prop_assert_eq!(answers(&hosts), answers(&oracle), "{}", sni);
+            }
+        }
+    }
+
+    #[test]
+    fn who_follows_what_differs_has_what_the_table_wants(
+        steps in prop::collection::vec(prop::collection::vec(tls_change(), 1..5), 1..10),
+    ) {
+        let unlike = |one: &Listening, other: &Listening| -> BTreeMap<String, Arc<Listener>> {
+            one.listeners_unlike(other).into_iter().map(|(_, one)| (one.name.clone(), Arc::clone(one))).collect()
+        };
+        let (mut table, mut before) = (of_class(), Arc::<Listening>::default());
+        let (mut listeners, mut hashes, mut keys) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
+        for changes in steps {
+            table = table.update(HeadId::default(), &changes).0;
+            let now = table.listening();
+            unlike(&before, now).keys().for_each(|name| drop(listeners.remove(name)));
+            listeners.extend(unlike(now, &before));
+            prop_assert_eq!(&listeners, &unlike(now, &Listening::default()));
+            before.referred_unlike(now).into_iter().for_each(|key| _ = hashes.remove(key));
+            let come = now.referred_unlike(&before).into_iter();
+            hashes.extend(come.map(|key| (key.clone(), now.certificate(key).unwrap().key_hash)));
+            prop_assert_eq!(&hashes, &table.certificates().map(|(key, one)| (key.clone(), one.key_hash)).collect());
+            keys = &(&keys - &before.keys_unlike(now)) | &now.keys_unlike(&before);
+            prop_assert_eq!(&keys, &table.needed_keys().collect());
+            before = Arc::clone(now);
+        }
+    }
+}
+
+#[test]
+fn one_more_tls_host_is_all_that_differs() {
+    let host = |number: u32| {
+        let key = TlsHost::key(&gateway_key(), "n1", &HostPattern::Exact(format!("h{number}.test")));
+        (key, Some(Arc::new(Resource::TlsHost(TlsHost { certificates: Vec::new() }))))
+    };
+    let (before, _) = of_class().update(HeadId::default(), &Vec::from_iter((0..1000).map(host)));
+    let (now, _) = before.update(HeadId::default(), &[host(1000)]);
+    assert_eq!(now.listening().listeners_unlike(before.listening()).len(), 1);
+    assert_eq!(before.listening().listeners_unlike(now.listening()).len(), 0);
 }

@@ -423,6 +423,7 @@ mod tests {
             cert_not_after: 0,
             authorities: Vec::new(),
             settled: true,
+            tls_hosts: true,
         };
         Member { facts, alive, last_change: Instant::now(), generation: 1 }
     }

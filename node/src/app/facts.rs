@@ -46,6 +46,7 @@ pub(super) fn initial(config: &Config, identity: &NodeIdentity) -> Facts {
         cert_not_after: not_after(identity),
         authorities: identity.trust().roots(),
         settled: false,
+        tls_hosts: true,
     }
 }
 

@@ -175,6 +175,14 @@ impl ReplicaView for OwnReplica {
     fn newest(&self) -> HeadId {
         views::newest(&self.members.borrow()).max(self.head())
     }
+
+    /// Also one that drains beside its successor, and a gateway that is silent and has none. A reconciler's successor
+    /// has another name.
+    fn has_older_peers(&self) -> bool {
+        let members = self.members.borrow();
+        let gateways = members.nodes().filter(|member| member.facts.roles.gateway);
+        members.alive().chain(gateways).any(|member| !member.facts.tls_hosts)
+    }
 }
 
 /// What the admin API shows of a process without the gateway role.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meshgate_core::snapshot::{HeadId, Key, Protocol, Transport};
-use meshgate_core::table::Table;
+use meshgate_core::snapshot::{HeadId, Key, Kind, Protocol, Transport};
+use meshgate_core::table::{Listening, Table};
 use tokio::sync::watch;
 
 use super::Tasks;
@@ -23,19 +23,19 @@ pub(super) fn follow(
     let (sender, scene) = watch::channel(Arc::default());
     tasks.spawn_ok("Gateways", async move {
         let mut now = Scene::default();
-        let mut listening = None;
+        let mut listening = Arc::<Listening>::default();
         loop {
             let table = applied.borrow_and_update().as_ref().map(|applied| Arc::clone(&applied.table));
-            if let Some(table) = table.filter(|table| table.head() != now.head) {
-                // The same value as long as no Gateway changes.
-                if !listening.as_ref().is_some_and(|known| Arc::ptr_eq(known, table.listening())) {
-                    now.gateways = gateways(&table, &now.gateways, http3);
-                    listening = Some(Arc::clone(table.listening()));
-                }
-                now.head = table.head();
+            // Routes change all the time, and are nothing to Services.
+            let is_news = |table: &Arc<Table>| {
+                table.head().epoch != now.head.epoch || !table.listening().has_gateways_of(&listening)
+            };
+            if let Some(table) = table.filter(is_news) {
+                (now.head, now.gateways) = (table.head(), gateways(&table, &now.gateways, http3));
+                listening = Arc::clone(table.listening());
             }
             members.mark_unchanged();
-            now.peers = peers(&followers.snapshot(), &members.borrow());
+            now.peers = peers(&followers.snapshot(), &members.borrow(), now.head);
             sender.send_if_modified(|scene: &mut Arc<Scene>| {
                 let news = **scene != now;
                 if news {
@@ -75,8 +75,8 @@ fn gateways(table: &Table, before: &BTreeMap<Key, Published>, http3: bool) -> BT
     ports.into_iter().filter_map(published).collect()
 }
 
-/// The peers that carry traffic.
-fn peers(followers: &FollowerMap, members: &Members) -> Vec<Peer> {
+/// The peers that carry traffic. How far beyond `head` they are is of no interest.
+fn peers(followers: &FollowerMap, members: &Members, head: HeadId) -> Vec<Peer> {
     let peer = |member: &crate::cluster::Member| {
         let facts = &member.facts;
         let follower = followers.get(&facts.node).filter(|follower| follower.instance == facts.instance);
@@ -85,6 +85,9 @@ fn peers(followers: &FollowerMap, members: &Members) -> Vec<Peer> {
             .into_iter()
             .flat_map(|ack| &ack.bind_errors)
             .map(|error| (error.gateway.clone(), error.address.parse().ok()));
+        // An older one that has just come binds nothing for a class until the leader has spelled its TLS hosts out.
+        let held = ack.filter(|_| !facts.tls_hosts).into_iter().flat_map(|ack| &ack.held).map(|held| &held.key);
+        let classes = held.filter(|key| key.kind == Kind::Gateway && key.namespace.is_empty());
         let more = facts.more_addresses.iter().copied();
         Peer {
             node: facts.node.to_string(),
@@ -92,8 +95,8 @@ fn peers(followers: &FollowerMap, members: &Members) -> Vec<Peer> {
             alive: member.alive,
             ready: facts.ready,
             draining: facts.draining,
-            live: ack.map(|ack| ack.live),
-            unbound: unbound.collect(),
+            live: ack.map(|ack| ack.live.min(head)),
+            unbound: unbound.chain(classes.map(|key| (key.clone(), None))).collect(),
         }
     };
     members.nodes().filter(|member| member.facts.roles.gateway).map(peer).collect()

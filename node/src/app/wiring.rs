@@ -11,9 +11,8 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
-use meshgate_core::snapshot::{Frontend, HeadId, Key, Kind, Resource};
-use meshgate_core::table::Held;
-use meshgate_wire::{Snapshot, decode};
+use meshgate_core::snapshot::{Frontend, HeadId, Key};
+use meshgate_core::table::{Held, Listening};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -178,7 +177,7 @@ pub(super) fn follow_live(
                     message: error.message.clone(),
                 };
                 let held = match applied.borrow().as_ref() {
-                    Some(applied) => without_key(&now.missing_keys, &applied.snapshot),
+                    Some(applied) => without_key(&now.missing_keys, applied.table.listening()),
                     None => Vec::new(),
                 };
                 let wanted = applied.borrow().as_ref().is_some_and(|applied| !applied.table.captured().is_empty());
@@ -205,18 +204,19 @@ pub(super) fn follow_live(
 }
 
 /// Certificates whose private key is not here, and the Gateways that use them.
-fn without_key(missing: &[Key], snapshot: &Snapshot) -> Vec<Held> {
+fn without_key(missing: &[Key], listening: &Listening) -> Vec<Held> {
     if missing.is_empty() {
         return Vec::new();
     }
     let reason = |key: &Key| format!("the private key of {key} is not here yet");
     let certificates = missing.iter().map(|key| Held { key: key.clone(), reason: reason(key) });
-    let gateways = snapshot.iter().filter(|(key, _)| key.kind == Kind::Gateway).filter_map(|(key, leaf)| {
-        let Ok(Resource::Gateway(gateway)) = decode(key.kind, &leaf.value) else { return None };
-        let mut used = gateway.listeners.iter().flat_map(|listener| &listener.certificates);
-        let lacking = used.find(|certificate| missing.contains(certificate))?;
-        Some(Held { key: key.clone(), reason: reason(lacking) })
-    });
+    let missing = BTreeSet::from_iter(missing);
+    let listeners = listening.listeners_unlike(&Listening::default()).into_iter();
+    let used = listeners.flat_map(|(gateway, listener)| listener.certificates.iter().map(move |key| (gateway, key)));
+    let mut lacking: Vec<(&Key, &Key)> = used.filter(|(_, key)| missing.contains(key)).collect();
+    lacking.sort_unstable();
+    lacking.dedup_by_key(|(gateway, _)| *gateway);
+    let gateways = lacking.into_iter().map(|(gateway, key)| Held { key: gateway.clone(), reason: reason(key) });
     certificates.chain(gateways).collect()
 }
 

@@ -47,6 +47,8 @@ pub struct Facts {
     pub authorities: Vec<String>,
     /// Nothing that it holds was signed by another one than the first.
     pub settled: bool,
+    /// It knows TLS hosts as resources; older peers don't.
+    pub tls_hosts: bool,
 }
 
 /// What a node does.
@@ -116,6 +118,8 @@ struct Wire {
     authorities: Vec<String>,
     #[serde(default)]
     settled: bool,
+    #[serde(default)]
+    tls_hosts: bool,
 }
 
 /// A signed announcement: the two values that gossip carries for a node.
@@ -225,6 +229,7 @@ impl Wire {
             cert_not_after: facts.cert_not_after,
             authorities: facts.authorities.clone(),
             settled: facts.settled,
+            tls_hosts: facts.tls_hosts,
         }
     }
 
@@ -250,6 +255,7 @@ impl Wire {
             cert_not_after: self.cert_not_after,
             authorities: self.authorities,
             settled: self.settled,
+            tls_hosts: self.tls_hosts,
         }
     }
 }
@@ -277,6 +283,7 @@ mod tests {
             cert_not_after: 4,
             authorities: vec!["0badcafe".into()],
             settled: true,
+            tls_hosts: true,
         }
     }
 
@@ -317,7 +324,8 @@ mod tests {
         let now = serde_json::to_vec(&Wire::of(&facts("a"), life, 9)).unwrap();
         let read: Wire = serde_json::from_slice(&crate::golden::frozen("gossip", "facts", &now)).unwrap();
         assert_eq!((read.generation, read.gossip, read.serial), (7, life.address, 9));
-        let without = Facts { more_addresses: vec![], authorities: vec![], settled: false, ..facts("a") };
+        let without =
+            Facts { more_addresses: vec![], authorities: vec![], settled: false, tls_hosts: false, ..facts("a") };
         assert_eq!(read.facts(), without, "which it did not have");
     }
 

@@ -9,11 +9,10 @@ mod clients;
 mod handshake;
 mod offer;
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::{Arc, PoisonError, RwLock};
 
-use arc_swap::ArcSwap;
-use meshgate_core::snapshot::{Certificate, HeadId, Key};
+use meshgate_core::snapshot::{Certificate, HeadId, Key, Listener};
 use meshgate_core::table::{Listening, Table};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::CertifiedKey;
@@ -28,8 +27,8 @@ pub use handshake::{failed, shake_hands, shake_hands_behind};
 pub struct Certificates {
     keys: Arc<KeyStore>,
     provider: Arc<CryptoProvider>,
-    served: ArcSwap<Served>,
-    refresh: Mutex<()>,
+    /// Read once a handshake, and written for as long as the listeners take that changed.
+    served: RwLock<Served>,
 }
 
 /// Why a client's handshake is refused before it began.
@@ -46,64 +45,99 @@ pub enum Refusal {
 struct Served {
     head: HeadId,
     /// What the listeners of that table want; the same value in another says that nothing changed.
-    wanted: Option<Arc<Listening>>,
-    /// By Gateway and listener.
-    offers: HashMap<Key, HashMap<String, Offer>>,
+    wanted: Arc<Listening>,
+    offers: HashMap<Name, (Arc<Listener>, Offer)>,
+    /// The listeners that refer to each certificate and bundle.
+    users: HashMap<Key, HashSet<Name>>,
     /// What is served for each certificate's resource.
     pairs: HashMap<Key, Pair>,
-    missing: Vec<Key>,
+    /// Certificates whose key is not here.
+    missing: BTreeSet<Key>,
 }
 
+/// Of a listener: its Gateway's, and its own.
+type Name = (Key, String);
+
 impl Served {
-    fn is_of(&self, table: &Table) -> bool {
-        self.wanted.as_ref().is_some_and(|wanted| Arc::ptr_eq(wanted, table.listening()))
+    /// Takes a listener's offer out.
+    fn take(&mut self, name: &Name) -> Option<Offer> {
+        let (listener, offer) = self.offers.remove(name)?;
+        for key in listener.references() {
+            if self.users.get_mut(key).is_some_and(|users| users.remove(name) && users.is_empty()) {
+                self.users.remove(key);
+            }
+        }
+        Some(offer)
     }
 
-    fn offer(&self, gateway: &Key, listener: &str) -> Option<&Offer> {
-        self.offers.get(gateway)?.get(listener)
+    fn put(&mut self, name: Name, listener: &Arc<Listener>, offer: Offer) {
+        for key in listener.references() {
+            self.users.entry(key.clone()).or_default().insert(name.clone());
+        }
+        self.offers.insert(name, (Arc::clone(listener), offer));
     }
 }
 
 impl Certificates {
     /// No certificates yet.
     pub fn new(keys: Arc<KeyStore>) -> Self {
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        Certificates { keys, provider, served: ArcSwap::default(), refresh: Mutex::new(()) }
+        Certificates { keys, provider: Arc::new(aws_lc_rs::default_provider()), served: RwLock::default() }
     }
 
-    /// Brings what is served to a table. A certificate whose key is not here keeps the pair that
-    /// was served for it before. Returns those certificates. What the table names no more is
+    /// Brings what is served to a table, at the cost of what differs from the last one. A certificate whose key is not
+    /// here keeps the pair that was served for it before. Returns those certificates. What the table names no more is
     /// dropped, with its private keys.
     pub fn refresh(&self, table: &Table) -> Vec<Key> {
-        let _one = self.refresh.lock().unwrap_or_else(PoisonError::into_inner);
-        let old = self.served.load_full();
-        let done = old.missing.is_empty() && old.is_of(table);
-        // Nor back to an older table, which a thread may still have in its hands.
-        if done || table.head() < old.head {
-            return old.missing.clone();
+        let served = &mut *self.served.write().unwrap_or_else(PoisonError::into_inner);
+        if self.served.is_poisoned() {
+            // Half of a change is in it.
+            self.served.clear_poison();
+            *served = Served::default();
         }
-        let wanted = Some(Arc::clone(table.listening()));
-        let mut new = Served { head: table.head(), wanted, ..Served::default() };
-        for (key, certificate) in table.certificates() {
-            let print = Print::of_certificate(certificate);
-            let known = old.pairs.get(key);
-            let current = known.filter(|pair| pair.print == print).cloned();
-            let current = current.or_else(|| self.pair(certificate, print));
-            if current.is_none() {
-                new.missing.push(key.clone());
+        // Not back to an older table, which a thread may still have in its hands.
+        if table.head() >= served.head {
+            served.head = table.head();
+            self.follow(served, table);
+        }
+        served.missing.iter().cloned().collect()
+    }
+
+    fn follow(&self, served: &mut Served, table: &Table) {
+        let now = table.listening();
+        let before = std::mem::replace(&mut served.wanted, Arc::clone(now));
+        let name = |(gateway, listener): (&Key, &Arc<Listener>)| (gateway.clone(), listener.name.clone());
+        let gone = before.listeners_unlike(now).into_iter().map(name);
+        let earlier: HashMap<Name, Offer> = gone.filter_map(|name| served.take(&name).map(|it| (name, it))).collect();
+
+        let key_came = |key: &&Key| now.certificate(key).is_some_and(|one| self.keys.get(&one.key_hash).is_some());
+        let changed = now.referred_unlike(&before).into_iter().chain(before.referred_unlike(now));
+        let changed: BTreeSet<Key> = changed.chain(served.missing.iter().filter(key_came)).cloned().collect();
+        changed.iter().for_each(|key| self.renew(served, key, now.certificate(key)));
+        let users: HashSet<&Name> = changed.iter().filter_map(|key| served.users.get(key)).flatten().collect();
+        for name in users {
+            if let Some((listener, offer)) = served.offers.get_mut(name) {
+                *offer = Offer::new(&self.provider, table, listener, &served.pairs, Some(offer));
             }
-            if let Some(pair) = current.or_else(|| known.cloned()) {
-                new.pairs.insert(key.clone(), pair);
+        }
+
+        for (gateway, listener) in now.listeners_unlike(&before) {
+            let name = name((gateway, listener));
+            let offer = Offer::new(&self.provider, table, listener, &served.pairs, earlier.get(&name));
+            served.put(name, listener, offer);
+        }
+    }
+
+    /// Brings the pair of a resource to what its certificate is now.
+    fn renew(&self, served: &mut Served, key: &Key, certificate: Option<&Certificate>) {
+        served.missing.remove(key);
+        let Some(certificate) = certificate else { return drop(served.pairs.remove(key)) };
+        let print = Print::of_certificate(certificate);
+        if served.pairs.get(key).is_none_or(|pair| pair.print != print) {
+            match self.pair(certificate, print) {
+                Some(pair) => _ = served.pairs.insert(key.clone(), pair),
+                None => _ = served.missing.insert(key.clone()),
             }
         }
-        for (gateway, listener) in table.tls_listeners() {
-            let known = old.offer(gateway, &listener.name);
-            let offer = Offer::new(&self.provider, table, listener, &new.pairs, known);
-            new.offers.entry(gateway.clone()).or_default().insert(listener.name.clone(), offer);
-        }
-        let missing = new.missing.clone();
-        self.served.store(Arc::new(new));
-        missing
     }
 
     /// What a client that names `sni` meets.
@@ -112,15 +146,16 @@ impl Certificates {
     /// Why it meets nothing.
     pub fn select(&self, table: &Table, gateway: &Key, port: u16, sni: Option<&str>) -> Result<Arc<Made>, Refusal> {
         let listener = table.listener(gateway, port, sni).ok_or(Refusal::UnknownName)?;
-        let served = self.served.load();
-        let key_came = |offer: &Offer| offer.awaited.iter().any(|hash| self.keys.get(hash).is_some());
-        let made = if !served.is_of(table) || served.offer(gateway, &listener.name).is_some_and(key_came) {
+        let name = (gateway.clone(), listener.name.clone());
+        let read = || self.served.read().unwrap_or_else(PoisonError::into_inner);
+        let key_came = |(_, offer): &(_, Offer)| offer.awaited.iter().any(|hash| self.keys.get(hash).is_some());
+        let mut served = read();
+        if !Arc::ptr_eq(&served.wanted, table.listening()) || served.offers.get(&name).is_some_and(key_came) {
+            drop(served);
             self.refresh(table);
-            self.served.load().offer(gateway, &listener.name).and_then(|offer| offer.made.clone())
-        } else {
-            served.offer(gateway, &listener.name).and_then(|offer| offer.made.clone())
-        };
-        made.ok_or(Refusal::NoCertificate)
+            served = read();
+        }
+        served.offers.get(&name).and_then(|(_, offer)| offer.made.clone()).ok_or(Refusal::NoCertificate)
     }
 
     fn pair(&self, certificate: &Certificate, print: Print) -> Option<Pair> {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use aws_lc_rs::digest::{SHA256, digest};
+use meshgate_core::collections::Counts;
 use rustls::sign::SigningKey;
 use rustls_pki_types::PrivateKeyDer;
 
@@ -19,7 +20,7 @@ use super::{IdentityError, NodeName, RunDir, io_error};
 pub type KeyHash = [u8; 32];
 
 /// Most keys that are kept; a listener certificate each.
-const MAX_KEYS: usize = 10_000;
+const MAX_KEYS: usize = 100_000;
 /// Largest key file that is read.
 const MAX_KEY_BYTES: u64 = 64 * 1024;
 const SUFFIX: &str = "key";
@@ -34,7 +35,7 @@ pub struct KeyStore {
 struct Keys {
     entries: HashMap<KeyHash, Entry>,
     /// What the leader, if it is this process, serves to others.
-    given_out: BTreeSet<KeyHash>,
+    given_out: Counts<KeyHash>,
 }
 
 #[derive(Clone)]
@@ -120,10 +121,18 @@ impl KeyStore {
         PrivateKeyDer::try_from(der.0.as_slice()).ok().map(|key| key.clone_key())
     }
 
-    /// These are in what this process publishes as the leader, and nothing else is: they can't be forgotten
-    /// until the next call, because the next head may need what no table needs yet, or any more.
-    pub fn give_out(&self, served: BTreeSet<KeyHash>) {
-        self.keys.write().unwrap_or_else(PoisonError::into_inner).given_out = served;
+    /// What this process publishes as the leader has a certificate more for each of `served`, and one less for each of
+    /// `withdrawn`. A key can't be forgotten while it has any, because the next head may need what no table needs yet, or
+    /// any more.
+    pub fn give_out(&self, served: &[KeyHash], withdrawn: &[KeyHash]) {
+        let given_out = &mut self.keys.write().unwrap_or_else(PoisonError::into_inner).given_out;
+        given_out.add(served);
+        given_out.remove(withdrawn);
+    }
+
+    /// This process publishes nothing any more.
+    pub fn withdraw_all(&self) {
+        self.keys.write().unwrap_or_else(PoisonError::into_inner).given_out = Counts::default();
     }
 
     /// Removes these, from memory and from disk, but for what is given out. Others that come meanwhile stay.
@@ -131,9 +140,12 @@ impl KeyStore {
         let gone: Vec<KeyHash> = {
             let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
             let Keys { entries, given_out } = &mut *keys;
-            let gone =
-                |hash: &KeyHash, entry: &Entry| !entry.own && unwanted.contains(hash) && !given_out.contains(hash);
-            entries.extract_if(|hash, entry| gone(hash, entry)).map(|(hash, _)| hash).collect()
+            let goes = |hash: &KeyHash| {
+                !given_out.has(hash)
+                    && entries.get(hash).is_some_and(|entry| !entry.own)
+                    && entries.remove(hash).is_some()
+            };
+            unwanted.iter().copied().filter(goes).collect()
         };
         for hash in gone {
             let path = self.path(&hash);

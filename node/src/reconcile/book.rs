@@ -39,7 +39,7 @@ struct Pages {
     refused: Vec<Finding>,
     /// The source can't be read, or what was read of it can't be published.
     complaint: Option<Finding>,
-    statuses: BTreeMap<ObjectRef, Arc<ObjectStatus>>,
+    statuses: HashMap<ObjectRef, Arc<ObjectStatus>>,
     /// Objects whose status changed since the last look, if anybody looks.
     status_news: Option<BTreeSet<ObjectRef>>,
     /// The last pass was not published, so that heads say nothing about it.
@@ -131,6 +131,11 @@ impl Book {
         for object in &entry.gone {
             pages.objects.remove(object);
         }
+        // An edit of `tls` may leave the Ingress's own resource as it is.
+        if entry.keys.iter().any(|key| key.kind == Kind::TlsHost) {
+            let ingresses = entry.appeared.iter().filter(|object| object.kind == ObjectKind::Ingress);
+            pages.changed.extend(ingresses.filter_map(resource_key).map(|key| (key, changed)));
+        }
         pages.objects.extend(entry.appeared);
         pages.unpublished = entry.unpublished.is_some();
         if let Some(news) = &mut pages.status_news {
@@ -146,7 +151,7 @@ impl Book {
         if !entry.keys.is_empty() {
             pages.changed_last = Some(changed);
         }
-        for key in entry.keys {
+        for key in entry.keys.into_iter().filter(|key| key.kind != Kind::TlsHost) {
             pages.changed.insert(key, changed);
         }
         let mut new = Vec::new();
@@ -246,7 +251,7 @@ impl BookReader {
         self.read(|pages| pages.statuses.get(object).cloned())
     }
 
-    /// All conditions.
+    /// All conditions, in no order.
     pub fn statuses(&self) -> Vec<(ObjectRef, Arc<ObjectStatus>)> {
         self.read(|pages| pages.statuses.iter().map(|(object, status)| (object.clone(), Arc::clone(status))).collect())
     }

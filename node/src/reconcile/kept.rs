@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::Batch;
-use meshgate_core::compile::{Change, recall, referred_by};
+use meshgate_core::compile::{Change, is_for_older_peers, recall};
 use meshgate_core::intent::{Object, ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::{Key, Kind, Resource};
 use meshgate_wire::{Snapshot, decode};
@@ -18,6 +18,8 @@ pub(super) struct Kept {
     resources: BTreeMap<Key, ObjectRef>,
     /// Secrets and ConfigMaps that the compiler has as they were published.
     recalled: BTreeSet<ObjectRef>,
+    /// Ingresses that were kept as they were made for older peers.
+    older: Vec<Key>,
 }
 
 fn resource(published: &Snapshot, key: &Key) -> Option<Resource> {
@@ -51,6 +53,11 @@ impl Kept {
             if key.kind == Kind::Gateway {
                 gateways.insert(key.clone(), object.clone());
             }
+            if key.kind == Kind::Ingress
+                && matches!(resource(published, &key), Some(Resource::Route(route)) if is_for_older_peers(&route))
+            {
+                kept.older.push(key.clone());
+            }
             kept.resources.insert(key, object.clone());
         }
         if !gateways.is_empty() {
@@ -69,7 +76,7 @@ impl Kept {
                 Some(Resource::Gateway(gateway)) => {
                     let Some(because) = gateways.get(key) else { continue };
                     keep(key, because);
-                    referred_by(&gateway).for_each(|key| keep(key, because));
+                    gateway.references().for_each(|key| keep(key, because));
                 }
                 Some(Resource::Route(route)) => {
                     let because = route.attachments.iter().find_map(|one| gateways.get(&one.gateway));
@@ -121,6 +128,11 @@ impl Kept {
     /// Is it kept as it was published?
     pub(super) fn has(&self, key: &Key) -> bool {
         self.resources.contains_key(key)
+    }
+
+    /// Does a kept Ingress need the listeners that are made for older peers?
+    pub(super) fn is_for_older_peers(&self) -> bool {
+        self.older.iter().any(|key| self.has(key))
     }
 
     /// Is it in the compiler as it was published, and not as it was read?

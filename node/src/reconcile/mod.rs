@@ -9,6 +9,7 @@ mod kept;
 pub mod kube;
 pub mod lease_file;
 mod passwords;
+mod private_keys;
 mod publish;
 mod references;
 mod room;
@@ -48,6 +49,10 @@ pub trait ReplicaView: Send + Sync {
     fn head(&self) -> HeadId;
     /// The newest head that any live peer announces, this one included. A hint.
     fn newest(&self) -> HeadId;
+    /// Some peer knows no TLS hosts as resources.
+    fn has_older_peers(&self) -> bool {
+        false
+    }
 }
 
 /// Makes the signing key of an epoch.
@@ -191,7 +196,7 @@ async fn run(
                 // The term may well hold; trying again at once would spin on a lasting fault.
                 std::thread::sleep(session::AFTER_FAULT);
             }
-            config.keys.give_out(Default::default());
+            config.keys.withdraw_all();
             // Nobody is left who would answer them in time.
             while desk.waiting.try_recv().is_ok() {}
             desk

@@ -5,11 +5,11 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
-use meshgate_api::{Batch, PrivateKey, PrivateKeyChange};
+use meshgate_api::Batch;
 use meshgate_core::compile::{Allocations, Compiled, Compiler};
 use meshgate_core::intent::{Finding, ObjectRef};
 use meshgate_core::replica::first_rev;
-use meshgate_core::snapshot::{GatewayAddress, HeadId, Key, Kind, Resource};
+use meshgate_core::snapshot::{Gateway, GatewayAddress, HeadId, Key, Kind, Resource};
 use meshgate_wire::{Snapshot, decode};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
@@ -17,6 +17,7 @@ use tracing::{info, warn};
 use super::book::{Book, Entry};
 use super::elect::Term;
 use super::kept::Kept;
+use super::private_keys::PrivateKeys;
 use super::publish::Publisher;
 use super::source::Source;
 use super::{Desk, ReadNow, ReconcileConfig, passwords};
@@ -31,6 +32,9 @@ const LOOK_AROUND: Duration = Duration::from_millis(50);
 
 /// How often an unreadable source is tried again, and a change that inotify missed is looked for.
 const READ_AGAIN: Duration = Duration::from_secs(5);
+
+/// How long it may take a new leader to hear of the older peers that the last one published for.
+const HEAR_ALL: Duration = Duration::from_secs(10);
 
 /// Leads until the term ends or the process drains.
 ///
@@ -51,6 +55,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut Desk, drain
     let rev = first_rev(held.0, config.replica.newest(), desk.last_rev);
     let allocations = earlier(held_allocations(&held.1), source.allocations());
     let kept = Kept::first(&mut batch, &held.1);
+    let older_until = was_for_older_peers(&held.1).then(|| Instant::now() + HEAR_ALL);
     let publisher = Publisher::new(&config.mesh_id, signer.as_ref(), HeadId { epoch: term.epoch, rev }, held);
     let mut session = Session {
         config,
@@ -58,9 +63,11 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut Desk, drain
         book: &desk.book,
         publisher,
         compiler: Compiler::new(config.settings.clone(), allocations),
-        private_keys: BTreeMap::new(),
+        private_keys: PrivateKeys::default(),
         first: true,
         kept,
+        older_until,
+        older_because: None,
         pending: BTreeMap::new(),
         last_rev: &mut desk.last_rev,
         trouble,
@@ -158,9 +165,13 @@ struct Session<'a> {
     book: &'a Book,
     publisher: Publisher<'a>,
     compiler: Compiler,
-    private_keys: BTreeMap<ObjectRef, PrivateKey>,
+    private_keys: PrivateKeys,
     first: bool,
     kept: Kept,
+    /// Until then there may be older peers that gossip has not told of.
+    older_until: Option<Instant>,
+    /// What was logged of [`Session::older_peers`].
+    older_because: Option<&'static str>,
     /// What was compiled and is not published yet, because publishing failed.
     pending: BTreeMap<Key, Option<Resource>>,
     last_rev: &'a mut u64,
@@ -188,7 +199,7 @@ impl Session<'_> {
             let batch = if !asked.is_empty() || read_last.elapsed() >= READ_AGAIN {
                 read_last = read_at;
                 source.read(!asked.is_empty())
-            } else if changed {
+            } else if changed || self.mind_older_peers() {
                 source.read_changes()
             } else {
                 continue;
@@ -216,28 +227,20 @@ impl Session<'_> {
         self.trouble.0.clear();
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
         let freed = self.kept.free(&refused, &mut changes);
-        let quiet = changes.is_empty() && keys.is_empty() && freed.is_empty() && !self.first;
+        let other_peers = self.mind_older_peers();
+        let quiet = changes.is_empty() && keys.is_empty() && freed.is_empty() && !self.first && !other_peers;
         let (gone, appeared): (Vec<_>, Vec<_>) = changes.iter().partition(|(_, object)| object.is_none());
         let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
         let (gone, appeared) = (name(gone), name(appeared));
-        let new_keys = !keys.is_empty();
-        for change in keys {
-            match change.key {
-                Some(key) => self.private_keys.insert(change.object, key),
-                None => self.private_keys.remove(&change.object),
-            };
-        }
         let Compiled { mut resources, findings, statuses } = self.compiler.apply_all(changes, refusals);
+        // Whoever applies a certificate asks for its key: it must be there first.
+        self.private_keys.hand_out(&self.config.keys, keys, &resources);
         self.kept.complete(&mut resources, self.publisher.snapshot());
         let compiled = self.compiler.resources();
         resources.extend(freed.into_iter().map(|key| (compiled.get(&key).cloned(), key)).map(|(now, key)| (key, now)));
         passwords::seal(&mut resources, self.seal().as_ref());
         if self.first {
             resources.extend(self.left_over());
-        }
-        // Whoever applies a certificate asks for its key: it must be there first.
-        if new_keys || resources.iter().any(|(key, _)| key.kind == Kind::Certificate) {
-            self.hand_out_keys();
         }
         let quiet = quiet && self.pending.is_empty();
         self.pending.extend(resources);
@@ -271,6 +274,28 @@ impl Session<'_> {
         published.map(|_| ())
     }
 
+    /// Why TLS hosts are published as older peers need them, if so.
+    fn older_peers(&self) -> Option<&'static str> {
+        let reasons = [
+            (self.config.replica.has_older_peers(), "a peer of an older version is in the mesh"),
+            (self.kept.is_for_older_peers(), "an Ingress is refused and kept as it was published; repair or delete it"),
+            (self.older_until.is_some_and(|until| Instant::now() < until), "the last leader did so"),
+        ];
+        reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
+    }
+
+    /// Tells the compiler for whom it compiles. True: there is something to do about it.
+    fn mind_older_peers(&mut self) -> bool {
+        let why = self.older_peers();
+        if std::mem::replace(&mut self.older_because, why) != why {
+            match why {
+                Some(why) => info!(why, "TLS hosts are published as listeners, and their changes are slow"),
+                None => info!("TLS hosts are published one by one"),
+            }
+        }
+        self.compiler.serve_older_peers(why.is_some())
+    }
+
     /// What passwords are sealed with.
     fn seal(&self) -> Option<Seal> {
         let key = self.config.keys.der(&self.config.settings.sealing_key?)?;
@@ -300,8 +325,7 @@ impl Session<'_> {
         let (mut changes, refusals) = self.compiler.into_objects();
         // The next term recalls what is still refused by then.
         changes.retain(|(object, _)| !self.kept.is_recalled(object));
-        let key = |(object, key)| PrivateKeyChange { object, key: Some(key) };
-        Batch { changes, keys: self.private_keys.into_iter().map(key).collect(), refusals, ..Batch::default() }
+        Batch { changes, keys: self.private_keys.into_changes(), refusals, ..Batch::default() }
     }
 
     /// Returns what the new head changed.
@@ -332,28 +356,6 @@ impl Session<'_> {
         let held = |key: &Key| compiled.contains_key(key) || self.kept.has(key);
         let published = self.publisher.snapshot().iter();
         published.filter(|(key, _)| !held(key)).map(|(key, _)| (key.clone(), None)).collect()
-    }
-
-    /// Gives the keys of served certificates to the key store, and no others.
-    fn hand_out_keys(&self) {
-        let served: BTreeSet<[u8; 32]> = self
-            .compiler
-            .resources()
-            .values()
-            .filter_map(|resource| match resource {
-                Resource::Certificate(certificate) => Some(certificate.key_hash),
-                _ => None,
-            })
-            .collect();
-        // First, so that none is forgotten between the look and the use.
-        self.config.keys.give_out(served.clone());
-        let wanted =
-            |key: &&PrivateKey| served.contains(&key.key_hash) && self.config.keys.get(&key.key_hash).is_none();
-        for key in self.private_keys.values().filter(wanted) {
-            if let Err(error) = self.config.keys.insert(key.key_hash, key.der.clone_key()) {
-                warn!("a listener's private key is not served: {error}");
-            }
-        }
     }
 }
 
@@ -388,12 +390,20 @@ fn earlier(held: Allocations, shown: Allocations) -> Allocations {
 
 /// The Gateways' addresses as an earlier leader gave them.
 fn held_allocations(snapshot: &Snapshot) -> Allocations {
+    gateways(snapshot).map(|(key, gateway)| (key.clone(), gateway.address)).collect()
+}
+
+/// Does the Gateway of a class name certificates itself?
+fn was_for_older_peers(snapshot: &Snapshot) -> bool {
+    gateways(snapshot).any(|(key, gateway)| key.namespace.is_empty() && gateway.references().next().is_some())
+}
+
+fn gateways(snapshot: &Snapshot) -> impl Iterator<Item = (&Key, Gateway)> {
     let gateways = snapshot.iter().filter(|(key, _)| key.kind == Kind::Gateway);
-    let allocated = gateways.filter_map(|(key, leaf)| match decode(key.kind, &leaf.value) {
-        Ok(Resource::Gateway(gateway)) => Some((key.clone(), gateway.address)),
+    gateways.filter_map(|(key, leaf)| match decode(key.kind, &leaf.value) {
+        Ok(Resource::Gateway(gateway)) => Some((key, gateway)),
         _ => None,
-    });
-    allocated.collect()
+    })
 }
 
 #[cfg(test)]

@@ -148,8 +148,8 @@ fn attempt(table: &Table, head: HeadId, changes: &[Change]) -> Option<Built> {
 
 /// The self-test: asks the table what the edge will ask. It passes unless it panics.
 fn probe(table: &Table, changes: &[Change]) {
-    let binds = table.binds();
-    for bind in &binds {
+    let of_listeners = changes.iter().any(|(key, _)| matches!(key.kind, Kind::Gateway | Kind::Certificate));
+    for bind in if of_listeners { table.binds() } else { Vec::new() } {
         let _ = table.gateway_address(&bind.gateway);
         let _ = table.certificate(&bind.gateway, bind.port, None);
     }
@@ -159,18 +159,19 @@ fn probe(table: &Table, changes: &[Change]) {
     });
     let headers = HeaderMap::new();
     for route in routes.take(PROBES) {
-        let path =
-            route.rules.first().and_then(|rule| rule.matches.first()).map_or("/", |matcher| match &matcher.path {
-                PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::TextPrefix(path) => path,
-                PathMatch::Regex(_) | PathMatch::RegexPrefix(_) | PathMatch::Rpc(_) => "/",
-            });
+        let path = match route.rules.first().and_then(|rule| rule.matches.first()).map(|matcher| &matcher.path) {
+            Some(PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::TextPrefix(path)) => path.as_str(),
+            // No path is known that would reach it, and any other is tried against all expressions of the host.
+            Some(PathMatch::Regex(_) | PathMatch::RegexPrefix(_)) => continue,
+            Some(PathMatch::Rpc(_)) | None => "/",
+        };
         for attachment in &route.attachments {
             let host = match attachment.hosts.first().map(|host| &host.served) {
                 Some(HostPattern::Exact(name)) => name.as_str(),
                 _ => "probe.invalid",
             };
             let (method, query) = (&Method::GET, None);
-            for bind in binds.iter().filter(|bind| bind.gateway == attachment.gateway) {
+            for bind in table.binds_of(&attachment.gateway) {
                 let sni = (bind.protocol == Protocol::Https).then_some(host);
                 let head = RequestHead { host, path, query, method, headers: &headers, sni, verified: None };
                 let _ = table.decide(&bind.gateway, bind.port, &head);

@@ -284,11 +284,7 @@ impl Replica {
     /// A removed grant or Secret takes its private key with it. Here, where the next head waits, which may need
     /// it again.
     fn release_keys(&self, before: &Table, now: &Table) {
-        if Arc::ptr_eq(before.listening(), now.listening()) {
-            return;
-        }
-        let needed = |table: &Table| table.certificates().map(|(_, one)| one.key_hash).collect::<BTreeSet<_>>();
-        let released: BTreeSet<[u8; 32]> = needed(before).difference(&needed(now)).copied().collect();
+        let released = before.listening().keys_unlike(now.listening());
         if !released.is_empty() {
             self.ensurer.release(&released);
         }
@@ -307,9 +303,10 @@ impl Replica {
         if let Some(applied) = &self.current
             && !self.missing_keys.is_empty()
         {
-            let needed: BTreeSet<[u8; 32]> = applied.table.needed_keys().collect();
-            let missing: BTreeSet<[u8; 32]> = self.missing_keys.drain(..).collect();
-            self.missing_keys = missing.intersection(&needed).copied().collect();
+            let (listening, sealing) = (applied.table.listening(), applied.table.sealing_key());
+            self.missing_keys.retain(|hash| listening.needs_key(hash) || sealing == Some(*hash));
+            self.missing_keys.sort_unstable();
+            self.missing_keys.dedup();
         }
         self.metrics.missing_keys.set(gauge(self.missing_keys.len()));
     }

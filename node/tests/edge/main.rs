@@ -42,6 +42,7 @@ mod stream;
 mod timeouts;
 mod tls;
 mod tls_clients;
+mod tls_hosts;
 mod tls_routes;
 mod tls_sessions;
 mod tls_wire;

@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use http::{Request, Response, request};
 use http_body_util::BodyExt;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::{HeadId, Key, Resource};
 use meshgate_core::table::Table;
 use meshgate_node::drain::{self, DrainControl, Phase};
 use meshgate_node::edge::{Edge, EdgeConfig, EdgeDeps, EdgeStats, Entrance, LiveReport, SocketStore};
@@ -187,7 +187,17 @@ impl Mesh {
     /// Makes the resources live, without waiting.
     pub fn swap(&mut self) {
         self.rev += 1;
-        let next = self.resources.update(&self.context.table.load(), self.rev);
+        self.swap_to(self.resources.update(&self.context.table.load(), self.rev));
+    }
+
+    /// Changes one resource and nothing else, as a head would, without waiting; `resources` know nothing of it.
+    pub fn change(&mut self, key: Key, resource: Option<Resource>) {
+        self.rev += 1;
+        let head = HeadId { epoch: 1, rev: self.rev };
+        self.swap_to(self.context.table.load().update(head, &[(key, resource.map(Arc::new))]).0);
+    }
+
+    fn swap_to(&self, next: Table) {
         self.context.table.store(Arc::new(next));
         self.changed.send_replace(HeadId { epoch: 1, rev: self.rev });
     }

@@ -59,7 +59,14 @@ pub fn listener(name: &str, port: u16, host: Option<&str>, certificate: Option<&
 /// A Gateway that is nowhere.
 pub fn blank_gateway() -> Gateway {
     let (listeners, client_certificate, parameters) = Default::default();
-    Gateway { generation: 1, address: GatewayAddress::Fixed(Vec::new()), listeners, client_certificate, parameters }
+    Gateway {
+        generation: 1,
+        address: GatewayAddress::Fixed(Vec::new()),
+        listeners,
+        tls_hosts: false,
+        client_certificate,
+        parameters,
+    }
 }
 
 /// A rule for all requests below a prefix, to one Service's port 80.

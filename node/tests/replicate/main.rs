@@ -255,6 +255,7 @@ fn https(hash: [u8; 32], referred: bool) -> Vec<LeafChange> {
         generation: 1,
         address: GatewayAddress::Loopback(1),
         listeners: vec![listener],
+        tls_hosts: false,
         client_certificate: None,
         parameters: Default::default(),
     };

@@ -64,9 +64,22 @@ fn gateway(address: GatewayAddress) -> Resource {
             listener("c", Protocol::Http, HostPattern::WildcardOneLabel("example".to_owned())),
             listener("d", Protocol::Http, HostPattern::Any),
         ],
+        tls_hosts: false,
         client_certificate: Some(Key::new(Kind::Certificate, "shop", "client")),
         parameters: Parameters::default(),
     })
+}
+
+/// An IngressClass with TLS: its Gateway, and a host.
+pub fn tls_hosts() -> [(Key, Resource); 2] {
+    let class = Key::new(Kind::Gateway, "", "class");
+    let Resource::Gateway(gateway) = streams() else { unreachable!("it makes a Gateway") };
+    let gateway = Gateway { listeners: vec![TlsHost::listener()], tls_hosts: true, ..gateway };
+    let host = TlsHost { certificates: vec![Key::new(Kind::Certificate, "shop", "tls")] };
+    [
+        (class.clone(), Resource::Gateway(gateway)),
+        (TlsHost::key(&class, "shop", &HostPattern::of_ingress("a.example")), Resource::TlsHost(host)),
+    ]
 }
 
 /// A Gateway with parameters; by itself, so that the roots over all others stay as they are.
@@ -100,7 +113,7 @@ fn streams() -> Resource {
     ];
     let address = GatewayAddress::Loopback(7);
     let (client_certificate, parameters) = Default::default();
-    Resource::Gateway(Gateway { generation: 3, address, listeners, client_certificate, parameters })
+    Resource::Gateway(Gateway { generation: 3, address, listeners, tls_hosts: false, client_certificate, parameters })
 }
 
 fn grpc_route() -> Route {

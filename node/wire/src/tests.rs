@@ -209,7 +209,7 @@ fn check_golden(name: &str, bytes: &[u8]) {
 
 #[test]
 fn golden_files() {
-    for (key, resource) in examples::resources().into_iter().chain(examples::policies()) {
+    for (key, resource) in examples::resources().into_iter().chain(examples::policies()).chain(examples::tls_hosts()) {
         check_golden(&file_name(&key), &encode(&resource));
     }
     check_golden("httproute-sticky", &encode(&examples::sticky()));

@@ -16,6 +16,7 @@ use super::status::{ACCEPTED, RESOLVED_REFS, no, status, yes};
 use super::store::Objects;
 use super::users::Users;
 use super::{Condition, Finding, ObjectStatus, ParentStatus, codes};
+use crate::collections::Counts;
 use crate::intent::{BackendRef, BackendTlsPolicy, Meta, ObjectKind, ParentRef, PolicyTarget, PortRef, ServicePort};
 use crate::snapshot::{AppProtocol, Authorities, BackendTls, Key, Kind};
 
@@ -28,6 +29,8 @@ pub(crate) struct Policies {
     of_service: BTreeMap<Key, Vec<usize>>,
     /// What each Ingress says.
     heard: BTreeMap<Key, Vec<Said>>,
+    /// Everything that policies and Ingresses trust.
+    pub(crate) bundles: Counts<Key>,
     /// What is wrong with policies.
     pub(crate) findings: Vec<Finding>,
 }
@@ -37,8 +40,8 @@ pub(crate) struct Policies {
 struct Ports {
     /// Of policies: by name, and for all others.
     sections: BTreeMap<Option<String>, BackendTls>,
-    /// Of Ingresses, the oldest first.
-    said: Vec<Said>,
+    /// Of Ingresses, by how they name the port; the first counts.
+    said: BTreeMap<PortRef, BTreeMap<Rank, Spoken>>,
 }
 
 /// What an Ingress says of a port.
@@ -48,6 +51,24 @@ struct Said {
     service: Key,
     port: PortRef,
     spoken: Spoken,
+}
+
+/// Those that look at certificates come first, for nobody else must be able to turn that off; then the oldest.
+type Rank = (bool, Entrant);
+
+impl Said {
+    fn rank(&self) -> Rank {
+        (self.spoken.tls.as_ref().is_none_or(|tls| tls.authorities == Authorities::Anybody), self.by.clone())
+    }
+
+    fn bundles(&self) -> impl Iterator<Item = &Key> {
+        self.spoken.tls.iter().flat_map(bundles)
+    }
+}
+
+/// The ways to name a port.
+fn names(port: &ServicePort) -> [PortRef; 2] {
+    [PortRef::Number(port.port), PortRef::Name(port.name.clone())]
 }
 
 /// What an Ingress says that pods speak.
@@ -62,19 +83,9 @@ impl Ports {
         self.sections.get(&Some(port.name.clone())).or_else(|| self.sections.get(&None))
     }
 
-    /// The first that looks at certificates, for nobody else must be able to turn that off; or else the first.
     fn said(&self, port: &ServicePort) -> Option<&Spoken> {
-        let verifies =
-            |said: &&Said| said.spoken.tls.as_ref().is_some_and(|tls| tls.authorities != Authorities::Anybody);
-        let said = self.all_said(port).find(verifies).or_else(|| self.all_said(port).next());
-        said.map(|said| &said.spoken)
-    }
-
-    fn all_said(&self, port: &ServicePort) -> impl Iterator<Item = &Said> {
-        self.said.iter().filter(|said| match &said.port {
-            PortRef::Number(number) => port.port == *number,
-            PortRef::Name(name) => port.name == *name,
-        })
+        let firsts = names(port).into_iter().filter_map(|name| self.said.get(&name)?.first_key_value());
+        firsts.min_by_key(|(rank, _)| *rank).map(|(_, spoken)| spoken)
     }
 }
 
@@ -133,21 +144,14 @@ impl Policies {
             return false;
         };
         let holds = ports.said(port).map(|spoken| &spoken.tls);
-        ports.all_said(port).any(|said| Some(&said.spoken.tls) != holds && said.by.key() == *by)
+        let mut own = self.heard.get(by).into_iter().flatten().filter(|said| said.service == *service);
+        own.any(|said| Some(&said.spoken.tls) != holds && names(port).contains(&said.port))
     }
 
     /// Services for which something else holds than before.
     pub(crate) fn differing<'a>(&'a self, before: &'a Policies) -> impl Iterator<Item = &'a Key> {
         let all: BTreeSet<&Key> = self.services.keys().chain(before.services.keys()).collect();
         all.into_iter().filter(|service| self.services.get(service) != before.services.get(service))
-    }
-
-    /// Everything that the policies trust.
-    pub(crate) fn bundles<'a>(&'a self) -> impl Iterator<Item = &'a Key> {
-        let of = |ports: &'a Ports| {
-            ports.sections.values().chain(ports.said.iter().filter_map(|said| said.spoken.tls.as_ref()))
-        };
-        self.services.values().flat_map(of).flat_map(bundles)
     }
 
     /// The conditions of every policy, for each Gateway whose routes lead to one of its Services.
@@ -197,6 +201,7 @@ impl Policies {
                 self.findings.push(codes::POLICY_CONFLICT.at(&meta.object, field, message));
             } else {
                 sections.insert(target.section.clone(), tls.clone());
+                self.bundles.add(bundles(&tls));
             }
             services.push(service);
         }
@@ -225,9 +230,7 @@ impl Policies {
         if before == now {
             return Default::default();
         }
-        let trusted = [before, &now].map(|all| -> BTreeSet<&Key> {
-            all.iter().filter_map(|said| said.spoken.tls.as_ref()).flat_map(bundles).collect()
-        });
+        let trusted = [before, &now].map(|all| BTreeSet::from_iter(all.iter().flat_map(Said::bundles)));
         let trusted = trusted[0].symmetric_difference(&trusted[1]).copied().cloned().collect();
         let services: BTreeSet<&Key> = before.iter().chain(&now).map(|said| &said.service).collect();
         let mut services: BTreeMap<Key, _> =
@@ -245,16 +248,22 @@ impl Policies {
 
     /// An Ingress says this, and no more what it said before.
     fn hear(&mut self, ingress: &Key, now: Vec<Said>) {
-        for Said { by, service, .. } in self.heard.remove(ingress).unwrap_or_default() {
-            let Some(ports) = self.services.get_mut(&service) else { continue };
-            ports.said.retain(|said| said.by != by);
+        for said in self.heard.remove(ingress).unwrap_or_default() {
+            self.bundles.remove(said.bundles());
+            let Some(ports) = self.services.get_mut(&said.service) else { continue };
+            let Some(ranked) = ports.said.get_mut(&said.port) else { continue };
+            ranked.remove(&said.rank());
+            if ranked.is_empty() {
+                ports.said.remove(&said.port);
+            }
             if *ports == Ports::default() {
-                self.services.remove(&service);
+                self.services.remove(&said.service);
             }
         }
         for said in &now {
-            let all = &mut self.services.entry(said.service.clone()).or_default().said;
-            all.insert(all.partition_point(|other| other.by <= said.by), said.clone());
+            self.bundles.add(said.bundles());
+            let ports = self.services.entry(said.service.clone()).or_default();
+            ports.said.entry(said.port.clone()).or_default().insert(said.rank(), said.spoken.clone());
         }
         if !now.is_empty() {
             self.heard.insert(ingress.clone(), now);

@@ -3,7 +3,7 @@
 mod ingresses;
 mod whole;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::attached::Attached;
 use super::dirty::Dirty;
@@ -19,6 +19,7 @@ use super::{
     Allocations, Change, Compiled, ObjectStatus, Refused, Settings, authorization, endpoints, ingress, listener_refs,
     refusals,
 };
+use crate::collections::{Counts, HashMap};
 use crate::intent::{Finding, Object, ObjectKind, ObjectRef, ServicePort, Spec};
 use crate::snapshot::{Key, Kind, Resource, Route};
 
@@ -28,9 +29,11 @@ pub struct Compiler {
     settings: Settings,
     allocations: Allocations,
     world: World,
-    resources: BTreeMap<Key, Resource>,
+    resources: HashMap<Key, Resource>,
+    /// Certificates and bundles, as often as Gateways and TLS hosts refer to them.
+    referred: Counts<Key>,
     /// Of routes and Ingresses.
-    units: BTreeMap<Key, Unit>,
+    units: HashMap<Key, Unit>,
     /// By their [`Unit::hosts`].
     ingresses_by_host: HostSets<Key>,
     /// Of Gateways, classes and policies, by object.
@@ -44,6 +47,8 @@ pub struct Compiler {
     verdicts: Verdicts,
     attached: Attached,
     regexes: Regexes,
+    /// See [`Compiler::serve_older_peers`].
+    older_peers: bool,
     effort: usize,
 }
 
@@ -88,10 +93,11 @@ impl Compiler {
             settings,
             allocations,
             world,
-            resources: BTreeMap::new(),
-            units: BTreeMap::new(),
+            resources: HashMap::default(),
+            referred: Counts::default(),
+            units: HashMap::default(),
             ingresses_by_host: HostSets::default(),
-            findings: HashMap::new(),
+            findings: HashMap::default(),
             shadows: Shadows::default(),
             users: Users::default(),
             frontends: Frontends::default(),
@@ -99,8 +105,15 @@ impl Compiler {
             verdicts: Verdicts::default(),
             attached: Attached::default(),
             regexes: Regexes::default(),
+            older_peers: false,
             effort: 0,
         }
+    }
+
+    /// Whether some peer knows no TLS hosts as resources. True: that is news, and the next apply acts on it.
+    pub fn serve_older_peers(&mut self, any: bool) -> bool {
+        self.older_peers = any;
+        self.world.older_peers != any
     }
 
     /// Applies changes and returns what they change.
@@ -111,7 +124,8 @@ impl Compiler {
     /// The same, with objects that are refused. What they were before stays in use; their statuses, and
     /// those of objects that refer to them, say what is wrong.
     pub fn apply_all(&mut self, changes: Vec<Change>, refused: Vec<Refused>) -> Compiled {
-        let mut dirty = Dirty::default();
+        let all = std::mem::replace(&mut self.world.older_peers, self.older_peers) != self.older_peers;
+        let mut dirty = Dirty { all, ..Dirty::default() };
         for (name, refusal) in refused {
             let refusals = &mut self.world.objects.refusals;
             let before = match refusal.clone() {
@@ -180,8 +194,8 @@ impl Compiler {
         self.effort
     }
 
-    /// Everything compiled, by key.
-    pub fn resources(&self) -> &BTreeMap<Key, Resource> {
+    /// Everything compiled, in no order.
+    pub fn resources(&self) -> &HashMap<Key, Resource> {
         &self.resources
     }
 
@@ -321,6 +335,8 @@ impl Compiler {
             Some(resource) => self.resources.insert(key.clone(), resource.clone()),
             None => self.resources.remove(&key),
         };
+        self.referred.add(resource.iter().flat_map(listener_refs::referred_by));
+        self.referred.remove(old.iter().flat_map(listener_refs::referred_by));
         let (before, after) = (old.as_ref().and_then(route), resource.as_ref().and_then(route));
         self.effort += self.shadows.change(&key, before, after, &mut delta.affected);
         self.effort += self.users.change(before, after);

@@ -80,6 +80,7 @@ fn resource(ports: &BTreeMap<u16, u32>) -> Resource {
         generation,
         address: GatewayAddress::Captured,
         listeners,
+        tls_hosts: false,
         client_certificate,
         parameters,
     })

@@ -215,7 +215,8 @@ impl Output {
                 let listeners = checked.listeners.into_iter().chain(of_sets).collect();
                 let generation = meta.generation;
                 let parameters = parameters.parameters;
-                let resource = Gateway { generation, address, listeners, client_certificate, parameters };
+                let resource =
+                    Gateway { generation, address, listeners, tls_hosts: false, client_certificate, parameters };
                 self.resources.push((key.clone(), Resource::Gateway(resource)));
             }
             None => checked.sections.iter_mut().for_each(|section| section.served = false),

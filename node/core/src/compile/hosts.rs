@@ -1,26 +1,8 @@
-//! Hostnames: reading them and what two of them have in common.
+//! Hostnames: what two of them have in common.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::snapshot::{HostPattern, RouteHost};
-
-/// A hostname as the Gateway API means it: `*.` covers one or more labels.
-pub(crate) fn gateway_host(name: &str) -> HostPattern {
-    parse(name, HostPattern::Wildcard)
-}
-
-/// A hostname as an Ingress means it: `*.` covers exactly one label.
-pub(crate) fn ingress_host(name: &str) -> HostPattern {
-    parse(name, HostPattern::WildcardOneLabel)
-}
-
-fn parse(name: &str, wildcard: fn(String) -> HostPattern) -> HostPattern {
-    match name.strip_prefix("*.") {
-        Some(suffix) => wildcard(suffix.to_owned()),
-        None if name.is_empty() || name == "*" => HostPattern::Any,
-        None => HostPattern::Exact(name.to_owned()),
-    }
-}
 
 /// The hosts that both cover; `None` if there are none.
 pub(crate) fn intersect(a: &HostPattern, b: &HostPattern) -> Option<HostPattern> {
@@ -97,7 +79,14 @@ impl<T: Ord + Clone> HostSets<T> {
 
     /// Who wants names in common with this host: a set for each host that somebody wants.
     pub(crate) fn meeting(&self, host: &HostPattern) -> Vec<&BTreeSet<T>> {
-        let mut sets = vec![&self.any];
+        let mut sets = self.naming(host);
+        sets.insert(0, &self.any);
+        sets
+    }
+
+    /// The same without those who want every host.
+    pub(crate) fn naming(&self, host: &HostPattern) -> Vec<&BTreeSet<T>> {
+        let mut sets = Vec::new();
         match host {
             HostPattern::Any => sets.extend(self.exact.values().chain(self.wildcard.values())),
             HostPattern::Exact(name) => {
@@ -156,8 +145,8 @@ mod tests {
             ("*.a.com", "*.com", Some("*.a.com")),
         ];
         for (a, b, expected) in cases {
-            let (a, b) = (gateway_host(a), gateway_host(b));
-            let expected = expected.map(gateway_host);
+            let (a, b) = (HostPattern::of_gateway(a), HostPattern::of_gateway(b));
+            let expected = expected.map(HostPattern::of_gateway);
             assert_eq!(intersect(&a, &b), expected, "{a} and {b}");
             assert_eq!(intersect(&b, &a), expected, "{b} and {a}");
         }
@@ -167,18 +156,18 @@ mod tests {
     fn sets_of_hosts_meet_what_has_names_in_common() {
         let names = ["a.com", "b.com", "*.com", "*.a.com", "x.a.com", "x.y.a.com", "*.y.a.com", "xa.com", "*", "*.org"];
         let mut sets = HostSets::default();
-        names.iter().for_each(|name| sets.insert(&gateway_host(name), name));
+        names.iter().for_each(|name| sets.insert(&HostPattern::of_gateway(name), name));
         let check = |sets: &HostSets<&str>, there: &[&str]| {
             for name in names {
-                let host = gateway_host(name);
+                let host = HostPattern::of_gateway(name);
                 let met: BTreeSet<&str> = sets.meeting(&host).into_iter().flatten().copied().collect();
-                let common = |other: &&str| intersect(&gateway_host(other), &host).is_some();
+                let common = |other: &&str| intersect(&HostPattern::of_gateway(other), &host).is_some();
                 assert_eq!(met, there.iter().copied().filter(|other| common(other)).collect(), "{name}");
             }
         };
         check(&sets, &names);
         for (at, name) in names.iter().enumerate() {
-            sets.remove(&gateway_host(name), name);
+            sets.remove(&HostPattern::of_gateway(name), name);
             check(&sets, &names[at + 1..]);
         }
         assert!(sets.exact.is_empty() && sets.wildcard.is_empty());
@@ -186,18 +175,18 @@ mod tests {
 
     #[test]
     fn an_ingress_wildcard_covers_one_label() {
-        let one = ingress_host("*.a.com");
+        let one = HostPattern::of_ingress("*.a.com");
         let cases = [
-            (gateway_host("x.a.com"), Some("x.a.com")),
-            (gateway_host("x.y.a.com"), None),
-            (gateway_host("*.a.com"), Some("*.a.com")),
-            (gateway_host("*.com"), Some("*.a.com")),
-            (gateway_host("*.y.a.com"), None),
-            (ingress_host("*.a.com"), Some("*.a.com")),
-            (ingress_host("*.y.a.com"), None),
+            (HostPattern::of_gateway("x.a.com"), Some("x.a.com")),
+            (HostPattern::of_gateway("x.y.a.com"), None),
+            (HostPattern::of_gateway("*.a.com"), Some("*.a.com")),
+            (HostPattern::of_gateway("*.com"), Some("*.a.com")),
+            (HostPattern::of_gateway("*.y.a.com"), None),
+            (HostPattern::of_ingress("*.a.com"), Some("*.a.com")),
+            (HostPattern::of_ingress("*.y.a.com"), None),
         ];
         for (other, expected) in cases {
-            let expected = expected.map(ingress_host);
+            let expected = expected.map(HostPattern::of_ingress);
             assert_eq!(intersect(&one, &other), expected, "{other}");
             assert_eq!(intersect(&other, &one), expected, "{other}");
         }
@@ -205,18 +194,21 @@ mod tests {
 
     #[test]
     fn hosts_in_common_are_sorted_and_single() {
-        let route = ["b.a.com", "a.a.com", "b.a.com", "other.org"].map(gateway_host);
-        let named = |name| RouteHost::named(gateway_host(name));
-        assert_eq!(common(&route, &gateway_host("*.a.com")), ["a.a.com", "b.a.com"].map(named));
-        assert!(common(&route, &gateway_host("c.org")).is_empty());
+        let route = ["b.a.com", "a.a.com", "b.a.com", "other.org"].map(HostPattern::of_gateway);
+        let named = |name| RouteHost::named(HostPattern::of_gateway(name));
+        assert_eq!(common(&route, &HostPattern::of_gateway("*.a.com")), ["a.a.com", "b.a.com"].map(named));
+        assert!(common(&route, &HostPattern::of_gateway("c.org")).is_empty());
     }
 
     #[test]
     fn the_routes_own_hostname_is_kept() {
-        let host = |served, declared| RouteHost { served: gateway_host(served), declared: gateway_host(declared) };
-        let listener = gateway_host("a.b.com");
+        let host = |served, declared| RouteHost {
+            served: HostPattern::of_gateway(served),
+            declared: HostPattern::of_gateway(declared),
+        };
+        let listener = HostPattern::of_gateway("a.b.com");
         assert_eq!(common(&[], &listener), [host("a.b.com", "*")]);
-        for route in [["*.com", "*.b.com"], ["*.b.com", "*.com"]].map(|names| names.map(gateway_host)) {
+        for route in [["*.com", "*.b.com"], ["*.b.com", "*.com"]].map(|names| names.map(HostPattern::of_gateway)) {
             assert_eq!(common(&route, &listener), [host("a.b.com", "*.b.com")]);
         }
     }

@@ -6,7 +6,6 @@ use super::backend_tls;
 use super::backends::{self, Style};
 use super::canaries;
 use super::grants::permitted;
-use super::hosts::ingress_host;
 use super::ingress_class::{self, Class, Member, gateway_key};
 use super::ingress_paths::{common_start, is_challenge, on_path, path_match, prefix, stand_in};
 use super::regexes::{Place, Regexes};
@@ -28,7 +27,7 @@ use crate::snapshot::{
 
 /// The host of a path.
 pub(crate) fn host(path: &IngressPath) -> HostPattern {
-    path.host.as_deref().map_or(HostPattern::Any, ingress_host)
+    path.host.as_deref().map_or(HostPattern::Any, HostPattern::of_ingress)
 }
 
 /// A host with `www.` where it is without, and the other way round.
@@ -94,7 +93,10 @@ fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): M
     }
     hosts.extend(others);
     let gateway = &gateway_key(&class.meta);
-    let attachments = attachments(gateway, class, &hosts);
+    let mut attachments = attachments(gateway, class, &hosts);
+    if class.spelled_out {
+        super::older_peers::spell_out_attachments(&mut attachments, &class.tls);
+    }
     let Body { mut unit, rules, unresolved, .. } = body;
     unit.hosts.extend(hosts);
     let resource = (!attachments.is_empty() && !rules.is_empty()).then(|| {
@@ -169,11 +171,11 @@ fn passwords(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<F
 /// rule's host is one of its attachment's.
 fn attachments(gateway: &Key, class: &Class, hosts: &BTreeSet<HostPattern>) -> Vec<Attachment> {
     let on = |listener: &Listener| {
-        let meets = |host: &&HostPattern| host.covers(&listener.hostname) || listener.hostname.covers(host);
+        let meets = |host: &&HostPattern| listener.protocol == Protocol::Http || class.tls.meets(host);
         let hosts: Vec<RouteHost> = hosts.iter().filter(meets).cloned().map(RouteHost::named).collect();
         (!hosts.is_empty()).then(|| Attachment { gateway: gateway.clone(), listener: listener.name.clone(), hosts })
     };
-    class.listeners(hosts).into_iter().filter_map(on).collect()
+    class.listeners.iter().filter_map(on).collect()
 }
 
 struct Body<'a> {
@@ -317,16 +319,14 @@ impl<'a> Body<'a> {
             HttpsRedirect::WithTls => {
                 let named = |tls: &IngressTls| {
                     let mut names = tls.hosts.iter().chain(&tls.aliases);
-                    tls.hosts.is_empty() || names.any(|name| ingress_host(name).covers(host))
+                    tls.hosts.is_empty() || names.any(|name| HostPattern::of_ingress(name).covers(host))
                 };
                 let own = self.ingress.tls.iter().any(named);
                 let is_ours = |key: &Key| key.namespace == self.meta.object.namespace;
-                let serves =
-                    |listener: &&Listener| listener.protocol == Protocol::Https && listener.hostname.covers(host);
-                let by_others = |listener: &Listener| {
-                    listener.hostname != HostPattern::Any && listener.certificates.iter().any(is_ours)
+                let counts = |(host, certificates): (&HostPattern, &[Key])| {
+                    own || (*host != HostPattern::Any && certificates.iter().any(is_ours))
                 };
-                self.class.listeners([host]).into_iter().filter(serves).any(|listener| own || by_others(listener))
+                self.class.serves_tls() && self.class.tls.covering(host).any(counts)
             }
         };
         let scheme = Some("https".to_owned());

@@ -9,9 +9,10 @@ use super::ingress_tls::{TlsHosts, claims};
 use super::shadows::Entrant;
 use super::store::Objects;
 use super::{Finding, codes, unavailable};
+use crate::collections::HashMap;
 use crate::intent::{Ingress, IngressClass, Meta, Object, ObjectKind, Spec};
 use crate::snapshot::{
-    Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, PathMatch, Protocol, TlsVersions,
+    Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, PathMatch, Protocol, TlsHost,
 };
 
 /// By key of their Gateway.
@@ -25,13 +26,12 @@ pub(crate) type Member<'a> = (&'a Meta, &'a Ingress);
 pub(crate) struct Class {
     /// The class.
     pub(crate) meta: Meta,
-    /// Its listener on port 80, for every host.
-    http: Listener,
-    /// Its others.
     pub(crate) tls: TlsHosts,
-    /// The ports that it got; none without an address.
-    served: Vec<u16>,
-    hosts: BTreeMap<HostPattern, Uses>,
+    /// The listeners whose ports it got; none without an address.
+    pub(crate) listeners: Vec<Listener>,
+    /// Its TLS hosts are published as [`super::older_peers`] need them.
+    pub(crate) spelled_out: bool,
+    hosts: HashMap<HostPattern, Uses>,
     members: usize,
 }
 
@@ -166,38 +166,25 @@ impl Uses {
 
 impl Class {
     fn new(meta: &Meta) -> Self {
-        let http = Listener {
-            name: "http".to_owned(),
-            port: 80,
-            protocol: Protocol::Http,
-            hostname: HostPattern::Any,
-            certificates: Vec::new(),
-            versions: TlsVersions::default(),
-            clients: None,
-        };
-        let (tls, served, hosts) = Default::default();
-        Class { meta: meta.clone(), http, tls, served, hosts, members: 0 }
+        let (tls, listeners, hosts) = Default::default();
+        Class { meta: meta.clone(), tls, listeners, spelled_out: false, hosts, members: 0 }
     }
 
-    /// The served listeners that may have a name in common with any of these hosts, in their order.
-    pub(crate) fn listeners<'h>(&self, hosts: impl IntoIterator<Item = &'h HostPattern>) -> Vec<&Listener> {
-        self.served(self.tls.near(hosts)).collect()
+    /// It has TLS hosts, and got their port.
+    pub(crate) fn serves_tls(&self) -> bool {
+        self.listeners.iter().any(|listener| listener.protocol == Protocol::Https)
     }
 
     /// Its Gateway.
     pub(crate) fn gateway(&self, address: GatewayAddress, parameters: Parameters) -> Gateway {
-        let listeners = self.served(self.tls.listeners()).cloned().collect();
-        Gateway { generation: self.meta.generation, address, listeners, client_certificate: None, parameters }
+        let (generation, listeners, tls_hosts) = (self.meta.generation, self.listeners.clone(), self.serves_tls());
+        Gateway { generation, address, listeners, tls_hosts, client_certificate: None, parameters }
     }
 
-    /// Of that for HTTP and of these, the listeners whose port it got.
-    fn served<'a>(&'a self, tls: impl Iterator<Item = &'a Listener>) -> impl Iterator<Item = &'a Listener> {
-        [&self.http].into_iter().chain(tls).filter(|listener| self.served.contains(&listener.port))
-    }
-
-    /// A listener for each port that it wants.
-    fn one_a_port(&self) -> impl Iterator<Item = &Listener> {
-        [&self.http].into_iter().chain(self.tls.listeners().next())
+    /// The listeners that it wants, each for every host.
+    fn wanted_listeners(&self) -> impl Iterator<Item = Listener> {
+        let http = Listener { name: "http".to_owned(), port: 80, protocol: Protocol::Http, ..TlsHost::listener() };
+        [http].into_iter().chain((!self.tls.is_empty()).then(TlsHost::listener))
     }
 
     /// An Ingress of the class was `old` and is `new` now. Returns the others whom that concerns.
@@ -280,20 +267,20 @@ impl Class {
 
     /// What the class's Gateway wants of addresses.
     pub(crate) fn wanted<'a>(&self, http3: bool) -> Wanted<'a> {
-        let carried = |one: &Listener| {
+        let carried = |one: Listener| {
             let port = one.port;
             carriers(one.protocol, http3).iter().map(move |transport| (port, *transport))
         };
-        let ports = self.one_a_port().flat_map(carried).collect();
+        let ports = self.wanted_listeners().flat_map(carried).collect();
         Wanted { key: gateway_key(&self.meta), created: self.meta.created, requested: &[], ports }
     }
 
     /// Serves the ports that its Gateway got. Returns what is wrong with its address.
     pub(crate) fn serve(&mut self, allotment: &Allotment) -> Vec<Finding> {
-        let got = |one: &&Listener| {
+        let got = |one: &Listener| {
             allotment.address.is_some() && !allotment.lost.contains_key(&(one.port, one.protocol.transport()))
         };
-        self.served = self.one_a_port().filter(got).map(|listener| listener.port).collect();
+        self.listeners = self.wanted_listeners().filter(got).collect();
         let mut findings = unavailable::findings(&self.meta, allotment);
         let lost = allotment.lost.values();
         findings.extend(lost.map(|message| codes::PORT_UNAVAILABLE.at(&self.meta.object, "", message.clone())));
@@ -319,7 +306,7 @@ pub(crate) fn gateway_key(class: &Meta) -> Key {
     Key { kind: Kind::Gateway, namespace: "".into(), name: class.object.name.clone() }
 }
 
-/// The classes of ours, used or not, with what their Ingresses say.
+/// The classes of ours, used or not, with what their Ingresses say. Their TLS hosts are yet to be settled.
 pub(crate) fn all(objects: &Objects, controller: &str) -> Classes {
     let ours = objects.ingress_classes().filter(|(_, class)| class.controller == controller);
     let mut classes: Classes = ours.map(|(meta, _)| (gateway_key(meta), Class::new(meta))).collect();
@@ -330,7 +317,6 @@ pub(crate) fn all(objects: &Objects, controller: &str) -> Classes {
         class.replace(None, Some(member));
         class.tls.set(&key(member.0), claims(objects, member));
     }
-    classes.values_mut().for_each(|class| drop(class.tls.settle()));
     classes
 }
 

@@ -1,19 +1,19 @@
-//! The listeners of HTTPS of the Gateway that is made up for an IngressClass: `https-<host>` for each TLS host, so that
-//! the name which a client asks for chooses the certificate, and `https` for TLS entries without hosts.
+//! The TLS hosts of an IngressClass: the name which a client asks for chooses the certificate. Entries of `spec.tls`
+//! without hosts are for every name.
 //!
 //! The oldest Ingress that names a host chooses its certificate; others of its namespace may add theirs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::hosts::{HostSets, ingress_host};
 use super::ingress::key;
 use super::ingress_class::Member;
 use super::listener_refs::{certificate_key, no_certificate};
 use super::shadows::Entrant;
 use super::store::Objects;
 use super::{Finding, codes};
+use crate::collections::{HashMap, HashSet};
 use crate::intent::{IngressTls, Meta};
-use crate::snapshot::{HostPattern, Key, Listener, Protocol, TlsVersions};
+use crate::snapshot::{HostPattern, Key, Resource, TlsHost};
 
 /// An Ingress wants a certificate shown for a host.
 #[derive(Debug, PartialEq)]
@@ -55,7 +55,10 @@ pub(crate) fn claims(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Clai
             claim(HostPattern::Any, false, None);
         }
         for (names, is_alias) in [(&tls.hosts, false), (&tls.aliases, true)] {
-            names.iter().enumerate().for_each(|(index, name)| claim(ingress_host(name), is_alias, Some(index)));
+            names
+                .iter()
+                .enumerate()
+                .for_each(|(index, name)| claim(HostPattern::of_ingress(name), is_alias, Some(index)));
         }
     }
     claims
@@ -74,23 +77,23 @@ fn certificate(objects: &Objects, meta: &Meta, tls: &IngressTls, entry: usize) -
     }
 }
 
-/// The claims of a class's Ingresses, and the listeners that come of them.
+/// The claims of a class's Ingresses, and the TLS hosts that come of them.
 #[derive(Debug, Default)]
 pub(crate) struct TlsHosts {
-    by_ingress: BTreeMap<Key, Vec<Claim>>,
+    by_ingress: HashMap<Key, Vec<Claim>>,
     /// The same by host and certificate: thousands of Ingresses may name one wildcard.
-    by_host: BTreeMap<HostPattern, BTreeMap<Key, BTreeSet<Rank>>>,
+    by_host: HashMap<HostPattern, BTreeMap<Key, BTreeSet<Rank>>>,
     /// Hosts with other claims than at the last [`TlsHosts::settle`].
     unsettled: BTreeSet<HostPattern>,
-    settled: BTreeMap<HostPattern, Settled>,
-    /// The keys of `settled`.
-    names: HostSets<HostPattern>,
+    settled: HashMap<HostPattern, Settled>,
+    /// The exact hosts of `settled`, by the wildcard that would cover them.
+    below: HashMap<HostPattern, HashSet<HostPattern>>,
 }
 
 /// What came of the claims to a host.
 #[derive(Debug, PartialEq)]
 struct Settled {
-    listener: Listener,
+    certificates: Vec<Key>,
     /// The first claim for each of its certificates.
     firsts: Vec<Rank>,
 }
@@ -98,12 +101,12 @@ struct Settled {
 /// What other claims have changed.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
-    /// Hosts whose listener came, went, or is another namespace's.
+    /// Hosts that came, went, or are another namespace's.
     pub(crate) hosts: Vec<HostPattern>,
     /// Ingresses of whose claims something else may be said.
     pub(crate) claimants: BTreeSet<Key>,
-    /// Those of the listeners that changed, before and now; so none where no listener did.
-    pub(crate) certificates: BTreeSet<Key>,
+    /// The resources of the hosts that changed, in order: what was goes, what is comes.
+    pub(crate) resources: Vec<(Key, Option<Resource>)>,
 }
 
 impl TlsHosts {
@@ -127,8 +130,8 @@ impl TlsHosts {
         }
     }
 
-    /// Makes the listeners of the hosts with other claims.
-    pub(crate) fn settle(&mut self) -> Outcome {
+    /// Decides the hosts with other claims; `gateway` is the class's.
+    pub(crate) fn settle(&mut self, gateway: &Key) -> Outcome {
         let mut outcome = Outcome::default();
         for host in std::mem::take(&mut self.unsettled) {
             let mut claims = self.by_host.remove(&host).unwrap_or_default();
@@ -136,7 +139,7 @@ impl TlsHosts {
             let (before, now) = (self.settled.remove(&host), Settled::of(&host, &claims));
             let both = [before.as_ref(), now.as_ref()];
             let namespaces = both.map(|one| Some(one?.firsts.first()?.by.key().namespace));
-            let shown = both.map(|one| one.map_or(&[][..], |one| &one.listener.certificates));
+            let shown = both.map(|one| one.map_or(&[][..], |one| &one.certificates));
             if before != now {
                 // Of those who name a certificate that was and is shown, only the first is told anything.
                 let shown = shown.map(BTreeSet::from_iter);
@@ -149,28 +152,54 @@ impl TlsHosts {
                 outcome.hosts.push(host.clone());
             }
             if shown[0] != shown[1] {
-                outcome.certificates.extend(shown.concat());
+                outcome.resources.extend(before.iter().map(|before| (before.key(gateway, &host), None)));
+                outcome.resources.extend(now.iter().map(|now| (now.key(gateway, &host), Some(now.resource()))));
             }
-            let Some(now) = now else {
-                self.names.remove(&host, &host);
-                continue;
-            };
-            self.names.insert(&host, &host);
-            self.by_host.insert(host.clone(), claims);
-            self.settled.insert(host, now);
+            self.note_below(&host, now.is_some());
+            if let Some(now) = now {
+                self.by_host.insert(host.clone(), claims);
+                self.settled.insert(host, now);
+            }
         }
         outcome
     }
 
-    /// All listeners, by hostname.
-    pub(crate) fn listeners(&self) -> impl Iterator<Item = &Listener> {
-        self.settled.values().map(|settled| &settled.listener)
+    fn note_below(&mut self, host: &HostPattern, is_there: bool) {
+        let Some(wildcard) = wildcard_of(host) else { return };
+        let mut below = self.below.remove(&wildcard).unwrap_or_default();
+        match is_there {
+            true => below.insert(host.clone()),
+            false => below.remove(host),
+        };
+        self.below.extend((!below.is_empty()).then_some((wildcard, below)));
     }
 
-    /// Those that may have a name in common with any of these hosts, in the same order.
-    pub(crate) fn near<'h>(&self, hosts: impl IntoIterator<Item = &'h HostPattern>) -> impl Iterator<Item = &Listener> {
-        let near: BTreeSet<_> = hosts.into_iter().flat_map(|host| self.names.meeting(host)).flatten().collect();
-        near.into_iter().filter_map(|host| Some(&self.settled.get(host)?.listener))
+    /// There is no host.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.settled.is_empty()
+    }
+
+    /// The hosts that cover all names of this one, with their certificates.
+    pub(crate) fn covering(&self, host: &HostPattern) -> impl Iterator<Item = (&HostPattern, &[Key])> + use<'_> {
+        let wider = wildcard_of(host).into_iter().chain((*host != HostPattern::Any).then_some(HostPattern::Any));
+        let wider = wider.filter_map(|wider| self.settled.get_key_value(&wider));
+        let all = self.settled.get_key_value(host).into_iter().chain(wider);
+        all.map(|(host, settled)| (host, settled.certificates.as_slice()))
+    }
+
+    /// The hosts that have a name in common with this one, with their certificates.
+    pub(crate) fn meeting(&self, host: &HostPattern) -> BTreeMap<&HostPattern, &[Key]> {
+        let all = self.settled.keys().take_while(|_| *host == HostPattern::Any);
+        let covered = all.chain(self.below.get(host).into_iter().flatten());
+        covered.chain([host]).flat_map(|host| self.covering(host)).collect()
+    }
+
+    /// Is there any such?
+    pub(crate) fn meets(&self, host: &HostPattern) -> bool {
+        match host {
+            HostPattern::Any => !self.is_empty(),
+            _ => self.covering(host).next().is_some() || self.below.contains_key(host),
+        }
     }
 
     /// What is wrong with the `tls` of an Ingress whose claims are settled.
@@ -189,10 +218,9 @@ impl TlsHosts {
         self.settled.get(host)?.firsts.first()
     }
 
-    /// The first claims to the hosts that a wildcard may cover.
+    /// The first claims to the hosts that a wildcard covers.
     fn owners_under(&self, host: &HostPattern) -> impl Iterator<Item = &Rank> {
-        let wildcard = matches!(host, HostPattern::WildcardOneLabel(_)).then_some(host);
-        self.near(wildcard).filter_map(|listener| self.owner(&listener.hostname))
+        self.below.get(host).into_iter().flatten().filter_map(|host| self.owner(host))
     }
 
     /// What is to be said of a certificate for a host that is another Ingress's.
@@ -211,9 +239,7 @@ impl TlsHosts {
     /// What is to be said of the first claim to a host, if the wildcard of an older Ingress of another namespace covers
     /// it.
     fn under_wildcard(&self, meta: &Meta, Claim { host, rank, .. }: &Claim) -> Option<Finding> {
-        let HostPattern::Exact(name) = host else { return None };
-        let wildcard = HostPattern::WildcardOneLabel(name.split_once('.')?.1.to_owned());
-        let owner = self.owner(&wildcard).filter(|owner| *owner < rank)?.by.key();
+        let owner = self.owner(&wildcard_of(host)?).filter(|owner| *owner < rank)?.by.key();
         (owner.namespace != meta.object.namespace && self.owner(host) == Some(rank)).then(|| {
             let message = format!(
                 "{owner} of another namespace is older and has a wildcard for host {host}; from now on this Ingress's \
@@ -234,20 +260,24 @@ impl Settled {
             |(rank, certificate): &(&Rank, &Key)| rank.is_alias == is_alias && is_open(host, &owner, certificate);
         let (firsts, certificates) =
             firsts.into_iter().filter(counts).map(|(rank, certificate)| (rank.clone(), certificate.clone())).unzip();
-        let listener = Listener {
-            name: match host {
-                HostPattern::Any => "https".to_owned(),
-                host => format!("https-{host}"),
-            },
-            port: 443,
-            protocol: Protocol::Https,
-            hostname: host.clone(),
-            certificates,
-            versions: TlsVersions::default(),
-            clients: None,
-        };
-        Some(Settled { listener, firsts })
+        Some(Settled { certificates, firsts })
     }
+
+    /// It takes room from the namespace of its certificates; that for every name is of all namespaces.
+    fn key(&self, gateway: &Key, host: &HostPattern) -> Key {
+        let owner = self.certificates.first().filter(|_| *host != HostPattern::Any);
+        TlsHost::key(gateway, owner.map_or("", |certificate| &certificate.namespace), host)
+    }
+
+    fn resource(&self) -> Resource {
+        Resource::TlsHost(TlsHost { certificates: self.certificates.clone() })
+    }
+}
+
+/// The wildcard that covers an exact host.
+fn wildcard_of(host: &HostPattern) -> Option<HostPattern> {
+    let HostPattern::Exact(name) = host else { return None };
+    Some(HostPattern::WildcardOneLabel(name.split_once('.')?.1.to_owned()))
 }
 
 /// May a certificate be added to the owner's? Clients might prefer its kind of key, so only one of the owner's namespace

@@ -6,7 +6,7 @@ use super::grants::permitted;
 use super::store::Objects;
 use super::{codes, endpoints};
 use crate::intent::{Certificate, Meta, Object, ObjectKind, ObjectRef, ObjectReference, Refusal, Spec, TrustBundle};
-use crate::snapshot::{self, Key, Kind, Listener, Resource};
+use crate::snapshot::{self, Key, Kind, Resource};
 
 /// Why a reference does not resolve.
 pub(crate) struct Unresolved {
@@ -100,14 +100,13 @@ fn trust_key(kind: ObjectKind, namespace: &str, name: &str) -> Key {
     Key::new(Kind::TrustBundle, namespace, &format!("{}/{name}", kind.name().to_ascii_lowercase()))
 }
 
-/// Everything that a served listener refers to.
-fn of(listener: &Listener) -> impl Iterator<Item = &Key> {
-    listener.certificates.iter().chain(listener.clients.iter().flat_map(|clients| &clients.trust))
-}
-
-/// Everything that a served Gateway refers to.
-pub fn referred_by(gateway: &snapshot::Gateway) -> impl Iterator<Item = &Key> {
-    gateway.listeners.iter().flat_map(of).chain(&gateway.client_certificate)
+/// The certificates and bundles that a Gateway or a TLS host refers to.
+pub(crate) fn referred_by(resource: &Resource) -> Vec<&Key> {
+    match resource {
+        Resource::Gateway(gateway) => gateway.references().collect(),
+        Resource::TlsHost(host) => host.certificates.iter().collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// What a Secret or ConfigMap held when it was published: for a leader who finds it refused, and never read a good

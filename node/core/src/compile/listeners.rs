@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::codes;
-use super::hosts::gateway_host;
 use super::listener_refs::{Unresolved, bundle, certificate};
 use super::status::{ACCEPTED, CONFLICTED, OVERLAPPING_TLS, PROGRAMMED, RESOLVED_REFS, but, no, yes};
 use super::store::Objects;
@@ -203,7 +202,7 @@ pub(crate) fn declared_name(listener: &snapshot::Listener) -> &str {
 }
 
 fn hostname(listener: &Listener) -> HostPattern {
-    listener.hostname.as_deref().map_or(HostPattern::Any, gateway_host)
+    listener.hostname.as_deref().map_or(HostPattern::Any, HostPattern::of_gateway)
 }
 
 impl Checked {

@@ -26,6 +26,7 @@ mod listener_refs;
 mod listener_sets;
 mod listeners;
 mod mesh;
+mod older_peers;
 mod parameters;
 mod parents;
 pub mod precedence;
@@ -44,8 +45,9 @@ mod whole_hosts;
 mod world;
 
 pub use compiler::Compiler;
-pub use listener_refs::{recall, referred_by};
+pub use listener_refs::recall;
 pub use listeners::served_name;
+pub use older_peers::is_for_older_peers;
 pub(crate) use regexes::one_line;
 pub use regexes::{REGEX_NEST_LIMIT, REGEX_SIZE_LIMIT, path_prefix_regex, path_regex, value_regex};
 pub use status::{Condition, ListenerStatus, ObjectStatus, ParentStatus};

@@ -16,20 +16,24 @@ const KEPT: usize = 10_000;
 
 /// An expression that matches a whole path.
 pub fn path_regex(pattern: &str) -> Result<Regex, regex::Error> {
-    // By itself first: `a)|(b` would be valid only between the anchors.
-    build(pattern)?;
+    check_alone(pattern)?;
     build(&format!("^(?:{pattern})$"))
 }
 
 /// An expression that matches at the start of a path, in any case (what nginx calls `~* ^`).
 pub fn path_prefix_regex(pattern: &str) -> Result<Regex, regex::Error> {
-    build(pattern)?;
+    check_alone(pattern)?;
     build(&format!("^(?i:{pattern})"))
 }
 
 /// An expression that matches anywhere in a value.
 pub fn value_regex(pattern: &str) -> Result<Regex, regex::Error> {
     build(pattern)
+}
+
+/// `a)|(b` would be valid between the anchors. To parse costs a fraction of what it does to build, which has the words.
+fn check_alone(pattern: &str) -> Result<(), regex::Error> {
+    regex_syntax::ast::parse::Parser::new().parse(pattern).map(drop).or_else(|_| build(pattern).map(drop))
 }
 
 fn build(pattern: &str) -> Result<Regex, regex::Error> {

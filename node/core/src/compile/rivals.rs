@@ -4,10 +4,11 @@
 //! Without GRPCRoutes nothing is kept here. With them, a route that wants other hosts than before
 //! costs a look at those of the other kind whose hosts meet its own, and at nobody else.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::hosts::HostSets;
 use super::shadows::Entrant;
+use crate::collections::HashMap;
 use crate::snapshot::{Attachment, HostPattern, Key, Kind};
 
 /// A listener: its Gateway's key and its name.
@@ -27,7 +28,7 @@ pub(crate) struct Rivals {
 /// What is wanted of one listener. The older one wins, if it lost to nobody itself.
 #[derive(Debug, Default)]
 struct Claims {
-    hosts: BTreeMap<Entrant, BTreeSet<HostPattern>>,
+    hosts: HashMap<Entrant, BTreeSet<HostPattern>>,
     /// Who lost against whom; `None` for those who did not lose.
     fates: HashMap<Entrant, Option<Entrant>>,
     http: Side,

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use super::attached::ListenerRef;
 use super::backends::{self, Style};
-use super::hosts::gateway_host;
 use super::listeners::served_name;
 use super::mesh;
 use super::parents::{self, Answer};
@@ -169,7 +168,7 @@ struct Parents {
 
 impl Unit {
     fn parents(&mut self, world: &World, meta: &Meta, route: &HttpRoute) -> Parents {
-        let hosts: Vec<HostPattern> = route.hostnames.iter().map(|name| gateway_host(name)).collect();
+        let hosts: Vec<HostPattern> = route.hostnames.iter().map(|name| HostPattern::of_gateway(name)).collect();
         let mut parents = Parents::default();
         let references = references(world, route);
         if references.is_empty() {

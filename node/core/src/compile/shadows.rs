@@ -3,29 +3,23 @@
 //! Who wants which match is kept, so that a change looks at the matches of the changed object and at
 //! nothing else.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 use std::sync::Arc;
 
-use foldhash::quality::RandomState;
 use smallvec::SmallVec;
 
 use super::Finding;
 use super::codes;
 use super::routes::{NEVER, Unit};
+use crate::collections::{HashMap, HashSet};
 use crate::intent::{ObjectKind, ObjectRef};
 use crate::snapshot::{HostPattern, HttpMatch, Key, Kind, PathMatch, Route, RouteHost, StringMatch, ValueMatch};
 
-/// What objects can contest: a match on one host of one listener.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Contest {
-    gateway: Key,
-    listener: String,
-    host: RouteHost,
-    path: (u8, String),
-    method: Option<String>,
-    headers: Vec<ValueMatch>,
-    query: Vec<ValueMatch>,
-}
+/// What objects can contest: a match on one host of one listener. It is known by 128 bits of a keyed hash, which nobody can
+/// make two of them share; their texts would be most of what a route costs here.
+type Contest = [u64; 2];
 
 /// An object that has the match. Ordered as `precedence` orders equal matches: the first one wins.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -55,7 +49,8 @@ impl Entrant {
 #[derive(Debug, Default)]
 pub(crate) struct Shadows {
     /// Entrants in order, each once.
-    contests: HashMap<Contest, SmallVec<[Entrant; 1]>, RandomState>,
+    contests: HashMap<Contest, SmallVec<[Entrant; 1]>>,
+    hasher: RandomState,
 }
 
 impl Shadows {
@@ -68,8 +63,8 @@ impl Shadows {
         new: Option<&Route>,
         affected: &mut BTreeSet<Key>,
     ) -> usize {
-        let entered = |route: Option<&Route>| -> HashSet<Contest, RandomState> {
-            route.into_iter().flat_map(contests).map(|(_, _, contest)| contest).collect()
+        let entered = |route: Option<&Route>| -> HashSet<Contest> {
+            route.into_iter().flat_map(|route| self.contests_of(route)).map(|(contest, ..)| contest).collect()
         };
         let (mut left, now) = (entered(old), entered(new));
         let [was, is] = [old, new].map(|route| route.map(|route| Entrant::new(key, route.created)));
@@ -111,32 +106,28 @@ impl Shadows {
     /// Every match of a route that another object's wins against. In no order, and perhaps once a
     /// listener: the caller sorts and removes duplicates.
     pub(crate) fn findings(&self, key: &Key, route: &Route, unit: Option<&Unit>) -> Vec<Finding> {
-        let lost = contests(route).filter_map(|(rule, index, contest)| {
+        let lost = self.contests_of(route).filter_map(|(contest, host, at)| {
             let owner = self.contests.get(&contest)?.first()?.key();
-            (owner != *key).then(|| finding(key, &owner, &contest.host.served, (rule, index), unit))
+            (owner != *key).then(|| finding(key, &owner, &host.served, at, unit))
         });
         lost.collect()
     }
-}
 
-/// All matches of a route on all its hosts, each with its rule and number.
-fn contests(route: &Route) -> impl Iterator<Item = (usize, usize, Contest)> {
-    let places =
-        route.attachments.iter().flat_map(|attachment| attachment.hosts.iter().map(move |host| (attachment, host)));
-    places.flat_map(move |(attachment, host)| {
-        matches(route, host).map(move |(rule, index, one)| {
-            let contest = Contest {
-                gateway: attachment.gateway.clone(),
-                listener: attachment.listener.clone(),
-                host: host.clone(),
-                path: path(&one.path),
-                method: one.method.clone(),
-                headers: sorted(&one.headers),
-                query: sorted(&one.query),
-            };
-            (rule, index, contest)
+    /// All matches of a route on all its hosts, each with the host, its rule and its number.
+    fn contests_of<'a>(&self, route: &'a Route) -> impl Iterator<Item = (Contest, &'a RouteHost, (usize, usize))> {
+        let places =
+            route.attachments.iter().flat_map(|attachment| attachment.hosts.iter().map(move |host| (attachment, host)));
+        places.flat_map(move |(attachment, host)| {
+            matches(route, host).map(move |(rule, index, one)| {
+                let mut hasher = self.hasher.build_hasher();
+                (&attachment.gateway, &attachment.listener, host).hash(&mut hasher);
+                (path(&one.path), &one.method, sorted(&one.headers), sorted(&one.query)).hash(&mut hasher);
+                let first = hasher.finish();
+                hasher.write_u8(0);
+                ([first, hasher.finish()], host, (rule, index))
+            })
         })
-    })
+    }
 }
 
 /// All matches of a route on a host, each with its rule and number.
@@ -149,15 +140,15 @@ fn matches<'a>(route: &'a Route, host: &RouteHost) -> impl Iterator<Item = (usiz
     })
 }
 
-fn path(path: &PathMatch) -> (u8, String) {
+fn path(path: &PathMatch) -> (u8, Cow<'_, str>) {
     match path {
-        PathMatch::Exact(path) => (0, path.clone()),
-        PathMatch::Prefix(path) => (1, path.trim_end_matches('/').to_owned()),
-        PathMatch::Regex(path) => (2, path.clone()),
-        PathMatch::RegexPrefix(path) => (3, path.clone()),
-        PathMatch::Rpc(rpc) => (4, format!("{rpc:?}")),
+        PathMatch::Exact(path) => (0, path.into()),
+        PathMatch::Prefix(path) => (1, path.trim_end_matches('/').into()),
+        PathMatch::Regex(path) => (2, path.into()),
+        PathMatch::RegexPrefix(path) => (3, path.into()),
+        PathMatch::Rpc(rpc) => (4, format!("{rpc:?}").into()),
         // It is in conflict with the prefix of the same text, for all but the rest of its last segment.
-        PathMatch::TextPrefix(path) => (1, path.clone()),
+        PathMatch::TextPrefix(path) => (1, path.into()),
     }
 }
 
@@ -172,8 +163,8 @@ fn never(one: &HttpMatch) -> bool {
     path || one.headers.iter().chain(&one.query).any(|value| expression(&value.value))
 }
 
-fn sorted(values: &[ValueMatch]) -> Vec<ValueMatch> {
-    let mut sorted = values.to_vec();
+fn sorted(values: &[ValueMatch]) -> Vec<&ValueMatch> {
+    let mut sorted = Vec::from_iter(values);
     sorted.sort();
     sorted
 }

@@ -17,6 +17,10 @@ pub(crate) struct Users {
 impl Users {
     /// A route was `old` and is `new` now. Returns how many pairs were looked at.
     pub(crate) fn change(&mut self, old: Option<&Route>, new: Option<&Route>) -> usize {
+        // As most edits leave them.
+        if old.zip(new).is_some_and(|(old, new)| services(old).eq(services(new)) && gateways(old).eq(gateways(new))) {
+            return 1;
+        }
         let (old, new) = (pairs(old), pairs(new));
         for (service, gateway) in old.difference(&new) {
             let Some(gateways) = self.counts.get_mut(*service) else { continue };
@@ -55,23 +59,25 @@ impl Users {
 /// Services that a route leads to, each with a Gateway that it is attached to.
 fn pairs(route: Option<&Route>) -> BTreeSet<(&Key, &Key)> {
     let Some(route) = route else { return BTreeSet::new() };
-    let mut targets: Vec<&BackendTarget> = Vec::new();
-    for rule in &route.rules {
+    let (services, gateways) = (BTreeSet::from_iter(services(route)), BTreeSet::from_iter(gateways(route)));
+    services.into_iter().flat_map(|service| gateways.iter().map(move |gateway| (service, *gateway))).collect()
+}
+
+fn services(route: &Route) -> impl Iterator<Item = &Key> {
+    let targets = route.rules.iter().flat_map(|rule| {
         let filters = rule.backends.iter().flat_map(|backend: &Backend| &backend.filters).chain(&rule.filters);
-        targets.extend(filters.filter_map(|filter| match filter {
+        let mirrors = filters.filter_map(|filter| match filter {
             Filter::Mirror(mirror) => Some(&mirror.target),
             _ => None,
-        }));
-        targets.extend(rule.backends.iter().map(|backend| &backend.target));
-    }
-    let services: BTreeSet<&Key> = targets
-        .into_iter()
-        .filter_map(|target| match target {
-            BackendTarget::Service { service, .. } => Some(service),
-            BackendTarget::Invalid { .. } => None,
-        })
-        .collect();
-    let gateways = route.attachments.iter().map(|attachment| &attachment.gateway);
-    let gateways: BTreeSet<&Key> = gateways.filter(|gateway| gateway.kind == Kind::Gateway).collect();
-    services.into_iter().flat_map(|service| gateways.iter().map(move |gateway| (service, *gateway))).collect()
+        });
+        mirrors.chain(rule.backends.iter().map(|backend| &backend.target))
+    });
+    targets.filter_map(|target| match target {
+        BackendTarget::Service { service, .. } => Some(service),
+        BackendTarget::Invalid { .. } => None,
+    })
+}
+
+fn gateways(route: &Route) -> impl Iterator<Item = &Key> {
+    route.attachments.iter().map(|attachment| &attachment.gateway).filter(|gateway| gateway.kind == Kind::Gateway)
 }

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Finding, ObjectStatus};
+use crate::collections::HashMap;
 use crate::intent::ObjectRef;
 
 /// By object. Objects of which there is nothing to say are not in it.
 #[derive(Debug, Default)]
 pub(crate) struct Verdicts {
     findings: BTreeMap<ObjectRef, Vec<Finding>>,
-    statuses: BTreeMap<ObjectRef, Arc<ObjectStatus>>,
+    statuses: HashMap<ObjectRef, Arc<ObjectStatus>>,
     /// Of what was touched since the last [`Verdicts::news`], how it was then: it may be so again.
     before: News,
 }

@@ -15,6 +15,8 @@ pub(crate) struct World {
     pub(crate) gateways: Gateways,
     /// IngressClasses of ours.
     pub(crate) classes: Classes,
+    /// Some peer needs them as [`super::older_peers`] says.
+    pub(crate) older_peers: bool,
     /// How Services are spoken to over TLS.
     pub(crate) policies: Policies,
     /// Who keeps a route from a listener; `None` without any GRPCRoute.

@@ -16,6 +16,24 @@ pub enum HostPattern {
 }
 
 impl HostPattern {
+    /// A hostname as the Gateway API means it: `*.` covers one or more labels.
+    pub fn of_gateway(name: &str) -> Self {
+        Self::parse(name, HostPattern::Wildcard)
+    }
+
+    /// A hostname as an Ingress means it: `*.` covers exactly one label.
+    pub fn of_ingress(name: &str) -> Self {
+        Self::parse(name, HostPattern::WildcardOneLabel)
+    }
+
+    fn parse(name: &str, wildcard: fn(String) -> Self) -> Self {
+        match name.strip_prefix("*.") {
+            Some(suffix) => wildcard(suffix.to_owned()),
+            None if name.is_empty() || name == "*" => HostPattern::Any,
+            None => HostPattern::Exact(name.to_owned()),
+        }
+    }
+
     /// Does this pattern cover every host that `narrow` covers? Two patterns are either disjoint or
     /// one covers the other, so this decides intersections too.
     pub fn covers(&self, narrow: &HostPattern) -> bool {

@@ -22,6 +22,8 @@ pub enum Kind {
     Endpoints,
     /// A [`TrustBundle`](super::TrustBundle) (code 7), named `configmap/NAME` or `secret/NAME` after its source.
     TrustBundle,
+    /// A [`TlsHost`](super::TlsHost) (code 8), named as that says.
+    TlsHost,
     /// A [`Route`](super::Route) made from a GRPCRoute (code 16).
     GrpcRoute,
     /// A [`Route`](super::Route) made from a TLSRoute (code 20).
@@ -65,6 +67,7 @@ impl Kind {
             Kind::Certificate => 5,
             Kind::Endpoints => 6,
             Kind::TrustBundle => 7,
+            Kind::TlsHost => 8,
             Kind::GrpcRoute => 16,
             Kind::TlsRoute => 20,
             Kind::TcpRoute => 21,
@@ -88,6 +91,7 @@ impl Kind {
             5 => Kind::Certificate,
             6 => Kind::Endpoints,
             7 => Kind::TrustBundle,
+            8 => Kind::TlsHost,
             16 => Kind::GrpcRoute,
             20 => Kind::TlsRoute,
             21 => Kind::TcpRoute,
@@ -126,6 +130,7 @@ impl Kind {
             Kind::Certificate => "Secret",
             Kind::Endpoints => "EndpointSlice",
             Kind::TrustBundle => "TrustBundle",
+            Kind::TlsHost => "TLSHost",
             Kind::GrpcRoute => "GRPCRoute",
             Kind::TlsRoute => "TLSRoute",
             Kind::TcpRoute => "TCPRoute",

@@ -112,7 +112,7 @@ impl Table {
 
     /// `None`: no listener of the port has the host.
     fn explain_at<'t>(&'t self, gateway: &'t Key, port: u16, head: &RequestHead<'_>) -> Option<Explained<'t>> {
-        let entry = self.gateways.get(gateway)?.listener(port, head.host)?;
+        let (entry, _) = self.meet(gateway, port, head.host)?;
         let trust = entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice());
         let head = RequestHead { verified: trust, ..*head };
         let host = HostPattern::Exact(head.host.to_owned());

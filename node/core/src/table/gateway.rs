@@ -13,7 +13,7 @@ use crate::snapshot::{
 /// The routes of a listener. Unchanged hosts are shared between tables.
 pub(super) type Hosts = HostMap<PathIndex>;
 
-/// Listeners that tables share as one. The Gateway of an IngressClass has one for each host with TLS, so thousands.
+/// Listeners that tables share as one. With ListenerSets a Gateway may have thousands.
 const PIECE: usize = 64;
 
 /// A Gateway, ready to be asked.
@@ -22,6 +22,7 @@ pub(super) struct GatewayEntry {
     pub(super) address: GatewayAddress,
     /// In pieces of [`PIECE`].
     listeners: Vec<Arc<[ListenerEntry]>>,
+    pub(super) tls_hosts: bool,
     pub(super) client_certificate: Option<Key>,
     pub(super) parameters: Arc<Parameters>,
     shape: Arc<Shape>,
@@ -116,6 +117,7 @@ impl GatewayEntry {
         GatewayEntry {
             address: gateway.address.clone(),
             shape: Arc::new(Shape::of(&listeners)),
+            tls_hosts: gateway.tls_hosts,
             client_certificate: gateway.client_certificate.clone(),
             parameters: Arc::new(gateway.parameters.clone()),
             listeners: listeners.chunks(PIECE).map(Arc::from).collect(),

@@ -24,7 +24,7 @@ impl Table {
     /// asks for (empty for none). `None`: no listener is for it.
     pub fn connection(&self, gateway: &Key, port: u16, sni: Option<&str>) -> Option<Met<'_>> {
         let name = server_name(sni.unwrap_or_default());
-        let entry = self.gateways.get(gateway)?.listener(port, &name)?;
+        let (entry, _) = self.meet(gateway, port, &name)?;
         Some(Met { listener: &entry.listener, route: route(entry, &name) })
     }
 

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::path::Candidate;
 use super::policy::Policies;
-use super::route::CompiledRoute;
+use super::route::{CompiledRoute, Known};
 use super::shared::SharedMap;
 use super::{Bind, Matched, Table};
 use crate::snapshot::{
@@ -212,7 +212,7 @@ impl Table {
         };
         let (generation, created, attachments, needs) = Default::default();
         let route = Route { generation, created, attachments, rules: vec![rule], needs };
-        let compiled = CompiledRoute::compile(&service, &route, &|_| None).ok()?;
+        let compiled = CompiledRoute::compile(&service, &route, Known::NOTHING).ok()?;
         Some(Passing(Candidate::new(HostPattern::Any.specificity(), compiled.rules.first()?, 0)))
     }
 

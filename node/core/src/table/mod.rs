@@ -7,6 +7,7 @@ mod host;
 mod layer4;
 mod leads;
 mod lines;
+mod listening;
 mod mesh;
 mod path;
 mod pods;
@@ -36,14 +37,16 @@ use crate::balance::{EndpointState, RetryBudget};
 use crate::filter::MatchedPath;
 use crate::sanitize::path::decoded;
 use crate::snapshot::{
-    AppProtocol, Backend, BackendTls, Filter, GatewayAddress, HeadId, HostPattern, Key, Kind, Parameters, Protocol,
-    Resource, Retry, SessionAffinity, SessionPersistence, Timeouts, Transport, feature,
+    AppProtocol, Backend, BackendTls, Filter, GatewayAddress, HeadId, HostPattern, Key, Kind, Listener, Parameters,
+    Protocol, Resource, Retry, SessionAffinity, SessionPersistence, Timeouts, Transport, feature,
 };
 
 pub use explain::{Explained, Lack, Verdict as Tried};
-use gateway::GatewayEntry;
+use gateway::{GatewayEntry, ListenerEntry};
 pub use layer4::Met;
 use leads::Leads;
+use listening::Certificates;
+pub use listening::Listening;
 use mesh::Mesh;
 pub use mesh::{Captured, Passing, Population};
 use path::Candidate;
@@ -75,21 +78,10 @@ pub struct Table {
     services: Services,
     /// The same of UDP.
     datagrams: Services,
-    /// Certificates and trust bundles.
-    certificates: SharedMap<Key, Arc<Resource>>,
+    certificates: Certificates,
     listening: Arc<Listening>,
     mesh: Mesh,
     touched: usize,
-}
-
-/// The sockets and certificates that all listeners want. The very same value in two tables says that
-/// both want the same, so whoever serves them has nothing to do.
-#[derive(Debug, Default)]
-pub struct Listening {
-    /// Sorted, without duplicates.
-    binds: Vec<Bind>,
-    /// Sorted by key.
-    certificates: Vec<(Key, Arc<Resource>)>,
 }
 
 /// A resource that can't be applied; its previous version goes on serving.
@@ -362,10 +354,16 @@ impl Table {
 
     /// The sockets wanted, sorted, without duplicates.
     pub fn binds(&self) -> Vec<Bind> {
-        self.listening.binds.clone()
+        self.listening.binds.to_vec()
     }
 
-    /// What all listeners want; the same value as long as no Gateway and no certificate changes.
+    /// Those of one Gateway.
+    pub fn binds_of(&self, gateway: &Key) -> impl Iterator<Item = &Bind> {
+        let all = &self.listening.binds;
+        all[all.partition_point(|bind| bind.gateway < *gateway)..].iter().take_while(|bind| bind.gateway == *gateway)
+    }
+
+    /// What all listeners want; the same value as long as no Gateway, no TLS host and no certificate changes.
     pub fn listening(&self) -> &Arc<Listening> {
         &self.listening
     }
@@ -409,8 +407,7 @@ impl Table {
     /// of a host in order of precedence.
     pub fn decide(&self, gateway: &Key, port: u16, head: &RequestHead<'_>) -> Decision<'_> {
         const NO_ROUTE: Decision<'_> = Decision::Reject(StatusCode::NOT_FOUND, "no_route");
-        let Some(entry) = self.gateways.get(gateway) else { return NO_ROUTE };
-        let Some(listener) = entry.listener(port, head.host) else { return NO_ROUTE };
+        let Some((listener, met)) = self.meet(gateway, port, head.host) else { return NO_ROUTE };
         // The port changed its protocol under the connection: what a listener asks of TLS clients
         // holds for nobody who came without.
         let spoken = match listener.listener.protocol {
@@ -422,8 +419,8 @@ impl Table {
             return Decision::Reject(StatusCode::MISDIRECTED_REQUEST, "misdirected");
         }
         if let Some(sni) = head.sni {
-            let connected = entry.listener(port, &server_name(sni));
-            let here = connected.is_some_and(|connected| std::ptr::eq(connected, listener));
+            let connected = || self.listener(gateway, port, Some(sni));
+            let here = sni == head.host || connected().is_some_and(|connected| std::ptr::eq(connected, met));
             if !here || !tls::vouched(&listener.listener, head.verified) {
                 return Decision::Reject(StatusCode::MISDIRECTED_REQUEST, "misdirected");
             }
@@ -439,6 +436,17 @@ impl Table {
             return Decision::Reject(StatusCode::BAD_REQUEST, "path_of_guarded");
         }
         Decision::Rule(Matched::new(&listener.listener.name, found))
+    }
+
+    /// The listener that has the routes of a host on a Gateway's port, and the one that a TLS client meets by that name.
+    /// They are the same, but for TLS hosts.
+    fn meet(&self, gateway: &Key, port: u16, host: &str) -> Option<(&ListenerEntry, &Listener)> {
+        let of = self.gateways.get(gateway)?;
+        let entry = of.listener(port, host)?;
+        match of.tls_hosts && entry.listener.protocol == Protocol::Https {
+            true => Some((entry, self.listening.tls_host(gateway, host)?)),
+            false => Some((entry, &entry.listener)),
+        }
     }
 
     /// A Service's TCP port. `None`: the Service or the port does not exist.

@@ -5,6 +5,7 @@
 //! paths (`HTTPRoute.spec.hostnames`): a tier for each specificity, nearly always one.
 
 mod few;
+mod list;
 mod many;
 mod rpc;
 
@@ -134,7 +135,7 @@ impl PathIndex {
         }
     }
 
-    /// Takes out everything of the candidate's route that has the candidate's path.
+    /// Takes out a candidate of a route that goes; others of that route may go with it.
     pub(super) fn remove(&mut self, candidate: &Candidate) {
         match self {
             PathIndex::Few(few) => few.remove(candidate),
@@ -218,7 +219,7 @@ mod tests {
 
     use super::*;
     use crate::snapshot::{HostPattern, HttpMatch, Key, Kind, Route, Rule, Timeouts};
-    use crate::table::route::CompiledRoute;
+    use crate::table::route::{CompiledRoute, Known};
 
     fn path_match() -> impl Strategy<Value = PathMatch> {
         let text = prop::collection::vec(prop::sample::select(vec!["a", "b", "long-segment-of-a-path"]), 0..4);
@@ -257,7 +258,7 @@ mod tests {
 
     fn candidates(number: usize, matches: Vec<(PathMatch, bool)>) -> Vec<Candidate> {
         let key = Key::new(Kind::HttpRoute, "n", &number.to_string());
-        let compiled = CompiledRoute::compile(&key, &route(number, matches), &|_| None).unwrap();
+        let compiled = CompiledRoute::compile(&key, &route(number, matches), Known::NOTHING).unwrap();
         let rule = &compiled.rules[0];
         (0..rule.matches.len()).map(|index| Candidate::new(HostPattern::Any.specificity(), rule, index)).collect()
     }

@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use super::explain::Lack;
 use super::rpc::RpcNames;
 use super::{Action, Beside, FEATURES, RequestHead, query};
+use crate::collections::HashMap;
 use crate::compile::precedence::{Precedence, precedence};
 use crate::compile::{one_line, path_prefix_regex, path_regex, value_regex};
 use crate::filter::MatchedPath;
@@ -50,7 +51,7 @@ pub(super) struct CompiledMatch {
     pub(super) precedence: Precedence,
     /// What must hold besides the path: hardly any match has it.
     pub(super) rest: Option<Box<Rest>>,
-    regex: Option<Box<Regex>>,
+    regex: Option<Arc<Regex>>,
     rpc: Option<Box<RpcNames>>,
 }
 
@@ -94,8 +95,36 @@ impl Value {
     }
 }
 
+/// What a table has already of what a route needs.
+#[derive(Clone, Copy)]
+pub(super) struct Known<'t> {
+    /// Gives the table's own copy of a Service's or Gateway's key, so that all routes share one.
+    pub(super) key: &'t dyn Fn(&Key) -> Option<Key>,
+    /// The route as it was. To compile an expression costs more than all the rest of a change.
+    pub(super) before: Option<&'t CompiledRoute>,
+}
+
+impl<'t> Known<'t> {
+    /// Of a route that is in no table.
+    pub(super) const NOTHING: Self = Known { key: &|_| None, before: None };
+
+    /// The compiled expressions of the paths that the route had.
+    fn expressions(self) -> Expressions<'t> {
+        let matches = self.before.into_iter().flat_map(|route| &route.rules).flat_map(|rule| &rule.matches);
+        matches.filter_map(|one| Some((&one.path, one.regex.as_ref()?))).collect()
+    }
+}
+
+type Expressions<'t> = HashMap<&'t PathMatch, &'t Arc<Regex>>;
+
 impl CompiledMatch {
-    fn compile(m: &HttpMatch, created: Option<i64>, route: &Key, rule: usize, index: usize) -> Result<Self, String> {
+    fn compile(
+        m: &HttpMatch,
+        created: Option<i64>,
+        route: &Key,
+        (rule, index): (usize, usize),
+        expressions: &Expressions<'_>,
+    ) -> Result<Self, String> {
         let canonical = HttpMatch {
             path: match &m.path {
                 PathMatch::Exact(text) => PathMatch::Exact(path::pattern(text)),
@@ -116,6 +145,7 @@ impl CompiledMatch {
             precedence: precedence(&canonical, created, route, rule, index),
             rest: (!path_only).then_some(rest).map(Box::new),
             regex: match &m.path {
+                path if expressions.contains_key(path) => expressions.get(path).copied().cloned(),
                 PathMatch::Regex(expression) => Some(compiled(expression, path_regex)?.into()),
                 PathMatch::RegexPrefix(expression) => Some(compiled(expression, path_prefix_regex)?.into()),
                 PathMatch::Exact(_) | PathMatch::Prefix(_) | PathMatch::TextPrefix(_) | PathMatch::Rpc(_) => None,
@@ -218,13 +248,14 @@ impl CompiledRule {
         key: &Key,
         number: usize,
         supported: bool,
-        known: &impl Fn(&Key) -> Option<Key>,
+        known: Known<'_>,
+        expressions: &Expressions<'_>,
     ) -> Result<Self, String> {
         let matches = rule.matches.iter().enumerate();
         let backend = |backend: &Backend| {
             let mut backend = backend.clone();
             if let BackendTarget::Service { service, .. } = &mut backend.target
-                && let Some(known) = known(service)
+                && let Some(known) = (known.key)(service)
             {
                 *service = known;
             }
@@ -237,7 +268,7 @@ impl CompiledRule {
             name: rule.name.as_deref().map(Box::from),
             host: rule.host.clone().map(Box::new),
             matches: matches
-                .map(|(index, m)| CompiledMatch::compile(m, route.created, key, number, index))
+                .map(|(index, m)| CompiledMatch::compile(m, route.created, key, (number, index), expressions))
                 .collect::<Result<_, _>>()?,
             action: Action {
                 filters: rule.filters.as_slice().into(),
@@ -254,22 +285,23 @@ impl CompiledRule {
 }
 
 impl CompiledRoute {
-    /// Compiles a route. `known` gives the table's own copy of a Service's or Gateway's key, so that all routes
-    /// share one.
+    /// Compiles a route.
     ///
     /// # Errors
     /// Why it can't be served here: a regular expression, a method or a header name.
-    pub(super) fn compile(key: &Key, route: &Route, known: &impl Fn(&Key) -> Option<Key>) -> Result<Arc<Self>, String> {
+    pub(super) fn compile(key: &Key, route: &Route, known: Known<'_>) -> Result<Arc<Self>, String> {
         let supported = route.needs.iter().all(|feature| FEATURES.contains(feature));
-        let rules = route.rules.iter().enumerate();
+        let (rules, expressions) = (route.rules.iter().enumerate(), known.expressions());
         let attachment = |attachment: &Attachment| {
-            let gateway = known(&attachment.gateway).unwrap_or_else(|| attachment.gateway.clone());
+            let gateway = (known.key)(&attachment.gateway).unwrap_or_else(|| attachment.gateway.clone());
             Attachment { gateway, ..attachment.clone() }
         };
         Ok(Arc::new(CompiledRoute {
             attachments: route.attachments.iter().map(attachment).collect(),
             rules: rules
-                .map(|(number, rule)| CompiledRule::compile(rule, route, key, number, supported, known).map(Arc::new))
+                .map(|(number, rule)| {
+                    CompiledRule::compile(rule, route, key, number, supported, known, &expressions).map(Arc::new)
+                })
                 .collect::<Result<_, _>>()?,
         }))
     }

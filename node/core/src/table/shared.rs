@@ -94,30 +94,12 @@ impl<K, V, const LEAF: usize> SharedMap<K, V, LEAF> {
 
     /// The very same map: neither has changed since one was cloned from the other.
     pub(super) fn same(&self, other: &Self) -> bool {
-        match (&self.root, &other.root) {
-            (Node::Empty, Node::Empty) => true,
-            (Node::Leaf(one), Node::Leaf(other)) => Arc::ptr_eq(one, other),
-            (Node::Branch(one), Node::Branch(other)) => Arc::ptr_eq(one, other),
-            _ => false,
-        }
+        self.root.same(&other.root)
     }
 
     /// All entries, in no order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        let mut nodes = vec![&self.root];
-        let mut leaf: std::slice::Iter<'_, Entry<K, V>> = [].iter();
-        std::iter::from_fn(move || {
-            loop {
-                if let Some(entry) = leaf.next() {
-                    return Some((&entry.key, &entry.value));
-                }
-                match nodes.pop()? {
-                    Node::Empty => {}
-                    Node::Leaf(entries) => leaf = entries.iter(),
-                    Node::Branch(children) => nodes.extend(children.iter()),
-                }
-            }
-        })
+        self.root.entries().map(|entry| (&entry.key, &entry.value))
     }
 
     /// All values, in no order.
@@ -151,6 +133,15 @@ impl<K: Hash + Eq, V, const LEAF: usize> SharedMap<K, V, LEAF> {
         }
     }
 
+    /// The entries that `other` lacks, or has with a value that is not the `same`. Where one map was made from the other,
+    /// it costs what changed between them.
+    pub(super) fn unlike(&self, other: &Self, same: impl Fn(&V, &V) -> bool) -> Vec<(&K, &V)> {
+        let mut found = Vec::new();
+        self.root.unshared(&other.root, &mut found);
+        found.retain(|entry| !other.get(&entry.key).is_some_and(|value| same(value, &entry.value)));
+        found.into_iter().map(|entry| (&entry.key, &entry.value)).collect()
+    }
+
     /// The value of a key.
     pub(super) fn get<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Option<&V>
     where
@@ -167,6 +158,14 @@ impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> SharedMap<K, V, LEAF> {
         let before = self.root.insert(Entry { hash, key, value }, 0);
         self.len += usize::from(before.is_none());
         before
+    }
+
+    /// Puts a value under a key, or takes the key out; returns what was there.
+    pub(super) fn set(&mut self, key: K, value: Option<V>) -> Option<V> {
+        match value {
+            Some(value) => self.insert(key, value),
+            None => self.remove(&key),
+        }
     }
 
     /// Takes a key out; returns what was there.
@@ -208,6 +207,45 @@ impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> SharedMap<K, V, LEAF> {
             self.insert(key.clone(), V::default());
         }
         self.get_mut(key)
+    }
+}
+
+impl<K, V, const LEAF: usize> Node<K, V, LEAF> {
+    fn same(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Node::Empty, Node::Empty) => true,
+            (Node::Leaf(one), Node::Leaf(other)) => Arc::ptr_eq(one, other),
+            (Node::Branch(one), Node::Branch(other)) => Arc::ptr_eq(one, other),
+            _ => false,
+        }
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &Entry<K, V>> {
+        let mut nodes = vec![self];
+        let mut leaf: std::slice::Iter<'_, Entry<K, V>> = [].iter();
+        std::iter::from_fn(move || {
+            loop {
+                if let Some(entry) = leaf.next() {
+                    return Some(entry);
+                }
+                match nodes.pop()? {
+                    Node::Empty => {}
+                    Node::Leaf(entries) => leaf = entries.iter(),
+                    Node::Branch(children) => nodes.extend(children.iter()),
+                }
+            }
+        })
+    }
+
+    /// Adds the entries of the leaves that `other` does not share with it.
+    fn unshared<'n>(&'n self, other: &Self, found: &mut Vec<&'n Entry<K, V>>) {
+        match (self, other) {
+            _ if self.same(other) => {}
+            (Node::Branch(own), Node::Branch(others)) => {
+                own.iter().zip(others.iter()).for_each(|(own, other)| own.unshared(other, found));
+            }
+            _ => found.extend(self.entries()),
+        }
     }
 }
 
@@ -339,6 +377,10 @@ mod tests {
         }
         same(&map, &model);
         earlier.iter().for_each(|(map, model)| same(map, model));
+        for (before, was) in &earlier {
+            let expected: BTreeMap<_, _> = model.iter().filter(|(key, value)| was.get(key) != Some(value)).collect();
+            assert_eq!(BTreeMap::from_iter(map.unlike(before, u32::eq)), expected);
+        }
     }
 
     proptest! {
@@ -363,5 +405,6 @@ mod tests {
         // Entries in a copied leaf have one more owner; the changed one may have been alone there.
         let copied = before.values().filter(|value| Arc::strong_count(value) > 1).count();
         assert!(copied <= LEAF, "{copied}");
+        assert!(map.unlike(&before, |_, _| false).len() <= LEAF, "only these are compared");
     }
 }

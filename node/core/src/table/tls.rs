@@ -3,15 +3,15 @@
 use std::borrow::Cow;
 
 use super::Table;
+use super::listening::as_certificate;
 use crate::session;
 use crate::snapshot::{Certificate, ClientValidation, ClientValidationMode, Key, Listener, Resource, TrustBundle};
 
 impl Table {
     /// The listener that a TLS client which names `sni` meets on a Gateway's port: the one with
-    /// the most specific matching hostname.
+    /// the most specific matching hostname. A TLS host counts as a listener.
     pub fn listener(&self, gateway: &Key, port: u16, sni: Option<&str>) -> Option<&Listener> {
-        let entry = self.gateways.get(gateway)?.listener(port, &server_name(sni.unwrap_or_default()))?;
-        Some(&entry.listener)
+        Some(self.meet(gateway, port, &server_name(sni.unwrap_or_default()))?.1)
     }
 
     /// The certificate a TLS client that names `sni` is shown on a Gateway's port: among its
@@ -35,13 +35,10 @@ impl Table {
         Some((key, self.certificate_by_key(key)?))
     }
 
-    /// All certificates that Gateways and their listeners refer to, sorted by key; whoever serves them needs their
+    /// All certificates that Gateways and their listeners refer to, in no order; whoever serves them needs their
     /// private keys.
     pub fn certificates(&self) -> impl Iterator<Item = (&Key, &Certificate)> {
-        self.listening.certificates.iter().filter_map(|(key, resource)| match &**resource {
-            Resource::Certificate(certificate) => Some((key, certificate)),
-            _ => None,
-        })
+        self.listening.certificates()
     }
 
     /// Hashes of the public keys whose private halves a peer must have: of [`Table::certificates`], and of
@@ -55,15 +52,6 @@ impl Table {
         self.certificate_by_key(&session::sealing_key()).map(|certificate| certificate.key_hash)
     }
 
-    /// All listeners at which TLS ends, with their Gateways.
-    pub fn tls_listeners(&self) -> impl Iterator<Item = (&Key, &Listener)> {
-        let all = self
-            .gateways
-            .iter()
-            .flat_map(|(gateway, entry)| entry.listeners().map(move |entry| (gateway, &*entry.listener)));
-        all.filter(|(_, listener)| listener.protocol.ends_tls())
-    }
-
     /// The certificates of authorities that a listener trusts ([`ClientValidation::trust`]).
     pub fn trust_bundle(&self, key: &Key) -> Option<&TrustBundle> {
         match &**self.certificates.get(key)? {
@@ -73,10 +61,7 @@ impl Table {
     }
 
     fn certificate_by_key(&self, key: &Key) -> Option<&Certificate> {
-        match &**self.certificates.get(key)? {
-            Resource::Certificate(certificate) => Some(certificate),
-            _ => None,
-        }
+        as_certificate(self.certificates.get(key)?)
     }
 }
 

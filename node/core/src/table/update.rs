@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::gateway::{ChangedRoute, GatewayEntry};
-use super::route::CompiledRoute;
+use super::route::{CompiledRoute, Known};
 use super::shared::SharedMap;
-use super::{Bind, Change, Held, Listening, Table};
+use super::{Bind, Change, Held, Table};
 use crate::snapshot::{Gateway, HeadId, Key, Kind, Resource};
 
 /// The kinds whose resource is a route.
@@ -27,7 +27,6 @@ pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
     let mut gateways: BTreeMap<&Key, Option<&Gateway>> = BTreeMap::new();
     let mut routes = Changed::new();
     let (mut declared, mut services) = (Vec::new(), Vec::new());
-    let (mut certificates, mut capture) = (false, false);
     for (key, resource) in last {
         next.unhold(key);
         match (key.kind, resource.map(|resource| &**resource)) {
@@ -45,28 +44,27 @@ pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
             (route!(), None) => next.replace_route(key, None, &mut routes),
             (Kind::Service, Some(Resource::Service(_)) | None)
             | (Kind::Endpoints, Some(Resource::Endpoints(_)) | None) => services.push((key, resource)),
-            (Kind::Certificate, Some(Resource::Certificate(_)))
-            | (Kind::TrustBundle, Some(Resource::TrustBundle(_))) => {
-                certificates = true;
-                resource.map(|resource| next.certificates.insert(key.clone(), Arc::clone(resource)));
+            (Kind::Certificate, Some(Resource::Certificate(_)) | None)
+            | (Kind::TrustBundle, Some(Resource::TrustBundle(_)) | None) => {
+                next.certificates.set(key.clone(), resource.cloned());
+                Arc::make_mut(&mut next.listening).look_at(key, &next.certificates);
             }
-            (Kind::Certificate | Kind::TrustBundle, None) => {
-                certificates |= next.certificates.remove(key).is_some();
+            (Kind::TlsHost, Some(Resource::TlsHost(host))) => {
+                Arc::make_mut(&mut next.listening).put_host(key, Some(host), &next.certificates);
             }
+            (Kind::TlsHost, None) => Arc::make_mut(&mut next.listening).put_host(key, None, &next.certificates),
             (Kind::Other(_), _) => {}
             (_, Some(_)) => next.hold(key, "its content does not belong to its kind".to_owned()),
         }
     }
-    if !services.is_empty() {
-        capture |= next.update_services(old, &services);
-    }
+    let capture = !services.is_empty() && next.update_services(old, &services);
     // After the Services, whose keys they share.
     for (key, route) in declared {
         let known = |key: &Key| match key.kind {
             Kind::Service => next.services.key(key).cloned(),
             _ => next.gateways.get_key_value(key).map(|(key, _)| key.clone()),
         };
-        match CompiledRoute::compile(key, route, &known) {
+        match CompiledRoute::compile(key, route, Known { key: &known, before: old.routes.get(key).map(Arc::as_ref) }) {
             Ok(compiled) => next.replace_route(key, Some(compiled), &mut routes),
             Err(reason) => next.hold(key, reason),
         }
@@ -76,8 +74,8 @@ pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
     if capture || changed(Kind::Frontend) {
         next.mesh.capture(next.wants_captured());
     }
-    if certificates || changed(Kind::Gateway) {
-        next.listening = Arc::new(next.listening_now());
+    if changed(Kind::Gateway) {
+        next.listen(&gateways);
     }
     next
 }
@@ -110,27 +108,21 @@ impl Table {
         readdressed
     }
 
-    /// What sockets and certificates the listeners want.
-    fn listening_now(&self) -> Listening {
+    /// Gateways changed, and have their entries: what they want of the peer.
+    fn listen(&mut self, changed: &BTreeMap<&Key, Option<&Gateway>>) {
+        let listening = Arc::make_mut(&mut self.listening);
+        for (key, gateway) in changed.iter().filter(|(key, _)| key.kind == Kind::Gateway) {
+            listening.put_gateway(key, *gateway, &self.certificates);
+        }
         let bound = self.gateways.iter().filter(|(key, _)| key.kind == Kind::Gateway);
         let binds = bound.flat_map(|(gateway, entry)| {
             entry.binds().map(|(port, protocol)| Bind { gateway: gateway.clone(), port, protocol })
         });
-        let entries = self.gateways.values().flat_map(|gateway| gateway.listeners());
-        let shown = self.gateways.values().filter_map(|gateway| gateway.client_certificate.as_ref());
-        let keys: BTreeSet<&Key> = entries.flat_map(|entry| &entry.listener.certificates).chain(shown).collect();
-        let known = |key: &Key| Some((key.clone(), Arc::clone(self.certificates.get(key)?)));
-        Listening {
-            binds: binds.collect::<BTreeSet<_>>().into_iter().collect(),
-            certificates: keys.into_iter().filter_map(known).collect(),
-        }
+        listening.binds = binds.collect::<BTreeSet<_>>().into_iter().collect();
     }
 
     fn replace_route(&mut self, key: &Key, compiled: Option<Arc<CompiledRoute>>, changed: &mut Changed) {
-        let before = match &compiled {
-            Some(after) => self.routes.insert(key.clone(), Arc::clone(after)),
-            None => self.routes.remove(key),
-        };
+        let before = self.routes.set(key.clone(), compiled.clone());
         self.leads.replace(before.as_deref(), compiled.as_deref());
         changed.insert(key.clone(), (before, compiled));
     }

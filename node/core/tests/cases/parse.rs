@@ -184,6 +184,7 @@ fn gateway(head: &Line<'_>, body: &[Line<'_>]) -> Resource {
         generation: 1,
         address: GatewayAddress::Loopback(number(head.option("loopback").unwrap_or("1"))),
         listeners: body.iter().map(listener).collect(),
+        tls_hosts: false,
         client_certificate: None,
         parameters: Parameters::default(),
     })

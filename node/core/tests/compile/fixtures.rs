@@ -387,6 +387,11 @@ impl World {
         }
     }
 
+    /// Of all resources, sorted.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        std::collections::BTreeSet::from_iter(self.compiler.resources().keys()).into_iter()
+    }
+
     pub fn get(&self, kind: Kind, name: &str) -> Option<&Resource> {
         let (namespace, name) = name.split_once('/').expect("namespace/name");
         self.compiler.resources().get(&Key::new(kind, namespace, name))

@@ -113,8 +113,7 @@ fn an_https_listener_needs_a_certificate_that_resolves() {
         assert_eq!(world.condition(G, "ns/g", scope, "ResolvedRefs"), resolved, "{scope}");
         assert_eq!(world.condition(G, "ns/g", scope, "Programmed"), programmed, "{scope}");
     }
-    let shipped: Vec<String> =
-        world.compiler.resources().keys().filter(|key| key.kind == Kind::Certificate).map(Key::to_string).collect();
+    let shipped: Vec<String> = world.keys().filter(|key| key.kind == Kind::Certificate).map(Key::to_string).collect();
     assert_eq!(shipped, ["Secret ns/cert", "Secret shared/cert"], "only certificates of served listeners");
     assert_eq!(
         world.findings(),

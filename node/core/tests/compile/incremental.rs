@@ -85,7 +85,7 @@ proptest! {
                 };
                 prop_assert_ne!(before, resource, "{} is no change", key);
             }
-            prop_assert_eq!(&replayed, world.compiler.resources());
+            prop_assert_eq!(&replayed, &BTreeMap::from_iter(world.compiler.resources().clone()));
 
             let allocations: Allocations = world.compiler.allocations().clone();
             let mut scratch = World::with(allocations, Vec::new());
@@ -195,12 +195,15 @@ fn what_an_ingress_says_of_tls_and_of_its_pods_concerns_only_its_hosts_and_servi
     let more = |count: usize| -> Vec<Object> {
         let two =
             |n| [secure(&format!("s{n}"), &format!("s{n}.org"), "cert"), secure(&format!("w{n}"), "*.net", "cert")];
-        (0..count).flat_map(two).chain([service("a/rpc", &["80"])]).collect()
+        // These serve every new host, too.
+        let for_all = (0..count).map(|n| ingress(&format!("a/all{n}"), None, &[&format!("- /{n} web:80")]));
+        let others = [service("a/rpc", &["80"]), ingress("a/wide", None, &["*.org / web:80"])];
+        (0..count).flat_map(two).chain(for_all).chain(others).collect()
     };
     let changes = [
         (put(secure("young", "*.net", "cert")), 1),
         (gone(&secure("w0", "*.net", "cert")), 1),
-        // As with cert-manager: the Secret follows, and brings the listener.
+        // As with cert-manager: the Secret follows, and brings the TLS host.
         (put(secure("new", "new.org", "issued")), 1),
         (put(secret("a/issued")), 3),
         (put(secure("new", "new.org", "cert")), 2),

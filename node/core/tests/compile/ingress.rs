@@ -108,13 +108,25 @@ fn rules_become_matches_and_the_default_backend_comes_last() {
     assert_eq!(world.findings(), Vec::<String>::new());
 }
 
+/// The TLS hosts as `namespace/class/host: certificate, certificate`, sorted.
+fn tls_hosts(world: &World) -> Vec<String> {
+    let lines = world.compiler.resources().iter().filter_map(|(key, resource)| {
+        let Resource::TlsHost(host) = resource else { return None };
+        let keys: Vec<String> = host.certificates.iter().map(ToString::to_string).collect();
+        Some(format!("{}/{}: {}", key.namespace, key.name, keys.join(", ")))
+    });
+    let mut lines: Vec<String> = lines.collect();
+    lines.sort();
+    lines
+}
+
 #[test]
-fn each_tls_host_has_a_listener_of_its_own() {
+fn each_tls_host_is_a_resource_and_one_listener_has_their_routes() {
     let first =
         with_tls(ingress("ns/i", None, &["a.com / web:80", "x.b.com / web:80"]), &["a.com", "*.b.com"], Some("a"));
     let first = with_tls(first, &["a.com"], Some("a"));
     let second = with_tls(ingress("other/j", None, &["c.com / web:80", "- /d web:80"]), &[], Some("a"));
-    let plain = ingress("ns/k", None, &["a.com /more web:80"]);
+    let plain = ingress("ns/k", None, &["a.com /more web:80", "*.com / web:80", "*.org / web:80"]);
     let mut world = world([first.clone(), second.clone(), plain]);
     let listeners = |world: &World| -> Vec<String> {
         let line = |listener: &meshgate_core::snapshot::Listener| {
@@ -123,25 +135,37 @@ fn each_tls_host_has_a_listener_of_its_own() {
         };
         world.gateway("/meshgate").listeners.iter().map(line).collect()
     };
+    assert_eq!(listeners(&world), ["http 80 * ", "https 443 * "]);
     assert_eq!(
-        listeners(&world),
-        [
-            "http 80 * ",
-            "https-a.com 443 a.com Secret ns/a",
-            "https-*.b.com 443 *.b.com Secret ns/a",
-            "https 443 * Secret other/a",
-        ]
+        tls_hosts(&world),
+        ["/meshgate/*: Secret other/a", "ns/meshgate/*.b.com: Secret ns/a", "ns/meshgate/a.com: Secret ns/a"]
     );
     let attached = |world: &World, name| world.attachments(Kind::Ingress, name);
-    assert_eq!(
-        attached(&world, "ns/i"),
-        ["http: a.com x.b.com", "https-a.com: a.com", "https-*.b.com: x.b.com", "https: a.com x.b.com"]
-    );
-    assert_eq!(attached(&world, "other/j"), ["http: c.com *", "https-a.com: *", "https-*.b.com: *", "https: c.com *"]);
-    assert_eq!(attached(&world, "ns/k"), ["http: a.com", "https-a.com: a.com", "https: a.com"]);
+    assert_eq!(attached(&world, "ns/i"), ["http: a.com x.b.com", "https: a.com x.b.com"]);
+    assert_eq!(attached(&world, "other/j"), ["http: c.com *", "https: c.com *"]);
+    assert_eq!(attached(&world, "ns/k"), ["http: a.com *.com *.org", "https: a.com *.com *.org"]);
 
-    world.apply(vec![gone(&first), gone(&second)]);
+    let newer = world.compiler.resources().clone();
+    world.compiler.serve_older_peers(true);
+    world.apply(vec![gone(&first)]);
+    world.apply(vec![put(first.clone())]);
+    let spelled =
+        ["https-a.com 443 a.com Secret ns/a", "https-*.b.com 443 *.b.com Secret ns/a", "https 443 * Secret other/a"];
+    assert_eq!(listeners(&world)[1..], spelled);
+    assert!(tls_hosts(&world).is_empty() && !world.gateway("/meshgate").tls_hosts);
+    assert_eq!(attached(&world, "ns/i")[1..], ["https-a.com: a.com", "https-*.b.com: x.b.com", "https: a.com x.b.com"]);
+    assert_eq!(attached(&world, "other/j")[1..], ["https-a.com: *", "https-*.b.com: *", "https: c.com *"]);
+    assert_eq!(attached(&world, "ns/k")[1..], ["https-a.com: a.com *.com", "https: a.com *.com *.org"]);
+    world.compiler.serve_older_peers(false);
+    world.apply(Vec::new());
+    assert_eq!(world.compiler.resources(), &newer);
+
+    world.apply(vec![gone(&second)]);
+    assert_eq!(attached(&world, "ns/i")[1], "https: a.com x.b.com");
+    assert_eq!(attached(&world, "ns/k")[1], "https: a.com *.com", "no name of the other has a certificate");
+    world.apply(vec![gone(&first)]);
     assert_eq!(listeners(&world), ["http 80 * "]);
+    assert_eq!(tls_hosts(&world), Vec::<String>::new());
     assert_eq!(world.get(Kind::Certificate, "ns/a"), None, "nobody refers to it any more");
 }
 
@@ -153,9 +177,7 @@ fn the_oldest_ingress_chooses_the_certificate_of_a_host() {
     let mut third = born(with_tls(ingress("ns/b", None, &["b.com /x web:80"]), &["b.com"], Some("b")), 3);
     third = with_ingress(third, |ingress| ingress.tls[0].aliases.push("a.com".into()));
     let world = world([young, old, third]);
-    let keys: Vec<String> =
-        world.gateway("/meshgate").listeners[1].certificates.iter().map(ToString::to_string).collect();
-    assert_eq!(keys, ["Secret other/a"]);
+    assert_eq!(tls_hosts(&world), ["ns/meshgate/b.com: Secret ns/b", "other/meshgate/a.com: Secret other/a"]);
     assert_eq!(world.findings(), ["MG0403 Ingress ns/a spec.tls[0].hosts[0]"]);
 }
 
@@ -266,16 +288,12 @@ fn a_further_name_is_left_to_who_has_it_by_its_rules() {
     let alias = with_tls(born(alias, 1), &["a.com"], Some("a"));
     let alias = with_ingress(alias, |ingress| ingress.tls[0].aliases = vec!["b.com".into()]);
     let owner = with_tls(born(ingress("other/new", None, &["b.com /x web:80"]), 2), &["b.com"], Some("a"));
-    let shown = |world: &World| -> Vec<String> {
-        let listeners = &world.gateway("/meshgate").listeners;
-        listeners.iter().flat_map(|listener| &listener.certificates).map(ToString::to_string).collect()
-    };
     let mut world = world([alias]);
     assert_eq!(world.attachments(Kind::Ingress, "ns/old")[0], "http: a.com b.com");
-    assert_eq!(shown(&world), ["Secret ns/a", "Secret ns/a"]);
+    assert_eq!(tls_hosts(&world), ["ns/meshgate/a.com: Secret ns/a", "ns/meshgate/b.com: Secret ns/a"]);
     world.apply(vec![put(owner.clone())]);
     assert_eq!(world.attachments(Kind::Ingress, "ns/old")[0], "http: a.com");
-    assert_eq!(shown(&world), ["Secret ns/a", "Secret other/a"]);
+    assert_eq!(tls_hosts(&world), ["ns/meshgate/a.com: Secret ns/a", "other/meshgate/b.com: Secret other/a"]);
     let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/server-alias\"]";
     assert_eq!(world.findings(), [format!("MG0411 Ingress ns/old {field}")]);
     world.apply(vec![gone(&owner)]);
@@ -383,5 +401,18 @@ fn a_class_serves_ingresses_of_another_one_beside_it() {
 fn entries_without_hosts_keep_their_certificates_in_every_namespace() {
     let of = |name, path| with_tls(ingress(name, None, &[path]), &[], Some("a"));
     let world = world([of("ns/a", "a.com / web:80"), of("other/b", "b.com / web:80")]);
-    assert_eq!(world.gateway("/meshgate").listeners[1].certificates.len(), 2);
+    assert_eq!(tls_hosts(&world), ["/meshgate/*: Secret ns/a, Secret other/a"]);
+}
+
+#[test]
+fn hosts_without_room_in_a_gateway_stay_resources_whoever_is_older() {
+    let names = Vec::from_iter((0..4000).map(|n| format!("{}{n}.com", "long.".repeat(40))));
+    let names = Vec::from_iter(names.iter().map(String::as_str));
+    let mut world = world([]);
+    world.compiler.serve_older_peers(true);
+    for (hosts, resources) in [(3000, 0), (4000, 4000), (3000, 0)] {
+        world.apply(vec![put(with_tls(ingress("ns/i", None, &["- / web:80"]), &names[..hosts], Some("a")))]);
+        assert_eq!(tls_hosts(&world).len(), resources);
+        assert_eq!(world.attachments(Kind::Ingress, "ns/i").len(), world.gateway("/meshgate").listeners.len());
+    }
 }

@@ -177,7 +177,7 @@ fn pods_matter_from_the_first_route_to_the_last() {
     let pending = with_pod(pod("shop/pending", 4), |pod| pod.addresses.clear());
     let mut world = World::of([served("shop/echo", &ECHO), pod("shop/a", 1), host, ended, pending]);
     let pods = |world: &World| -> Vec<String> {
-        let keys = world.compiler.resources().keys().filter(|key| key.kind == Kind::Workload);
+        let keys = world.keys().filter(|key| key.kind == Kind::Workload);
         keys.map(ToString::to_string).collect()
     };
     assert_eq!(pods(&world), [""; 0]);
@@ -235,8 +235,7 @@ fn policies_ship_while_they_can_say_anything() {
     let network = object(ObjectKind::NetworkPolicy, "shop/deny", Spec::NetworkPolicy(Default::default()));
     let mut world = World::of([served("shop/echo", &ECHO), pod("shop/a", 1), namespace("shop", &[]), network.clone()]);
     let shipped = |world: &World| -> Vec<String> {
-        let keys =
-            world.compiler.resources().keys().filter(|key| key.kind != Kind::Service && key.kind != Kind::HttpRoute);
+        let keys = world.keys().filter(|key| key.kind != Kind::Service && key.kind != Kind::HttpRoute);
         keys.map(ToString::to_string).collect()
     };
     assert_eq!(shipped(&world), [""; 0], "nothing is captured that a NetworkPolicy could be asked about");

@@ -173,6 +173,7 @@ fn gateways() -> impl Strategy<Value = (Key, Resource)> {
                 generation: 1,
                 address,
                 listeners: listeners.collect(),
+                tls_hosts: false,
                 client_certificate: None,
                 parameters: Default::default(),
             }),

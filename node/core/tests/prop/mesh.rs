@@ -51,7 +51,7 @@ fn frontends() -> impl Strategy<Value = (Key, Resource)> {
         let listeners = ports.into_iter().map(listener).collect();
         let (client_certificate, parameters) = Default::default();
         let address = GatewayAddress::Captured;
-        let gateway = Gateway { generation: 1, address, listeners, client_certificate, parameters };
+        let gateway = Gateway { generation: 1, address, listeners, tls_hosts: false, client_certificate, parameters };
         (Frontend { namespace, service, routes }.key(), Resource::Gateway(gateway))
     })
 }

@@ -19,7 +19,7 @@ use super::generate::{PORTS, Request, any_resource, requests};
 
 /// Everything a table can be asked, in words.
 fn all_answers(table: &Table, requests: &[Request]) -> Vec<String> {
-    let mut answers = vec![format!("{:?}", table.binds()), format!("{:?}", table.certificates().collect::<Vec<_>>())];
+    let mut answers = vec![format!("{:?}", table.binds()), format!("{:?}", BTreeMap::from_iter(table.certificates()))];
     answers.extend(table.lines().iter().map(|line| format!("{line:?}")));
     for name in ["g1", "g2"] {
         let gateway = Key::new(Kind::Gateway, "infra", name);
@@ -124,8 +124,14 @@ fn states(table: &Table, service: &str) -> Vec<Arc<EndpointState>> {
 fn of_services_with_one_endpoint_that_with_routes_was_asked() {
     let frontend = Frontend { namespace: "n1", service: "s2", routes: "n1" }.key();
     let (listeners, client_certificate, parameters) = Default::default();
-    let gateway =
-        Gateway { generation: 1, address: GatewayAddress::Captured, listeners, client_certificate, parameters };
+    let gateway = Gateway {
+        generation: 1,
+        address: GatewayAddress::Captured,
+        listeners,
+        tls_hosts: false,
+        client_certificate,
+        parameters,
+    };
     let changes = [service("s1"), slice("s1", &[1]), service("s2"), slice("s2", &[1])];
     let (table, _) = Table::default().update(HeadId::default(), &changes);
     let (meshed, _) = table.update(HeadId::default(), &[(frontend, Some(Arc::new(Resource::Gateway(gateway))))]);
@@ -190,6 +196,7 @@ fn gateway(hostnames: impl IntoIterator<Item = HostPattern>) -> Change {
         generation: 1,
         address: GatewayAddress::Loopback(1),
         listeners: hostnames.into_iter().enumerate().map(listener).collect(),
+        tls_hosts: false,
         client_certificate: None,
         parameters: Default::default(),
     };
@@ -322,4 +329,29 @@ fn each_of_hundreds_of_listeners_has_its_own_routes() {
         let served = [serves(&before, n, "/old"), serves(&after, n, "/old"), serves(&after, n, "/new")];
         assert_eq!(served, [true, !edited.contains(&n), edited.contains(&n)], "{n}");
     }
+}
+
+#[test]
+fn hundreds_of_routes_with_one_path_stay_in_order() {
+    // Each step of 7 meets another of them; names of three digits are in the order of their numbers.
+    let scattered = || (0..600).map(|step| 100 + step * 7 % 600);
+    let mut table = many(0);
+    for n in scattered() {
+        table = table.update(HeadId::default(), &[plain_route(n, "/same")]).0;
+    }
+    let whole = table.clone();
+    let stays = |n: &u32| *n > 400 && n % 2 == 1;
+    for n in scattered().filter(|n| !stays(n)) {
+        table = table.update(HeadId::default(), &[(plain_route(n, "").0, None)]).0;
+    }
+    let served = |table: &Table| -> Vec<u32> {
+        let lines = table.lines().into_iter().filter(|line| line.host.to_string() == "all.test");
+        lines.map(|line| line.route.name[1..].parse().unwrap()).collect()
+    };
+    assert_eq!(served(&table), Vec::from_iter((100..700).filter(stays)));
+    assert_eq!(served(&whole), Vec::from_iter(100..700));
+    let (method, headers) = (&http::Method::GET, &http::HeaderMap::new());
+    let head = RequestHead { host: "all.test", path: "/same", query: None, method, headers, sni: None, verified: None };
+    let decision = table.decide(&Key::new(Kind::Gateway, "infra", "g1"), 80, &head);
+    assert!(matches!(&decision, Decision::Rule(matched) if &*matched.route.name == "r401"), "{decision:?}");
 }

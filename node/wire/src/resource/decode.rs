@@ -11,8 +11,8 @@ use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
     AppProtocol, Authorities, BackendTls, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice,
     Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, Resource, Service, ServicePort,
-    SessionAffinity, SubjectName, TargetPort, TlsVersion, TlsVersions, TrafficDistribution, Transport, TrustBundle,
-    Workload, feature,
+    SessionAffinity, SubjectName, TargetPort, TlsHost, TlsVersion, TlsVersions, TrafficDistribution, Transport,
+    TrustBundle, Workload, feature,
 };
 use meshgate_proto::snapshot as pb;
 use prost::Message;
@@ -24,10 +24,12 @@ use crate::commit::key_from_proto;
 
 /// Listeners of TLS, TCP and UDP.
 pub(super) const LAYER4: u32 = 20;
+/// TLS hosts as resources by themselves.
+pub(super) const TLS_HOSTS: u32 = 21;
 
 /// Features that this version has for kinds that can't carry `needs` to the table (all but
 /// routes).
-const FEATURES: &[u32] = &[feature::BACKEND_TLS, feature::PROXY_PROTOCOL, LAYER4];
+const FEATURES: &[u32] = &[feature::BACKEND_TLS, feature::PROXY_PROTOCOL, LAYER4, TLS_HOSTS];
 
 /// Why a value is no resource here. Such a resource is held back alone: its previous version goes
 /// on serving.
@@ -79,6 +81,7 @@ pub fn decode(kind: Kind, value: &Bytes) -> Result<Resource, DecodeError> {
         Kind::Certificate => Resource::Certificate(certificate(message(value)?)?),
         Kind::Endpoints => Resource::Endpoints(endpoint_slice(message(value)?)?),
         Kind::TrustBundle => Resource::TrustBundle(trust_bundle(message(value)?)?),
+        Kind::TlsHost => Resource::TlsHost(tls_host(message(value)?)?),
         Kind::Workload => Resource::Workload(workload(message(value)?)?),
         Kind::Namespace => Resource::Namespace(policy::labels(&message::<pb::Namespace>(value)?.labels)),
         Kind::NetworkPolicy => Resource::NetworkPolicy(policy::network(message(value)?)?),
@@ -145,9 +148,15 @@ fn listening(message: pb::Gateway, address: GatewayAddress) -> Decoded<Gateway> 
         generation: message.generation,
         address,
         listeners: all(message.listeners, listener)?,
+        tls_hosts: message.tls_hosts,
         client_certificate: message.client_certificate.map(|certificate| key(Some(certificate))).transpose()?,
         parameters: message.parameters.map(parameters).transpose()?.unwrap_or_default(),
     })
+}
+
+fn tls_host(message: pb::TlsHost) -> Decoded<TlsHost> {
+    check_needs(&message.needs)?;
+    Ok(TlsHost { certificates: all(message.certificates, |certificate| key(Some(certificate)))? })
 }
 
 fn parameters(message: pb::Parameters) -> Decoded<Parameters> {

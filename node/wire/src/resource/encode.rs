@@ -13,7 +13,7 @@ use meshgate_core::snapshot::{
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
-use super::decode::LAYER4;
+use super::decode::{LAYER4, TLS_HOSTS};
 use super::encode_route::{nanos, route_message};
 use super::policy;
 use crate::commit::key_to_proto;
@@ -28,6 +28,10 @@ pub fn encode(resource: &Resource) -> Bytes {
         Resource::Certificate(certificate) => certificate_message(certificate).encode_to_vec().into(),
         Resource::Endpoints(slice) => endpoints_message(slice).encode_to_vec().into(),
         Resource::TrustBundle(bundle) => trust_bundle_message(bundle).encode_to_vec().into(),
+        Resource::TlsHost(host) => {
+            let certificates = host.certificates.iter().map(key_to_proto).collect();
+            pb::TlsHost { needs: Vec::new(), certificates }.encode_to_vec().into()
+        }
         Resource::Workload(workload) => workload_message(workload).encode_to_vec().into(),
         Resource::Namespace(labels) => {
             pb::Namespace { needs: Vec::new(), labels: policy::labels_to_proto(labels) }.encode_to_vec().into()
@@ -54,6 +58,7 @@ fn gateway_message(gateway: &Gateway) -> pb::Gateway {
         generation: gateway.generation,
         address,
         listeners: gateway.listeners.iter().map(listener).collect(),
+        tls_hosts: gateway.tls_hosts,
         client_certificate: gateway.client_certificate.as_ref().map(key_to_proto),
         parameters: (gateway.parameters != Parameters::default()).then(|| parameters(&gateway.parameters)),
     }
@@ -72,7 +77,14 @@ fn parameters(parameters: &Parameters) -> pb::Parameters {
 /// What a peer must have to serve a Gateway's listeners.
 fn needs(gateway: &Gateway) -> Vec<u32> {
     let layer4 = |listener: &Listener| !matches!(listener.protocol, Protocol::Http | Protocol::Https);
-    gateway.listeners.iter().any(layer4).then_some(LAYER4).into_iter().collect()
+    gateway
+        .listeners
+        .iter()
+        .any(layer4)
+        .then_some(LAYER4)
+        .into_iter()
+        .chain(gateway.tls_hosts.then_some(TLS_HOSTS))
+        .collect()
 }
 
 fn target_port(target: &TargetPort) -> pb::TargetPort {

@@ -10,7 +10,7 @@ use prost::Message;
 use super::*;
 use crate::examples;
 
-const KINDS: [Kind; 12] = [
+const KINDS: [Kind; 13] = [
     Kind::Gateway,
     Kind::HttpRoute,
     Kind::Ingress,
@@ -18,6 +18,7 @@ const KINDS: [Kind; 12] = [
     Kind::Certificate,
     Kind::Endpoints,
     Kind::TrustBundle,
+    Kind::TlsHost,
     Kind::TlsRoute,
     Kind::NetworkPolicy,
     Kind::AuthorizationPolicy,
@@ -30,12 +31,18 @@ fn round_trip() {
     let sticky = (Key::new(Kind::HttpRoute, "shop", "sticky"), examples::sticky());
     let guarded = (Key::new(Kind::Ingress, "shop", "guarded"), examples::guarded());
     let tuned = (Key::new(Kind::Gateway, "shop", "tuned"), examples::tuned());
-    for (key, resource) in examples::resources().into_iter().chain(examples::policies()).chain([sticky, guarded, tuned])
-    {
+    let more = [sticky, guarded, tuned].into_iter().chain(examples::tls_hosts());
+    for (key, resource) in examples::resources().into_iter().chain(examples::policies()).chain(more) {
         let value = encode(&resource);
         assert_eq!(decode(key.kind, &value).unwrap(), resource, "{key}");
         assert_eq!(encode(&resource), value, "{key} is deterministic");
     }
+}
+
+#[test]
+fn a_peer_without_tls_hosts_holds_their_gateway_back() {
+    let [gateway, _] = examples::tls_hosts().map(|(_, resource)| encode(&resource));
+    assert_eq!(pb::Gateway::decode(gateway).unwrap().needs, [decode::TLS_HOSTS]);
 }
 
 #[test]

@@ -1,14 +1,13 @@
-//! What a changed Ingress says of more than its own rules: the listeners of its class (`tls`), and how its Services are
+//! What a changed Ingress says of more than its own rules: the TLS hosts of its class (`tls`), and how its Services are
 //! spoken to (`backend-protocol`). That is settled first, and says whose rules must be compiled with its own.
 
 use std::collections::BTreeSet;
 
-use super::{
-    Compiler, Delta, Dirty, Key, Kind, ObjectKind, ObjectRef, Resource, World, listener_refs, made_from, routes,
-};
+use super::{Compiler, Delta, Dirty, Key, ObjectKind, ObjectRef, World, listener_refs, made_from, routes};
 use crate::compile::dirty::is_unit;
 use crate::compile::ingress_class::{self, gateway_key, member};
 use crate::compile::ingress_tls;
+use crate::snapshot::HostPattern;
 
 impl Compiler {
     /// Settles what the dirty Ingresses say, and adds whom it concerns.
@@ -36,50 +35,50 @@ impl Compiler {
                 dirty.alone.insert(service);
             }
         }
-        secrets.extend(self.settle_listeners(dirty, delta));
+        secrets.extend(self.settle_tls_hosts(dirty, delta));
         self.publish_secrets(secrets, delta);
     }
 
-    /// Returns the certificates of the listeners that changed.
-    fn settle_listeners(&mut self, dirty: &mut Dirty, delta: &mut Delta) -> BTreeSet<Key> {
-        let (mut certificates, mut gateways) = (BTreeSet::new(), Vec::new());
+    /// Returns the certificates that the hosts which changed had and have.
+    fn settle_tls_hosts(&mut self, dirty: &mut Dirty, delta: &mut Delta) -> Vec<Key> {
+        let mut hosts = Vec::new();
         for (key, class) in &mut self.world.classes {
-            let had_tls = class.tls.listeners().next().is_some();
-            let outcome = class.tls.settle();
+            let was_empty = class.tls.is_empty();
+            let outcome = class.tls.settle(key);
             // A port more or less, which may be others' to have.
-            dirty.all |= class.tls.listeners().next().is_some() != had_tls;
-            let near = outcome.hosts.iter().flat_map(|host| self.ingresses_by_host.meeting(host)).flatten();
-            dirty.units.extend(near.chain(&outcome.claimants).filter_map(made_from));
-            if !outcome.certificates.is_empty()
-                && let Some(Resource::Gateway(before)) = self.resources.get(key)
-            {
-                let gateway = class.gateway(before.address.clone(), before.parameters.clone());
-                gateways.push((key.clone(), gateway));
+            dirty.all |= class.tls.is_empty() != was_empty;
+            // To rules for every host it is all one which other hosts there are.
+            let near = outcome.hosts.iter().flat_map(|host| match host {
+                HostPattern::Any => self.ingresses_by_host.meeting(host),
+                _ => self.ingresses_by_host.naming(host),
+            });
+            dirty.units.extend(near.flatten().chain(&outcome.claimants).filter_map(made_from));
+            if class.serves_tls() {
+                hosts.extend(outcome.resources);
             }
-            certificates.extend(outcome.certificates);
         }
-        for (key, gateway) in gateways {
-            self.put(delta, key, Some(Resource::Gateway(gateway)));
+        if self.world.older_peers {
+            dirty.all |= !hosts.is_empty();
+            return Vec::new();
+        }
+        let mut certificates = Vec::new();
+        for (key, host) in hosts {
+            let both = self.resources.get(&key).into_iter().chain(&host);
+            certificates.extend(both.flat_map(listener_refs::referred_by).cloned());
+            self.put(delta, key, host);
         }
         certificates
     }
 
     /// Of these certificates and bundles, those that something refers to are resources, and the others are not.
-    fn publish_secrets(&mut self, mut unused: BTreeSet<Key>, delta: &mut Delta) {
-        if unused.is_empty() {
-            return;
+    fn publish_secrets(&mut self, keys: BTreeSet<Key>, delta: &mut Delta) {
+        for key in keys {
+            let used = self.referred.has(&key) || self.world.policies.bundles.has(&key);
+            // One that stays follows its Secret by itself.
+            if used != self.resources.contains_key(&key) {
+                let resource = listener_refs::resource(&self.world.objects, &key).filter(|_| used);
+                self.put(delta, key, resource);
+            }
         }
-        let gateways = self.resources.range(Key::new(Kind::Gateway, "", "")..);
-        let gateways = gateways.map_while(|(_, resource)| match resource {
-            Resource::Gateway(gateway) => Some(gateway),
-            _ => None,
-        });
-        let referred = gateways.flat_map(listener_refs::referred_by).chain(self.world.policies.bundles());
-        let used: Vec<Key> = referred.filter_map(|key| unused.take(key)).collect();
-        for key in used {
-            let resource = listener_refs::resource(&self.world.objects, &key);
-            self.put(delta, key, resource);
-        }
-        unused.into_iter().for_each(|key| self.put(delta, key, None));
     }
 }

@@ -10,7 +10,8 @@ use crate::compile::hosts::HostSets;
 use crate::compile::rivals::Rivals;
 use crate::compile::status::status;
 use crate::compile::{
-    AddressMode, Asks, ObjectStatus, authorization, codes, gateways, ingress_class, listener_refs, parameters,
+    AddressMode, Asks, ObjectStatus, authorization, codes, gateways, ingress_class, listener_refs, older_peers,
+    parameters,
 };
 use crate::intent::GatewayParameters;
 use crate::session;
@@ -121,7 +122,8 @@ impl Compiler {
         let mut findings = Vec::new();
         let mut statuses = Vec::new();
         let mut wanted = gateways::wanted(objects, settings);
-        let classes = ingress_class::all(objects, &settings.ingress_controller);
+        let mut classes = ingress_class::all(objects, &settings.ingress_controller);
+        let tls_hosts: Vec<_> = classes.iter_mut().map(|(key, class)| class.tls.settle(key).resources).collect();
         // A load balancer costs, and the nodes' own ports are others' too: a class that is not used takes none.
         let costs = matches!(settings.addresses, AddressMode::Service { .. } | AddressMode::Host);
         let wanting = classes.values().filter(|class| !(class.is_unused() && costs));
@@ -130,7 +132,7 @@ impl Compiler {
         let given = |(key, allotment): (&Key, &Allotment)| Some((key.clone(), allotment.address.clone()?));
         self.allocations = allotments.iter().filter_map(given).collect();
         self.world.classes.clear();
-        for (key, mut class) in classes {
+        for ((key, mut class), tls_hosts) in classes.into_iter().zip(tls_hosts) {
             let allotment = allotments.remove(&key).unwrap_or_default();
             findings.extend(class.serve(&allotment));
             let meta = &class.meta;
@@ -143,7 +145,15 @@ impl Compiler {
             let asks = Some(Asks { service, unsettled, ..Asks::default() });
             statuses.push(ObjectStatus { asks, ..status(meta, None, Vec::new()) });
             if let Some(address) = allotment.address {
-                next.insert(key.clone(), Resource::Gateway(class.gateway(address, parameters)));
+                let mut gateway = class.gateway(address, parameters);
+                class.spelled_out = self.world.older_peers && older_peers::fit(&class.tls);
+                if class.spelled_out {
+                    older_peers::spell_out_gateway(&mut gateway, &class.tls);
+                }
+                if gateway.tls_hosts {
+                    next.extend(tls_hosts.into_iter().filter_map(|(key, resource)| Some((key, resource?))));
+                }
+                next.insert(key.clone(), Resource::Gateway(gateway));
             }
             self.world.classes.insert(key, class);
         }
@@ -157,17 +167,9 @@ impl Compiler {
 
     /// The certificates that a served listener refers to, and the name of the key for session tokens.
     fn add_certificates(&self, next: &mut Next) {
-        let of_policies = self.world.policies.bundles().cloned();
-        let referenced: BTreeSet<Key> = next
-            .values()
-            .filter_map(|resource| match resource {
-                Resource::Gateway(gateway) => Some(gateway),
-                _ => None,
-            })
-            .flat_map(listener_refs::referred_by)
-            .cloned()
-            .chain(of_policies)
-            .collect();
+        let of_policies = self.world.policies.bundles.iter().cloned();
+        let referenced: BTreeSet<Key> =
+            next.values().flat_map(listener_refs::referred_by).cloned().chain(of_policies).collect();
         for key in referenced {
             let resource = listener_refs::resource(&self.world.objects, &key);
             next.extend(resource.map(|resource| (key, resource)));

@@ -1,16 +1,12 @@
 //! Many paths, or regular expressions among them: exact ones by hash, regular expressions in order,
 //! prefixes by length.
 
-use std::sync::Arc;
-
+use super::list::List;
 use super::rpc::RpcIndex;
 use super::{Candidate, prefix_or_regex_holds, segments, stem};
 use crate::snapshot::PathMatch;
 use crate::table::shared::SharedMap;
 use crate::table::{RequestHead, Text};
-
-/// Candidates in order of precedence.
-pub(super) type List = Arc<Vec<Candidate>>;
 
 /// Matches of equally specific hostnames, each list in order of precedence. A clone shares them all.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +24,8 @@ pub(super) struct Many {
     rpc: RpcIndex,
     /// Where an Ingress has expressions: these and all prefixes, which stand among each other.
     mixed: List,
+    /// How many of `mixed` are expressions.
+    expressions: usize,
 }
 
 impl Many {
@@ -37,12 +35,10 @@ impl Many {
             PathMatch::Exact(path) => {
                 let path = Text::new(path);
                 if let Some(list) = self.exact.get_or_default(&path) {
-                    put(list, candidate);
+                    list.put(candidate);
                 }
             }
-            PathMatch::Prefix(_) | PathMatch::TextPrefix(_) if !self.mixed.is_empty() => {
-                put(&mut self.mixed, candidate)
-            }
+            PathMatch::Prefix(_) | PathMatch::TextPrefix(_) if !self.mixed.is_empty() => _ = self.mixed.put(candidate),
             path @ (PathMatch::Prefix(text) | PathMatch::TextPrefix(text)) => {
                 let (lists, text) = match path {
                     PathMatch::Prefix(_) => (&mut self.prefix, Text::new(stem(text))),
@@ -50,36 +46,33 @@ impl Many {
                 };
                 let new = lists.get(&text).is_none();
                 if let Some(list) = lists.get_or_default(&text) {
-                    put(list, candidate);
+                    list.put(candidate);
                 }
                 if new {
                     self.note_length(text.len());
                 }
             }
-            PathMatch::Regex(_) => put(&mut self.regex, candidate),
+            PathMatch::Regex(_) => _ = self.regex.put(candidate),
             PathMatch::Rpc(_) => self.rpc.add(candidate),
             PathMatch::RegexPrefix(_) => {
                 if self.mixed.is_empty() {
                     self.mix();
                 }
-                put(&mut self.mixed, candidate);
+                self.expressions += usize::from(self.mixed.put(candidate));
             }
         }
     }
 
-    /// Takes out everything of the candidate's route that has the candidate's path.
+    /// Takes a candidate out, if it is there.
     pub(super) fn remove(&mut self, candidate: &Candidate) {
         match &candidate.compiled().path {
             PathMatch::Exact(path) => {
                 take_from(&mut self.exact, path, candidate);
             }
-            PathMatch::Prefix(_) | PathMatch::TextPrefix(_) | PathMatch::RegexPrefix(_) if !self.mixed.is_empty() => {
-                let precedence = &candidate.compiled().precedence;
-                let found = self.mixed.binary_search_by(|other| other.compiled().precedence.cmp(precedence));
-                if let Ok(at) = found {
-                    Arc::make_mut(&mut self.mixed).remove(at);
-                }
-                if !self.mixed.iter().any(is_regex_prefix) {
+            PathMatch::Prefix(_) | PathMatch::TextPrefix(_) if !self.mixed.is_empty() => _ = self.mixed.take(candidate),
+            PathMatch::RegexPrefix(_) => {
+                self.expressions -= usize::from(self.mixed.take(candidate));
+                if self.expressions == 0 {
                     let prefixes = std::mem::take(&mut self.mixed);
                     prefixes.iter().for_each(|candidate| self.add(candidate.clone()));
                 }
@@ -94,9 +87,8 @@ impl Many {
                     self.forget_length(text.len());
                 }
             }
-            PathMatch::Regex(_) => take(&mut self.regex, candidate),
+            PathMatch::Regex(_) => _ = self.regex.take(candidate),
             PathMatch::Rpc(_) => self.rpc.remove(candidate),
-            PathMatch::RegexPrefix(_) => {}
         }
     }
 
@@ -105,9 +97,7 @@ impl Many {
         let (prefixes, texts) = (std::mem::take(&mut self.prefix), std::mem::take(&mut self.text));
         self.lengths.clear();
         let lists = prefixes.values().chain(texts.values());
-        let mut mixed: Vec<Candidate> = lists.flat_map(|list| list.iter()).cloned().collect();
-        mixed.sort_by(|a, b| a.compiled().precedence.cmp(&b.compiled().precedence));
-        self.mixed = Arc::new(mixed);
+        lists.flat_map(List::iter).for_each(|candidate| _ = self.mixed.put(candidate.clone()));
     }
 
     fn note_length(&mut self, length: usize) {
@@ -160,32 +150,13 @@ impl Many {
     }
 }
 
-/// Puts a candidate into its place.
-pub(super) fn put(list: &mut List, candidate: Candidate) {
-    let found = list.binary_search_by(|other| other.compiled().precedence.cmp(&candidate.compiled().precedence));
-    if let Err(at) = found {
-        Arc::make_mut(list).insert(at, candidate);
-    }
-}
-
-/// Takes everything of a route out of a list.
-pub(super) fn take(list: &mut List, of: &Candidate) {
-    if list.iter().any(|candidate| candidate.is_of_same_route(of)) {
-        Arc::make_mut(list).retain(|candidate| !candidate.is_of_same_route(of));
-    }
-}
-
-/// Takes everything of a route from under a path. True if nothing is left there.
+/// Takes a candidate from under a path. True if nothing is left there.
 pub(super) fn take_from(lists: &mut SharedMap<Text, List>, path: &str, of: &Candidate) -> bool {
     let Some(list) = lists.get_mut(path) else { return false };
-    take(list, of);
+    list.take(of);
     let gone = list.is_empty();
     if gone {
         lists.remove(path);
     }
     gone
-}
-
-fn is_regex_prefix(candidate: &Candidate) -> bool {
-    matches!(candidate.compiled().path, PathMatch::RegexPrefix(_))
 }

@@ -1,7 +1,8 @@
 //! The calls of gRPC of one host.
 
 use super::Candidate;
-use super::many::{List, put, take, take_from};
+use super::list::List;
+use super::many::take_from;
 use crate::snapshot::{PathMatch, StringMatch};
 use crate::table::rpc::names;
 use crate::table::shared::SharedMap;
@@ -24,10 +25,10 @@ impl RpcIndex {
             Some(service) => {
                 let service = Text::new(service);
                 if let Some(list) = self.services.get_or_default(&service) {
-                    put(list, candidate);
+                    list.put(candidate);
                 }
             }
-            None => put(&mut self.others, candidate),
+            None => _ = self.others.put(candidate),
         }
     }
 
@@ -37,7 +38,7 @@ impl RpcIndex {
             Some(service) => {
                 take_from(&mut self.services, service, candidate);
             }
-            None => take(&mut self.others, candidate),
+            None => _ = self.others.take(candidate),
         }
     }
 

@@ -33,7 +33,7 @@ use crate::config::GatewayAddresses;
 /// What is published and who serves it, as the process knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scene {
-    /// The head in this process's table.
+    /// The head at which this process's table came to its epoch, or to its Gateways.
     pub head: HeadId,
     /// Its Gateways.
     pub gateways: BTreeMap<Key, Published>,
@@ -65,7 +65,7 @@ pub struct Peer {
     pub ready: bool,
     /// It is about to end; it accepts connections for a while yet.
     pub draining: bool,
-    /// The newest head whose listeners it has bound; `None` until this process told this one.
+    /// The newest head whose listeners it has bound, at most the scene's; `None` until this process told this one.
     pub live: Option<HeadId>,
     /// What it can't bind: the Gateway, and where, if that is known.
     pub unbound: Vec<(Key, Option<SocketAddr>)>,

@@ -1,0 +1,39 @@
+//! The hosts that an IngressClass serves by TLS. There may be tens of thousands, so each is a resource by itself.
+
+use super::{HostPattern, Key, Kind, Listener, Protocol, TlsVersions};
+
+/// A host of `spec.tls` of Ingresses. Its key has the namespace that chooses the certificates, and the name `CLASS/HOST`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsHost {
+    /// Keys of the [`Certificate`](super::Certificate)s that are offered for it, in order.
+    pub certificates: Vec<Key>,
+}
+
+impl TlsHost {
+    /// The name of [`TlsHost::listener`].
+    pub const LISTENER: &str = "https";
+
+    /// The listener of a class's Gateway that has the routes of all its TLS hosts.
+    pub fn listener() -> Listener {
+        Listener {
+            name: Self::LISTENER.to_owned(),
+            port: 443,
+            protocol: Protocol::Https,
+            hostname: HostPattern::Any,
+            certificates: Vec::new(),
+            versions: TlsVersions::default(),
+            clients: None,
+        }
+    }
+
+    /// The key of a host of a class's Gateway.
+    pub fn key(gateway: &Key, namespace: &str, host: &HostPattern) -> Key {
+        Key::new(Kind::TlsHost, namespace, &format!("{}/{host}", gateway.name))
+    }
+
+    /// The Gateway and the host of such a key; `None` where it is named otherwise.
+    pub fn place(key: &Key) -> Option<(Key, HostPattern)> {
+        let (class, host) = key.name.split_once('/')?;
+        Some((Key::new(Kind::Gateway, "", class), HostPattern::of_ingress(host)))
+    }
+}

@@ -1,0 +1,59 @@
+//! Candidates in order of precedence. Thousands of routes may have expressions on one host, or one path with a header
+//! each, so tables share a list in pieces, and a change copies one of them.
+
+use std::sync::Arc;
+
+use smallvec::SmallVec;
+
+use super::Candidate;
+
+/// Candidates of a piece at most.
+const PIECE: usize = 128;
+
+/// No piece is empty.
+#[derive(Clone, Debug, Default)]
+pub(super) struct List(SmallVec<[Arc<Vec<Candidate>>; 1]>);
+
+impl List {
+    /// There is none.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// All, the first in precedence first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Candidate> {
+        self.0.iter().flat_map(|piece| piece.iter())
+    }
+
+    /// Puts a candidate into its place. False: it was there.
+    pub(super) fn put(&mut self, candidate: Candidate) -> bool {
+        let (number, Err(at)) = self.place(&candidate) else { return false };
+        let Some(piece) = self.0.get_mut(number).map(Arc::make_mut) else {
+            self.0.push(Arc::new(vec![candidate]));
+            return true;
+        };
+        piece.insert(at, candidate);
+        if piece.len() > PIECE {
+            let behind = piece.split_off(PIECE / 2);
+            self.0.insert(number + 1, Arc::new(behind));
+        }
+        true
+    }
+
+    /// Takes a candidate out. False: it was not there.
+    pub(super) fn take(&mut self, candidate: &Candidate) -> bool {
+        let (number, Ok(at)) = self.place(candidate) else { return false };
+        match self.0[number].len() {
+            1 => _ = self.0.remove(number),
+            _ => _ = Arc::make_mut(&mut self.0[number]).remove(at),
+        }
+        true
+    }
+
+    /// The piece of a candidate, and where it is in it, or would be.
+    fn place(&self, candidate: &Candidate) -> (usize, Result<usize, usize>) {
+        let order = |other: &Candidate| other.compiled().precedence.cmp(&candidate.compiled().precedence);
+        let number = self.0.partition_point(|piece| order(&piece[0]).is_le()).saturating_sub(1);
+        (number, self.0.get(number).map_or(Err(0), |piece| piece.binary_search_by(order)))
+    }
+}
