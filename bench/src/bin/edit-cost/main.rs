@@ -21,30 +21,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Measures what a change of one route costs.
 #[derive(Debug, Parser)]
 struct Options {
-    /// HTTPRoutes.
-    #[arg(long, default_value_t = 10_000)]
-    routes: u32,
-    /// Services.
-    #[arg(long, default_value_t = 2_000)]
-    services: u32,
-    /// Endpoints of each Service.
-    #[arg(long, default_value_t = 10)]
-    endpoints: u32,
+    #[command(flatten)]
+    size: Size,
     /// How often the route is edited.
     #[arg(long, default_value_t = 200)]
     edits: u32,
-    /// Give all routes one host, so that they differ by path only.
-    #[arg(long)]
-    one_host: bool,
-    /// Make the routes Ingresses with TLS, so that each host has a listener.
-    #[arg(long)]
-    ingress: bool,
-    /// Give the route another host with every edit; with --ingress that changes the listeners of a Gateway.
-    #[arg(long)]
-    new_host: bool,
-    /// Write the routes as JSON, as an API server sends them, instead of YAML.
-    #[arg(long)]
-    json: bool,
     /// Fail if an edit costs the leader or a peer more than this, in the median.
     #[arg(long, value_name = "MICROSECONDS")]
     limit: Option<u64>,
@@ -65,8 +46,8 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> anyhow::Result<bool> {
-    let Options { routes, services, endpoints, edits, one_host, ingress, new_host, json, limit } = *options;
-    let size = Size { routes, services, endpoints, one_host, ingress, new_host, json };
+    let Options { size, edits, limit } = *options;
+    let Size { routes, services, endpoints, one_host, ingress, .. } = size;
     // On tmpfs where there is one, so that the disk is not what is measured.
     let memory = std::path::Path::new("/dev/shm");
     let folder = if memory.is_dir() { tempfile::tempdir_in(memory)? } else { tempfile::tempdir()? };

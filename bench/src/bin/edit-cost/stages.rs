@@ -101,7 +101,7 @@ impl Bench {
             statuses,
         };
         let (new, enter) = cpu::of(|| self.book.enter(entry));
-        anyhow::ensure!(new.is_empty(), "the manifests are not without fault: {new:?}");
+        anyhow::ensure!(new.is_empty(), "the manifests are not without fault: {:?}", new.first());
         let ((snapshot, changes), digest) = cpu::of(|| {
             let changes: Vec<LeafChange> = resources
                 .into_iter()

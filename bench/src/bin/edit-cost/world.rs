@@ -8,20 +8,32 @@ use std::path::{Path, PathBuf};
 use meshgate_bench::certificate::Certificate;
 
 /// How large it is.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Size {
+    /// HTTPRoutes.
+    #[arg(long, default_value_t = 10_000)]
     pub routes: u32,
+    /// Services.
+    #[arg(long, default_value_t = 2_000)]
     pub services: u32,
-    /// Of each Service.
+    /// Endpoints of each Service.
+    #[arg(long, default_value_t = 10)]
     pub endpoints: u32,
-    /// All routes have the same host, and differ by path.
+    /// Give all routes one host, so that they differ by path only.
+    #[arg(long)]
     pub one_host: bool,
-    /// The routes are Ingresses with TLS.
+    /// Make the routes Ingresses with TLS, beside one with a default backend.
+    #[arg(long)]
     pub ingress: bool,
-    /// Every edit gives the route another host.
+    /// Give the route another host with every edit; with --ingress a TLS host goes, and one comes.
+    #[arg(long)]
     pub new_host: bool,
-    /// They are written as JSON.
+    /// Write the routes as JSON, as an API server sends them, instead of YAML.
+    #[arg(long)]
     pub json: bool,
+    /// Give the Ingresses a rewrite-target with a capture group, so that their paths are regular expressions.
+    #[arg(long, requires = "ingress")]
+    pub rewrite: bool,
 }
 
 /// Writes all manifests, a file an object.
@@ -59,8 +71,11 @@ pub fn edit(folder: &Path, size: Size, index: u32, edits: u32) -> anyhow::Result
     let aside = folder.join(".new");
     let host = if size.one_host { "all".to_owned() } else { format!("r{index:05}") };
     let host = if size.new_host { format!("{host}-{edits}") } else { host };
-    let manifest = if size.ingress { ingress } else { route };
-    let mut text = manifest(index, index % size.services.max(1), &host, edits);
+    let service = index % size.services.max(1);
+    let mut text = match size.ingress {
+        true => ingress(index, service, &host, edits, size.rewrite),
+        false => route(index, service, &host, edits),
+    };
     if size.json {
         text = serde_saphyr::from_str::<serde_json::Value>(&text)?.to_string();
     }
@@ -118,16 +133,31 @@ kind: Secret
 type: kubernetes.io/tls
 metadata: {{name: tls, namespace: bench}}
 stringData: {{tls.crt: {chain:?}, tls.key: {key:?}}}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {{name: rest, namespace: bench}}
+spec:
+  ingressClassName: meshgate
+  defaultBackend: {{service: {{name: service-00000, port: {{number: 80}}}}}}
 "
     )
 }
 
-fn ingress(index: u32, service: u32, host: &str, edits: u32) -> String {
+fn ingress(index: u32, service: u32, host: &str, edits: u32, rewrite: bool) -> String {
+    let (annotations, [exact, prefix], path) = match rewrite {
+        true => (
+            ", annotations: {nginx.ingress.kubernetes.io/rewrite-target: /$2}",
+            ["ImplementationSpecific"; 2],
+            format!("/{index}/{edits}(/|$)(.*)"),
+        ),
+        false => ("", ["Exact", "Prefix"], format!("/{index}/{edits}")),
+    };
     let backend = format!("{{service: {{name: service-{service:05}, port: {{number: 80}}}}}}");
     format!(
         "apiVersion: networking.k8s.io/v1
 kind: Ingress
-metadata: {{name: route-{index:05}, namespace: bench}}
+metadata: {{name: route-{index:05}, namespace: bench{annotations}}}
 spec:
   ingressClassName: meshgate
   tls: [{{hosts: [{host}.bench.example], secretName: tls}}]
@@ -135,8 +165,8 @@ spec:
     - host: {host}.bench.example
       http:
         paths:
-          - {{pathType: Exact, path: /{index}/health, backend: {backend}}}
-          - {{pathType: Prefix, path: /{index}/{edits}, backend: {backend}}}
+          - {{pathType: {exact}, path: /{index}/health, backend: {backend}}}
+          - {{pathType: {prefix}, path: {path}, backend: {backend}}}
 "
     )
 }
