@@ -2,8 +2,8 @@
 
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
-use regex::Regex;
 
+use crate::expression::Expression;
 use crate::sanitize::Refused;
 use crate::sanitize::path::{assembled, rewritten};
 use crate::snapshot::{BackendTarget, Filter, HeaderModifier, PathRewrite, Redirect, Rewrite};
@@ -26,7 +26,7 @@ pub enum MatchedPath<'a> {
     /// By this prefix.
     Prefix(&'a str),
     /// By this expression.
-    Regex(&'a Regex),
+    Regex(&'a Expression),
 }
 
 /// What a redirect must know of the request.
@@ -137,8 +137,8 @@ fn replace_prefix(replacement: &str, path: &str, matched: MatchedPath<'_>) -> Op
 /// A template with `$1` to `$9` replaced by what the groups of the expression caught in `path`;
 /// groups that there are not are empty. A `$` before anything else stands for itself.
 fn filled(template: &str, path: &str, matched: MatchedPath<'_>) -> String {
-    let captures = match matched {
-        MatchedPath::Regex(regex) => regex.captures(path),
+    let groups = match matched {
+        MatchedPath::Regex(regex) => Some(regex.groups(path)),
         MatchedPath::Exact | MatchedPath::Prefix(_) => None,
     };
     let mut filled = String::with_capacity(template.len() + path.len());
@@ -147,8 +147,7 @@ fn filled(template: &str, path: &str, matched: MatchedPath<'_>) -> String {
         filled.push_str(before);
         match after.chars().next().and_then(|digit| digit.to_digit(10)) {
             Some(number) if number > 0 => {
-                let group = captures.as_ref().and_then(|captures| captures.get(number as usize));
-                filled.push_str(group.map_or("", |group| group.as_str()));
+                filled.push_str(groups.as_ref().and_then(|groups| groups.get(number as usize)).unwrap_or_default());
                 rest = after.get(1..).unwrap_or_default();
             }
             _ => {
@@ -235,6 +234,7 @@ pub fn apply_response(filters: &[Filter], headers: &mut HeaderMap) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::expression::Place;
 
     const REDIRECT: Redirect = Redirect {
         scheme: None,
@@ -377,7 +377,7 @@ mod tests {
 
     #[test]
     fn a_template_is_filled_and_normalised() {
-        let regex = crate::compile::path_prefix_regex("/App(/|$)(.*)").expect("it parses");
+        let regex = Expression::new("/App(/|$)(.*)", Place::PathPrefix).expect("it parses");
         let cases = [
             ("/$2", "/app/x/y", "/x/y"),
             ("/$2", "/APP", "/"),
@@ -399,7 +399,7 @@ mod tests {
 
     #[test]
     fn a_clients_dots_are_told_from_those_of_the_template() {
-        let regex = crate::compile::path_prefix_regex("/api(.*)").expect("it parses");
+        let regex = Expression::new("/api(.*)", Place::PathPrefix).expect("it parses");
         let template = PathRewrite::Template("/a/../public/$1".into());
         let new = |path| rewrite_path(&template, path, MatchedPath::Regex(&regex));
         assert_eq!(new("/apix"), Ok(Some("/public/x".into())));

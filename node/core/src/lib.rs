@@ -11,6 +11,7 @@ pub mod balance;
 pub mod client_hello;
 pub mod collections;
 pub mod compile;
+pub mod expression;
 pub mod filter;
 pub mod htpasswd;
 pub mod intent;

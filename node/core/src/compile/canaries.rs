@@ -4,11 +4,12 @@
 use super::backends::{self, Style};
 use super::ingress::host;
 use super::ingress_class::{self, Class, Member, member};
-use super::regexes::{Place, Regexes};
+use super::regexes::Regexes;
 use super::routes::Unit;
 use super::status::{ACCEPTED, RESOLVED_REFS, no, status, yes};
 use super::world::World;
 use super::{ObjectStatus, codes};
+use crate::expression::Place;
 use crate::intent::{Canary, Ingress, IngressPath, Meta, ObjectKind};
 use crate::snapshot::{Backend, BackendTarget, HostPattern, Key, Rule, StringMatch, ValueMatch};
 
@@ -55,7 +56,7 @@ pub(crate) fn share(mut rule: Rule, canary: &Canary, target: BackendTarget, rege
         _ => {}
     }
     if let Some(name) = &canary.cookie {
-        let says = |word| StringMatch::Regex(format!("(?:^|;) *{}={word} *(?:;|$)", regex::escape(name)));
+        let says = |word| StringMatch::Regex(format!("(?:^|;) *{}={word} *(?:;|$)", regex_syntax::escape(name)));
         asks("cookie", says("always"), &only);
         asks("cookie", says("never"), &rule.backends);
     }

@@ -8,12 +8,13 @@ use super::canaries;
 use super::grants::permitted;
 use super::ingress_class::{self, Class, Member, gateway_key};
 use super::ingress_paths::{common_start, is_challenge, on_path, path_match, prefix, stand_in};
-use super::regexes::{Place, Regexes};
+use super::regexes::Regexes;
 use super::routes::{self, NEVER, Unit};
 use super::status::{ACCEPTED, PROGRAMMED, RESOLVED_REFS, no, status, yes};
 use super::whole_hosts::WholeHosts;
 use super::world::World;
 use super::{Finding, ObjectStatus, codes};
+use crate::expression::Place;
 use crate::htpasswd::{self, Scheme};
 use crate::intent::{
     AuthFrom, BackendRef, Canary, HttpsRedirect, Ingress, IngressPath, IngressPathType, IngressTls, Meta, ObjectKind,

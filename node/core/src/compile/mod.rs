@@ -48,8 +48,6 @@ pub use compiler::Compiler;
 pub use listener_refs::recall;
 pub use listeners::served_name;
 pub use older_peers::is_for_older_peers;
-pub(crate) use regexes::one_line;
-pub use regexes::{REGEX_NEST_LIMIT, REGEX_SIZE_LIMIT, path_prefix_regex, path_regex, value_regex};
 pub use status::{Condition, ListenerStatus, ObjectStatus, ParentStatus};
 
 use std::collections::BTreeMap;

@@ -7,10 +7,11 @@ use super::backends::{self, Style};
 use super::listeners::served_name;
 use super::mesh;
 use super::parents::{self, Answer};
-use super::regexes::{Place, Regexes};
+use super::regexes::Regexes;
 use super::status::{ACCEPTED, PARTIALLY_INVALID, RESOLVED_REFS, but, no, status, yes};
 use super::world::World;
 use super::{Condition, Finding, ObjectStatus, ParentStatus, codes};
+use crate::expression::Place;
 use crate::intent::{
     BackendRef, DEFAULT_GATEWAYS, Filter, HttpRoute, HttpRule, Meta, Object, ObjectKind, ObjectRef, ParentRef, Spec,
 };
@@ -388,11 +389,11 @@ impl Body<'_> {
 #[cfg(test)]
 mod tests {
     use super::NEVER;
-    use crate::compile::{path_regex, value_regex};
+    use crate::expression::{Expression, Place};
 
     #[test]
     fn what_stands_for_a_bad_expression_compiles_and_matches_nothing() {
-        let (path, value) = (path_regex(NEVER).expect("it parses"), value_regex(NEVER).expect("it parses"));
+        let [path, value] = [Place::Path, Place::Value].map(|place| Expression::new(NEVER, place).expect("it parses"));
         for text in ["", "/", "a", "\n", "[^\\s\\S]"] {
             assert!(!path.is_match(text) && !value.is_match(text), "{text:?}");
         }

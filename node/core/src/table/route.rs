@@ -4,7 +4,6 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, Method};
-use regex::Regex;
 use smallvec::SmallVec;
 
 use super::explain::Lack;
@@ -12,7 +11,7 @@ use super::rpc::RpcNames;
 use super::{Action, Beside, FEATURES, RequestHead, query};
 use crate::collections::HashMap;
 use crate::compile::precedence::{Precedence, precedence};
-use crate::compile::{one_line, path_prefix_regex, path_regex, value_regex};
+use crate::expression::{Expression, Place};
 use crate::filter::MatchedPath;
 use crate::sanitize::path;
 use crate::snapshot::{
@@ -51,7 +50,7 @@ pub(super) struct CompiledMatch {
     pub(super) precedence: Precedence,
     /// What must hold besides the path: hardly any match has it.
     pub(super) rest: Option<Box<Rest>>,
-    regex: Option<Arc<Regex>>,
+    regex: Option<Arc<Expression>>,
     rpc: Option<Box<RpcNames>>,
 }
 
@@ -68,29 +67,29 @@ pub(super) struct Rest {
 pub(super) enum Value {
     /// Equal.
     Exact(String),
-    /// Matched anywhere.
-    Regex(Regex),
+    /// Matched anywhere; with what was written.
+    Regex(Expression, String),
 }
 
 impl Value {
     fn compile(value: &StringMatch) -> Result<Self, String> {
         Ok(match value {
             StringMatch::Exact(text) => Value::Exact(text.clone()),
-            StringMatch::Regex(expression) => Value::Regex(compiled(expression, value_regex)?),
+            StringMatch::Regex(expression) => Value::Regex(compiled(expression, Place::Value)?, expression.clone()),
         })
     }
 
     fn holds_for_bytes(&self, bytes: &[u8]) -> bool {
         match self {
             Value::Exact(text) => text.as_bytes() == bytes,
-            Value::Regex(regex) => regex.is_match(&String::from_utf8_lossy(bytes)),
+            Value::Regex(regex, _) => regex.is_match(&String::from_utf8_lossy(bytes)),
         }
     }
 
     fn holds_for_query(&self, raw: &str) -> bool {
         match self {
             Value::Exact(text) => query::equals(raw, text),
-            Value::Regex(regex) => regex.is_match(&query::decoded(raw)),
+            Value::Regex(regex, _) => regex.is_match(&query::decoded(raw)),
         }
     }
 }
@@ -115,7 +114,7 @@ impl<'t> Known<'t> {
     }
 }
 
-type Expressions<'t> = HashMap<&'t PathMatch, &'t Arc<Regex>>;
+type Expressions<'t> = HashMap<&'t PathMatch, &'t Arc<Expression>>;
 
 impl CompiledMatch {
     fn compile(
@@ -146,8 +145,8 @@ impl CompiledMatch {
             rest: (!path_only).then_some(rest).map(Box::new),
             regex: match &m.path {
                 path if expressions.contains_key(path) => expressions.get(path).copied().cloned(),
-                PathMatch::Regex(expression) => Some(compiled(expression, path_regex)?.into()),
-                PathMatch::RegexPrefix(expression) => Some(compiled(expression, path_prefix_regex)?.into()),
+                PathMatch::Regex(expression) => Some(compiled(expression, Place::Path)?.into()),
+                PathMatch::RegexPrefix(expression) => Some(compiled(expression, Place::PathPrefix)?.into()),
                 PathMatch::Exact(_) | PathMatch::Prefix(_) | PathMatch::TextPrefix(_) | PathMatch::Rpc(_) => None,
             },
             rpc: match &m.path {
@@ -230,8 +229,8 @@ fn parameter(m: &ValueMatch) -> Result<(String, Value), String> {
 }
 
 /// By the compiler's own rules and limits, so that what compiled there compiles here.
-pub(super) fn compiled(expression: &str, compile: fn(&str) -> Result<Regex, regex::Error>) -> Result<Regex, String> {
-    compile(expression).map_err(|error| format!("regular expression {expression:?}: {}", one_line(&error)))
+pub(super) fn compiled(expression: &str, place: Place) -> Result<Expression, String> {
+    Expression::new(expression, place).map_err(|problem| format!("regular expression {expression:?}: {problem}"))
 }
 
 impl CompiledRule {

@@ -1,9 +1,7 @@
 //! Matches of gRPC calls by service and method (GRPCRoute).
 
-use regex::Regex;
-
 use super::route::compiled;
-use crate::compile::path_regex;
+use crate::expression::{Expression, Place};
 use crate::snapshot::{RpcMatch, StringMatch};
 
 /// The names that a match asks for, ready to be compared.
@@ -16,7 +14,7 @@ pub(super) struct RpcNames {
 #[derive(Debug)]
 enum Name {
     Exact(String),
-    Regex(Regex),
+    Regex(Expression),
     All,
 }
 
@@ -25,7 +23,7 @@ impl Name {
         Ok(match name {
             Some(StringMatch::Exact(name)) => Name::Exact(name.clone()),
             // A name is matched whole, as a path is.
-            Some(StringMatch::Regex(expression)) => Name::Regex(compiled(expression, path_regex)?),
+            Some(StringMatch::Regex(expression)) => Name::Regex(compiled(expression, Place::Path)?),
             None => Name::All,
         })
     }

@@ -55,6 +55,7 @@ impl Compiler {
         statuses.extend(self.world.policies.statuses(&self.users));
         statuses.extend(self.judge_policies());
         self.judge_all(statuses);
+        self.regexes.settle();
     }
 
     /// AuthorizationPolicies, of which nothing else depends.
