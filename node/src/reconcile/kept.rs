@@ -1,6 +1,8 @@
 //! What an earlier leader published of objects that are refused when this one first reads them, and of what depends on
 //! them: it stays until they are good again, or gone.
 
+mod ingress;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::Batch;
@@ -10,14 +12,17 @@ use meshgate_core::snapshot::{Key, Kind, Resource};
 use meshgate_wire::{Snapshot, decode};
 
 use super::book::resource_key;
+use ingress::Secrets;
 
 /// Resources as they were published.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     /// Each with the refused object that is the reason.
     resources: BTreeMap<Key, ObjectRef>,
-    /// Secrets and ConfigMaps that the compiler has as they were published.
+    /// Objects that the compiler has as they were published.
     recalled: BTreeSet<ObjectRef>,
+    /// The Secrets of Ingresses among them.
+    secrets: Secrets,
     /// Ingresses that were kept as they were made for older peers.
     older: Vec<Key>,
 }
@@ -35,8 +40,8 @@ fn refused_parameters(refused: &BTreeSet<ObjectRef>, gateway: &Object) -> Option
 }
 
 impl Kept {
-    /// Looks at the first read of a term, and puts what was published of Secrets and ConfigMaps in the place of those that
-    /// are refused.
+    /// Looks at the first read of a term, and recalls what was published of refused Secrets and ConfigMaps, and of the
+    /// TLS of refused Ingresses.
     pub(super) fn first(batch: &mut Batch, published: &Snapshot) -> Kept {
         let mut kept = Kept::default();
         let mut gateways: BTreeMap<Key, ObjectRef> = BTreeMap::new();
@@ -59,6 +64,11 @@ impl Kept {
                 kept.older.push(key.clone());
             }
             kept.resources.insert(key, object.clone());
+        }
+        for stand_in in ingress::stand_ins(batch, published) {
+            kept.secrets.keep_for(&stand_in, published);
+            kept.recalled.insert(stand_in.meta.object.clone());
+            batch.changes.push((stand_in.meta.object.clone(), Some(stand_in)));
         }
         if !gateways.is_empty() {
             kept.depend(&gateways, published);
@@ -87,7 +97,7 @@ impl Kept {
         }
     }
 
-    /// Lets go, and returns, what there is no reason any more to keep; adds to `changes` that recalled objects are gone.
+    /// Lets go, and returns, what there is no reason any more to keep; adds to `changes` the recalled objects that come and go.
     pub(super) fn free(&mut self, refused: &BTreeSet<ObjectRef>, changes: &mut Vec<Change>) -> Vec<Key> {
         for object in self.recalled.extract_if(.., |object| !refused.contains(object)) {
             // Else it is good again.
@@ -95,6 +105,7 @@ impl Kept {
                 changes.push((object, None));
             }
         }
+        self.secrets.follow(refused, changes);
         if self.resources.is_empty() {
             return Vec::new();
         }
@@ -137,6 +148,6 @@ impl Kept {
 
     /// Is it in the compiler as it was published, and not as it was read?
     pub(super) fn is_recalled(&self, object: &ObjectRef) -> bool {
-        self.recalled.contains(object)
+        self.recalled.contains(object) || self.secrets.stands_in(object)
     }
 }

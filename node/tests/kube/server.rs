@@ -280,6 +280,7 @@ impl Objects {
         let group = match plural {
             "services" | "secrets" | "configmaps" | "pods" => "/api/v1",
             "leases" => "/apis/coordination.k8s.io/v1",
+            "ingresses" => "/apis/networking.k8s.io/v1",
             _ => "/apis/gateway.networking.k8s.io/v1",
         };
         format!("{group}/namespaces/{}/{plural}", self.namespace)
@@ -296,6 +297,7 @@ impl Objects {
             "secrets" => "Secret",
             "configmaps" => "ConfigMap",
             "pods" => "Pod",
+            "ingresses" => "Ingress",
             "gateways" => "Gateway",
             "httproutes" => "HTTPRoute",
             other => panic!("{other}"),

@@ -275,3 +275,59 @@ async fn a_leader_with_an_empty_disk_gives_gateways_the_ports_that_their_service
     assert_eq!(gateway.address.target(80, Transport::Tcp), Some(20_007));
     leading.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_ingress_that_is_spoiled_before_a_takeover_keeps_its_tls() {
+    let Some(server) = Server::get() else { return };
+    let _up = UP.read().await;
+    let (objects, rival) = (server.namespace("secure").await, server.namespace("rival").await);
+    let class = json!({"metadata": {"name": "secure"}, "spec": {"controller": "meshgate.dev/ingress-controller"}});
+    objects.put("/apis/networking.k8s.io/v1/ingressclasses", class).await;
+    let backend = json!({"service": {"name": "cart", "port": {"number": 80}}});
+    let path = |n| json!({"path": format!("/{n}"), "pathType": "Prefix", "backend": backend});
+    let ingress = json!({"spec": {
+        "ingressClassName": "secure", "tls": [{"hosts": ["shop.example"], "secretName": "shop"}],
+        "rules": [{"host": "shop.example", "http": {"paths": Vec::from_iter((0..100).map(path))}}],
+    }});
+    objects.create("secrets", "shop", certificate()).await;
+    objects.create("ingresses", "shop", ingress.clone()).await;
+    let mut sibling = ingress.clone();
+    (sibling["spec"]["tls"][0]["hosts"][0], sibling["spec"]["rules"][0]["host"]) =
+        ("b.example".into(), "b.example".into());
+    objects.create("ingresses", "sibling", sibling).await;
+    let host = |of: &Objects| Key::new(Kind::TlsHost, &of.namespace, "secure/shop.example");
+    let own = |kind| Key::new(kind, &objects.namespace, "shop");
+    let keys = [host(&objects), own(Kind::Certificate), own(Kind::Ingress), Key::new(Kind::Gateway, "", "secure")];
+    let served = |snapshot: &Snapshot| keys.each_ref().map(|key| snapshot.get(key).map(|leaf| leaf.value.clone()));
+    let applied = Applied::default();
+    let before = watching(&server.config(server.port)).await;
+    let first = lead(&before.source, 1, &applied);
+    first.until(&applied, "its TLS", |snapshot| served(snapshot).iter().all(Option::is_some)).await;
+    let published = served(&applied.held().1);
+    first.end().await;
+
+    // Too many paths, which the API server can't know.
+    let aliases = Vec::from_iter((0..100).map(|n| format!("n{n}.example"))).join(",");
+    let annotations = json!({"nginx.ingress.kubernetes.io/server-alias": aliases});
+    objects.merge("ingresses", "shop", json!({"metadata": {"annotations": annotations}})).await;
+    let watching = watching(&server.config(server.port)).await;
+    let second = lead(&watching.source, 2, &applied);
+    second.until(&applied, "the new term", |_| applied.head().epoch == 2).await;
+    assert_eq!(served(&applied.held().1), published);
+
+    // With it goes the last reason to read the Secret.
+    objects.delete("ingresses", "sibling").await;
+    // Younger by the API server's clock, which counts seconds.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    rival.create("secrets", "shop", certificate()).await;
+    rival.create("ingresses", "shop", ingress).await;
+    let asks = Key::new(Kind::Ingress, &rival.namespace, "shop");
+    second.until(&applied, "the rival", |snapshot| snapshot.get(&asks).is_some()).await;
+    assert_eq!(served(&applied.held().1), published, "the host stays its own");
+    objects.delete("ingresses", "shop").await;
+    let is_over = |snapshot: &Snapshot| served(snapshot)[..3] == [None, None, None];
+    second.until(&applied, "its end", |snapshot| is_over(snapshot) && snapshot.get(&host(&rival)).is_some()).await;
+    rival.delete("ingresses", "shop").await;
+    objects.send("DELETE", "/apis/networking.k8s.io/v1/ingressclasses/secure", json!({})).await.unwrap();
+    second.end().await;
+}

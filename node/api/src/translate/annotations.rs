@@ -113,6 +113,7 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     let broken = closed || unreadable;
     others::rest(ours, check);
     IngressOptions {
+        recalled: false,
         https,
         regex,
         filters,

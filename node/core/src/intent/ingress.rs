@@ -58,6 +58,8 @@ pub struct IngressOptions {
     pub aliases: Vec<String>,
     /// `canary`: it serves nothing itself, and has no other options.
     pub canary: Option<Canary>,
+    /// It is refused, and nothing is known of the version before but the TLS hosts that were published for it.
+    pub recalled: bool,
 }
 
 /// Who says whether a request may go on.
