@@ -23,7 +23,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 struct Options {
     #[command(flatten)]
     size: Size,
-    /// How often the route is edited.
+    /// How many edits are made.
     #[arg(long, default_value_t = 200)]
     edits: u32,
     /// Fail if an edit costs the leader or a peer more than this, in the median.
@@ -60,7 +60,6 @@ fn run(options: &Options) -> anyhow::Result<bool> {
     let stages = stages::measure(folder.path(), size, edits)?;
     // Whatever the stages hold would be freed meanwhile, or not: they are gone by now.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    world::edit(&folder.path().join("manifests"), size, routes / 2, 0)?;
     let (leader, commits) = runtime.block_on(whole::leader(folder.path(), size, edits))?;
     let peer = runtime.block_on(whole::peer(folder.path(), &commits))?;
     print("LEADER", &stages.leader, &leader);

@@ -69,7 +69,7 @@ pub fn measure(folder: &Path, size: Size, edits: u32) -> anyhow::Result<Stages> 
         line.scratch = line.edits.pop().unwrap_or_default();
     }
     for number in 1..=edits {
-        let file = world::edit(&manifests, size, size.routes / 2, number)?;
+        let file = world::edit(&manifests, size, number)?;
         let (batch, read) = cpu::of(|| bench.source.read_paths(&[file]));
         bench.step(batch?, read)?;
     }

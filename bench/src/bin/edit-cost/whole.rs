@@ -145,7 +145,8 @@ pub async fn leader(folder: &Path, size: Size, edits: u32) -> anyhow::Result<(Li
     let mut all = vec![first];
     for number in 1..=edits {
         let edit = async {
-            world::edit(&manifests, size, size.routes / 2, number)?;
+            // The stages have made the first ones.
+            world::edit(&manifests, size, edits + number)?;
             next().await
         };
         let (bytes, time) = cost(true, edit).await?;

@@ -47,7 +47,7 @@ pub fn write(folder: &Path, size: Size) -> anyhow::Result<()> {
         fs::write(folder.join("class.yaml"), class(&Certificate::new()?))?;
     }
     for index in 0..size.routes {
-        edit(folder, size, index, 0)?;
+        write_route(folder, size, index, 0)?;
     }
     for index in 0..size.services {
         fs::write(folder.join(format!("service-{index:05}.yaml")), service(index, size.endpoints))?;
@@ -61,11 +61,16 @@ pub fn write(folder: &Path, size: Size) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes a route as it is after so many edits; returns its file.
+/// Makes the edit of a number, from 1; returns its file. Each is of another route, which no cache holds.
 ///
 /// # Errors
 /// The file can't be written.
-pub fn edit(folder: &Path, size: Size, index: u32, edits: u32) -> anyhow::Result<PathBuf> {
+pub fn edit(folder: &Path, size: Size, number: u32) -> anyhow::Result<PathBuf> {
+    const PRIME: u32 = 7_919;
+    write_route(folder, size, number.wrapping_mul(PRIME) % size.routes.max(1), number)
+}
+
+fn write_route(folder: &Path, size: Size, index: u32, edits: u32) -> anyhow::Result<PathBuf> {
     let path = folder.join(format!("route-{index:05}.{}", if size.json { "json" } else { "yaml" }));
     // Aside and renamed, so that nobody reads half a file.
     let aside = folder.join(".new");
