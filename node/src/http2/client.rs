@@ -1,8 +1,11 @@
 //! Requests to a pod, over a connection that many share.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use h2::Reason;
@@ -10,11 +13,15 @@ use h2::client::{ResponseFuture, SendRequest};
 use http::header::CONTENT_LENGTH;
 use http::{Method, Request, Response};
 use http_body::Body;
-use tokio::sync::Mutex;
-use tokio_util::task::AbortOnDropHandle;
+use http_body_util::BodyExt;
+use tokio::sync::{Mutex, oneshot};
 
 use super::{BodyError, Outgoing, Received, strip_connection_fields};
 use crate::relay::{Interim, MAX_INTERIM_READ};
+use crate::timer::within;
+
+/// Behind its whole answer a request's body may stand still for so long; it ends between one and two times later.
+const LINGER: Duration = Duration::from_secs(3);
 
 /// What opens streams on a connection. Clones are the same.
 #[derive(Clone, Debug)]
@@ -27,6 +34,24 @@ struct Handles {
     opener: Mutex<SendRequest<Bytes>>,
     /// Only asked.
     state: SendRequest<Bytes>,
+    streams: AtomicUsize,
+}
+
+/// Counts in a connection's [`Client::streams`] while it lives.
+#[derive(Debug)]
+pub struct Stream(Client);
+
+impl Stream {
+    /// Whose it is.
+    pub fn client(&self) -> &Client {
+        &self.0
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.0.0.streams.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// A request that got no answer.
@@ -49,7 +74,18 @@ impl From<h2::Error> for Failure {
 impl Client {
     /// Of a connection that somebody else keeps going.
     pub fn new(sender: SendRequest<Bytes>) -> Self {
-        Client(Arc::new(Handles { opener: Mutex::new(sender.clone()), state: sender }))
+        Client(Arc::new(Handles { opener: Mutex::new(sender.clone()), state: sender, streams: AtomicUsize::new(0) }))
+    }
+
+    /// Takes a place for a request, to be held until the end of its answer.
+    pub fn stream(&self) -> Stream {
+        self.0.streams.fetch_add(1, Ordering::Relaxed);
+        Stream(self.clone())
+    }
+
+    /// How many places are taken, also by requests that go on behind their answers.
+    pub fn streams(&self) -> usize {
+        self.0.streams.load(Ordering::Relaxed)
     }
 
     /// The connection has ended, or takes no new streams.
@@ -80,15 +116,36 @@ impl Client {
         if let Some(length) = body.size_hint().exact().filter(|length| *length > 0 || is_expected) {
             head.headers_mut().entry(CONTENT_LENGTH).or_insert_with(|| length.into());
         }
-        let (response, mut outgoing) = self.open(head, body.is_end_stream()).await?;
+        let (response, outgoing) = self.open(head, body.is_end_stream()).await?;
         if outgoing.ended {
             return answer(response, interim).await;
         }
-        // What goes wrong there resets the stream, which whoever reads the answer sees.
-        let upload = AbortOnDropHandle::new(tokio::spawn(async move { drop(outgoing.send(body, None).await) }));
+        let (whole, answered) = oneshot::channel();
+        tokio::spawn(self.clone().upload(outgoing, body, answered));
         let mut response = answer(response, interim).await?;
-        response.body_mut().upload = Some(upload);
+        response.body_mut().whole = Some(whole);
         Ok(response)
+    }
+
+    /// Sends a request's body, until nobody wants the answer, or that is whole and the body stands still. An early end
+    /// resets the stream, which whoever reads the answer sees.
+    async fn upload<B>(self, mut outgoing: Outgoing, body: B, answered: oneshot::Receiver<()>)
+    where
+        B: Body<Data = Bytes, Error = BodyError> + Unpin,
+    {
+        let moved = AtomicBool::new(false);
+        let body = body.inspect_frame(|_| moved.store(true, Ordering::Relaxed));
+        let mut sending = pin!(outgoing.send(body, None));
+        let is_whole = tokio::select! {
+            biased;
+            whole = answered => whole.is_ok(),
+            _ = &mut sending => return,
+        };
+        if is_whole {
+            // A pod need not reset it (RFC 9113 8.1), and counts it against those that it allows.
+            let _stream = self.stream();
+            while within(LINGER, &mut sending).await.is_none() && moved.swap(false, Ordering::Relaxed) {}
+        }
     }
 
     /// Sends a CONNECT; returns the answer, and the half of the stream that stays open.

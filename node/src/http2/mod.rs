@@ -9,7 +9,7 @@ mod duplex;
 mod outgoing;
 mod received;
 
-pub use client::{Client, Failure};
+pub use client::{Client, Failure, Stream};
 pub use duplex::Duplex;
 pub use outgoing::Outgoing;
 pub use received::Received;

@@ -8,7 +8,7 @@ use h2::RecvStream;
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
 use http_body::{Body, Frame, SizeHint};
-use tokio_util::task::AbortOnDropHandle;
+use tokio::sync::oneshot;
 
 use super::BodyError;
 
@@ -19,15 +19,15 @@ pub struct Received {
     stream: RecvStream,
     /// Bytes that are still to come, where that is known. The codec refuses more or fewer.
     left: Option<u64>,
-    /// Of an answer: what still sends its request.
-    pub(super) upload: Option<AbortOnDropHandle<()>>,
+    /// Of an answer: tells what still sends its request that it was read whole.
+    pub(super) whole: Option<oneshot::Sender<()>>,
 }
 
 impl Received {
     /// The body behind a head with these fields.
     pub fn new(stream: RecvStream, headers: &HeaderMap) -> Self {
         let said = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        Received { left: said.or_else(|| stream.is_end_stream().then_some(0)), stream, upload: None }
+        Received { left: said.or_else(|| stream.is_end_stream().then_some(0)), stream, whole: None }
     }
 
     /// The next bytes; `None` behind the last ones.
@@ -43,8 +43,9 @@ impl Received {
 impl Drop for Received {
     /// A request goes on behind its whole answer, and ends with one that nobody wants any more.
     fn drop(&mut self) {
-        if let Some(upload) = self.upload.take().filter(|_| self.left == Some(0) || self.stream.is_end_stream()) {
-            upload.detach();
+        if let Some(whole) = self.whole.take().filter(|_| self.left == Some(0) || self.stream.is_end_stream()) {
+            // The request may be over already.
+            let _ = whole.send(());
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Sends a request to one of a Service's endpoints, and to another one where nothing was taken.
 
+mod time;
+
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -12,11 +14,10 @@ use meshgate_core::snapshot::{BackendTarget, Filter, Timeouts};
 use meshgate_core::table::{Endpoint, ServicePort};
 
 use super::answer::{self, Answer};
-use super::attempt::{Failed, Patience, Sender};
+use super::attempt::{Failed, Sender};
 use super::body::{Guards, Inner, ResponseBody, Times};
 use super::context::ProxyContext;
 use super::exchange::{Exchange, InFlight};
-use super::grpc::Call;
 use super::handle::own;
 use super::judge::REVOKED;
 use super::lasts::{Lasts, may_last};
@@ -27,8 +28,7 @@ use super::session::Visit;
 use super::upgrade;
 use crate::tunnel::Replay;
 
-/// How long an answer's head may take where the rule sets no timeout.
-pub(super) const DEFAULT_HEAD_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) use time::{DEFAULT_HEAD_TIMEOUT, positive};
 
 /// Says how a response came, where the context asks for it.
 pub(super) const VIA: HeaderName = HeaderName::from_static("x-meshgate-via");
@@ -56,6 +56,8 @@ pub struct Forward<'a> {
     pub filters: [&'a [Filter]; 2],
     /// Timeouts of the rule.
     pub timeouts: Timeouts,
+    /// That of the request is the client's own (`grpc-timeout`).
+    pub hurried: bool,
     /// When to try again.
     pub policy: Policy<'a>,
     /// The request's head, in origin form.
@@ -268,12 +270,6 @@ impl<'a> Forward<'a> {
         affords
     }
 
-    /// The request's time is not over after a pause.
-    fn in_time(&self, pause: Duration, exchange: &Exchange) -> bool {
-        let then = self.context.clock.instant(exchange.now()) + pause;
-        self.end(exchange).is_none_or(|end| then < end)
-    }
-
     /// What becomes of a failed attempt.
     fn failed(
         &self,
@@ -326,6 +322,8 @@ impl<'a> Forward<'a> {
             Failed::Revoked => return Then::Answer(answer::denied(REVOKED)),
             // Nobody can answer what has not come.
             Failed::Late if self.body.awaited() => return Then::Answer(answer::CLIENT_SLOW),
+            // Else any client could have endpoints ejected for all others.
+            Failed::Late if self.is_clients_time(exchange) => return Then::Answer(answer::TIMEOUT),
             Failed::Late => {
                 self.blame(endpoint, exchange);
                 // Without a rule's word nobody wants to wait as long again.
@@ -337,8 +335,12 @@ impl<'a> Forward<'a> {
                 pause = self.pause_after_loss(tried);
             }
         }
+        self.again(pause, matches!(failed, Failed::Broken { .. }), tried, exchange)
+    }
+
+    /// One more attempt after a pause, if there is time for it.
+    fn again(&self, pause: Duration, broken: bool, tried: &mut Tried<'a>, exchange: &Exchange) -> Then {
         // Once something may have been seen, the answer must not say that a retry is safe.
-        let broken = matches!(failed, Failed::Broken { .. });
         if broken || tried.last.is_none() {
             tried.last = Some(if broken { answer::UPSTREAM_BROKEN } else { answer::ALL_REFUSED });
         }
@@ -454,43 +456,4 @@ impl<'a> Forward<'a> {
     fn is_bare(&self, status: StatusCode) -> bool {
         self.parts.method == Method::HEAD || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
     }
-
-    /// How long an attempt's answer may be waited for. Where the rule does not say, silence is
-    /// bounded, not the time that a long body takes.
-    fn patience(&self, exchange: &Exchange) -> Patience<'_> {
-        let Timeouts { request, backend_request, idle } = self.timeouts;
-        let silence = match (request, backend_request, idle) {
-            (_, _, Some(idle)) => positive(idle),
-            (None, None, None) => Some(DEFAULT_HEAD_TIMEOUT),
-            _ => None,
-        };
-        let sent = self.context.clock.instant(exchange.sent());
-        let deadline = self.ends(exchange);
-        // Whoever sets no limit means backends, not clients that stop in the middle; but either end of a call may be silent.
-        let of_client = silence.is_none() && deadline.is_none() && Call::of(&self.parts.headers).is_none();
-        let silence = if of_client { Some(DEFAULT_HEAD_TIMEOUT) } else { silence };
-        Patience { timer: &self.sender.local.timer, sent, deadline, silence, of_client, body: &self.body }
-    }
-
-    /// When the attempt's answer must have ended, for whatever reason.
-    fn ends(&self, exchange: &Exchange) -> Option<Instant> {
-        [self.attempt_end(exchange), self.end(exchange)].into_iter().flatten().min()
-    }
-
-    /// When the attempt's answer must have ended (`backendRequest`).
-    fn attempt_end(&self, exchange: &Exchange) -> Option<Instant> {
-        let timeout = self.timeouts.backend_request.and_then(positive)?;
-        Some(self.context.clock.instant(exchange.sent()) + timeout)
-    }
-
-    /// When the answer must have ended (`request`), whatever attempts there were.
-    fn end(&self, exchange: &Exchange) -> Option<Instant> {
-        let timeout = self.timeouts.request.and_then(positive)?;
-        Some(self.context.clock.instant(exchange.started()) + timeout)
-    }
-}
-
-/// Zero means none.
-pub(super) fn positive(timeout: Duration) -> Option<Duration> {
-    (!timeout.is_zero()).then_some(timeout)
 }

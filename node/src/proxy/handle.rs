@@ -185,6 +185,7 @@ impl Served<'_> {
         };
         // Behind the mirrors: a copy switches to nothing.
         upgrade::ask(&self.canonical, parts, no_body);
+        let timeouts = if rpc { grpc::timeouts(action.timeouts(), &parts.headers) } else { action.timeouts() };
         let forward = Forward {
             context,
             sender: Sender {
@@ -201,7 +202,8 @@ impl Served<'_> {
             backend: &backend.target,
             visit,
             filters,
-            timeouts: if rpc { grpc::timeouts(action.timeouts(), &parts.headers) } else { action.timeouts() },
+            timeouts,
+            hurried: timeouts.request != action.timeouts().request,
             policy: Policy::new(action.retry.as_deref()),
             body: body.asked_for(self.canonical.waits).at_most(guard::body_size(action)),
             parts,

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use h2::Reason;
-use http::{Request, Response, Version};
+use http::{HeaderMap, Request, Response, Version};
 use meshgate_core::snapshot::{
     AppProtocol, HostPattern, Key, Kind, PathMatch, Resource, Route, RpcMatch, Rule, StringMatch, ValueMatch,
 };
 
 use crate::client::{PATIENCE, until};
 use crate::h2c::{Pod, STREAMS, connect, exactly, next, send};
-use crate::resources::{Resources, route_key, rule};
+use crate::resources::{Resources, prefix, route_key, rule};
 use crate::ways::Way;
 
 pub fn call(path: &str) -> Request<()> {
@@ -252,6 +252,79 @@ async fn an_upload_that_waits_for_the_pods_window_ends_with_its_client() {
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         stream.send_reset(Reason::CANCEL);
         until("the pod hears of it", || pod.resets.lock().unwrap().len() > round).await;
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_clients_deadline_ejects_no_endpoint() {
+    let pods = [Pod::start().await, Pod::start().await];
+    let mut way = Way::direct(pods[0].address, AppProtocol::H2c).await;
+    way.mesh.resources.endpoints("a", &pods.each_ref().map(|pod| (pod.address, None)));
+    grpc_route(&mut way.mesh.resources, vec![rule(PathMatch::Prefix("/".into()), &[("a", 1)])]);
+    way.mesh.apply().await;
+    let mut sender = connect(way.address).await;
+    let hurried = |_| {
+        let mut request = call("/hang");
+        request.headers_mut().insert("grpc-timeout", "1n".parse().unwrap());
+        sender.send_request(request, true).unwrap().0
+    };
+    for response in Vec::from_iter((0..20).map(hurried)) {
+        assert_eq!(status(&answer(response).await), "4");
+    }
+    let metrics = way.mesh.metrics();
+    assert!(!metrics.contains("meshgate_endpoint_ejections_total{"), "{metrics}");
+    way.end().await;
+}
+
+#[tokio::test]
+async fn uploads_behind_whole_answers_keep_nobody_waiting_and_end_when_they_stand_still() {
+    async fn by(pod: Pod, way: Way) {
+        let mut sender = connect(way.address).await;
+        let mut open = Vec::new();
+        for _ in 0..2 * STREAMS {
+            let (response, stream) = sender.send_request(call("/early"), false).unwrap();
+            open.push((answer(response).await, stream));
+        }
+        let ended = || pod.resets.lock().unwrap().len();
+        if way.name == "direct" {
+            assert_eq!(ended(), 0, "the pod's streams were not waited for");
+            // Longer than the others are waited for.
+            while ended() < open.len() - 1 {
+                send(&mut open[0].1, Bytes::from_static(b"x"), false).await;
+                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            }
+            assert_eq!(ended(), open.len() - 1, "what moves goes on");
+        }
+        until("all have ended", || ended() == open.len()).await;
+        way.end().await;
+    }
+    let (one, other) = (Pod::start().await, Pod::start().await);
+    let ways = (Way::direct(one.address, AppProtocol::H2c).await, Way::tunnel(other.address, AppProtocol::H2c).await);
+    let both = async { tokio::join!(by(one, ways.0), by(other, ways.1)) };
+    tokio::time::timeout(3 * PATIENCE, both).await.expect("they go on for ever");
+}
+
+#[tokio::test]
+async fn trailers_of_a_request_reach_the_pod_on_a_connection_that_outlives_tables() {
+    let pod = Pod::start().await;
+    for (round, mut way) in Way::all(pod.address, AppProtocol::H2c).await.into_iter().enumerate() {
+        let mut sender = connect(way.address).await;
+        for number in 0..3 {
+            let (response, mut stream) = sender.send_request(call("/echo"), false).unwrap();
+            send(&mut stream, Bytes::from_static(b"body"), false).await;
+            stream.send_trailers(HeaderMap::from_iter([("x-sum".parse().unwrap(), number.into())])).unwrap();
+            let mut body = answer(response).await.into_body();
+            assert_eq!(exactly(&mut body, 4).await, b"body");
+            assert_eq!(body.trailers().await.unwrap().unwrap()["x-sum"], number.to_string(), "{}", way.name);
+            way.mesh.resources.route(
+                &format!("more-{number}"),
+                &[("http", HostPattern::Any)],
+                vec![prefix("/more", "a")],
+            );
+            way.mesh.apply().await;
+        }
+        assert_eq!(pod.connections(), round + 1, "{}", way.name);
         way.end().await;
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response};
+use http::{HeaderName, HeaderValue, Method, Request, Response};
 use tokio::net::TcpStream;
 
 use crate::client::PATIENCE;
@@ -66,15 +66,17 @@ pub struct Pod {
     /// Why clients broke off.
     pub resets: Arc<Mutex<Vec<Reason>>>,
     requests: Arc<AtomicUsize>,
+    connections: Arc<AtomicUsize>,
     _serving: Serving,
 }
 
 impl Pod {
     pub async fn start() -> Pod {
         let resets: Arc<Mutex<Vec<Reason>>> = Arc::default();
-        let requests: Arc<AtomicUsize> = Arc::default();
-        let (told, count) = (Arc::clone(&resets), Arc::clone(&requests));
+        let (requests, connections): (Arc<AtomicUsize>, Arc<AtomicUsize>) = Default::default();
+        let (told, count, accepted) = (Arc::clone(&resets), Arc::clone(&requests), Arc::clone(&connections));
         let serving = serving(move |stream| {
+            accepted.fetch_add(1, Ordering::Relaxed);
             let (told, count) = (Arc::clone(&told), Arc::clone(&count));
             async move {
                 let mut builder = h2::server::Builder::new();
@@ -93,12 +95,17 @@ impl Pod {
             }
         });
         let serving = serving.await;
-        Pod { address: serving.address, resets, requests, _serving: serving }
+        Pod { address: serving.address, resets, requests, connections, _serving: serving }
     }
 
     /// Requests so far.
     pub fn asked(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
+    }
+
+    /// Connections so far.
+    pub fn connections(&self) -> usize {
+        self.connections.load(Ordering::Relaxed)
     }
 }
 
@@ -107,7 +114,8 @@ const TYPE: HeaderName = HeaderName::from_static("x-type");
 
 /// Echoes; `/only` is trailers only, `/meta` 8 KiB of metadata, `/reset` breaks off, `/hang` waits
 /// until the client breaks off, `/hints?2` begins with two 103, `/bare` ends without trailers.
-/// `/deaf` answers and reads nothing. The answer says which `te` came.
+/// `/deaf` answers and reads nothing, `/early` answers whole and reads on. The answer says which `te` came; trailers
+/// come back.
 async fn serve(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, told: Arc<Mutex<Vec<Reason>>>) {
     let (parts, mut body) = request.into_parts();
     let te = parts.headers.get_all("te").iter().map(|te| te.to_str().unwrap()).collect::<Vec<_>>().join("|");
@@ -119,6 +127,15 @@ async fn serve(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, t
         "/only" => {
             response.headers_mut().insert("grpc-status", HeaderValue::from_static("5"));
             respond.send_response(response, true).unwrap();
+            return;
+        }
+        "/early" => {
+            let _answered = respond.send_response(response, true).unwrap();
+            while let Some(piece) = body.data().await {
+                if let Err(error) = piece {
+                    return told.lock().unwrap().extend(error.reason());
+                }
+            }
             return;
         }
         "/meta" => {
@@ -162,7 +179,7 @@ async fn serve(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, t
     if parts.method == Method::CONNECT || parts.uri.path() == "/bare" {
         return send(&mut stream, Bytes::from_static(b"bye"), true).await;
     }
-    let mut trailers = HeaderMap::new();
+    let mut trailers = body.trailers().await.ok().flatten().unwrap_or_default();
     trailers.insert("grpc-status", HeaderValue::from_static("0"));
     trailers.insert("x-large", HeaderValue::from_str(&"t".repeat(4 * 1024)).unwrap());
     stream.send_trailers(trailers).unwrap();

@@ -90,7 +90,9 @@ fn cases() -> Vec<Case> {
         post("transfer-encoding", &[("transfer-encoding", "chunked")], "2\r\nok\r\n0\r\n\r\n", Bad),
         post("a head of 70 KiB", &[("x", &large)], "ok", Bad),
         post("1000 fields", &[("x", "y"); 1000], "ok", Bad),
-        post("a body behind a status of gRPC", &[("grpc-status", "0"), ("content-length", "4")], "body", BadOrBroken),
+        // As who translates gRPC to JSON answers.
+        post("a status of gRPC and a body", &[("grpc-status", "0")], "{}", Good(200, "{}")),
+        post("the same with a length", &[("grpc-status", "0"), ("content-length", "2")], "{}", Good(200, "{}")),
         of("a status that is no number", "abc", "ok", Bad),
         of("a status of two digits", "20", "ok", Bad),
         of("a body of a 204", "204", "body", Good(204, "")),

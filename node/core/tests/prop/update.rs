@@ -155,6 +155,8 @@ fn endpoint_state_outlives_tables() {
     let (second, _) = first.update(HeadId::default(), &[service("s1"), slice("s1", &[1, 2, 3])]);
     let after = states(&second, "s1");
     assert!(Arc::ptr_eq(&before[0], &after[0]) && Arc::ptr_eq(&before[1], &after[1]));
+    let budget = |table: &Table| Arc::clone(&table.service(&service("s1").0, 80).unwrap().retries);
+    assert!(Arc::ptr_eq(&budget(&first), &budget(&second)), "a change gives no new retries");
     let (third, _) = second.update(HeadId::default(), &[slice("s1", &[]), slice("s2", &[1, 2])]);
     let moved = states(&third, "s2");
     assert!(Arc::ptr_eq(&before[0], &moved[0]) && Arc::ptr_eq(&before[1], &moved[1]));

@@ -1,8 +1,6 @@
 //! Bodies on their way to a pod and back.
 
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -10,7 +8,7 @@ use http_body::{Body, Frame, SizeHint};
 
 use super::{Place, Pool};
 use crate::h1;
-use crate::http2::Received;
+use crate::http2::{Received, Stream};
 use crate::proxy::clean;
 use crate::relay::Wire;
 use crate::tunnel::{self, Attempt, BodyError};
@@ -60,22 +58,6 @@ impl Body for RequestBody {
     }
 }
 
-/// Counts in a connection's streams while it lives.
-pub(super) struct Stream(Arc<AtomicUsize>);
-
-impl Stream {
-    pub(super) fn open(streams: Arc<AtomicUsize>) -> Self {
-        streams.fetch_add(1, Ordering::Relaxed);
-        Stream(streams)
-    }
-}
-
-impl Drop for Stream {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 /// An answer's body. Holds its connection until its end: then an HTTP/1 connection goes back to
 /// its pool, if it may be used again. Dropped before, it is closed.
 pub struct PooledBody(Inner);
@@ -117,11 +99,7 @@ impl PooledBody {
         PooledBody(Inner::H1(Box::new(pieces)))
     }
 
-    /// `whole`: the head has said all. Whatever follows it is not read.
-    pub(super) fn h2(incoming: Received, stream: Stream, whole: bool) -> Self {
-        if whole {
-            return PooledBody::none();
-        }
+    pub(super) fn h2(incoming: Received, stream: Stream) -> Self {
         let mut body = PooledBody(Inner::H2 { incoming, stream: Some(stream) });
         if body.is_end_stream() {
             body.ended();
@@ -190,6 +168,7 @@ impl Body for PooledBody {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::sync::atomic::AtomicUsize;
 
     use http::{HeaderMap, HeaderValue};

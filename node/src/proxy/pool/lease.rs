@@ -1,16 +1,13 @@
 //! A connection for one request.
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use http::uri::{Authority, Parts as UriParts, PathAndQuery, Scheme};
 use http::{Request, Response, Uri, Version, header, request};
 
-use super::body::Stream;
 use super::{H1, Place, Pool, PooledBody, RequestBody, Target, websocket};
 use crate::h1::{Interim, SendFailure};
-use crate::http2;
+use crate::http2::{self, Stream};
 use crate::tunnel::BodyError;
 
 /// A live connection, checked out for one request. Dropped unused, an HTTP/1 connection is closed.
@@ -22,7 +19,7 @@ pub struct Lease<'a> {
 
 enum Way {
     H1(Pool, Option<Place>, H1),
-    H2(Pool, Target, http2::Client, Stream),
+    H2(Pool, Target, Stream),
 }
 
 /// A request that got no answer.
@@ -56,14 +53,8 @@ impl<'a> Lease<'a> {
         Lease { way: Way::H1(pool, place, connection), reused, interim: None }
     }
 
-    pub(super) fn h2(
-        pool: Pool,
-        target: Target,
-        sender: http2::Client,
-        streams: Arc<AtomicUsize>,
-        reused: bool,
-    ) -> Self {
-        Lease { way: Way::H2(pool, target, sender, Stream::open(streams)), reused, interim: None }
+    pub(super) fn h2(pool: Pool, target: Target, stream: Stream, reused: bool) -> Self {
+        Lease { way: Way::H2(pool, target, stream), reused, interim: None }
     }
 
     /// The connection had served requests before, and may be closed at its other end by now.
@@ -92,16 +83,15 @@ impl<'a> Lease<'a> {
                     Err(SendError { unsent: !written, silent: !heard, reused, error })
                 }
             },
-            Way::H2(pool, target, _, stream) if websocket::wanted(head) => {
+            Way::H2(pool, target, stream) if websocket::wanted(head) => {
                 Box::pin(websocket::send(pool.0.source, &target, stream, head)).await
             }
-            Way::H2(_, target, sender, stream) => {
+            Way::H2(_, target, stream) => {
                 // Boxed, so that requests over HTTP/1 don't carry its size.
-                let sent = Box::pin(sender.send(absolute(head, target.tls.is_some()), body, self.interim)).await;
+                let sent =
+                    Box::pin(stream.client().send(absolute(head, target.tls.is_some()), body, self.interim)).await;
                 let response = sent.map_err(|failure| SendError::of_h2(failure, reused))?;
-                // gRPC's "Trailers-Only".
-                let whole = response.headers().contains_key("grpc-status");
-                Ok(response.map(|incoming| PooledBody::h2(incoming, stream, whole)))
+                Ok(response.map(|incoming| PooledBody::h2(incoming, stream)))
             }
         }
     }

@@ -12,7 +12,6 @@ mod websocket;
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -102,7 +101,6 @@ struct Idle {
 #[derive(Clone)]
 struct Shared {
     sender: http2::Client,
-    streams: Arc<AtomicUsize>,
     used: Instant,
 }
 
@@ -136,11 +134,9 @@ impl Pool {
             }
             AppProtocol::H2c => {
                 let sender = connect::http2(target, self.0.source).await?;
-                let shared = Shared { sender, streams: Arc::default(), used: Instant::now() };
-                let (sender, streams) = (shared.sender.clone(), Arc::clone(&shared.streams));
-                let lease = Lease::h2(self.clone(), target.clone(), sender, streams, false);
+                let lease = Lease::h2(self.clone(), target.clone(), sender.stream(), false);
                 if let Some(place) = target.place() {
-                    self.share(place, shared);
+                    self.share(place, Shared { sender, used: Instant::now() });
                 }
                 Ok(lease)
             }
@@ -168,7 +164,7 @@ impl Pool {
     /// Open connections that no request uses: (HTTP/1, HTTP/2).
     pub fn idle_connections(&self) -> (usize, usize) {
         let state = lock(&self.0.state);
-        let unused = |shared: &&Shared| shared.streams.load(Ordering::Relaxed) == 0;
+        let unused = |shared: &&Shared| shared.sender.streams() == 0;
         (state.h1.values().map(Vec::len).sum(), state.h2.values().flatten().filter(unused).count())
     }
 
@@ -179,10 +175,7 @@ impl Pool {
                 let connection = self.idle_h1(place)?;
                 Some(Lease::h1(self.clone(), Some(place), connection, true))
             }
-            AppProtocol::H2c => {
-                let (sender, streams) = self.shared_h2(place)?;
-                Some(Lease::h2(self.clone(), target.clone(), sender, streams, true))
-            }
+            AppProtocol::H2c => Some(Lease::h2(self.clone(), target.clone(), self.shared_h2(place)?, true)),
         }
     }
 
@@ -198,18 +191,18 @@ impl Pool {
         None
     }
 
-    /// The connection with the fewest streams, where that is few or no more may be opened.
-    fn shared_h2(&self, place: Place) -> Option<(http2::Client, Arc<AtomicUsize>)> {
+    /// A stream of the connection with the fewest, where that is few or no more may be opened.
+    fn shared_h2(&self, place: Place) -> Option<http2::Stream> {
         let mut state = lock(&self.0.state);
         let shared = state.h2.get_mut(&place)?;
         shared.retain(|shared| !shared.sender.is_closed());
         let full = is_full(shared);
-        let least = shared.iter_mut().min_by_key(|shared| shared.streams.load(Ordering::Relaxed))?;
-        if least.streams.load(Ordering::Relaxed) >= least.room() && !full {
+        let least = shared.iter_mut().min_by_key(|shared| shared.sender.streams())?;
+        if least.sender.streams() >= least.room() && !full {
             return None;
         }
         least.used = Instant::now();
-        Some((least.sender.clone(), Arc::clone(&least.streams)))
+        Some(least.sender.stream())
     }
 
     fn share(&self, place: Place, connection: Shared) {
@@ -247,6 +240,6 @@ impl Shared {
     }
 
     fn wanted(&self, now: Instant) -> bool {
-        self.streams.load(Ordering::Relaxed) > 0 || now.duration_since(self.used) < IDLE
+        self.sender.streams() > 0 || now.duration_since(self.used) < IDLE
     }
 }

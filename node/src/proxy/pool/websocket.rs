@@ -7,10 +7,9 @@ use h2::ext::Protocol;
 use http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};
 use http::{HeaderValue, Method, Response, StatusCode, request};
 
-use super::body::Stream;
 use super::lease::absolute;
 use super::{PooledBody, SendError, Target, connect};
-use crate::http2::Duplex;
+use crate::http2::{Duplex, Stream};
 use crate::proxy::upgrade::{WEBSOCKET, accept};
 use crate::relay::Upgraded;
 
@@ -40,7 +39,7 @@ pub(super) async fn send(
     let (response, outgoing) = sender.connect(request).await.map_err(|failure| SendError::of_h2(failure, false))?;
     if response.status() != StatusCode::OK {
         outgoing.end();
-        return Ok(response.map(|incoming| PooledBody::h2(incoming, stream, false)));
+        return Ok(response.map(|incoming| PooledBody::h2(incoming, stream)));
     }
     let (mut parts, received) = response.into_parts();
     parts.extensions.insert(Upgraded::new(Duplex::new(outgoing, received)));
