@@ -71,6 +71,8 @@ pub struct Incoming<S, B> {
     connection: Option<(S, BytesMut)>,
     /// The rest of the request, where the answer came before it was sent.
     upload: Option<Box<Upload<B>>>,
+    /// Why that broke off, until the answer is read on.
+    failed: Option<BodyError>,
     decoder: Decoder,
     /// The connection may be used again.
     keep: bool,
@@ -184,7 +186,7 @@ where
         if parts.status == StatusCode::SWITCHING_PROTOCOLS {
             parts.extensions.insert(Upgraded::new(Prefixed { prefix: self.input, inner: self.stream }));
             let none = Decoder::new(Framing::None);
-            let body = Incoming { connection: None, upload: None, decoder: none, keep: false, read: 0 };
+            let body = Incoming { connection: None, upload: None, failed: None, decoder: none, keep: false, read: 0 };
             return Response::from_parts(parts, body);
         }
         let said = Said::by(&parts.headers);
@@ -194,6 +196,7 @@ where
             keep: known && self.broken.is_none() && said.keeps_alive(parts.version),
             connection: Some((self.stream, self.input)),
             upload: (self.broken.is_none() && !self.upload.is_done()).then(|| Box::new(self.upload)),
+            failed: None,
             decoder: Decoder::new(framing),
             read: READ,
         };
@@ -283,21 +286,19 @@ where
         idle.then_some(Connection { stream })
     }
 
-    /// Goes on with sending the request, where the answer came before its end.
-    ///
-    /// # Errors
-    /// The request's body broke off.
-    pub fn poll_upload(&mut self, cx: &mut Context<'_>) -> Result<(), BodyError> {
-        let (Some(upload), Some((stream, _))) = (&mut self.upload, &mut self.connection) else { return Ok(()) };
+    /// Goes on with sending the request, where the answer came before its end. If the request's body breaks off, so does
+    /// the answer's.
+    pub fn poll_upload(&mut self, cx: &mut Context<'_>) {
+        let (Some(upload), Some((stream, _))) = (&mut self.upload, &mut self.connection) else { return };
         match upload.poll(stream, cx) {
-            Poll::Pending => return Ok(()),
+            Poll::Pending => return,
             Poll::Ready(Ok(())) => {}
             // The pod has what it wants; its answer counts.
             Poll::Ready(Err(UploadFailed::Write(_))) => self.keep = false,
-            Poll::Ready(Err(UploadFailed::Body(error))) => return Err(error),
+            // Asked again, the body might end as if it were whole.
+            Poll::Ready(Err(UploadFailed::Body(error))) => (self.keep, self.failed) = (false, Some(error)),
         }
         self.upload = None;
-        Ok(())
     }
 }
 
@@ -311,8 +312,9 @@ where
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
-        if this.upload.is_some() {
-            this.poll_upload(cx)?;
+        this.poll_upload(cx);
+        if let Some(error) = this.failed.take() {
+            return Poll::Ready(Some(Err(error)));
         }
         loop {
             let Some((stream, input)) = &mut this.connection else { return Poll::Ready(None) };

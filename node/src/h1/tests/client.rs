@@ -206,3 +206,22 @@ async fn an_answer_that_comes_early_does_not_stop_the_upload() {
     assert!(body.into_idle().is_some(), "all was sent and all was read");
     assert!(pod.await.unwrap().0.contains("4\r\nlate\r\n"));
 }
+
+#[tokio::test]
+async fn a_body_that_breaks_off_behind_an_early_answer_is_never_ended() {
+    let (connection, task) = pod(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\n", false);
+    let (pieces, coming) = tokio::sync::mpsc::channel::<Result<Frame<Bytes>, BodyError>>(2);
+    pieces.try_send(Ok(Frame::data("some".into()))).unwrap();
+    let body = StreamBody::new(tokio_stream::wrappers::ReceiverStream::new(coming));
+    let mut answer = connection.send(&head(Method::POST), body, None).await.unwrap().into_body();
+    pieces.try_send(Err("too large".into())).unwrap();
+    drop(pieces);
+    // As while a slow client takes nothing of the answer.
+    for _ in 0..3 {
+        answer.poll_upload(&mut std::task::Context::from_waker(std::task::Waker::noop()));
+    }
+    let frame = tokio::time::timeout(PATIENCE, answer.frame()).await.expect("the answer goes on");
+    assert_eq!(frame.unwrap().unwrap_err().to_string(), "too large");
+    drop(answer);
+    assert!(task.await.unwrap().ends_with(b"some\r\n"));
+}

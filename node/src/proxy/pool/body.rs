@@ -124,8 +124,7 @@ impl PooledBody {
     /// more just now.
     pub fn poll_upload(&mut self, cx: &mut Context<'_>) {
         if let Inner::H1(pieces) = &mut self.0 {
-            // What is wrong comes out when the answer is read on.
-            let _ = pieces.incoming.poll_upload(cx);
+            pieces.incoming.poll_upload(cx);
         }
     }
 }
