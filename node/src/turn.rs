@@ -1,9 +1,9 @@
 //! Lets the other tasks of a thread that are ready go first.
 //!
-//! A request does so before it is written to its pod, and its answer before it is written to the client. A busy thread so
+//! A request does so when its rule is found, and its answer before it is written to the client. A busy thread so
 //! decides all requests that came together, and then writes them all: the code of each step stays in the processor's
-//! caches, and who reads at the other end is woken once, not for each. That saves about a fifth of a request's CPU
-//! time (bench/README.md). With nobody else ready it costs one more poll.
+//! caches, the rules come from memory meanwhile, and who reads at the other end is woken once, not for each. That saves
+//! about a fifth of a request's CPU time (bench/README.md). With nobody else ready it costs one more poll.
 //!
 //! Not `tokio::task::yield_now`, which waits until the runtime has asked the kernel for events.
 

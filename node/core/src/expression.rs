@@ -1,8 +1,18 @@
 //! Regular expressions, compiled by one set of rules and bounds: what the leader accepts, every peer can use.
+//!
+//! Those of paths mostly differ in a text at their start alone: `/cart(/|$)(.*)`, `/shop(/|$)(.*)`. That is compared as
+//! a text, and the rest is compiled once for all that have it, since each would take 9 KiB and more for every thread.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use regex_automata::meta::{BuildError, Regex};
 use regex_automata::util::captures::Captures;
+use regex_automata::{Anchored, Input};
 use regex_syntax::hir::{Capture, Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind, Look, Repetition};
+use smol_str::SmolStr;
+
+use crate::collections::HashMap;
 
 /// A compiled expression is at most this large, in bytes; `(a{1000}){1000}` is refused, not executed.
 const SIZE_LIMIT: usize = 256 * 1024;
@@ -23,38 +33,89 @@ pub enum Place {
 
 /// An expression in the syntax of the `regex` crate. Matching takes time in proportion to the text.
 #[derive(Debug)]
-pub struct Expression(Regex);
+pub struct Expression {
+    place: Place,
+    start: SmolStr,
+    rest: Arc<Rest>,
+}
+
+/// What follows the text, as it was written and compiled.
+struct Rest {
+    pattern: Box<str>,
+    regex: Regex,
+}
+
+/// As it was written.
+impl fmt::Display for Expression {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.start, self.rest.pattern)
+    }
+}
+
+/// Without the engine, whose caches change with every use.
+impl fmt::Debug for Rest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.pattern.fmt(f)
+    }
+}
 
 impl Expression {
-    /// Compiles a pattern. One for paths matches normalised ones ([`crate::sanitize::path`]), which are ASCII.
-    ///
-    /// # Errors
-    /// The author's, in one line: it does not parse, or is beyond the bounds.
-    pub fn new(pattern: &str, place: Place) -> Result<Self, String> {
-        let mut parser = regex_syntax::ParserBuilder::new();
-        parser.nest_limit(NEST_LIMIT).case_insensitive(place == Place::PathPrefix);
-        let parsed = parser.build().parse(pattern).map_err(|error| unreadable(&error))?;
-        let hir = match place {
-            Place::Path => Hir::concat(vec![Hir::look(Look::Start), within_ascii(parsed), Hir::look(Look::End)]),
-            Place::PathPrefix => Hir::concat(vec![Hir::look(Look::Start), within_ascii(parsed)]),
-            Place::Value => parsed,
-        };
-        // Texts are short, so that literals to skip to save less than it costs to find them. A full DFA would be built where
-        // any other crate has the feature turned on, as the filter of logs does, and take twice as long as all the rest.
-        let config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT)).auto_prefilter(false).dfa(false);
-        Regex::builder().configure(config).build_from_hir(&hir).map(Expression).map_err(|error| unusable(&error))
-    }
-
     /// Whether it matches.
     pub fn is_match(&self, text: &str) -> bool {
-        self.0.is_match(text)
+        self.behind_start(text).is_some_and(|input| self.rest.regex.is_match(input))
     }
 
     /// What its groups catch of a text.
     pub fn groups<'t>(&self, text: &'t str) -> Groups<'t> {
-        let mut captures = self.0.create_captures();
-        self.0.captures(text, &mut captures);
+        let mut captures = self.rest.regex.create_captures();
+        if let Some(input) = self.behind_start(text) {
+            self.rest.regex.captures(input, &mut captures);
+        }
         Groups { text, captures }
+    }
+
+    /// What is left to the rest, which still sees what stands before: for `^` and `\b`.
+    fn behind_start<'t>(&self, text: &'t str) -> Option<Input<'t>> {
+        let start = text.get(..self.start.len())?;
+        let begins = match self.place {
+            Place::Path => start == self.start,
+            Place::PathPrefix => start.eq_ignore_ascii_case(&self.start),
+            Place::Value => return Some(Input::new(text)),
+        };
+        begins.then(|| Input::new(text).range(start.len()..).anchored(Anchored::Yes))
+    }
+}
+
+/// Compiles expressions, and knows the rests that are in use. Clones are the same.
+#[derive(Clone, Debug, Default)]
+pub struct Expressions(Arc<Mutex<Rests>>);
+
+type Rests = HashMap<(String, Place), Weak<Rest>>;
+
+impl Expressions {
+    /// Compiles a pattern. One for paths matches normalised ones ([`crate::sanitize::path`]), which are ASCII.
+    ///
+    /// # Errors
+    /// The author's, in one line: it does not parse, or is beyond the bounds.
+    pub fn compile(&self, pattern: &str, place: Place) -> Result<Expression, String> {
+        let (start, rest) = split(pattern, place);
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = (rest.to_owned(), place);
+        let rest = match known.get(&key).and_then(Weak::upgrade) {
+            Some(known) => known,
+            None => {
+                let new = Arc::new(Rest { pattern: rest.into(), regex: build(parse(rest, place)?, place)? });
+                if known.len() == known.capacity() {
+                    known.retain(|_, rest| rest.strong_count() > 0);
+                    // So that the next look at all is as many compilations away.
+                    let in_use = known.len();
+                    known.reserve(in_use);
+                }
+                known.insert(key, Arc::downgrade(&new));
+                new
+            }
+        };
+        Ok(Expression { place, start: start.into(), rest })
     }
 }
 
@@ -70,6 +131,67 @@ impl<'t> Groups<'t> {
     pub fn get(&self, number: usize) -> Option<&'t str> {
         self.text.get(self.captures.get_group(number)?.range())
     }
+}
+
+/// A pattern's text at its start, and the rest, which alone says whether it compiles.
+pub(crate) fn split(pattern: &str, place: Place) -> (&str, &str) {
+    // Only the parser can tell for sure where classes and comments end, and so what a `|` behind them belongs to.
+    let is_doubtful = pattern.rsplit_once('|').is_some_and(|(before, _)| before.contains(['[', '#']));
+    let start = Some(literal_start(pattern)).filter(|start| place != Place::Value && !is_doubtful && start.is_ascii());
+    let length = start.map_or(0, str::len);
+    // What is repeated belongs to the rest.
+    pattern.split_at(length.saturating_sub(usize::from(pattern[length..].starts_with('+'))))
+}
+
+/// The text with which a pattern begins, and all that it can match; also of one that only PCRE can read.
+pub(crate) fn literal_start(pattern: &str) -> &str {
+    let end = pattern.find(|c| r"\.+*?()|[]{}^$".contains(c)).unwrap_or(pattern.len());
+    let (text, rest) = pattern.split_at(end);
+    let is_optional = rest.starts_with(['*', '?', '{']);
+    let text = if is_optional { text.strip_suffix(|_| true).unwrap_or_default() } else { text };
+    if has_alternatives(rest) { "" } else { text }
+}
+
+/// Is there a `|` outside of all groups and classes?
+fn has_alternatives(expression: &str) -> bool {
+    let (mut chars, mut depth, mut in_class) = (expression.chars(), 0_usize, false);
+    while let Some(char) = chars.next() {
+        match char {
+            '\\' => _ = chars.next(),
+            '[' | ']' => in_class = char == '[',
+            _ if in_class => {}
+            '(' => depth += 1,
+            ')' => depth = depth.saturating_sub(1),
+            '|' if depth == 0 => return true,
+            _ => {}
+        }
+    }
+    false
+}
+
+/// What [`Expressions::compile`] would say of a rest, for less.
+pub(crate) fn problem(rest: &str, place: Place) -> Option<String> {
+    // Without counted repetitions and without Unicode, no character takes as much as a KiB.
+    let is_small = place != Place::Value && rest.len() <= SIZE_LIMIT / 1024 && !rest.contains('{');
+    parse(rest, place).and_then(|parsed| if is_small { Ok(()) } else { build(parsed, place).map(drop) }).err()
+}
+
+fn parse(rest: &str, place: Place) -> Result<Hir, String> {
+    let mut parser = regex_syntax::ParserBuilder::new();
+    parser.nest_limit(NEST_LIMIT).case_insensitive(place == Place::PathPrefix);
+    parser.build().parse(rest).map_err(|error| unreadable(&error))
+}
+
+fn build(parsed: Hir, place: Place) -> Result<Regex, String> {
+    let hir = match place {
+        Place::Path => Hir::concat(vec![within_ascii(parsed), Hir::look(Look::End)]),
+        Place::PathPrefix => within_ascii(parsed),
+        Place::Value => parsed,
+    };
+    // Texts are short, so that literals to skip to save less than it costs to find them. A full DFA would be built where
+    // any other crate has the feature turned on, as the filter of logs does, and take twice as long as all the rest.
+    let config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT)).auto_prefilter(false).dfa(false);
+    Regex::builder().configure(config).build_from_hir(&hir).map_err(|error| unusable(&error))
 }
 
 /// The same for texts of ASCII. With all that Unicode calls a letter, one `\w` takes six times as long to compile as a
@@ -113,7 +235,7 @@ mod tests {
     use super::*;
 
     fn matches(pattern: &str, place: Place, text: &str) -> bool {
-        Expression::new(pattern, place).unwrap().is_match(text)
+        Expressions::default().compile(pattern, place).unwrap().is_match(text)
     }
 
     #[test]
@@ -129,8 +251,9 @@ mod tests {
         ];
         for place in [Place::Path, Place::PathPrefix, Place::Value] {
             for (pattern, part) in cases {
-                let problem = Expression::new(pattern, place).unwrap_err();
+                let problem = Expressions::default().compile(pattern, place).unwrap_err();
                 assert!(problem.contains(part) && !problem.contains('\n'), "{pattern}: {problem}");
+                assert_eq!(super::problem(split(pattern, place).1, place), Some(problem));
             }
         }
     }
@@ -146,13 +269,33 @@ mod tests {
 
     #[test]
     fn an_id_in_a_path_is_within_the_bounds() {
-        let id = Expression::new(r"/users/([\w-]{36})", Place::Path).unwrap();
+        let id = Expressions::default().compile(r"/users/([\w-]{36})", Place::Path).unwrap();
         assert!(id.is_match("/users/123e4567-e89b-12d3-a456-426614174000"));
-        assert!(id.0.memory_usage() < 16 * 1024, "{}", id.0.memory_usage());
+        assert!(id.rest.regex.memory_usage() < 16 * 1024, "{}", id.rest.regex.memory_usage());
+    }
+
+    #[test]
+    fn the_largest_that_is_not_built_to_be_judged_compiles() {
+        for part in [".", r"\W", r"\pL", "k", "(.)", ".*", r"\b", ".|", "[^acegikmoqsuwy]"] {
+            let rest = part.repeat(SIZE_LIMIT / 1024 / part.len());
+            assert!(build(parse(&rest, Place::PathPrefix).unwrap(), Place::PathPrefix).is_ok(), "{part}");
+        }
+    }
+
+    #[test]
+    fn rests_are_shared_while_they_are_in_use_and_forgotten_then() {
+        let all = Expressions::default();
+        let cart = all.compile("/cart(/|$)(.*)", Place::PathPrefix).unwrap();
+        for number in 0..200 {
+            all.compile(&format!("/(a{number})"), Place::Path).unwrap();
+        }
+        let shop = all.compile("/shop/v2(/|$)(.*)", Place::PathPrefix).unwrap();
+        assert!(Arc::ptr_eq(&cart.rest, &shop.rest) && all.0.lock().unwrap().len() < 16);
+        assert!(!cart.is_match("/shop/v2/x") && shop.groups("/Shop/v2/x").get(2) == Some("x"));
     }
 
     fn some_pattern() -> impl Strategy<Value = String> {
-        let atoms = r"/ a k S 1 . \w \W \d \s \b \B ^ $ [^/] [a-zü] [^\x00-\x7f] ü \x{212a} \pL (?i) (?-i) (?-u:\w) ()";
+        let atoms = r"/ a k S 1 . \w \W \d \s \b \B ^ $ [^/] [a-zü] [^\x00-\x7f] ü \x{212a} \pL (?i) (?-i) (?-u:\w) () [[a](] [|] \( \|";
         let atom = prop::sample::select(atoms.split(' ').map(String::from).collect::<Vec<_>>());
         atom.prop_recursive(3, 12, 4, |part| {
             prop_oneof![
@@ -167,11 +310,13 @@ mod tests {
     proptest! {
         #[test]
         fn paths_match_and_are_caught_as_the_whole_library_does(
-            pattern in some_pattern(),
+            (start, rest) in ("[/aK]{0,3}[+*?]?".prop_filter("nothing to repeat", |start| !start.starts_with(['+', '*', '?'])), some_pattern()),
             paths in prop::collection::vec("[/aAkKsS1_%-]{0,5}", 32),
         ) {
+            let pattern = format!("{start}{rest}");
+            let paths = Vec::from_iter(paths.iter().flat_map(|path| [path.clone(), start.replace(['+', '*', '?'], "") + path]));
             for (place, whole) in [(Place::Path, format!("^(?:{pattern})$")), (Place::PathPrefix, format!("^(?i:{pattern})"))] {
-                let (ours, whole) = (Expression::new(&pattern, place).unwrap(), regex::Regex::new(&whole).unwrap());
+                let (ours, whole) = (Expressions::default().compile(&pattern, place).unwrap(), regex::Regex::new(&whole).unwrap());
                 for path in &paths {
                     prop_assert_eq!(ours.is_match(path), whole.is_match(path), "{} on {}", whole, path);
                     let (ours, theirs) = (ours.groups(path), whole.captures(path));

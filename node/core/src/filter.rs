@@ -234,7 +234,7 @@ pub fn apply_response(filters: &[Filter], headers: &mut HeaderMap) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::expression::Place;
+    use crate::expression::{Expressions, Place};
 
     const REDIRECT: Redirect = Redirect {
         scheme: None,
@@ -377,7 +377,7 @@ mod tests {
 
     #[test]
     fn a_template_is_filled_and_normalised() {
-        let regex = Expression::new("/App(/|$)(.*)", Place::PathPrefix).expect("it parses");
+        let regex = Expressions::default().compile("/App(/|$)(.*)", Place::PathPrefix).expect("it parses");
         let cases = [
             ("/$2", "/app/x/y", "/x/y"),
             ("/$2", "/APP", "/"),
@@ -399,7 +399,7 @@ mod tests {
 
     #[test]
     fn a_clients_dots_are_told_from_those_of_the_template() {
-        let regex = Expression::new("/api(.*)", Place::PathPrefix).expect("it parses");
+        let regex = Expressions::default().compile("/api(.*)", Place::PathPrefix).expect("it parses");
         let template = PathRewrite::Template("/a/../public/$1".into());
         let new = |path| rewrite_path(&template, path, MatchedPath::Regex(&regex));
         assert_eq!(new("/apix"), Ok(Some("/public/x".into())));

@@ -25,7 +25,6 @@ use crate::identity::NodeName;
 use crate::relay::Upgraded;
 use crate::timer::CoarseTimer;
 use crate::tunnel::{Attempt, Carriage, Refusal, Replay, SecureTarget, StreamHeader};
-use crate::turn;
 
 /// Why a request is forbidden by the peer of a pod's node, which may know newer policies.
 pub(super) const DENIED_THERE: &str = "denied_by_peer";
@@ -172,8 +171,6 @@ impl Sender<'_> {
         let ConnectionInfo { client, dialled, .. } = *self.connection;
         let proxied = self.proxied.then_some(Ends { client, dialled });
         let target = Target { address: endpoint.address, app: self.app, tls, proxied };
-        // Before a connection is taken: nothing must happen to it between the look at it and its use.
-        turn::wait().await;
         let pool = &self.local.pool;
         let lease = if dial { Box::pin(pool.fresh(&target)).await } else { pool.checkout(&target).await };
         let lease = lease.map_err(|_| Failed::Refused("connect"))?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meshgate_core::snapshot::Kind;
-use meshgate_core::table::{Passing, Table};
+use meshgate_core::table::{OwnedMatch, Table};
 
 use super::context::ConnectionInfo;
 
@@ -11,7 +11,7 @@ use super::context::ConnectionInfo;
 /// for its client, the request goes to the Service as without a mesh.
 ///
 /// Such connections are being closed; a request may be on its way before that is done.
-pub fn now(table: &Table, connection: Arc<ConnectionInfo>) -> (Arc<ConnectionInfo>, Option<Passing>) {
+pub fn now(table: &Table, connection: Arc<ConnectionInfo>) -> (Arc<ConnectionInfo>, Option<OwnedMatch>) {
     let is_captured = connection.gateway.kind == Kind::Frontend;
     if !is_captured || table.has_frontend(&connection.gateway, connection.port) {
         return (connection, None);

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use http::{Method, StatusCode, Version, header, request};
 use meshgate_core::balance::EndpointState;
-use meshgate_core::table::{Endpoint, Matched, Table};
+use meshgate_core::table::{Endpoint, Matched, OwnedMatch, Table};
 
 use super::access_log::{BodyBytes, Judged, Record, pod_of, reporter, text, timestamp, trace};
 use super::caller::{Call, account_of, gateway_name};
 use super::context::{ConnectionInfo, Local, ProxyContext};
 use super::guard::Seat;
-use super::metrics::{End, OK, RuleMetrics, Via, backend_name};
+use super::metrics::{End, OK, Via, backend_name};
 use super::plan::Choice;
 use super::spans::{Span, TRACEPARENT};
 use crate::tunnel::Carriage;
@@ -32,7 +32,7 @@ pub struct Exchange {
     version: Version,
     /// The proxy's own answer has no body: one to a HEAD over HTTP/2, whose server leaves that to us.
     pub bare: bool,
-    rule: Option<Arc<RuleMetrics>>,
+    rule: Option<OwnedMatch>,
     status: Option<StatusCode>,
     reason: &'static str,
     failed: bool,
@@ -157,8 +157,10 @@ impl Exchange {
     }
 
     /// A rule matched.
-    pub fn matched(&mut self, matched: &Matched<'_>, rule: Arc<RuleMetrics>) {
-        self.rule = Some(rule);
+    pub fn matched(&mut self, matched: &Matched<'_>) {
+        self.rule = Some(matched.owned());
+        // Its counters, for the end.
+        matched.action.beside.prefetch();
         if let Some(span) = &mut self.span {
             span.note("meshgate.route", format!("{}/{}", matched.route.namespace, matched.route.name));
         }
@@ -197,8 +199,8 @@ impl Exchange {
 
     /// An endpoint was ejected.
     pub fn ejected(&self) {
-        let backend = self.rule.as_deref().and_then(|rule| rule.backend(self.backend)).unwrap_or_default();
-        self.local.context().metrics.ejected(backend);
+        let backend = self.rule.as_ref().and_then(|rule| rule.matched().action.backends.get(self.backend?));
+        self.local.context().metrics.ejected(&backend.map(backend_name).unwrap_or_default());
     }
 
     /// An attempt begins.
@@ -289,16 +291,11 @@ impl Exchange {
             via: self.via,
             backend: self.backend,
         };
-        let unrouted;
-        let rule = match &self.rule {
-            Some(rule) => rule,
-            None => {
-                unrouted = self.local.view().unrouted(&self.connection.gateway);
-                &unrouted
-            }
-        };
-        let metrics = &self.local.context().metrics;
-        metrics.finished(rule, &end);
+        let (metrics, gateway) = (&self.local.context().metrics, &self.connection.gateway);
+        match &self.rule {
+            Some(rule) => metrics.routed(gateway, &rule.matched(), &end),
+            None => metrics.unrouted(gateway, &self.local.view().unrouted(gateway), &end),
+        }
         if let Some(caller) = &self.connection.caller {
             let called = self.endpoint.map(|endpoint| (endpoint, self.via == Some(Via::Local)));
             let sent = self.read.as_ref().map_or(0, |read| read.0.load(Ordering::Relaxed));

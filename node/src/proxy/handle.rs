@@ -30,6 +30,7 @@ use super::view::View;
 use crate::h1;
 use crate::relay::Interim;
 use crate::tunnel::Replay;
+use crate::turn;
 
 /// Answers a request of a client. A backend's interim responses are put into `interim`.
 ///
@@ -63,6 +64,7 @@ async fn answer(
     let context = local.context();
     let view = local.view();
     let (connection, passing) = captured::now(&view.table, connection);
+    view.table.foresee(&connection.gateway, connection.port, &parts);
     let span = context.spans.as_ref().and_then(|spans| spans.begin(&mut parts));
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
     let canonical = match sanitize::request(&mut parts, &connection.canonical) {
@@ -78,9 +80,11 @@ async fn answer(
         Decision::Rule(matched) => matched,
         Decision::Reject(status, reason) => return own(context, exchange, &Answer::rejected(status, reason)),
     };
+    // Here, before anything of the rule is read: meanwhile it comes from memory.
+    turn::wait().await;
     // Without a route that says so, pods are taken to speak the HTTP/2 that their client speaks.
     let rpc = matched.route.kind == Kind::GrpcRoute || passing.is_some() && parts.version == Version::HTTP_2;
-    exchange.matched(&matched, view.rule(&context.metrics, &connection.gateway, &matched));
+    exchange.matched(&matched);
     let cors = filter::cors(&matched.action.filters);
     if let Some(headers) = cors.and_then(|cors| filter::preflight(cors, &parts.method, &parts.headers)) {
         return own(context, exchange, &Answer::preflight(headers));

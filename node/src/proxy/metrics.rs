@@ -6,7 +6,7 @@ mod rule;
 
 use std::hash::Hash;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwap;
 use http::{StatusCode, Version};
@@ -279,12 +279,6 @@ impl ProxyMetrics {
         registry.register("meshgate_connections_active", "Open connections of clients", self.connections.clone());
     }
 
-    /// The counters of a rule.
-    pub fn rule(&self, gateway: &Key, matched: &Matched<'_>) -> RuleMetrics {
-        let backends = matched.action.backends.iter().map(backend_name);
-        RuleMetrics::new(self.gateway(gateway), short(matched.route), matched.rule().to_string(), backends)
-    }
-
     /// The one copy of a Gateway's name that all counters share.
     fn gateway(&self, key: &Key) -> Arc<Key> {
         let mut known = lock(&self.gateways);
@@ -330,8 +324,24 @@ impl ProxyMetrics {
         self.total.hosted.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A request came to its end.
-    pub fn finished(&self, rule: &RuleMetrics, end: &End) {
+    /// A request that a rule matched came to its end. The counters are kept beside the rule itself.
+    pub fn routed(&self, gateway: &Key, rule: &Matched<'_>, end: &End) {
+        let make = || RuleMetrics::new(self, gateway, Some(rule), end);
+        // Nobody else keeps anything there.
+        if let Some(counters) = rule.action.beside.get_or_init(make) {
+            counters.count(gateway, end, make);
+        }
+        self.finished(end);
+    }
+
+    /// The same of one that none matched, with a place for the counters of those.
+    pub fn unrouted(&self, gateway: &Key, kept: &OnceLock<RuleMetrics>, end: &End) {
+        let make = || RuleMetrics::new(self, gateway, None, end);
+        kept.get_or_init(make).count(gateway, end, make);
+        self.finished(end);
+    }
+
+    fn finished(&self, end: &End) {
         self.total.requests.fetch_add(1, Ordering::Relaxed);
         let way = match end.via {
             Some(Via::Local) => Some(&self.total.local),
@@ -345,7 +355,6 @@ impl ProxyMetrics {
             self.total.failed.fetch_add(1, Ordering::Relaxed);
         }
         self.own_time.observe(end.own);
-        rule.finished(self, end);
     }
 
     /// Totals since the start.

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use meshgate_core::snapshot::{BackendTls, BasicAuth, Key, Passwords};
-use meshgate_core::table::{Matched, Table};
+use meshgate_core::table::Table;
 
 use super::guard::Users;
 use super::lock;
-use super::metrics::{ProxyMetrics, RuleMetrics};
+use super::metrics::RuleMetrics;
 use super::secure::{Secure, UpstreamTls};
 use super::session::Seal;
 use crate::identity::KeyStore;
@@ -18,7 +18,7 @@ pub struct View {
     /// The table.
     pub table: Arc<Table>,
     /// Counters of requests that no rule matched.
-    unrouted: Mutex<Vec<Arc<RuleMetrics>>>,
+    unrouted: Mutex<HashMap<Key, Arc<OnceLock<RuleMetrics>>>>,
     /// TLS to pods, by address of the port's demand and Gateway.
     secure: Mutex<HashMap<usize, Vec<SecureFor>>>,
     /// Users of htpasswd files, by address of the sealed file.
@@ -35,14 +35,6 @@ impl View {
     pub fn new(table: Arc<Table>) -> Self {
         let (unrouted, secure, users, seal) = Default::default();
         View { table, unrouted, secure, users, seal }
-    }
-
-    /// The counters of a rule, kept beside the rule itself.
-    pub fn rule(&self, metrics: &ProxyMetrics, gateway: &Key, matched: &Matched<'_>) -> Arc<RuleMetrics> {
-        let make = || metrics.rule(gateway, matched);
-        let kept: Option<Arc<RuleMetrics>> = matched.action.beside.get_or_init(make);
-        // Nobody else keeps anything there.
-        kept.map_or_else(|| Arc::new(make()), |kept| kept.of_gateway(gateway, make))
     }
 
     /// How a port's pods are spoken to over TLS, for the requests of a Gateway. `None`: they can't be.
@@ -81,14 +73,8 @@ impl View {
         Some(Arc::clone(self.seal.get_or_init(|| seal)))
     }
 
-    /// The counters of a Gateway's requests that no rule matched.
-    pub fn unrouted(&self, gateway: &Key) -> Arc<RuleMetrics> {
-        let mut known = lock(&self.unrouted);
-        if let Some(known) = known.iter().find(|known| known.is_of(gateway)) {
-            return Arc::clone(known);
-        }
-        let new = Arc::new(RuleMetrics::unrouted(gateway));
-        known.push(Arc::clone(&new));
-        new
+    /// Where the counters of a Gateway's requests are kept that no rule matched.
+    pub fn unrouted(&self, gateway: &Key) -> Arc<OnceLock<RuleMetrics>> {
+        Arc::clone(lock(&self.unrouted).entry(gateway.clone()).or_default())
     }
 }

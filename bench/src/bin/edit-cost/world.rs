@@ -34,6 +34,9 @@ pub struct Size {
     /// Give the Ingresses a rewrite-target with a capture group, so that their paths are regular expressions.
     #[arg(long, requires = "ingress")]
     pub rewrite: bool,
+    /// Let each expression end as no other does, so that every edit has one compiled.
+    #[arg(long, requires = "rewrite")]
+    pub unique: bool,
 }
 
 /// Writes all manifests, a file an object.
@@ -78,7 +81,7 @@ fn write_route(folder: &Path, size: Size, index: u32, edits: u32) -> anyhow::Res
     let host = if size.new_host { format!("{host}-{edits}") } else { host };
     let service = index % size.services.max(1);
     let mut text = match size.ingress {
-        true => ingress(index, service, &host, edits, size.rewrite),
+        true => ingress(index, service, &host, edits, size),
         false => route(index, service, &host, edits),
     };
     if size.json {
@@ -149,12 +152,13 @@ spec:
     )
 }
 
-fn ingress(index: u32, service: u32, host: &str, edits: u32, rewrite: bool) -> String {
-    let (annotations, [exact, prefix], path) = match rewrite {
+fn ingress(index: u32, service: u32, host: &str, edits: u32, size: Size) -> String {
+    let end = if size.unique { format!(r"\w+-{index}-{edits}") } else { String::new() };
+    let (annotations, [exact, prefix], path) = match size.rewrite {
         true => (
             ", annotations: {nginx.ingress.kubernetes.io/rewrite-target: /$2}",
             ["ImplementationSpecific"; 2],
-            format!("/{index}/{edits}(/|$)(.*)"),
+            format!("/{index}/{edits}(/|$)(.*{end})"),
         ),
         false => ("", ["Exact", "Prefix"], format!("/{index}/{edits}")),
     };

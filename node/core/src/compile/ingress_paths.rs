@@ -1,5 +1,6 @@
 //! What the paths of an Ingress mean, where the specification leaves it open: what they mean to ingress-nginx.
 
+use crate::expression::literal_start;
 use crate::intent::{Ingress, IngressPath, IngressPathType};
 use crate::snapshot::{Filter, PathMatch, PathRewrite, Rewrite};
 
@@ -51,28 +52,7 @@ pub(crate) fn on_path(filter: &Filter, path: &PathMatch) -> Option<Filter> {
 
 /// A text with which every path begins that an expression can match, also one that only PCRE can read.
 pub(crate) fn common_start(expression: &str) -> &str {
-    let end = expression.find(|c| r"\.+*?()|[]{}^$".contains(c)).unwrap_or(expression.len());
-    let (text, rest) = expression.split_at(end);
-    let is_optional = rest.starts_with(['*', '?', '{']);
-    let text = if is_optional { text.strip_suffix(|_| true).unwrap_or_default() } else { text };
-    if text.is_empty() || has_alternatives(rest) { "/" } else { text }
-}
-
-/// Is there a `|` outside of all groups and classes?
-fn has_alternatives(expression: &str) -> bool {
-    let (mut chars, mut depth, mut in_class) = (expression.chars(), 0_usize, false);
-    while let Some(char) = chars.next() {
-        match char {
-            '\\' => _ = chars.next(),
-            '[' | ']' => in_class = char == '[',
-            _ if in_class => {}
-            '(' => depth += 1,
-            ')' => depth = depth.saturating_sub(1),
-            '|' if depth == 0 => return true,
-            _ => {}
-        }
-    }
-    false
+    Some(literal_start(expression)).filter(|start| !start.is_empty()).unwrap_or("/")
 }
 
 /// In the place of an expression that can't be used: it matches all that the expression could. Expressions take

@@ -1,12 +1,12 @@
 //! Which regular expressions compile.
 
 use crate::collections::HashMap;
-use crate::expression::{Expression, Place};
+use crate::expression::{self, Place};
 
 /// Verdicts that are kept beyond twice those of the last full compilation.
 const SPARE: usize = 10_000;
 
-/// Remembers which expressions compile, because compiling one costs more than compiling a route.
+/// Remembers which rests of expressions compile, because compiling one costs more than compiling a route.
 #[derive(Debug, Default)]
 pub(crate) struct Regexes {
     known: HashMap<(String, Place), Option<String>>,
@@ -32,10 +32,9 @@ impl Regexes {
             self.old = std::mem::take(&mut self.known);
         }
         let old = &mut self.old;
-        let verdict = self.known.entry((pattern.to_owned(), place));
-        verdict
-            .or_insert_with_key(|key| old.remove(key).unwrap_or_else(|| Expression::new(pattern, place).err()))
-            .clone()
+        let (_, rest) = expression::split(pattern, place);
+        let verdict = self.known.entry((rest.to_owned(), place));
+        verdict.or_insert_with_key(|key| old.remove(key).unwrap_or_else(|| expression::problem(rest, place))).clone()
     }
 }
 

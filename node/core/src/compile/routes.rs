@@ -389,11 +389,12 @@ impl Body<'_> {
 #[cfg(test)]
 mod tests {
     use super::NEVER;
-    use crate::expression::{Expression, Place};
+    use crate::expression::{Expressions, Place};
 
     #[test]
     fn what_stands_for_a_bad_expression_compiles_and_matches_nothing() {
-        let [path, value] = [Place::Path, Place::Value].map(|place| Expression::new(NEVER, place).expect("it parses"));
+        let [path, value] =
+            [Place::Path, Place::Value].map(|place| Expressions::default().compile(NEVER, place).expect("it parses"));
         for text in ["", "/", "a", "\n", "[^\\s\\S]"] {
             assert!(!path.is_match(text) && !value.is_match(text), "{text:?}");
         }

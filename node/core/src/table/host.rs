@@ -150,6 +150,11 @@ impl<T: Clone> HostMap<T> {
         self.any.as_deref().and_then(f)
     }
 
+    /// See [`super::Table::foresee`].
+    pub(super) fn prefetch(&self, host: &str) {
+        self.exact.prefetch(host);
+    }
+
     /// All values, in no order.
     pub(super) fn values(&self) -> impl Iterator<Item = &T> {
         let named = [&self.exact, &self.one_label, &self.wildcard].into_iter().flat_map(|map| map.iter());

@@ -83,7 +83,7 @@ fn matches(m: &CompiledMatch) -> String {
 fn condition(value: &Value, equal: char) -> String {
     match value {
         Value::Exact(text) => format!("{equal}{text}"),
-        Value::Regex(_, written) => format!("~{written}"),
+        Value::Regex(regex) => format!("~{regex}"),
     }
 }
 

@@ -10,7 +10,7 @@ use super::path::Candidate;
 use super::policy::Policies;
 use super::route::{CompiledRoute, Known};
 use super::shared::SharedMap;
-use super::{Bind, Matched, Table};
+use super::{Bind, OwnedMatch, Table};
 use crate::snapshot::{
     Backend, BackendTarget, Frontend, HostPattern, HttpMatch, Key, Kind, PathMatch, Resource, Route, Rule, Timeouts,
     Workload,
@@ -84,17 +84,6 @@ impl<T: Ord + Clone> Claims<T> {
                 claims.insert(at, of.clone());
             }
         }
-    }
-}
-
-/// Stands in place of a rule for requests to a Service that has no routes any more: all of them go there.
-#[derive(Debug)]
-pub struct Passing(Candidate);
-
-impl Passing {
-    /// The rule; its route is the Service.
-    pub fn matched(&self) -> Matched<'_> {
-        Matched::new("", &self.0)
     }
 }
 
@@ -194,7 +183,7 @@ impl Table {
     }
 
     /// What serves requests to an address whose Service has no routes any more. `None`: no Service has it.
-    pub fn passing(&self, to: SocketAddr) -> Option<Passing> {
+    pub fn passing(&self, to: SocketAddr) -> Option<OwnedMatch> {
         let (service, port) = self.service_at(to)?;
         let target = BackendTarget::Service { service: service.clone(), port };
         let path = PathMatch::Prefix("/".to_owned());
@@ -212,8 +201,8 @@ impl Table {
         };
         let (generation, created, attachments, needs) = Default::default();
         let route = Route { generation, created, attachments, rules: vec![rule], needs };
-        let compiled = CompiledRoute::compile(&service, &route, Known::NOTHING).ok()?;
-        Some(Passing(Candidate::new(HostPattern::Any.specificity(), compiled.rules.first()?, 0)))
+        let compiled = CompiledRoute::compile(&service, &route, Known::nothing(&self.expressions)).ok()?;
+        Some(OwnedMatch(Candidate::new(HostPattern::Any.specificity(), compiled.rules.first()?, 0)))
     }
 
     /// The Service's port that a cluster address and port stand for.

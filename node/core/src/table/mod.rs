@@ -8,6 +8,7 @@ mod layer4;
 mod leads;
 mod lines;
 mod listening;
+mod matched;
 mod mesh;
 mod path;
 mod pods;
@@ -22,23 +23,20 @@ mod topology;
 mod update;
 mod verdict;
 
-use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::hint::black_box;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use http::{HeaderMap, Method, StatusCode};
-use smallvec::SmallVec;
+use http::header::HOST;
+use http::{HeaderMap, Method, StatusCode, request};
 use smol_str::SmolStr;
 
 use crate::balance::{EndpointState, RetryBudget};
-use crate::filter::MatchedPath;
+use crate::expression::Expressions;
 use crate::sanitize::path::decoded;
 use crate::snapshot::{
-    AppProtocol, Backend, BackendTls, Filter, GatewayAddress, HeadId, HostPattern, Key, Kind, Listener, Parameters,
-    Protocol, Resource, Retry, SessionAffinity, SessionPersistence, Timeouts, Transport, feature,
+    AppProtocol, BackendTls, GatewayAddress, HeadId, HostPattern, Key, Kind, Listener, Parameters, Protocol, Resource,
+    SessionAffinity, Transport, feature,
 };
 
 pub use explain::{Explained, Lack, Verdict as Tried};
@@ -47,9 +45,9 @@ pub use layer4::Met;
 use leads::Leads;
 use listening::Certificates;
 pub use listening::Listening;
+pub use matched::{Action, Beside, Matched, OwnedMatch};
 use mesh::Mesh;
-pub use mesh::{Captured, Passing, Population};
-use path::Candidate;
+pub use mesh::{Captured, Population};
 pub use policy::{Flow, Origin};
 use route::CompiledRoute;
 use service::Services;
@@ -61,6 +59,9 @@ pub use tls::{covers_name, server_name};
 
 /// Features that this version has (`Route::needs`).
 pub const FEATURES: &[u32] = &[feature::SESSION_PERSISTENCE];
+
+/// With fewer, hosts are in the processor's caches anyway.
+const MANY_ROUTES: usize = 2_000;
 
 /// A change of one resource.
 pub type Change = (Key, Option<Arc<Resource>>);
@@ -81,6 +82,7 @@ pub struct Table {
     certificates: Certificates,
     listening: Arc<Listening>,
     mesh: Mesh,
+    expressions: Expressions,
     touched: usize,
 }
 
@@ -132,97 +134,6 @@ pub enum Decision<'t> {
     Rule(Matched<'t>),
     /// Nothing matched, or nothing may: answer with this status and reason.
     Reject(StatusCode, &'static str),
-}
-
-/// The rule that matched.
-#[derive(Clone, Copy, Debug)]
-pub struct Matched<'t> {
-    /// The listener's name.
-    pub listener: &'t str,
-    /// The route.
-    pub route: &'t Key,
-    /// What the rule does.
-    pub action: &'t Action,
-    by: &'t Candidate,
-}
-
-impl<'t> Matched<'t> {
-    fn new(listener: &'t str, by: &'t Candidate) -> Self {
-        Matched { listener, route: &by.rule.route, action: &by.rule.action, by }
-    }
-
-    /// Index of the rule in the route.
-    pub fn rule(&self) -> usize {
-        self.by.rule.number
-    }
-
-    /// How the path was matched, for rewrites.
-    pub fn path(&self) -> MatchedPath<'t> {
-        self.by.compiled().matched()
-    }
-
-    /// Whether another rule that serves the same host may speak for this one: it is of the same namespace, or its route
-    /// names the host in the same way. Whoever has a wider or a narrower name may be anybody.
-    pub fn trusts(&self, other: &Matched<'_>) -> bool {
-        self.route.namespace == other.route.namespace || self.by.declared == other.by.declared
-    }
-}
-
-/// What a rule does, ready to execute. `CompiledRule::fetch` knows the order.
-#[derive(Debug)]
-#[repr(C)]
-pub struct Action {
-    /// Filters, in order.
-    pub filters: Box<[Filter]>,
-    /// What the shell keeps of the rule.
-    pub beside: Beside,
-    timeouts: Option<Box<Timeouts>>,
-    /// When to try again; `None` is the peer's own rule.
-    pub retry: Option<Box<Retry>>,
-    /// Every request gets 500.
-    pub broken: bool,
-    /// There are filters that may refuse a request ([`Filter::is_guard`]).
-    pub guarded: bool,
-    /// Clients come back to the endpoint that answered them first.
-    pub session: Option<Box<SessionPersistence>>,
-    /// Weighted backends.
-    pub backends: SmallVec<[Backend; 1]>,
-}
-
-impl Action {
-    /// Timeouts.
-    pub fn timeouts(&self) -> Timeouts {
-        self.timeouts.as_deref().copied().unwrap_or_default()
-    }
-
-    /// It asks something of requests that the other one does not ask.
-    fn guards_more_than(&self, other: &Action) -> bool {
-        let is_missing = |filter: &Filter| filter.is_guard() && !other.filters.contains(filter);
-        !other.broken && (self.broken || self.guarded && self.filters.iter().any(is_missing))
-    }
-}
-
-/// A place for what the shell keeps of a rule: made once, found without a search, and there as long as
-/// the rule's route does not change, in however many tables.
-#[derive(Default)]
-pub struct Beside(OnceLock<Arc<dyn Any + Send + Sync>>);
-
-impl Beside {
-    /// What is kept; made if nothing is. `None` where something of another type is kept.
-    pub fn get_or_init<T: Any + Send + Sync>(&self, make: impl FnOnce() -> T) -> Option<Arc<T>> {
-        Arc::clone(self.0.get_or_init(|| Arc::new(make()))).downcast().ok()
-    }
-
-    /// See [`route::CompiledRule::fetch`].
-    fn fetch(&self) {
-        black_box(self.0.get().map(Arc::strong_count));
-    }
-}
-
-impl fmt::Debug for Beside {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.get().is_some() { "Beside(..)" } else { "Beside" })
-    }
 }
 
 /// A host or a path as look-ups compare it: without a pointer to follow where it is short.
@@ -323,9 +234,23 @@ impl Default for Table {
 impl Table {
     /// An empty table of the peer at `place`; all that are made from it are that peer's.
     pub fn at(place: Place) -> Self {
-        let (head, held, gateways, routes, leads, certificates, listening, mesh, touched) = Default::default();
+        let (head, held, gateways, routes, leads, certificates, listening, mesh, expressions, touched) =
+            Default::default();
         let (services, datagrams) = (Services::at(place.clone()), Services::of_udp(place));
-        Table { head, held, gateways, routes, leads, services, datagrams, certificates, listening, mesh, touched }
+        Table {
+            head,
+            held,
+            gateways,
+            routes,
+            leads,
+            services,
+            datagrams,
+            certificates,
+            listening,
+            mesh,
+            expressions,
+            touched,
+        }
     }
 
     /// A table from nothing, of a peer that is nowhere.
@@ -426,7 +351,7 @@ impl Table {
             }
         }
         let Some(found) = listener.hosts.find(head.host, |paths| paths.find(head)) else { return NO_ROUTE };
-        found.rule.fetch();
+        found.rule.prefetch();
         // Its pods may take the path for one that another rule guards.
         if let Some(path) = decoded(head.path)
             && let Some(other) =
@@ -436,6 +361,18 @@ impl Table {
             return Decision::Reject(StatusCode::BAD_REQUEST, "path_of_guarded");
         }
         Decision::Rule(Matched::new(&listener.listener.name, found))
+    }
+
+    /// Where there are many routes: has the place of a request's host brought to the processor, so that a [`Table::decide`]
+    /// a little later need not wait for it. The request need not be canonical; nothing depends on what is found.
+    pub fn foresee(&self, gateway: &Key, port: u16, request: &request::Parts) {
+        let authority = || request.uri.host().or_else(|| request.headers.get(HOST)?.to_str().ok());
+        if self.routes.len() >= MANY_ROUTES
+            && let Some(host) = authority().and_then(|authority| authority.split(':').next())
+            && let Some(listener) = self.gateways.get(gateway).and_then(|gateway| gateway.listener(port, host))
+        {
+            listener.hosts.prefetch(host);
+        }
     }
 
     /// The listener that has the routes of a host on a Gateway's port, and the one that a TLS client meets by that name.
@@ -476,4 +413,9 @@ impl Table {
     pub fn hosted_udp(&self, node: &str, address: SocketAddr) -> Hosted {
         self.datagrams.hosted(node, address)
     }
+}
+
+/// Has a line of memory brought to the processor's caches, and does not wait for it. Any address will do.
+fn prefetch(address: *const u8) {
+    branches::prefetch_read_data::<u8, 0>(address);
 }

@@ -258,7 +258,8 @@ mod tests {
 
     fn candidates(number: usize, matches: Vec<(PathMatch, bool)>) -> Vec<Candidate> {
         let key = Key::new(Kind::HttpRoute, "n", &number.to_string());
-        let compiled = CompiledRoute::compile(&key, &route(number, matches), Known::NOTHING).unwrap();
+        let compiled =
+            CompiledRoute::compile(&key, &route(number, matches), Known::nothing(&Default::default())).unwrap();
         let rule = &compiled.rules[0];
         (0..rule.matches.len()).map(|index| Candidate::new(HostPattern::Any.specificity(), rule, index)).collect()
     }

@@ -1,6 +1,5 @@
 //! Routes, ready to be matched: names parsed, expressions compiled, precedence decided.
 
-use std::hint::black_box;
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, Method};
@@ -8,10 +7,9 @@ use smallvec::SmallVec;
 
 use super::explain::Lack;
 use super::rpc::RpcNames;
-use super::{Action, Beside, FEATURES, RequestHead, query};
-use crate::collections::HashMap;
+use super::{Action, Beside, FEATURES, RequestHead, prefetch, query};
 use crate::compile::precedence::{Precedence, precedence};
-use crate::expression::{Expression, Place};
+use crate::expression::{Expression, Expressions, Place};
 use crate::filter::MatchedPath;
 use crate::sanitize::path;
 use crate::snapshot::{
@@ -50,7 +48,7 @@ pub(super) struct CompiledMatch {
     pub(super) precedence: Precedence,
     /// What must hold besides the path: hardly any match has it.
     pub(super) rest: Option<Box<Rest>>,
-    regex: Option<Arc<Expression>>,
+    regex: Option<Box<Expression>>,
     rpc: Option<Box<RpcNames>>,
 }
 
@@ -67,29 +65,29 @@ pub(super) struct Rest {
 pub(super) enum Value {
     /// Equal.
     Exact(String),
-    /// Matched anywhere; with what was written.
-    Regex(Expression, String),
+    /// Matched anywhere.
+    Regex(Expression),
 }
 
 impl Value {
-    fn compile(value: &StringMatch) -> Result<Self, String> {
+    fn compile(value: &StringMatch, all: &Expressions) -> Result<Self, String> {
         Ok(match value {
             StringMatch::Exact(text) => Value::Exact(text.clone()),
-            StringMatch::Regex(expression) => Value::Regex(compiled(expression, Place::Value)?, expression.clone()),
+            StringMatch::Regex(expression) => Value::Regex(compiled(all, expression, Place::Value)?),
         })
     }
 
     fn holds_for_bytes(&self, bytes: &[u8]) -> bool {
         match self {
             Value::Exact(text) => text.as_bytes() == bytes,
-            Value::Regex(regex, _) => regex.is_match(&String::from_utf8_lossy(bytes)),
+            Value::Regex(regex) => regex.is_match(&String::from_utf8_lossy(bytes)),
         }
     }
 
     fn holds_for_query(&self, raw: &str) -> bool {
         match self {
             Value::Exact(text) => query::equals(raw, text),
-            Value::Regex(regex, _) => regex.is_match(&query::decoded(raw)),
+            Value::Regex(regex) => regex.is_match(&query::decoded(raw)),
         }
     }
 }
@@ -99,22 +97,15 @@ impl Value {
 pub(super) struct Known<'t> {
     /// Gives the table's own copy of a Service's or Gateway's key, so that all routes share one.
     pub(super) key: &'t dyn Fn(&Key) -> Option<Key>,
-    /// The route as it was. To compile an expression costs more than all the rest of a change.
-    pub(super) before: Option<&'t CompiledRoute>,
+    pub(super) expressions: &'t Expressions,
 }
 
 impl<'t> Known<'t> {
     /// Of a route that is in no table.
-    pub(super) const NOTHING: Self = Known { key: &|_| None, before: None };
-
-    /// The compiled expressions of the paths that the route had.
-    fn expressions(self) -> Expressions<'t> {
-        let matches = self.before.into_iter().flat_map(|route| &route.rules).flat_map(|rule| &rule.matches);
-        matches.filter_map(|one| Some((&one.path, one.regex.as_ref()?))).collect()
+    pub(super) fn nothing(expressions: &'t Expressions) -> Self {
+        Known { key: &|_| None, expressions }
     }
 }
-
-type Expressions<'t> = HashMap<&'t PathMatch, &'t Arc<Expression>>;
 
 impl CompiledMatch {
     fn compile(
@@ -122,7 +113,7 @@ impl CompiledMatch {
         created: Option<i64>,
         route: &Key,
         (rule, index): (usize, usize),
-        expressions: &Expressions<'_>,
+        expressions: &Expressions,
     ) -> Result<Self, String> {
         let canonical = HttpMatch {
             path: match &m.path {
@@ -136,21 +127,22 @@ impl CompiledMatch {
         let method = m.method.as_ref().map(|name| Method::from_bytes(name.as_bytes()));
         let rest = Rest {
             method: method.transpose().map_err(|_| format!("method {:?} is not a token", m.method))?,
-            headers: m.headers.iter().map(header).collect::<Result<_, _>>()?,
-            query: m.query.iter().map(parameter).collect::<Result<_, _>>()?,
+            headers: m.headers.iter().map(|one| header(one, expressions)).collect::<Result<_, _>>()?,
+            query: m.query.iter().map(|one| parameter(one, expressions)).collect::<Result<_, _>>()?,
         };
         let path_only = rest.method.is_none() && rest.headers.is_empty() && rest.query.is_empty();
         Ok(CompiledMatch {
             precedence: precedence(&canonical, created, route, rule, index),
             rest: (!path_only).then_some(rest).map(Box::new),
             regex: match &m.path {
-                path if expressions.contains_key(path) => expressions.get(path).copied().cloned(),
-                PathMatch::Regex(expression) => Some(compiled(expression, Place::Path)?.into()),
-                PathMatch::RegexPrefix(expression) => Some(compiled(expression, Place::PathPrefix)?.into()),
+                PathMatch::Regex(expression) => Some(compiled(expressions, expression, Place::Path)?.into()),
+                PathMatch::RegexPrefix(expression) => {
+                    Some(compiled(expressions, expression, Place::PathPrefix)?.into())
+                }
                 PathMatch::Exact(_) | PathMatch::Prefix(_) | PathMatch::TextPrefix(_) | PathMatch::Rpc(_) => None,
             },
             rpc: match &m.path {
-                PathMatch::Rpc(rpc) => Some(Box::new(RpcNames::compile(rpc)?)),
+                PathMatch::Rpc(rpc) => Some(Box::new(RpcNames::compile(rpc, expressions)?)),
                 _ => None,
             },
             path: canonical.path,
@@ -219,26 +211,26 @@ fn header_holds(headers: &HeaderMap, name: &HeaderName, value: &Value) -> bool {
     !joined.is_empty() && value.holds_for_bytes(&joined)
 }
 
-fn header(m: &ValueMatch) -> Result<(HeaderName, Value), String> {
+fn header(m: &ValueMatch, all: &Expressions) -> Result<(HeaderName, Value), String> {
     let name = HeaderName::from_bytes(m.name.as_bytes()).map_err(|_| format!("header name {:?} is invalid", m.name))?;
-    Ok((name, Value::compile(&m.value)?))
+    Ok((name, Value::compile(&m.value, all)?))
 }
 
-fn parameter(m: &ValueMatch) -> Result<(String, Value), String> {
-    Ok((m.name.clone(), Value::compile(&m.value)?))
+fn parameter(m: &ValueMatch, all: &Expressions) -> Result<(String, Value), String> {
+    Ok((m.name.clone(), Value::compile(&m.value, all)?))
 }
 
 /// By the compiler's own rules and limits, so that what compiled there compiles here.
-pub(super) fn compiled(expression: &str, place: Place) -> Result<Expression, String> {
-    Expression::new(expression, place).map_err(|problem| format!("regular expression {expression:?}: {problem}"))
+pub(super) fn compiled(all: &Expressions, expression: &str, place: Place) -> Result<Expression, String> {
+    all.compile(expression, place).map_err(|problem| format!("regular expression {expression:?}: {problem}"))
 }
 
 impl CompiledRule {
-    /// Reads a little of each 64 bytes that a request will need, so that the processor fetches all of them at once.
-    /// Otherwise it waits for each by itself, and with many routes hardly any rule is in a cache.
-    pub(super) fn fetch(&self) {
-        black_box((self.action.filters.len(), self.action.session.is_some(), self.route.kind));
-        self.action.beside.fetch();
+    /// Has what every request needs of it brought to the processor, without waiting for it: with many routes hardly any
+    /// rule is in a cache. That is its reference counts, in the line before it, and its first three.
+    pub(super) fn prefetch(&self) {
+        let start = std::ptr::from_ref(self).cast::<u8>();
+        [-64, 0, 64, 128].into_iter().for_each(|offset| prefetch(start.wrapping_offset(offset)));
     }
 
     fn compile(
@@ -248,7 +240,6 @@ impl CompiledRule {
         number: usize,
         supported: bool,
         known: Known<'_>,
-        expressions: &Expressions<'_>,
     ) -> Result<Self, String> {
         let matches = rule.matches.iter().enumerate();
         let backend = |backend: &Backend| {
@@ -267,7 +258,7 @@ impl CompiledRule {
             name: rule.name.as_deref().map(Box::from),
             host: rule.host.clone().map(Box::new),
             matches: matches
-                .map(|(index, m)| CompiledMatch::compile(m, route.created, key, (number, index), expressions))
+                .map(|(index, m)| CompiledMatch::compile(m, route.created, key, (number, index), known.expressions))
                 .collect::<Result<_, _>>()?,
             action: Action {
                 filters: rule.filters.as_slice().into(),
@@ -290,7 +281,7 @@ impl CompiledRoute {
     /// Why it can't be served here: a regular expression, a method or a header name.
     pub(super) fn compile(key: &Key, route: &Route, known: Known<'_>) -> Result<Arc<Self>, String> {
         let supported = route.needs.iter().all(|feature| FEATURES.contains(feature));
-        let (rules, expressions) = (route.rules.iter().enumerate(), known.expressions());
+        let rules = route.rules.iter().enumerate();
         let attachment = |attachment: &Attachment| {
             let gateway = (known.key)(&attachment.gateway).unwrap_or_else(|| attachment.gateway.clone());
             Attachment { gateway, ..attachment.clone() }
@@ -298,9 +289,7 @@ impl CompiledRoute {
         Ok(Arc::new(CompiledRoute {
             attachments: route.attachments.iter().map(attachment).collect(),
             rules: rules
-                .map(|(number, rule)| {
-                    CompiledRule::compile(rule, route, key, number, supported, known, &expressions).map(Arc::new)
-                })
+                .map(|(number, rule)| CompiledRule::compile(rule, route, key, number, supported, known).map(Arc::new))
                 .collect::<Result<_, _>>()?,
         }))
     }

@@ -1,7 +1,7 @@
 //! Matches of gRPC calls by service and method (GRPCRoute).
 
 use super::route::compiled;
-use crate::expression::{Expression, Place};
+use crate::expression::{Expression, Expressions, Place};
 use crate::snapshot::{RpcMatch, StringMatch};
 
 /// The names that a match asks for, ready to be compared.
@@ -19,11 +19,11 @@ enum Name {
 }
 
 impl Name {
-    fn compile(name: Option<&StringMatch>) -> Result<Self, String> {
+    fn compile(name: Option<&StringMatch>, all: &Expressions) -> Result<Self, String> {
         Ok(match name {
             Some(StringMatch::Exact(name)) => Name::Exact(name.clone()),
             // A name is matched whole, as a path is.
-            Some(StringMatch::Regex(expression)) => Name::Regex(compiled(expression, Place::Path)?),
+            Some(StringMatch::Regex(expression)) => Name::Regex(compiled(all, expression, Place::Path)?),
             None => Name::All,
         })
     }
@@ -38,8 +38,11 @@ impl Name {
 }
 
 impl RpcNames {
-    pub(super) fn compile(rpc: &RpcMatch) -> Result<Self, String> {
-        Ok(RpcNames { service: Name::compile(rpc.service.as_ref())?, method: Name::compile(rpc.method.as_ref())? })
+    pub(super) fn compile(rpc: &RpcMatch, all: &Expressions) -> Result<Self, String> {
+        Ok(RpcNames {
+            service: Name::compile(rpc.service.as_ref(), all)?,
+            method: Name::compile(rpc.method.as_ref(), all)?,
+        })
     }
 
     pub(super) fn hold(&self, service: &str, method: &str) -> bool {

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use foldhash::quality::RandomState;
 
+use super::prefetch;
+
 /// Bits of the hash that choose a child.
 const BITS: u32 = 4;
 /// Children of a branch.
@@ -66,10 +68,14 @@ fn slot(hash: u64, level: u32) -> usize {
     (hash >> (level * BITS)) as usize % CHILDREN
 }
 
-/// Where a leaf's entries of a hash begin, or would. Hashes are spread evenly, so that the first guess is near.
+/// About where a leaf has a hash: they are spread evenly.
+fn guess<K, V>(entries: &[Entry<K, V>], hash: u64) -> usize {
+    ((u128::from(hash) * entries.len() as u128) >> u64::BITS) as usize
+}
+
+/// Where a leaf's entries of a hash begin, or would.
 fn first<K, V>(entries: &[Entry<K, V>], hash: u64) -> usize {
-    let guess = (u128::from(hash) * entries.len() as u128) >> u64::BITS;
-    let mut at = guess as usize;
+    let mut at = guess(entries, hash);
     while at > 0 && entries[at - 1].hash >= hash {
         at -= 1;
     }
@@ -87,6 +93,11 @@ fn position<K: Borrow<Q>, V, Q: Eq + ?Sized>(entries: &[Entry<K, V>], hash: u64,
 }
 
 impl<K, V, const LEAF: usize> SharedMap<K, V, LEAF> {
+    /// How many entries there are.
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
     /// There is none.
     pub(super) fn is_empty(&self) -> bool {
         self.len == 0
@@ -118,19 +129,17 @@ impl<K: Hash + Eq, V, const LEAF: usize> SharedMap<K, V, LEAF> {
             return None;
         }
         let hash = self.hasher.hash_one(key);
-        let mut node = &self.root;
-        let mut level = 0;
-        loop {
-            match node {
-                Node::Empty => return None,
-                Node::Leaf(entries) => {
-                    let found = &entries[position(entries, hash, key)?];
-                    return Some((&found.key, &found.value));
-                }
-                Node::Branch(children) => node = &children[slot(hash, level)],
-            }
-            level += 1;
-        }
+        let entries = self.root.leaf(hash);
+        let found = &entries[position(entries, hash, key)?];
+        Some((&found.key, &found.value))
+    }
+
+    /// Has the entry of a key brought to the processor, most likely, without waiting for it.
+    pub(super) fn prefetch<Q: Hash + ?Sized>(&self, key: &Q) {
+        let hash = self.hasher.hash_one(key);
+        let entries = self.root.leaf(hash);
+        let near = entries.as_ptr().wrapping_add(guess(entries, hash)).cast::<u8>();
+        [-64, 0, 64].into_iter().for_each(|offset| prefetch(near.wrapping_offset(offset)));
     }
 
     /// The entries that `other` lacks, or has with a value that is not the `same`. Where one map was made from the other,
@@ -217,6 +226,18 @@ impl<K, V, const LEAF: usize> Node<K, V, LEAF> {
             (Node::Leaf(one), Node::Leaf(other)) => Arc::ptr_eq(one, other),
             (Node::Branch(one), Node::Branch(other)) => Arc::ptr_eq(one, other),
             _ => false,
+        }
+    }
+
+    /// The entries among which a hash is, if anywhere. They are not read.
+    fn leaf(&self, hash: u64) -> &[Entry<K, V>] {
+        let (mut node, mut level) = (self, 0);
+        loop {
+            match node {
+                Node::Empty => return &[],
+                Node::Leaf(entries) => return entries,
+                Node::Branch(children) => (node, level) = (&children[slot(hash, level)], level + 1),
+            }
         }
     }
 

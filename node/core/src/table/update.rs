@@ -64,7 +64,7 @@ pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
             Kind::Service => next.services.key(key).cloned(),
             _ => next.gateways.get_key_value(key).map(|(key, _)| key.clone()),
         };
-        match CompiledRoute::compile(key, route, Known { key: &known, before: old.routes.get(key).map(Arc::as_ref) }) {
+        match CompiledRoute::compile(key, route, Known { key: &known, expressions: &old.expressions }) {
             Ok(compiled) => next.replace_route(key, Some(compiled), &mut routes),
             Err(reason) => next.hold(key, reason),
         }
