@@ -11,24 +11,24 @@ const SPARE: usize = 10_000;
 pub(crate) struct Regexes {
     known: HashMap<(String, Place), Option<String>>,
     old: HashMap<(String, Place), Option<String>>,
-    /// Of `known`; none during a full compilation, which asks for what is in use.
-    limit: Option<usize>,
+    /// So many the last full compilation asked for; `usize::MAX` while one is asking.
+    in_use: usize,
 }
 
 impl Regexes {
     /// Begins a full compilation: what it does not ask for is forgotten.
     pub(crate) fn renew(&mut self) {
-        (self.old, self.limit) = (std::mem::take(&mut self.known), None);
+        (self.old, self.in_use) = (std::mem::take(&mut self.known), usize::MAX);
     }
 
     /// Ends it.
     pub(crate) fn settle(&mut self) {
-        (self.old, self.limit) = (HashMap::default(), Some(2 * self.known.len() + SPARE));
+        (self.old, self.in_use) = (HashMap::default(), self.known.len());
     }
 
     /// What is wrong with an expression; `None` if it is good.
     pub(crate) fn problem(&mut self, pattern: &str, place: Place) -> Option<String> {
-        if self.limit.is_some_and(|limit| self.known.len() >= limit) {
+        if self.known.len() >= self.in_use.saturating_mul(2).saturating_add(SPARE) {
             self.old = std::mem::take(&mut self.known);
         }
         let old = &mut self.old;
@@ -51,8 +51,12 @@ mod tests {
                 assert_eq!(regexes.problem(&format!("({number}"), Place::Path).as_deref(), Some("unclosed group"));
             }
         };
+        ask(&mut regexes, 0..SPARE + 1);
+        assert!(regexes.known.len() <= SPARE, "also before the first full compilation");
         regexes.renew();
         ask(&mut regexes, 0..2 * SPARE);
+        // From what is remembered.
+        ask(&mut regexes, 0..2);
         regexes.settle();
         assert_eq!(regexes.known.len(), 2 * SPARE);
         regexes.renew();
