@@ -7,9 +7,8 @@ from mesh.fault import Fault, Skipped
 
 # The version of the probe route that kills.
 DEADLY = 4711
-# Two deaths hold it back. The first is not counted where the disk did not note in time what was about to be applied;
-# a new process waits for that.
-DEATHS = 3
+# So many hold it back.
+DEATHS = 2
 
 
 class DeadlyRoute(Fault):

@@ -69,7 +69,7 @@ pub struct Config {
     pub kubernetes: Option<Kubernetes>,
     /// Folder on tmpfs, mode 0700. Directory mode: shared by all processes of the mesh (mesh id, CA,
     /// lease, epoch, listener keys). On a cluster: this node's certificate and listener keys, so that
-    /// a restarted process needs nobody.
+    /// a restarted process needs nobody. In both: what the process is applying, should it die of it.
     pub run: PathBuf,
     /// Folder for snapshots; a node writes below `<state>/<mesh id>/<node>/`.
     pub state: PathBuf,

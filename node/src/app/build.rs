@@ -285,6 +285,7 @@ impl<'a> Base<'a> {
             instance: self.member.identity.instance(),
             mesh_id: self.member.mesh_id().to_owned(),
             state_dir: member::state_dir(self.config, self.member.mesh_id()),
+            marker_dir: self.config.run.join("applying").join(&self.config.node),
             verifier: verifier.clone(),
             key_ensurer: Arc::new(glue::KeyFetcher {
                 keys: Arc::clone(&self.keys),

@@ -15,7 +15,7 @@ use tokio::sync::{oneshot, watch};
 use super::apply::{self, Built};
 use super::delta_log::DeltaLog;
 use super::metrics::{Metrics, Reason, gauge};
-use super::store::{Pair, Serving, Store};
+use super::store::{Marker, Pair, Serving, Store};
 use super::types::{Applied, KeyEnsurer, Origin};
 use crate::identity::NodeName;
 
@@ -88,6 +88,15 @@ pub(super) struct Outlets {
     pub(super) fence: watch::Sender<u64>,
 }
 
+impl Outlets {
+    /// Before anything is applied.
+    pub(super) fn new(empty: Table, fence: u64) -> Outlets {
+        let (applied, published, fence) =
+            (watch::Sender::new(None), watch::Sender::new(None), watch::Sender::new(fence));
+        Outlets { table: Arc::new(ArcSwap::from_pointee(empty)), applied, published, fence }
+    }
+}
+
 /// The state and what it takes to change it.
 pub(super) struct Replica {
     pub(super) rules: rules::Replica,
@@ -95,6 +104,7 @@ pub(super) struct Replica {
     pub(super) verifier: Arc<dyn LeaderVerifier>,
     pub(super) ensurer: Arc<dyn KeyEnsurer>,
     pub(super) store: Store,
+    pub(super) marker: Marker,
     pub(super) quarantine: Arc<BTreeSet<Pair>>,
     pub(super) outlets: Outlets,
     pub(super) metrics: Metrics,
@@ -133,7 +143,7 @@ impl Replica {
                 Next::Mark => {
                     self.tell_fence();
                     work.marked = true;
-                    self.store.mark(apply::pairs(&work.changes)).await;
+                    self.marker.set(apply::pairs(&work.changes));
                     Event::Marked
                 }
                 Next::Apply => Event::Applied(self.apply(&mut work).await),
@@ -195,9 +205,9 @@ impl Replica {
         self.announce();
     }
 
-    fn done(&self, work: Work, outcome: Outcome) -> Outcome {
+    fn done(&mut self, work: Work, outcome: Outcome) -> Outcome {
         if work.marked {
-            self.store.unmark();
+            self.marker.clear();
         }
         if let Outcome::Refused(refusal) = outcome {
             let reason = Reason::from(refusal);

@@ -19,7 +19,7 @@ use super::delta_log::DeltaLog;
 use super::metrics::{Metrics, Reason};
 use super::replica::{Content, KeyLook, Offer, Outlets, Published, Replica, look_for_keys};
 use super::server::{MeshService, ServerTask};
-use super::store::Store;
+use super::store::{Marker, Store};
 use super::types::{Applied, LiveReport, Origin, RefusedCommit, ReplicaConfig};
 use crate::drain::{Drain, Phase};
 use crate::identity::{InstanceId, NodeName};
@@ -80,13 +80,9 @@ pub fn start(config: ReplicaConfig, registry: &mut Registry) -> (Handles, Tasks)
     let metrics = Metrics::register(registry);
     let begun = Instant::now();
     let (store, loaded) = Store::open(&config.state_dir, &config.mesh_id, config.verifier.as_ref());
+    let (marker, quarantine) = Marker::open(&config.marker_dir, &config.state_dir);
     (0..loaded.damaged).for_each(|_| metrics.rejected(Reason::Disk));
-    let outlets = Outlets {
-        table: Arc::new(ArcSwap::from_pointee(Table::at(config.place))),
-        applied: watch::Sender::new(None),
-        published: watch::Sender::new(None),
-        fence: watch::Sender::new(loaded.fence),
-    };
+    let outlets = Outlets::new(Table::at(config.place), loaded.fence);
     let followers = FollowerRegistry::new(metrics.clone());
     let (commits, commits_in) = mpsc::channel(COMMITS);
     let (offers, offers_in) = mpsc::channel(OFFERS);
@@ -121,7 +117,8 @@ pub fn start(config: ReplicaConfig, registry: &mut Registry) -> (Handles, Tasks)
         verifier: config.verifier,
         ensurer: config.key_ensurer,
         store,
-        quarantine: Arc::new(loaded.quarantine),
+        marker,
+        quarantine: Arc::new(quarantine),
         outlets,
         metrics,
         current: None,

@@ -185,6 +185,8 @@ pub struct ReplicaConfig {
     pub mesh_id: String,
     /// The folder of this peer's state, `state/<mesh_id>/<node>`; made if absent.
     pub state_dir: PathBuf,
+    /// Where this peer notes what it is applying, on tmpfs; made if absent.
+    pub marker_dir: PathBuf,
     /// Whom to believe.
     pub verifier: Arc<dyn LeaderVerifier>,
     /// Gets keys for listeners.

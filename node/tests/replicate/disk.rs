@@ -50,7 +50,7 @@ async fn a_restart_serves_from_disk() {
     peer.stop().await;
     let peer = Peer::start("a", dir.path()).await;
     assert_eq!(peer.head(), history.id);
-    assert_eq!(files(&dir.path().join("a"), "applying"), Vec::<PathBuf>::new());
+    assert_eq!(files(&dir.path().join("applying/a"), "suspects"), Vec::<PathBuf>::new());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -209,6 +209,7 @@ impl Peer {
             instance: InstanceId(rand::random()),
             mesh_id: MESH.to_owned(),
             state_dir: dir.join(node),
+            marker_dir: dir.join("applying").join(node),
             verifier: Arc::new(TestCa),
             key_ensurer: services.clone(),
             key_lookup: services.clone(),

@@ -172,6 +172,7 @@ pub async fn peer(folder: &Path, commits: &[Bytes]) -> anyhow::Result<Line> {
         instance: InstanceId(1),
         mesh_id: run.mesh_id().to_owned(),
         state_dir: folder.join("state"),
+        marker_dir: folder.join("run/applying"),
         verifier: Arc::new(MeshVerifier::new(run.trust().clone())),
         key_ensurer: alone.clone(),
         key_lookup: alone.clone(),

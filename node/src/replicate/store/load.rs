@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use meshgate_core::replica::Suspects;
 use meshgate_core::snapshot::HeadId;
 use meshgate_wire::{LeaderVerifier, SignedHead, Snapshot, verify};
 
@@ -28,15 +27,12 @@ pub(super) struct Found {
     pub(super) resume: Option<Resume>,
     /// The highest generation number in use.
     pub(super) newest: u64,
-    /// What the last process died of, if it did.
-    pub(super) suspects: Suspects,
 }
 
 /// Loads a folder. What can't be read is skipped, with a message.
 pub(super) fn load(dir: &Path, mesh_id: &str, verifier: &dyn LeaderVerifier) -> Found {
     let mut found = Found::default();
     found.loaded.damaged = small::count_damaged(dir);
-    (found.suspects, found.loaded.quarantine) = small::count_deaths(dir);
     found.loaded.fence = small::read_fence(dir);
     found.loaded.serving = small::read_serving(dir);
     let generations = base::generations(dir).unwrap_or_default();

@@ -1,16 +1,17 @@
 //! The state folder: the last good state survives the process.
 //!
-//! Three generations of a base file and a log of the deltas applied after it, the fence (highest
-//! epoch ever accepted), and the marker of what is being applied right now. One thread does all
-//! writing behind a bounded queue; trouble with the disk raises an alarm and never stops an apply.
+//! Three generations of a base file and a log of the deltas applied after it, and the fence (highest
+//! epoch ever accepted). One thread does all writing behind a bounded queue; trouble with the disk raises an alarm
+//! and never stops an apply.
 
 mod base;
 mod load;
 mod log;
+mod marker;
 mod small;
 mod writer;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
@@ -22,6 +23,7 @@ use meshgate_core::snapshot::Key;
 use meshgate_wire::{Commit, LeaderVerifier, SignedHead, Snapshot};
 use tokio::sync::{oneshot, watch};
 
+pub(super) use marker::Marker;
 pub(super) use meshgate_core::replica::Pair;
 use writer::Writer;
 
@@ -30,16 +32,6 @@ const QUEUE: usize = 256;
 
 /// How long the first apply of a new epoch waits for the fence to be on disk.
 const FENCE_WAIT: Duration = Duration::from_secs(2);
-
-/// How long an apply waits for its marker; the marker is best effort.
-const MARKER_WAIT: Duration = Duration::from_millis(20);
-
-/// The same until something was applied: the process before may have died of what comes now, and only markers
-/// that are on disk in time ever tell.
-const FIRST_MARKER_WAIT: Duration = Duration::from_secs(1);
-
-/// More pairs than this are no suspects: it is a first fill, not a change.
-const MARKER_PAIRS: usize = 4096;
 
 /// Writes that take longer than this raise the alarm: a crash of the machine would lose so much.
 const LATE: Duration = Duration::from_secs(2);
@@ -57,8 +49,6 @@ pub(super) struct Loaded {
     pub(super) fence: u64,
     /// The newest state that verifies.
     pub(super) state: Option<(SignedHead, Snapshot)>,
-    /// What killed the process twice while it was applied.
-    pub(super) quarantine: BTreeSet<Pair>,
     /// What goes on serving for resources that are held back.
     pub(super) serving: Serving,
     /// Files, and ends of logs, that can't be believed.
@@ -70,8 +60,6 @@ enum Command {
     /// A commit, and when it was applied.
     Append(Arc<Commit>, Instant),
     Fence(oneshot::Sender<bool>),
-    Mark(Vec<Pair>, oneshot::Sender<()>),
-    Unmark,
     Close(oneshot::Sender<()>),
 }
 
@@ -173,8 +161,6 @@ impl Drop for AlarmOnPanic {
 pub(super) struct Store {
     queue: SyncSender<Command>,
     shared: Arc<Shared>,
-    /// This process has applied something, and lives.
-    survived: AtomicBool,
 }
 
 impl Store {
@@ -197,7 +183,7 @@ impl Store {
             shared.set_latest(state.clone());
         }
         let (queue, commands) = sync_channel(QUEUE);
-        let writer = Writer::new(PathBuf::from(dir), Arc::clone(&shared), found.resume, found.newest, found.suspects);
+        let writer = Writer::new(PathBuf::from(dir), Arc::clone(&shared), found.resume, found.newest);
         let alarm = AlarmOnPanic(Arc::clone(&shared));
         let spawned = std::thread::Builder::new().name("meshgate-store".to_owned()).spawn(move || {
             let _alarm = alarm;
@@ -206,7 +192,7 @@ impl Store {
         if let Err(error) = spawned {
             shared.report(Some(format!("no thread for it: {error}")));
         }
-        (Store { queue, shared, survived: AtomicBool::new(false) }, found.loaded)
+        (Store { queue, shared }, found.loaded)
     }
 
     /// Why the state can't be kept, if so.
@@ -244,25 +230,6 @@ impl Store {
         if !kept {
             self.shared.report(Some(format!("epoch {epoch} is not on disk: a restart may accept an older leader")));
         }
-    }
-
-    /// Notes what is about to be applied, so that a death now is remembered. Best effort.
-    pub(super) async fn mark(&self, pairs: Vec<Pair>) {
-        if pairs.is_empty() || pairs.len() > MARKER_PAIRS {
-            return;
-        }
-        let (done, wait) = oneshot::channel();
-        if self.queue.try_send(Command::Mark(pairs, done)).is_ok() {
-            let patience = if self.survived.load(Ordering::Relaxed) { MARKER_WAIT } else { FIRST_MARKER_WAIT };
-            let _ = tokio::time::timeout(patience, wait).await;
-        }
-    }
-
-    /// The apply went well.
-    pub(super) fn unmark(&self) {
-        self.survived.store(true, Ordering::Relaxed);
-        // A full queue leaves the marker: at worst one death is counted that was none.
-        let _ = self.queue.try_send(Command::Unmark);
     }
 
     /// Waits (not for ever) until everything is on disk.

@@ -1,6 +1,7 @@
-//! The small files and the counting of deaths.
+//! The small files, what is read back, and the alarm.
 
-use meshgate_core::replica::Suspects;
+use std::collections::BTreeSet;
+
 use meshgate_core::snapshot::{Digest, Head, HeadId, Key, Kind};
 use meshgate_wire::{Ed25519Signer, LeafChange};
 
@@ -25,51 +26,14 @@ fn the_fence_is_read_back_and_half_of_it_is_none() {
 }
 
 #[test]
-fn two_deaths_quarantine() {
+fn the_quarantine_is_not_for_another_executable() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(small::count_deaths(dir.path()), (Suspects::default(), BTreeSet::new()));
-    small::write_marker(dir.path(), &Suspects { deaths: 0, pairs: vec![pair("a"), pair("b")] }).unwrap();
-    let (suspects, quarantine) = small::count_deaths(dir.path());
-    assert_eq!((suspects.deaths, suspects.pairs.len(), quarantine.len()), (1, 2, 0));
-    // The second process dies of the same, with something else beside it.
-    let again = Suspects { deaths: suspects.deaths, pairs: vec![pair("b"), pair("c")] };
-    small::write_marker(dir.path(), &again).unwrap();
-    let (suspects, quarantine) = small::count_deaths(dir.path());
-    assert_eq!(suspects, Suspects::default());
-    assert_eq!(quarantine, BTreeSet::from([pair("b")]));
-    // It stays, without a marker.
-    assert_eq!(small::count_deaths(dir.path()).1, BTreeSet::from([pair("b")]));
-    // But not for another executable.
-    let path = dir.path().join("quarantine");
-    let mut content = std::fs::read(&path).unwrap();
+    small::write_quarantine(dir.path(), &BTreeSet::from([pair("b")])).unwrap();
+    assert_eq!(small::read_quarantine(dir.path()), BTreeSet::from([pair("b")]));
+    let mut content = small::read(&dir.path().join("quarantine")).unwrap().unwrap();
     content[0] ^= 1;
-    let end = content.len() - 32;
-    let digest = blake3::hash(&content[..end]);
-    content[end..].copy_from_slice(digest.as_bytes());
-    std::fs::write(&path, content).unwrap();
-    assert_eq!(small::count_deaths(dir.path()).1, BTreeSet::new());
-}
-
-#[test]
-fn an_unmarked_apply_is_no_death() {
-    let dir = tempfile::tempdir().unwrap();
-    small::write_marker(dir.path(), &Suspects { deaths: 1, pairs: vec![pair("a")] }).unwrap();
-    small::remove_marker(dir.path()).unwrap();
-    small::remove_marker(dir.path()).unwrap();
-    assert_eq!(small::count_deaths(dir.path()), (Suspects::default(), BTreeSet::new()));
-}
-
-#[test]
-fn an_open_marker_tells_what_was_set_last() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut marker = small::Marker::create(dir.path()).unwrap();
-    let of = |deaths, names: &[&str]| Suspects { deaths, pairs: names.iter().map(|name| pair(name)).collect() };
-    marker.set(&of(0, &["a"])).unwrap();
-    marker.clear().unwrap();
-    assert_eq!((small::count_damaged(dir.path()), small::count_deaths(dir.path()).0), (0, Suspects::default()));
-    marker.set(&of(0, &["a", "b"])).unwrap();
-    marker.set(&of(0, &["c"])).unwrap();
-    assert_eq!(small::count_deaths(dir.path()).0, of(1, &["c"]));
+    small::replace(dir.path(), "quarantine", &content, false).unwrap();
+    assert_eq!(small::read_quarantine(dir.path()), BTreeSet::new());
 }
 
 /// Believes one key.
@@ -128,8 +92,7 @@ async fn a_folder_of_version_1_is_read() {
     store.fence(4).await;
     let first = store_one(&store, &Snapshot::default(), 1, "a", &signer).await;
     let snapshot = store_one(&store, &first, 2, "b", &signer).await;
-    small::write_marker(written.path(), &Suspects { deaths: 1, pairs: vec![pair("b")] }).unwrap();
-    for name in ["fence", "serving", "applying", "base-00000000000000000001", "log-00000000000000000001"] {
+    for name in ["fence", "serving", "base-00000000000000000001", "log-00000000000000000001"] {
         let now = std::fs::read(written.path().join(name)).unwrap();
         std::fs::write(dir.path().join(name), frozen("state", name, &now)).unwrap();
     }
@@ -137,7 +100,7 @@ async fn a_folder_of_version_1_is_read() {
     let (head, found) = loaded.state.unwrap();
     assert_eq!((head.id().rev, found.roots(), loaded.fence), (2, snapshot.roots(), 4));
     assert_eq!(loaded.serving[&pair("a").0], "old");
-    assert_eq!((loaded.quarantine, loaded.damaged), (BTreeSet::from([pair("b")]), 0));
+    assert_eq!(loaded.damaged, 0);
 }
 
 struct NoLeader;
@@ -186,35 +149,21 @@ async fn a_dead_thread_raises_the_alarm() {
 
 #[tokio::test]
 async fn a_write_that_hangs_raises_the_alarm_until_one_is_in_time() {
-    use rustix::fs::{CWD, FileType, Mode, mknodat};
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = Store::open(dir.path(), "mesh", &NoLeader);
-    // To open a pipe for writing hangs until somebody reads it.
-    let marker = dir.path().join("applying");
-    mknodat(CWD, &marker, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
-    store.mark(vec![pair("a")]).await;
-    let failed = store.failed();
-    while failed.borrow().is_none() {
-        store.shared.look(Instant::now() + 2 * LATE);
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-    store.look();
-    assert!(failed.borrow().as_deref().is_some_and(|why| why.contains("slow")), "{failed:?}");
-    let read = tokio::task::spawn_blocking(move || std::fs::read(marker).unwrap());
     let mut failed = store.failed();
-    tokio::time::timeout(Duration::from_secs(10), failed.wait_for(Option::is_none)).await.unwrap().unwrap();
-    drop(store);
-    assert!(!read.await.unwrap().is_empty());
-}
-
-#[test]
-fn a_restart_while_nothing_is_applied_is_no_death() {
-    let dir = tempfile::tempdir().unwrap();
-    small::write_marker(dir.path(), &Suspects { deaths: 0, pairs: vec![pair("a")] }).unwrap();
-    for _ in 0..3 {
-        let (suspects, quarantine) = small::count_deaths(dir.path());
-        assert_eq!((suspects.deaths, quarantine.len()), (1, 0));
+    // It has started, and has nothing to do.
+    store.fence(1).await;
+    {
+        // The thread hangs where it takes the state to write a base of.
+        let _held = store.shared.latest.lock().unwrap();
+        assert!(store.queue.send(Command::Close(oneshot::channel().0)).is_ok());
+        while failed.borrow().is_none() {
+            std::thread::sleep(Duration::from_millis(10));
+            store.shared.look(Instant::now() + 2 * LATE);
+        }
+        store.look();
+        assert!(failed.borrow().as_deref().is_some_and(|why| why.contains("slow")), "{failed:?}");
     }
-    small::remove_marker(dir.path()).unwrap();
-    assert_eq!(small::count_deaths(dir.path()), (Suspects::default(), BTreeSet::new()));
+    tokio::time::timeout(Duration::from_secs(10), failed.wait_for(Option::is_none)).await.unwrap().unwrap();
 }

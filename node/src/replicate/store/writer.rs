@@ -8,11 +8,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use meshgate_core::replica::Suspects;
 use meshgate_wire::Commit;
 
 use super::load::Resume;
-use super::{Command, Pair, Shared, base, log, small};
+use super::{Command, Shared, base, log, small};
 
 /// The log is synced at most this often.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
@@ -41,10 +40,6 @@ pub(super) struct Writer {
     shared: Arc<Shared>,
     open: Option<Open>,
     newest: u64,
-    suspects: Suspects,
-    marker: Option<small::Marker>,
-    /// Files of earlier processes may say that somebody is suspected.
-    inherited: bool,
     /// The highest fence that this thread has written.
     fence: u64,
     /// After an error: when to try again.
@@ -52,15 +47,8 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(
-        dir: PathBuf,
-        shared: Arc<Shared>,
-        resume: Option<Resume>,
-        newest: u64,
-        suspects: Suspects,
-    ) -> Writer {
-        let mut writer =
-            Writer { dir, shared, open: None, newest, suspects, marker: None, inherited: true, fence: 0, retry: None };
+    pub(super) fn new(dir: PathBuf, shared: Arc<Shared>, resume: Option<Resume>, newest: u64) -> Writer {
+        let mut writer = Writer { dir, shared, open: None, newest, fence: 0, retry: None };
         if let Some(resume) = resume {
             match writer.reopen(resume) {
                 Ok(open) => writer.open = Some(open),
@@ -117,24 +105,9 @@ impl Writer {
                 }
                 let _ = done.send(written.is_ok());
             }
-            Command::Mark(pairs, done) => {
-                if let Err(error) = self.mark(pairs) {
-                    self.failed("the marker can't be written", &error);
-                }
-                let _ = done.send(());
-            }
-            Command::Unmark => {
-                if let Err(error) = self.unmark() {
-                    self.failed("the marker can't be removed", &error);
-                }
-            }
             Command::Close(done) => {
                 self.maintain();
                 self.sync();
-                // Other versions take an empty marker for a damaged one; nothing is lost where it stays.
-                if self.marker.take().is_some() {
-                    let _ = small::remove_marker(&self.dir);
-                }
                 let _ = done.send(());
             }
         }
@@ -168,22 +141,6 @@ impl Writer {
         if in_time && self.retry.is_none() && self.fence >= self.shared.fence.load(Ordering::Acquire) {
             self.shared.report(None);
         }
-    }
-
-    fn mark(&mut self, pairs: Vec<Pair>) -> io::Result<()> {
-        let marker = self.marker.take().map_or_else(|| small::Marker::create(&self.dir), Ok)?;
-        self.marker.insert(marker).set(&self.suspects.mark(pairs))
-    }
-
-    fn unmark(&mut self) -> io::Result<()> {
-        self.suspects = Suspects::default();
-        if let Some(marker) = self.marker.as_mut().filter(|_| !self.inherited) {
-            return marker.clear();
-        }
-        self.marker = None;
-        small::remove_marker(&self.dir)?;
-        self.inherited = false;
-        Ok(())
     }
 
     fn append(&mut self, commit: &Commit) {
@@ -290,7 +247,7 @@ impl Writer {
 
     /// Raises the alarm; a fresh base is tried later and clears it.
     fn failed(&mut self, what: &str, error: &io::Error) {
-        (self.open, self.marker) = (None, None);
+        self.open = None;
         self.retry = Some(Instant::now() + RETRY_AFTER);
         self.shared.report(Some(format!("{}: {what}: {error}", self.dir.display())));
     }

@@ -1,0 +1,179 @@
+//! Notes what is being applied, so that the next process knows what the last one died of.
+//!
+//! That is to outlive a process, not the machine. So it is on tmpfs, where no write waits for a disk: an apply makes it
+//! itself, and never goes on before it is made.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use meshgate_core::replica::{Death, Suspects};
+
+use super::{Pair, small};
+
+/// What is being applied, behind its length, which is 0 while nothing is. The file is written over: to make it longer and
+/// shorter would cost more than all the rest.
+const APPLYING: &str = "applying";
+/// What a process died of, until something is applied.
+const SUSPECTS: &str = "suspects";
+
+/// More pairs than this are no suspects: it is a first fill, not a change.
+const MAX_PAIRS: usize = 4096;
+
+/// The marker of one peer. Its failures are logged, and stop nothing.
+pub(in crate::replicate) struct Marker {
+    dir: PathBuf,
+    /// `None` where it could not be opened.
+    file: Option<File>,
+    suspects: Suspects,
+    /// The last write failed; that the next one does is no news.
+    failed: bool,
+}
+
+impl Marker {
+    /// Opens the one in `dir`, and counts the death that it tells of. Returns also what is quarantined, which is kept in
+    /// the state folder.
+    pub(in crate::replicate) fn open(dir: &Path, state_dir: &Path) -> (Marker, BTreeSet<Pair>) {
+        let suspects = small::read(&dir.join(SUSPECTS)).ok().flatten().and_then(|body| decode(&body));
+        let mut marker = Marker { dir: dir.into(), file: None, suspects: suspects.unwrap_or_default(), failed: false };
+        let mut quarantine = small::read_quarantine(state_dir);
+        let counted = marker.count_death(state_dir, &mut quarantine);
+        marker.note(counted);
+        (marker, quarantine)
+    }
+
+    fn count_death(&mut self, state_dir: &Path, quarantine: &mut BTreeSet<Pair>) -> io::Result<()> {
+        fs::create_dir_all(&self.dir)?;
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(self.dir.join(APPLYING))?;
+        let Some(marked) = marked(self.file.insert(file))? else { return Ok(()) };
+        // First: a death is counted once.
+        self.write(&[])?;
+        match marked.died(&self.suspects) {
+            Death::Suspect(suspects) => {
+                tracing::warn!(resources = suspects.pairs.len(), "the last process died while applying a change");
+                self.suspects = suspects;
+                small::replace(&self.dir, SUSPECTS, &encode(&self.suspects), false)
+            }
+            Death::Quarantine(pairs) => {
+                tracing::error!(resources = pairs.len(), "two processes died while applying these: they are held back");
+                quarantine.extend(pairs);
+                small::write_quarantine(state_dir, quarantine).and_then(|()| self.acquit())
+            }
+        }
+    }
+
+    /// These are about to be applied.
+    pub(in crate::replicate) fn set(&mut self, pairs: Vec<Pair>) {
+        if (1..=MAX_PAIRS).contains(&pairs.len()) {
+            let written = self.write(&small::sealed(&encode(&self.suspects.mark(pairs))));
+            self.note(written);
+        }
+    }
+
+    /// The process has survived them.
+    pub(in crate::replicate) fn clear(&mut self) {
+        let written = self.write(&[]).and_then(|()| self.acquit());
+        self.note(written);
+    }
+
+    fn acquit(&mut self) -> io::Result<()> {
+        let was_nobody = std::mem::take(&mut self.suspects).pairs.is_empty();
+        if was_nobody { Ok(()) } else { fs::remove_file(self.dir.join(SUSPECTS)) }
+    }
+
+    fn write(&self, content: &[u8]) -> io::Result<()> {
+        let file = self.file.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        file.write_all_at(&[&(content.len() as u64).to_be_bytes(), content].concat(), 0)
+    }
+
+    fn note(&mut self, result: io::Result<()>) {
+        if let (false, Err(error)) = (std::mem::replace(&mut self.failed, result.is_err()), result) {
+            let folder = self.dir.display();
+            tracing::warn!(%folder, %error, "what is applied can't be noted; a death while applying is not counted");
+        }
+    }
+}
+
+/// What the file says is being applied. Half of it, of a process that was killed while it wrote, says nothing.
+fn marked(file: &File) -> io::Result<Option<Suspects>> {
+    let mut all = Vec::new();
+    file.take(small::MAX_BYTES).read_to_end(&mut all)?;
+    let content = all.split_first_chunk().and_then(|(length, rest)| rest.get(..u64::from_be_bytes(*length) as usize));
+    Ok(content.and_then(|content| decode(small::unsealed(content).ok()?)))
+}
+
+fn encode(suspects: &Suspects) -> Vec<u8> {
+    let mut body = suspects.deaths.to_be_bytes().to_vec();
+    small::encode_pairs(&suspects.pairs, &mut body);
+    body
+}
+
+fn decode(body: &[u8]) -> Option<Suspects> {
+    let (deaths, pairs) = body.split_first_chunk()?;
+    Some(Suspects { deaths: u32::from_be_bytes(*deaths), pairs: small::decode_pairs(pairs)? })
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::snapshot::{Digest, Key, Kind};
+
+    use super::*;
+
+    fn pairs(names: &str) -> Vec<Pair> {
+        names.split_whitespace().map(|name| (Key::new(Kind::Service, "shop", name), Digest([7; 32]))).collect()
+    }
+
+    /// A process starts, does something, and ends without another word. Returns what it found quarantined.
+    fn process(dir: &Path, does: impl FnOnce(&mut Marker)) -> Vec<Pair> {
+        let (mut marker, quarantine) = Marker::open(&dir.join("run"), dir);
+        does(&mut marker);
+        quarantine.into_iter().collect()
+    }
+
+    #[test]
+    fn two_deaths_quarantine_what_they_have_in_common() {
+        let dir = tempfile::tempdir().unwrap();
+        process(dir.path(), |marker| marker.set(pairs("a b")));
+        // Restarts while nothing is applied are no deaths, and forget none.
+        (0..3).for_each(|_| assert_eq!(process(dir.path(), |_| ()), []));
+        assert_eq!(process(dir.path(), |marker| marker.set(pairs("b c"))), []);
+        assert_eq!(process(dir.path(), |_| ()), pairs("b"));
+        // As after a reboot.
+        fs::remove_dir_all(dir.path().join("run")).unwrap();
+        assert_eq!(process(dir.path(), |_| ()), pairs("b"));
+    }
+
+    #[test]
+    fn what_was_survived_is_not_suspected_any_more() {
+        let dir = tempfile::tempdir().unwrap();
+        for _ in 0..3 {
+            assert_eq!(process(dir.path(), |marker| marker.set(pairs("a"))), []);
+            process(dir.path(), |marker| {
+                marker.set(pairs("a"));
+                marker.clear();
+            });
+        }
+    }
+
+    #[test]
+    fn only_what_was_set_last_counts_and_half_of_it_does_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let dies = |marker: &mut Marker| ["a b c", "d"].into_iter().for_each(|names| marker.set(pairs(names)));
+        process(dir.path(), dies);
+        process(dir.path(), |marker| {
+            dies(marker);
+            marker.file.as_ref().unwrap().write_all_at(b"torn", 12).unwrap();
+        });
+        assert_eq!(process(dir.path(), dies), []);
+        assert_eq!(process(dir.path(), |_| ()), pairs("d"));
+    }
+
+    #[test]
+    fn without_a_folder_nothing_is_counted_and_nothing_stops() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("run"), "").unwrap();
+        (0..3).for_each(|_| assert_eq!(process(dir.path(), |marker| marker.set(pairs("a"))), []));
+    }
+}
