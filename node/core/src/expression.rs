@@ -3,16 +3,22 @@
 //! Those of paths mostly differ in a text at their start alone: `/cart(/|$)(.*)`, `/shop(/|$)(.*)`. That is compared as
 //! a text, and the rest is compiled once for all that have it, since each would take 9 KiB and more for every thread.
 
+mod usual;
+
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use regex_automata::meta::{BuildError, Regex};
+use regex_automata::nfa::thompson::WhichCaptures;
 use regex_automata::util::captures::Captures;
 use regex_automata::{Anchored, Input};
-use regex_syntax::hir::{Capture, Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind, Look, Repetition};
+use regex_syntax::hir::{
+    Capture, Class, ClassBytes, ClassBytesRange, ClassUnicode, ClassUnicodeRange, Hir, HirKind, Look, Repetition,
+};
 use smol_str::SmolStr;
 
 use crate::collections::HashMap;
+pub(crate) use usual::is_usual;
 
 /// A compiled expression is at most this large, in bytes; `(a{1000}){1000}` is refused, not executed.
 const SIZE_LIMIT: usize = 256 * 1024;
@@ -32,6 +38,8 @@ pub enum Place {
 }
 
 /// An expression in the syntax of the `regex` crate. Matching takes time in proportion to the text.
+///
+/// `\w`, `\d`, `\s`, `\b` and `(?i)` know only ASCII, as in nginx, unless it names characters beyond that.
 #[derive(Debug)]
 pub struct Expression {
     place: Place,
@@ -65,7 +73,7 @@ impl Expression {
         self.behind_start(text).is_some_and(|input| self.rest.regex.is_match(input))
     }
 
-    /// What its groups catch of a text.
+    /// What its groups catch of a path.
     pub fn groups<'t>(&self, text: &'t str) -> Groups<'t> {
         let mut captures = self.rest.regex.create_captures();
         if let Some(input) = self.behind_start(text) {
@@ -169,50 +177,90 @@ fn has_alternatives(expression: &str) -> bool {
     false
 }
 
-/// What [`Expressions::compile`] would say of a rest, for less.
+/// What [`Expressions::compile`] would say of a rest.
 pub(crate) fn problem(rest: &str, place: Place) -> Option<String> {
-    // Without counted repetitions and without Unicode, no character takes as much as a KiB.
-    let is_small = place != Place::Value && rest.len() <= SIZE_LIMIT / 1024 && !rest.contains('{');
-    parse(rest, place).and_then(|parsed| if is_small { Ok(()) } else { build(parsed, place).map(drop) }).err()
+    parse(rest, place).and_then(|parsed| build(parsed, place)).err()
 }
 
+/// Without Unicode's tables, where they are not asked for: with all that those call a letter, one `\w` takes six times as
+/// long to compile as a whole expression does without, and eight times the memory.
 fn parse(rest: &str, place: Place) -> Result<Hir, String> {
     let mut parser = regex_syntax::ParserBuilder::new();
     parser.nest_limit(NEST_LIMIT).case_insensitive(place == Place::PathPrefix);
-    parser.build().parse(rest).map_err(|error| unreadable(&error))
+    let mut read = |unicode| parser.unicode(unicode).utf8(unicode).build().parse(rest).map_err(|it| unreadable(&it));
+    if let Some(parsed) = read(false).ok().and_then(|bytes| map_leaves(bytes, &|leaf| of_characters(leaf, place))) {
+        return Ok(parsed);
+    }
+    let parsed = read(true)?;
+    Ok(if place == Place::Value { parsed } else { map_leaves(parsed, &within_ascii).unwrap_or_else(Hir::fail) })
 }
 
 fn build(parsed: Hir, place: Place) -> Result<Regex, String> {
-    let hir = match place {
-        Place::Path => Hir::concat(vec![within_ascii(parsed), Hir::look(Look::End)]),
-        Place::PathPrefix => within_ascii(parsed),
-        Place::Value => parsed,
+    let (hir, captures) = match place {
+        Place::Path => (Hir::concat(vec![parsed, Hir::look(Look::End)]), WhichCaptures::All),
+        Place::PathPrefix => (parsed, WhichCaptures::All),
+        Place::Value => (parsed, WhichCaptures::Implicit),
     };
+    let config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT)).which_captures(captures).utf8_empty(false);
     // Texts are short, so that literals to skip to save less than it costs to find them. A full DFA would be built where
     // any other crate has the feature turned on, as the filter of logs does, and take twice as long as all the rest.
-    let config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT)).auto_prefilter(false).dfa(false);
+    let config = config.auto_prefilter(false).dfa(false);
     Regex::builder().configure(config).build_from_hir(&hir).map_err(|error| unusable(&error))
 }
 
-/// The same for texts of ASCII. With all that Unicode calls a letter, one `\w` takes six times as long to compile as a
-/// whole path does without, and eight times the memory.
-fn within_ascii(hir: Hir) -> Hir {
-    let all = |parts: Vec<Hir>| parts.into_iter().map(within_ascii).collect();
+/// The same with other texts and classes; `None` if there is none for one of them.
+fn map_leaves(hir: Hir, map: &impl Fn(HirKind) -> Option<Hir>) -> Option<Hir> {
     // The parser has bounded the depth.
-    match hir.into_kind() {
-        HirKind::Class(Class::Unicode(mut class)) => {
-            class.intersect(&ClassUnicode::new([ClassUnicodeRange::new('\0', '\x7f')]));
-            Hir::class(Class::Unicode(class))
-        }
-        HirKind::Class(bytes) => Hir::class(bytes),
-        HirKind::Repetition(of) => Hir::repetition(Repetition { sub: within_ascii(*of.sub).into(), ..of }),
-        HirKind::Capture(of) => Hir::capture(Capture { sub: within_ascii(*of.sub).into(), ..of }),
-        HirKind::Concat(parts) => Hir::concat(all(parts)),
-        HirKind::Alternation(parts) => Hir::alternation(all(parts)),
-        HirKind::Literal(literal) => Hir::literal(literal.0),
+    let one = |part: Box<Hir>| map_leaves(*part, map).map(Box::new);
+    let all = |parts: Vec<Hir>| parts.into_iter().map(|part| map_leaves(part, map)).collect::<Option<_>>();
+    Some(match hir.into_kind() {
+        HirKind::Repetition(of) => Hir::repetition(Repetition { sub: one(of.sub)?, ..of }),
+        HirKind::Capture(of) => Hir::capture(Capture { sub: one(of.sub)?, ..of }),
+        HirKind::Concat(parts) => Hir::concat(all(parts)?),
+        HirKind::Alternation(parts) => Hir::alternation(all(parts)?),
         HirKind::Look(look) => Hir::look(look),
         HirKind::Empty => Hir::empty(),
+        leaf => map(leaf)?,
+    })
+}
+
+/// A text or class of bytes as one of characters. `None`: it tells some that are beyond ASCII from others.
+fn of_characters(leaf: HirKind, place: Place) -> Option<Hir> {
+    match leaf {
+        HirKind::Literal(text) if text.0.is_ascii() => Some(Hir::literal(text.0)),
+        HirKind::Class(Class::Bytes(class)) if !class.is_ascii() => any_beyond_ascii(class, place),
+        HirKind::Class(Class::Unicode(class)) if !class.is_ascii() => None,
+        HirKind::Class(class) => Some(Hir::class(class)),
+        _ => None,
     }
+}
+
+/// A text or class of Unicode, for paths.
+fn within_ascii(leaf: HirKind) -> Option<Hir> {
+    match leaf {
+        HirKind::Literal(text) => Some(Hir::literal(text.0)),
+        HirKind::Class(Class::Unicode(mut class)) => {
+            class.intersect(&ClassUnicode::new([ClassUnicodeRange::new('\0', '\x7f')]));
+            Some(Hir::class(Class::Unicode(class)))
+        }
+        HirKind::Class(bytes) => Some(Hir::class(bytes)),
+        _ => None,
+    }
+}
+
+/// A class such as `.` or `[^;]`, for whole characters of UTF-8. `None`: it has only some bytes beyond ASCII.
+fn any_beyond_ascii(mut class: ClassBytes, place: Place) -> Option<Hir> {
+    let bytes = |first, last| ClassBytes::new([ClassBytesRange::new(first, last)]);
+    class.ranges().last().filter(|range| range.start() <= 0x80 && range.end() == 0xff)?;
+    if place != Place::Value {
+        class.intersect(&bytes(0, 0x7f));
+        return Some(Hir::class(Class::Bytes(class)));
+    }
+    // A byte that begins a character, and those that go on with it.
+    class.difference(&bytes(0x80, 0xbf));
+    let sub = Hir::class(Class::Bytes(bytes(0x80, 0xbf))).into();
+    let more = Hir::repetition(Repetition { min: 0, max: None, greedy: true, sub });
+    Some(Hir::concat(vec![Hir::class(Class::Bytes(class)), more]))
 }
 
 /// Without the lines that draw where.
@@ -264,22 +312,24 @@ mod tests {
         assert!(path("/b") && !path("/b/c") && !path("/x/a") && !path("/B"));
         let prefix = |text| matches("/a|/b", Place::PathPrefix, text);
         assert!(prefix("/B/c") && !prefix("/x/b"));
-        assert!(matches("b", Place::Value, "abc") && matches(r"^\w.$", Place::Value, "üß"));
+        assert!(matches("b", Place::Value, "abc"));
     }
 
     #[test]
-    fn an_id_in_a_path_is_within_the_bounds() {
+    fn letters_are_those_of_ascii_unless_others_are_named() {
+        let value = |pattern| matches(pattern, Place::Value, "üß");
+        assert!(value("^..$") && value(r"^\W[^;]$") && !value("^...") && !value(r"\w"));
+        assert!(value(r"^ü\w$") && value(r"^\xfc\w$") && value(r"^\pL\w$") && value(r"(?u)^\w+$") && value("(?i)Ü"));
+    }
+
+    #[test]
+    fn an_id_is_within_the_bounds() {
         let id = Expressions::default().compile(r"/users/([\w-]{36})", Place::Path).unwrap();
         assert!(id.is_match("/users/123e4567-e89b-12d3-a456-426614174000"));
         assert!(id.rest.regex.memory_usage() < 16 * 1024, "{}", id.rest.regex.memory_usage());
-    }
-
-    #[test]
-    fn the_largest_that_is_not_built_to_be_judged_compiles() {
-        for part in [".", r"\W", r"\pL", "k", "(.)", ".*", r"\b", ".|", "[^acegikmoqsuwy]"] {
-            let rest = part.repeat(SIZE_LIMIT / 1024 / part.len());
-            assert!(build(parse(&rest, Place::PathPrefix).unwrap(), Place::PathPrefix).is_ok(), "{part}");
-        }
+        assert!(matches(r"/(?:café|\pL)/[\wü-]{36}", Place::PathPrefix, "/a/123e4567-e89b-12d3-a456-426614174000"));
+        let id = Expressions::default().compile(r"^[\w-]{36}.*$", Place::Value).unwrap();
+        assert!(id.rest.regex.memory_usage() < 16 * 1024, "{}", id.rest.regex.memory_usage());
     }
 
     #[test]
@@ -294,8 +344,9 @@ mod tests {
         assert!(!cart.is_match("/shop/v2/x") && shop.groups("/Shop/v2/x").get(2) == Some("x"));
     }
 
-    fn some_pattern() -> impl Strategy<Value = String> {
-        let atoms = r"/ a k S 1 . \w \W \d \s \b \B ^ $ [^/] [a-zü] [^\x00-\x7f] ü \x{212a} \pL (?i) (?-i) (?-u:\w) () [[a](] [|] \( \|";
+    const OF_PATHS: &str = r"/ a k S 1 . \w \W \d \s \b \B ^ $ [^/] [a-zü] [^\x00-\x7f] ü \x{212a} \pL (?i) (?-i) (?-u:\w) () [[a](] [|] \( \|";
+
+    fn some_pattern(atoms: &str) -> impl Strategy<Value = String> + use<> {
         let atom = prop::sample::select(atoms.split(' ').map(String::from).collect::<Vec<_>>());
         atom.prop_recursive(3, 12, 4, |part| {
             prop_oneof![
@@ -309,8 +360,23 @@ mod tests {
 
     proptest! {
         #[test]
+        fn values_match_as_in_the_whole_library_with_classes_of_ascii(
+            pattern in some_pattern(r"a S 1 ; . . \w \W \d \S \b ^ $ [^;] [^\x00-\x7f] (?i) (?s)"),
+            values in prop::collection::vec("[asS1; \nü€😀]{0,4}", 32),
+        ) {
+            let classes = [(r"\w", "[[:word:]]"), (r"\W", "[[:^word:]]"), (r"\d", "[0-9]"), (r"\S", "[[:^space:]]"), (r"\b", r"(?-u:\b)")];
+            for pattern in [format!("^(?:{pattern})$"), pattern] {
+                let whole = classes.iter().fold(pattern.clone(), |whole, (perl, ascii)| whole.replace(perl, ascii));
+                let (ours, whole) = (Expressions::default().compile(&pattern, Place::Value).unwrap(), regex::Regex::new(&whole).unwrap());
+                for value in &values {
+                    prop_assert_eq!(ours.is_match(value), whole.is_match(value), "{} on {:?}", pattern, value);
+                }
+            }
+        }
+
+        #[test]
         fn paths_match_and_are_caught_as_the_whole_library_does(
-            (start, rest) in ("[/aK]{0,3}[+*?]?".prop_filter("nothing to repeat", |start| !start.starts_with(['+', '*', '?'])), some_pattern()),
+            (start, rest) in ("[/aK]{0,3}[+*?]?".prop_filter("nothing to repeat", |start| !start.starts_with(['+', '*', '?'])), some_pattern(OF_PATHS)),
             paths in prop::collection::vec("[/aAkKsS1_%-]{0,5}", 32),
         ) {
             let pattern = format!("{start}{rest}");

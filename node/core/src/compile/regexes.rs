@@ -6,7 +6,7 @@ use crate::expression::{self, Place};
 /// Verdicts that are kept beyond twice those of the last full compilation.
 const SPARE: usize = 10_000;
 
-/// Remembers which rests of expressions compile, because compiling one costs more than compiling a route.
+/// Remembers which unusual rests of expressions compile, because compiling one costs more than compiling a route.
 #[derive(Debug, Default)]
 pub(crate) struct Regexes {
     known: HashMap<(String, Place), Option<String>>,
@@ -28,11 +28,14 @@ impl Regexes {
 
     /// What is wrong with an expression; `None` if it is good.
     pub(crate) fn problem(&mut self, pattern: &str, place: Place) -> Option<String> {
+        let (_, rest) = expression::split(pattern, place);
+        if expression::is_usual(rest) {
+            return None;
+        }
         if self.known.len() >= self.in_use.saturating_mul(2).saturating_add(SPARE) {
             self.old = std::mem::take(&mut self.known);
         }
         let old = &mut self.old;
-        let (_, rest) = expression::split(pattern, place);
         let verdict = self.known.entry((rest.to_owned(), place));
         verdict.or_insert_with_key(|key| old.remove(key).unwrap_or_else(|| expression::problem(rest, place))).clone()
     }
@@ -60,7 +63,7 @@ mod tests {
         regexes.settle();
         assert_eq!(regexes.known.len(), 2 * SPARE);
         regexes.renew();
-        assert_eq!(regexes.problem("/a/[0-9]+", Place::Path), None);
+        assert_eq!(regexes.problem(r"/a/\pN+", Place::Path), None);
         regexes.settle();
         ask(&mut regexes, 0..3 * SPARE);
         assert!(regexes.known.len() + regexes.old.len() <= 2 * (2 + SPARE));
