@@ -29,7 +29,7 @@ pub use gateway::{ClientValidation, Frontend, Infrastructure, ListenerSet, Reque
 pub use grant::{GrantFrom, GrantTo, ReferenceGrant};
 pub use ingress::{
     AuthFrom, Canary, HttpsRedirect, Ingress, IngressOptions, IngressPath, IngressPathType, IngressTls, PasswordsFrom,
-    PodTls,
+    PodTls, Recalled,
 };
 pub use kind::ObjectKind;
 pub use mesh::Pod;

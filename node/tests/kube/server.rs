@@ -303,7 +303,7 @@ impl Objects {
             other => panic!("{other}"),
         }
         .into();
-        rest["metadata"] = json!({"name": name});
+        rest["metadata"]["name"] = name.into();
         self.put(&self.folder(plural), rest).await;
     }
 

@@ -331,3 +331,64 @@ async fn an_ingress_that_is_spoiled_before_a_takeover_keeps_its_tls() {
     objects.send("DELETE", "/apis/networking.k8s.io/v1/ingressclasses/secure", json!({})).await.unwrap();
     second.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_ingress_that_is_spoiled_before_a_takeover_keeps_its_hosts_closed_and_no_others() {
+    let Some(server) = Server::get() else { return };
+    let _up = UP.read().await;
+    let objects = server.namespace("closed").await;
+    let class = json!({"metadata": {"name": "closed"}, "spec": {"controller": "meshgate.dev/ingress-controller"}});
+    objects.put("/apis/networking.k8s.io/v1/ingressclasses", class).await;
+    let annotated =
+        |name: &str, value: &str| json!({"annotations": {format!("nginx.ingress.kubernetes.io/{name}"): value}});
+    let create = async |name: &str, hosts: &[&str], metadata| {
+        let backend = json!({"service": {"name": "cart", "port": {"number": 80}}});
+        let path = |n| json!({"path": format!("/{name}/{n}"), "pathType": "Prefix", "backend": backend});
+        let rule = |host| json!({"host": host, "http": {"paths": Vec::from_iter((0..100).map(path))}});
+        let rules = Vec::from_iter(hosts.iter().map(rule));
+        let ingress = json!({"metadata": metadata, "spec": {"ingressClassName": "closed", "rules": rules}});
+        objects.create("ingresses", name, ingress).await;
+    };
+    // Both answer 500, but only the first has others do so.
+    create("of-host", &["a.example", ""], annotated("auth-tls-secret", "clients")).await;
+    create("of-itself", &["b.example"], annotated("enable-modsecurity", "true")).await;
+    create("a", &["a.example", ""], json!({})).await;
+    create("b", &["b.example"], json!({})).await;
+    // That it serves every host says nothing of the paths without one.
+    let spec =
+        json!({"ingressClassName": "closed", "defaultBackend": {"service": {"name": "cart", "port": {"number": 80}}}});
+    objects
+        .create("ingresses", "rest", json!({"metadata": annotated("force-ssl-redirect", "true"), "spec": spec}))
+        .await;
+    let is_closed = |snapshot: &Snapshot, name: &str| {
+        let leaf = snapshot.get(&Key::new(Kind::Ingress, &objects.namespace, name))?;
+        let Ok(Resource::Route(route)) = decode(Kind::Ingress, &leaf.value) else { panic!("no route") };
+        Some(route.rules.iter().all(|rule| rule.broken))
+    };
+    let are_closed =
+        |snapshot: &Snapshot| ["of-host", "of-itself", "a", "b", "rest"].map(|name| is_closed(snapshot, name));
+    let (applied, published) = (Applied::default(), [true, true, true, false, false].map(Some));
+    let before = watching(&server.config(server.port)).await;
+    let first = lead(&before.source, 1, &applied);
+    first.until(&applied, "all of them", |snapshot| are_closed(snapshot) == published).await;
+    first.end().await;
+
+    // Too many paths, which the API server can't know.
+    let aliases = Vec::from_iter((0..100).map(|n| format!("n{n}.example"))).join(",");
+    for name in ["of-host", "of-itself"] {
+        objects.merge("ingresses", name, json!({"metadata": annotated("server-alias", &aliases)})).await;
+    }
+    create("later", &["a.example"], json!({})).await;
+    let watching = watching(&server.config(server.port)).await;
+    let second = lead(&watching.source, 2, &applied);
+    second.until(&applied, "the new term", |snapshot| is_closed(snapshot, "later").is_some()).await;
+    assert_eq!((are_closed(&applied.held().1), is_closed(&applied.held().1, "later")), (published, Some(true)));
+
+    objects.delete("ingresses", "of-host").await;
+    second.until(&applied, "the open host", |snapshot| is_closed(snapshot, "a") == Some(false)).await;
+    for name in ["of-itself", "a", "b", "rest", "later"] {
+        objects.delete("ingresses", name).await;
+    }
+    objects.send("DELETE", "/apis/networking.k8s.io/v1/ingressclasses/closed", json!({})).await.unwrap();
+    second.end().await;
+}

@@ -94,6 +94,10 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     }
     let https = https(&mut ours, &mut nginx, check);
     let (regex, mut filters) = changes(&mut nginx, check);
+    // Few Ingresses ask for more than that.
+    if nginx.left.is_empty() && ours.left.is_empty() {
+        return IngressOptions { https, regex, filters, ..IngressOptions::default() };
+    }
     let app_root = nginx.parsed("app-root", "a path that starts with '/'", check, |text| {
         (text.starts_with('/') && !text.contains('$')).then(|| text.to_owned())
     });
@@ -113,7 +117,7 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     let broken = closed || unreadable;
     others::rest(ours, check);
     IngressOptions {
-        recalled: false,
+        recalled: None,
         https,
         regex,
         filters,

@@ -122,8 +122,8 @@ fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): M
     let status = status(meta, resource.as_ref().map(|_| key(meta)), conditions);
     let borrowed = ingress_class::is_borrowed(&world.objects, &class.meta, ingress);
     // Nobody knows whether one that was recalled is borrowed.
-    unit.status =
-        (!borrowed && !ingress.options.recalled).then(|| ObjectStatus { gateway: Some(gateway.clone()), ..status });
+    unit.status = (!borrowed && ingress.options.recalled.is_none())
+        .then(|| ObjectStatus { gateway: Some(gateway.clone()), ..status });
     (resource, unit)
 }
 

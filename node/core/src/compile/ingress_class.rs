@@ -101,6 +101,9 @@ fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
     for roles in all.values_mut() {
         (roles.names, roles.closes) = (ingress.options.aliases.clone(), ingress.options.closes_hosts);
     }
+    for host in ingress.options.recalled.iter().flat_map(|recalled| &recalled.closed) {
+        all.entry(host.clone()).or_default().closes = true;
+    }
     if ingress.options.www {
         let others: Vec<HostPattern> = all.keys().filter_map(other_way).collect();
         others.into_iter().for_each(|host| all.entry(host).or_default().redirect = true);

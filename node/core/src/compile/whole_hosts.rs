@@ -36,22 +36,26 @@ impl<'a> WholeHosts<'a> {
                 else {
                     continue;
                 };
-                if !by.paths.iter().any(|path| !path.alias && host(path) == at) {
+                let is_ours = other.object.namespace == meta.object.namespace;
+                // A guess, with which other namespaces are not troubled.
+                let was_closed = is_ours && by.options.recalled.as_ref().is_some_and(|was| was.closed.contains(&at));
+                if !was_closed && !by.paths.iter().any(|path| !path.alias && host(path) == at) {
                     continue;
                 }
-                let is_ours = other.object.namespace == meta.object.namespace;
-                if by.options.closes_hosts {
+                let closes = was_closed || by.options.closes_hosts;
+                if closes {
+                    let does = if was_closed { "is refused; its last good version may restrict" } else { "restricts" };
                     let then = match is_ours {
                         true => "this Ingress answers 500 there, or its paths would be open to everybody",
                         false => "of another namespace, it does not restrict this Ingress, whose paths are open there",
                     };
                     let message = format!(
-                        "{} restricts the whole host {at} by auth-tls-* or a server-snippet, which is not served: {then}",
+                        "{} {does} the whole host {at} by auth-tls-* or a server-snippet, which is not served: {then}",
                         other.object
                     );
                     findings.push(codes::HOST_CLOSED.at(&meta.object, "spec.rules", message));
                 }
-                if is_ours && by.options.closes_hosts {
+                if is_ours && closes {
                     let here = ingress.paths.iter().filter(|path| !path.alias && host(path) == at);
                     said.closed.extend(here.map(|path| path.field.clone()));
                 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::{BackendRef, ObjectReference};
-use crate::snapshot::{AppProtocol, Cors, ExternalAuth, Filter, SessionPersistence, StringMatch, Timeouts};
+use crate::snapshot::{
+    AppProtocol, Cors, ExternalAuth, Filter, HostPattern, SessionPersistence, StringMatch, Timeouts,
+};
 
 /// An Ingress as declared.
 #[derive(Clone, Debug, PartialEq)]
@@ -58,8 +60,15 @@ pub struct IngressOptions {
     pub aliases: Vec<String>,
     /// `canary`: it serves nothing itself, and has no other options.
     pub canary: Option<Canary>,
-    /// It is refused, and nothing is known of the version before but the TLS hosts that were published for it.
-    pub recalled: bool,
+    /// It is refused, and nothing is known of the version before but what was published for it.
+    pub recalled: Option<Recalled>,
+}
+
+/// What a published Ingress may have said of others, besides its TLS hosts.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Recalled {
+    /// Hosts where it answered 500, and so did all of its namespace: as if it [closed](IngressOptions::closes_hosts) them.
+    pub closed: BTreeSet<HostPattern>,
 }
 
 /// Who says whether a request may go on.

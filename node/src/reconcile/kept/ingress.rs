@@ -1,12 +1,13 @@
-//! The TLS of an Ingress that is refused. Its route is kept as it was published, with its redirect to HTTPS; but hosts,
-//! certificates and the class's ports are made of what all Ingresses say. So the compiler gets one that says only that.
+//! What an Ingress that is refused said of more than its rules. Its route is kept as it was published, with its redirect to
+//! HTTPS; but TLS hosts, certificates, the class's ports and whether a host is closed are made of what all Ingresses say. So
+//! the compiler gets one that says only that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::Batch;
 use meshgate_core::compile::{Change, recall};
-use meshgate_core::intent::{Ingress, IngressOptions, IngressTls, Meta, Object, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{HostPattern, Key, Kind, Resource, Route, TlsHost};
+use meshgate_core::intent::{Ingress, IngressOptions, IngressTls, Meta, Object, ObjectKind, ObjectRef, Recalled, Spec};
+use meshgate_core::snapshot::{HostPattern, Key, Kind, PathMatch, Resource, Route, Rule, TlsHost};
 use meshgate_wire::Snapshot;
 
 use super::resource;
@@ -82,11 +83,41 @@ pub(super) fn stand_ins(batch: &Batch, published: &Snapshot) -> Vec<Object> {
         return Vec::new();
     }
     let claimed = batch.changes.iter().filter_map(|(_, object)| object.as_ref()).flat_map(claims).collect();
-    let shown = shown(published);
+    let (shown, open) = (shown(published), open(published, &batch.refused));
     let recalled = |(name, route): (&ObjectRef, Route)| {
-        stand_in(name, &route, shown.iter().filter(|shown| is_for(shown, name, &route, &claimed)))
+        let own = shown.iter().filter(|shown| is_for(shown, name, &route, &claimed));
+        stand_in(name, &route, own, Recalled { closed: closed(name, &route, &open) })
     };
     served.into_iter().filter_map(recalled).collect()
+}
+
+/// A namespace, the Gateway of a class, and the host of a path.
+type Site<'s> = (&'s str, Key, HostPattern);
+
+fn site<'s>(namespace: &'s str, route: &Route, rule: &Rule) -> Option<Site<'s>> {
+    Some((namespace, route.attachments.first()?.gateway.clone(), rule.host.clone()?))
+}
+
+/// Where some Ingress served, and so none had closed the host. Those that are refused may be kept from before that.
+fn open<'s>(published: &'s Snapshot, refused: &BTreeSet<ObjectRef>) -> BTreeSet<Site<'s>> {
+    // Neither redirects are closed by others, nor a default backend, which may look like a path for everything.
+    let is_root = |path: &PathMatch| matches!(path, PathMatch::Prefix(path) if path == "/");
+    let is_default =
+        |rule: &Rule| rule.host == Some(HostPattern::Any) && rule.matches.iter().any(|one| is_root(&one.path));
+    let serves = |rule: &&Rule| !rule.broken && !rule.backends.is_empty() && !is_default(rule);
+    let mut open = BTreeSet::new();
+    let is_read = |key: &&Key| key.kind == Kind::Ingress && object(key).is_some_and(|name| !refused.contains(&name));
+    for key in published.iter().map(|(key, _)| key).filter(is_read) {
+        let Some(Resource::Route(route)) = resource(published, key) else { continue };
+        open.extend(route.rules.iter().filter(serves).filter_map(|rule| site(&key.namespace, &route, rule)));
+    }
+    open
+}
+
+/// The hosts that an Ingress may have closed: whether it did is not published.
+fn closed(ingress: &ObjectRef, route: &Route, open: &BTreeSet<Site<'_>>) -> BTreeSet<HostPattern> {
+    let sites = route.rules.iter().filter(|rule| rule.broken).filter_map(|rule| site(&ingress.namespace, route, rule));
+    sites.filter(|site| !open.contains(site)).map(|(_, _, host)| host).collect()
 }
 
 /// The hosts for which an object names a Secret, with its namespace.
@@ -127,7 +158,12 @@ fn is_for(shown: &Shown, ingress: &ObjectRef, route: &Route, claimed: &BTreeSet<
 }
 
 /// As old as the Ingress, so that its hosts stay its own.
-fn stand_in<'s>(name: &ObjectRef, route: &Route, own: impl Iterator<Item = &'s Shown>) -> Option<Object> {
+fn stand_in<'s>(
+    name: &ObjectRef,
+    route: &Route,
+    own: impl Iterator<Item = &'s Shown>,
+    recalled: Recalled,
+) -> Option<Object> {
     let entry = |shown: &Shown| IngressTls {
         hosts: Vec::from_iter((shown.host != HostPattern::Any).then(|| shown.host.to_string())),
         aliases: Vec::new(),
@@ -138,7 +174,7 @@ fn stand_in<'s>(name: &ObjectRef, route: &Route, own: impl Iterator<Item = &'s S
         default_backend: None,
         paths: Vec::new(),
         tls: own.map(entry).collect(),
-        options: Box::new(IngressOptions { recalled: true, ..IngressOptions::default() }),
+        options: Box::new(IngressOptions { recalled: Some(recalled), ..IngressOptions::default() }),
     };
     let meta = Meta { object: name.clone(), generation: 0, created: route.created, labels: BTreeMap::new() };
     Some(Object { meta, spec: Spec::Ingress(ingress) })
