@@ -16,6 +16,7 @@ pub mod filter;
 pub mod htpasswd;
 pub mod intent;
 pub mod limit;
+pub mod prefetch;
 pub mod replica;
 pub mod sanitize;
 pub mod session;

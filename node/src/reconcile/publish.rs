@@ -15,6 +15,9 @@ const TOO_LARGE: &str = "MG0501";
 /// Code of the finding about a resource for which there is no room.
 const NO_ROOM: &str = "MG0505";
 
+/// What resources are now; `None` for those that are gone.
+pub type Resources = BTreeMap<Key, Option<Resource>>;
+
 /// The leader's view of what it has published in its term.
 pub struct Publisher<'a> {
     mesh_id: String,
@@ -69,15 +72,15 @@ impl<'a> Publisher<'a> {
         self.head
     }
 
-    /// The commit that makes `resources` so. `None` when nothing differs and `force` is not set
+    /// The commit that makes `resources` so, which are left as they were. `None` when nothing differs and `force` is not set
     /// (a term's first commit is forced: it tells everybody of the new epoch).
     ///
     /// # Errors
     /// The leader could not sign: its own fault, nothing was published.
-    pub fn commit(&mut self, resources: Vec<(Key, Option<Resource>)>, force: bool) -> Result<Option<Commit>, String> {
+    pub fn commit(&mut self, resources: &mut Resources, force: bool) -> Result<Option<Commit>, String> {
         let mut changes: Vec<LeafChange> = Vec::new();
         for (key, resource) in resources {
-            changes.extend(self.change(key, resource));
+            changes.extend(self.change(key.clone(), resource.as_mut()));
         }
         changes.extend(self.waiting.values().map(|(change, _)| change.clone()));
         self.waiting = admit(&self.snapshot, &mut changes, MESH);
@@ -97,7 +100,7 @@ impl<'a> Publisher<'a> {
     }
 
     /// One resource's change; `None` if it is published like this already, or can't be published.
-    fn change(&mut self, key: Key, resource: Option<Resource>) -> Option<LeafChange> {
+    fn change(&mut self, key: Key, resource: Option<&mut Resource>) -> Option<LeafChange> {
         self.refused.remove(&key);
         self.waiting.remove(&key);
         let old = self.snapshot.get(&key);
@@ -121,13 +124,15 @@ impl<'a> Publisher<'a> {
 
 /// A resource's value. Where the source has no generations (directory mode), a resource's generation is a counter in
 /// the snapshot: it moves when the rest of the resource does.
-fn stamped(mut new: Resource, old: Option<&Bytes>) -> Bytes {
-    if generation_of(&mut new).is_none_or(|given| *given != 0) {
-        return encode(&new);
+fn stamped(new: &mut Resource, old: Option<&Bytes>) -> Bytes {
+    if generation_of(new).is_none_or(|given| *given != 0) {
+        return encode(new);
     }
     let mut with = |generation| {
-        generation_of(&mut new).into_iter().for_each(|slot| *slot = generation);
-        encode(&new)
+        generation_of(new).into_iter().for_each(|slot| *slot = generation);
+        let value = encode(new);
+        generation_of(new).into_iter().for_each(|slot| *slot = 0);
+        value
     };
     match old.and_then(|old| Some((old, generation(old)?))) {
         Some((old, before)) if with(before) == *old => old.clone(),
@@ -170,15 +175,15 @@ mod tests {
         let key = Key::new(Kind::HttpRoute, "shop", "cart");
         let signer = signer();
         let mut first = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
-        assert!(first.commit(vec![(key.clone(), Some(route(vec![])))], true).unwrap().is_some());
+        assert!(first.commit(&mut [(key.clone(), Some(route(vec![])))].into(), true).unwrap().is_some());
         assert_eq!(generation(&first, &key), 1);
-        assert!(first.commit(vec![(key.clone(), Some(route(vec![])))], false).unwrap().is_none(), "unchanged");
-        assert!(first.commit(vec![(key.clone(), Some(route(vec![7])))], false).unwrap().is_some());
+        assert!(first.commit(&mut [(key.clone(), Some(route(vec![])))].into(), false).unwrap().is_none(), "unchanged");
+        assert!(first.commit(&mut [(key.clone(), Some(route(vec![7])))].into(), false).unwrap().is_some());
         assert_eq!(generation(&first, &key), 2);
 
         let held = (first.head(), first.snapshot().clone());
         let mut second = Publisher::new("m", &signer, HeadId { epoch: 2, rev: 41 }, held);
-        let commit = second.commit(vec![(key.clone(), Some(route(vec![7])))], true).unwrap().unwrap();
+        let commit = second.commit(&mut [(key.clone(), Some(route(vec![7])))].into(), true).unwrap().unwrap();
         assert_eq!(commit.head.id(), HeadId { epoch: 2, rev: 41 });
         assert!(commit.changes.is_empty(), "the takeover itself changes nothing");
         assert_eq!(generation(&second, &key), 2);
@@ -189,10 +194,10 @@ mod tests {
         let key = Key::new(Kind::HttpRoute, "shop", "cart");
         let signer = signer();
         let mut publisher = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
-        publisher.commit(vec![(key.clone(), Some(route(vec![])))], true).unwrap();
-        let commit = publisher.commit(vec![(key.clone(), None)], false).unwrap().unwrap();
+        publisher.commit(&mut [(key.clone(), Some(route(vec![])))].into(), true).unwrap();
+        let commit = publisher.commit(&mut [(key.clone(), None)].into(), false).unwrap().unwrap();
         assert_eq!(commit.changes, [LeafChange { key: key.clone(), value: None }]);
-        assert!(publisher.commit(vec![(key, None)], false).unwrap().is_none());
+        assert!(publisher.commit(&mut [(key, None)].into(), false).unwrap().is_none());
     }
 
     #[test]
@@ -202,17 +207,17 @@ mod tests {
         let key = |name: usize| Key::new(Kind::HttpRoute, "greedy", &format!("{name:02}"));
         // 1.5 MB each, of which a namespace may have 120 MiB.
         let large = Some(route(vec![u32::MAX; 300_000]));
-        publisher.commit((0..90).map(|name| (key(name), large.clone())).collect(), true).unwrap();
+        publisher.commit(&mut (0..90).map(|name| (key(name), large.clone())).collect(), true).unwrap();
         let waiting = 90 - publisher.snapshot().len();
         let found: Vec<Finding> = publisher.refused().collect();
         assert_eq!((waiting, found.len(), found[0].code), (7, 7, NO_ROOM));
         assert!(found[0].message.contains("HTTPRoute greedy/83 waits: namespace greedy fills its half"), "{found:?}");
 
         let of_others = Key::new(Kind::HttpRoute, "shop", "cart");
-        let commit = publisher.commit(vec![(of_others, Some(route(vec![])))], false).unwrap().unwrap();
+        let commit = publisher.commit(&mut [(of_others, Some(route(vec![])))].into(), false).unwrap().unwrap();
         assert_eq!(commit.changes.len(), 1);
-        assert!(publisher.commit(Vec::new(), false).unwrap().is_none());
-        let commit = publisher.commit(vec![(key(5), None)], false).unwrap().unwrap();
+        assert!(publisher.commit(&mut Resources::new(), false).unwrap().is_none());
+        let commit = publisher.commit(&mut [(key(5), None)].into(), false).unwrap().unwrap();
         assert_eq!(commit.changes.iter().map(|change| &change.key).collect::<Vec<_>>(), [&key(5), &key(83)]);
         assert_eq!(publisher.refused().count(), 6);
     }

@@ -1,8 +1,9 @@
 //! Which Secrets and ConfigMaps others refer to, and may: on a cluster only those are read, by name, and what nobody
 //! refers to any more is forgotten; of a directory private keys are.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
+use meshgate_core::collections::HashMap;
 use meshgate_core::intent::{Object, ObjectKind, ObjectRef, ReferenceGrant, Spec};
 
 /// The kinds whose objects are read for others only.

@@ -1,6 +1,6 @@
 //! One term of leading: read the source whole, compile, commit; then follow its changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use super::book::{Book, Entry};
 use super::elect::Term;
 use super::kept::Kept;
 use super::private_keys::PrivateKeys;
-use super::publish::Publisher;
+use super::publish::{Publisher, Resources};
 use super::source::Source;
 use super::{Desk, ReadNow, ReconcileConfig, passwords};
 use crate::drain::{Drain, Phase};
@@ -68,7 +68,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut Desk, drain
         kept,
         older_until,
         older_because: None,
-        pending: BTreeMap::new(),
+        pending: Resources::new(),
         last_rev: &mut desk.last_rev,
         trouble,
     };
@@ -173,7 +173,7 @@ struct Session<'a> {
     /// What was logged of [`Session::older_peers`].
     older_because: Option<&'static str>,
     /// What was compiled and is not published yet, because publishing failed.
-    pending: BTreeMap<Key, Option<Resource>>,
+    pending: Resources,
     last_rev: &'a mut u64,
     trouble: Trouble,
 }
@@ -330,8 +330,7 @@ impl Session<'_> {
 
     /// Returns what the new head changed.
     fn publish(&mut self) -> anyhow::Result<Vec<Key>> {
-        let all = self.pending.iter().map(|(key, resource)| (key.clone(), resource.clone())).collect();
-        let commit = self.publisher.commit(all, self.first).map_err(|error| anyhow!(error))?;
+        let commit = self.publisher.commit(&mut self.pending, self.first).map_err(|error| anyhow!(error))?;
         self.first = false;
         let Some(commit) = commit else {
             self.pending.clear();

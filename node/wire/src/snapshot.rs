@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
+use meshgate_core::prefetch;
 use meshgate_core::snapshot::{Digest, Key, Root};
 
 use crate::leaf::{Leaf, LeafChange, hash_key, key_bytes};
@@ -84,8 +85,8 @@ impl Snapshot {
 
     /// A resource's leaf.
     pub fn get(&self, key: &Key) -> Option<&Leaf> {
-        let place = place(key);
-        self.tree(key.kind.root()).groups[place / GROUP].shards[place % GROUP].get(key)
+        let place = Place::of(key);
+        self.tree(key.kind.root()).groups[place.shard() / GROUP].shards[place.shard() % GROUP].get(place, key)
     }
 
     /// Every resource. The order is the same for equal snapshots, and otherwise means nothing.
@@ -93,8 +94,8 @@ impl Snapshot {
         [&self.routes, &self.endpoints]
             .into_iter()
             .flat_map(Tree::shards)
-            .flat_map(|(shard, _)| shard.leaves.iter())
-            .map(|leaf| (&leaf.0, &leaf.1))
+            .flat_map(|(shard, _)| shard.iter())
+            .map(|(_, key, leaf)| (key, leaf))
     }
 
     /// How many resources there are.
@@ -134,11 +135,26 @@ impl Snapshot {
     }
 }
 
-/// The shard of a key.
-fn place(key: &Key) -> usize {
-    let mut hasher = blake3::Hasher::new_derive_key(PLACE_DOMAIN);
-    hash_key(&mut hasher, key);
-    usize::from(hasher.finalize().as_bytes()[0])
+/// Where a key is: the start of its hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Place(u64);
+
+impl Place {
+    fn of(key: &Key) -> Place {
+        let mut hasher = blake3::Hasher::new_derive_key(PLACE_DOMAIN);
+        hash_key(&mut hasher, key);
+        Place(start(hasher.finalize().as_bytes()))
+    }
+
+    /// The first byte says which.
+    fn shard(self) -> usize {
+        usize::from(self.0.to_be_bytes()[0])
+    }
+}
+
+/// The first bytes of a hash as a number, which has their order and is compared in one step.
+fn start(hash: &[u8; 32]) -> u64 {
+    u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
 }
 
 #[derive(Clone, Debug)]
@@ -172,21 +188,26 @@ impl Tree {
     }
 
     fn apply(&mut self, changes: &[LeafChange], root: Root) {
-        let mut touched: BTreeMap<usize, Vec<&LeafChange>> = BTreeMap::new();
+        let mut touched: BTreeMap<usize, Vec<(Place, &LeafChange)>> = BTreeMap::new();
         for change in changes.iter().filter(|change| change.key.kind.root() == root) {
-            touched.entry(place(&change.key)).or_default().push(change);
+            let place = Place::of(&change.key);
+            touched.entry(place.shard()).or_default().push((place, change));
         }
         if touched.is_empty() {
             return;
         }
+        self.groups.iter().for_each(prefetch::whole);
         let groups = Arc::make_mut(&mut self.groups);
-        for (place, changes) in touched {
-            let group = Arc::make_mut(&mut groups[place / GROUP]);
-            let shard = &mut group.shards[place % GROUP];
+        for (number, changes) in touched {
+            let group = &mut groups[number / GROUP];
+            group.shards.iter().for_each(|shard| prefetch::counts(&shard.leaves));
+            group.shards[number % GROUP].leaves.iter().for_each(|(_, leaf)| prefetch::whole(leaf));
+            let group = Arc::make_mut(group);
+            let shard = &mut group.shards[number % GROUP];
             let next = shard.apply(&changes);
             self.len = self.len + next.leaves.len() - shard.leaves.len();
             self.bytes = self.bytes + next.bytes - shard.bytes;
-            group.digests[place % GROUP] = next.digest();
+            group.digests[number % GROUP] = next.digest();
             *shard = next;
         }
         self.digest = root_digest(root, groups);
@@ -220,52 +241,60 @@ fn root_digest(root: Root, groups: &[Arc<Group>; GROUP]) -> Digest {
     Digest(blake3::derive_key(ROOT_DOMAIN, &all))
 }
 
+/// Shared whole: a copy would count three references, in three places.
+type Placed = (Place, Arc<(Key, Leaf)>);
+
 #[derive(Clone, Debug, Default)]
 struct Shard {
-    /// Sorted by key. Each is shared whole: a copy would count three references, in three places.
-    leaves: Arc<[Arc<(Key, Leaf)>]>,
+    /// Sorted by place, then by key: a search reads no other key than the one that it finds.
+    leaves: Arc<[Placed]>,
     bytes: usize,
 }
 
+/// Where a key is among the leaves of a shard, or would be.
+fn search(leaves: &[Placed], place: Place, key: &Key) -> Result<usize, usize> {
+    leaves.binary_search_by(|(known, leaf)| known.cmp(&place).then_with(|| leaf.0.cmp(key)))
+}
+
 impl Shard {
-    /// It covers the leaf hashes in their own order: the order of keys may differ between
-    /// versions that know different kinds.
+    /// It covers the leaf hashes in their own order, which is the same in all versions.
     fn digest(&self) -> [u8; 32] {
-        let mut hashes: Vec<[u8; 32]> = self.iter().map(|(_, leaf)| leaf.hash.0).collect();
-        hashes.sort_unstable();
+        let mut hashes: Vec<[u8; 32]> = self.iter().map(|(_, _, leaf)| leaf.hash.0).collect();
+        hashes.sort_unstable_by(|a, b| start(a).cmp(&start(b)).then_with(|| a.cmp(b)));
         blake3::derive_key(SHARD_DOMAIN, hashes.as_flattened())
     }
 
-    fn iter(&self) -> impl Iterator<Item = &(Key, Leaf)> {
-        self.leaves.iter().map(Arc::as_ref)
+    fn iter(&self) -> impl Iterator<Item = (Place, &Key, &Leaf)> {
+        self.leaves.iter().map(|(place, leaf)| (*place, &leaf.0, &leaf.1))
     }
 
-    fn apply(&self, changes: &[&LeafChange]) -> Shard {
-        let mut leaves = self.leaves.to_vec();
-        for LeafChange { key, value } in changes {
-            let leaf = value.as_ref().map(|value| Arc::new((key.clone(), Leaf::new(key, value.clone()))));
-            match (leaves.binary_search_by(|known| known.0.cmp(key)), leaf) {
+    fn apply(&self, changes: &[(Place, &LeafChange)]) -> Shard {
+        let mut leaves = Vec::with_capacity(self.leaves.len() + changes.len());
+        leaves.extend_from_slice(&self.leaves);
+        for &(place, LeafChange { key, value }) in changes {
+            let leaf = value.as_ref().map(|value| (place, Arc::new((key.clone(), Leaf::new(key, value.clone())))));
+            match (search(&leaves, place, key), leaf) {
                 (Ok(at), Some(leaf)) => leaves[at] = leaf,
                 (Ok(at), None) => drop(leaves.remove(at)),
                 (Err(at), Some(leaf)) => leaves.insert(at, leaf),
                 (Err(_), None) => {}
             }
         }
-        let bytes = leaves.iter().map(|leaf| leaf_bytes(&leaf.0, &leaf.1.value)).sum();
+        let bytes = leaves.iter().map(|(_, leaf)| leaf_bytes(&leaf.0, &leaf.1.value)).sum();
         Shard { leaves: leaves.into(), bytes }
     }
 
-    fn get(&self, key: &Key) -> Option<&Leaf> {
-        let at = self.leaves.binary_search_by(|known| known.0.cmp(key)).ok()?;
-        self.leaves.get(at).map(|found| &found.1)
+    fn get(&self, place: Place, key: &Key) -> Option<&Leaf> {
+        let (_, found) = self.leaves.get(search(&self.leaves, place, key).ok()?)?;
+        Some(&found.1)
     }
 
     fn diff(&self, next: &Shard, changes: &mut Vec<LeafChange>) {
-        for (key, _) in self.iter().filter(|(key, _)| next.get(key).is_none()) {
+        for (_, key, _) in self.iter().filter(|(place, key, _)| next.get(*place, key).is_none()) {
             changes.push(LeafChange { key: key.clone(), value: None });
         }
-        for (key, leaf) in next.iter() {
-            if self.get(key).is_none_or(|old| old.hash != leaf.hash) {
+        for (place, key, leaf) in next.iter() {
+            if self.get(place, key).is_none_or(|old| old.hash != leaf.hash) {
                 changes.push(LeafChange { key: key.clone(), value: Some(leaf.value.clone()) });
             }
         }

@@ -1,8 +1,9 @@
 //! Which object counts under each name, over all files.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use meshgate_core::collections::HashMap;
 use meshgate_core::intent::{Finding, Meta, Object, ObjectKind, ObjectRef, Severity, Spec};
 
 use super::document::Entry;

@@ -1,10 +1,11 @@
 //! Reads a directory of manifests, and reads again only what changed.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use meshgate_core::collections::HashMap;
 use meshgate_core::intent::{Finding, ObjectRef, Severity};
 
 use super::board::{Board, Files};
@@ -43,7 +44,7 @@ impl Directory {
         Ok(Directory {
             root,
             identity,
-            files: Files::new(),
+            files: Files::default(),
             board: Board::default(),
             unreadable: Vec::new(),
             collected: Vec::new(),

@@ -1,8 +1,8 @@
 //! What one file declares, and what it declared before it was broken.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
+use meshgate_core::collections::{HashMap, HashSet};
 use meshgate_core::intent::{Finding, ObjectRef, Severity};
 
 use super::document::{Document, Entry, Format, split};
@@ -117,7 +117,7 @@ impl FileState {
 
     /// Keeps the earlier documents that declare something which is not declared any more.
     fn keep(&mut self, before: &FileState) {
-        let named: std::collections::HashSet<&ObjectRef> =
+        let named: HashSet<&ObjectRef> =
             self.documents.iter().flat_map(|placed| placed.document.entries.iter().map(|entry| &entry.name)).collect();
         let missing = |placed: &&Placed| placed.document.entries.iter().any(|entry| !named.contains(&entry.name));
         let kept = before.documents.iter().chain(&before.kept).filter(missing).cloned().collect();

@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 use smallvec::SmallVec;
 
 use super::path::Candidate;
-use super::prefetch;
 use crate::filter::MatchedPath;
+use crate::prefetch;
 use crate::snapshot::{Backend, Filter, Key, Retry, SessionPersistence, Timeouts};
 
 /// The rule that matched.
@@ -109,7 +109,7 @@ impl Beside {
     /// Has the first 64 bytes of what is kept brought to the processor, without waiting for them.
     pub fn prefetch(&self) {
         if let Some(kept) = self.0.get() {
-            prefetch(std::ptr::from_ref(&**kept).cast());
+            prefetch::line(std::ptr::from_ref(&**kept).cast());
         }
     }
 }

@@ -414,8 +414,3 @@ impl Table {
         self.datagrams.hosted(node, address)
     }
 }
-
-/// Has a line of memory brought to the processor's caches, and does not wait for it. Any address will do.
-fn prefetch(address: *const u8) {
-    branches::prefetch_read_data::<u8, 0>(address);
-}

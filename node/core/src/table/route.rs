@@ -7,10 +7,11 @@ use smallvec::SmallVec;
 
 use super::explain::Lack;
 use super::rpc::RpcNames;
-use super::{Action, Beside, FEATURES, RequestHead, prefetch, query};
+use super::{Action, Beside, FEATURES, RequestHead, query};
 use crate::compile::precedence::{Precedence, precedence};
 use crate::expression::{Expression, Expressions, Place};
 use crate::filter::MatchedPath;
+use crate::prefetch;
 use crate::sanitize::path;
 use crate::snapshot::{
     Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, PathMatch, Route, RouteHost, Rule,
@@ -230,7 +231,7 @@ impl CompiledRule {
     /// rule is in a cache. That is its reference counts, in the line before it, and its first three.
     pub(super) fn prefetch(&self) {
         let start = std::ptr::from_ref(self).cast::<u8>();
-        [-64, 0, 64, 128].into_iter().for_each(|offset| prefetch(start.wrapping_offset(offset)));
+        [-64, 0, 64, 128].into_iter().for_each(|offset| prefetch::line(start.wrapping_offset(offset)));
     }
 
     fn compile(
