@@ -37,6 +37,9 @@ pub struct Size {
     /// Let each expression end as no other does, so that every edit has one compiled.
     #[arg(long, requires = "rewrite")]
     pub unique: bool,
+    /// Let each HTTPRoute match a header by an expression that no other has, so that every edit has one compiled.
+    #[arg(long, conflicts_with = "ingress")]
+    pub header: bool,
 }
 
 /// Writes all manifests, a file an object.
@@ -82,7 +85,7 @@ fn write_route(folder: &Path, size: Size, index: u32, edits: u32) -> anyhow::Res
     let service = index % size.services.max(1);
     let mut text = match size.ingress {
         true => ingress(index, service, &host, edits, size),
-        false => route(index, service, &host, edits),
+        false => route(index, service, &host, edits, size),
     };
     if size.json {
         text = serde_saphyr::from_str::<serde_json::Value>(&text)?.to_string();
@@ -107,7 +110,10 @@ spec:
     - {name: more, port: 8081, protocol: HTTP}
 ";
 
-fn route(index: u32, service: u32, host: &str, edits: u32) -> String {
+fn route(index: u32, service: u32, host: &str, edits: u32, size: Size) -> String {
+    let value = format!(r"'^\w+-{index}-{edits}\.[0-9]{{1,4}}(;.*)?$'");
+    let header = format!("\n          headers: [{{name: X-Client, type: RegularExpression, value: {value}}}]");
+    let header = if size.header { &header } else { "" };
     format!(
         "apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -120,7 +126,7 @@ spec:
         - path: {{type: Exact, value: /{index}/health}}
       backendRefs: [{{name: service-{service:05}, port: 80}}]
     - matches:
-        - path: {{type: PathPrefix, value: /{index}/{edits}}}
+        - path: {{type: PathPrefix, value: /{index}/{edits}}}{header}
       filters:
         - type: RequestHeaderModifier
           requestHeaderModifier: {{set: [{{name: X-Edit, value: \"{edits}\"}}]}}
