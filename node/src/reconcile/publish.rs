@@ -190,6 +190,16 @@ mod tests {
     }
 
     #[test]
+    fn resources_are_left_as_they_were_for_another_try() {
+        let signer = signer();
+        let mut publisher = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
+        let before = Resources::from([(Key::new(Kind::HttpRoute, "shop", "cart"), Some(route(vec![])))]);
+        let mut resources = before.clone();
+        assert!(publisher.commit(&mut resources, false).unwrap().is_some());
+        assert_eq!(resources, before);
+    }
+
+    #[test]
     fn what_is_gone_is_deleted_once() {
         let key = Key::new(Kind::HttpRoute, "shop", "cart");
         let signer = signer();

@@ -2,6 +2,7 @@
 //! HTTPS; but TLS hosts, certificates, the class's ports and whether a host is closed are made of what all Ingresses say. So
 //! the compiler gets one that says only that.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::Batch;
@@ -83,10 +84,16 @@ pub(super) fn stand_ins(batch: &Batch, published: &Snapshot) -> Vec<Object> {
         return Vec::new();
     }
     let claimed = batch.changes.iter().filter_map(|(_, object)| object.as_ref()).flat_map(claims).collect();
-    let (shown, open) = (shown(published), open(published, &batch.refused));
+    let shown = shown(published);
+    // It decodes every Ingress, and only one that answered 500 asks for it.
+    let open = LazyCell::new(|| open(published, &batch.refused));
     let recalled = |(name, route): (&ObjectRef, Route)| {
         let own = shown.iter().filter(|shown| is_for(shown, name, &route, &claimed));
-        stand_in(name, &route, own, Recalled { closed: closed(name, &route, &open) })
+        // Whether it closed its hosts is not published; it may have where it answered 500, and nobody served.
+        let broken = route.rules.iter().filter(|rule| rule.broken);
+        let sites = broken.filter_map(|rule| site(&name.namespace, &route, rule));
+        let closed = sites.filter(|site| !open.contains(site)).map(|(_, _, host)| host).collect();
+        stand_in(name, &route, own, Recalled { closed })
     };
     served.into_iter().filter_map(recalled).collect()
 }
@@ -112,12 +119,6 @@ fn open<'s>(published: &'s Snapshot, refused: &BTreeSet<ObjectRef>) -> BTreeSet<
         open.extend(route.rules.iter().filter(serves).filter_map(|rule| site(&key.namespace, &route, rule)));
     }
     open
-}
-
-/// The hosts that an Ingress may have closed: whether it did is not published.
-fn closed(ingress: &ObjectRef, route: &Route, open: &BTreeSet<Site<'_>>) -> BTreeSet<HostPattern> {
-    let sites = route.rules.iter().filter(|rule| rule.broken).filter_map(|rule| site(&ingress.namespace, route, rule));
-    sites.filter(|site| !open.contains(site)).map(|(_, _, host)| host).collect()
 }
 
 /// The hosts for which an object names a Secret, with its namespace.

@@ -59,7 +59,11 @@ impl Marker {
             Death::Quarantine(pairs) => {
                 tracing::error!(resources = pairs.len(), "two processes died while applying these: they are held back");
                 quarantine.extend(pairs);
-                small::write_quarantine(state_dir, quarantine).and_then(|()| self.acquit())
+                if let Err(error) = small::write_quarantine(state_dir, quarantine) {
+                    tracing::warn!(folder = %state_dir.display(), %error, "the quarantine can't be written");
+                    return Ok(());
+                }
+                self.acquit()
             }
         }
     }
