@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use meshgate_node::{app, config::Config, config::Overrides, demo};
+use meshgate_config::{Config, Overrides};
+use meshgate_demo;
+use meshgate_node::app;
 use rustix::process::DumpableBehavior;
 
 #[global_allocator]
@@ -55,12 +57,11 @@ enum Command {
         folders: Vec<PathBuf>,
     },
     /// Run three peers and their backends on this machine, without a cluster.
-    Demo(demo::Options),
+    Demo(meshgate_demo::Options),
 }
 
 fn main() -> ExitCode {
-    // The allocator asks for huge pages, and a peer with nothing to do then takes 60 MB instead of 26. What is
-    // full gets them later (`huge_pages`). Where they can't be turned off, memory is all that it costs.
+    // With transparent huge pages an idle peer takes 60 MB instead of 26. A failure here only costs memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     // Private keys are in memory: no core dump, and only root may look into it. Linux can always do it.
     let _ = rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
@@ -78,7 +79,7 @@ fn main() -> ExitCode {
                 .map(|()| ExitCode::SUCCESS)
         }
         Command::Own { user, folders } => app::own(user, &folders).map(|()| ExitCode::SUCCESS),
-        Command::Demo(options) => demo::run(options),
+        Command::Demo(options) => meshgate_demo::run(options),
     };
     result.unwrap_or_else(|error| {
         eprintln!("meshgate: {error:#}");

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use meshgate_node::identity::{
+use meshgate_identity::{
     Account, IdentityError, InstanceId, KeyStore, LeaderKey, MeshCa, MeshTls, NodeIdentity, NodeKey, NodeName, RunDir,
     Unproven, WORKLOAD_LIFE, WorkloadCertificate, Workloads,
 };

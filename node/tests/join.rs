@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use meshgate_node::drain::{self, DrainControl, Phase};
-use meshgate_node::identity::{
+use meshgate_identity::join::{JoinError, Joining, Reviewer, join, serve};
+use meshgate_identity::{
     Authorities, CaFiles, InstanceId, JoinTls, Joined, MeshCa, MeshTls, NodeIdentity, NodeKey, NodeName, Trust,
     TrustFile, pem,
 };
-use meshgate_node::join::{JoinError, Joining, Reviewer, join, serve};
+use meshgate_runtime::drain::{self, DrainControl, Phase};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;

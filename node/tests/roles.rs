@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use meshgate_node::identity::{InstanceId, MeshTls, NodeIdentity, RunDir};
+use meshgate_identity::{InstanceId, MeshTls, NodeIdentity, RunDir};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Numbers of the nodes: loopback addresses that no other test uses.

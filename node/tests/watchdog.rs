@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use meshgate_node::watchdog::EXIT_STALLED;
+use meshgate_runtime::watchdog::EXIT_STALLED;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// From the standstill to the end.

@@ -11,13 +11,13 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::telemetry::{OPENMETRICS, TEXT, Telemetry};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::Readiness;
-use crate::drain::{Drain, Phase};
-use crate::telemetry::{OPENMETRICS, TEXT, Telemetry};
 
 /// Scrapes and probes that may be under way at once.
 const MAX_CONNECTIONS: usize = 64;

@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use meshgate_control::LeaderHandle;
+use meshgate_control::status_store::{Changed, resource_key};
 use meshgate_core::compile::ObjectStatus;
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
 use meshgate_core::snapshot::{Frontend, HeadId, Key};
+use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
+use meshgate_replica::gossip::Members;
+use meshgate_replica::replicate::{BindError, Expected, Follower, Followers, ForwardError, ForwardHandler};
 use prost::Message;
 use tokio::sync::watch;
 
 use super::head_to_proto;
-use crate::cluster::Members;
-use crate::identity::NodeName;
-use crate::reconcile::LeaderHandle;
-use crate::reconcile::book::{Changed, resource_key};
-use crate::replicate::{BindError, Expected, Follower, Followers, ForwardError, ForwardHandler};
 
 /// Names of forwarded calls.
 pub const WAIT: &str = "wait";
@@ -398,9 +398,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::cluster::{Facts, Member, Roles};
-    use crate::identity::InstanceId;
-    use crate::replicate::Ack;
+    use meshgate_identity::InstanceId;
+    use meshgate_replica::gossip::{Facts, Member, Roles};
+    use meshgate_replica::replicate::Ack;
 
     const HEAD: HeadId = HeadId { epoch: 2, rev: 7 };
 

@@ -14,16 +14,15 @@ pub use peers::short_root;
 use std::sync::Arc;
 use std::time::Instant;
 
+use meshgate_control::LeaderHandle;
 use meshgate_core::snapshot::HeadId;
+use meshgate_dataplane::proxy::Totals;
+use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
+use meshgate_replica::gossip::{LeaderClaim, Members};
+use meshgate_replica::replicate::{Applied, Caller, Followers};
 use meshgate_wire::LeaderVerifier;
 use tokio::sync::watch;
-
-use crate::cluster::{LeaderClaim, Members};
-use crate::identity::NodeName;
-use crate::proxy::Totals;
-use crate::reconcile::LeaderHandle;
-use crate::replicate::{Applied, Caller, Followers};
 
 /// Tells the truth about readiness.
 pub trait Readiness: Send + Sync {

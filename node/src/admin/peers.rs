@@ -1,13 +1,13 @@
 //! `ListPeers` and `Verify`: who is there, and does everybody serve the same.
 
 use meshgate_core::snapshot::{Digest, HeadId};
+use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
+use meshgate_replica::gossip::Member;
+use meshgate_replica::replicate::FollowerMap;
 use meshgate_wire::{LeafChange, Snapshot};
 
 use super::{AdminContext, head_to_proto};
-use crate::cluster::Member;
-use crate::identity::NodeName;
-use crate::replicate::FollowerMap;
 
 /// Both roots as one short string for people: what `meshctl peers` shows under ROOT. Nodes gossip
 /// it, so it is the same everywhere.

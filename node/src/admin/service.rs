@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshgate_control::status_store::resource_key;
 use meshgate_core::snapshot::{HeadId, Key, Resource};
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
+use meshgate_replica::replicate::ForwardError;
+use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_wire::answers;
 use prost::Message;
 use tokio::net::TcpListener;
@@ -15,9 +18,6 @@ use tonic::{Request, Response, Status};
 
 use super::leader::{FINDINGS, LeaderSide, MAX_WAIT, WAIT, object_ref};
 use super::{AdminContext, head_to_proto, peers, routes};
-use crate::drain::{Drain, Phase};
-use crate::reconcile::book::resource_key;
-use crate::replicate::ForwardError;
 
 /// The largest answer: `ListRoutes` of a mesh with tens of thousands of routes.
 const MAX_MESSAGE: usize = 64 * 1024 * 1024;

@@ -5,9 +5,19 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use anyhow::Context;
+use meshgate_config::{Config, Role};
+use meshgate_control;
+use meshgate_control::elect::KnownEpochs;
+use meshgate_control::{LeaderHandle, ReconcileConfig};
 use meshgate_core::compile::Settings;
 use meshgate_core::snapshot::HeadId;
 use meshgate_core::table::Place;
+use meshgate_identity::{EpochSigner, KeyStore, LeaderKey, MeshCa, MeshTls, MeshVerifier, NodeName, Workloads};
+use meshgate_replica::gossip::{Cluster, ClusterConfig, INTERVAL, Members};
+use meshgate_replica::replicate::{self, Caller, Dialer, ForwardHandler, Handles, ReplicaConfig};
+use meshgate_runtime::drain::Drain;
+use meshgate_runtime::telemetry::Telemetry;
+use meshgate_tunnel::{GossipChannel, PeerDirectory, Tunnel, TunnelConfig, TunnelRunner};
 use prometheus_client::metrics::counter::Counter;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -22,15 +32,6 @@ use super::{Tasks, candidate, data_plane, facts, glue, on_cluster, ready, scene,
 use crate::admin::AdminContext;
 use crate::admin::http::Health;
 use crate::admin::leader::{LeaderSide, NeverLeads};
-use crate::cluster::{Cluster, ClusterConfig, INTERVAL, Members};
-use crate::config::{Config, Role};
-use crate::drain::Drain;
-use crate::identity::{EpochSigner, KeyStore, LeaderKey, MeshCa, MeshTls, MeshVerifier, NodeName, Workloads};
-use crate::reconcile::elect::KnownEpochs;
-use crate::reconcile::{self, LeaderHandle, ReconcileConfig};
-use crate::replicate::{self, Caller, Dialer, ForwardHandler, Handles, ReplicaConfig};
-use crate::telemetry::Telemetry;
-use crate::tunnel::{GossipChannel, PeerDirectory, Tunnel, TunnelConfig, TunnelRunner};
 
 /// What lives outside the control runtime.
 pub(super) struct Threads {
@@ -378,7 +379,7 @@ impl<'a> Base<'a> {
             keys: Arc::clone(&self.keys),
             commits: replica.commits.clone(),
         };
-        let (leader, leading) = reconcile::start(config, terms, self.drain.clone());
+        let (leader, leading) = meshgate_control::start(config, terms, self.drain.clone());
         tasks.spawn("reconciler", leading);
         candidate::tell(self.config, &source, leader.clone(), Box::new(peers), scene, self.drain, tasks).await?;
         Ok(leader)

@@ -3,20 +3,20 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use meshgate_config::{Config, Kubernetes};
+use meshgate_control::LeaderHandle;
+use meshgate_control::elect::{self, KnownEpochs, Term};
+use meshgate_control::kubernetes as api_server;
+use meshgate_control::kubernetes::addresses;
+use meshgate_control::kubernetes::status::{Peers, Writer};
+use meshgate_control::source::SourceConfig;
 use meshgate_core::compile::GATEWAY_CONTROLLER;
+use meshgate_identity::{InstanceId, NodeName};
+use meshgate_replica::gossip::Members;
+use meshgate_runtime::drain::Drain;
 use tokio::sync::watch;
 
 use super::{Tasks, views};
-use crate::cluster::Members;
-use crate::config::{Config, Kubernetes};
-use crate::drain::Drain;
-use crate::identity::{InstanceId, NodeName};
-use crate::reconcile::LeaderHandle;
-use crate::reconcile::elect::{self, KnownEpochs, Term};
-use crate::reconcile::kube as api_server;
-use crate::reconcile::kube::addresses;
-use crate::reconcile::kube::status::{Peers, Writer};
-use crate::reconcile::source::SourceConfig;
 
 /// Who stands for election.
 pub(super) struct Standing<'a> {

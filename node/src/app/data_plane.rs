@@ -5,19 +5,21 @@ use std::thread::JoinHandle;
 
 use anyhow::Context;
 use meshgate_core::snapshot::HeadId;
+use meshgate_dataplane::capture::{Capture, Follows, Reported};
+use meshgate_dataplane::edge::{Edge, EdgeConfig, EdgeDeps, Entrance, LiveReport, SocketStore};
+use meshgate_dataplane::proxy::{
+    AccessLog, AccessLogTarget, Clock, PodHost, ProxyContext, ProxyMetrics, Spans, UpstreamTls, Used,
+};
+use meshgate_identity::NodeName;
+use meshgate_replica::gossip::Members;
+use meshgate_replica::replicate::Handles;
+use meshgate_runtime::watchdog::Watchdog;
+use meshgate_tunnel::{Connected, Host, Hosted, Refusal, StreamHeader, Tunnel, TunnelRunner};
 use tokio::sync::watch;
 
 use super::build::Base;
 use super::{Tasks, glue, wiring};
 use crate::admin::Surroundings;
-use crate::capture::{Capture, Follows, Reported};
-use crate::cluster::Members;
-use crate::edge::{Edge, EdgeConfig, EdgeDeps, Entrance, LiveReport, SocketStore};
-use crate::identity::NodeName;
-use crate::proxy::{AccessLog, AccessLogTarget, Clock, PodHost, ProxyContext, ProxyMetrics, Spans, UpstreamTls, Used};
-use crate::replicate::Handles;
-use crate::tunnel::{Connected, Host, Hosted, Refusal, StreamHeader, Tunnel, TunnelRunner};
-use crate::watchdog::Watchdog;
 
 /// What the rest of the process knows of it.
 pub(super) struct DataPlane {

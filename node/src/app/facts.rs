@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use meshgate_config::{Config, Role};
+use meshgate_control::LeaderHandle;
 use meshgate_core::snapshot::HeadId;
+use meshgate_identity::{NodeIdentity, Workloads};
+use meshgate_replica::gossip::{Cluster, Facts, LeaderClaim, Roles};
+use meshgate_replica::replicate::Applied;
+use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 
 use super::ready::Ready;
 use crate::admin::{Readiness, short_root};
-use crate::cluster::{Cluster, Facts, LeaderClaim, Roles};
-use crate::config::{Config, Role};
-use crate::drain::{Drain, Phase};
-use crate::identity::{NodeIdentity, Workloads};
-use crate::reconcile::LeaderHandle;
-use crate::replicate::Applied;
 
 /// How often it is looked whether certificates are by the present CA.
 const SETTLED: Duration = Duration::from_secs(1);

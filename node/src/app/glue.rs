@@ -8,24 +8,25 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use meshgate_control::ReplicaView;
+use meshgate_control::kubernetes::status::{Answer, Peers, PeersNow};
+use meshgate_control::source::Nodes;
 use meshgate_core::snapshot::HeadId;
+use meshgate_dataplane::proxy::{ProxyMetrics, Totals};
+use meshgate_dataplane::{capture, edge};
+use meshgate_identity::{KeyStore, MeshTls, NodeName};
 use meshgate_proto::admin as pb;
+use meshgate_replica::gossip::Members;
+use meshgate_replica::replicate::{
+    Applied, BoxedIo, Caller, Dialer, Expected, Follower, Followers, KeyEnsurer, KeyLookup,
+};
+use meshgate_tunnel::{Transport, Tunnel};
 use meshgate_wire::Snapshot;
 use tokio::sync::watch;
 use tracing::debug;
 
 use super::views;
 use crate::admin::Surroundings;
-use crate::capture;
-use crate::cluster::Members;
-use crate::edge;
-use crate::identity::{KeyStore, MeshTls, NodeName};
-use crate::proxy::{ProxyMetrics, Totals};
-use crate::reconcile::ReplicaView;
-use crate::reconcile::kube::status::{Answer, Peers, PeersNow};
-use crate::reconcile::source::Nodes;
-use crate::replicate::{Applied, BoxedIo, Caller, Dialer, Expected, Follower, Followers, KeyEnsurer, KeyLookup};
-use crate::tunnel::{Transport, Tunnel};
 
 /// Dials the replication service of peers, by mTLS, from this node's own address.
 pub(super) struct SyncDialer {

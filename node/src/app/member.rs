@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use meshgate_config::{Config, Kubernetes, Role};
+use meshgate_control::kubernetes::bootstrap::Bootstrap;
+use meshgate_identity::{InstanceId, Joined, MeshCa, NodeIdentity, NodeName, RunDir, TrustFile};
 use tracing::{info, warn};
 
 use super::renew::{Joiner, Renewal};
-use crate::config::{Config, Kubernetes, Role};
-use crate::identity::{InstanceId, Joined, MeshCa, NodeIdentity, NodeName, RunDir, TrustFile};
-use crate::reconcile::kube::bootstrap::Bootstrap;
 
 /// How often what is missing is looked for, and how often that is said.
 const LOOK: Duration = Duration::from_secs(1);
@@ -154,5 +154,5 @@ pub(super) fn seeds_file(config: &Config, mesh_id: &str) -> PathBuf {
 fn read_seeds(config: &Config, mesh_id: &str) -> Vec<SocketAddr> {
     // Not there: the first start, or an empty disk.
     let text = std::fs::read_to_string(seeds_file(config, mesh_id)).unwrap_or_default();
-    crate::identity::addresses(&text)
+    meshgate_identity::addresses(&text)
 }

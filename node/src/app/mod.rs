@@ -23,13 +23,12 @@ pub use own::own;
 use std::time::Instant;
 
 use anyhow::Context;
+use meshgate_config::Config;
+use meshgate_runtime::drain::{self, Drain, Phase};
+use meshgate_runtime::timer;
+use meshgate_runtime::watchdog::{LOOK, Watchdog};
 use tokio::task::JoinSet;
 use tracing::{error, info};
-
-use crate::config::Config;
-use crate::drain::{self, Drain, Phase};
-use crate::watchdog::{LOOK, Watchdog};
-use crate::{huge_pages, timer};
 
 /// How long tasks may take to end once everything is cut.
 const END_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
@@ -43,7 +42,7 @@ const CONTROL_THREADS: usize = 2;
 /// A part could not start, or broke while running.
 pub fn run(config: Config, with_parent: bool) -> anyhow::Result<()> {
     let started = Instant::now();
-    crate::telemetry::init_logs();
+    meshgate_runtime::telemetry::init_logs();
     // An error means that a provider is installed already, which is then the same one.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let control = tokio::runtime::Builder::new_multi_thread()
@@ -107,7 +106,6 @@ async fn peer(config: Config, started: Instant, with_parent: bool) -> anyhow::Re
     wiring::thread("watchdog", move || watch.run())?;
     let mut tasks = Tasks { set: JoinSet::new(), watchdog };
     tasks.beat(drain.clone());
-    tasks.spawn_ok("huge pages", huge_pages::keep(drain.clone()));
     let mut requested = std::pin::pin!(shutdown::requested(with_parent));
     let threads = tokio::select! {
         threads = build::build(&config, started, &drain, &mut tasks) => threads?,

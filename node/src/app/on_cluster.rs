@@ -9,6 +9,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use async_trait::async_trait;
+use meshgate_control::LeaderHandle;
+use meshgate_control::kubernetes::bootstrap::Bootstrap;
+use meshgate_control::kubernetes::tokens::Unknown;
+use meshgate_identity::join::{self, JoinError, Joining, MAX_SEEDS, Reviewer};
+use meshgate_identity::{JoinTls, MeshCa, NodeName, TrustFile, pem};
+use meshgate_replica::gossip::{Cluster, Members};
+use meshgate_runtime::drain::{Drain, Phase};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tracing::{debug, warn};
@@ -16,13 +23,6 @@ use tracing::{debug, warn};
 use super::Tasks;
 use super::build::Base;
 use super::renew::Alarm;
-use crate::cluster::{Cluster, Members};
-use crate::drain::{Drain, Phase};
-use crate::identity::{JoinTls, MeshCa, NodeName, TrustFile, pem};
-use crate::join::{self, JoinError, Joining, MAX_SEEDS, Reviewer};
-use crate::reconcile::LeaderHandle;
-use crate::reconcile::kube::bootstrap::Bootstrap;
-use crate::reconcile::kube::tokens::Unknown;
 
 /// Addresses are written at most this often.
 const TELL_EVERY: Duration = Duration::from_secs(10);

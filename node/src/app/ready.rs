@@ -6,14 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use meshgate_core::snapshot::HeadId;
+use meshgate_dataplane::edge::LiveReport;
+use meshgate_identity::NodeName;
+use meshgate_replica::gossip::Members;
+use meshgate_replica::replicate::Applied;
+use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 
 use crate::admin::Readiness;
-use crate::cluster::Members;
-use crate::drain::{Drain, Phase};
-use crate::edge::LiveReport;
-use crate::identity::NodeName;
-use crate::replicate::Applied;
 
 /// How long a peer that has a table listens at its start for others that may have a newer one.
 const LISTEN: Duration = Duration::from_millis(500);
@@ -170,7 +170,7 @@ mod tests {
     use meshgate_core::snapshot::{Key, Kind, Protocol};
 
     use super::*;
-    use crate::edge::{BindError, BoundListener};
+    use meshgate_dataplane::edge::{BindError, BoundListener};
 
     const EARLY: Duration = Duration::from_millis(100);
 

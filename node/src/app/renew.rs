@@ -6,17 +6,16 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use meshgate_config::{Config, Kubernetes};
+use meshgate_identity::join::{self, JoinError};
+use meshgate_identity::{InstanceId, Joined, NodeIdentity, NodeKey, NodeName, Trust, TrustFile};
+use meshgate_replica::gossip::Members;
+use meshgate_runtime::drain::{Drain, Phase};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
-
-use crate::cluster::Members;
-use crate::config::{Config, Kubernetes};
-use crate::drain::{Drain, Phase};
-use crate::identity::{InstanceId, Joined, NodeIdentity, NodeKey, NodeName, Trust, TrustFile};
-use crate::join::{self, JoinError};
 
 /// How often the clock and the trust ConfigMap are looked at.
 const CHECK: Duration = Duration::from_secs(2);

@@ -4,14 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshgate_control::LeaderHandle;
+use meshgate_control::kubernetes::bootstrap::{Bootstrap, KeptAt};
+use meshgate_identity::{Authorities, Believes, MeshCa, RunDir, StepError};
+use meshgate_replica::gossip::Members;
+use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
-
-use crate::cluster::Members;
-use crate::drain::{Drain, Phase};
-use crate::identity::{Authorities, Believes, MeshCa, RunDir, StepError};
-use crate::reconcile::LeaderHandle;
-use crate::reconcile::kube::bootstrap::{Bootstrap, KeptAt};
 
 /// How often what is kept is looked at: in a folder, and in a cluster.
 const LOOK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use meshgate_control::kubernetes::addresses::{Peer, Published, Scene};
 use meshgate_core::snapshot::{HeadId, Key, Kind, Protocol, Transport};
 use meshgate_core::table::{Listening, Table};
+use meshgate_replica::gossip::Members;
+use meshgate_replica::replicate::{Applied, FollowerMap, Followers};
 use tokio::sync::watch;
 
 use super::Tasks;
-use crate::cluster::Members;
-use crate::reconcile::kube::addresses::{Peer, Published, Scene};
-use crate::replicate::{Applied, FollowerMap, Followers};
 
 /// Follows this process's table, gossip, and what peers acknowledge.
 pub(super) fn follow(
@@ -77,7 +77,7 @@ fn gateways(table: &Table, before: &BTreeMap<Key, Published>, http3: bool) -> BT
 
 /// The peers that carry traffic. How far beyond `head` they are is of no interest.
 fn peers(followers: &FollowerMap, members: &Members, head: HeadId) -> Vec<Peer> {
-    let peer = |member: &crate::cluster::Member| {
+    let peer = |member: &meshgate_replica::gossip::Member| {
         let facts = &member.facts;
         let follower = followers.get(&facts.node).filter(|follower| follower.instance == facts.instance);
         let ack = follower.map(|follower| &follower.ack).filter(|ack| ack.live > HeadId::default());

@@ -3,13 +3,12 @@
 use std::io::Read;
 use std::time::Duration;
 
+use meshgate_config::Config;
+use meshgate_runtime::drain::{DrainControl, Phase};
+use meshgate_tunnel::Tunnel;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{info, warn};
-
-use crate::config::Config;
-use crate::drain::{DrainControl, Phase};
-use crate::tunnel::Tunnel;
 
 /// Returns when the process shall end: SIGTERM, SIGINT, or, where a parent holds a pipe to standard
 /// input, its end.

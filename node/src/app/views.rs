@@ -4,10 +4,9 @@ use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 
 use meshgate_core::snapshot::HeadId;
-
-use crate::cluster::{Member, Members};
-use crate::identity::NodeName;
-use crate::replicate::{PeerInfo, PeerView};
+use meshgate_identity::NodeName;
+use meshgate_replica::gossip::{Member, Members};
+use meshgate_replica::replicate::{PeerInfo, PeerView};
 
 /// Where replication can get configuration. A leader that has published in its term follows nobody:
 /// whatever others have is an echo of it.

@@ -11,8 +11,19 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
+use meshgate_config::{Config, Role, base_address};
 use meshgate_core::snapshot::{Frontend, HeadId, Key};
 use meshgate_core::table::{Held, Listening};
+use meshgate_dataplane::proxy::ExpectedPeers;
+use meshgate_dataplane::{capture, edge};
+use meshgate_identity::{KeyStore, MeshTls, NodeName};
+use meshgate_replica::gossip::{Cluster, Members};
+use meshgate_replica::replicate::{self, Applied, BoxedIo, ForwardError, ForwardHandler, PeerView};
+use meshgate_runtime::conn_limit::Seats;
+use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::timer;
+use meshgate_runtime::watchdog::LOOK;
+use meshgate_tunnel::{Host, TunnelRunner};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -22,18 +33,6 @@ use tracing::{debug, error};
 use super::{Tasks, views};
 use crate::admin::http::Health;
 use crate::admin::{self, AdminContext};
-use crate::capture;
-use crate::cluster::{Cluster, Members};
-use crate::config::{Config, Role, base_address};
-use crate::drain::{Drain, Phase};
-use crate::edge;
-use crate::identity::{KeyStore, MeshTls, NodeName};
-use crate::proxy::ExpectedPeers;
-use crate::replicate::{self, Applied, BoxedIo, ForwardError, ForwardHandler, PeerView};
-use crate::seats::Seats;
-use crate::timer;
-use crate::tunnel::{Host, TunnelRunner};
-use crate::watchdog::LOOK;
 
 /// Handshakes of replication connections under way at once, and connections that wait to be served: when a leader goes,
 /// all peers come to the next one. And how many of them from one address.
@@ -435,8 +434,8 @@ pub(super) fn admin_thread(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::drain;
-    use crate::watchdog::Watchdog;
+    use meshgate_runtime::drain;
+    use meshgate_runtime::watchdog::Watchdog;
 
     async fn broken(phase: Phase, future: impl Future<Output = anyhow::Result<()>> + Send + 'static) -> Option<String> {
         let (control, drain) = drain::channel();

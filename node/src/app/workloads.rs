@@ -8,16 +8,18 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use meshgate_config::Config;
 use meshgate_core::table::{Population, Table};
+use meshgate_identity::{Account, MeshCa, NodeKey, NodeName, WORKLOAD_LIFE, WorkloadCertificate, Workloads};
+use meshgate_replica::gossip::Members;
+use meshgate_replica::replicate::{
+    Applied, Caller, ForwardError, ForwardHandler, ISSUE, MAX_ISSUED, decode_issue, encode_issue,
+};
+use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::member::{Issuer, Member};
-use crate::cluster::Members;
-use crate::config::Config;
-use crate::drain::{Drain, Phase};
-use crate::identity::{Account, MeshCa, NodeKey, NodeName, WORKLOAD_LIFE, WorkloadCertificate, Workloads};
-use crate::replicate::{Applied, Caller, ForwardError, ForwardHandler, ISSUE, MAX_ISSUED, decode_issue, encode_issue};
 
 /// How often it is looked which certificates are to be renewed.
 const CHECK: Duration = Duration::from_secs(60);
@@ -186,7 +188,7 @@ mod tests {
 
     use super::*;
     use crate::admin::leader::NeverLeads;
-    use crate::identity::CaFiles;
+    use meshgate_identity::CaFiles;
 
     #[tokio::test]
     async fn a_node_gets_certificates_for_accounts_of_its_own_pods_only() {

@@ -6,11 +6,11 @@ use std::time::Instant;
 
 use anyhow::{Context, anyhow};
 use meshgate_api::{Batch, Directory};
+use meshgate_control::status_store::{Book, Entry};
 use meshgate_core::compile::{Allocations, Compiled, Compiler, Settings};
 use meshgate_core::snapshot::{Head, HeadId};
 use meshgate_core::table::{Change, Table};
-use meshgate_node::identity::{EpochSigner, LeaderKey, MeshVerifier, RunDir};
-use meshgate_node::reconcile::book::{Book, Entry};
+use meshgate_identity::{EpochSigner, LeaderKey, MeshVerifier, RunDir};
 use meshgate_proto::replication as pb;
 use meshgate_wire::{Commit, LeafChange, Snapshot, decode, encode, sign, verify};
 use prost::Message;

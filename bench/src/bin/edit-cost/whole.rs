@@ -10,18 +10,18 @@ use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use meshgate_control;
+use meshgate_control::elect::Term;
+use meshgate_control::source::SourceConfig;
+use meshgate_control::{ReconcileConfig, ReplicaView};
 use meshgate_core::compile::Settings;
 use meshgate_core::snapshot::HeadId;
-use meshgate_node::drain::{self, Drain, Phase};
-use meshgate_node::huge_pages;
-use meshgate_node::identity::{EpochSigner, InstanceId, KeyStore, LeaderKey, MeshVerifier, NodeName, RunDir};
-use meshgate_node::reconcile::elect::Term;
-use meshgate_node::reconcile::source::SourceConfig;
-use meshgate_node::reconcile::{self, ReconcileConfig, ReplicaView};
-use meshgate_node::replicate::{
+use meshgate_identity::{EpochSigner, InstanceId, KeyStore, LeaderKey, MeshVerifier, NodeName, RunDir};
+use meshgate_proto::replication as pb;
+use meshgate_replica::replicate::{
     self, BoxedIo, Dialer, ForwardError, ForwardHandler, KeyEnsurer, KeyLookup, LiveReport, ReplicaConfig,
 };
-use meshgate_proto::replication as pb;
+use meshgate_runtime::drain::{self, Drain, Phase};
 use meshgate_wire::{Commit, Snapshot};
 use prost::Message;
 use tokio::sync::{mpsc, watch};
@@ -103,12 +103,6 @@ async fn cost<T>(others_only: bool, work: impl Future<Output = anyhow::Result<T>
     Ok((result, cpu::process().saturating_sub(process).saturating_sub(mine)))
 }
 
-/// Looks after the heap as every process of meshgate does, and waits until it is as in one that has run for a while.
-async fn age(drain: &Drain) {
-    tokio::spawn(huge_pages::keep(drain.clone()));
-    tokio::time::sleep(HEAP_MOVES).await;
-}
-
 /// Runs a session on the manifests; returns what an edit costs, and all commits as bytes.
 ///
 /// # Errors
@@ -131,7 +125,7 @@ pub async fn leader(folder: &Path, size: Size, edits: u32) -> anyhow::Result<(Li
         commits,
     };
     let (terms, receiver) = watch::channel(Some(Term::fixed(1, TERM)));
-    let (handle, running) = reconcile::start(config, receiver, drain.clone());
+    let (handle, running) = meshgate_control::start(config, receiver, drain.clone());
     let running = tokio::spawn(running);
     let mut next = async || {
         let commit: Commit = tokio::time::timeout(PATIENCE, made.recv()).await?.context("the session ended")?;
@@ -141,7 +135,6 @@ pub async fn leader(folder: &Path, size: Size, edits: u32) -> anyhow::Result<(Li
     let mut line = Line::new("source to signed head");
     let (first, scratch) = cost(true, next()).await?;
     line.scratch = scratch;
-    age(&drain).await;
     let mut all = vec![first];
     for number in 1..=edits {
         let edit = async {
@@ -199,7 +192,6 @@ pub async fn peer(folder: &Path, commits: &[Bytes]) -> anyhow::Result<Line> {
         match number {
             0 => {
                 line.scratch = time;
-                age(&drain).await;
             }
             _ => line.add(time),
         }

@@ -6,8 +6,9 @@ use futures_util::{FutureExt as _, stream};
 use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
-use meshgate_node::identity::NodeName;
-use meshgate_node::tunnel::{Body, BodyError, Connected, Host, Hosted, StreamHeader};
+use meshgate_http::{Body, BodyError};
+use meshgate_identity::NodeName;
+use meshgate_tunnel::{Connected, Host, Hosted, StreamHeader};
 
 /// Bytes of a large answer, and of its pieces.
 const BULK: (usize, usize) = (256 << 20, 64 << 10);

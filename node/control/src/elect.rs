@@ -1,0 +1,299 @@
+//! Runs the election: renews or takes the lease, and opens a new epoch with every term.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use anyhow::Context;
+use meshgate_core::replica::{Attempt, DIRECTORY_TIMES, Election as Rules, LeaseTimes, Record, next_epoch};
+use meshgate_identity::{InstanceId, NodeName};
+use meshgate_runtime::drain::{Drain, Phase};
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::lease_file::LeaseFile;
+
+/// One time of leading: from a takeover to its end.
+#[derive(Clone, Debug)]
+pub struct Term {
+    /// The epoch that this term opened; no other term of the mesh has it.
+    pub epoch: u64,
+    /// When it began, Unix time in milliseconds (for people only).
+    pub since_ms: u64,
+    deadline: Arc<Deadline>,
+}
+
+impl Term {
+    /// Does it still hold? Asked right before every act: a process that was stopped past its
+    /// deadline learns it here, before it does harm.
+    pub fn holds(&self) -> bool {
+        Instant::now() < self.deadline.get()
+    }
+
+    /// A term that holds for `lasting`, without a lease: for tests and offline tools.
+    pub fn fixed(epoch: u64, lasting: Duration) -> Self {
+        let deadline = Arc::new(Deadline::new());
+        deadline.set(Instant::now() + lasting);
+        Term { epoch, since_ms: now_ms(), deadline }
+    }
+}
+
+/// An instant that others may read while it moves.
+#[derive(Debug)]
+struct Deadline {
+    base: Instant,
+    after_us: AtomicU64,
+}
+
+impl Deadline {
+    fn new() -> Self {
+        Deadline { base: Instant::now(), after_us: AtomicU64::new(0) }
+    }
+
+    fn get(&self) -> Instant {
+        self.base + Duration::from_micros(self.after_us.load(Ordering::Acquire))
+    }
+
+    fn set(&self, to: Instant) {
+        let after = u64::try_from(to.saturating_duration_since(self.base).as_micros()).unwrap_or(u64::MAX);
+        self.after_us.store(after, Ordering::Release);
+    }
+
+    /// It has passed.
+    fn end(&self) {
+        self.after_us.store(0, Ordering::Release);
+    }
+}
+
+/// A candidate's configuration.
+#[derive(Debug)]
+pub struct Candidate {
+    /// The run folder with lease and epoch.
+    pub run: PathBuf,
+    /// This node.
+    pub node: NodeName,
+    /// This process.
+    pub instance: InstanceId,
+    /// Epochs that it knows of.
+    pub epochs: KnownEpochs,
+}
+
+/// What a candidate knows of earlier terms, besides the epoch that is stored.
+pub struct KnownEpochs {
+    /// The highest epoch in leader-signed heads, on disk or from peers.
+    pub seen: watch::Receiver<u64>,
+    /// The highest that peers say they have. Asked when a term is about to begin.
+    pub announced: Box<dyn Fn() -> u64 + Send + Sync>,
+}
+
+impl KnownEpochs {
+    /// That of a candidate whom nobody tells anything.
+    pub fn alone(seen: u64) -> Self {
+        KnownEpochs { seen: watch::channel(seen).1, announced: Box::new(|| 0) }
+    }
+}
+
+impl fmt::Debug for KnownEpochs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KnownEpochs").field("seen", &*self.seen.borrow()).finish_non_exhaustive()
+    }
+}
+
+/// Runs until the process drains; then releases the lease, so that the next leader need not wait.
+///
+/// `terms` holds the current term while this process leads. The one writer is this future.
+///
+/// # Errors
+/// The run folder can't be used at all.
+pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain: Drain) -> anyhow::Result<()> {
+    let mut election = Election {
+        file: LeaseFile::open(&candidate.run)?,
+        tenure: Tenure::new(&candidate.node.0, &candidate.instance.to_string(), DIRECTORY_TIMES, candidate.epochs),
+    };
+    loop {
+        // File operations block (the lock, the epoch's fsync), so they leave the runtime.
+        let leading_before = terms.borrow().clone();
+        let (back, term) = tokio::task::spawn_blocking(move || {
+            let term = election.step(leading_before);
+            (election, term)
+        })
+        .await
+        .context("the election task ended")?;
+        election = back;
+        publish(&terms, term);
+        tokio::select! {
+            () = tokio::time::sleep(DIRECTORY_TIMES.retry) => {}
+            () = drain.reached(Phase::Draining) => break,
+        }
+    }
+    terms.send_replace(None);
+    tokio::task::spawn_blocking(move || election.release()).await.context("the election task ended")
+}
+
+/// Tells of a term that began or ended.
+pub(super) fn publish(terms: &watch::Sender<Option<Term>>, term: Option<Term>) {
+    terms.send_if_modified(|now| {
+        let changed = now.as_ref().map(|term| term.epoch) != term.as_ref().map(|term| term.epoch);
+        if changed {
+            match &term {
+                Some(term) => info!(epoch = term.epoch, "this peer leads now"),
+                None => warn!("this peer does not lead any more"),
+            }
+            *now = term;
+        }
+        changed
+    });
+}
+
+/// The rules of the election, and the deadline that the holders of a term look at.
+pub(super) struct Tenure {
+    pub(super) rules: Rules,
+    deadline: Arc<Deadline>,
+    epochs: KnownEpochs,
+}
+
+impl Tenure {
+    pub(super) fn new(node: &str, instance: &str, times: LeaseTimes, epochs: KnownEpochs) -> Self {
+        Tenure { rules: Rules::new(node, instance, times), deadline: Arc::new(Deadline::new()), epochs }
+    }
+
+    /// What to do about the lease `current`; `stored` is the highest epoch that was stored, as far as it was read.
+    pub(super) fn decide(&mut self, started: Instant, current: Option<Record>, stored: u64) -> Attempt {
+        let seen = *self.epochs.seen.borrow();
+        self.rules.decide(started, current, stored.max(seen))
+    }
+
+    /// The epoch of a term that begins over the highest that was stored.
+    pub(super) fn next_epoch(&self, stored: u64) -> u64 {
+        next_epoch(stored, *self.epochs.seen.borrow(), (self.epochs.announced)())
+    }
+
+    /// Whatever was led before is over, also for who holds a copy of its term.
+    pub(super) fn end(&self) {
+        self.deadline.end();
+    }
+
+    /// The epoch is stored: a term begins.
+    pub(super) fn open(&mut self, epoch: u64) {
+        self.rules.opened(epoch);
+        self.deadline = Arc::new(Deadline::new());
+    }
+
+    /// The term, if this process leads after an attempt that was begun at `started`.
+    pub(super) fn term(&self, started: Instant, current: Option<Term>) -> Option<Term> {
+        let Some((epoch, deadline)) = self.rules.term(started).zip(self.rules.deadline()) else {
+            self.deadline.end();
+            return None;
+        };
+        self.deadline.set(deadline);
+        let since_ms = current.filter(|term| term.epoch == epoch).map_or_else(now_ms, |term| term.since_ms);
+        Some(Term { epoch, since_ms, deadline: Arc::clone(&self.deadline) })
+    }
+}
+
+struct Election {
+    file: LeaseFile,
+    tenure: Tenure,
+}
+
+impl Election {
+    /// One attempt to renew or take. Returns the term if this process leads now.
+    fn step(&mut self, current: Option<Term>) -> Option<Term> {
+        match self.attempt(current.clone()) {
+            Ok(term) => term,
+            Err(error) => {
+                warn!("lease not renewed: {error:#}");
+                current.filter(Term::holds)
+            }
+        }
+    }
+
+    fn attempt(&mut self, current: Option<Term>) -> anyhow::Result<Option<Term>> {
+        let started = Instant::now();
+        let locked = self.file.lock().context("cannot lock the lease")?;
+        let lease = locked.lease().context("cannot read the lease")?;
+        let stored = locked.epoch()?;
+        match self.tenure.decide(started, lease, stored) {
+            Attempt::Leave => {}
+            Attempt::Renew(record) => {
+                locked.put_lease(&record).context("cannot write the lease")?;
+                self.tenure.rules.written(started, record);
+            }
+            Attempt::Take(record) => {
+                let epoch = self.tenure.next_epoch(stored);
+                self.tenure.end();
+                locked.put_lease(&record).context("cannot write the lease")?;
+                self.tenure.rules.written(started, record);
+                // Its epoch is durable before anybody hears of it.
+                locked.put_epoch(epoch).context("cannot store the epoch")?;
+                self.tenure.open(epoch);
+            }
+        }
+        Ok(self.tenure.term(started, current))
+    }
+
+    fn release(mut self) {
+        self.tenure.end();
+        let released = self.file.lock().and_then(|locked| {
+            let lease = locked.lease()?;
+            self.tenure.rules.release(lease).map_or(Ok(()), |record| locked.put_lease(&record))
+        });
+        if let Err(error) = released {
+            warn!("lease not released, the next leader waits for its end: {error}");
+        }
+    }
+}
+
+fn now_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn candidate(run: &std::path::Path, node: &str, instance: u64, seen: u64) -> Candidate {
+        Candidate {
+            run: run.to_owned(),
+            node: node.into(),
+            instance: InstanceId(instance),
+            epochs: KnownEpochs::alone(seen),
+        }
+    }
+
+    async fn leads(terms: &mut watch::Receiver<Option<Term>>) -> Term {
+        let wait = terms.wait_for(Option::is_some);
+        tokio::time::timeout(Duration::from_secs(5), wait).await.unwrap().unwrap().clone().unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_drained_leader_hands_over_at_once_and_epochs_grow_past_what_was_seen() {
+        let folder = tempfile::tempdir().unwrap();
+        let (first_control, first_drain) = meshgate_runtime::drain::channel();
+        let (first_sender, mut first) = watch::channel(None);
+        let one = tokio::spawn(run(candidate(folder.path(), "a", 1, 41), first_sender, first_drain));
+        let epoch = leads(&mut first).await.epoch;
+        assert!(epoch > 41, "above what peers have seen");
+
+        let (second_control, second_drain) = meshgate_runtime::drain::channel();
+        let (second_sender, mut second) = watch::channel(None);
+        let two = tokio::spawn(run(candidate(folder.path(), "b", 2, 0), second_sender, second_drain));
+        first_control.advance(Phase::Draining);
+        one.await.unwrap().unwrap();
+        let started = Instant::now();
+        assert_eq!(leads(&mut second).await.epoch, epoch + 1, "above what the mesh has stored");
+        assert!(started.elapsed() < DIRECTORY_TIMES.lease, "released, not expired");
+        second_control.advance(Phase::Draining);
+        two.await.unwrap().unwrap();
+    }
+
+    #[test]
+    fn a_term_ends_by_itself() {
+        let term = Term::fixed(1, Duration::ZERO);
+        assert!(!term.holds());
+        assert!(Term::fixed(1, Duration::from_secs(60)).holds());
+    }
+}

@@ -1,0 +1,45 @@
+//! The addresses that earlier leaders gave, read back from what they made for Gateways: a leader with an
+//! empty disk moves nobody.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use meshgate_core::compile::Allocations;
+use meshgate_core::intent::ObjectKind;
+use meshgate_core::snapshot::{GatewayAddress, Key, Kind, TargetPort, Transport};
+use serde_json::Value;
+
+use super::names;
+use super::plan::{Present, read, slices_of};
+use crate::kubernetes::view::Seen;
+
+/// By Gateway. In mode `pool` its slices name the addresses, which are no node's; else its Service the ports.
+pub(super) fn allocations(present: &Present) -> Allocations {
+    let services = present.iter().filter(|(name, seen)| name.kind == ObjectKind::Service && !seen.deleting);
+    let allocation = |(name, seen): (_, &Arc<Seen>)| {
+        let (namespace, gateway) = seen.annotations.get(names::GATEWAY)?.split_once('/')?;
+        let slices = slices_of(name, present);
+        let places = slices.iter().filter_map(|slice| present.get(slice)).flat_map(|seen| read(&seen.object()).1);
+        let fixed: BTreeSet<IpAddr> = places.filter(|place| place.node.is_none()).map(|place| place.address).collect();
+        let address = match fixed.is_empty() {
+            true => GatewayAddress::Node(targets(&seen.object())),
+            false => GatewayAddress::Fixed(fixed.into_iter().collect()),
+        };
+        Some((Key::new(Kind::Gateway, namespace, gateway), address))
+    };
+    services.filter_map(allocation).collect()
+}
+
+fn targets(service: &Value) -> Vec<TargetPort> {
+    let ports = service.pointer("/spec/ports").and_then(Value::as_array).into_iter().flatten();
+    let target = |port: &Value| {
+        let number = |field| port.get(field).and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
+        let protocol = port.get("protocol").and_then(Value::as_str)?;
+        let transport = [Transport::Tcp, Transport::Udp].into_iter().find(|it| names::protocol(*it) == protocol)?;
+        Some(TargetPort { port: number("port")?, transport, target: number("targetPort")? })
+    };
+    let mut targets: Vec<TargetPort> = ports.filter_map(target).collect();
+    targets.sort_unstable();
+    targets
+}

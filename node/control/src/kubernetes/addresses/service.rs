@@ -1,0 +1,199 @@
+//! A Gateway's Service: how it is to be, and what of it is otherwise.
+
+use std::collections::BTreeMap;
+
+use meshgate_config::{GatewayAddresses, ServiceType};
+use meshgate_core::compile::Reach;
+use meshgate_core::snapshot::GatewayAddress;
+use serde_json::{Map, Value, json};
+
+use super::Options;
+use super::names::{self, GATEWAY, GATEWAY_LABEL, INFRASTRUCTURE};
+use super::plan::Wish;
+use crate::kubernetes::view::{MANAGED_BY, Seen};
+
+/// The API group and version of Gateways as owners.
+const OWNER_VERSION: &str = "gateway.networking.k8s.io/v1";
+
+/// A Service as it is to be.
+pub(super) struct Service {
+    labels: BTreeMap<String, String>,
+    annotations: BTreeMap<String, String>,
+    owners: Value,
+    spec: Map<String, Value>,
+    /// Else only its ports are.
+    known: bool,
+}
+
+/// How the Service of a Gateway is to be.
+pub(super) fn wanted(options: &Options, wish: &Wish) -> Service {
+    let infrastructure = &wish.infrastructure;
+    let mut labels = infrastructure.labels.clone();
+    labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
+    labels.insert(GATEWAY_LABEL.to_owned(), names::label(&wish.key));
+    let mut annotations = infrastructure.annotations.clone();
+    annotations.insert(GATEWAY.to_owned(), names::full(&wish.key));
+    let names = |map: &BTreeMap<String, String>| map.keys().cloned().collect::<Vec<_>>();
+    let from = json!({"labels": names(&infrastructure.labels), "annotations": names(&infrastructure.annotations)});
+    annotations.insert(INFRASTRUCTURE.to_owned(), from.to_string());
+    let owners = match &wish.uid {
+        Some(uid) => {
+            json!([{"apiVersion": OWNER_VERSION, "kind": "Gateway", "name": wish.key.name, "uid": uid, "controller": true}])
+        }
+        None => json!([]),
+    };
+    Service { labels, annotations, owners, spec: spec(options, wish), known: wish.known }
+}
+
+fn spec(options: &Options, wish: &Wish) -> Map<String, Value> {
+    let port = |(port, transport): &(u16, _)| {
+        Some(json!({
+            "name": names::port((*port, *transport)),
+            "port": port,
+            "protocol": names::protocol(*transport),
+            "targetPort": wish.gateway.address.target(*port, *transport)?,
+        }))
+    };
+    let ports: Vec<Value> = wish.gateway.ports.iter().filter_map(port).collect();
+    let asked: Vec<String> = wish.addresses.iter().map(ToString::to_string).collect();
+    let (balanced, external) = match (wish.mode(options), &wish.gateway.address) {
+        // One that is for the cluster has nothing that leads there from outside.
+        (GatewayAddresses::Service { service_type, external_ips, .. }, GatewayAddress::Node(_))
+            if wish.reach != Reach::Cluster =>
+        {
+            (service_type == ServiceType::LoadBalancer, external_ips)
+        }
+        _ => (false, false),
+    };
+    let or_null = |wanted: bool, value: Value| if wanted { value } else { Value::Null };
+    let policy = if wish.service.any_node == Some(true) { "Cluster" } else { "Local" };
+    let mut spec = json!({
+        "type": if balanced { "LoadBalancer" } else { "ClusterIP" },
+        "ports": ports,
+        // The nodes' addresses of both families, where the cluster has two.
+        "ipFamilyPolicy": "PreferDualStack",
+        "externalTrafficPolicy": or_null(balanced || external && !asked.is_empty(), policy.into()),
+        "loadBalancerIP": or_null(balanced, asked.first().cloned().into()),
+        "externalIPs": or_null(external && !asked.is_empty(), asked.clone().into()),
+    });
+    // Where none is asked for, the cluster may have chosen one.
+    if let Some(class) = wish.service.load_balancer_class.as_ref().filter(|_| balanced) {
+        spec["loadBalancerClass"] = class.clone().into();
+    }
+    match spec {
+        Value::Object(spec) => spec,
+        _ => Map::new(),
+    }
+}
+
+impl Service {
+    /// Has it any port? Without one, the API server takes none.
+    pub(super) fn has_ports(&self) -> bool {
+        self.spec.get("ports").and_then(Value::as_array).is_some_and(|ports| !ports.is_empty())
+    }
+
+    /// Is it another one than is there, because the API server lets nobody change that?
+    pub(super) fn replaces(&self, present: &Value) -> bool {
+        let is = |field: &str| present.pointer("/spec").and_then(|spec| spec.get(field));
+        let class = self.spec.get("loadBalancerClass");
+        self.known && class.is_some() && class != is("loadBalancerClass") && is("type") == self.spec.get("type")
+    }
+
+    /// As a new object.
+    pub(super) fn object(&self, namespace: &str, name: &str) -> Value {
+        let spec: Map<String, Value> =
+            self.spec.iter().filter(|(_, value)| !value.is_null()).map(|(k, v)| (k.clone(), v.clone())).collect();
+        json!({
+            "apiVersion": "v1",
+            "kind": "Service",
+            "metadata": {
+                "namespace": namespace, "name": name,
+                "labels": self.labels, "annotations": self.annotations, "ownerReferences": self.owners,
+            },
+            "spec": spec,
+        })
+    }
+
+    /// What is to be written over what is there, as a merge patch; `None` when nothing is. What
+    /// others wrote there stays.
+    pub(super) fn patch(&self, seen: &Seen, present: &Value) -> Option<Value> {
+        let said: Value =
+            seen.annotations.get(INFRASTRUCTURE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        let mut metadata = Map::new();
+        if self.known {
+            metadata.extend(texts("labels", &self.labels, &seen.labels, &said));
+            metadata.extend(texts("annotations", &self.annotations, &seen.annotations, &said));
+        }
+        let uids = |owners: &Value| -> Vec<Value> {
+            owners.as_array().into_iter().flatten().filter_map(|owner| owner.get("uid").cloned()).collect()
+        };
+        let owners = present.pointer("/metadata/ownerReferences").cloned().unwrap_or_default();
+        if uids(&owners) != uids(&self.owners) {
+            metadata.insert("ownerReferences".to_owned(), self.owners.clone());
+        }
+        let mut spec = Map::new();
+        let kind = if self.known { self.spec.get("type") } else { present.pointer("/spec/type") };
+        let balanced = kind.and_then(Value::as_str) == Some("LoadBalancer");
+        for (field, value) in self.spec.iter().filter(|(field, _)| self.known || *field == "ports") {
+            let is = present.pointer("/spec").and_then(|spec| spec.get(field)).unwrap_or(&Value::Null);
+            match field.as_str() {
+                "ports" if ports(is) == ports(value) => {}
+                "ports" => drop(spec.insert(field.clone(), with_node_ports(value, is, balanced))),
+                _ if is == value => {}
+                _ => drop(spec.insert(field.clone(), value.clone())),
+            }
+        }
+        if metadata.is_empty() && spec.is_empty() {
+            return None;
+        }
+        metadata.insert("uid".to_owned(), seen.uid.clone().into());
+        metadata.insert("resourceVersion".to_owned(), seen.resource_version.clone().into());
+        let mut patch = Map::from_iter([("metadata".to_owned(), Value::Object(metadata))]);
+        if !spec.is_empty() {
+            patch.insert("spec".to_owned(), Value::Object(spec));
+        }
+        Some(Value::Object(patch))
+    }
+}
+
+/// Labels or annotations that are otherwise, and those that the Gateway does not want any more.
+fn texts(
+    field: &str,
+    wanted: &BTreeMap<String, String>,
+    present: &BTreeMap<String, String>,
+    said: &Value,
+) -> Option<(String, Value)> {
+    let mut changes = Map::new();
+    for (name, value) in wanted.iter().filter(|(name, value)| present.get(*name) != Some(value)) {
+        changes.insert(name.clone(), value.clone().into());
+    }
+    let before = said.get(field).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+    for name in before.filter(|name| !wanted.contains_key(*name) && present.contains_key(*name)) {
+        changes.insert(name.to_owned(), Value::Null);
+    }
+    (!changes.is_empty()).then(|| (field.to_owned(), Value::Object(changes)))
+}
+
+/// What matters of ports, in an order.
+fn ports(ports: &Value) -> Vec<[Value; 4]> {
+    let field = |port: &Value, name: &str| port.get(name).cloned().unwrap_or_default();
+    let one = |port: &Value| ["name", "port", "protocol", "targetPort"].map(|name| field(port, name));
+    let mut ports: Vec<_> = ports.as_array().into_iter().flatten().map(one).collect();
+    ports.sort_by_key(|port| port.each_ref().map(ToString::to_string));
+    ports
+}
+
+/// The ports with the nodes' ports that they have already: another number would cut connections.
+fn with_node_ports(wanted: &Value, present: &Value, keep: bool) -> Value {
+    let mut wanted = wanted.clone();
+    let known = |name: Option<&Value>| {
+        let of_name = present.as_array()?.iter().find(|port| port.get("name") == name)?;
+        of_name.get("nodePort").cloned()
+    };
+    for port in wanted.as_array_mut().into_iter().flatten().filter(|_| keep) {
+        if let (Some(number), Some(port)) = (known(port.get("name")), port.as_object_mut()) {
+            port.insert("nodePort".to_owned(), number);
+        }
+    }
+    wanted
+}

@@ -1,0 +1,155 @@
+//! What may be handed out now.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meshgate_api::{Batch, PrivateKeyChange};
+use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
+use meshgate_core::snapshot::AuthorizationTarget;
+
+use super::{Cache, State};
+use crate::kubernetes::kinds::{KINDS, Keep, is_meshed};
+
+impl Cache {
+    /// There is one change to hand out, and no more.
+    pub(in crate::kubernetes) fn has_one_change(&self) -> bool {
+        let state = self.lock();
+        state.changes.len() == 1 && state.keys.is_empty()
+    }
+}
+
+/// Notes what became of an object. Of what is gone nothing is kept as long as nobody was told of anything: who is next
+/// to lead may wait for months.
+pub(super) fn note_change<T>(
+    changes: &mut BTreeMap<ObjectRef, Option<T>>,
+    taken: bool,
+    object: &ObjectRef,
+    now: Option<T>,
+) {
+    match now.is_some() || taken {
+        true => changes.insert(object.clone(), now),
+        false => changes.remove(object),
+    };
+}
+
+impl State {
+    /// Everything that is new since the last call.
+    pub(super) fn take(&mut self) -> Batch {
+        self.taken = true;
+        if std::mem::take(&mut self.stale) {
+            let mut findings: Vec<Finding> = self.findings.values().flatten().cloned().collect();
+            findings.sort();
+            if *self.collected != findings {
+                self.collected = Arc::new(findings);
+            }
+        }
+        let keys = std::mem::take(&mut self.keys).into_iter();
+        Batch {
+            changes: self.take_changes(),
+            keys: keys.map(|(object, key)| PrivateKeyChange { object, key }).collect(),
+            findings: Arc::clone(&self.collected),
+            refused: self.refused.clone(),
+            refusals: std::mem::take(&mut self.refusals).into_iter().collect(),
+            ..Batch::default()
+        }
+    }
+
+    /// There is something to hand out.
+    pub(super) fn has_news(&self) -> bool {
+        let may_capture = self.may_capture();
+        let changes = self.changes.iter().any(|(object, now)| may_capture || !self.waits(object, now.as_ref()));
+        changes || !self.keys.is_empty() || !self.refusals.is_empty() || self.stale
+    }
+
+    /// Does it wait for pods: a route for the mesh, for which peers capture what pods send, or a policy for pods?
+    fn waits(&self, object: &ObjectRef, now: Option<&Object>) -> bool {
+        match now.map(|object| &object.spec) {
+            Some(Spec::AuthorizationPolicy(declared)) => matches!(declared.policy.target, AuthorizationTarget::Pods(_)),
+            // Pods that are read anew are not gone.
+            None if is_meshed(object.kind) => true,
+            _ => self.meshing.contains(object),
+        }
+    }
+
+    /// Pods and what is said of them were read. Before, nothing is handed out that captures: it would pass whatever
+    /// NetworkPolicies say. Nor are policies for pods: nobody could reach any pod of their namespace.
+    fn may_capture(&self) -> bool {
+        let read = |kind: &ObjectKind| self.kinds.get(kind).is_some_and(|progress| progress.round > 0);
+        let meshed = || KINDS.iter().filter(|watched| watched.keep == Keep::Meshed);
+        self.meshing.is_empty() || meshed().all(|watched| read(&watched.kind))
+    }
+
+    /// What changed, as far as it may be handed out.
+    pub(super) fn take_changes(&mut self) -> Vec<(ObjectRef, Option<Object>)> {
+        let mut now = std::mem::take(&mut self.changes);
+        if !self.may_capture() {
+            (self.changes, now) = now.into_iter().partition(|(object, now)| self.waits(object, now.as_ref()));
+        }
+        now.into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use meshgate_api::translate;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_came_and_went_before_anybody_took_anything_leaves_nothing() {
+        let cache = Cache::new(Vec::new(), false);
+        let session = cache.begin().session;
+        let name = ObjectRef::new(ObjectKind::Namespace, "", "shop");
+        let come = |state: &mut State| {
+            let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
+            state.put(&name, "1", [0; 32], translate(namespace, ""));
+        };
+        cache.with(session, come);
+        assert_eq!(cache.lock().changes.len(), 1);
+        cache.with(session, |state| state.remove(&name));
+        assert!(cache.lock().changes.is_empty());
+        cache.with(session, come);
+        assert_eq!(cache.take(session).changes.len(), 1);
+        cache.with(session, |state| state.remove(&name));
+        assert!(matches!(&cache.take(session).changes[..], [(_, None)]), "whoever has it is told");
+    }
+
+    #[test]
+    fn policies_for_pods_wait_until_pods_were_read() {
+        let cache = Cache::new(Vec::new(), false);
+        let session = cache.begin().session;
+        let put = |name: &str, target: serde_json::Value| {
+            let object = ObjectRef::new(ObjectKind::AuthorizationPolicy, "shop", name);
+            let policy = json!({"apiVersion": "meshgate.dev/v1alpha1", "kind": "AuthorizationPolicy",
+                "metadata": {"name": name, "namespace": "shop"}, "spec": {"targetRefs": [target]}});
+            cache.with(session, |state| state.put(&object, "1", [0; 32], translate(policy, "")));
+        };
+        let taken = || -> Vec<String> {
+            let changes = cache.take(session).changes;
+            changes.iter().map(|(object, _)| object.name.to_string()).collect()
+        };
+        put("gateways", json!({"kind": "Gateway", "name": "web"}));
+        put("pods", json!({"kind": "Pod", "selector": {}}));
+        assert_eq!(taken(), ["gateways"]);
+        assert!(!cache.lock().has_news());
+        for kind in [ObjectKind::Pod, ObjectKind::NetworkPolicy] {
+            cache.with(session, |state| state.listed(kind, 1, &BTreeSet::new()));
+        }
+        assert!(cache.lock().has_news());
+        assert_eq!(taken(), ["pods"]);
+
+        // Made again, it comes before anybody was told that it was gone; and no pod is gone until they were read.
+        let pod = ObjectRef::new(ObjectKind::Pod, "shop", "cart");
+        let read = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "cart", "namespace": "shop"},
+            "spec": {"nodeName": "n1"}, "status": {"phase": "Running", "podIPs": [{"ip": "10.0.0.1"}]}});
+        cache.with(session, |state| state.put(&pod, "1", [0; 32], translate(read, "")));
+        assert_eq!(taken(), ["cart"]);
+        cache.with(session, |state| state.listed(ObjectKind::Pod, 0, &BTreeSet::new()));
+        assert_eq!(taken(), Vec::<String>::new());
+        cache.with(session, |state| state.listed(ObjectKind::Pod, 2, &BTreeSet::new()));
+        assert_eq!(taken(), ["cart"]);
+    }
+}

@@ -1,0 +1,470 @@
+//! The election on the API server: a Lease elects, a ConfigMap holds the epoch, and both are only
+//! ever written over the version that was read (compare-and-swap by resourceVersion).
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
+use k8s_openapi::jiff::Timestamp;
+use kube::api::PostParams;
+use kube::{Api, Client};
+use meshgate_core::replica::{Attempt, KUBERNETES_TIMES, Record};
+use meshgate_identity::{InstanceId, NodeName};
+use meshgate_runtime::drain::{Drain, Phase};
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::source::KubeSource;
+use super::view::MANAGED_BY;
+use crate::elect::{KnownEpochs, Tenure, Term, publish};
+
+/// Names of the Lease and of the ConfigMap with the epoch, in meshgate's own namespace.
+pub const LEASE: &str = "meshgate-leader";
+/// See [`LEASE`].
+pub const EPOCH: &str = "meshgate-epoch";
+
+/// Counts renewals on the Lease; its times are for people only.
+const RENEWALS: &str = "meshgate.dev/renewals";
+
+/// In the ConfigMap: who opened the epoch.
+const LEADER: &str = "leader";
+
+/// On the Lease of a leader that is about to end: [`SOON`], so that whoever is next makes sure that it misses
+/// nothing. Once it is released: how far the leader had read since, by kind.
+const HANDOVER: &str = "meshgate.dev/handover";
+/// See [`HANDOVER`].
+const SOON: &str = "soon";
+
+/// How long a free Lease is left to who is next.
+const GIVES_WAY: Duration = Duration::from_millis(600);
+
+/// How often who does not lead looks at the Lease: a released one is taken within this.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// The same when it may be free any moment.
+const LOOK_CLOSELY: Duration = Duration::from_millis(50);
+
+/// How long somebody is next, and the API server answers, before it reads ahead: a new leader has most to do at first,
+/// and an API server that comes back has one reader then.
+const SETTLED: Duration = Duration::from_secs(10);
+
+/// Who leads knows what the Lease says, until a write fails; so often it reads it all the same,
+/// and the epoch, which somebody may have deleted.
+const READ_EVERY: u32 = 20;
+
+/// How long the release may take at the end.
+const RELEASE_WITHIN: Duration = Duration::from_secs(1);
+
+/// A candidate's configuration.
+pub struct Candidate {
+    /// A client for ordinary requests.
+    pub client: Client,
+    /// meshgate's own namespace.
+    pub namespace: String,
+    /// This node.
+    pub node: NodeName,
+    /// This process.
+    pub instance: InstanceId,
+    /// Epochs that it knows of.
+    pub epochs: KnownEpochs,
+    /// What it will lead from.
+    pub source: KubeSource,
+    /// Is it the first of those that could lead next? That one reads ahead, and the others let it go first.
+    pub is_next: Box<dyn Fn() -> bool + Send + Sync>,
+}
+
+/// Runs until the process drains; then releases the Lease, so that the next leader need not wait.
+///
+/// `terms` holds the current term while this process leads. The one writer is this future.
+pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain: Drain) {
+    let Candidate { client, namespace, node, instance, epochs, source, is_next } = candidate;
+    let mut election = Election {
+        leases: Api::namespaced(client.clone(), &namespace),
+        maps: Api::namespaced(client, &namespace),
+        tenure: Tenure::new(&node.0, &instance.to_string(), KUBERNETES_TIMES, epochs),
+        own: format!("{node}/{instance}"),
+        known: None,
+        unread: 0,
+        trouble: String::new(),
+        troubled_since: None,
+        source,
+        is_next,
+        free_since: None,
+        next_since: None,
+        not_next_since: None,
+        handover: None,
+        ahead: Ahead::Nothing,
+    };
+    let mut leaving = false;
+    while drain.phase() < Phase::Draining {
+        if drain.phase() >= Phase::Lead && !leaving {
+            leaving = true;
+            election.leave();
+        }
+        let current = terms.borrow().clone();
+        // Who is about to end takes no lease any more.
+        let term = if leaving && current.is_none() { None } else { election.step(current).await };
+        let pause = match &term {
+            Some(_) => KUBERNETES_TIMES.retry,
+            None if election.may_be_free_soon() => LOOK_CLOSELY,
+            None => LOOK,
+        };
+        publish(&terms, term);
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            () = drain.reached(Phase::Lead), if !leaving => {}
+            () = drain.reached(Phase::Draining) => {}
+        }
+    }
+    terms.send_replace(None);
+    match tokio::time::timeout(RELEASE_WITHIN, election.release()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => warn!("lease not released, the next leader waits for its end: {error:#}"),
+        Err(_) => warn!("lease not released within {RELEASE_WITHIN:?}, the next leader waits for its end"),
+    }
+}
+
+/// Something on the API server, with the version that a write has to be over. `None`: it is not there.
+#[derive(Clone, Debug)]
+struct Versioned<T> {
+    value: T,
+    version: Option<String>,
+}
+
+/// The ConfigMap with the epoch.
+#[derive(Clone, Debug, Default)]
+struct Stored {
+    epoch: u64,
+    leader: String,
+}
+
+/// What was read ahead, before there is a term.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ahead {
+    Nothing,
+    /// Everything is watched. A watch may hang, so this does not prove that nothing is missing.
+    Watched,
+    /// And nothing was missing after the leader said that it is about to end; it still publishes.
+    Beside,
+    /// And nothing was missing after the last moment at which the leader could publish.
+    After,
+}
+
+struct Election {
+    leases: Api<Lease>,
+    maps: Api<ConfigMap>,
+    tenure: Tenure,
+    /// This process, as Lease and ConfigMap name it.
+    own: String,
+    /// The Lease as this process wrote it last.
+    known: Option<Versioned<Option<Record>>>,
+    /// Renewals since it was read.
+    unread: u32,
+    /// What was said last about what went wrong.
+    trouble: String,
+    /// Since when the API server has not answered.
+    troubled_since: Option<Instant>,
+    source: KubeSource,
+    is_next: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Since when the Lease could be taken.
+    free_since: Option<Instant>,
+    /// Since when this process is to lead next.
+    next_since: Option<Instant>,
+    /// Since when it is not, by what others say.
+    not_next_since: Option<Instant>,
+    /// [`HANDOVER`] as it was read last, or is to be written.
+    handover: Option<String>,
+    ahead: Ahead,
+}
+
+impl Election {
+    /// One attempt to renew or take. Returns the term if this process leads now.
+    async fn step(&mut self, current: Option<Term>) -> Option<Term> {
+        let limit = KUBERNETES_TIMES.renew_deadline;
+        let attempt = tokio::time::timeout(limit, self.attempt(current.clone())).await;
+        let attempt = attempt.unwrap_or_else(|_| Err(anyhow::anyhow!("no answer within {limit:?}")));
+        match attempt {
+            Ok(term) => {
+                self.troubled_since = None;
+                if !std::mem::take(&mut self.trouble).is_empty() {
+                    info!("the lease can be read and written again");
+                    self.source.answers_again();
+                }
+                term
+            }
+            Err(error) => {
+                // Whatever became of a write, only a read tells.
+                self.known = None;
+                let error = format!("{error:#}");
+                if self.trouble != error {
+                    warn!("lease not renewed: {error}");
+                    self.trouble = error;
+                }
+                let since = *self.troubled_since.get_or_insert_with(Instant::now);
+                if self.ahead != Ahead::Nothing && since.elapsed() >= limit {
+                    (self.ahead, self.next_since) = (Ahead::Nothing, None);
+                    self.source.forget();
+                }
+                current.filter(Term::holds)
+            }
+        }
+    }
+
+    async fn attempt(&mut self, current: Option<Term>) -> anyhow::Result<Option<Term>> {
+        let started = Instant::now();
+        let leading = self.tenure.rules.term(started).is_some();
+        let known = self.known.take().filter(|_| leading && self.unread < READ_EVERY);
+        let mut stored = None;
+        let lease = match known {
+            Some(known) => known,
+            None => {
+                self.unread = 0;
+                if leading {
+                    stored = Some(self.epoch().await?);
+                }
+                self.lease().await?
+            }
+        };
+        self.unread += 1;
+        let highest = stored.as_ref().map_or(0, |stored| stored.value.epoch);
+        let attempt = self.tenure.decide(started, lease.value.clone(), highest);
+        if !matches!(attempt, Attempt::Take(_)) {
+            self.free_since = None;
+        }
+        match attempt {
+            Attempt::Leave => {
+                self.tenure.end();
+                self.read_ahead(started);
+            }
+            Attempt::Take(record) if !lease.value.as_ref().is_some_and(same(&record)) && self.gives_way(started) => {}
+            Attempt::Renew(record) => {
+                self.put_lease(lease, &record).await?;
+                self.tenure.rules.written(started, record);
+                if let (Some(stored), Some(epoch)) = (stored, self.tenure.rules.term(started))
+                    && stored.value.epoch < epoch
+                {
+                    warn!(epoch, "the epoch was deleted or set back; it is stored again");
+                    self.put_epoch(stored, epoch).await?;
+                }
+            }
+            Attempt::Take(record) => {
+                // Whatever was led before is over, also for who holds a copy of its term.
+                self.tenure.end();
+                let stored = match stored {
+                    Some(stored) => stored,
+                    None => self.epoch().await?,
+                };
+                let epoch = self.tenure.next_epoch(stored.value.epoch);
+                // Else nobody has led since this process did.
+                let others = stored.value.leader != self.own;
+                let released = lease.value.as_ref().is_some_and(|record| record.node.is_empty());
+                let after = self.handover.take().filter(|after| released && after != SOON);
+                self.put_lease(lease, &record).await?;
+                self.tenure.rules.written(started, record);
+                // Of two that take the same epoch only one gets past this.
+                self.put_epoch(stored, epoch).await?;
+                self.next_since = None;
+                match (std::mem::replace(&mut self.ahead, Ahead::Nothing), after) {
+                    // Who released it was not silent after all.
+                    (Ahead::After, _) if !released => {}
+                    (Ahead::Beside, Some(after)) => self.source.go_on(after),
+                    (Ahead::Nothing, _) if !others => {}
+                    (Ahead::Nothing, _) => self.source.forget(),
+                    _ => self.source.read_again(),
+                }
+                self.tenure.open(epoch);
+            }
+        }
+        Ok(self.tenure.term(started, current))
+    }
+
+    /// Somebody else is to lead next, and may still do so.
+    fn gives_way(&mut self, now: Instant) -> bool {
+        let since = *self.free_since.get_or_insert(now);
+        now.saturating_duration_since(since) < GIVES_WAY && !(self.is_next)()
+    }
+
+    /// This process is about to end. Others may read ahead.
+    fn leave(&mut self) {
+        self.source.note();
+        self.handover = Some(SOON.to_owned());
+    }
+
+    /// Reads ahead if this process is next, and sees to it that nothing is missing once the leader is about to end, or
+    /// must have ended by now.
+    fn read_ahead(&mut self, now: Instant) {
+        // Who stops leading says so by gossip, may be next itself then, and lead again: what was read is kept meanwhile.
+        if (self.is_next)() {
+            self.not_next_since = None;
+            self.next_since.get_or_insert(now);
+        } else {
+            let since = *self.not_next_since.get_or_insert(now);
+            if self.ahead == Ahead::Nothing || now.saturating_duration_since(since) >= SETTLED {
+                self.next_since = None;
+            }
+        }
+        let ahead = match self.next_since {
+            None => Ahead::Nothing,
+            Some(_) if self.tenure.rules.is_silent(now) => Ahead::After,
+            Some(_) if self.handover.is_some() => Ahead::Beside,
+            Some(since) if now.saturating_duration_since(since) >= SETTLED => Ahead::Watched,
+            Some(_) => Ahead::Nothing,
+        };
+        match (std::mem::replace(&mut self.ahead, ahead), ahead) {
+            // Each time: a session of before may have ended only now.
+            (_, Ahead::Nothing) => self.source.forget(),
+            (Ahead::Nothing, _) => self.source.read_ahead(),
+            (_, Ahead::Watched) => {}
+            (before, _) if before == ahead => {}
+            _ => self.source.read_again(),
+        }
+    }
+
+    /// Whoever holds the Lease is about to end, or late to renew it.
+    fn may_be_free_soon(&self) -> bool {
+        let soon = self.handover.is_some() || self.tenure.rules.is_late(Instant::now());
+        soon && self.ahead != Ahead::Nothing && self.trouble.is_empty()
+    }
+
+    async fn lease(&mut self) -> anyhow::Result<Versioned<Option<Record>>> {
+        let lease = self.leases.get_opt(LEASE).await.context("cannot read the lease")?;
+        if self.tenure.rules.term(Instant::now()).is_none() {
+            let annotations = lease.as_ref().and_then(|lease| lease.metadata.annotations.as_ref());
+            self.handover = annotations.and_then(|annotations| annotations.get(HANDOVER)).cloned();
+        }
+        let version = lease.as_ref().and_then(|lease| lease.metadata.resource_version.clone());
+        let value =
+            lease.as_ref().map(record).map(|record| if self.outlives(&record) { released(record) } else { record });
+        Ok(Versioned { value, version })
+    }
+
+    /// Is it of an earlier process of this pod? A pod has one at a time, so that one is dead. Where others run, they
+    /// have read ahead until they may take it.
+    fn outlives(&self, record: &Record) -> bool {
+        let earlier = |(node, instance): (&str, &str)| record.node == node && record.instance != instance;
+        self.own.split_once('/').is_some_and(earlier) && (self.is_next)()
+    }
+
+    async fn put_lease(&mut self, over: Versioned<Option<Record>>, record: &Record) -> anyhow::Result<()> {
+        let acquired = over.value.is_none_or(|over| over.transitions != record.transitions);
+        let lease = lease(record, over.version.clone(), acquired, self.handover.clone());
+        let written = match over.version {
+            Some(_) => self.leases.replace(LEASE, &PostParams::default(), &lease).await,
+            None => self.leases.create(&PostParams::default(), &lease).await,
+        };
+        let written = written.context("cannot write the lease")?;
+        self.known = Some(Versioned { value: Some(record.clone()), version: written.metadata.resource_version });
+        Ok(())
+    }
+
+    /// The highest epoch that any leader of this mesh took; 0 before the first.
+    async fn epoch(&self) -> anyhow::Result<Versioned<Stored>> {
+        let Some(map) = self.maps.get_opt(EPOCH).await.context("cannot read the epoch")? else {
+            return Ok(Versioned { value: Stored::default(), version: None });
+        };
+        let field = |name| map.data.as_ref().and_then(|data| data.get(name)).map(String::as_str).unwrap_or_default();
+        let text = field("epoch");
+        let Ok(epoch) = text.trim().parse() else {
+            // Guessing would break the fence.
+            bail!("ConfigMap {EPOCH}: data.epoch: {text:?} is no number; delete the ConfigMap to have it made anew");
+        };
+        let value = Stored { epoch, leader: field(LEADER).to_owned() };
+        Ok(Versioned { value, version: map.metadata.resource_version })
+    }
+
+    async fn put_epoch(&self, over: Versioned<Stored>, epoch: u64) -> anyhow::Result<()> {
+        let metadata = meta(EPOCH, over.version.clone(), BTreeMap::new());
+        let data = [("epoch".to_owned(), epoch.to_string()), (LEADER.to_owned(), self.own.clone())];
+        let data = Some(data.into());
+        let map = ConfigMap { metadata, data, ..ConfigMap::default() };
+        let stored = match over.version {
+            Some(_) => self.maps.replace(EPOCH, &PostParams::default(), &map).await,
+            None => self.maps.create(&PostParams::default(), &map).await,
+        };
+        stored.context("cannot store the epoch").map(drop)
+    }
+
+    async fn release(mut self) -> anyhow::Result<()> {
+        self.tenure.end();
+        let announced = self.handover.is_some();
+        let lease = match self.known.take() {
+            Some(known) => known,
+            None => self.lease().await?,
+        };
+        // Nothing is published any more.
+        self.handover = announced.then(|| self.source.noted());
+        match self.tenure.rules.release(lease.value.clone()) {
+            Some(record) => self.put_lease(lease, &record).await,
+            None => Ok(()),
+        }
+    }
+}
+
+fn released(record: Record) -> Record {
+    Record { node: String::new(), instance: String::new(), ..record }
+}
+
+/// Is a record of the same process as another?
+fn same(one: &Record) -> impl Fn(&Record) -> bool {
+    |other| (&one.node, &one.instance) == (&other.node, &other.instance)
+}
+
+fn meta(name: &str, version: Option<String>, annotations: BTreeMap<String, String>) -> ObjectMeta {
+    ObjectMeta {
+        name: Some(name.to_owned()),
+        resource_version: version,
+        labels: Some([(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned())].into()),
+        annotations: Some(annotations).filter(|annotations| !annotations.is_empty()),
+        ..ObjectMeta::default()
+    }
+}
+
+/// The record as a Lease. Other tools read the holder and the times; meshgate only compares.
+fn lease(record: &Record, version: Option<String>, acquired: bool, handover: Option<String>) -> Lease {
+    let now = MicroTime(Timestamp::now());
+    let holder = if record.node.is_empty() { String::new() } else { format!("{}/{}", record.node, record.instance) };
+    let spec = LeaseSpec {
+        holder_identity: Some(holder),
+        lease_duration_seconds: i32::try_from(KUBERNETES_TIMES.lease.as_secs()).ok(),
+        acquire_time: acquired.then(|| now.clone()),
+        renew_time: Some(now),
+        lease_transitions: i32::try_from(record.transitions).ok(),
+        ..LeaseSpec::default()
+    };
+    let handover = handover.map(|handover| (HANDOVER.to_owned(), handover));
+    let annotations = handover.into_iter().chain([(RENEWALS.to_owned(), record.renewals.to_string())]).collect();
+    Lease { metadata: meta(LEASE, version, annotations), spec: Some(spec) }
+}
+
+/// What a Lease says. Any change that anybody makes to it makes another record of it.
+fn record(lease: &Lease) -> Record {
+    let spec = lease.spec.clone().unwrap_or_default();
+    let holder = spec.holder_identity.unwrap_or_default();
+    let (node, instance) = holder.split_once('/').unwrap_or((holder.as_str(), ""));
+    let renewals = lease.metadata.annotations.as_ref().and_then(|annotations| annotations.get(RENEWALS));
+    Record {
+        node: node.to_owned(),
+        instance: instance.to_owned(),
+        renewals: renewals.and_then(|renewals| renewals.parse().ok()).unwrap_or(0),
+        transitions: spec.lease_transitions.and_then(|count| u64::try_from(count).ok()).unwrap_or(0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_comes_back_from_a_lease() {
+        for (node, instance) in [("node-a", "00000000000000ff"), ("", "")] {
+            let written = Record { node: node.into(), instance: instance.into(), renewals: 41, transitions: 7 };
+            let lease = lease(&written, Some("9".into()), true, None);
+            assert_eq!(record(&lease), written);
+            assert_eq!(lease.metadata.resource_version.as_deref(), Some("9"));
+        }
+        assert_eq!(record(&Lease::default()).node, "", "nobody holds a Lease that says nothing");
+    }
+}

@@ -1,0 +1,50 @@
+//! Which Nodes the cluster has: a peer on one that was removed is not waited for.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::StreamExt as _;
+use k8s_openapi::api::core::v1::Node;
+use kube::core::PartialObjectMeta;
+use kube::runtime::watcher::{Config, Event, watcher};
+use kube::{Api, Client, ResourceExt as _};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::debug;
+
+use super::backoff::Backoff;
+use super::client::WATCH_SECONDS;
+use crate::source::Nodes;
+
+/// Follows the names for as long as it is polled; what can't be read is not known.
+pub(super) async fn follow(client: &Client, told: &watch::Sender<Nodes>) {
+    let config = Config::default().timeout(WATCH_SECONDS);
+    let mut events = pin!(watcher(Api::<PartialObjectMeta<Node>>::all(client.clone()), config));
+    let mut backoff = Backoff::default();
+    let (mut names, mut complete) = (BTreeSet::new(), false);
+    while let Some(event) = events.next().await {
+        match event {
+            Ok(Event::Init) => (names, complete) = (BTreeSet::new(), false),
+            Ok(Event::InitApply(node) | Event::Apply(node)) => drop(names.insert(node.name_any())),
+            Ok(Event::Delete(node)) => drop(names.remove(&node.name_any())),
+            Ok(Event::InitDone) => {
+                complete = true;
+                backoff.reset();
+            }
+            Err(error) => {
+                debug!("Nodes can't be read: {error}");
+                sleep(backoff.next()).await;
+            }
+        }
+        if complete {
+            told.send_if_modified(|told| {
+                let news = told.as_deref() != Some(&names);
+                if news {
+                    *told = Some(Arc::new(names.clone()));
+                }
+                news
+            });
+        }
+    }
+}

@@ -1,0 +1,414 @@
+//! Watches the API server while this process leads or is next to: one watch a kind, and Secrets and ConfigMaps by name.
+
+mod confirm;
+mod named;
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use kube::core::{ApiResource, PartialObjectMeta};
+use kube::runtime::watcher::{self, Event, watcher};
+use kube::{Api, Client, Resource};
+use meshgate_api::{Translated, translate};
+use meshgate_core::intent::{ObjectKind, ObjectRef, Severity};
+use meshgate_runtime::drain::{Drain, Phase};
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tracing::{debug, info, warn};
+
+use super::backoff::Backoff;
+use super::cache::{Cache, State};
+use super::client::WATCH_SECONDS;
+use super::kinds::{KINDS, Keep, Watched};
+use super::nodes;
+use super::raw::Raw;
+use super::source::KubeSource;
+use super::view::Seen;
+use super::wanted::Wanted;
+use crate::source::Nodes;
+
+/// How many objects one answer to a list holds.
+const PAGE: u32 = 500;
+
+/// How long one page of a list may take.
+const PAGE_WITHIN: Duration = Duration::from_secs(30);
+
+/// How often a kind that is not served is looked for, and how often it must be missing before
+/// objects that were there are given up.
+const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const MISSING_AGAIN: Duration = Duration::from_secs(1);
+const MISSING_TIMES: u32 = 3;
+/// So many times missing: that was said.
+const SAID: u32 = 1 << 16;
+
+/// A watch that has not failed for this long works (again), for all that is known.
+const WORKS_AFTER: Duration = Duration::from_secs(8);
+
+/// So many objects are taken in before others get their turn on the thread.
+const TURN: usize = 32;
+
+/// The API server as a source, of pods only with `mesh`. The future watches while a term's source is open; it
+/// ends with the process.
+pub fn start(
+    requests: Client,
+    watches: Client,
+    mesh: bool,
+    drain: Drain,
+) -> (KubeSource, impl Future<Output = ()> + Send) {
+    let cache = Arc::new(Cache::new(KINDS.iter().map(|watched| watched.kind).collect(), mesh));
+    let (names, nodes) = watch::channel(None);
+    let source = KubeSource { cache: Arc::clone(&cache), requests: requests.clone(), nodes, next: Arc::default() };
+    (source, run(cache, names, requests, watches, drain))
+}
+
+async fn run(cache: Arc<Cache>, nodes: watch::Sender<Nodes>, requests: Client, watches: Client, drain: Drain) {
+    let mut wanted = cache.wanted();
+    loop {
+        let now = *wanted.borrow_and_update();
+        let reader = Reader { cache: &cache, session: now.session, requests: &requests, watches: &watches };
+        // Nobody follows them between two terms.
+        nodes.send_replace(None);
+        let over = async {
+            // The sender lives as long as the cache.
+            while wanted.changed().await.is_ok() && wanted.borrow().session == now.session {}
+        };
+        tokio::select! {
+            () = reader.run(cache.wanted(), &nodes), if now.session != 0 => {}
+            () = over => {}
+            () = drain.reached(Phase::Draining) => return,
+        }
+    }
+}
+
+/// How following a kind ended.
+enum Ended {
+    /// Everything is to be listed anew.
+    Asked,
+    /// The API server does not serve it any more, in this version at least.
+    Gone,
+    /// Something is wrong with it.
+    Failed(String),
+}
+
+/// One session's reading.
+struct Reader<'a> {
+    cache: &'a Cache,
+    session: u64,
+    requests: &'a Client,
+    watches: &'a Client,
+}
+
+impl Reader<'_> {
+    /// Never ends by itself.
+    async fn run(&self, wanted: watch::Receiver<Wanted>, nodes: &watch::Sender<Nodes>) {
+        let kinds = join_all(KINDS.iter().map(|watched| self.read_wanted(watched, wanted.clone())));
+        tokio::join!(kinds, self.fetch(), self.follow_nodes(wanted, nodes));
+    }
+
+    /// Nodes are few: they are listed each time that all else is compared.
+    async fn follow_nodes(&self, mut wanted: watch::Receiver<Wanted>, nodes: &watch::Sender<Nodes>) {
+        loop {
+            let round = wanted.borrow_and_update().round;
+            tokio::select! {
+                () = nodes::follow(self.watches, nodes) => {}
+                () = newer(&mut wanted, round) => {}
+            }
+        }
+    }
+
+    fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> Option<T> {
+        self.cache.with(self.session, change)
+    }
+
+    /// Reads a kind while it matters.
+    async fn read_wanted(&self, watched: &Watched, wanted: watch::Receiver<Wanted>) {
+        if watched.keep != Keep::Meshed {
+            return self.read(watched, wanted).await;
+        }
+        let mut meshed = self.cache.meshed();
+        // The sender lives as long as the cache.
+        while meshed.wait_for(|meshed| *meshed).await.is_ok() {
+            let over = async { meshed.wait_for(|meshed| !*meshed).await.is_ok() };
+            tokio::select! {
+                () = self.read(watched, wanted.clone()) => {}
+                _ = over => {}
+            }
+            self.with(|state| state.listed(watched.kind, 0, &BTreeSet::new()));
+        }
+    }
+
+    async fn read(&self, watched: &Watched, mut wanted: watch::Receiver<Wanted>) {
+        let mut backoff = Backoff::default();
+        let mut missing = 0;
+        loop {
+            let round = wanted.borrow_and_update().round;
+            let served = match timeout(PAGE_WITHIN, watched.served(self.requests)).await {
+                Ok(Ok(served)) => served,
+                Ok(Err(error)) => {
+                    self.rest(watched, explain(&error), &mut backoff).await;
+                    continue;
+                }
+                Err(_) => {
+                    self.rest(watched, format!("no answer within {PAGE_WITHIN:?}"), &mut backoff).await;
+                    continue;
+                }
+            };
+            let Some(resource) = served else {
+                self.missing(watched, round, &mut missing, &mut wanted).await;
+                continue;
+            };
+            missing = 0;
+            let ended = match watched.keep {
+                Keep::Referenced => {
+                    self.follow::<PartialObjectMeta<Raw>>(watched, &resource, &mut wanted, &mut backoff).await
+                }
+                _ => self.follow::<Raw>(watched, &resource, &mut wanted, &mut backoff).await,
+            };
+            match ended {
+                Ended::Asked => {}
+                Ended::Gone => sleep(backoff.next()).await,
+                Ended::Failed(error) => self.rest(watched, error, &mut backoff).await,
+            }
+        }
+    }
+
+    async fn rest(&self, watched: &Watched, error: String, backoff: &mut Backoff) {
+        debug!(kind = watched.kind.name(), "{error}");
+        self.with(|state| state.set_trouble(watched.kind, Some(error)));
+        self.pause(backoff).await;
+    }
+
+    /// Waits after a failure, or until the API server is known to answer again, or everything is to be read anew.
+    async fn pause(&self, backoff: &mut Backoff) {
+        let mut wanted = self.cache.wanted();
+        let before = (wanted.borrow().answers, wanted.borrow().round);
+        tokio::select! {
+            () = sleep(backoff.next()) => {}
+            // The sender lives as long as the cache.
+            _ = wanted.wait_for(|wanted| (wanted.answers, wanted.round) != before) => {}
+        }
+    }
+
+    /// The API server does not serve the kind: its CRD is not installed, or not in a version that is
+    /// known. That is no fault, and may change.
+    async fn missing(&self, watched: &Watched, round: u64, times: &mut u32, wanted: &mut watch::Receiver<Wanted>) {
+        let nothing = BTreeSet::new();
+        *times = times.saturating_add(1);
+        let given_up = self.with(|state| {
+            let given_up = *times >= MISSING_TIMES || state.count(watched.kind) == 0;
+            if given_up {
+                state.listed(watched.kind, round, &nothing);
+            }
+            given_up
+        });
+        if given_up == Some(true) && *times < SAID {
+            *times = SAID;
+            let kind = watched.kind.name();
+            match watched.kind {
+                ObjectKind::GatewayClass => warn!(
+                    "the CRDs of the Gateway API are not installed: no Gateway can be served; looking again \
+                     (kubectl apply --server-side -k manifests/crds)"
+                ),
+                _ => info!("{kind} is not served by the API server: its CRD is not installed; looking again"),
+            }
+        }
+        let pause = if given_up == Some(true) { LOOK_AGAIN } else { MISSING_AGAIN };
+        tokio::select! {
+            () = sleep(pause) => {}
+            () = newer(wanted, round) => {}
+        }
+    }
+
+    /// Lists a kind and watches it, for as long as that works.
+    async fn follow<K>(
+        &self,
+        watched: &Watched,
+        resource: &ApiResource,
+        wanted: &mut watch::Receiver<Wanted>,
+        backoff: &mut Backoff,
+    ) -> Ended
+    where
+        K: Resource<DynamicType = ApiResource> + Into<Raw> + Clone + Debug + DeserializeOwned + Send + 'static,
+    {
+        let round = wanted.borrow().round;
+        let config = watcher::Config::default().timeout(WATCH_SECONDS).page_size(PAGE);
+        let mut stream = pin!(watcher(Api::<K>::all_with(self.watches.clone(), resource), config));
+        // While it is listed: what was listed.
+        let mut listing = Some(BTreeSet::new());
+        let mut works_at = None;
+        let mut outdated = pin!(self.outdated(watched, resource, wanted.clone(), round));
+        for count in 1_usize.. {
+            if count.is_multiple_of(TURN) {
+                tokio::task::yield_now().await;
+            }
+            let give_up = Instant::now() + PAGE_WITHIN;
+            let event = tokio::select! {
+                event = stream.next() => event,
+                () = &mut outdated => return Ended::Asked,
+                () = sleep_until(give_up), if listing.is_some() => {
+                    return Ended::Failed(format!("no list within {PAGE_WITHIN:?}"));
+                }
+                () = sleep_until(works_at.unwrap_or(give_up)), if works_at.is_some() => {
+                    works_at = None;
+                    self.with(|state| state.set_trouble(watched.kind, None));
+                    backoff.reset();
+                    continue;
+                }
+            };
+            match event {
+                None => return Ended::Failed("the watch ended".to_owned()),
+                Some(Ok(event)) => {
+                    let done = matches!(event, Event::InitDone);
+                    self.take_in(watched, resource, round, event, &mut listing);
+                    if done {
+                        backoff.reset();
+                        works_at = None;
+                    }
+                }
+                Some(Err(error)) if is_not_found(&error) => return Ended::Gone,
+                Some(Err(error)) => {
+                    self.rest(watched, explain(&error), backoff).await;
+                    works_at = Some(Instant::now() + WORKS_AFTER);
+                }
+            }
+        }
+        Ended::Asked
+    }
+
+    fn take_in<K: Into<Raw>>(
+        &self,
+        watched: &Watched,
+        resource: &ApiResource,
+        round: u64,
+        event: Event<K>,
+        listing: &mut Option<BTreeSet<ObjectRef>>,
+    ) {
+        let named = watched.keep == Keep::Referenced;
+        match event {
+            Event::Init => {
+                *listing = Some(BTreeSet::new());
+                self.with(|state| state.begin_list(watched.kind));
+            }
+            Event::InitApply(object) => {
+                let name = self.accept(watched, resource, object.into());
+                if let (Some(listed), Some(name)) = (listing, name) {
+                    listed.insert(name);
+                }
+            }
+            Event::InitDone => {
+                let listed = listing.take().unwrap_or_default();
+                self.with(|state| {
+                    // It may have been confirmed since.
+                    let round = round.max(state.round(watched.kind));
+                    match named {
+                        true => state.listed_names(watched.kind, round, &listed),
+                        false => state.listed(watched.kind, round, &listed),
+                    }
+                });
+            }
+            Event::Apply(object) => {
+                self.accept(watched, resource, object.into());
+            }
+            Event::Delete(object) => {
+                let raw = object.into();
+                let Some(name) = raw.name(watched.kind) else { return };
+                self.with(|state| {
+                    match named {
+                        true => state.references.lose(&name),
+                        false => state.remove(&name),
+                    }
+                    state.noted.reached(watched.kind, &raw.version());
+                });
+            }
+        }
+    }
+
+    /// An object as it is now. Returns its name, if it has one.
+    fn accept(&self, watched: &Watched, resource: &ApiResource, raw: Raw) -> Option<ObjectRef> {
+        let (name, version) = (raw.name(watched.kind)?, raw.version());
+        if watched.keep == Keep::Referenced {
+            self.with(|state| {
+                state.references.find(&name);
+                if !state.is_known(&name, &version) {
+                    state.references.look(&name);
+                }
+            });
+        } else {
+            self.put(watched, resource, &name, raw);
+        }
+        // Not before it was taken in.
+        self.with(|state| state.noted.reached(watched.kind, &version));
+        Some(name)
+    }
+
+    /// Takes in an object whole. Translation happens outside of the lock.
+    fn put(&self, watched: &Watched, resource: &ApiResource, name: &ObjectRef, raw: Raw) {
+        let version = raw.version();
+        if self.with(|state| state.is_known(name, &version)) != Some(false) {
+            return;
+        }
+        let seen = match watched.keep {
+            Keep::Status => Some(Seen::new(&raw.value, false)),
+            Keep::Own if raw.is_own() => Some(Seen::new(&raw.value, true)),
+            _ => None,
+        };
+        // What this mesh made itself is nobody's backend: it leads to its own Gateways.
+        let own = watched.keep == Keep::Own && raw.is_own();
+        let (value, digest) = raw.essence(resource);
+        let other = self.with(|state| {
+            state.show(name, seen);
+            state.is_other(name, &version, digest)
+        });
+        if other == Some(true) {
+            let mut read = if own { Translated::default() } else { translate(value, "") };
+            let refused = read.name.is_some() && read.object.is_none();
+            self.with(|state| {
+                if refused {
+                    let kept = if state.is_handed_out(name) {
+                        "; the previous version stays in use"
+                    } else {
+                        "; the object is left out"
+                    };
+                    let errors = read.findings.iter_mut().filter(|finding| finding.severity == Severity::Error);
+                    errors.for_each(|finding| finding.message.push_str(kept));
+                }
+                state.put(name, &version, digest, read);
+            });
+        }
+    }
+}
+
+/// Waits until everything is to be listed anew.
+async fn newer(wanted: &mut watch::Receiver<Wanted>, round: u64) {
+    if wanted.wait_for(|wanted| wanted.round > round).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+fn is_not_found(error: &watcher::Error) -> bool {
+    match error {
+        watcher::Error::InitialListFailed(kube::Error::Api(status))
+        | watcher::Error::WatchStartFailed(kube::Error::Api(status)) => status.code == 404,
+        _ => false,
+    }
+}
+
+/// An error with its causes, which kube's own words leave out.
+pub(super) fn explain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(next) = cause {
+        let more = next.to_string();
+        if !text.contains(&more) {
+            text = format!("{text}: {more}");
+        }
+        cause = next.source();
+    }
+    text
+}

@@ -1,0 +1,133 @@
+//! Secrets and ConfigMaps: got by name, while somebody refers to them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use kube::Api;
+use kube::core::ApiResource;
+use meshgate_api::Translated;
+use meshgate_core::intent::{ObjectRef, Refusal};
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use super::{Reader, explain};
+use crate::kubernetes::backoff::Backoff;
+use crate::kubernetes::kinds::{KINDS, Watched, is_name};
+use crate::kubernetes::raw::Raw;
+
+/// How long one Secret or ConfigMap may take.
+const GET_WITHIN: Duration = Duration::from_secs(10);
+
+/// How often one is asked for that the API server denies, before that is taken for its word; and when it is asked for
+/// again then. An authorizer may have trouble of its own, and must not take certificates from listeners.
+const DENIED_TIMES: u32 = 6;
+const DENIED_AGAIN: Duration = Duration::from_secs(10);
+
+impl Reader<'_> {
+    /// Gets what others refer to, and forgets what nobody refers to any more.
+    pub(super) async fn fetch(&self) {
+        let (mut running, mut denied) = (FuturesUnordered::new(), FuturesUnordered::new());
+        // Those in `denied`, each once.
+        let mut resting = BTreeSet::new();
+        loop {
+            let next = self.with(|state| {
+                for unused in state.references.take_unused() {
+                    state.remove(&unused);
+                }
+                state.references.next()
+            });
+            if let Some(Some(target)) = next {
+                running.push(self.get(target));
+                continue;
+            }
+            tokio::select! {
+                Some(again) = running.next(), if !running.is_empty() => {
+                    denied.extend(again.filter(|target| resting.insert(target.clone())).map(later));
+                }
+                Some(target) = denied.next(), if !denied.is_empty() => {
+                    resting.remove(&target);
+                    self.with(|state| state.references.look(&target));
+                }
+                () = self.cache.fetch.notified() => {}
+            }
+        }
+    }
+
+    /// Returns what is to be looked at again, later.
+    async fn get(&self, target: ObjectRef) -> Option<ObjectRef> {
+        let watched = KINDS.iter().find(|watched| watched.kind == target.kind)?;
+        let resource = watched.resource("v1");
+        let api: Api<Raw> = Api::namespaced_with(self.requests.clone(), &target.namespace, &resource);
+        let mut backoff = Backoff::default();
+        let known = self.with(|state| state.is_refused(&target)) == Some(true);
+        let mut times = if known { DENIED_TIMES } else { 1 };
+        let failed = loop {
+            let answer = match is_name(&target.namespace) && is_name(&target.name) {
+                true => timeout(GET_WITHIN, api.get_opt(&target.name)).await,
+                // It would lead elsewhere in the API server, and nothing is called so.
+                false => Ok(Ok(None)),
+            };
+            match answer {
+                Ok(Ok(raw)) => {
+                    self.got(watched, &resource, &target, raw);
+                    return None;
+                }
+                Ok(Err(kube::Error::Api(status))) if (400..500).contains(&status.code) && status.code != 429 => {
+                    if times == DENIED_TIMES {
+                        self.denied(&target, &status.message);
+                        return Some(target);
+                    }
+                    times += 1;
+                    self.pause(&mut backoff).await;
+                }
+                Ok(Err(error)) => break explain(&error),
+                Err(_) => break format!("no answer within {GET_WITHIN:?}"),
+            }
+        };
+        self.with(|state| state.set_trouble(target.kind, Some(failed)));
+        self.pause(&mut backoff).await;
+        self.with(|state| state.references.failed(&target));
+        None
+    }
+
+    /// The API server does not show an object: what it held before stays in use, unless it was deleted.
+    fn denied(&self, target: &ObjectRef, why: &str) {
+        let refusal = Refusal { generation: 0, message: format!("it can't be read: {why}"), draft: None };
+        let read = Translated { name: Some(target.clone()), refusal: Some(refusal), ..Translated::default() };
+        let is_new = self.with(|state| {
+            let is_new = !state.is_refused(target);
+            match state.references.is_lost(target) {
+                true => state.remove(target),
+                false => state.put(target, "", [0; 32], read),
+            }
+            state.set_trouble(target.kind, None);
+            state.references.got(target);
+            is_new
+        });
+        if is_new == Some(true) {
+            warn!("{target} can't be read, trying again every {DENIED_AGAIN:?}: {why}");
+        }
+    }
+
+    fn got(&self, watched: &Watched, resource: &ApiResource, target: &ObjectRef, raw: Option<Raw>) {
+        let raw = raw.filter(|raw| raw.name(target.kind).as_ref() == Some(target));
+        let wanted = self.with(|state| state.references.has(target));
+        match raw {
+            Some(raw) if wanted == Some(true) => self.put(watched, resource, target, raw),
+            _ => {
+                self.with(|state| state.remove(target));
+            }
+        }
+        self.with(|state| {
+            state.set_trouble(target.kind, None);
+            state.references.got(target);
+        });
+    }
+}
+
+async fn later(target: ObjectRef) -> ObjectRef {
+    sleep(DENIED_AGAIN).await;
+    target
+}

@@ -1,0 +1,301 @@
+//! The part of an object's `.status` that is to change, as a JSON merge patch of it.
+
+use std::borrow::Cow;
+
+use meshgate_core::compile::{ListenerStatus, ObjectStatus, ParentStatus, Reach, served_name};
+use meshgate_core::intent::{ObjectKind, ParentRef};
+use serde_json::{Map, Value, json};
+
+use super::conditions::{CAPTURED, HELD_BACK, Stamp, Wanted, holds, merge, put};
+use super::programmed::Programmed;
+use crate::kubernetes::addresses::{Address, Unreached};
+
+/// The condition of Gateways and listeners that peers decide.
+const PROGRAMMED: &str = "Programmed";
+
+/// The condition of Gateways about their addresses.
+const ASSIGNED: &str = "AddressesAssigned";
+
+/// Entries of `parents` and `ancestors` that the API server takes.
+const MAX_PARENTS: usize = 32;
+const MAX_ANCESTORS: usize = 16;
+
+/// Addresses that a Gateway's status may have.
+const MAX_ADDRESSES: usize = 16;
+
+/// What a status says besides what compile found.
+#[derive(Clone, Copy, Debug)]
+pub struct Facts<'a> {
+    /// `controllerName` of what is ours.
+    pub controller: &'a str,
+    /// Now, in RFC 3339 and whole seconds.
+    pub now: &'a str,
+    /// What peers say.
+    pub programmed: &'a Programmed,
+    /// The addresses of the Gateway that the object shows, or why there is none. `None`: not decided.
+    pub addresses: Option<&'a Result<Vec<Address>, Unreached>>,
+    /// The version of the Gateway API's CRDs there; `None`: not known.
+    pub bundle: Option<&'a str>,
+}
+
+/// The newest minor version of the Gateway API (1.x) whose CRDs are known here.
+const NEWEST_MINOR: u32 = 7;
+
+/// Are these CRDs known? As GatewayClassConditionStatusSupportedVersion wants it, best effort is made with
+/// others, too.
+fn is_known(bundle: &str) -> bool {
+    let minor = bundle.strip_prefix("v1.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
+    minor.is_some_and(|minor| minor <= NEWEST_MINOR)
+}
+
+/// How a kind's status is built.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shape {
+    Class,
+    Gateway,
+    ListenerSet,
+    Route,
+    Policy,
+    /// Conditions and nothing else.
+    Plain,
+    Ingress,
+}
+
+/// `None` for kinds without a status of ours.
+fn shape(kind: ObjectKind) -> Option<Shape> {
+    Some(match kind.name() {
+        "GatewayClass" | "XMesh" => Shape::Class,
+        "Gateway" => Shape::Gateway,
+        "ListenerSet" => Shape::ListenerSet,
+        "BackendTLSPolicy" => Shape::Policy,
+        "AuthorizationPolicy" => Shape::Plain,
+        "Ingress" => Shape::Ingress,
+        name if name.ends_with("Route") => Shape::Route,
+        _ => return None,
+    })
+}
+
+/// Was it said of this generation that it is live? `None`: the kind's status does not say such things.
+pub(super) fn told_live(kind: ObjectKind, present: &Value, generation: u64) -> Option<bool> {
+    let says = matches!(shape(kind), Some(Shape::Gateway | Shape::ListenerSet));
+    says.then(|| holds(present.get("conditions"), PROGRAMMED, generation))
+}
+
+/// What of the status `present` of an object must change; `None` if it is as it should be. Without a
+/// `status` the object is not ours, and what was said of it earlier is taken back.
+pub fn patch(kind: ObjectKind, status: Option<&ObjectStatus>, present: &Value, facts: Facts<'_>) -> Option<Value> {
+    let mut patch = Map::new();
+    match (shape(kind)?, status) {
+        (Shape::Class, Some(status)) => {
+            put(&mut patch, present, "conditions", class_conditions(status, present, facts));
+            let features: Vec<Value> = status.features.iter().map(|name| json!({"name": name})).collect();
+            put(&mut patch, present, "supportedFeatures", Value::Array(features));
+        }
+        (Shape::Gateway, Some(status)) => {
+            put(&mut patch, present, "conditions", object_conditions(status, present, facts));
+            put(&mut patch, present, "listeners", listeners(status, present, facts));
+            if let Some(addresses) = facts.addresses {
+                put(&mut patch, present, "addresses", gateway_addresses(addresses));
+            }
+            if status.attached_sets > 0 || present.get("attachedListenerSets").is_some() {
+                put(&mut patch, present, "attachedListenerSets", status.attached_sets.into());
+            }
+        }
+        (Shape::Plain, Some(status)) => {
+            let stamp = Stamp { now: facts.now, generation: status.generation };
+            let conditions = merge(present.get("conditions"), &compiled(status, ""), stamp);
+            put(&mut patch, present, "conditions", conditions);
+        }
+        (Shape::ListenerSet, Some(status)) => {
+            put(&mut patch, present, "conditions", object_conditions(status, present, facts));
+            put(&mut patch, present, "listeners", listeners(status, present, facts));
+        }
+        (Shape::Ingress, Some(_)) => {
+            if let Some(addresses) = facts.addresses {
+                let before = present.get("loadBalancer").cloned().unwrap_or_default();
+                let mut load_balancer = Map::new();
+                put(&mut load_balancer, &before, "ingress", ingress_addresses(addresses));
+                if !load_balancer.is_empty() {
+                    patch.insert("loadBalancer".to_owned(), load_balancer.into());
+                }
+            }
+        }
+        (Shape::Route, status) => {
+            put(&mut patch, present, "parents", entries(("parents", "parentRef"), MAX_PARENTS, status, present, facts));
+        }
+        (Shape::Policy, status) => {
+            let names = ("ancestors", "ancestorRef");
+            put(&mut patch, present, "ancestors", entries(names, MAX_ANCESTORS, status, present, facts));
+        }
+        // Whoever has it now writes over what is left.
+        (Shape::Class | Shape::Gateway | Shape::ListenerSet | Shape::Plain | Shape::Ingress, None) => {}
+    }
+    (!patch.is_empty()).then_some(Value::Object(patch))
+}
+
+/// What compile says of a scope.
+fn compiled<'a>(status: &'a ObjectStatus, scope: &str) -> Vec<Wanted<'a>> {
+    let of_scope = status.conditions.iter().filter(|condition| condition.scope == scope);
+    let wanted = of_scope.map(|condition| Wanted {
+        kind: condition.kind,
+        status: condition.status,
+        reason: condition.reason,
+        message: Cow::Borrowed(condition.message.as_str()),
+    });
+    wanted.collect()
+}
+
+fn wanted<'a>(kind: &'static str, status: bool, reason: &'static str, message: impl Into<Cow<'a, str>>) -> Wanted<'a> {
+    Wanted { kind, status, reason, message: message.into() }
+}
+
+fn class_conditions(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -> Value {
+    let mut conditions = compiled(status, "");
+    if let Some(bundle) = facts.bundle.filter(|bundle| !is_known(bundle)) {
+        let message = format!("the CRDs of the Gateway API are of {bundle}; known are those up to v1.{NEWEST_MINOR}");
+        conditions.retain(|condition| condition.kind != "SupportedVersion");
+        conditions.push(wanted("SupportedVersion", false, "UnsupportedVersion", message));
+    }
+    merge(present.get("conditions"), &conditions, Stamp { now: facts.now, generation: status.generation })
+}
+
+/// The conditions of a Gateway or ListenerSet as a whole.
+fn object_conditions(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -> Value {
+    let mut conditions = compiled(status, "");
+    if !conditions.iter().any(|condition| condition.kind == PROGRAMMED) {
+        conditions.push(whole(status, facts));
+    }
+    conditions.extend(assigned(status, &conditions, facts));
+    let stamp = Stamp { now: facts.now, generation: status.generation };
+    merge(present.get("conditions"), &conditions, stamp)
+}
+
+/// `AddressesAssigned` of a Gateway that says from where it is to be reached (GEP-5093).
+fn assigned<'a>(status: &ObjectStatus, said: &[Wanted<'_>], facts: Facts<'a>) -> Option<Wanted<'a>> {
+    status.asks.as_ref().filter(|asks| asks.reach != Reach::Default)?;
+    if said.iter().any(|condition| condition.kind == ASSIGNED) {
+        return None;
+    }
+    Some(match facts.addresses? {
+        Ok(_) => wanted(ASSIGNED, true, ASSIGNED, ""),
+        Err(why) => wanted(ASSIGNED, false, "NotAssigned", why.message.as_str()),
+    })
+}
+
+/// `Programmed` of a Gateway or ListenerSet of which compile left nothing out.
+fn whole<'a>(status: &ObjectStatus, facts: Facts<'a>) -> Wanted<'a> {
+    let Programmed { pending, unbound, .. } = facts.programmed;
+    if let Some(message) = pending {
+        return wanted(PROGRAMMED, false, "Pending", message.as_str());
+    }
+    if let Some((listener, why)) = unbound.iter().find(|(listener, _)| concerns(status, listener)) {
+        let message = if listener.is_empty() { why.clone() } else { format!("listener {listener}: {why}") };
+        return wanted(PROGRAMMED, false, "Pending", message);
+    }
+    let of_gateway = shape(status.object.kind) == Some(Shape::Gateway);
+    match facts.addresses.filter(|_| of_gateway) {
+        Some(Err(why)) => wanted(PROGRAMMED, false, why.reason, why.message.as_str()),
+        _ => wanted(PROGRAMMED, true, "Programmed", ""),
+    }
+}
+
+fn listeners(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -> Value {
+    let before = present.get("listeners").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+    let named = |name: &str| before.iter().find(|entry| entry.get("name").and_then(Value::as_str) == Some(name));
+    let one = |listener: &ListenerStatus| {
+        let mut conditions = compiled(status, &listener.name);
+        if !conditions.iter().any(|condition| condition.kind == PROGRAMMED) {
+            conditions.push(of_listener(&served_name(&status.object, &listener.name), facts.programmed));
+        }
+        let kinds: Vec<Value> =
+            listener.kinds.iter().map(|kind| json!({"group": kind.group(), "kind": kind.name()})).collect();
+        let stamp = Stamp { now: facts.now, generation: status.generation };
+        json!({
+            "name": listener.name,
+            "supportedKinds": kinds,
+            "attachedRoutes": listener.attached,
+            "conditions": merge(named(&listener.name).and_then(|entry| entry.get("conditions")), &conditions, stamp),
+        })
+    };
+    status.listeners.iter().map(one).collect()
+}
+
+/// Is a listener of the snapshot (empty: all of the Gateway's) one of the object's own?
+fn concerns(status: &ObjectStatus, listener: &str) -> bool {
+    let own = served_name(&status.object, "");
+    listener.is_empty() || if own.is_empty() { !listener.contains('/') } else { listener.starts_with(&own) }
+}
+
+/// `Programmed` of a listener that compile left in the snapshot.
+fn of_listener<'a>(name: &str, programmed: &'a Programmed) -> Wanted<'a> {
+    if let Some(message) = &programmed.pending {
+        return wanted(PROGRAMMED, false, "Pending", message.as_str());
+    }
+    match programmed.unbound.get(name).or_else(|| programmed.unbound.get("")) {
+        Some(why) => wanted(PROGRAMMED, false, "PortUnavailable", why.as_str()),
+        None => wanted(PROGRAMMED, true, "Programmed", ""),
+    }
+}
+
+fn gateway_addresses(addresses: &Result<Vec<Address>, Unreached>) -> Value {
+    let one = |address: &Address| match address {
+        Address::Ip(ip) => json!({"type": "IPAddress", "value": ip.to_string()}),
+        Address::Hostname(name) => json!({"type": "Hostname", "value": name}),
+        Address::Cluster(ip) => json!({"type": "IPAddress", "value": ip.to_string(), "routability": "Cluster"}),
+    };
+    addresses.iter().flatten().take(MAX_ADDRESSES).map(one).collect()
+}
+
+fn ingress_addresses(addresses: &Result<Vec<Address>, Unreached>) -> Value {
+    let one = |address: &Address| match address {
+        Address::Ip(ip) | Address::Cluster(ip) => json!({"ip": ip.to_string()}),
+        Address::Hostname(name) => json!({"hostname": name}),
+    };
+    addresses.iter().flatten().map(one).collect()
+}
+
+/// `parents` of a route or `ancestors` of a policy: first those of others, as they are, then ours.
+fn entries(
+    (list, reference): (&str, &str),
+    most: usize,
+    status: Option<&ObjectStatus>,
+    present: &Value,
+    facts: Facts<'_>,
+) -> Value {
+    let before = present.get(list).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+    let is_ours = |entry: &&Value| entry.get("controllerName").and_then(Value::as_str) == Some(facts.controller);
+    let mut entries: Vec<Value> = before.iter().filter(|entry| !is_ours(entry)).cloned().collect();
+    let one = |status: &ObjectStatus, parent: &ParentStatus| {
+        let mut conditions = compiled(status, &parent.scope);
+        if let Some(why) = facts.programmed.pending.as_deref().filter(|_| facts.programmed.refused) {
+            conditions.push(wanted(HELD_BACK, true, "Refused", why));
+        }
+        if let Some(why) = facts.programmed.uncaptured.as_deref().filter(|_| parent.reference.is_service()) {
+            conditions.push(wanted(CAPTURED, false, "NotCaptured", why));
+        }
+        let parent = parent_ref(&parent.reference);
+        let known = before.iter().filter(is_ours).find(|entry| entry.get(reference) == Some(&parent));
+        let stamp = Stamp { now: facts.now, generation: status.generation };
+        let conditions = merge(known.and_then(|entry| entry.get("conditions")), &conditions, stamp);
+        json!({ reference: parent, "controllerName": facts.controller, "conditions": conditions })
+    };
+    let ours = status.into_iter().flat_map(|status| status.parents.iter().map(move |parent| one(status, parent)));
+    entries.extend(ours);
+    entries.truncate(most);
+    Value::Array(entries)
+}
+
+/// A reference to a parent as it was declared, with group and kind.
+fn parent_ref(reference: &ParentRef) -> Value {
+    let mut fields = Map::new();
+    fields.insert("group".to_owned(), reference.group.as_str().into());
+    fields.insert("kind".to_owned(), reference.kind.as_str().into());
+    fields.extend(reference.namespace.as_deref().map(|namespace| ("namespace".to_owned(), namespace.into())));
+    fields.insert("name".to_owned(), reference.name.as_str().into());
+    fields.extend(reference.section_name.as_deref().map(|name| ("sectionName".to_owned(), name.into())));
+    fields.extend(reference.port.map(|port| ("port".to_owned(), port.into())));
+    Value::Object(fields)
+}
+
+#[cfg(test)]
+mod tests;

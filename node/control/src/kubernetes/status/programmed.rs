@@ -1,0 +1,227 @@
+//! Is it live? What the expected peers acknowledged, as a status tells it.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use meshgate_core::snapshot::{Frontend, HeadId, Key};
+
+use crate::status_store::Changed;
+
+/// How long peers may take to acknowledge what was not live before, until its status says so.
+const SILENCE: Duration = Duration::from_millis(500);
+
+/// How long a new leader waits for peers that have not answered it yet.
+pub(super) const ANSWERS: Duration = Duration::from_secs(5);
+
+/// Peers that one message names; it counts the others.
+const NAMED: usize = 5;
+
+/// What a peer acknowledged last.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Answer {
+    /// The head in its table.
+    pub applied: HeadId,
+    /// The newest head that it serves.
+    pub live: HeadId,
+    /// Resources whose previous version goes on serving there, and why.
+    pub held: BTreeMap<Key, String>,
+    /// Listeners that it can't bind: Gateway, listener (empty: all), why.
+    pub unbound: Vec<(Key, String, String)>,
+}
+
+/// The expected peers by node; `None` did not answer this leader yet.
+pub type PeersNow = BTreeMap<String, Option<Answer>>;
+
+/// Knows the peers on which a resource must be live: whoever follows this leader, and every gateway
+/// that gossip hears.
+pub trait Peers: Send + Sync {
+    /// As they are now.
+    fn now(&self) -> PeersNow;
+    /// Returns after the next change since [`Peers::now`] or the last call.
+    fn changed(&mut self) -> BoxFuture<'_, ()>;
+}
+
+/// What peers say of a resource.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Programmed {
+    /// Why it is not live on every expected peer.
+    pub pending: Option<String>,
+    /// They hold it back: an earlier version is served there.
+    pub refused: bool,
+    /// Listeners that a peer can't bind, and why.
+    pub unbound: BTreeMap<String, String>,
+    /// Nodes whose pods don't get what is said of routes on Services, and why.
+    pub uncaptured: Option<String>,
+}
+
+/// The nodes on which connections to Services are not captured, and why.
+pub(super) fn uncaptured(peers: &PeersNow) -> Option<String> {
+    let all = Frontend::all();
+    let said = peers.iter().filter_map(|(node, answer)| Some((node, answer.as_ref()?)));
+    let said = said.flat_map(|(node, answer)| answer.unbound.iter().map(move |(key, _, why)| (node, key, why)));
+    let nodes: Vec<String> =
+        said.filter(|(_, key, _)| **key == all).map(|(node, _, why)| format!("{node}: {why}")).collect();
+    (!nodes.is_empty()).then(|| list(&nodes, "; "))
+}
+
+/// What to do about a status.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// Write this.
+    Say(Programmed),
+    /// Peers are about to answer; look again when they have, or then.
+    Wait(Instant),
+}
+
+/// What a status is to say of the resource `key`, which changed last with `changed`. `told`: that it
+/// is live was said of this generation before, and silence is no reason to take that back. `led` is
+/// when this process began to lead.
+pub(super) fn verdict(
+    peers: &PeersNow,
+    key: &Key,
+    changed: Changed,
+    told: bool,
+    led: Instant,
+    now: Instant,
+) -> Verdict {
+    let mut said = Programmed::default();
+    let (mut refusing, mut late, mut silent, mut live) = (Vec::new(), Vec::new(), Vec::new(), 0_usize);
+    for (node, answer) in peers {
+        let Some(answer) = answer else {
+            silent.push(node.as_str());
+            continue;
+        };
+        let answered = answer.applied >= changed.head;
+        for (_, listener, why) in answer.unbound.iter().filter(|(gateway, _, _)| answered && gateway == key) {
+            said.unbound.entry(listener.clone()).or_insert_with(|| format!("{node} can't listen: {why}"));
+        }
+        match answer.held.get(key).filter(|_| answered) {
+            Some(why) => refusing.push(format!("{node} holds it back: {why}")),
+            None if answer.live >= changed.head => live += 1,
+            None => late.push(node.as_str()),
+        }
+    }
+    if !refusing.is_empty() {
+        said.refused = true;
+        said.pending = Some(list(&refusing, "; "));
+        return Verdict::Say(said);
+    }
+    let settled = led + ANSWERS;
+    // Once they were waited for long enough, those that never answered are not expected any more.
+    let missing = !late.is_empty() || (!silent.is_empty() && now < settled) || live == 0;
+    if !missing || told {
+        return Verdict::Say(said);
+    }
+    let patience = changed.read_at + SILENCE;
+    let patience = if silent.is_empty() && !peers.is_empty() { patience } else { patience.max(settled) };
+    if now < patience {
+        return Verdict::Wait(patience);
+    }
+    late.extend(silent);
+    said.pending = Some(match late.is_empty() {
+        true => "no gateway is there to serve it".to_owned(),
+        false => format!("not acknowledged by {}", list(&late, ", ")),
+    });
+    Verdict::Say(said)
+}
+
+/// The verdict of a status without `Programmed`: it waits for peers, so that whoever reads that a
+/// route is accepted finds it served, but not for long, and says nothing of silence.
+pub(super) fn brief(verdict: Verdict, changed: Changed, now: Instant) -> Verdict {
+    let patience = changed.read_at + SILENCE;
+    match verdict {
+        Verdict::Wait(until) if now < patience => Verdict::Wait(until.min(patience)),
+        Verdict::Wait(_) => Verdict::Say(Programmed::default()),
+        said @ Verdict::Say(_) => said,
+    }
+}
+
+/// The first ones of a list, and how many there are besides.
+fn list<T: AsRef<str>>(all: &[T], between: &str) -> String {
+    let mut named: Vec<&str> = all.iter().take(NAMED).map(AsRef::as_ref).collect();
+    let more = format!("and {} more", all.len().saturating_sub(NAMED));
+    if all.len() > NAMED {
+        named.push(&more);
+    }
+    named.join(between)
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::snapshot::Kind;
+
+    use super::*;
+
+    const HEAD: HeadId = HeadId { epoch: 2, rev: 7 };
+    const BEFORE: HeadId = HeadId { epoch: 2, rev: 6 };
+
+    fn answer(live: HeadId) -> Option<Answer> {
+        Some(Answer { applied: live, live, ..Answer::default() })
+    }
+
+    fn peers(all: &[(&str, Option<Answer>)]) -> PeersNow {
+        all.iter().map(|(node, answer)| ((*node).to_owned(), answer.clone())).collect()
+    }
+
+    /// What is said so long after the change and after the takeover; `wait MS` after the change.
+    fn said(peers: &PeersNow, told: bool, since: u64, led: u64) -> String {
+        let now = Instant::now() + Duration::from_secs(100);
+        let read_at = now.checked_sub(Duration::from_millis(since)).unwrap();
+        let began = now.checked_sub(Duration::from_millis(led)).unwrap();
+        let key = Key::new(Kind::Gateway, "ns", "g");
+        match verdict(peers, &key, Changed { head: HEAD, read_at }, told, began, now) {
+            Verdict::Wait(until) => format!("wait {}", until.duration_since(now).as_millis()),
+            Verdict::Say(said) => {
+                let unbound = said.unbound.iter().map(|(name, why)| format!(" [{name}: {why}]"));
+                format!("{}{}", said.pending.as_deref().unwrap_or("live"), unbound.collect::<String>())
+            }
+        }
+    }
+
+    #[test]
+    fn live_is_live_on_every_expected_peer() {
+        let both = peers(&[("a", answer(HEAD)), ("b", answer(HEAD))]);
+        let behind = peers(&[("a", answer(HEAD)), ("b", answer(BEFORE))]);
+        let silent = peers(&[("a", answer(HEAD)), ("b", None)]);
+        let later = peers(&[("a", answer(HeadId { epoch: 3, rev: 1 })), ("b", answer(HEAD))]);
+        for (peers, told, since, led, expected) in [
+            (&both, false, 0, 60_000, "live"),
+            (&later, false, 0, 60_000, "live"),
+            (&behind, false, 100, 60_000, "wait 400"),
+            (&behind, false, 500, 60_000, "not acknowledged by b"),
+            // Silence takes nothing back.
+            (&behind, true, 500, 60_000, "live"),
+            // A new leader waits for every answer, but not for ever.
+            (&silent, false, 600, 1_000, "wait 4000"),
+            (&silent, true, 600, 1_000, "live"),
+            (&silent, false, 600, 5_000, "live"),
+            (&peers(&[]), false, 600, 1_000, "wait 4000"),
+            (&peers(&[]), false, 600, 5_000, "no gateway is there to serve it"),
+            (&peers(&[]), true, 600, 5_000, "live"),
+            (&peers(&[("b", None)]), false, 600, 5_000, "not acknowledged by b"),
+        ] {
+            assert_eq!(said(peers, told, since, led), expected, "{peers:?} {told} {since} {led}");
+        }
+    }
+
+    #[test]
+    fn who_refuses_is_named() {
+        let key = Key::new(Kind::Gateway, "ns", "g");
+        let held = BTreeMap::from([(key.clone(), "no such cipher".to_owned())]);
+        let refusing = |head| Some(Answer { applied: head, live: head, held: held.clone(), unbound: vec![] });
+        let all = peers(&[("a", answer(HEAD)), ("b", refusing(HEAD))]);
+        assert_eq!(said(&all, true, 0, 60_000), "b holds it back: no such cipher", "even if it was live before");
+        let of_before = peers(&[("a", answer(HEAD)), ("b", refusing(BEFORE))]);
+        assert_eq!(said(&of_before, false, 0, 60_000), "wait 500", "that was said of an earlier version");
+
+        let unbound = vec![(key, "http".to_owned(), "address in use".to_owned())];
+        let can_not = Some(Answer { applied: HEAD, live: HEAD, held: BTreeMap::new(), unbound });
+        let all = peers(&[("a", answer(HEAD)), ("b", can_not)]);
+        assert_eq!(said(&all, false, 0, 60_000), "live [http: b can't listen: address in use]");
+
+        let many: Vec<String> = (0..9).map(|n| format!("n{n}")).collect();
+        let many: Vec<(&str, Option<Answer>)> = many.iter().map(|node| (node.as_str(), answer(BEFORE))).collect();
+        assert_eq!(said(&peers(&many), false, 500, 60_000), "not acknowledged by n0, n1, n2, n3, n4, and 4 more");
+    }
+}

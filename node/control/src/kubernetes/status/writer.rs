@@ -1,0 +1,394 @@
+//! Writes statuses to the API server while this process leads: several at once, each object's in one
+//! request, and nothing that is as it should be.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use k8s_openapi::jiff::Timestamp;
+use kube::Client;
+use meshgate_core::compile::ObjectStatus;
+use meshgate_core::intent::ObjectRef;
+use meshgate_core::snapshot::Key;
+use meshgate_runtime::drain::{Drain, Phase};
+use serde_json::Value;
+use tokio::sync::watch;
+use tracing::{debug, warn};
+
+use super::patch::{Facts, patch, told_live};
+use super::programmed::{Peers, PeersNow, Programmed, Verdict, brief, uncaptured, verdict};
+use super::queue::Queue;
+use super::request::{Failure, Wish, bundle, write};
+use crate::elect::Term;
+use crate::kubernetes::addresses::Addresses;
+use crate::kubernetes::backoff::doubled;
+use crate::kubernetes::view::{ObjectsView, Seen};
+use crate::{LeaderHandle, status_store};
+
+/// Writes under way at once.
+const PARALLEL: usize = 8;
+
+/// The least time between two writes of one object's status: what happens in between goes together.
+const GAP: Duration = Duration::from_millis(100);
+
+/// How long changes of the view are collected before it is looked through.
+const COLLECT: Duration = Duration::from_millis(500);
+
+/// The first pause after a write that failed, or that somebody else undid; doubled with each.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// The longest pause.
+const RETRY_MOST: Duration = Duration::from_secs(60);
+
+/// How long it may take until it is known where a Gateway is reached.
+const ADDRESSES: Duration = Duration::from_secs(2);
+
+/// How often it is looked whether this process leads, and the term still holds.
+const LOOK_AROUND: Duration = Duration::from_millis(50);
+
+/// Writes the statuses of users' objects.
+pub struct Writer {
+    /// For requests.
+    pub client: Client,
+    /// What the API server holds.
+    pub view: ObjectsView,
+    /// What to say.
+    pub leader: LeaderHandle,
+    /// Where Gateways are reached.
+    pub addresses: watch::Receiver<Arc<Addresses>>,
+    /// `controllerName` of our GatewayClasses.
+    pub controller: String,
+}
+
+/// What is remembered of an object.
+#[derive(Debug, Default)]
+struct Record {
+    /// The `resourceVersion` that was right or was written last.
+    right: String,
+    /// The one that the last write went out from.
+    from: String,
+    /// What the last write said, by address of its allocation.
+    said: Option<Arc<ObjectStatus>>,
+    written_at: Option<Instant>,
+    /// Failed writes in a row.
+    failures: u32,
+    /// Writes that somebody else undid, not long ago.
+    undone: u32,
+}
+
+/// What became of a write: the new `resourceVersion`.
+type Landed = (ObjectRef, Result<String, Failure>);
+
+/// One term.
+struct Session<'a> {
+    writer: &'a Writer,
+    term: &'a Term,
+    /// The version of the CRDs.
+    bundle: Option<String>,
+    began: Instant,
+    queue: Queue,
+    records: HashMap<ObjectRef, Record>,
+    /// Statuses that wait for peers, or say that one has not answered yet.
+    waiting: BTreeSet<ObjectRef>,
+    peers: PeersNow,
+    /// Resources that a peer can't serve as they are.
+    troubled: BTreeSet<Key>,
+    /// Why pods don't get what is said of routes on Services.
+    uncaptured: Option<String>,
+    flights: FuturesUnordered<BoxFuture<'static, Landed>>,
+}
+
+impl Writer {
+    /// Writes in every term of this process, until it drains. `peers` are to acknowledge.
+    pub async fn run(self, mut peers: Box<dyn Peers>, drain: Drain) {
+        while drain.phase() < Phase::Draining {
+            if let Some(term) = self.leader.term() {
+                self.write_while(&term, peers.as_mut(), &drain).await;
+            }
+            tokio::time::sleep(LOOK_AROUND).await;
+        }
+    }
+
+    async fn write_while(&self, term: &Term, peers: &mut dyn Peers, drain: &Drain) {
+        let leads = |term: &Term| term.holds() && drain.phase() < Phase::Draining;
+        let mut news = self.leader.book().follow_statuses();
+        let mut view = self.view.changed();
+        let mut addresses = self.addresses.clone();
+        while leads(term) && !(self.view.is_complete() && self.leader.book().entered(term.epoch)) {
+            tokio::time::sleep(LOOK_AROUND).await;
+        }
+        let mut session = Session::new(self, term, bundle(&self.client).await);
+        session.begin(peers.now());
+        view.mark_unchanged();
+        let mut look = None;
+        while leads(term) {
+            session.start_writes();
+            let wake = [session.queue.next(), look].into_iter().flatten().min();
+            let wake = wake.unwrap_or_else(|| Instant::now() + LOOK_AROUND).min(Instant::now() + LOOK_AROUND);
+            tokio::select! {
+                Some((object, landed)) = session.flights.next() => session.landed(&object, landed),
+                Ok(()) = news.changed() => session.hear(),
+                () = peers.changed() => session.peers_moved(peers.now()),
+                Ok(()) = addresses.changed() => session.addresses_moved(&addresses),
+                Ok(()) = view.changed(), if look.is_none() => look = Some(Instant::now() + COLLECT),
+                () = tokio::time::sleep_until(wake.into()) => {}
+            }
+            if look.is_some_and(|at| at <= Instant::now()) {
+                look = None;
+                view.mark_unchanged();
+                session.look_through();
+            }
+        }
+        // Writes under way are let go: what they wanted to say is the next leader's to say.
+    }
+}
+
+impl<'a> Session<'a> {
+    fn new(writer: &'a Writer, term: &'a Term, bundle: Option<String>) -> Self {
+        let (queue, records, waiting, peers, troubled, uncaptured) = Default::default();
+        let flights = FuturesUnordered::new();
+        Session {
+            writer,
+            term,
+            bundle,
+            began: Instant::now(),
+            queue,
+            records,
+            waiting,
+            peers,
+            troubled,
+            uncaptured,
+            flights,
+        }
+    }
+
+    /// Everything is looked at once: also what an earlier leader said of objects that are not ours any more.
+    fn begin(&mut self, peers: PeersNow) {
+        self.peers_moved(peers);
+        self.writer.view.all().into_iter().for_each(|(object, _)| self.queue.push(object));
+    }
+
+    fn hear(&mut self) {
+        self.writer.leader.book().take_status_news().into_iter().for_each(|object| self.queue.push(object));
+    }
+
+    fn peers_moved(&mut self, peers: PeersNow) {
+        self.peers = peers;
+        std::mem::take(&mut self.waiting).into_iter().for_each(|object| self.queue.push(object));
+        let answers = || self.peers.values().flatten();
+        let held = answers().flat_map(|answer| answer.held.keys().cloned());
+        let unbound = answers().flat_map(|answer| answer.unbound.iter().map(|(key, _, _)| key.clone()));
+        let troubled: BTreeSet<Key> = held.chain(unbound).collect();
+        for key in self.troubled.symmetric_difference(&troubled) {
+            if let Some(object) = status_store::object(key) {
+                self.queue.push(object);
+            }
+        }
+        let uncaptured = uncaptured(&self.peers);
+        if self.uncaptured != uncaptured {
+            self.uncaptured = uncaptured;
+            let statuses = self.writer.leader.book().statuses().into_iter();
+            statuses.filter(|(_, status)| of_service(status)).for_each(|(object, _)| self.queue.push(object));
+        }
+        self.troubled = troubled;
+    }
+
+    fn addresses_moved(&mut self, addresses: &watch::Receiver<Arc<Addresses>>) {
+        let known = addresses.borrow().clone();
+        for (object, status) in self.writer.leader.book().statuses() {
+            if status.gateway.as_ref().is_some_and(|key| known.contains_key(key)) {
+                self.queue.push(object);
+            }
+        }
+    }
+
+    /// Looks at every object that changed, and that the API server shows otherwise than it was right or written.
+    fn look_through(&mut self) {
+        let book = self.writer.leader.book();
+        // While reading begins anew the book is empty; what enters it then is news of its own.
+        for object in self.writer.view.take_news().into_iter().filter(|object| book.status(object).is_some()) {
+            let Some(seen) = self.writer.view.get(&object) else { continue };
+            let known = self.records.get(&object);
+            if known.is_none_or(|known| known.right != seen.resource_version) {
+                self.queue.push(object);
+            }
+        }
+    }
+
+    fn start_writes(&mut self) {
+        while self.flights.len() < PARALLEL && self.term.holds() {
+            let now = Instant::now();
+            let Some(object) = self.queue.take(now) else { return };
+            if let Some(flight) = self.consider(&object, now) {
+                self.queue.fly(object);
+                self.flights.push(flight);
+            }
+        }
+    }
+
+    /// Decides what to do about an object's status now.
+    fn consider(&mut self, object: &ObjectRef, now: Instant) -> Option<BoxFuture<'static, Landed>> {
+        let Some(seen) = self.writer.view.get(object) else {
+            // It is not there any more, or not yet: then the view moves.
+            self.records.remove(object);
+            return None;
+        };
+        let book = self.writer.leader.book();
+        if !book.entered(self.term.epoch) {
+            // Reading began anew: what is not in the book yet is not gone.
+            self.queue.defer(object.clone(), now + LOOK_AROUND);
+            return None;
+        }
+        let status = book.status(object);
+        if status.as_ref().is_some_and(|status| status.generation != seen.generation) {
+            return None;
+        }
+        let record = self.records.entry(object.clone()).or_default();
+        if record.from == seen.resource_version {
+            // The view does not show yet what was written.
+            self.queue.defer(object.clone(), now + RETRY);
+            return None;
+        }
+        if let Some(gap) = record.written_at.map(|at| at + GAP).filter(|gap| *gap > now) {
+            self.queue.defer(object.clone(), gap);
+            return None;
+        }
+        let present = seen.status();
+        let programmed = match self.programmed(object, status.as_deref(), &present, now) {
+            Verdict::Say(programmed) if status.as_deref().is_some_and(of_service) => {
+                Programmed { uncaptured: self.uncaptured.clone(), ..programmed }
+            }
+            Verdict::Say(programmed) => programmed,
+            Verdict::Wait(until) => {
+                self.waiting.insert(object.clone());
+                self.queue.defer(object.clone(), until);
+                return None;
+            }
+        };
+        // What is not live may become so with any answer.
+        if programmed == Programmed::default() {
+            self.waiting.remove(object);
+        } else {
+            self.waiting.insert(object.clone());
+        }
+        let said = self.say(object, status.as_deref(), &present, &programmed);
+        self.compose(object, &seen, status, said, now)
+    }
+
+    fn programmed(&self, object: &ObjectRef, status: Option<&ObjectStatus>, present: &Value, now: Instant) -> Verdict {
+        let Some((status, key)) = status.and_then(|status| Some((status, status.key.as_ref()?))) else {
+            return Verdict::Say(Programmed::default());
+        };
+        let book = self.writer.leader.book();
+        if let Some(why) = book.withheld(key) {
+            return Verdict::Say(Programmed { refused: true, pending: Some(why), ..Programmed::default() });
+        }
+        // What was read and can't be published is tried again.
+        let Some(changed) = book.published(key) else { return Verdict::Wait(now + COLLECT) };
+        // A Gateway is not programmed before it is known where it is reached.
+        let addressed = |key| self.writer.addresses.borrow().contains_key(key);
+        if !status.gateway.as_ref().is_none_or(addressed) && now < changed.read_at + ADDRESSES {
+            return Verdict::Wait(now + COLLECT);
+        }
+        match told_live(object.kind, present, status.generation) {
+            Some(told) => verdict(&self.peers, key, changed, told, self.began, now),
+            None => brief(verdict(&self.peers, key, changed, false, self.began, now), changed, now),
+        }
+    }
+
+    fn say(
+        &self,
+        object: &ObjectRef,
+        status: Option<&ObjectStatus>,
+        present: &Value,
+        programmed: &Programmed,
+    ) -> Option<Value> {
+        let addresses = self.writer.addresses.borrow().clone();
+        let facts = Facts {
+            controller: &self.writer.controller,
+            now: &now_text(),
+            programmed,
+            addresses: status.and_then(|status| addresses.get(status.gateway.as_ref()?)),
+            bundle: self.bundle.as_deref(),
+        };
+        patch(object.kind, status, present, facts)
+    }
+
+    /// The write that is needed, unless somebody else undid the last one just now.
+    fn compose(
+        &mut self,
+        object: &ObjectRef,
+        seen: &Seen,
+        status: Option<Arc<ObjectStatus>>,
+        said: Option<Value>,
+        now: Instant,
+    ) -> Option<BoxFuture<'static, Landed>> {
+        let record = self.records.entry(object.clone()).or_default();
+        let Some(said) = said else {
+            record.right.clone_from(&seen.resource_version);
+            if record.written_at.is_some_and(|at| at + RETRY_MOST < now) {
+                record.undone = 0;
+            }
+            return None;
+        };
+        let same = |said: &Arc<ObjectStatus>| status.as_ref().is_some_and(|status| Arc::ptr_eq(said, status));
+        let undone = record.said.as_ref().is_some_and(same) && record.right != seen.resource_version;
+        if let Some(at) = record.written_at.filter(|_| undone) {
+            let until = at + doubled(RETRY, record.undone, RETRY_MOST);
+            if until > now {
+                self.queue.defer(object.clone(), until);
+                return None;
+            }
+            record.undone += 1;
+        }
+        record.said = status;
+        record.from.clone_from(&seen.resource_version);
+        record.written_at = Some(now);
+        let (uid, resource_version) = (seen.uid.clone(), seen.resource_version.clone());
+        let wish = Wish { uid, resource_version, present: seen.status(), patch: said };
+        let (client, object) = (self.writer.client.clone(), object.clone());
+        Some(Box::pin(async move {
+            let written = write(&client, &object, wish).await;
+            (object, written)
+        }))
+    }
+
+    fn landed(&mut self, object: &ObjectRef, landed: Result<String, Failure>) {
+        self.queue.landed(object);
+        let Some(record) = self.records.get_mut(object) else { return };
+        match landed {
+            Ok(version) => {
+                let took = record.written_at.map(|at| at.elapsed());
+                debug!(%object, ?took, "wrote the status");
+                if record.from == version {
+                    // Nothing came of it: the API server does not keep what was said.
+                    record.from.clear();
+                }
+                record.right = version;
+                record.failures = 0;
+                return;
+            }
+            // The view tells when it went. While it shows it, a CRD may have been served anew.
+            Err(Failure::Gone) => debug!(%object, "it is not there; trying again while it is seen"),
+            Err(Failure::Conflict) => debug!(%object, "somebody else wrote it; trying again"),
+            Err(Failure::Other(error)) => warn!("can't write the status of {object}: {error}"),
+        }
+        record.from.clear();
+        let pause = doubled(RETRY, record.failures, RETRY_MOST);
+        record.failures += 1;
+        self.queue.defer(object.clone(), Instant::now() + pause);
+    }
+}
+
+/// Is one of the object's parents a Service?
+fn of_service(status: &ObjectStatus) -> bool {
+    status.parents.iter().any(|parent| parent.reference.is_service())
+}
+
+/// Now, in whole seconds, as the API server writes times.
+fn now_text() -> String {
+    Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default().to_string()
+}

@@ -1,0 +1,73 @@
+//! The private keys that a leader has read. Those of served certificates go to the key store, and no others.
+
+use std::collections::{BTreeMap, HashMap};
+
+use meshgate_api::{PrivateKey, PrivateKeyChange};
+use meshgate_core::intent::ObjectRef;
+use meshgate_core::snapshot::{Key, Kind, Resource};
+use meshgate_identity::{KeyHash, KeyStore};
+use tracing::warn;
+
+use crate::status_store::object;
+
+/// By Secret.
+#[derive(Default)]
+pub(super) struct PrivateKeys {
+    read: BTreeMap<ObjectRef, PrivateKey>,
+    /// The key that the compiled certificate needs.
+    served: HashMap<ObjectRef, KeyHash>,
+    /// The store did not take them: they are tried again with the next change of a key or a certificate.
+    refused: Vec<ObjectRef>,
+}
+
+impl PrivateKeys {
+    /// Takes the keys and the resources that changed in one pass.
+    pub(super) fn hand_out(
+        &mut self,
+        store: &KeyStore,
+        keys: Vec<PrivateKeyChange>,
+        resources: &[(Key, Option<Resource>)],
+    ) {
+        let mut changed = Vec::new();
+        for PrivateKeyChange { object, key } in keys {
+            match key {
+                Some(key) => self.read.insert(object.clone(), key),
+                None => self.read.remove(&object),
+            };
+            changed.push(object);
+        }
+        let (mut served, mut withdrawn) = (Vec::new(), Vec::new());
+        for (key, resource) in resources.iter().filter(|(key, _)| key.kind == Kind::Certificate) {
+            let Some(secret) = object(key) else { continue };
+            withdrawn.extend(self.served.remove(&secret));
+            if let Some(Resource::Certificate(certificate)) = resource {
+                served.push(certificate.key_hash);
+                self.served.insert(secret.clone(), certificate.key_hash);
+            }
+            changed.push(secret);
+        }
+        if changed.is_empty() {
+            return;
+        }
+        // First, so that none is forgotten between the look and the use.
+        store.give_out(&served, &withdrawn);
+        changed.append(&mut self.refused);
+        changed.sort_unstable();
+        changed.dedup();
+        for secret in changed {
+            if let Some(PrivateKey { key_hash, der }) = self.read.get(&secret)
+                && self.served.get(&secret) == Some(key_hash)
+                && store.get(key_hash).is_none()
+                && let Err(error) = store.insert(*key_hash, der.clone_key())
+            {
+                warn!("the private key of {secret} is not served: {error}");
+                self.refused.push(secret);
+            }
+        }
+    }
+
+    /// All that were read.
+    pub(super) fn into_changes(self) -> Vec<PrivateKeyChange> {
+        self.read.into_iter().map(|(object, key)| PrivateKeyChange { object, key: Some(key) }).collect()
+    }
+}

@@ -1,0 +1,234 @@
+//! Turns compiled resources into commits: stamps generations, drops what did not change, signs.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use meshgate_core::intent::{Finding, Severity};
+use meshgate_core::snapshot::{Head, HeadId, Key, Resource};
+use meshgate_wire::{Commit, HeadSigner, LeafChange, LeafError, Snapshot, encode, generation, sign};
+
+use super::room::{MESH, Waiting, admit};
+use crate::status_store::object;
+
+/// Code of the finding about a resource that is too large.
+const TOO_LARGE: &str = "MG0501";
+/// Code of the finding about a resource for which there is no room.
+const NO_ROOM: &str = "MG0505";
+
+/// What resources are now; `None` for those that are gone.
+pub type Resources = BTreeMap<Key, Option<Resource>>;
+
+/// The leader's view of what it has published in its term.
+pub struct Publisher<'a> {
+    mesh_id: String,
+    signer: &'a dyn HeadSigner,
+    head: HeadId,
+    next: HeadId,
+    snapshot: Snapshot,
+    refused: BTreeMap<Key, LeafError>,
+    waiting: Waiting,
+}
+
+impl<'a> Publisher<'a> {
+    /// Goes on from `held`. `next` is the first head of the term.
+    pub fn new(mesh_id: &str, signer: &'a dyn HeadSigner, next: HeadId, held: (HeadId, Snapshot)) -> Self {
+        let (head, snapshot) = held;
+        let (refused, waiting) = Default::default();
+        Publisher { mesh_id: mesh_id.to_owned(), signer, head, next, snapshot, refused, waiting }
+    }
+
+    /// Findings about resources that are too large to travel, or for which there is no room; what was published of them
+    /// before goes on being served.
+    pub fn refused(&self) -> impl Iterator<Item = Finding> {
+        let finding = |code, key, message| Finding {
+            code,
+            severity: Severity::Error,
+            object: object(key),
+            field: String::new(),
+            message: format!("{message}. What was published before stays in use"),
+            origin: String::new(),
+        };
+        let refused = self.refused.iter();
+        let refused =
+            refused.map(move |(key, why)| finding(TOO_LARGE, key, format!("{why}; make it smaller or split it")));
+        let waiting = self.waiting.iter();
+        refused.chain(waiting.map(move |(key, (_, why))| {
+            finding(NO_ROOM, key, format!("{key} waits: {why}; it is published once others are gone"))
+        }))
+    }
+
+    /// See [`HeadSigner::outdated`].
+    pub fn outdated(&self) -> bool {
+        self.signer.outdated()
+    }
+
+    /// What was published last, or gone on from.
+    pub fn snapshot(&self) -> &Snapshot {
+        &self.snapshot
+    }
+
+    /// The head published last, or gone on from.
+    pub fn head(&self) -> HeadId {
+        self.head
+    }
+
+    /// The commit that makes `resources` so, which are left as they were. `None` when nothing differs and `force` is not set
+    /// (a term's first commit is forced: it tells everybody of the new epoch).
+    ///
+    /// # Errors
+    /// The leader could not sign: its own fault, nothing was published.
+    pub fn commit(&mut self, resources: &mut Resources, force: bool) -> Result<Option<Commit>, String> {
+        let mut changes: Vec<LeafChange> = Vec::new();
+        for (key, resource) in resources {
+            changes.extend(self.change(key.clone(), resource.as_mut()));
+        }
+        changes.extend(self.waiting.values().map(|(change, _)| change.clone()));
+        self.waiting = admit(&self.snapshot, &mut changes, MESH);
+        if changes.is_empty() && !force {
+            return Ok(None);
+        }
+        let snapshot = self.snapshot.apply(&changes);
+        snapshot.check_limits().map_err(|error| error.to_string())?;
+        let (routes_root, endpoints_root) = snapshot.roots();
+        let head = Head { mesh_id: self.mesh_id.clone(), id: self.next, routes_root, endpoints_root };
+        let signed = sign(&head, self.signer).map_err(|error| error.to_string())?;
+        let commit = Commit { head: signed, base: self.head, changes };
+        self.snapshot = snapshot;
+        self.head = self.next;
+        self.next.rev = self.next.rev.saturating_add(1);
+        Ok(Some(commit))
+    }
+
+    /// One resource's change; `None` if it is published like this already, or can't be published.
+    fn change(&mut self, key: Key, resource: Option<&mut Resource>) -> Option<LeafChange> {
+        self.refused.remove(&key);
+        self.waiting.remove(&key);
+        let old = self.snapshot.get(&key);
+        let Some(resource) = resource else {
+            return old.is_some().then_some(LeafChange { key, value: None });
+        };
+        let value = stamped(resource, old.map(|leaf| &leaf.value));
+        if old.is_some_and(|leaf| leaf.value == value) {
+            return None;
+        }
+        let change = LeafChange { key, value: Some(value) };
+        match change.check() {
+            Ok(()) => Some(change),
+            Err(error) => {
+                self.refused.insert(change.key, error);
+                None
+            }
+        }
+    }
+}
+
+/// A resource's value. Where the source has no generations (directory mode), a resource's generation is a counter in
+/// the snapshot: it moves when the rest of the resource does.
+fn stamped(new: &mut Resource, old: Option<&Bytes>) -> Bytes {
+    if generation_of(new).is_none_or(|given| *given != 0) {
+        return encode(new);
+    }
+    let mut with = |generation| {
+        generation_of(new).into_iter().for_each(|slot| *slot = generation);
+        let value = encode(new);
+        generation_of(new).into_iter().for_each(|slot| *slot = 0);
+        value
+    };
+    match old.and_then(|old| Some((old, generation(old)?))) {
+        Some((old, before)) if with(before) == *old => old.clone(),
+        Some((_, before)) => with(before + 1),
+        None => with(1),
+    }
+}
+
+fn generation_of(resource: &mut Resource) -> Option<&mut u64> {
+    match resource {
+        Resource::Gateway(gateway) => Some(&mut gateway.generation),
+        Resource::Route(route) => Some(&mut route.generation),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::snapshot::{Kind, Route};
+    use meshgate_wire::{Ed25519Signer, decode};
+
+    use super::*;
+
+    fn signer() -> Ed25519Signer {
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+        Ed25519Signer::from_pkcs8(key.serialized_der(), Bytes::from_static(b"certificate")).unwrap()
+    }
+
+    fn route(needs: Vec<u32>) -> Resource {
+        Resource::Route(Route { generation: 0, created: None, attachments: Vec::new(), rules: Vec::new(), needs })
+    }
+
+    fn generation(publisher: &Publisher<'_>, key: &Key) -> u64 {
+        let mut resource = decode(key.kind, &publisher.snapshot().get(key).unwrap().value).unwrap();
+        *generation_of(&mut resource).unwrap()
+    }
+
+    #[test]
+    fn generations_move_with_content_and_survive_a_takeover() {
+        let key = Key::new(Kind::HttpRoute, "shop", "cart");
+        let signer = signer();
+        let mut first = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
+        assert!(first.commit(&mut [(key.clone(), Some(route(vec![])))].into(), true).unwrap().is_some());
+        assert_eq!(generation(&first, &key), 1);
+        assert!(first.commit(&mut [(key.clone(), Some(route(vec![])))].into(), false).unwrap().is_none(), "unchanged");
+        assert!(first.commit(&mut [(key.clone(), Some(route(vec![7])))].into(), false).unwrap().is_some());
+        assert_eq!(generation(&first, &key), 2);
+
+        let held = (first.head(), first.snapshot().clone());
+        let mut second = Publisher::new("m", &signer, HeadId { epoch: 2, rev: 41 }, held);
+        let commit = second.commit(&mut [(key.clone(), Some(route(vec![7])))].into(), true).unwrap().unwrap();
+        assert_eq!(commit.head.id(), HeadId { epoch: 2, rev: 41 });
+        assert!(commit.changes.is_empty(), "the takeover itself changes nothing");
+        assert_eq!(generation(&second, &key), 2);
+    }
+
+    #[test]
+    fn resources_are_left_as_they_were_for_another_try() {
+        let signer = signer();
+        let mut publisher = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
+        let before = Resources::from([(Key::new(Kind::HttpRoute, "shop", "cart"), Some(route(vec![])))]);
+        let mut resources = before.clone();
+        assert!(publisher.commit(&mut resources, false).unwrap().is_some());
+        assert_eq!(resources, before);
+    }
+
+    #[test]
+    fn what_is_gone_is_deleted_once() {
+        let key = Key::new(Kind::HttpRoute, "shop", "cart");
+        let signer = signer();
+        let mut publisher = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
+        publisher.commit(&mut [(key.clone(), Some(route(vec![])))].into(), true).unwrap();
+        let commit = publisher.commit(&mut [(key.clone(), None)].into(), false).unwrap().unwrap();
+        assert_eq!(commit.changes, [LeafChange { key: key.clone(), value: None }]);
+        assert!(publisher.commit(&mut [(key, None)].into(), false).unwrap().is_none());
+    }
+
+    #[test]
+    fn what_waits_for_room_is_published_once_there_is_some() {
+        let signer = signer();
+        let mut publisher = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
+        let key = |name: usize| Key::new(Kind::HttpRoute, "greedy", &format!("{name:02}"));
+        // 1.5 MB each, of which a namespace may have 120 MiB.
+        let large = Some(route(vec![u32::MAX; 300_000]));
+        publisher.commit(&mut (0..90).map(|name| (key(name), large.clone())).collect(), true).unwrap();
+        let waiting = 90 - publisher.snapshot().len();
+        let found: Vec<Finding> = publisher.refused().collect();
+        assert_eq!((waiting, found.len(), found[0].code), (7, 7, NO_ROOM));
+        assert!(found[0].message.contains("HTTPRoute greedy/83 waits: namespace greedy fills its half"), "{found:?}");
+
+        let of_others = Key::new(Kind::HttpRoute, "shop", "cart");
+        let commit = publisher.commit(&mut [(of_others, Some(route(vec![])))].into(), false).unwrap().unwrap();
+        assert_eq!(commit.changes.len(), 1);
+        assert!(publisher.commit(&mut Resources::new(), false).unwrap().is_none());
+        let commit = publisher.commit(&mut [(key(5), None)].into(), false).unwrap().unwrap();
+        assert_eq!(commit.changes.iter().map(|change| &change.key).collect::<Vec<_>>(), [&key(5), &key(83)]);
+        assert_eq!(publisher.refused().count(), 6);
+    }
+}

@@ -1,0 +1,430 @@
+//! One term of leading: read the source whole, compile, commit; then follow its changes.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow};
+use meshgate_api::Batch;
+use meshgate_core::compile::{Allocations, Compiled, Compiler};
+use meshgate_core::intent::{Finding, ObjectRef};
+use meshgate_core::replica::first_rev;
+use meshgate_core::snapshot::{Gateway, GatewayAddress, HeadId, Key, Kind, Resource};
+use meshgate_identity::{PASSWORDS, Seal};
+use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_wire::{Snapshot, decode};
+use tokio::sync::mpsc;
+use tracing::{info, warn};
+
+use super::elect::Term;
+use super::kept::Kept;
+use super::private_keys::PrivateKeys;
+use super::publish::{Publisher, Resources};
+use super::source::Source;
+use super::{Desk, ReadNow, ReconcileConfig, passwords};
+use crate::status_store::{Book, Entry};
+
+/// Pause after a session that ended by a fault.
+pub(super) const AFTER_FAULT: Duration = Duration::from_millis(200);
+
+/// How long a wait for changes lasts before requests, term and drain are looked at again.
+const LOOK_AROUND: Duration = Duration::from_millis(50);
+
+/// How often an unreadable source is tried again, and a change that inotify missed is looked for.
+const READ_AGAIN: Duration = Duration::from_secs(5);
+
+/// How long it may take a new leader to hear of the older peers that the last one published for.
+const HEAR_ALL: Duration = Duration::from_secs(10);
+
+/// Leads until the term ends or the process drains.
+///
+/// # Errors
+/// The source can't be opened or the leader can't sign. Nothing half-done was published.
+pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut Desk, drain: &Drain) -> anyhow::Result<()> {
+    let signer = (config.signer)(term.epoch).context("cannot get a leader's key")?;
+    desk.book.begin(term.epoch, term.since_ms);
+    let mut source = config.source.open()?;
+    *desk.waker.lock().unwrap_or_else(PoisonError::into_inner) = Some(source.wake());
+    catch_up(config, term);
+    let mut trouble = Trouble::default();
+    let Some(mut batch) = first(config, term, &desk.book, source.as_mut(), &mut trouble, drain) else {
+        source.leave(Batch::default());
+        return Ok(());
+    };
+    let held = config.replica.held();
+    let rev = first_rev(held.0, config.replica.newest(), desk.last_rev);
+    let allocations = earlier(held_allocations(&held.1), source.allocations());
+    let kept = Kept::first(&mut batch, &held.1);
+    let older_until = was_for_older_peers(&held.1).then(|| Instant::now() + HEAR_ALL);
+    let publisher = Publisher::new(&config.mesh_id, signer.as_ref(), HeadId { epoch: term.epoch, rev }, held);
+    let mut session = Session {
+        config,
+        term,
+        book: &desk.book,
+        publisher,
+        compiler: Compiler::new(config.settings.clone(), allocations),
+        private_keys: PrivateKeys::default(),
+        first: true,
+        kept,
+        older_until,
+        older_because: None,
+        pending: Resources::new(),
+        last_rev: &mut desk.last_rev,
+        trouble,
+    };
+    let published = session.pass(source.as_ref(), batch, Instant::now());
+    // What can't be published is in the book, and tried again with every read.
+    let published = published.or_else(|error| if term.holds() { Ok(()) } else { Err(error) });
+    let ended = published.and_then(|()| session.follow(source.as_mut(), &mut desk.waiting, drain));
+    source.leave(session.read());
+    ended
+}
+
+/// Reads the source whole. `None` when the term ends before that: half of it is never published.
+fn first(
+    config: &ReconcileConfig,
+    term: &Term,
+    book: &Book,
+    source: &mut dyn Source,
+    trouble: &mut Trouble,
+    drain: &Drain,
+) -> Option<Batch> {
+    while term.holds() && drain.phase() < Phase::Draining {
+        match source.first(LOOK_AROUND) {
+            Ok(Some(batch)) => return Some(batch),
+            Ok(None) => {}
+            Err(error) => {
+                trouble.unreadable(config, book, &error);
+            }
+        }
+    }
+    None
+}
+
+/// Why the source could not be read last; empty when it could.
+#[derive(Default)]
+struct Trouble(String);
+
+impl Trouble {
+    /// Says once that the source can't be read, and rests: whatever keeps it from being read may
+    /// last, and may end any time.
+    fn unreadable(&mut self, config: &ReconcileConfig, book: &Book, error: &anyhow::Error) -> String {
+        let error = format!("{error:#}");
+        if self.0 != error {
+            self.0.clone_from(&error);
+            warn!("the source can't be read, what is published goes on: {error}");
+            book.complain(&config.source.name(), &error);
+        }
+        std::thread::sleep(AFTER_FAULT);
+        error
+    }
+}
+
+/// How long this peer's own replica may take to apply what was published.
+const APPLY_WITHIN: Duration = Duration::from_secs(2);
+
+/// Sees to it that this peer's own replica follows. It may have moved on between the start of the
+/// term and its first commit (a last head of the old leader): then the session starts again.
+struct Progress {
+    head: HeadId,
+    since: Instant,
+}
+
+impl Progress {
+    fn check(&mut self, publisher: &Publisher<'_>, config: &ReconcileConfig) -> anyhow::Result<()> {
+        let (published, held) = (publisher.head(), config.replica.head());
+        if held >= published || held != self.head {
+            *self = Progress { head: held, since: Instant::now() };
+        }
+        anyhow::ensure!(
+            held >= published || self.since.elapsed() < APPLY_WITHIN,
+            "this peer's replica is at {held} and did not apply {published}; starting again from there"
+        );
+        Ok(())
+    }
+}
+
+/// How long a new leader waits for its own replica to have what others announce.
+const CATCH_UP: Duration = Duration::from_secs(1);
+
+/// How often it looks.
+const CATCH_UP_POLL: Duration = Duration::from_millis(5);
+
+/// Waits until this process has what live peers say they have: addresses and generations go on from
+/// what is held. Bounded, because what is announced is a hint, and perhaps a lie.
+fn catch_up(config: &ReconcileConfig, term: &Term) {
+    let give_up = Instant::now() + CATCH_UP;
+    while config.replica.head() < config.replica.newest() && term.holds() && Instant::now() < give_up {
+        std::thread::sleep(CATCH_UP_POLL);
+    }
+}
+
+struct Session<'a> {
+    config: &'a ReconcileConfig,
+    term: &'a Term,
+    book: &'a Book,
+    publisher: Publisher<'a>,
+    compiler: Compiler,
+    private_keys: PrivateKeys,
+    first: bool,
+    kept: Kept,
+    /// Until then there may be older peers that gossip has not told of.
+    older_until: Option<Instant>,
+    /// What was logged of [`Session::older_peers`].
+    older_because: Option<&'static str>,
+    /// What was compiled and is not published yet, because publishing failed.
+    pending: Resources,
+    last_rev: &'a mut u64,
+    trouble: Trouble,
+}
+
+impl Session<'_> {
+    fn follow(
+        &mut self,
+        source: &mut dyn Source,
+        requests: &mut mpsc::Receiver<ReadNow>,
+        drain: &Drain,
+    ) -> anyhow::Result<()> {
+        let mut read_last = Instant::now();
+        let mut replica = Progress { head: self.publisher.head(), since: Instant::now() };
+        // With another CA the term goes on in a new session, whose first head everybody gets.
+        while self.term.holds() && drain.phase() < Phase::Draining && !self.publisher.outdated() {
+            let changed = source.wait(LOOK_AROUND)?;
+            let read_at = Instant::now();
+            replica.check(&self.publisher, self.config)?;
+            let mut asked = Vec::new();
+            while let Ok(request) = requests.try_recv() {
+                asked.push(request);
+            }
+            let batch = if !asked.is_empty() || read_last.elapsed() >= READ_AGAIN {
+                read_last = read_at;
+                source.read(!asked.is_empty())
+            } else if changed || self.mind_older_peers() {
+                source.read_changes()
+            } else {
+                continue;
+            };
+            // An unreadable source is never an empty one: what is published goes on.
+            let outcome = match batch {
+                Ok(batch) => self.pass(source, batch, read_at).map_err(|error| format!("{error:#}")),
+                Err(error) => Err(self.trouble.unreadable(self.config, self.book, &error)),
+            };
+            let ended = outcome.is_err() && !self.term.holds();
+            for request in asked {
+                // Whoever asked may have given up.
+                let _ = request.send(outcome.clone().map(|()| self.publisher.head()));
+            }
+            if ended {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Compiles and publishes what one read brought, and writes it down, published or not: compile
+    /// tells news only once.
+    fn pass(&mut self, source: &dyn Source, batch: Batch, read_at: Instant) -> anyhow::Result<()> {
+        self.trouble.0.clear();
+        let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
+        let freed = self.kept.free(&refused, &mut changes);
+        let other_peers = self.mind_older_peers();
+        let quiet = changes.is_empty() && keys.is_empty() && freed.is_empty() && !self.first && !other_peers;
+        let (gone, appeared): (Vec<_>, Vec<_>) = changes.iter().partition(|(_, object)| object.is_none());
+        let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
+        let (gone, appeared) = (name(gone), name(appeared));
+        let Compiled { mut resources, findings, statuses } = self.compiler.apply_all(changes, refusals);
+        // Whoever applies a certificate asks for its key: it must be there first.
+        self.private_keys.hand_out(&self.config.keys, keys, &resources);
+        self.kept.complete(&mut resources, self.publisher.snapshot());
+        let compiled = self.compiler.resources();
+        resources.extend(freed.into_iter().map(|key| (compiled.get(&key).cloned(), key)).map(|(now, key)| (key, now)));
+        passwords::seal(&mut resources, self.seal().as_ref());
+        if self.first {
+            resources.extend(self.left_over());
+        }
+        let quiet = quiet && self.pending.is_empty();
+        self.pending.extend(resources);
+        let mut keys: BTreeSet<Key> = self.pending.keys().cloned().collect();
+        let published = if quiet { Ok(Vec::new()) } else { self.publish() };
+        match &published {
+            // With what waited for room.
+            Ok(changed) => keys.extend(changed.iter().cloned()),
+            Err(_) => keys.clear(),
+        }
+        // That the term is over is no fault.
+        let fault = published.as_ref().err().filter(|_| self.term.holds());
+        let mut unsent: Vec<Finding> = self.publisher.refused().collect();
+        source.locate(&mut unsent);
+        let new = self.book.enter(Entry {
+            head: self.publisher.head(),
+            read_at,
+            unpublished: fault.map(|error| format!("{error:#}")),
+            keys: keys.into_iter().collect(),
+            appeared,
+            gone,
+            compiled: self.located(source, findings, moved),
+            source: of_source,
+            refused: unsent,
+            statuses,
+        });
+        for finding in new {
+            let object = finding.object.as_ref().map(ToString::to_string).unwrap_or_default();
+            warn!(code = finding.code, origin = finding.origin, "{object} {}: {}", finding.field, finding.message);
+        }
+        published.map(|_| ())
+    }
+
+    /// Why TLS hosts are published as older peers need them, if so.
+    fn older_peers(&self) -> Option<&'static str> {
+        let reasons = [
+            (self.config.replica.has_older_peers(), "a peer of an older version is in the mesh"),
+            (self.kept.is_for_older_peers(), "an Ingress is refused and kept as it was published; repair or delete it"),
+            (self.older_until.is_some_and(|until| Instant::now() < until), "the last leader did so"),
+        ];
+        reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
+    }
+
+    /// Tells the compiler for whom it compiles. True: there is something to do about it.
+    fn mind_older_peers(&mut self) -> bool {
+        let why = self.older_peers();
+        if std::mem::replace(&mut self.older_because, why) != why {
+            match why {
+                Some(why) => info!(why, "TLS hosts are published as listeners, and their changes are slow"),
+                None => info!("TLS hosts are published one by one"),
+            }
+        }
+        self.compiler.serve_older_peers(why.is_some())
+    }
+
+    /// What passwords are sealed with.
+    fn seal(&self) -> Option<Seal> {
+        let key = self.config.keys.der(&self.config.settings.sealing_key?)?;
+        Seal::new(PASSWORDS, key.secret_der())
+    }
+
+    /// What is found now, with its place; and what was found before about objects that moved.
+    fn located(
+        &self,
+        source: &dyn Source,
+        mut findings: Vec<(ObjectRef, Vec<Finding>)>,
+        mut moved: BTreeSet<ObjectRef>,
+    ) -> Vec<(ObjectRef, Vec<Finding>)> {
+        moved.retain(|object| findings.binary_search_by(|(known, _)| known.cmp(object)).is_err());
+        let book = self.book.reader();
+        for object in moved {
+            let Some(mut found) = book.compiled(&object) else { continue };
+            found.iter_mut().for_each(|finding| finding.origin.clear());
+            findings.push((object, found));
+        }
+        findings.iter_mut().for_each(|(_, found)| source.locate(found));
+        findings
+    }
+
+    /// All that was read, as it stands.
+    fn read(self) -> Batch {
+        let (mut changes, refusals) = self.compiler.into_objects();
+        // The next term recalls what is still refused by then.
+        changes.retain(|(object, _)| !self.kept.is_recalled(object));
+        Batch { changes, keys: self.private_keys.into_changes(), refusals, ..Batch::default() }
+    }
+
+    /// Returns what the new head changed.
+    fn publish(&mut self) -> anyhow::Result<Vec<Key>> {
+        let commit = self.publisher.commit(&mut self.pending, self.first).map_err(|error| anyhow!(error))?;
+        self.first = false;
+        let Some(commit) = commit else {
+            self.pending.clear();
+            return Ok(Vec::new());
+        };
+        *self.last_rev = commit.head.id().rev;
+        let head = commit.head.id();
+        let changed: Vec<Key> = commit.changes.iter().map(|change| change.key.clone()).collect();
+        // Right before it acts, the leader asks whether it still leads. Receivers fence anyway.
+        if !self.term.holds() {
+            return Err(anyhow!("the term of epoch {} ended before head {head} was sent", self.term.epoch));
+        }
+        self.config.commits.blocking_send(commit).map_err(|_| anyhow!("this peer's replica is gone"))?;
+        self.pending.clear();
+        info!(%head, changes = changed.len(), "published");
+        Ok(changed)
+    }
+
+    /// What an earlier leader published and the source does not hold any more.
+    fn left_over(&self) -> Vec<(Key, Option<Resource>)> {
+        let compiled = self.compiler.resources();
+        let held = |key: &Key| compiled.contains_key(key) || self.kept.has(key);
+        let published = self.publisher.snapshot().iter();
+        published.filter(|(key, _)| !held(key)).map(|(key, _)| (key.clone(), None)).collect()
+    }
+}
+
+/// What Gateways had before. What this process does not hold, because its disk is new, the source still shows; but
+/// others may have written there, so that nobody gets by it what is a Gateway's that this process knows.
+fn earlier(held: Allocations, shown: Allocations) -> Allocations {
+    let (mut numbers, mut fixed, mut ports) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for address in held.values() {
+        match address {
+            GatewayAddress::Loopback(number) => _ = numbers.insert(*number),
+            GatewayAddress::Fixed(addresses) => fixed.extend(addresses.iter().copied()),
+            GatewayAddress::Node(targets) => ports.extend(targets.iter().map(|it| (it.target, it.transport))),
+            GatewayAddress::Captured => {}
+        }
+    }
+    let mut all = shown;
+    all.retain(|_, address| match address {
+        GatewayAddress::Loopback(number) => !numbers.contains(number),
+        GatewayAddress::Fixed(addresses) => {
+            addresses.retain(|address| !fixed.contains(address));
+            !addresses.is_empty()
+        }
+        GatewayAddress::Node(targets) => {
+            targets.retain(|it| !ports.contains(&(it.target, it.transport)));
+            !targets.is_empty()
+        }
+        GatewayAddress::Captured => false,
+    });
+    all.extend(held);
+    all
+}
+
+/// The Gateways' addresses as an earlier leader gave them.
+fn held_allocations(snapshot: &Snapshot) -> Allocations {
+    gateways(snapshot).map(|(key, gateway)| (key.clone(), gateway.address)).collect()
+}
+
+/// Does the Gateway of a class name certificates itself?
+fn was_for_older_peers(snapshot: &Snapshot) -> bool {
+    gateways(snapshot).any(|(key, gateway)| key.namespace.is_empty() && gateway.references().next().is_some())
+}
+
+fn gateways(snapshot: &Snapshot) -> impl Iterator<Item = (&Key, Gateway)> {
+    let gateways = snapshot.iter().filter(|(key, _)| key.kind == Kind::Gateway);
+    gateways.filter_map(|(key, leaf)| match decode(key.kind, &leaf.value) {
+        Ok(Resource::Gateway(gateway)) => Some((key, gateway)),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::snapshot::{TargetPort, Transport};
+
+    use super::*;
+
+    #[test]
+    fn what_the_source_shows_takes_nothing_from_gateways_that_are_known() {
+        let node = |targets: &[u16]| {
+            let target = |target: &u16| TargetPort { port: 80, transport: Transport::Tcp, target: *target };
+            GatewayAddress::Node(targets.iter().map(target).collect())
+        };
+        let key = |name| Key::new(Kind::Gateway, "ns", name);
+        let held = Allocations::from([(key("web"), node(&[23_584]))]);
+        let shown = Allocations::from([
+            (key("evil"), node(&[23_584])),
+            (key("new"), node(&[20_001])),
+            (key("web"), node(&[9])),
+        ]);
+        let expected = Allocations::from([(key("new"), node(&[20_001])), (key("web"), node(&[23_584]))]);
+        assert_eq!(earlier(held, shown), expected);
+    }
+}

@@ -1,0 +1,159 @@
+//! A client's connection of HTTP/2. Each request has a task of its own.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use h2::RecvStream;
+use h2::ext::Protocol;
+use h2::server::{Builder, Connection, SendResponse};
+use http::header::{CONTENT_LENGTH, SEC_WEBSOCKET_ACCEPT};
+use http::{Method, Response, StatusCode, request};
+use http_body::Body as _;
+use meshgate_http::BodyError;
+use meshgate_http::h1::{self, Closing};
+use meshgate_http::http2::{Duplex, Outgoing, Received, lost};
+use meshgate_http::relay::{self, Interim, Upgraded};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::guard::Guard;
+use super::responses::{self, Next};
+use super::streams::{Busy, MAX_STREAMS, Streams, WINDOWS, flooded, idle};
+use super::worker::Worker;
+use crate::proxy::{ClientBody, ConnectionInfo, WEBSOCKET};
+
+/// Bytes of answers that wait on a stream.
+const SEND_BUFFER: usize = 64 * 1024;
+
+/// Streams that a client's errors may make us reset before the connection is closed.
+const MAX_ERROR_RESETS: usize = 32;
+
+/// Streams that a client may reset before they were looked at.
+const MAX_PENDING_RESETS: usize = 20;
+
+/// How often a client is asked whether it is alive, and how long it may take to answer.
+const PING: Duration = Duration::from_secs(30);
+
+/// Serves a connection, from its preface to its end.
+pub async fn serve<S>(worker: &Arc<Worker>, closing: &Closing, info: ConnectionInfo, stream: S) -> io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let (timer, info) = (&worker.local.timer, Arc::new(info));
+    let handshake = Builder::new()
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_local_error_reset_streams(Some(MAX_ERROR_RESETS))
+        .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
+        .max_header_list_size(h1::MAX_HEAD as u32)
+        .initial_window_size(WINDOWS.0)
+        .initial_connection_window_size(WINDOWS.1)
+        .max_send_buffer_size(SEND_BUFFER)
+        .enable_connect_protocol()
+        .handshake(Guard::new(stream, Arc::clone(&worker.stats)));
+    let mut connection = tokio::select! {
+        biased;
+        // Boxed: it would take as much memory again, for as long as the connection lasts.
+        connection = Box::pin(handshake) => connection.map_err(io::Error::other)?,
+        () = timer.after(info.header_timeout) => return Err(io::ErrorKind::TimedOut.into()),
+    };
+    let streams = Streams::new(worker.local.context().clock.now());
+    let pings = connection.ping_pong();
+    let mut failed = pin!(async {
+        tokio::select! {
+            biased;
+            () = streams.abused.cancelled() => flooded(worker),
+            () = lost(pings, PING, PING) => Err(io::ErrorKind::TimedOut.into()),
+        }
+    });
+    let idled = tokio::select! {
+        biased;
+        ended = accept(&mut connection, worker, &info, &streams) => return ended,
+        failed = &mut failed => return failed,
+        () = closing.closed() => false,
+        () = idle(worker, &streams, info.idle_timeout) => true,
+    };
+    connection.graceful_shutdown();
+    tokio::select! {
+        ended = accept(&mut connection, worker, &info, &streams) => ended,
+        failed = failed => failed,
+        // All answers were given; a client that does not take the last of them has had its time.
+        () = timer.after(info.idle_timeout), if idled => Ok(()),
+    }
+}
+
+/// Keeps a connection going until it ends, and starts its requests.
+async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &mut Connection<S, Bytes>,
+    worker: &Arc<Worker>,
+    info: &Arc<ConnectionInfo>,
+    streams: &Arc<Streams>,
+) -> io::Result<()> {
+    while let Some(accepted) = connection.accept().await {
+        let (request, respond) = accepted.map_err(io::Error::other)?;
+        let (head, stream) = request.into_parts();
+        let (head, info, busy) = (Box::new(head), Arc::clone(info), Busy::new(streams, worker));
+        tokio::spawn(async move {
+            if let Err(error) = exchange(head, (respond, stream), info, busy).await {
+                tracing::debug!(%error, "a request over HTTP/2 broke off");
+            }
+        });
+    }
+    Ok(())
+}
+
+/// One request, from its head to the end of its answer.
+async fn exchange(
+    mut head: Box<request::Parts>,
+    (mut respond, stream): (SendResponse<Bytes>, RecvStream),
+    info: Arc<ConnectionInfo>,
+    busy: Busy,
+) -> Result<(), BodyError> {
+    let received = Received::new(stream, &head.headers);
+    let (body, websocket) = if opens_websocket(&head) {
+        // Inside it is an upgrade like any other; its `Protocol` stays in the extensions.
+        head.method = Method::GET;
+        (ClientBody::Other(Default::default()), Some(received))
+    } else {
+        (ClientBody::H2(received), None)
+    };
+    let (patience, interim) = (info.idle_timeout, Interim::default());
+    let mut responses = responses::to(&busy.worker, info, head, body, &interim);
+    let (mut head, body) = loop {
+        tokio::select! {
+            biased;
+            reset = poll_fn(|cx| respond.poll_reset(cx)) => return Err(h2::Error::from(reset?).into()),
+            next = responses.next() => match next {
+                Next::Interim(response) => respond.send_informational(response)?,
+                Next::Final(response) => break response.into_parts(),
+            }
+        }
+    };
+    let busy = busy.answered();
+    let timer = &busy.worker.local.timer;
+    if let Some((received, upgraded)) = websocket.zip(head.extensions.remove::<Upgraded>()) {
+        head.status = StatusCode::OK;
+        head.headers.remove(SEC_WEBSOCKET_ACCEPT);
+        head.headers.remove(CONTENT_LENGTH);
+        let outgoing = Outgoing::new(respond.send_response(Response::from_parts(head, ()), false)?);
+        return Ok(Box::pin(relay::copy(Duplex::new(outgoing, received), &upgraded, timer, relay::IDLE)).await?);
+    }
+    if body.is_end_stream() {
+        respond.send_response(Response::from_parts(head, ()), true)?;
+        return Ok(());
+    }
+    if let Some(length) = body.size_hint().exact() {
+        head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
+    }
+    let mut outgoing = Outgoing::new(respond.send_response(Response::from_parts(head, ()), false)?);
+    outgoing.send(body, Some((timer, patience))).await.inspect_err(|error| outgoing.fail(error))
+}
+
+/// Is it the extended CONNECT of a WebSocket (RFC 8441)? The proxy refuses every other CONNECT.
+fn opens_websocket(head: &request::Parts) -> bool {
+    head.method == Method::CONNECT
+        && head.extensions.get::<Protocol>().is_some_and(|protocol| protocol.as_str().eq_ignore_ascii_case(WEBSOCKET))
+        && head.headers.get(CONTENT_LENGTH).is_none_or(|length| length == "0")
+}

@@ -1,0 +1,233 @@
+//! HTTP/3, on the UDP port beside an HTTPS port. One thread serves a port; each request has a task of its own,
+//! so that a panic of the young codec (hyperium/h3#330 is one) costs one request and nothing else.
+
+mod body;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::select;
+use h3::server::RequestResolver;
+use http_body_util::BodyExt as _;
+use meshgate_http::h1::MAX_HEAD;
+use meshgate_http::relay::Interim;
+use quinn::crypto::rustls::{HandshakeData, QuicServerConfig};
+use quinn::{Endpoint, EndpointConfig, IdleTimeout, Incoming, ServerConfig, TokioRuntime, TransportConfig};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_util::task::TaskTracker;
+
+use super::accept::Bound;
+use super::responses::{self, Next};
+use super::serve::met;
+use super::stats::{Open, count};
+use super::streams::{Busy, MAX_STREAMS, Streams, WINDOWS, flooded, idle};
+use super::tls::failed;
+use super::worker::Worker;
+use crate::proxy::{ClientBody, ConnectionInfo};
+use body::{Answer, Received};
+
+/// What is spoken, by ALPN (RFC 9114 3.1).
+const ALPN: &[u8] = b"h3";
+
+/// Streams of one direction that a client may open: its control stream, two for QPACK, and some that are
+/// ignored.
+const MAX_CONTROL_STREAMS: u32 = 8;
+
+/// How long nothing may come before a connection counts as lost, and how often it is asked whether it lives.
+const SILENCE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(10));
+
+/// What goes wrong with a connection or a request.
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// A socket for a worker.
+pub struct Quic {
+    /// Bound, without a runtime.
+    pub socket: std::net::UdpSocket,
+    /// What it is.
+    pub bound: Arc<Bound>,
+    /// The worker's open connections.
+    pub load: Arc<AtomicUsize>,
+    /// Dropped when no more connections are taken.
+    pub ended: oneshot::Sender<()>,
+}
+
+/// Serves a socket until its listener has closed and the last connection has ended.
+pub async fn serve(worker: Arc<Worker>, quic: Quic, running: TaskTracker) {
+    let Quic { socket, bound, load, ended } = quic;
+    let endpoint = match config(&worker, &bound) {
+        Ok(config) => Endpoint::new(EndpointConfig::default(), Some(config), socket, Arc::new(TokioRuntime)),
+        Err(error) => return tracing::error!(address = %bound.address, %error, "HTTP/3 can't be configured"),
+    };
+    let endpoint = match endpoint {
+        Ok(endpoint) => endpoint,
+        Err(error) => return tracing::error!(address = %bound.address, %error, "HTTP/3 can't be served"),
+    };
+    loop {
+        let incoming = tokio::select! {
+            () = bound.closing.closed() => break,
+            incoming = endpoint.accept() => incoming,
+        };
+        let Some(incoming) = incoming else { break };
+        let stats = &worker.stats;
+        count(&stats.accepted);
+        if stats.active.load(Ordering::Relaxed) >= worker.config.max_connections {
+            count(&stats.over_limit);
+            incoming.refuse();
+        } else if worker.handshakes.available_permits() == 0 && incoming.may_retry() {
+            // Who answers has the address that it claims; nothing is kept for the others.
+            let _ = incoming.retry();
+        } else {
+            let open = Open::new(stats, &load, &worker.local.context().metrics.connections);
+            running.spawn(connection(Arc::clone(&worker), Arc::clone(&bound), incoming, open));
+        }
+    }
+    endpoint.set_server_config(None);
+    drop(ended);
+    endpoint.wait_idle().await;
+}
+
+fn config(worker: &Arc<Worker>, bound: &Arc<Bound>) -> Result<ServerConfig, Failure> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let chosen = ByName { worker: Arc::clone(worker), bound: Arc::clone(bound) };
+    let mut tls = rustls::ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(chosen));
+    tls.alpn_protocols = vec![ALPN.to_vec()];
+    let mut transport = TransportConfig::default();
+    transport
+        .max_concurrent_bidi_streams(MAX_STREAMS.into())
+        .max_concurrent_uni_streams(MAX_CONTROL_STREAMS.into())
+        .stream_receive_window(WINDOWS.0.into())
+        .receive_window(WINDOWS.1.into())
+        .send_window(WINDOWS.1.into())
+        .max_idle_timeout(Some(IdleTimeout::try_from(SILENCE.0)?))
+        .keep_alive_interval(Some(SILENCE.1))
+        .datagram_receive_buffer_size(None);
+    let mut config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
+    config.transport_config(Arc::new(transport));
+    Ok(config)
+}
+
+/// Chooses certificates as over TCP: the name chooses the listener. One that must not be spoken to so has none.
+struct ByName {
+    worker: Arc<Worker>,
+    bound: Arc<Bound>,
+}
+
+impl ResolvesServerCert for ByName {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let name = hello.server_name().unwrap_or_default().to_ascii_lowercase();
+        let Bound { gateway, port, .. } = &*self.bound;
+        let table = self.worker.local.table();
+        let made = self.worker.certificates.select(&table, gateway, *port, Some(&name)).ok()?;
+        if made.http3() { made.config.cert_resolver.resolve(hello) } else { None }
+    }
+}
+
+impl fmt::Debug for ByName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ByName").field(&self.bound).finish()
+    }
+}
+
+async fn connection(worker: Arc<Worker>, bound: Arc<Bound>, incoming: Incoming, open: Open) {
+    let client = incoming.remote_address();
+    let connection = match shake_hands(&worker, incoming).await {
+        Ok(connection) => connection,
+        Err(error) => {
+            let error = failed(&worker, "http3", std::io::Error::other(error));
+            return tracing::debug!(%client, %error, "no HTTP/3 connection");
+        }
+    };
+    if let Err(error) = requests(&worker, &bound, &connection).await {
+        tracing::debug!(%client, %error, "an HTTP/3 connection ended");
+    }
+    drop(open);
+}
+
+async fn shake_hands(worker: &Worker, incoming: Incoming) -> Result<quinn::Connection, Failure> {
+    let _place = worker.handshakes.acquire().await?;
+    Ok(timeout(worker.config.handshake_timeout, incoming.accept()?).await??)
+}
+
+fn info(worker: &Worker, bound: &Bound, connection: &quinn::Connection) -> Arc<ConnectionInfo> {
+    let said = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
+    let name = said.and_then(|data| data.server_name).unwrap_or_default();
+    Arc::new(ConnectionInfo {
+        sni: Some(name.to_ascii_lowercase()),
+        tls_version: Some("1.3"),
+        alternative: None,
+        ..met(worker, bound, (connection.remote_address(), bound.dialled()))
+    })
+}
+
+/// Answers a connection's requests until it ends, or has had none for as long as it may, or its listener closes.
+async fn requests(worker: &Arc<Worker>, bound: &Bound, connection: &quinn::Connection) -> Result<(), Failure> {
+    let streams = Streams::new(worker.local.context().clock.now());
+    let mut codec = h3::server::builder();
+    codec.max_field_section_size(MAX_HEAD as u64).send_grease(false);
+    let mut http = codec.build::<_, Bytes>(h3_quinn::Connection::new(connection.clone())).await?;
+    let mut known = info(worker, bound, connection);
+    let mut tasks = JoinSet::new();
+    let mut leaves = false;
+    while !(leaves && tasks.is_empty()) {
+        let ends = select(Box::pin(bound.closing.closed()), Box::pin(idle(worker, &streams, known.idle_timeout)));
+        tokio::select! {
+            accepted = http.accept() => {
+                let Some(request) = accepted? else { break };
+                // Clients may move to another address.
+                if connection.remote_address() != known.client {
+                    known = info(worker, bound, connection);
+                }
+                let busy = Busy::new(&streams, worker);
+                tasks.spawn(exchange(request, Arc::clone(worker), Arc::clone(&known), busy));
+            }
+            Some(ended) = tasks.join_next() => match ended {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => tracing::debug!(client = %known.client, %error, "a request over HTTP/3 broke off"),
+                Err(error) => tracing::error!(client = %known.client, %error, "a request over HTTP/3 had panicked"),
+            },
+            () = streams.abused.cancelled() => return flooded(worker).map_err(Into::into),
+            _ = ends, if !leaves => {
+                leaves = true;
+                http.shutdown(0).await?;
+            }
+        }
+    }
+    // The last answer may still be on its way: the end of the connection would discard it.
+    let _ = timeout(worker.config.last_words, connection.closed()).await;
+    Ok(())
+}
+
+/// One request, from its head to the end of its answer.
+async fn exchange(
+    request: RequestResolver<h3_quinn::Connection, Bytes>,
+    worker: Arc<Worker>,
+    info: Arc<ConnectionInfo>,
+    busy: Busy,
+) -> Result<(), Failure> {
+    let (request, stream) = timeout(info.header_timeout, request.resolve_request()).await??;
+    let (send, receive) = stream.split();
+    let mut answer = Answer::new(send, request.method(), info.idle_timeout);
+    let body = timeout(info.header_timeout, Received::of(&request, receive)).await??;
+    let (head, ()) = request.into_parts();
+    let body = ClientBody::Other(body.boxed_unsync());
+    let interim = Interim::default();
+    let mut responses = responses::to(&worker, info, Box::new(head), body, &interim);
+    let response = loop {
+        match responses.next().await {
+            Next::Interim(head) => answer.head(head).await?,
+            Next::Final(response) => break response,
+        }
+    };
+    let _busy = busy.answered();
+    answer.write(response).await
+}

@@ -1,0 +1,272 @@
+//! Binds what the table wants, closes what it does not want any more, and reports what is live.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshgate_core::snapshot::{GatewayAddress, HeadId, Protocol, Transport};
+use meshgate_core::table::{Bind, Listening, Table};
+use meshgate_http::h1::Closing;
+use meshgate_runtime::drain::Phase;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::accept::{Bound, Dispatcher};
+use super::worker::Shared;
+use super::{BindError, BoundListener, Entrance, LiveReport, SocketStore, captured};
+
+/// First port that anyone may bind.
+const UNPRIVILEGED: u16 = 1024;
+
+/// How often what failed is tried again.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Owns the listening sockets.
+pub struct Listeners {
+    shared: Shared,
+    sockets: SocketStore,
+    entrance: Entrance,
+    dispatcher: Arc<Dispatcher>,
+    open: BTreeMap<Place, Open>,
+    report: watch::Sender<LiveReport>,
+    /// What was wanted when nothing was missing last.
+    served: Option<Arc<Listening>>,
+}
+
+/// A socket that is wanted: what for, what carries it, and its logical address. HTTPS over UDP is HTTP/3.
+type Place = (Bind, Transport, SocketAddr);
+
+/// A socket that listens.
+struct Open {
+    bound: Arc<Bound>,
+    accepting: JoinHandle<io::Result<()>>,
+}
+
+impl Listeners {
+    /// No sockets yet.
+    pub fn new(
+        shared: Shared,
+        sockets: SocketStore,
+        entrance: Entrance,
+        dispatcher: Dispatcher,
+        report: watch::Sender<LiveReport>,
+    ) -> Self {
+        let (dispatcher, open) = (Arc::new(dispatcher), BTreeMap::new());
+        Listeners { shared, sockets, entrance, dispatcher, open, report, served: None }
+    }
+
+    /// Follows the table until the drain, then closes everything. When it returns, no more
+    /// connections come.
+    pub async fn run(mut self, mut changed: watch::Receiver<HeadId>) {
+        let (drain, abandoned) = (self.shared.drain.clone(), self.shared.abandoned.clone());
+        let entrances = self.open_entrances();
+        loop {
+            changed.mark_unchanged();
+            let complete = self.follow().await;
+            tokio::select! {
+                () = drain.reached(Phase::Draining) => break,
+                () = abandoned.cancelled() => break,
+                () = next(&mut changed) => {}
+                () = tokio::time::sleep(AGAIN), if !complete => {}
+            }
+        }
+        self.close(|_| true).await;
+        if !entrances.is_empty() {
+            tokio::select! {
+                () = self.entrance.released.cancelled() => {}
+                () = drain.reached(Phase::Cut) => {}
+                () = abandoned.cancelled() => {}
+            }
+        }
+        for entrance in entrances {
+            entrance.close().await;
+        }
+        self.shared.frontends.close();
+    }
+
+    /// Accepts captured connections.
+    fn open_entrances(&mut self) -> Vec<Open> {
+        let accept = |listener: TcpListener| {
+            let bound = Arc::new(captured::entrance(listener.local_addr()?));
+            let accepting = tokio::spawn(Arc::clone(&self.dispatcher).accept(listener, Arc::clone(&bound)));
+            io::Result::Ok(Open { bound, accepting })
+        };
+        std::mem::take(&mut self.entrance.listeners).into_iter().filter_map(|listener| accept(listener).ok()).collect()
+    }
+
+    /// Brings the sockets to the table of now. False if something is missing.
+    async fn follow(&mut self) -> bool {
+        let table = self.shared.proxy.table.load_full();
+        self.shared.frontends.follow(&table);
+        if self.served.as_ref().is_some_and(|served| Arc::ptr_eq(served, table.listening())) {
+            self.report.send_if_modified(|now| std::mem::replace(&mut now.head, table.head()) != table.head());
+            return true;
+        }
+        let missing_keys = self.shared.certificates.refresh(&table);
+        let mut errors = Vec::new();
+        let wanted = self.wanted(&table, &mut errors);
+        self.close(|place| !wanted.contains(place)).await;
+        for place in wanted {
+            if !self.open.contains_key(&place)
+                && let Err(error) = self.bind(&place)
+            {
+                errors.push(bind_error(&place, &error));
+            }
+        }
+        let complete = errors.is_empty() && missing_keys.is_empty();
+        self.served = complete.then(|| Arc::clone(table.listening()));
+        let report = LiveReport { head: table.head(), bound: self.bound(), errors, missing_keys };
+        self.report.send_if_modified(|now| {
+            let new = *now != report;
+            if new {
+                *now = report;
+            }
+            new
+        });
+        complete
+    }
+
+    fn wanted(&self, table: &Table, errors: &mut Vec<BindError>) -> Vec<Place> {
+        let mut wanted = Vec::new();
+        let binds = table.binds();
+        for bind in &binds {
+            let transport = bind.protocol.transport();
+            let addresses = self.addresses(table, bind, transport);
+            if addresses.is_empty() {
+                let (gateway, port) = (bind.gateway.clone(), bind.port);
+                let message = "the Gateway has no address on this node".to_owned();
+                errors.push(BindError { gateway, port, address: None, message });
+            }
+            wanted.extend(addresses.into_iter().map(|address| (bind.clone(), transport, address)));
+            if self.http3_beside(bind, &binds) {
+                let beside = self.addresses(table, bind, Transport::Udp);
+                wanted.extend(beside.into_iter().map(|address| (bind.clone(), Transport::Udp, address)));
+            }
+        }
+        wanted
+    }
+
+    /// HTTP/3 is to be spoken on the same UDP port, which no listener has.
+    fn http3_beside(&self, bind: &Bind, binds: &[Bind]) -> bool {
+        let taken = |other: &Bind| {
+            other.protocol == Protocol::Udp && (&other.gateway, other.port) == (&bind.gateway, bind.port)
+        };
+        self.shared.config.http3 && bind.protocol == Protocol::Https && !binds.iter().any(taken)
+    }
+
+    /// Where a Gateway's port is bound on this node.
+    fn addresses(&self, table: &Table, bind: &Bind, transport: Transport) -> Vec<SocketAddr> {
+        let config = &self.shared.config;
+        let Some(address) = table.gateway_address(&bind.gateway) else { return Vec::new() };
+        let Some(port) = address.target(bind.port, transport) else { return Vec::new() };
+        let ips = match address {
+            GatewayAddress::Loopback(gateway) => {
+                let ip = |node| IpAddr::V4(Ipv4Addr::new(127, node, *gateway, 1));
+                config.node_number.map(ip).into_iter().collect()
+            }
+            GatewayAddress::Fixed(addresses) => addresses.clone(),
+            GatewayAddress::Node(_) => config.node_addresses.clone(),
+            GatewayAddress::Captured => Vec::new(),
+        };
+        ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
+    }
+
+    fn bind(&mut self, place: &Place) -> io::Result<()> {
+        let (bind, transport, address) = place;
+        let bound = |address: SocketAddr| {
+            let (gateway, port, protocol) = (bind.gateway.clone(), bind.port, bind.protocol);
+            tracing::info!(%gateway, port, %address, "listening");
+            Arc::new(Bound { gateway, port, protocol, address, captures: false, closing: Closing::default() })
+        };
+        let dispatcher = Arc::clone(&self.dispatcher);
+        // Owned by this map: `close` waits for its end.
+        let (bound, accepting) = match transport {
+            Transport::Tcp => {
+                let listener = self.socket(*address, |address| self.sockets.take_or_bind(address))?;
+                let bound = bound(listener.local_addr()?);
+                (Arc::clone(&bound), tokio::spawn(dispatcher.accept(listener, bound)))
+            }
+            Transport::Udp => {
+                let socket = self.socket(*address, UdpSocket::bind)?;
+                let bound = bound(socket.local_addr()?);
+                let accepting = match bind.protocol {
+                    Protocol::Udp => tokio::spawn(dispatcher.serve_datagrams(socket, Arc::clone(&bound))),
+                    _ => tokio::spawn(dispatcher.serve_http3(socket, Arc::clone(&bound))),
+                };
+                (bound, accepting)
+            }
+        };
+        self.open.insert(place.clone(), Open { bound, accepting });
+        Ok(())
+    }
+
+    /// The socket of an address; of another port where a low one is not for us.
+    fn socket<T>(&self, address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
+        let offset = self.shared.config.port_offset_below_1024;
+        match bind(address) {
+            Err(error)
+                if error.kind() == ErrorKind::PermissionDenied && address.port() < UNPRIVILEGED && offset > 0 =>
+            {
+                bind(SocketAddr::new(address.ip(), address.port().saturating_add(offset)))
+            }
+            result => result,
+        }
+    }
+
+    /// Closes the sockets that `gone` names. Their connections finish what runs.
+    async fn close(&mut self, gone: impl Fn(&Place) -> bool) {
+        for (_, open) in self.open.extract_if(.., |place, _| gone(place)).collect::<Vec<_>>() {
+            open.close().await;
+        }
+    }
+
+    fn bound(&self) -> Vec<BoundListener> {
+        let bound = |open: &Open| BoundListener {
+            gateway: open.bound.gateway.clone(),
+            port: open.bound.port,
+            protocol: open.bound.protocol,
+            address: open.bound.address,
+        };
+        // HTTP/3 is no listener of its own.
+        let own = self.open.iter().filter(|((bind, transport, _), _)| bind.protocol.transport() == *transport);
+        own.map(|(_, open)| bound(open)).collect()
+    }
+}
+
+impl Open {
+    /// Takes what waits in its queue and closes it.
+    async fn close(self) {
+        self.bound.closing.close();
+        let address = self.bound.address;
+        match self.accepting.await {
+            Ok(Ok(())) => tracing::info!(%address, "not listening any more"),
+            Ok(Err(error)) => tracing::warn!(%address, %error, "accepting had failed"),
+            Err(error) => tracing::error!(%address, %error, "accepting had panicked"),
+        }
+    }
+}
+
+/// The next change; never, once nobody makes any more.
+async fn next(changed: &mut watch::Receiver<HeadId>) {
+    if changed.changed().await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
+fn bind_error(place: &Place, error: &io::Error) -> BindError {
+    let (bind, _, address) = place;
+    let hint = match error.kind() {
+        ErrorKind::AddrInUse => "something else listens there",
+        ErrorKind::AddrNotAvailable => {
+            "this node has no such address; one of a pool needs a local route (`ip route add local RANGE dev lo`)"
+        }
+        ErrorKind::PermissionDenied if address.port() < UNPRIVILEGED => {
+            "ports below 1024 need the capability NET_BIND_SERVICE"
+        }
+        _ => "see the error",
+    };
+    let message = format!("can't listen on {address}: {error}; {hint}");
+    BindError { gateway: bind.gateway.clone(), port: bind.port, address: Some(*address), message }
+}

@@ -1,0 +1,111 @@
+//! The responses to one request of HTTP/2 or HTTP/3, in their order: interim ones (RFC 9110 15.2), then the final one.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::{MaybeDone, maybe_done};
+use http::header::{DATE, EXPECT};
+use http::{HeaderMap, Response, StatusCode, request};
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt as _;
+use meshgate_http::relay::Interim;
+use meshgate_http::{BodyError, h1, http2};
+use tokio::sync::oneshot;
+
+use super::worker::Worker;
+use crate::proxy::{ClientBody, ConnectionInfo, ResponseBody, handle};
+
+/// What is to be sent next.
+pub enum Next {
+    /// More will follow.
+    Interim(Response<()>),
+    /// With a date, and without the fields of HTTP/1.
+    Final(Response<ResponseBody>),
+}
+
+/// A request that is being answered. Dropping it drops whatever was asked of a backend.
+pub struct Responses<'a, F: Future> {
+    answer: MaybeDone<F>,
+    interim: &'a Interim,
+    /// Where the client waits for a 100: says that its body is asked for.
+    asked: Option<oneshot::Receiver<()>>,
+}
+
+/// Hands a request to the proxy.
+pub fn to<'a>(
+    worker: &Worker,
+    info: Arc<ConnectionInfo>,
+    head: Box<request::Parts>,
+    mut body: ClientBody,
+    interim: &'a Interim,
+) -> Responses<'a, impl Future<Output = Response<ResponseBody>> + Unpin + use<'a>> {
+    let mut asked = None;
+    // Other expectations than a 100 are refused before anybody asks for the body.
+    if head.headers.contains_key(EXPECT) && !body.is_end_stream() {
+        let (tell, told) = oneshot::channel();
+        (body, asked) = (ClientBody::Other(Expected { body, tell: Some(tell) }.boxed_unsync()), Some(told));
+    }
+    // Boxed: it is large, and would be moved with its task.
+    let answer = Box::pin(handle(Arc::clone(&worker.local), info, head, body, interim));
+    Responses { answer: maybe_done(answer), interim, asked }
+}
+
+impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
+    /// The next response; not to be asked for behind the final one.
+    pub fn next(&mut self) -> impl Future<Output = Next> {
+        poll_fn(|cx| {
+            // It keeps its output until all that came before it has gone.
+            let _ = self.answer.poll_unpin(cx);
+            if let Some(Poll::Ready(asked)) = self.asked.as_mut().map(|asked| asked.poll_unpin(cx)) {
+                self.asked = None;
+                if asked.is_ok() {
+                    return Poll::Ready(interim(StatusCode::CONTINUE, HeaderMap::new()));
+                }
+            }
+            if let Some((status, headers)) = self.interim.take() {
+                return Poll::Ready(interim(status, headers));
+            }
+            let Some(mut response) = Pin::new(&mut self.answer).take_output() else { return Poll::Pending };
+            http2::strip_connection_fields(response.headers_mut());
+            response.headers_mut().entry(DATE).or_insert_with(h1::date);
+            Poll::Ready(Next::Final(response))
+        })
+    }
+}
+
+fn interim(status: StatusCode, headers: HeaderMap) -> Next {
+    let mut response = Response::new(());
+    (*response.status_mut(), *response.headers_mut()) = (status, headers);
+    Next::Interim(response)
+}
+
+/// The body of a client that waits for a 100. It tells when it is first waited for, which may be by another task.
+struct Expected {
+    body: ClientBody,
+    tell: Option<oneshot::Sender<()>>,
+}
+
+impl Body for Expected {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if let Some(tell) = self.tell.take().filter(|_| polled.is_pending()) {
+            let _ = tell.send(());
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,200 @@
+//! One connection of a client: TLS if its listener wants it, then HTTP until it ends.
+
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use bytes::BytesMut;
+use http::{Response, request};
+use meshgate_core::sanitize;
+use meshgate_core::snapshot::{Kind, Parameters, Protocol};
+use meshgate_http::h1::{self, Closing, Interim, Socket};
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+
+use super::accept::{Accepted, Bound};
+use super::sniff::sniff;
+use super::tls::shake_hands;
+use super::worker::Worker;
+use super::{http2, layer4, proxied};
+use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, refuse};
+
+/// Serves a connection to its end.
+pub async fn serve(worker: Arc<Worker>, accepted: Accepted) {
+    let Accepted { stream, client, bound, open } = accepted;
+    let Ok(mut stream) = prepare(stream) else { return };
+    let (client, dialled) = match ends(&worker, &bound, client, &mut stream).await {
+        Ok(ends) => ends,
+        Err(error) => return tracing::debug!(%client, %error, "a load balancer's connection ended"),
+    };
+    let mut info = met(&worker, &bound, (client, dialled));
+    let ended = match bound.protocol {
+        // Boxed, each for itself: an open connection takes no more memory than what it is in needs.
+        Protocol::Http => Box::pin(plain(&worker, &bound.closing, info, stream)).await,
+        Protocol::Https => match Box::pin(shake_hands(&worker, &mut info, stream)).await {
+            Ok(stream) => Box::pin(tls(&worker, &bound.closing, info, stream)).await,
+            Err(error) => Err(error),
+        },
+        Protocol::Tls | Protocol::TlsPassthrough => Box::pin(layer4::tls(&worker, &bound, info, stream)).await,
+        Protocol::Tcp => Box::pin(layer4::tcp(&worker, &bound, (client, dialled), stream)).await,
+        // Has no connections.
+        Protocol::Udp => Ok(()),
+    };
+    if let Err(error) = ended {
+        tracing::debug!(%client, %error, "a client's connection ended");
+    }
+    drop(open);
+}
+
+/// The client and what it dialled, as the connection or a load balancer's header says.
+async fn ends(
+    worker: &Worker,
+    bound: &Bound,
+    client: SocketAddr,
+    stream: &mut TcpStream,
+) -> io::Result<(SocketAddr, SocketAddr)> {
+    let own = (client, bound.dialled());
+    // What is captured comes from pods.
+    let captured = bound.gateway.kind == Kind::Frontend;
+    if captured || !worker.config.proxy_protocol_from.iter().any(|range| range.contains(client.ip())) {
+        return Ok(own);
+    }
+    let limit = worker.local.timer.at(Instant::now() + worker.config.header_timeout);
+    tokio::select! {
+        biased;
+        said = proxied::read(stream) => Ok(said?.unwrap_or(own)),
+        () = limit => Err(io::ErrorKind::TimedOut.into()),
+    }
+}
+
+/// An accepted connection in this thread's runtime.
+pub(super) fn prepare(stream: std::net::TcpStream) -> io::Result<TcpStream> {
+    stream.set_nonblocking(true)?;
+    let stream = TcpStream::from_std(stream)?;
+    let _ = stream.set_nodelay(true);
+    Ok(stream)
+}
+
+/// What is known of a client when it comes. What its Gateway says of connections then holds to the end of this one.
+pub(super) fn met(worker: &Worker, bound: &Bound, (client, dialled): (SocketAddr, SocketAddr)) -> ConnectionInfo {
+    let table = worker.local.table();
+    let none = Parameters::default();
+    let parameters = table.parameters(&bound.gateway).unwrap_or(&none);
+    let trusted = worker.config.trusts(parameters.trusted_proxies.as_ref(), client.ip());
+    let mut canonical = sanitize::Connection::new(client.ip(), bound.port);
+    canonical.tls = bound.protocol.is_tls();
+    canonical.trusted = trusted.is_some();
+    canonical.underscores = worker.local.context().keep_underscores;
+    ConnectionInfo {
+        gateway: bound.gateway.clone(),
+        port: bound.port,
+        tls: bound.protocol.is_tls(),
+        client,
+        dialled,
+        caller: Caller::of(
+            &worker.local,
+            &bound.gateway,
+            client.ip(),
+            worker.config.node_addresses.contains(&client.ip()),
+        ),
+        sni: None,
+        certificate: None,
+        canonical,
+        trusted,
+        header_timeout: parameters.header_timeout.unwrap_or(worker.config.header_timeout),
+        idle_timeout: parameters.idle_timeout.unwrap_or(worker.config.idle_timeout),
+        logged: parameters.access_log.unwrap_or(true),
+        tls_version: None,
+        alternative: worker.config.alternative(bound),
+        verdicts: Arc::default(),
+    }
+}
+
+async fn plain(worker: &Arc<Worker>, closing: &Closing, info: ConnectionInfo, stream: TcpStream) -> io::Result<()> {
+    let deadline = worker.local.timer.at(Instant::now() + info.header_timeout);
+    let (is_h2, stream) = tokio::select! {
+        biased;
+        sniffed = sniff(stream) => sniffed?,
+        () = deadline => return Err(io::ErrorKind::TimedOut.into()),
+        () = last_words(worker, closing) => return Ok(()),
+    };
+    if is_h2 {
+        Box::pin(http2::serve(worker, closing, info, stream)).await
+    } else {
+        h1(worker, closing, info, stream.inner, stream.prefix).await
+    }
+}
+
+/// Ends some time after the listener began to close.
+async fn last_words(worker: &Worker, closing: &Closing) {
+    closing.closed().await;
+    worker.local.timer.at(Instant::now() + worker.config.last_words).await;
+}
+
+/// HTTP of a connection whose TLS handshake is done.
+pub(super) async fn tls<S>(
+    worker: &Arc<Worker>,
+    closing: &Closing,
+    info: ConnectionInfo,
+    stream: TlsStream<S>,
+) -> io::Result<()>
+where
+    S: Socket,
+{
+    let is_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    if is_h2 {
+        Box::pin(http2::serve(worker, closing, info, stream)).await
+    } else {
+        h1(worker, closing, info, stream, BytesMut::new()).await
+    }
+}
+
+async fn h1<S>(
+    worker: &Arc<Worker>,
+    closing: &Closing,
+    info: ConnectionInfo,
+    stream: S,
+    input: BytesMut,
+) -> io::Result<()>
+where
+    S: Socket,
+{
+    let interim = Interim::default();
+    let settings = h1::Settings {
+        timer: &worker.local.timer,
+        header_timeout: info.header_timeout,
+        idle_timeout: info.idle_timeout,
+        last_words: worker.config.last_words,
+        half_closed: worker.config.half_closed,
+        closing,
+        interim: &interim,
+    };
+    let client = Client { worker: Arc::clone(worker), info: Arc::new(info), interim: interim.clone() };
+    h1::serve(stream, input, settings, &client).await
+}
+
+/// What answers a client's requests over HTTP/1.
+struct Client {
+    worker: Arc<Worker>,
+    info: Arc<ConnectionInfo>,
+    interim: Interim,
+}
+
+impl h1::Service for Client {
+    type Body = ResponseBody;
+
+    fn call(&self, head: Box<request::Parts>, body: h1::Body) -> impl Future<Output = Response<ResponseBody>> + Send {
+        handle(Arc::clone(&self.worker.local), Arc::clone(&self.info), head, ClientBody::H1(body), &self.interim)
+    }
+
+    fn refuse(&self, refused: h1::Refused) -> Response<ResponseBody> {
+        refuse(&self.worker.local, &self.info, refused)
+    }
+
+    fn leaves(&self) -> bool {
+        self.worker.leaving.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,167 @@
+//! TLS of listeners: what a client that names a host is shown, and what it is asked for.
+//!
+//! Own resolution instead of rustls': the table decides by the listener's hostname, and the
+//! conformance certificates have names that rustls' own resolver would refuse. One configuration
+//! a listener ([`offer`]), made anew when a certificate, a key or a bundle of authorities changes;
+//! connections keep the one they began with.
+
+mod clients;
+mod handshake;
+mod offer;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use meshgate_core::snapshot::{Certificate, HeadId, Key, Listener};
+use meshgate_core::table::{Listening, Table};
+use meshgate_identity::KeyStore;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::CertificateDer;
+
+use offer::{Made, Offer, Pair, Print};
+
+pub use handshake::{failed, shake_hands, shake_hands_behind};
+
+/// What the listeners show to TLS clients.
+pub struct Certificates {
+    keys: Arc<KeyStore>,
+    provider: Arc<CryptoProvider>,
+    /// Read once a handshake, and written for as long as the listeners take that changed.
+    served: RwLock<Served>,
+}
+
+/// Why a client's handshake is refused before it began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// No listener of the port serves the name.
+    UnknownName,
+    /// The listener has no certificate with its key, or nobody to trust for its clients'.
+    NoCertificate,
+}
+
+/// What one table shows.
+#[derive(Default)]
+struct Served {
+    head: HeadId,
+    /// What the listeners of that table want; the same value in another says that nothing changed.
+    wanted: Arc<Listening>,
+    offers: HashMap<Name, (Arc<Listener>, Offer)>,
+    /// The listeners that refer to each certificate and bundle.
+    users: HashMap<Key, HashSet<Name>>,
+    /// What is served for each certificate's resource.
+    pairs: HashMap<Key, Pair>,
+    /// Certificates whose key is not here.
+    missing: BTreeSet<Key>,
+}
+
+/// Of a listener: its Gateway's, and its own.
+type Name = (Key, String);
+
+impl Served {
+    /// Takes a listener's offer out.
+    fn take(&mut self, name: &Name) -> Option<Offer> {
+        let (listener, offer) = self.offers.remove(name)?;
+        for key in listener.references() {
+            if self.users.get_mut(key).is_some_and(|users| users.remove(name) && users.is_empty()) {
+                self.users.remove(key);
+            }
+        }
+        Some(offer)
+    }
+
+    fn put(&mut self, name: Name, listener: &Arc<Listener>, offer: Offer) {
+        for key in listener.references() {
+            self.users.entry(key.clone()).or_default().insert(name.clone());
+        }
+        self.offers.insert(name, (Arc::clone(listener), offer));
+    }
+}
+
+impl Certificates {
+    /// No certificates yet.
+    pub fn new(keys: Arc<KeyStore>) -> Self {
+        Certificates { keys, provider: Arc::new(aws_lc_rs::default_provider()), served: RwLock::default() }
+    }
+
+    /// Brings what is served to a table, at the cost of what differs from the last one. A certificate whose key is not
+    /// here keeps the pair that was served for it before. Returns those certificates. What the table names no more is
+    /// dropped, with its private keys.
+    pub fn refresh(&self, table: &Table) -> Vec<Key> {
+        let served = &mut *self.served.write().unwrap_or_else(PoisonError::into_inner);
+        if self.served.is_poisoned() {
+            // Half of a change is in it.
+            self.served.clear_poison();
+            *served = Served::default();
+        }
+        // Not back to an older table, which a thread may still have in its hands.
+        if table.head() >= served.head {
+            served.head = table.head();
+            self.follow(served, table);
+        }
+        served.missing.iter().cloned().collect()
+    }
+
+    fn follow(&self, served: &mut Served, table: &Table) {
+        let now = table.listening();
+        let before = std::mem::replace(&mut served.wanted, Arc::clone(now));
+        let name = |(gateway, listener): (&Key, &Arc<Listener>)| (gateway.clone(), listener.name.clone());
+        let gone = before.listeners_unlike(now).into_iter().map(name);
+        let earlier: HashMap<Name, Offer> = gone.filter_map(|name| served.take(&name).map(|it| (name, it))).collect();
+
+        let key_came = |key: &&Key| now.certificate(key).is_some_and(|one| self.keys.get(&one.key_hash).is_some());
+        let changed = now.referred_unlike(&before).into_iter().chain(before.referred_unlike(now));
+        let changed: BTreeSet<Key> = changed.chain(served.missing.iter().filter(key_came)).cloned().collect();
+        changed.iter().for_each(|key| self.renew(served, key, now.certificate(key)));
+        let users: HashSet<&Name> = changed.iter().filter_map(|key| served.users.get(key)).flatten().collect();
+        for name in users {
+            if let Some((listener, offer)) = served.offers.get_mut(name) {
+                *offer = Offer::new(&self.provider, table, listener, &served.pairs, Some(offer));
+            }
+        }
+
+        for (gateway, listener) in now.listeners_unlike(&before) {
+            let name = name((gateway, listener));
+            let offer = Offer::new(&self.provider, table, listener, &served.pairs, earlier.get(&name));
+            served.put(name, listener, offer);
+        }
+    }
+
+    /// Brings the pair of a resource to what its certificate is now.
+    fn renew(&self, served: &mut Served, key: &Key, certificate: Option<&Certificate>) {
+        served.missing.remove(key);
+        let Some(certificate) = certificate else { return drop(served.pairs.remove(key)) };
+        let print = Print::of_certificate(certificate);
+        if served.pairs.get(key).is_none_or(|pair| pair.print != print) {
+            match self.pair(certificate, print) {
+                Some(pair) => _ = served.pairs.insert(key.clone(), pair),
+                None => _ = served.missing.insert(key.clone()),
+            }
+        }
+    }
+
+    /// What a client that names `sni` meets.
+    ///
+    /// # Errors
+    /// Why it meets nothing.
+    pub fn select(&self, table: &Table, gateway: &Key, port: u16, sni: Option<&str>) -> Result<Arc<Made>, Refusal> {
+        let listener = table.listener(gateway, port, sni).ok_or(Refusal::UnknownName)?;
+        let name = (gateway.clone(), listener.name.clone());
+        let read = || self.served.read().unwrap_or_else(PoisonError::into_inner);
+        let key_came = |(_, offer): &(_, Offer)| offer.awaited.iter().any(|hash| self.keys.get(hash).is_some());
+        let mut served = read();
+        if !Arc::ptr_eq(&served.wanted, table.listening()) || served.offers.get(&name).is_some_and(key_came) {
+            drop(served);
+            self.refresh(table);
+            served = read();
+        }
+        served.offers.get(&name).and_then(|(_, offer)| offer.made.clone()).ok_or(Refusal::NoCertificate)
+    }
+
+    fn pair(&self, certificate: &Certificate, print: Print) -> Option<Pair> {
+        let key = self.keys.get(&certificate.key_hash)?;
+        let chain = certificate.chain.iter().map(|der| CertificateDer::from(der.clone())).collect();
+        let certified = Arc::new(CertifiedKey::new(chain, key));
+        Some(Pair { print, certified, names: certificate.dns_names.as_slice().into() })
+    }
+}

@@ -1,0 +1,164 @@
+//! UDP listeners. A flow is what one client address and port sends to one listener; each goes to an
+//! endpoint of its own choice, and its answers leave from the listener's address.
+
+use std::cell::RefCell;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meshgate_core::snapshot::Protocol;
+use meshgate_runtime::drain::{Drain, Phase};
+use tokio::net::UdpSocket;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::TaskTracker;
+
+use super::accept::Bound;
+use super::flows::{Flows, Talk};
+use super::worker::Worker;
+use crate::proxy::{Arrived, Session};
+
+/// Datagrams of a flow that wait; more are lost, as datagrams may be.
+const QUEUE: usize = 64;
+
+/// Bytes of datagrams that wait, of all flows of the process.
+const MAX_WAITING: usize = 64 * 1024 * 1024;
+
+/// Datagrams taken in a row before others get their turn.
+const BATCH: usize = 64;
+
+/// How often flows that have ended are forgotten, and silent ones ended.
+const SWEEP: Duration = Duration::from_secs(5);
+
+/// The largest UDP datagram.
+const MAX_DATAGRAM: usize = 65_535;
+
+thread_local! {
+    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; MAX_DATAGRAM].into_boxed_slice());
+}
+
+/// A socket for a worker.
+pub struct Datagrams {
+    /// Bound, without a runtime.
+    pub socket: std::net::UdpSocket,
+    /// What it is.
+    pub bound: Arc<Bound>,
+    /// When to stop.
+    pub drain: Drain,
+    /// Dropped with the socket.
+    pub ended: oneshot::Sender<()>,
+}
+
+/// A socket and its flows.
+struct Listener {
+    worker: Arc<Worker>,
+    bound: Arc<Bound>,
+    socket: Arc<UdpSocket>,
+    running: TaskTracker,
+    flows: Flows,
+}
+
+/// Serves a socket until its listener closes. What runs at a drain may end for a moment longer.
+pub async fn serve(worker: Arc<Worker>, datagrams: Datagrams, running: TaskTracker) {
+    let Datagrams { socket, bound, drain, ended } = datagrams;
+    let socket = match socket.set_nonblocking(true).and_then(|()| UdpSocket::from_std(socket)) {
+        Ok(socket) => Arc::new(socket),
+        Err(error) => return tracing::error!(address = %bound.address, %error, "datagrams can't be read"),
+    };
+    let flows = Flows::new(Arc::clone(&worker.stats), worker.config.max_flows);
+    let mut listener = Listener { worker, bound, socket, running, flows };
+    let bound = Arc::clone(&listener.bound);
+    let mut sweep = tokio::time::interval(SWEEP);
+    loop {
+        tokio::select! {
+            () = bound.closing.closed() => break,
+            ready = listener.socket.readable() => {
+                if let Err(error) = ready.and_then(|()| listener.take()) {
+                    tracing::debug!(address = %bound.address, %error, "a datagram could not be read");
+                }
+                tokio::task::yield_now().await;
+            }
+            _ = sweep.tick() => listener.flows.sweep(listener.now()),
+        }
+    }
+    if drain.phase() >= Phase::Draining {
+        tokio::time::sleep(listener.worker.config.last_words).await;
+    }
+    // Flows hold the socket for their answers: they end, then it is free.
+    let socket = Arc::clone(&listener.socket);
+    drop(listener);
+    while Arc::strong_count(&socket) > 1 {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    drop(socket);
+    drop(ended);
+}
+
+impl Listener {
+    /// Takes what waits, up to a batch.
+    fn take(&mut self) -> io::Result<()> {
+        SCRATCH.with(|scratch| {
+            let Ok(mut scratch) = scratch.try_borrow_mut() else { return Ok(()) };
+            for _ in 0..BATCH {
+                match self.socket.try_recv_from(&mut scratch) {
+                    Ok((length, client)) => self.arrived(client, scratch.get(..length).unwrap_or_default()),
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                    // Of an answer that did not reach its client.
+                    Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn now(&self) -> u64 {
+        self.worker.local.context().clock.now()
+    }
+
+    fn arrived(&mut self, client: SocketAddr, datagram: &[u8]) {
+        if self.pass_on(client, datagram).is_none() {
+            self.worker.local.context().metrics.streams.dropped();
+        }
+    }
+
+    /// Hands a datagram to its flow, if there is a place for both.
+    fn pass_on(&mut self, client: SocketAddr, datagram: &[u8]) -> Option<()> {
+        let datagram = self.worker.stats.datagrams.keep(MAX_WAITING, datagram.to_vec())?;
+        let now = self.now();
+        if let Some(flow) = self.flows.of(client, now) {
+            return flow.try_send(datagram).ok();
+        }
+        self.begin(client, now)?.try_send(datagram).ok()
+    }
+
+    /// A new flow, if there is a route and room.
+    fn begin(&mut self, client: SocketAddr, now: u64) -> Option<&mpsc::Sender<Bytes>> {
+        if !self.flows.have_room(now) {
+            return None;
+        }
+        let arrived = Arrived {
+            gateway: self.bound.gateway.clone(),
+            port: self.bound.port,
+            protocol: Protocol::Udp,
+            client,
+            dialled: self.bound.dialled(),
+            sni: None,
+            tls_version: None,
+        };
+        let session = Session::begin(&self.worker.local, arrived)?;
+        let (sender, incoming) = mpsc::channel(QUEUE);
+        let talk = Talk::begin(now);
+        let (socket, local, told) = (Arc::clone(&self.socket), Arc::clone(&self.worker.local), Arc::clone(&talk));
+        self.running.spawn(async move {
+            let back = |datagram: &[u8]| {
+                told.answered(local.context().clock.now());
+                // A full socket loses the answer, as UDP does.
+                let _ = socket.try_send_to(datagram, client);
+            };
+            session.flow(incoming, back).await;
+        });
+        Some(self.flows.add(client, sender, talk))
+    }
+}

@@ -1,0 +1,6 @@
+//! The data plane: listeners that accept client traffic ([`edge`]), the path of a request to a pod ([`proxy`]), and
+//! the firewall rules that redirect pods' connections to this peer ([`capture`]).
+
+pub mod capture;
+pub mod edge;
+pub mod proxy;

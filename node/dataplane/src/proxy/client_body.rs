@@ -1,0 +1,55 @@
+//! The body of a client's request, whatever the client speaks.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+use meshgate_http::{BodyError, h1, http2};
+
+use super::grpc::Decoded;
+
+/// The body of a client's request.
+#[derive(Debug)]
+pub enum ClientBody {
+    /// Over HTTP/1.
+    H1(h1::Body),
+    /// Over HTTP/2.
+    H2(http2::Received),
+    /// Over what else there is.
+    Other(meshgate_http::Body),
+    /// Of a browser that speaks gRPC-Web in base64.
+    Text(Box<Decoded>),
+}
+
+impl Body for ClientBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        match &mut *self {
+            ClientBody::H1(body) => Pin::new(body).poll_frame(cx),
+            ClientBody::H2(body) => Pin::new(body).poll_frame(cx),
+            ClientBody::Other(body) => Pin::new(body).poll_frame(cx),
+            ClientBody::Text(body) => body.poll_frame(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            ClientBody::H1(body) => body.is_end_stream(),
+            ClientBody::H2(body) => body.is_end_stream(),
+            ClientBody::Other(body) => body.is_end_stream(),
+            ClientBody::Text(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            ClientBody::H1(body) => body.size_hint(),
+            ClientBody::H2(body) => body.size_hint(),
+            ClientBody::Other(body) => body.size_hint(),
+            ClientBody::Text(_) => SizeHint::default(),
+        }
+    }
+}

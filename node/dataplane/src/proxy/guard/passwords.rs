@@ -1,0 +1,304 @@
+//! Passwords of users. Their hashes are made to take long, so they are worked out beside the threads that carry
+//! requests, a few at a time; what was right is remembered, as a digest with a key of this process.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use http::{HeaderMap, HeaderValue, header};
+use md5::{Digest as _, Md5};
+use meshgate_core::htpasswd::{self, Scheme};
+use meshgate_identity::{PASSWORDS, Seal};
+use tokio::sync::Semaphore;
+
+use crate::proxy::lock;
+
+/// Hashes that are worked out at the same time.
+const MAX_WORK: usize = 2;
+
+/// Requests that may wait for one.
+const MAX_WAITING: usize = 256;
+
+/// So many of them for the users of one file: who guesses passwords at one address does not use up the others' places.
+const MAX_WAITING_OF_FILE: usize = 64;
+
+/// How long they wait.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// The process's.
+static WORKSHOP: Workshop = Workshop::new(PATIENCE);
+
+/// Digests that a thread remembers.
+const MAX_KNOWN: usize = 8_192;
+
+/// The users of an htpasswd file.
+pub struct Users {
+    hashes: HashMap<Box<str>, Box<str>>,
+    /// The first hash that can be worked out: what is done for a user that there is not.
+    decoy: Option<Box<str>>,
+    /// Of the file: another one has other passwords.
+    digest: [u8; 32],
+}
+
+impl Users {
+    /// Of a sealed file; `None`: this key does not open it.
+    pub fn open(sealed: &[u8], private: &[u8]) -> Option<Self> {
+        let mut bytes = sealed.to_vec();
+        let file = Seal::new(PASSWORDS, private)?.open("", &mut bytes)?;
+        let mut hashes = HashMap::new();
+        for (name, hash) in htpasswd::users(file) {
+            hashes.entry(name.into()).or_insert_with(|| hash.into());
+        }
+        let decoy = htpasswd::users(file).map(|(_, hash)| hash).find(|hash| Scheme::of(hash).is_some());
+        Some(Users { hashes, decoy: decoy.map(Into::into), digest: blake3::hash(file).into() })
+    }
+}
+
+/// What a thread knows to be right.
+pub struct Known {
+    key: [u8; 32],
+    right: Mutex<HashSet<[u8; 32]>>,
+    workshop: &'static Workshop,
+}
+
+impl Default for Known {
+    fn default() -> Self {
+        Known { key: rand::random(), right: Mutex::default(), workshop: &WORKSHOP }
+    }
+}
+
+impl Known {
+    /// Whether a request has the name and password of a user. `None`: too many wait to be told, or for too long.
+    pub async fn is_right(&self, users: &Users, headers: &HeaderMap) -> Option<bool> {
+        let Some(value) = headers.get(header::AUTHORIZATION) else { return Some(false) };
+        let mut hasher = blake3::Hasher::new_keyed(&self.key);
+        let digest = *hasher.update(&users.digest).update(value.as_bytes()).finalize().as_bytes();
+        if lock(&self.right).contains(&digest) {
+            return Some(true);
+        }
+        let Some((name, password)) = credentials(value) else { return Some(false) };
+        let hash = users.hashes.get(name.as_str()).filter(|hash| Scheme::of(hash).is_some());
+        // How long it takes must not tell which users there are.
+        let Some(worked_out) = hash.or(users.decoy.as_ref()) else { return Some(false) };
+        let fits = self.workshop.fits(users.digest, worked_out.clone(), password).await?;
+        let right = fits && hash.is_some();
+        if right {
+            let mut known = lock(&self.right);
+            if known.len() >= MAX_KNOWN {
+                known.clear();
+            }
+            known.insert(digest);
+        }
+        Some(right)
+    }
+}
+
+/// Name and password (RFC 7617).
+fn credentials(value: &HeaderValue) -> Option<(String, Vec<u8>)> {
+    let (scheme, encoded) = value.to_str().ok()?.split_once(' ')?;
+    let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let colon = decoded.iter().position(|byte| *byte == b':')?;
+    let (name, password) = decoded.split_at(colon);
+    Some((String::from_utf8(name.to_vec()).ok()?, password.get(1..)?.to_vec()))
+}
+
+/// Works hashes out on other threads.
+struct Workshop {
+    permits: Semaphore,
+    /// Requests that wait, by the digest of their file.
+    waiting: Mutex<BTreeMap<[u8; 32], usize>>,
+    patience: Duration,
+}
+
+/// A request that waits.
+struct Waits<'a>(&'a Workshop, [u8; 32]);
+
+impl Workshop {
+    const fn new(patience: Duration) -> Self {
+        Workshop { permits: Semaphore::const_new(MAX_WORK), waiting: Mutex::new(BTreeMap::new()), patience }
+    }
+
+    /// A place among those that wait; `None`: there is none.
+    fn wait(&self, file: [u8; 32]) -> Option<Waits<'_>> {
+        let mut waiting = lock(&self.waiting);
+        let all: usize = waiting.values().sum();
+        let of_file = waiting.get(&file).copied().unwrap_or_default();
+        if all >= MAX_WAITING || of_file >= MAX_WAITING_OF_FILE {
+            return None;
+        }
+        waiting.insert(file, of_file + 1);
+        Some(Waits(self, file))
+    }
+
+    /// Is it the password of the hash? `None`: too many wait, or it took too long.
+    async fn fits(&'static self, file: [u8; 32], hash: Box<str>, password: Vec<u8>) -> Option<bool> {
+        let _waits = self.wait(file)?;
+        let permit = tokio::time::timeout(self.patience, self.permits.acquire()).await.ok()?.ok()?;
+        let work = move || {
+            let fits = fits(&hash, &password);
+            drop(permit);
+            fits
+        };
+        tokio::task::spawn_blocking(work).await.ok()
+    }
+}
+
+impl Drop for Waits<'_> {
+    fn drop(&mut self) {
+        let mut waiting = lock(&self.0.waiting);
+        if let Some(of_file) = waiting.get_mut(&self.1) {
+            *of_file -= 1;
+            if *of_file == 0 {
+                waiting.remove(&self.1);
+            }
+        }
+    }
+}
+
+/// Is it the password of the hash?
+fn fits(hash: &str, password: &[u8]) -> bool {
+    match Scheme::of(hash) {
+        Some(Scheme::Bcrypt) => bcrypt::verify(password, hash).unwrap_or(false),
+        Some(Scheme::Apr1) => {
+            let salt = hash.split('$').nth(2).unwrap_or_default();
+            verify_slices_are_equal(apr1(password, salt.as_bytes()).as_bytes(), hash.as_bytes()).is_ok()
+        }
+        Some(Scheme::Sha1) => {
+            let hashed = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password));
+            verify_slices_are_equal(hashed.as_bytes(), hash.trim_start_matches("{SHA}").as_bytes()).is_ok()
+        }
+        None => false,
+    }
+}
+
+/// Apache's variant of the MD5-based crypt (apr_md5_encode), whole: `$apr1$SALT$HASH`.
+fn apr1(password: &[u8], salt: &[u8]) -> String {
+    const DIGITS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    /// Which bytes of the digest stand together.
+    const GROUPS: [[usize; 3]; 5] = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5]];
+    let salt = salt.get(..8).unwrap_or(salt);
+    let inner = Md5::new().chain_update(password).chain_update(salt).chain_update(password).finalize();
+    let mut start = Md5::new().chain_update(password).chain_update(b"$apr1$").chain_update(salt);
+    for piece in password.chunks(inner.len()) {
+        start.update(&inner[..piece.len()]);
+    }
+    let mut left = password.len();
+    while left > 0 {
+        start.update(if left & 1 == 1 { &[0][..] } else { &password[..1] });
+        left >>= 1;
+    }
+    let mut hashed = start.finalize();
+    for round in 0..1000 {
+        let (first, last) = if round % 2 == 1 { (password, &hashed[..]) } else { (&hashed[..], password) };
+        let mut next = Md5::new().chain_update(first);
+        if round % 3 != 0 {
+            next.update(salt);
+        }
+        if round % 7 != 0 {
+            next.update(password);
+        }
+        hashed = next.chain_update(last).finalize();
+    }
+    let mut text = format!("$apr1${}$", String::from_utf8_lossy(salt));
+    let mut write = |mut bits: u32, digits: usize| {
+        for _ in 0..digits {
+            text.push(char::from(DIGITS[bits as usize & 63]));
+            bits >>= 6;
+        }
+    };
+    for [high, middle, low] in GROUPS {
+        write(u32::from(hashed[high]) << 16 | u32::from(hashed[middle]) << 8 | u32::from(hashed[low]), 4);
+    }
+    write(hashed[11].into(), 2);
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hashes_of_every_scheme_fit_their_password_only() {
+        let hashes = [
+            // openssl passwd -apr1 -salt saltsalt 'secret word'
+            ("$apr1$saltsalt$V6yRnJjVfJdL7DFnS70E2.", "secret word"),
+            ("$apr1$s$EpqI6uEp3OR4bun9kSXHW/", "a"),
+            ("$apr1$saltsalt$GqkHbe9zfHReeyZOvnx4m0", "a password that is longer than one digest"),
+            ("{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=", "password"),
+            // Of the authors of bcrypt for crypt(3).
+            ("$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW", "U*U"),
+        ];
+        for (hash, password) in hashes {
+            assert!(fits(hash, password.as_bytes()), "{hash} {}", apr1(password.as_bytes(), b"saltsalt"));
+            assert!(!fits(hash, b"other") && !fits(hash, b""), "{hash}");
+        }
+        assert!(!fits("plain", b"plain") && !fits("$apr1$", b"") && !fits("$2y$10$", b""));
+    }
+
+    #[test]
+    fn credentials_are_read_as_they_are_written() {
+        let read = |text: &str| credentials(&HeaderValue::from_str(text).unwrap());
+        let encoded = |text: &str| format!("basic {}", STANDARD.encode(text));
+        assert_eq!(read(&encoded("ann:a:b")), Some(("ann".into(), b"a:b".into())));
+        assert_eq!(read(&encoded("ann:")), Some(("ann".into(), Vec::new())));
+        for bad in [encoded("ann"), "Basic !".into(), "Bearer YTpi".into(), "Basic".into()] {
+            assert_eq!(read(&bad), None, "{bad}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_password_is_worked_out_once_and_forgotten_with_its_file() {
+        let private = b"private key";
+        let users = |file: &str| {
+            let sealed = Seal::new(PASSWORDS, private).unwrap().seal("", file.into()).unwrap();
+            assert!(Users::open(&sealed, b"another").is_none());
+            Users::open(&sealed, private).unwrap()
+        };
+        let (first, second) = (users("ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="), users("bob:{SHA}x"));
+        let known = Known::default();
+        let value = HeaderValue::from_str(&format!("Basic {}", STANDARD.encode("ann:password"))).unwrap();
+        let headers: HeaderMap = [(header::AUTHORIZATION, value)].into_iter().collect();
+        for _ in 0..2 {
+            assert_eq!(known.is_right(&first, &headers).await, Some(true));
+            assert_eq!(lock(&known.right).len(), 1);
+        }
+        assert_eq!(known.is_right(&second, &headers).await, Some(false));
+        assert_eq!(known.is_right(&first, &HeaderMap::new()).await, Some(false));
+    }
+
+    #[tokio::test]
+    async fn nobody_waits_for_ever_and_strangers_as_long_as_users() {
+        let workshop: &'static Workshop = Box::leak(Box::new(Workshop::new(Duration::from_millis(10))));
+        let known = Known { workshop, ..Known::default() };
+        let file = "ann:$2y$31$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\nbob:{SHA}x";
+        let sealed = Seal::new(PASSWORDS, b"key").unwrap().seal("", file.into()).unwrap();
+        let users = Users::open(&sealed, b"key").unwrap();
+        let asks = |name: &str| -> HeaderMap {
+            let value = HeaderValue::from_str(&format!("Basic {}", STANDARD.encode(format!("{name}:secret")))).unwrap();
+            [(header::AUTHORIZATION, value)].into_iter().collect()
+        };
+        for busy in [false, true] {
+            let _permits = busy.then(|| workshop.permits.try_acquire_many(2).unwrap());
+            for name in ["ann", "bob", "eve"] {
+                let expected = if busy { None } else { Some(false) };
+                assert_eq!(known.is_right(&users, &asks(name)).await, expected, "{name}");
+            }
+        }
+        assert!(lock(&workshop.waiting).is_empty());
+    }
+
+    #[test]
+    fn places_to_wait_are_shared_among_files() {
+        let workshop = Workshop::new(PATIENCE);
+        let wait = |file: u8| (0..MAX_WAITING).map_while(|_| workshop.wait([file; 32])).collect::<Vec<_>>();
+        let taken: Vec<_> = (0..5).map(wait).collect();
+        let counts: Vec<usize> = taken.iter().map(Vec::len).collect();
+        assert_eq!(counts, [64, 64, 64, 64, 0]);
+        drop(taken);
+        assert_eq!(wait(5).len(), 64);
+    }
+}

@@ -1,0 +1,196 @@
+//! A UDP flow: one client's datagrams, to one endpoint for as long as the flow lives.
+
+use std::cell::RefCell;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meshgate_http::relay::{Flow, Moved, datagrams};
+use meshgate_identity::NodeName;
+use tokio::net::UdpSocket;
+use tokio::sync::mpsc;
+
+use super::reach::{Failure, Next, Tried, failure};
+use super::session::Session;
+use crate::proxy::exchange::InFlight;
+use crate::proxy::judge::REVOKED;
+use crate::proxy::metrics::{OK, Via};
+use crate::proxy::pool::fits;
+
+/// The largest UDP datagram.
+const MAX_DATAGRAM: usize = 65_535;
+
+/// Datagrams of a pod that are passed on in a row.
+const BATCH: usize = 32;
+
+thread_local! {
+    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; MAX_DATAGRAM].into_boxed_slice());
+}
+
+/// What leads to a pod.
+struct Path {
+    way: Way,
+    /// Comes before each datagram, in it.
+    before: Vec<u8>,
+}
+
+enum Way {
+    /// A socket that takes datagrams of this pod only.
+    Direct(UdpSocket),
+    /// The pod's peer.
+    Tunnel(Box<dyn Flow>),
+}
+
+/// A UDP socket that is connected to an endpoint: what is unreachable is told by its errors (ICMP).
+pub(in crate::proxy) fn dial_udp(address: SocketAddr, source: Option<IpAddr>) -> io::Result<UdpSocket> {
+    let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
+    let source = source.filter(|source| fits(*source, address.ip())).unwrap_or(any);
+    let socket = std::net::UdpSocket::bind(SocketAddr::new(source, 0))?;
+    socket.connect(address)?;
+    socket.set_nonblocking(true)?;
+    UdpSocket::from_std(socket)
+}
+
+impl Session {
+    /// Carries a client's datagrams until nobody sends any more. `back` gets what the pod sends.
+    pub async fn flow(mut self, mut incoming: mpsc::Receiver<Bytes>, back: impl Fn(&[u8])) {
+        let mut moved = Moved::default();
+        let reason = self.carry(&mut incoming, &back, &mut moved).await;
+        self.ends(reason, moved);
+    }
+
+    async fn carry(
+        &mut self,
+        incoming: &mut mpsc::Receiver<Bytes>,
+        back: &impl Fn(&[u8]),
+        moved: &mut Moved,
+    ) -> &'static str {
+        let mut tried = Tried::default();
+        let (mut path, mut next, mut _in_flight) = match self.find(&mut tried).await {
+            Ok(found) => found,
+            Err(reason) => return reason,
+        };
+        self.took(&next.endpoint);
+        let mut permit = self.permit(&next);
+        // Until the pod has answered, for another one.
+        let mut last: Option<Bytes> = None;
+        loop {
+            let went = tokio::select! {
+                datagram = incoming.recv() => {
+                    let Some(datagram) = datagram else {
+                        return if moved.received == 0 { "unanswered" } else { OK };
+                    };
+                    moved.sent += datagram.len() as u64;
+                    if moved.received == 0 {
+                        last = Some(datagram.clone());
+                    }
+                    path.send(datagram).await
+                }
+                came = path.receive(back) => came.map(|bytes| {
+                    moved.received += bytes;
+                    last = None;
+                }),
+                () = permit.revoked() => return REVOKED,
+            };
+            let Err(error) = went else { continue };
+            tracing::debug!(endpoint = %next.endpoint.address, %error, "a flow's endpoint takes nothing");
+            if moved.received > 0 {
+                // The client's next datagram begins a new flow, which is balanced anew.
+                return "upstream_broken";
+            }
+            self.refused(next.endpoint, next.via, &Failure::Refused, &mut tried);
+            (path, next, _in_flight) = match self.find(&mut tried).await {
+                Ok(found) => found,
+                Err(reason) => return reason,
+            };
+            permit = self.permit(&next);
+            if let Some(datagram) = last.clone()
+                && path.send(datagram).await.is_err()
+            {
+                return "upstream_broken";
+            }
+        }
+    }
+
+    /// An endpoint with a path to it.
+    async fn find(&mut self, tried: &mut Tried) -> Result<(Path, Next, InFlight), &'static str> {
+        loop {
+            let next = self.next(tried)?;
+            let in_flight = InFlight::new(&next.endpoint.state);
+            match self.path(&next).await {
+                Ok(way) => return Ok((Path { way, before: before(&next) }, next, in_flight)),
+                Err(failure) => self.refused(next.endpoint, next.via, &failure, tried),
+            }
+        }
+    }
+
+    async fn path(&self, next: &Next) -> Result<Way, Failure> {
+        let context = self.local.context();
+        match (next.via, &next.endpoint.node) {
+            (Via::Tunnel, Some(node)) => {
+                let node = NodeName(Arc::clone(node));
+                let flow = context.remote.flow(&node, self.header(next)).await;
+                flow.map(Way::Tunnel).map_err(|error| failure(&error))
+            }
+            _ => dial_udp(next.endpoint.address, context.source).map(Way::Direct).map_err(|_| Failure::Refused),
+        }
+    }
+}
+
+/// What a pod is told of the client with each datagram.
+fn before(next: &Next) -> Vec<u8> {
+    next.proxied.and_then(|ends| ends.of_datagram().ok()).unwrap_or_default()
+}
+
+impl Path {
+    async fn send(&mut self, datagram: Bytes) -> io::Result<()> {
+        let datagram = match self.before.as_slice() {
+            [] => datagram,
+            before => [before, &datagram].concat().into(),
+        };
+        match &mut self.way {
+            Way::Direct(socket) => match socket.send(&datagram).await {
+                // Too large for the path: lost, as datagrams may be.
+                Err(error) if lost(&error) => Ok(()),
+                sent => sent.map(drop),
+            },
+            Way::Tunnel(flow) => flow.send(datagram).await,
+        }
+    }
+
+    /// Passes on what the pod has sent; returns how many bytes. May be cancelled.
+    async fn receive(&mut self, back: &impl Fn(&[u8])) -> io::Result<u64> {
+        match &mut self.way {
+            Way::Direct(socket) => {
+                datagrams(socket).await?;
+                SCRATCH.with(|scratch| {
+                    let Ok(mut scratch) = scratch.try_borrow_mut() else { return Ok(0) };
+                    let mut bytes = 0;
+                    for _ in 0..BATCH {
+                        match socket.try_recv(&mut scratch) {
+                            Ok(length) => {
+                                bytes += length as u64;
+                                back(scratch.get(..length).unwrap_or_default());
+                            }
+                            Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                            Err(error) => return Err(error),
+                        }
+                    }
+                    Ok(bytes)
+                })
+            }
+            Way::Tunnel(flow) => {
+                let datagram = flow.receive().await?;
+                back(&datagram);
+                Ok(datagram.len() as u64)
+            }
+        }
+    }
+}
+
+/// EMSGSIZE: a datagram over the path's limit.
+fn lost(error: &io::Error) -> bool {
+    const EMSGSIZE: i32 = 90;
+    error.raw_os_error() == Some(EMSGSIZE)
+}

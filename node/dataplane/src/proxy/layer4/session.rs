@@ -1,0 +1,297 @@
+//! One connection or flow, from the choice of its backend to its end.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use meshgate_core::balance::choose_backend;
+use meshgate_core::snapshot::{BackendTarget, Key, Protocol};
+use meshgate_http::relay::{Broken, IDLE, Moved, both_ways};
+use meshgate_tunnel::{Carriage, Speaker};
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::metrics::StreamLabels;
+use super::reach::Reached;
+use super::shown;
+use crate::proxy::access_log::{BodyBytes, Judged, Record, pod_of, reporter, text, timestamp};
+use crate::proxy::caller::{account_of, gateway_name, speaker};
+use crate::proxy::context::Local;
+use crate::proxy::judge::REVOKED;
+use crate::proxy::metrics::{OK, Via, backend_name};
+
+/// What is known of a connection or flow when it comes in.
+#[derive(Clone, Debug)]
+pub struct Arrived {
+    /// The Gateway whose address was dialled.
+    pub gateway: Key,
+    /// The listener's logical port.
+    pub port: u16,
+    /// What the listener speaks.
+    pub protocol: Protocol,
+    /// The client.
+    pub client: SocketAddr,
+    /// What it dialled, with the logical port.
+    pub dialled: SocketAddr,
+    /// Server name that the client's TLS asked for, empty for none; `None` without TLS.
+    pub sni: Option<String>,
+    /// Version of TLS, where it ends here.
+    pub tls_version: Option<&'static str>,
+}
+
+/// A port of a Service, chosen by the route.
+#[derive(Clone, Debug)]
+pub(super) struct Chosen {
+    pub(super) service: Key,
+    pub(super) port: u16,
+}
+
+/// A connection or flow. Counted and logged when it is dropped.
+pub struct Session {
+    pub(super) local: Arc<Local>,
+    pub(super) arrived: Arrived,
+    pub(super) chosen: Chosen,
+    /// Who it speaks as to other peers.
+    pub(super) speaker: Speaker,
+    tally: Tally,
+}
+
+/// What is told of it at the end.
+struct Tally {
+    started: u64,
+    reached: u64,
+    moved: Moved,
+    reason: &'static str,
+    listener: String,
+    route: String,
+    rule: Option<usize>,
+    backend: String,
+    via: Option<Via>,
+    dst: Option<SocketAddr>,
+    pod: Option<Arc<str>>,
+    node: Option<Arc<str>>,
+    carriage: Option<Carriage>,
+    retries: u32,
+    active: Option<Gauge>,
+}
+
+/// Why a session without another reason ended.
+const CUT: &str = "cut";
+
+/// Reasons to end that are no fault of the mesh or a backend.
+const UNBLAMED: [&str; 6] = [OK, CUT, "client_gone", "idle", "no_route", "unanswered"];
+
+impl Session {
+    /// Finds the route and draws a backend. `None`: there is none; that was counted.
+    pub fn begin(local: &Arc<Local>, arrived: Arrived) -> Option<Session> {
+        let context = local.context();
+        let view = local.view();
+        let (gateway, port) = (&arrived.gateway, arrived.port);
+        let met = match arrived.protocol {
+            Protocol::Udp => view.table.datagram(gateway, port),
+            _ => view.table.connection(gateway, port, arrived.sni.as_deref()),
+        };
+        let mut tally = Tally::begin(context.clock.now());
+        tally.listener = met.map(|met| met.listener.name.clone()).unwrap_or_default();
+        let chosen = met.and_then(|met| met.route).and_then(|matched| {
+            tally.route = format!("{}/{}", matched.route.namespace, matched.route.name);
+            tally.rule = Some(matched.rule());
+            tally.reason = "no_backend";
+            let backends = &matched.action.backends;
+            let backend = backends.get(choose_backend(backends, rand::random())?)?;
+            tally.backend = backend_name(backend);
+            tally.reason = "backend_invalid";
+            let BackendTarget::Service { service, port } = &backend.target else { return None };
+            (!matched.action.broken).then(|| Chosen { service: service.clone(), port: *port })
+        });
+        let Some(chosen) = chosen else {
+            tally.end(local, &arrived);
+            return None;
+        };
+        tally.reason = CUT;
+        let speaker = speaker(local, &arrived.gateway, arrived.client.ip());
+        Some(Session { local: Arc::clone(local), arrived, chosen, speaker, tally })
+    }
+
+    /// Of a connection that no route decides: it goes to the port of the Service that it was meant for, which
+    /// stands in place of the Gateway.
+    pub fn unrouted(local: &Arc<Local>, arrived: Arrived) -> Session {
+        let mut tally = Tally::begin(local.context().clock.now());
+        let (service, port) = (arrived.gateway.clone(), arrived.port);
+        tally.backend = format!("{}/{}:{port}", service.namespace, service.name);
+        tally.reason = CUT;
+        let speaker = speaker(local, &service, arrived.client.ip());
+        let chosen = Chosen { service, port };
+        Session { local: Arc::clone(local), arrived, chosen, speaker, tally }
+    }
+
+    /// TLS ended here, in this version.
+    pub fn speaks(&mut self, version: Option<&'static str>) {
+        self.arrived.tls_version = version;
+    }
+
+    /// Reaches a pod and copies until both ways have ended. True: they did.
+    pub async fn relay<S>(mut self, client: &mut S) -> bool
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let Reached { mut pod, in_flight, permit } = match self.connect().await {
+            Ok(reached) => reached,
+            Err(reason) => {
+                self.tally.reason = reason;
+                return false;
+            }
+        };
+        let idle = Some((&self.local.timer, IDLE));
+        let copied = tokio::select! {
+            copied = both_ways(client, &mut pod, &mut self.tally.moved, idle) => Some(copied),
+            () = permit.revoked() => None,
+        };
+        self.tally.reason = match &copied {
+            Some(Ok(())) => OK,
+            Some(Err(Broken::Client(_))) => "client_gone",
+            Some(Err(Broken::Pod(_))) => "upstream_broken",
+            Some(Err(Broken::Idle)) => "idle",
+            None => REVOKED,
+        };
+        let whole = matches!(copied, Some(Ok(())));
+        if whole {
+            pod.ended();
+        }
+        drop(in_flight);
+        whole
+    }
+
+    /// One more endpoint is asked.
+    pub(super) fn asks(&mut self, endpoint: &meshgate_core::table::Endpoint, via: Via) {
+        let context = self.local.context();
+        self.tally.carriage = (via == Via::Tunnel && context.access_log.on()).then(Carriage::default);
+        self.tally.via = Some(via);
+        self.tally.dst = Some(endpoint.address);
+        self.tally.pod.clone_from(&endpoint.pod);
+        self.tally.node.clone_from(&endpoint.node);
+    }
+
+    /// Who wants to know which stream carries it.
+    pub(super) fn carriage(&self) -> Option<Carriage> {
+        self.tally.carriage.clone()
+    }
+
+    /// It took nothing.
+    pub(super) fn again(&mut self, why: &'static str) {
+        self.tally.retries += 1;
+        self.local.context().metrics.retried(why, "again");
+    }
+
+    /// A pod is in hand.
+    pub(super) fn reached(&mut self) {
+        let context = self.local.context();
+        self.tally.reached = context.clock.now();
+        let active = context.metrics.streams.active(shown(self.arrived.protocol));
+        active.inc();
+        self.tally.active = Some(active);
+    }
+
+    /// The backend's name, for metrics.
+    pub(super) fn backend(&self) -> &str {
+        &self.tally.backend
+    }
+
+    /// How a flow ended.
+    pub fn ends(&mut self, reason: &'static str, moved: Moved) {
+        (self.tally.reason, self.tally.moved) = (reason, moved);
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.tally.end(&self.local, &self.arrived);
+    }
+}
+
+impl Tally {
+    fn begin(now: u64) -> Self {
+        Tally {
+            started: now,
+            reached: 0,
+            moved: Moved::default(),
+            reason: "no_route",
+            listener: String::new(),
+            route: String::new(),
+            rule: None,
+            backend: String::new(),
+            via: None,
+            dst: None,
+            pod: None,
+            node: None,
+            carriage: None,
+            retries: 0,
+            active: None,
+        }
+    }
+
+    fn end(&mut self, local: &Local, arrived: &Arrived) {
+        let context = local.context();
+        let gateway = gateway_name(&arrived.gateway);
+        if context.access_log.on() {
+            context.access_log.write(Box::new(self.record(local, arrived, gateway.clone())));
+        }
+        let (route, backend) = (std::mem::take(&mut self.route), std::mem::take(&mut self.backend));
+        let labels = StreamLabels { gateway, route, backend, protocol: shown(arrived.protocol) };
+        context.metrics.streams.ended(labels, self.reason, self.moved);
+        if let Some(active) = self.active.take() {
+            active.dec();
+        }
+    }
+
+    fn record(&self, local: &Local, arrived: &Arrived, gateway: String) -> Record {
+        let context = local.context();
+        let now = context.clock.now();
+        let table = local.table();
+        let head = table.head();
+        let waited = if self.reached == 0 { 0 } else { self.reached.saturating_sub(self.started) / 1_000 };
+        let sent = BodyBytes::default();
+        sent.0.store(self.moved.sent, std::sync::atomic::Ordering::Relaxed);
+        Record {
+            ts: timestamp(context.clock.wall()),
+            kind: shown(arrived.protocol),
+            node: Arc::clone(&context.node.0),
+            reporter: reporter(&arrived.gateway),
+            gateway,
+            listener: self.listener.clone(),
+            route: self.route.clone(),
+            rule: self.rule,
+            backend: Some(self.backend.clone()).filter(|backend| !backend.is_empty()),
+            method: String::new(),
+            host: String::new(),
+            path: String::new(),
+            status: 0,
+            dur_us: now.saturating_sub(self.started) / 1_000,
+            proxy_us: 0,
+            upstream_us: waited,
+            ttfb_us: waited,
+            req_bytes: sent,
+            resp_bytes: self.moved.received,
+            retries: self.retries,
+            src_ip: arrived.client.ip(),
+            src_pod: pod_of(&table, arrived.client.ip()),
+            src_workload: account_of(&table, arrived.client.ip()),
+            client_cert: None,
+            dst: self.dst,
+            dst_pod: self.pod.clone(),
+            dst_workload: self.dst.and_then(|dst| account_of(&table, dst.ip())),
+            dst_node: self.node.clone(),
+            via: self.via.map(Via::name),
+            tunnel: self.carriage.clone(),
+            protocol: arrived.protocol.name(),
+            tls_version: arrived.tls_version,
+            sni: arrived.sni.as_deref().map(|name| text(name.as_bytes())),
+            reason: self.reason,
+            judged: Judged::by(self.reason, !UNBLAMED.contains(&self.reason)),
+            epoch: head.epoch,
+            rev: head.rev,
+            trace_id: None,
+            span_id: None,
+            user_agent: None,
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! A connection for one request.
+
+use std::fmt;
+
+use http::uri::{Authority, Parts as UriParts, PathAndQuery, Scheme};
+use http::{Request, Response, Uri, Version, header, request};
+use meshgate_http::BodyError;
+use meshgate_http::h1::{Interim, SendFailure};
+use meshgate_http::http2::{self, Stream};
+
+use super::{H1, Place, Pool, PooledBody, RequestBody, Target, websocket};
+
+/// A live connection, checked out for one request. Dropped unused, an HTTP/1 connection is closed.
+pub struct Lease<'a> {
+    way: Way,
+    reused: bool,
+    interim: Option<&'a Interim>,
+}
+
+enum Way {
+    H1(Pool, Option<Place>, H1),
+    H2(Pool, Target, Stream),
+}
+
+/// A request that got no answer.
+#[derive(Debug)]
+pub struct SendError {
+    /// Provably no byte of the request was sent (HTTP/1), or the pod says that it did not look
+    /// at it (HTTP/2): it may be sent again, whatever it is.
+    pub unsent: bool,
+    /// No byte of an answer came: a request that changes nothing may be sent again.
+    pub silent: bool,
+    /// The connection had served requests before.
+    pub reused: bool,
+    /// What happened.
+    pub error: BodyError,
+}
+
+impl SendError {
+    pub(super) fn of_h2(http2::Failure { unsent, error }: http2::Failure, reused: bool) -> Self {
+        SendError { unsent, silent: true, reused, error }
+    }
+}
+
+impl fmt::Display for SendError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.error)
+    }
+}
+
+impl<'a> Lease<'a> {
+    pub(super) fn h1(pool: Pool, place: Option<Place>, connection: H1, reused: bool) -> Self {
+        Lease { way: Way::H1(pool, place, connection), reused, interim: None }
+    }
+
+    pub(super) fn h2(pool: Pool, target: Target, stream: Stream, reused: bool) -> Self {
+        Lease { way: Way::H2(pool, target, stream), reused, interim: None }
+    }
+
+    /// The connection had served requests before, and may be closed at its other end by now.
+    pub fn reused(&self) -> bool {
+        self.reused
+    }
+
+    /// Where interim responses go; without a place they are dropped.
+    #[must_use]
+    pub fn interim(mut self, interim: Option<&'a Interim>) -> Self {
+        self.interim = interim;
+        self
+    }
+
+    /// Sends a request in origin form with a `Host` field; returns the answer's head and body.
+    /// The head stays with the caller, who may need it again.
+    ///
+    /// # Errors
+    /// There was no answer.
+    pub async fn send(self, head: &request::Parts, body: RequestBody) -> Result<Response<PooledBody>, SendError> {
+        let reused = self.reused;
+        match self.way {
+            Way::H1(pool, place, connection) => match connection.send(head, body, self.interim).await {
+                Ok(response) => Ok(response.map(|incoming| PooledBody::h1(incoming, pool, place))),
+                Err(SendFailure { written, heard, error }) => {
+                    Err(SendError { unsent: !written, silent: !heard, reused, error })
+                }
+            },
+            Way::H2(pool, target, stream) if websocket::wanted(head) => {
+                Box::pin(websocket::send(pool.0.source, &target, stream, head)).await
+            }
+            Way::H2(_, target, stream) => {
+                // Boxed, so that requests over HTTP/1 don't carry its size.
+                let sent =
+                    Box::pin(stream.client().send(absolute(head, target.tls.is_some()), body, self.interim)).await;
+                let response = sent.map_err(|failure| SendError::of_h2(failure, reused))?;
+                Ok(response.map(|incoming| PooledBody::h2(incoming, stream)))
+            }
+        }
+    }
+}
+
+/// From origin form and `Host` to what HTTP/2 wants.
+pub(super) fn absolute(head: &request::Parts, tls: bool) -> Request<()> {
+    let mut request = Request::new(());
+    *request.method_mut() = head.method.clone();
+    *request.headers_mut() = head.headers.clone();
+    let host = request.headers_mut().remove(header::HOST);
+    let authority = host.and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let mut parts = UriParts::default();
+    parts.scheme = Some(if tls { Scheme::HTTPS } else { Scheme::HTTP });
+    parts.authority = Some(authority.unwrap_or_else(|| Authority::from_static("localhost")));
+    parts.path_and_query = Some(head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/")));
+    if let Ok(uri) = Uri::from_parts(parts) {
+        *request.uri_mut() = uri;
+    }
+    *request.version_mut() = Version::HTTP_2;
+    request
+}

@@ -1,0 +1,87 @@
+//! The seam to the tunnel: what the proxy needs of it.
+
+use futures_util::future::BoxFuture;
+use http::{Response, request};
+use meshgate_http::relay::{Flow, Stream};
+use meshgate_http::replay::Attempt;
+use meshgate_http::{Body, BodyError};
+use meshgate_identity::NodeName;
+use meshgate_tunnel::{Refusal, StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind};
+
+/// Reaches pods of other nodes through their peers.
+pub trait Remote: Send + Sync + 'static {
+    /// Sends a request to the peer of `node`. `head` is only read. Of the body, at most as much as can be kept for
+    /// another attempt is read before the peer accepts.
+    fn send<'a>(
+        &'a self,
+        node: &'a NodeName,
+        header: StreamHeader,
+        head: &'a request::Parts,
+        body: Attempt,
+    ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>>;
+
+    /// Opens a connection to a pod of `node`; when it is there, the pod's connection is.
+    fn connect<'a>(&'a self, _: &'a NodeName, _: StreamHeader) -> BoxFuture<'a, Result<Stream, RemoteError>> {
+        Box::pin(async { Err(RemoteError::Unreachable("this tunnel carries requests only".into())) })
+    }
+
+    /// Opens a flow of datagrams to a pod of `node`.
+    fn flow<'a>(&'a self, _: &'a NodeName, _: StreamHeader) -> BoxFuture<'a, Result<Box<dyn Flow>, RemoteError>> {
+        Box::pin(async { Err(RemoteError::Unreachable("this tunnel carries requests only".into())) })
+    }
+}
+
+/// Why the tunnel brought no answer.
+#[derive(Debug)]
+pub enum RemoteError {
+    /// The peer refused: nothing reached the pod.
+    Refused(Refusal),
+    /// The peer can't be reached, and did not accept: nothing reached the pod.
+    Unreachable(BodyError),
+    /// It broke off after bytes were sent: the pod may have seen the request.
+    Broken(BodyError),
+    /// The pod broke off, as its peer says; `heard`: after a byte of an answer.
+    Pod {
+        /// A byte of an answer came.
+        heard: bool,
+    },
+    /// Policies have come to forbid the request, as the peer knows them.
+    Revoked,
+}
+
+impl Remote for Tunnel {
+    fn send<'a>(
+        &'a self,
+        node: &'a NodeName,
+        header: StreamHeader,
+        head: &'a request::Parts,
+        body: Attempt,
+    ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
+        Box::pin(async move { self.http(node, header, head, body).await.map_err(RemoteError::from) })
+    }
+
+    fn connect<'a>(&'a self, node: &'a NodeName, header: StreamHeader) -> BoxFuture<'a, Result<Stream, RemoteError>> {
+        Box::pin(async move { Tunnel::connect(self, node, header).await.map_err(RemoteError::from) })
+    }
+
+    fn flow<'a>(
+        &'a self,
+        node: &'a NodeName,
+        header: StreamHeader,
+    ) -> BoxFuture<'a, Result<Box<dyn Flow>, RemoteError>> {
+        Box::pin(async move { Tunnel::flow(self, node, header).await.map_err(RemoteError::from) })
+    }
+}
+
+impl From<TunnelFailure> for RemoteError {
+    fn from(failure: TunnelFailure) -> Self {
+        let unsent = failure.certainly_unsent();
+        match failure.kind {
+            TunnelFailureKind::Refused(refusal) if unsent => RemoteError::Refused(refusal),
+            TunnelFailureKind::Unreachable(_) if unsent => RemoteError::Unreachable(failure.into()),
+            TunnelFailureKind::Pod { heard } => RemoteError::Pod { heard },
+            TunnelFailureKind::Revoked => RemoteError::Revoked,
+            _ => RemoteError::Broken(failure.into()),
+        }
+    }
+}

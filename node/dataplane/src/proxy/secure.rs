@@ -1,0 +1,253 @@
+//! TLS to pods: what a BackendTLSPolicy asks for, ready to be spoken.
+//!
+//! Equal demands share one [`Secure`], and with it connections and sessions, from table to table.
+//! A change of anything that decides whom to believe (names, authorities, the certificate shown)
+//! makes another, so that no connection made under the old one is used again.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use meshgate_core::snapshot::{Authorities, BackendTls, Key, SubjectName};
+use meshgate_core::table::Table;
+use meshgate_identity::KeyStore;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use webpki::{EndEntityCert, KeyUsage};
+
+use super::lock;
+
+/// How to speak TLS with the pods of a port.
+pub struct Secure {
+    /// Tells it from all others of the process; never 0.
+    pub id: u64,
+    /// For HTTP/1.1.
+    pub http1: Arc<ClientConfig>,
+    /// For HTTP/2.
+    pub http2: Arc<ClientConfig>,
+    /// For bytes that are not looked into: nothing is said of what they speak.
+    pub bytes: Arc<ClientConfig>,
+    /// What the pod is called.
+    pub name: ServerName<'static>,
+}
+
+impl std::fmt::Debug for Secure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Secure").field("id", &self.id).field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// An address is a name that TLS does not send (RFC 6066 3).
+const UNNAMED: &str = "0.0.0.0";
+
+/// How long one is kept that nobody asks for.
+const KEPT: Duration = Duration::from_secs(300);
+
+/// One, and when it was asked for last.
+struct Made {
+    secure: Arc<Secure>,
+    used: Instant,
+}
+
+/// Makes them.
+pub struct UpstreamTls {
+    keys: Option<Arc<KeyStore>>,
+    provider: Arc<CryptoProvider>,
+    /// By a digest of what they are made of.
+    made: Mutex<HashMap<[u8; 32], Made>>,
+    system: OnceLock<Vec<CertificateDer<'static>>>,
+    last: AtomicU64,
+}
+
+impl UpstreamTls {
+    /// One whose client certificates have their keys in `keys`.
+    pub fn new(keys: Option<Arc<KeyStore>>) -> Self {
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let (made, system, last) = Default::default();
+        UpstreamTls { keys, provider, made, system, last }
+    }
+
+    /// What a port asks for, towards which a Gateway shows its certificate. `None`: nobody can be
+    /// trusted, or the key of the Gateway's certificate is not here.
+    pub fn get(&self, table: &Table, tls: &BackendTls, gateway: &Key) -> Option<Arc<Secure>> {
+        let bundles: Vec<&[u8]> = match &tls.authorities {
+            Authorities::System | Authorities::Anybody => Vec::new(),
+            Authorities::Bundles(keys) => {
+                let bundles = keys.iter().filter_map(|key| table.trust_bundle(key));
+                bundles.flat_map(|bundle| &bundle.certificates).map(Vec::as_slice).collect()
+            }
+        };
+        let shown = table.client_certificate(gateway).map(|(_, certificate)| certificate);
+        let print = print(tls, &bundles, shown.map(|certificate| certificate.chain.as_slice()));
+        if let Some(known) = lock(&self.made).get_mut(&print) {
+            known.used = Instant::now();
+            return Some(Arc::clone(&known.secure));
+        }
+        let roots = self.roots(tls, &bundles)?;
+        let client = match shown {
+            Some(certificate) => {
+                let key = self.keys.as_ref()?.get(&certificate.key_hash)?;
+                let chain = certificate.chain.iter().map(|der| CertificateDer::from(der.clone())).collect();
+                Some(CertifiedKey::new(chain, key))
+            }
+            None => None,
+        };
+        let secure = Arc::new(self.make(tls, roots, client)?);
+        let mut all = lock(&self.made);
+        let used = Instant::now();
+        all.retain(|_, made| used.duration_since(made.used) < KEPT || Arc::strong_count(&made.secure) > 1);
+        // Threads that raced share what the first one made.
+        Some(Arc::clone(&all.entry(print).or_insert(Made { secure, used }).secure))
+    }
+
+    /// Whom to believe; `None`: nobody.
+    fn roots(&self, tls: &BackendTls, bundles: &[&[u8]]) -> Option<RootCertStore> {
+        let mut roots = RootCertStore::empty();
+        match tls.authorities {
+            Authorities::Anybody => return Some(roots),
+            Authorities::System => {
+                // Read once; a system's list changes with its image.
+                let system = self.system.get_or_init(|| rustls_native_certs::load_native_certs().certs);
+                roots.add_parsable_certificates(system.iter().cloned());
+            }
+            Authorities::Bundles(_) => {
+                roots.add_parsable_certificates(bundles.iter().map(|der| CertificateDer::from(*der)));
+            }
+        }
+        (!roots.is_empty()).then_some(roots)
+    }
+
+    fn make(&self, tls: &BackendTls, roots: RootCertStore, client: Option<CertifiedKey>) -> Option<Secure> {
+        let anybody = tls.authorities == Authorities::Anybody;
+        // Without a name none is sent.
+        let hostname = if anybody && tls.hostname.is_empty() { UNNAMED } else { &tls.hostname };
+        let name = ServerName::try_from(hostname.to_owned())
+            .inspect_err(|error| tracing::warn!(hostname = tls.hostname, %error, "no server name for TLS to pods"))
+            .ok()?;
+        let verifier = Verifier { anybody, roots, names: tls.names.clone(), provider: Arc::clone(&self.provider) };
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
+            .with_safe_default_protocol_versions()
+            .inspect_err(|error| tracing::error!(%error, "TLS to pods can't be configured"))
+            .ok()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let bytes = match client {
+            Some(certified) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))),
+            None => builder.with_no_client_auth(),
+        };
+        let (mut http1, mut http2) = (bytes.clone(), bytes.clone());
+        http1.alpn_protocols = vec![b"http/1.1".to_vec()];
+        http2.alpn_protocols = vec![b"h2".to_vec()];
+        let id = self.last.fetch_add(1, Ordering::Relaxed) + 1;
+        Some(Secure { id, http1: Arc::new(http1), http2: Arc::new(http2), bytes: Arc::new(bytes), name })
+    }
+}
+
+fn print(tls: &BackendTls, bundles: &[&[u8]], shown: Option<&[Vec<u8>]>) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new();
+    let mut part = |bytes: &[u8]| {
+        hasher.update(&(bytes.len() as u64).to_le_bytes());
+        hasher.update(bytes);
+    };
+    part(tls.hostname.as_bytes());
+    for name in &tls.names {
+        match name {
+            SubjectName::Dns(name) => part(format!("dns:{name}").as_bytes()),
+            SubjectName::Uri(uri) => part(format!("uri:{uri}").as_bytes()),
+        }
+    }
+    part(match tls.authorities {
+        Authorities::System => b"system",
+        Authorities::Bundles(_) => b"bundles",
+        Authorities::Anybody => b"anybody",
+    });
+    bundles.iter().for_each(|der| part(der));
+    part(b"shown");
+    shown.into_iter().flatten().for_each(|der| part(der));
+    *hasher.finalize().as_bytes()
+}
+
+/// Checks a pod's certificate: its chain, and that it has one of the names, or the server's.
+#[derive(Debug)]
+struct Verifier {
+    /// No certificate is looked at.
+    anybody: bool,
+    roots: RootCertStore,
+    names: Vec<SubjectName>,
+    provider: Arc<CryptoProvider>,
+}
+
+impl Verifier {
+    fn has_name(&self, certificate: &EndEntityCert<'_>, server: &ServerName<'_>) -> bool {
+        if self.names.is_empty() {
+            return certificate.verify_is_valid_for_subject_name(server).is_ok();
+        }
+        self.names.iter().any(|name| match name {
+            SubjectName::Uri(uri) => certificate.valid_uri_names().any(|found| found == uri),
+            // What is asked for as a wildcard must be in the certificate as one.
+            SubjectName::Dns(name) if name.starts_with("*.") => {
+                certificate.valid_dns_names().any(|found| found.eq_ignore_ascii_case(name))
+            }
+            SubjectName::Dns(name) => ServerName::try_from(name.as_str())
+                .is_ok_and(|name| certificate.verify_is_valid_for_subject_name(&name).is_ok()),
+        })
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if self.anybody {
+            return Ok(ServerCertVerified::assertion());
+        }
+        let refuse = |error| Error::InvalidCertificate(error);
+        let certificate = EndEntityCert::try_from(end_entity).map_err(|_| refuse(CertificateError::BadEncoding))?;
+        certificate
+            .verify_for_usage(
+                self.provider.signature_verification_algorithms.all,
+                &self.roots.roots,
+                intermediates,
+                now,
+                KeyUsage::server_auth(),
+                None,
+                None,
+            )
+            .map_err(|error| Error::General(format!("a pod's certificate is not believed: {error}")))?;
+        if self.has_name(&certificate, server_name) {
+            return Ok(ServerCertVerified::assertion());
+        }
+        Err(refuse(CertificateError::NotValidForName))
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}

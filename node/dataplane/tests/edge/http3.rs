@@ -1,0 +1,238 @@
+//! HTTP/3 at the edge, with a client that speaks it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use h3::client::{RequestStream, SendRequest};
+use h3::error::StreamError;
+use http::{HeaderMap, Method, Request};
+use meshgate_core::snapshot::{AppProtocol, ClientValidationMode};
+use meshgate_dataplane::edge::EdgeConfig;
+use meshgate_runtime::drain::Phase;
+use quinn::crypto::rustls::QuicClientConfig;
+use rustls_pki_types::CertificateDer;
+
+use crate::backend::Backend;
+use crate::client::{Answer, Client, PATIENCE, until};
+use crate::interim::Hinting;
+use crate::log::{Log, lines};
+use crate::mesh::Options;
+use crate::shaky::{Act, Shaky};
+use crate::tls::{client, connect as over_tcp, two_hosts};
+use crate::tls_clients::{Authority, start, trust};
+
+const TLS13: &rustls::SupportedProtocolVersion = &rustls::version::TLS13;
+
+type Sender = SendRequest<h3_quinn::OpenStreams, Bytes>;
+type Stream = RequestStream<h3_quinn::BidiStream<Bytes>, Bytes>;
+
+/// A client's connection.
+struct H3 {
+    sender: Sender,
+    connection: quinn::Connection,
+}
+
+impl H3 {
+    async fn connect(address: SocketAddr, name: &str) -> Result<H3, quinn::ConnectionError> {
+        let mut tls = client(TLS13, &[]).with_no_client_auth();
+        tls.alpn_protocols = vec![b"h3".to_vec()];
+        let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
+        let endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
+        let connecting = endpoint.connect_with(config, address, name).unwrap();
+        let connection = tokio::time::timeout(PATIENCE, connecting).await.expect("no handshake in time")?;
+        let (mut driver, sender) = h3::client::new(h3_quinn::Connection::new(connection.clone())).await.unwrap();
+        tokio::spawn(async move { std::future::poll_fn(|cx| driver.poll_close(cx)).await });
+        Ok(H3 { sender, connection })
+    }
+
+    /// The certificate that was shown.
+    fn shown(&self) -> Vec<u8> {
+        let identity = self.connection.peer_identity().unwrap().downcast::<Vec<CertificateDer<'static>>>().unwrap();
+        identity[0].to_vec()
+    }
+
+    async fn begin(&mut self, method: Method, url: &str) -> Stream {
+        let request = Request::builder().method(method).uri(url).header("te", "trailers").body(()).unwrap();
+        self.sender.send_request(request).await.unwrap()
+    }
+
+    async fn send(&mut self, method: Method, url: &str, body: Bytes) -> Answer {
+        let (mut send, mut receive) = self.begin(method, url).await.split();
+        let sent = async {
+            if !body.is_empty() {
+                send.send_data(body).await.unwrap();
+            }
+            send.finish().await.unwrap();
+        };
+        let both = async { tokio::join!(sent, read(&mut receive)).1 };
+        tokio::time::timeout(PATIENCE, both).await.expect("no answer in time").unwrap()
+    }
+
+    async fn get(&mut self, url: &str) -> Answer {
+        self.send(Method::GET, url, Bytes::new()).await
+    }
+}
+
+async fn read<S: h3::quic::RecvStream>(stream: &mut RequestStream<S, Bytes>) -> Result<Answer, StreamError> {
+    let (parts, ()) = stream.recv_response().await?.into_parts();
+    let mut body = Vec::new();
+    while let Some(mut data) = stream.recv_data().await? {
+        body.extend_from_slice(&data.copy_to_bytes(data.remaining()));
+    }
+    let trailers: Option<HeaderMap> = stream.recv_trailers().await?;
+    Ok(Answer { status: parts.status, headers: parts.headers, trailers, body: body.into() })
+}
+
+fn options(config: EdgeConfig) -> Options {
+    Options { config: EdgeConfig { http3: true, ..config }, ..Options::default() }
+}
+
+#[tokio::test]
+async fn what_is_served_over_tcp_is_served_over_http3_too() {
+    let a = Backend::start("a").await;
+    let (log, access_log) = Log::start();
+    let (mesh, address, certificates) = two_hosts(Options { access_log, ..options(EdgeConfig::default()) }, &a).await;
+    // Clients of TCP are told.
+    let told = format!("h3=\":{}\"; ma=86400", address.port());
+    for alpn in [&b"h2"[..], b"http/1.1"] {
+        let stream = over_tcp(address, "a.example", &[alpn], TLS13).await.unwrap();
+        let mut client = if alpn == b"h2" { Client::h2_over(stream).await } else { Client::h1_over(stream).await };
+        assert_eq!(client.get("https://a.example/x").await.header("alt-svc"), told);
+    }
+    for (name, certificate) in ["a.example", "b.example"].into_iter().zip(&certificates) {
+        let mut client = H3::connect(address, name).await.unwrap();
+        assert_eq!(client.shown(), certificate.chain[0]);
+        let answer = client.get(&format!("https://{name}/x?q=1")).await;
+        let text = answer.text();
+        assert!(answer.status == 200 && text.starts_with("a GET /x?q=1\nbody 0\n"), "{text}");
+        assert!(!text.contains("transfer-encoding"), "there is no body: {text}");
+        assert!(text.contains("x-forwarded-proto: https") && text.contains("x-forwarded-for: 127.0.0.1"), "{text}");
+        let other = if name == "a.example" { "b.example" } else { "a.example" };
+        assert_eq!(client.get(&format!("https://{other}/x")).await.status, 421);
+        let megabytes = Bytes::from(vec![b'm'; 3_000_000]);
+        let echoed = client.send(Method::POST, &format!("https://{name}/echo"), megabytes.clone()).await;
+        assert!(echoed.body == megabytes);
+        let trailers = client.get(&format!("https://{name}/trailers")).await;
+        assert_eq!((trailers.text().as_str(), trailers.trailers.unwrap()["x-sum"].to_str().unwrap()), ("body", "7"));
+        let head = client.send(Method::HEAD, &format!("https://{name}/x"), Bytes::new()).await;
+        assert!(head.status == 200 && head.body.is_empty() && !head.header("content-length").is_empty());
+        assert_eq!(client.get(&format!("https://{name}/status?204")).await.status, 204);
+    }
+    assert!(H3::connect(address, "c.example").await.is_err(), "no listener has this name");
+    until("all are counted", || mesh.context.metrics.totals().requests == 14).await;
+    assert!(mesh.metrics().contains("protocol=\"h3\""), "{}", mesh.metrics());
+    mesh.stop().await;
+    let logged = lines(&log.text());
+    let of_h3 = logged.iter().filter(|line| line["protocol"] == "HTTP/3.0" && line["tls_version"] == "1.3");
+    assert_eq!(of_h3.count(), 12);
+}
+
+#[tokio::test]
+async fn http3_is_off_unless_it_is_wanted() {
+    let a = Backend::start("a").await;
+    let (mesh, address, _) = two_hosts(Options::default(), &a).await;
+    let stream = over_tcp(address, "a.example", &[b"h2"], TLS13).await.unwrap();
+    assert_eq!(Client::h2_over(stream).await.get("https://a.example/x").await.header("alt-svc"), "");
+    // Nobody has the port.
+    drop(std::net::UdpSocket::bind(address).unwrap());
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn who_must_show_a_certificate_is_not_let_in_without() {
+    let a = Backend::start("a").await;
+    let (mut mesh, address) =
+        start(options(EdgeConfig::default()), &a, Some(ClientValidationMode::AllowValidOnly)).await;
+    let ours = Authority::new();
+    trust(&mut mesh, &[&ours]);
+    mesh.apply().await;
+    assert!(H3::connect(address, "a.example").await.is_err());
+    let mut client = H3::connect(address, "b.example").await.unwrap();
+    assert_eq!(client.get("https://b.example/x").await.status, 200);
+    assert_eq!(client.get("https://a.example/x").await.status, 421);
+    let stream = crate::tls::dial(address, "a.example", &ours.client(TLS13)).await.unwrap();
+    let answer = Client::h1_over(stream).await.get("https://a.example/x").await;
+    assert_eq!((answer.status.as_u16(), answer.header("alt-svc")), (200, ""), "told of nothing that is not for it");
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn what_breaks_in_one_request_leaves_the_others_alone() {
+    let a = Backend::start("a").await;
+    let shaky = Shaky::start(&[Act::Drip]).await;
+    let (mut mesh, address, _) = two_hosts(options(EdgeConfig { threads: 1, ..EdgeConfig::default() }), &a).await;
+    let mut client = H3::connect(address, "a.example").await.unwrap();
+    // A backend's answer is there while the request's body is still read, and then the client breaks off.
+    for _ in 0..20 {
+        let mut stream = client.begin(Method::POST, "https://a.example/echo").await;
+        stream.send_data(Bytes::from_static(b"some")).await.unwrap();
+        assert_eq!(stream.recv_response().await.unwrap().status(), 200);
+        stream.stop_stream(h3::error::Code::H3_REQUEST_CANCELLED);
+        stream.stop_sending(h3::error::Code::H3_REQUEST_CANCELLED);
+    }
+    // Answered without a look at a body that does not end.
+    let mut stream = client.begin(Method::POST, "https://a.example/status?200").await;
+    stream.send_data(Bytes::from_static(b"some")).await.unwrap();
+    assert_eq!(tokio::time::timeout(PATIENCE, read(&mut stream)).await.unwrap().unwrap().status, 200);
+    drop(stream);
+    assert_eq!(client.get("https://a.example/x").await.status, 200, "the connection lives on");
+    // A backend that breaks off: what came before must not look whole.
+    mesh.resources.service("a", AppProtocol::Http1, &[(shaky.address, None)]);
+    mesh.apply().await;
+    let mut stream = client.begin(Method::GET, "https://a.example/x").await;
+    stream.finish().await.unwrap();
+    assert_eq!(stream.recv_response().await.unwrap().status(), 200);
+    drop(shaky);
+    let rest = async {
+        while let Some(data) = stream.recv_data().await? {
+            drop(data);
+        }
+        Ok::<_, StreamError>(())
+    };
+    assert!(tokio::time::timeout(PATIENCE, rest).await.unwrap().is_err(), "it looks whole");
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn the_end_of_a_listener_is_announced_and_what_runs_is_finished() {
+    let a = Backend::start("a").await;
+    let (mesh, address, _) = two_hosts(options(EdgeConfig::default()), &a).await;
+    let mut client = H3::connect(address, "a.example").await.unwrap();
+    let mut slow = client.begin(Method::GET, "https://a.example/slow?300").await;
+    slow.finish().await.unwrap();
+    until("it is asked", || a.requests() == 1).await;
+    mesh.drain.advance(Phase::Draining);
+    let answer = tokio::time::timeout(PATIENCE, read(&mut slow)).await.unwrap().unwrap();
+    assert_eq!((answer.status.as_u16(), answer.text().as_str()), (200, "slow"));
+    mesh.ended().await;
+}
+
+#[tokio::test]
+async fn idle_connections_end_and_give_their_places_back() {
+    let a = Backend::start("a").await;
+    let config = EdgeConfig { idle_timeout: Duration::from_millis(800), ..EdgeConfig::default() };
+    let (mesh, address, _) = two_hosts(options(config), &a).await;
+    let mut client = H3::connect(address, "a.example").await.unwrap();
+    assert_eq!(client.get("https://a.example/x").await.status, 200);
+    assert_eq!(mesh.stats.active.load(Ordering::Relaxed), 1);
+    tokio::time::timeout(Duration::from_secs(20), client.connection.closed()).await.expect("it stays open");
+    until("it is counted no more", || mesh.stats.active.load(Ordering::Relaxed) == 0).await;
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn hints_come_before_the_answer() {
+    let (a, pod) = (Backend::start("a").await, Hinting::start(1).await);
+    let (mut mesh, address, _) = two_hosts(options(EdgeConfig::default()), &a).await;
+    mesh.resources.endpoints("a", &[(pod.address, None)]);
+    mesh.apply().await;
+    let mut client = H3::connect(address, "a.example").await.unwrap();
+    let mut stream = client.begin(Method::GET, "https://a.example/").await;
+    stream.finish().await.unwrap();
+    assert_eq!(stream.recv_response().await.unwrap().status(), 103);
+    assert_eq!(read(&mut stream).await.unwrap().text(), "ok");
+    mesh.stop().await;
+}

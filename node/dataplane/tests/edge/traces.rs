@@ -1,0 +1,95 @@
+//! Spans, as a collector gets them.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use http::Method;
+use meshgate_dataplane::proxy::Spans;
+use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{TraceService, TraceServiceServer};
+use opentelemetry_proto::tonic::collector::trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse};
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::trace::v1::Span;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::TcpListenerStream;
+
+use crate::backend::Backend;
+use crate::client::{Client, PATIENCE};
+use crate::http::one_with;
+use crate::mesh::Options;
+use crate::resources::prefix;
+
+struct Collector(mpsc::Sender<Span>);
+
+#[tonic::async_trait]
+impl TraceService for Collector {
+    async fn export(
+        &self,
+        request: tonic::Request<ExportTraceServiceRequest>,
+    ) -> Result<tonic::Response<ExportTraceServiceResponse>, tonic::Status> {
+        let resources = request.into_inner().resource_spans.into_iter();
+        for span in resources.flat_map(|resource| resource.scope_spans).flat_map(|scope| scope.spans) {
+            self.0.send(span).await.unwrap();
+        }
+        Ok(tonic::Response::new(ExportTraceServiceResponse::default()))
+    }
+}
+
+fn attributes(span: &Span) -> HashMap<&str, String> {
+    let text = |value: &Value| match value {
+        Value::StringValue(text) => text.clone(),
+        Value::IntValue(number) => number.to_string(),
+        other => format!("{other:?}"),
+    };
+    let attributes = span.attributes.iter();
+    attributes.map(|pair| (pair.key.as_str(), text(pair.value.as_ref().unwrap().value.as_ref().unwrap()))).collect()
+}
+
+/// What the backend was told.
+fn parent(answer: &Bytes) -> String {
+    let text = String::from_utf8_lossy(answer);
+    text.lines().find_map(|line| line.strip_prefix("traceparent: ")).unwrap_or_default().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sampled_request_is_a_span_between_its_client_and_its_backend() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let (sender, mut spans) = mpsc::channel(16);
+    let server = tonic::transport::Server::builder().add_service(TraceServiceServer::new(Collector(sender)));
+    tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+
+    let a = Backend::start("a").await;
+    let options = Options { spans: Some(Spans::open(&endpoint, 0.0, "n1").unwrap()).into(), ..Options::default() };
+    let (mesh, address) = one_with(options, &[("a", &a)], vec![prefix("/", "a")]).await;
+    let mut client = Client::h1(address).await;
+    let trace = "0af7651916cd43dd8448eb211c80319c";
+    let mut ask = async |path: &str, flags: &str| {
+        let header = format!("00-{trace}-b7ad6b7169203331-{flags}");
+        let headers: &[(&str, &str)] = if flags.is_empty() { &[] } else { &[("traceparent", &header)] };
+        client.send(Method::GET, &format!("http://shop.example{path}"), headers, Bytes::new()).await.unwrap().body
+    };
+    // Neither is wanted: one by its client, the other by the share.
+    assert_eq!(parent(&ask("/no", "00").await), format!("00-{trace}-b7ad6b7169203331-00"), "passed on as it came");
+    assert!(parent(&ask("/no", "").await).ends_with("-00"), "others shall decide the same");
+    let told = parent(&ask("/x", "01").await);
+    let span = tokio::time::timeout(PATIENCE, spans.recv()).await.expect("no span").unwrap();
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    assert_eq!(told, format!("00-{trace}-{}-01", hex(&span.span_id)));
+    assert_eq!((hex(&span.trace_id).as_str(), hex(&span.parent_span_id).as_str()), (trace, "b7ad6b7169203331"));
+    let said = attributes(&span);
+    for (name, value) in [
+        ("http.request.method", "GET"),
+        ("http.response.status_code", "200"),
+        ("url.path", "/x"),
+        ("server.address", "shop.example"),
+        ("meshgate.gateway", "default/web"),
+        ("meshgate.route", "default/shop"),
+        ("meshgate.backend", "default/a:80"),
+        ("meshgate.via", "direct"),
+    ] {
+        assert_eq!(said.get(name).map(String::as_str), Some(value), "{name} in {said:?}");
+    }
+    drop(client);
+    mesh.stop().await;
+}

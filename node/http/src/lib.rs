@@ -1,0 +1,17 @@
+//! HTTP on the wire, for both the client side and the pod side: the HTTP/1.1 codec ([`h1`]), messages over HTTP/2
+//! streams ([`http2`]), upgraded connections and interim responses ([`relay`]), and request bodies that can be sent
+//! again ([`replay`]).
+
+pub mod h1;
+pub mod http2;
+pub mod relay;
+pub mod replay;
+
+use bytes::Bytes;
+use http_body_util::combinators::UnsyncBoxBody;
+
+/// The error that ended a body early.
+pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A type-erased request or response body.
+pub type Body = UnsyncBoxBody<Bytes, BodyError>;

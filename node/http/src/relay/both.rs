@@ -1,0 +1,219 @@
+//! Copies between a client and a pod, both ways.
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use meshgate_runtime::timer::CoarseTimer;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+/// Bytes read at once. One buffer a thread: a connection that waits holds none.
+const BUFFER: usize = 32 * 1024;
+
+/// Reads in a row before others get their turn.
+const TURNS: usize = 16;
+
+thread_local! {
+    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER].into_boxed_slice());
+}
+
+/// Bytes that went each way.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Moved {
+    /// From the client to the pod.
+    pub sent: u64,
+    /// From the pod to the client.
+    pub received: u64,
+}
+
+/// Why copying broke off.
+#[derive(Debug)]
+pub enum Broken {
+    /// The client's side broke.
+    Client(io::Error),
+    /// The pod's side broke.
+    Pod(io::Error),
+    /// Neither said anything for as long as it may.
+    Idle,
+}
+
+/// One way.
+#[derive(Default)]
+struct Way {
+    /// Read, and not written for now.
+    kept: BytesMut,
+    /// Nothing more will be read.
+    ended: bool,
+    /// The end was passed on.
+    done: bool,
+    bytes: u64,
+}
+
+/// On which side of a way something broke.
+enum Fault {
+    Reading(io::Error),
+    Writing(io::Error),
+}
+
+/// Copies until both ways have ended; an end on one side is passed on to the other, whose own way stays
+/// open. `moved` is right however it ends.
+///
+/// # Errors
+/// A side broke off, or nothing was copied for as long as `idle` says.
+pub async fn both_ways<C, P>(
+    client: &mut C,
+    pod: &mut P,
+    moved: &mut Moved,
+    idle: Option<(&CoarseTimer, Duration)>,
+) -> Result<(), Broken>
+where
+    C: AsyncRead + AsyncWrite + Unpin,
+    P: AsyncRead + AsyncWrite + Unpin,
+{
+    let (mut up, mut down) = (Way::default(), Way::default());
+    let mut deadline = idle.map(|(timer, limit)| (timer.after(limit), limit));
+    poll_fn(|cx| {
+        let before = up.bytes + down.bytes;
+        let sent = up.poll(cx, client, pod);
+        let received = down.poll(cx, pod, client);
+        *moved = Moved { sent: up.bytes, received: down.bytes };
+        match (sent, received) {
+            (Poll::Ready(Err(Fault::Reading(error))), _) | (_, Poll::Ready(Err(Fault::Writing(error)))) => {
+                return Poll::Ready(Err(Broken::Client(error)));
+            }
+            (Poll::Ready(Err(Fault::Writing(error))), _) | (_, Poll::Ready(Err(Fault::Reading(error)))) => {
+                return Poll::Ready(Err(Broken::Pod(error)));
+            }
+            (Poll::Ready(Ok(())), Poll::Ready(Ok(()))) => return Poll::Ready(Ok(())),
+            _ => {}
+        }
+        let Some((deadline, limit)) = &mut deadline else { return Poll::Pending };
+        if up.bytes + down.bytes != before {
+            deadline.push(*limit);
+        }
+        Pin::new(deadline).poll(cx).map(|()| Err(Broken::Idle))
+    })
+    .await
+}
+
+impl Way {
+    fn poll<F, T>(&mut self, cx: &mut Context<'_>, from: &mut F, to: &mut T) -> Poll<Result<(), Fault>>
+    where
+        F: AsyncRead + Unpin,
+        T: AsyncWrite + Unpin,
+    {
+        if self.done {
+            return Poll::Ready(Ok(()));
+        }
+        for _ in 0..TURNS {
+            while !self.kept.is_empty() {
+                let written = ready!(write(cx, to, &self.kept)).map_err(Fault::Writing)?;
+                self.kept.advance(written);
+            }
+            // Nothing is held while nothing comes.
+            self.kept = BytesMut::new();
+            if self.ended {
+                ready!(Pin::new(&mut *to).poll_shutdown(cx)).map_err(Fault::Writing)?;
+                self.done = true;
+                return Poll::Ready(Ok(()));
+            }
+            match self.turn(cx, from, to) {
+                Poll::Ready(turned) => turned?,
+                Poll::Pending => {
+                    ready!(Pin::new(&mut *to).poll_flush(cx)).map_err(Fault::Writing)?;
+                    return Poll::Pending;
+                }
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Reads once, and writes of it what can be written now.
+    fn turn<F, T>(&mut self, cx: &mut Context<'_>, from: &mut F, to: &mut T) -> Poll<Result<(), Fault>>
+    where
+        F: AsyncRead + Unpin,
+        T: AsyncWrite + Unpin,
+    {
+        SCRATCH.with(|scratch| {
+            // Taken by nobody else: nothing polls within a poll here.
+            let Ok(mut scratch) = scratch.try_borrow_mut() else { return Poll::Pending };
+            let mut buffer = ReadBuf::new(&mut scratch);
+            ready!(Pin::new(from).poll_read(cx, &mut buffer)).map_err(Fault::Reading)?;
+            let mut rest = buffer.filled();
+            self.ended = rest.is_empty();
+            self.bytes += rest.len() as u64;
+            while !rest.is_empty() {
+                match write(cx, to, rest) {
+                    Poll::Ready(Ok(written)) => rest = rest.get(written..).unwrap_or_default(),
+                    Poll::Ready(Err(error)) => return Poll::Ready(Err(Fault::Writing(error))),
+                    Poll::Pending => {
+                        self.kept.extend_from_slice(rest);
+                        break;
+                    }
+                }
+            }
+            Poll::Ready(Ok(()))
+        })
+    }
+}
+
+fn write<T: AsyncWrite + Unpin>(cx: &mut Context<'_>, to: &mut T, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    match ready!(Pin::new(to).poll_write(cx, bytes))? {
+        0 => Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+        written => Poll::Ready(Ok(written)),
+    }
+}
+
+/// A TCP connection that is reset when it is dropped, unless it came to its end: what is cut off must
+/// not look whole.
+#[derive(Debug)]
+pub struct Abrupt {
+    stream: TcpStream,
+    whole: bool,
+}
+
+impl Abrupt {
+    /// Of an open connection.
+    pub fn new(stream: TcpStream) -> Self {
+        Abrupt { stream, whole: false }
+    }
+
+    /// It came to its end, both ways.
+    pub fn ended(&mut self) {
+        self.whole = true;
+    }
+}
+
+impl Drop for Abrupt {
+    fn drop(&mut self) {
+        if !self.whole {
+            let _ = self.stream.set_zero_linger();
+        }
+    }
+}
+
+impl AsyncRead for Abrupt {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Abrupt {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

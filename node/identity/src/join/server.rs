@@ -1,0 +1,261 @@
+//! The reconciler's side: reviews the token, signs for the node that it names. Whoever can reach the
+//! port can ask, so every resource is bounded, and what can be checked without the API server is
+//! checked first.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use meshgate_proto::join as pb;
+use meshgate_runtime::conn_limit::Seats;
+use meshgate_runtime::drain::{Drain, Phase};
+use pb::join_server::{Join, JoinServer};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::{Request, Response, Status};
+use tower::Service as _;
+use tracing::{debug, info, warn};
+
+use super::{JOIN_WITHIN, JoinError, MAX_MESSAGE, REVIEW_WITHIN, Reviewer, to_text};
+use crate::{InstanceId, JoinTls, MeshCa, pem};
+
+/// Connections at once, and how many of them from one address: a node needs one.
+const MAX_CONNECTIONS: usize = 128;
+const MAX_CONNECTIONS_EACH: usize = 8;
+/// Reviews at once: the API server is asked for each.
+const MAX_REVIEWS: usize = 8;
+/// Joins that may come at once, and how many more each second: a whole cluster that restarts.
+const ALL: Limit = Limit { burst: 400.0, each_second: 50.0 };
+/// The same from one address, so that no pod that asks without end keeps nodes out.
+const EACH: Limit = Limit { burst: 20.0, each_second: 2.0 };
+/// So many addresses are remembered at most.
+const MAX_ADDRESSES: usize = 4096;
+/// The longest token that is passed on.
+const MAX_TOKEN: usize = 16 * 1024;
+/// How long the accepting waits when the process is out of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Lets nodes join.
+#[derive(Clone)]
+pub struct Joining(Arc<Inner>);
+
+struct Inner {
+    ca: MeshCa,
+    reviewer: Arc<dyn Reviewer>,
+    seeds: Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>,
+    reviews: Semaphore,
+    rates: Mutex<Rates>,
+    answers: Family<[(&'static str, &'static str); 1], Counter>,
+}
+
+impl Joining {
+    /// Signs with this CA for whom the reviewer names; `seeds` says who is there.
+    pub fn new(
+        ca: MeshCa,
+        reviewer: Arc<dyn Reviewer>,
+        seeds: impl Fn() -> Vec<SocketAddr> + Send + Sync + 'static,
+        registry: &mut Registry,
+    ) -> Self {
+        let answers = Family::default();
+        registry.register("meshgate_joins", "Nodes that asked for a certificate", Family::clone(&answers));
+        let (reviews, rates) = (Semaphore::new(MAX_REVIEWS), Mutex::new(Rates::new(Instant::now())));
+        Joining(Arc::new(Inner { ca, reviewer, seeds: Box::new(seeds), reviews, rates, answers }))
+    }
+
+    async fn answer(&self, from: IpAddr, request: pb::JoinRequest) -> Result<pb::JoinResponse, JoinError> {
+        let inner = &self.0;
+        if request.token.is_empty() || request.token.len() > MAX_TOKEN {
+            let why = format!("the token has {} bytes, 1 to {MAX_TOKEN} are allowed", request.token.len());
+            return Err(JoinError::Refused(why));
+        }
+        if !inner.rates.lock().unwrap_or_else(PoisonError::into_inner).take(from, Instant::now()) {
+            return Err(JoinError::Unavailable("too many nodes join at this moment; try again".into()));
+        }
+        let busy = |_| JoinError::Unavailable(format!("the API server did not review within {REVIEW_WITHIN:?}"));
+        let reviewed = timeout(REVIEW_WITHIN, async {
+            let _permit = inner.reviews.acquire().await;
+            inner.reviewer.review(&request.token).await
+        });
+        let node = reviewed.await.map_err(busy)??;
+        let certificate = inner.ca.sign_request(&node, &request.csr);
+        let certificate = certificate.map_err(|error| JoinError::Refused(error.to_string()))?;
+        info!(%node, instance = %InstanceId(request.instance), "a node joined");
+        Ok(pb::JoinResponse {
+            node: node.to_string(),
+            certificate: certificate.to_vec().into(),
+            mesh_id: inner.ca.mesh_id().to_owned(),
+            roots: inner.ca.roots().iter().map(|root| root.to_vec().into()).collect(),
+            seeds: to_text((inner.seeds)()),
+        })
+    }
+
+    /// The roots that it hands out (PEM).
+    pub fn roots(&self) -> String {
+        self.0.ca.roots().iter().map(pem).collect()
+    }
+}
+
+/// Who asks on one connection.
+struct Asking {
+    joining: Joining,
+    from: IpAddr,
+}
+
+#[tonic::async_trait]
+impl Join for Asking {
+    async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
+        let answer = self.joining.answer(self.from, request.into_inner()).await;
+        let word = match &answer {
+            Ok(_) => "ok",
+            Err(JoinError::Refused(_)) => "refused",
+            Err(JoinError::Unavailable(_)) => "unavailable",
+        };
+        self.joining.0.answers.get_or_create(&[("result", word)]).inc();
+        answer.map(Response::new).map_err(|error| {
+            warn!("a node did not join: {error}");
+            match error {
+                JoinError::Refused(why) => Status::permission_denied(why),
+                JoinError::Unavailable(why) => Status::unavailable(why),
+            }
+        })
+    }
+}
+
+/// Serves until the process drains.
+pub async fn serve(listener: TcpListener, tls: JoinTls, joining: Joining, drain: Drain) {
+    let mut connections = JoinSet::new();
+    let mut seats = Seats::new(MAX_CONNECTIONS_EACH);
+    let mut draining = std::pin::pin!(drain.reached(Phase::Draining));
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => accepted,
+            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
+            () = &mut draining => return,
+        };
+        let Ok((stream, from)) = accepted else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let Some(seat) = seats.take(from.ip()) else {
+            debug!(%from, "has {MAX_CONNECTIONS_EACH} connections to join already");
+            continue;
+        };
+        let (tls, asking) = (tls.clone(), Asking { joining: joining.clone(), from: from.ip() });
+        connections.spawn(async move {
+            let _seat = seat;
+            match timeout(JOIN_WITHIN, connection(stream, tls, asking)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => debug!(%from, "a connection to join broke: {error}"),
+                Err(_) => debug!(%from, "a connection to join took longer than {JOIN_WITHIN:?}"),
+            }
+        });
+    }
+}
+
+async fn connection(
+    stream: TcpStream,
+    tls: JoinTls,
+    asking: Asking,
+) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    let stream = tls.accept(stream).await?;
+    let service = JoinServer::new(asking).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE);
+    let service = hyper::service::service_fn(move |request| service.clone().call(request));
+    let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+    builder.timer(TokioTimer::new()).max_concurrent_streams(1);
+    builder.serve_connection(TokioIo::new(stream), service).await?;
+    Ok(())
+}
+
+/// How many joins may come.
+#[derive(Clone, Copy)]
+struct Limit {
+    burst: f64,
+    each_second: f64,
+}
+
+/// A bucket of joins.
+struct Rate {
+    left: f64,
+    at: Instant,
+}
+
+impl Rate {
+    fn full(limit: Limit, at: Instant) -> Self {
+        Rate { left: limit.burst, at }
+    }
+
+    fn refill(&mut self, limit: Limit, now: Instant) {
+        let since = now.saturating_duration_since(self.at).as_secs_f64();
+        *self = Rate { left: (self.left + since * limit.each_second).min(limit.burst), at: now };
+    }
+
+    fn take(&mut self, limit: Limit, now: Instant) -> bool {
+        self.refill(limit, now);
+        let room = self.left >= 1.0;
+        if room {
+            self.left -= 1.0;
+        }
+        room
+    }
+}
+
+/// The bucket of all, and one for each address that asked lately.
+struct Rates {
+    all: Rate,
+    each: HashMap<IpAddr, Rate>,
+}
+
+impl Rates {
+    fn new(now: Instant) -> Self {
+        Rates { all: Rate::full(ALL, now), each: HashMap::new() }
+    }
+
+    fn take(&mut self, from: IpAddr, now: Instant) -> bool {
+        if self.each.len() >= MAX_ADDRESSES {
+            self.each.retain(|_, rate| {
+                rate.refill(EACH, now);
+                rate.left < EACH.burst
+            });
+        }
+        if self.each.len() >= MAX_ADDRESSES && !self.each.contains_key(&from) {
+            return false;
+        }
+        self.each.entry(from).or_insert_with(|| Rate::full(EACH, now)).take(EACH, now) && self.all.take(ALL, now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(number: u32) -> IpAddr {
+        std::net::Ipv4Addr::from_bits(0x0a00_0000 + number).into()
+    }
+
+    #[test]
+    fn joins_are_limited_by_rate() {
+        let now = Instant::now();
+        let mut rates = Rates::new(now);
+        assert_eq!((0..1_000).filter(|node| rates.take(address(*node), now)).count(), 400);
+        let later = now + Duration::from_secs(1);
+        assert_eq!((0..1_000).filter(|node| rates.take(address(*node), later)).count(), 50);
+    }
+
+    #[test]
+    fn one_address_leaves_room_for_the_others() {
+        let now = Instant::now();
+        let mut rates = Rates::new(now);
+        assert_eq!((0..10_000).filter(|_| rates.take(address(0), now)).count(), 20);
+        assert_eq!((1..1_000).filter(|node| rates.take(address(*node), now)).count(), 380);
+        let later = now + Duration::from_secs(3600);
+        assert!((0..5_000).all(|node| rates.take(address(node), later + Duration::from_millis(20) * node)));
+        assert!(rates.each.len() <= MAX_ADDRESSES);
+    }
+}

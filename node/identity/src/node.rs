@@ -1,0 +1,277 @@
+//! This node's own certificate: issued, renewed at half of its life, used to sign and for TLS.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use arc_swap::ArcSwap;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
+use meshgate_runtime::drain::{Drain, Phase};
+use rcgen::{ExtendedKeyUsagePurpose, KeyPair};
+use rustls::sign::{CertifiedKey, SigningKey};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+use super::authority::{BACKDATED, Leaf};
+use super::{IdentityError, InstanceId, Joined, MeshCa, NodeName, SpiffeId, Trust, tls};
+
+/// How long a node's certificate is valid.
+pub(super) const NODE_LIFE: Duration = Duration::from_secs(24 * 3600);
+/// How often the clock and the mesh's CA are looked at, and how soon a failed renewal is tried again.
+const RENEW_CHECK: Duration = Duration::from_secs(2);
+
+/// Who this node is. Cheap to clone; a renewal shows in all clones and in every TLS configuration
+/// that was made from them.
+#[derive(Clone)]
+pub struct NodeIdentity(Arc<Inner>);
+
+struct Inner {
+    node: NodeName,
+    instance: InstanceId,
+    trust: Trust,
+    /// Who holds the CA issues for itself; who joined asks a reconciler.
+    ca: Option<MeshCa>,
+    current: ArcSwap<Current>,
+}
+
+/// One certificate with its key.
+pub(super) struct Current {
+    pub certified: Arc<CertifiedKey>,
+    signer: EcdsaKeyPair,
+    issued: SystemTime,
+    not_after: SystemTime,
+}
+
+impl NodeIdentity {
+    /// Issues a certificate for this node from the mesh's CA. The key stays in memory.
+    pub fn issue(ca: &impl AsRef<MeshCa>, node: NodeName, instance: InstanceId) -> Result<Self, IdentityError> {
+        let ca = ca.as_ref();
+        let current = ArcSwap::from_pointee(issue(ca, &node)?);
+        let inner = Inner { node, instance, trust: ca.trust().clone(), ca: Some(ca.clone()), current };
+        Ok(NodeIdentity(Arc::new(inner)))
+    }
+
+    /// A node that has joined, with what it keeps of that.
+    pub fn joined(joined: &Joined, instance: InstanceId) -> Result<Self, IdentityError> {
+        let current = ArcSwap::from_pointee(kept(joined)?);
+        let inner = Inner { node: joined.node(), instance, trust: joined.trust()?, ca: None, current };
+        Ok(NodeIdentity(Arc::new(inner)))
+    }
+
+    /// Shows what a node that joined got anew. Whom it believes stays as it was.
+    pub fn replace(&self, joined: &Joined) -> Result<(), IdentityError> {
+        if joined.mesh_id != self.0.trust.mesh_id() || joined.node() != self.0.node {
+            let other = format!("node {} of mesh {} is not this one", joined.node, joined.mesh_id);
+            return Err(IdentityError::Untrusted(other));
+        }
+        self.0.current.store(Arc::new(kept(joined)?));
+        Ok(())
+    }
+
+    /// The node's name.
+    pub fn node(&self) -> &NodeName {
+        &self.0.node
+    }
+
+    /// This process.
+    pub fn instance(&self) -> InstanceId {
+        self.0.instance
+    }
+
+    /// Whom it believes.
+    pub fn trust(&self) -> &Trust {
+        &self.0.trust
+    }
+
+    /// When the present certificate ends.
+    pub fn not_after(&self) -> SystemTime {
+        self.0.current.load().not_after
+    }
+
+    /// The present certificate.
+    pub fn certificate_der(&self) -> CertificateDer<'static> {
+        // A certified key always has its end-entity certificate first.
+        self.0.current.load().certified.cert.first().cloned().unwrap_or_else(|| CertificateDer::from(Vec::new()))
+    }
+
+    /// Signs with the node's key; [`Trust::verify_signed_by`] is the other side.
+    pub fn sign(&self, message: &[u8]) -> Result<Vec<u8>, IdentityError> {
+        self.sign_with_certificate(message).map(|(_, signature)| signature)
+    }
+
+    /// Signs, and returns the certificate of the key that did, so that a renewal can't fall between.
+    pub fn sign_with_certificate(&self, message: &[u8]) -> Result<(CertificateDer<'static>, Vec<u8>), IdentityError> {
+        let current = self.0.current.load();
+        let signature = current.sign(message)?;
+        let certificate = current.certified.cert.first().cloned().unwrap_or_else(|| CertificateDer::from(Vec::new()));
+        Ok((certificate, signature))
+    }
+
+    /// A TLS 1.3 server that asks for a node certificate of the mesh.
+    pub fn server_config(&self, alpn: &[&[u8]]) -> Result<Arc<rustls::ServerConfig>, IdentityError> {
+        tls::server_config(self, alpn)
+    }
+
+    /// A TLS 1.3 client that accepts only nodes of the mesh, and only `expected` if that is given.
+    pub fn client_config(
+        &self,
+        expected: Option<&NodeName>,
+        alpn: &[u8],
+    ) -> Result<Arc<rustls::ClientConfig>, IdentityError> {
+        tls::client_config(self, expected, alpn)
+    }
+
+    /// How far the present certificate's life has gone, 1 at its end. By the wall clock, since that is
+    /// what others judge the certificate by.
+    pub fn spent(&self) -> f64 {
+        self.0.current.load().spent(SystemTime::now())
+    }
+
+    /// Issues a new certificate now. Only for who holds the CA.
+    pub fn renew(&self) -> Result<(), IdentityError> {
+        let ca = self.0.ca.as_ref().ok_or_else(|| IdentityError::Issue("this node does not hold the CA".into()))?;
+        self.0.current.store(Arc::new(issue(ca, &self.0.node)?));
+        Ok(())
+    }
+
+    /// Whether the present certificate is by the CA that signs now.
+    pub fn is_current(&self) -> bool {
+        self.trust().is_current(&self.certificate_der())
+    }
+
+    /// Renews at half of each certificate's life, and when the mesh has another CA, until the process is cut. Only
+    /// for who holds the CA.
+    pub async fn renew_loop(self, drain: Drain) {
+        loop {
+            tokio::select! {
+                () = drain.reached(Phase::Cut) => return,
+                () = tokio::time::sleep(RENEW_CHECK) => {}
+            }
+            if self.spent() < 0.5 && self.is_current() {
+                continue;
+            }
+            match self.renew() {
+                Ok(()) => tracing::info!(node = %self.0.node, "node certificate renewed"),
+                Err(error) => tracing::warn!(node = %self.0.node, %error, "node certificate not renewed; trying again"),
+            }
+        }
+    }
+
+    pub(super) fn current(&self) -> Arc<Current> {
+        self.0.current.load_full()
+    }
+}
+
+impl Current {
+    pub(super) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, IdentityError> {
+        let signed = self.signer.sign(&SystemRandom::new(), message);
+        signed.map(|signature| signature.as_ref().to_vec()).map_err(|_| IdentityError::Key("it did not sign".into()))
+    }
+
+    /// How far its life has gone, 1 at its end. Also before its beginning: a clock that was ahead has been put right, and
+    /// nobody else believes the certificate yet.
+    pub(super) fn spent(&self, now: SystemTime) -> f64 {
+        let life = self.not_after.duration_since(self.issued).unwrap_or_default();
+        let gone = now.duration_since(self.issued).map_err(|ahead| ahead.duration());
+        match gone {
+            Ok(gone) if !life.is_zero() => gone.as_secs_f64() / life.as_secs_f64(),
+            Err(ahead) if ahead < BACKDATED => 0.0,
+            _ => 1.0,
+        }
+    }
+}
+
+impl fmt::Debug for NodeIdentity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeIdentity")
+            .field("node", &self.0.node)
+            .field("instance", &self.0.instance)
+            .finish_non_exhaustive()
+    }
+}
+
+/// What a node's certificate is good for: both ends of a connection.
+pub(super) fn node_usages() -> Vec<ExtendedKeyUsagePurpose> {
+    vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
+}
+
+fn issue(ca: &MeshCa, node: &NodeName) -> Result<Current, IdentityError> {
+    let pair = new_key()?;
+    let id = SpiffeId::node(ca.mesh_id(), node)?;
+    let leaf = Leaf { id: &id, usages: node_usages(), life: NODE_LIFE };
+    let (certificate, not_after) = ca.authority().issue(leaf, &pair)?;
+    current(certificate, &pair, SystemTime::now(), not_after)
+}
+
+/// A new key for a node.
+pub(super) fn new_key() -> Result<KeyPair, IdentityError> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|error| IdentityError::Issue(error.to_string()))
+}
+
+/// What was got by joining, checked: the certificate is this node's and fits the key.
+fn kept(joined: &Joined) -> Result<Current, IdentityError> {
+    let pair = KeyPair::from_pem(&joined.key).map_err(|error| IdentityError::Key(error.to_string()))?;
+    loaded(joined.certificate()?, &pair, &SpiffeId::node(&joined.mesh_id, &joined.node())?)
+}
+
+/// A certificate that somebody else issued, checked: it is for `expected` and fits the key. Its end is not checked,
+/// because others may still believe it.
+pub(super) fn loaded(
+    certificate: CertificateDer<'static>,
+    pair: &KeyPair,
+    expected: &SpiffeId,
+) -> Result<Current, IdentityError> {
+    let id = SpiffeId::of_certificate(&certificate)?;
+    if id != *expected {
+        return Err(IdentityError::Untrusted(format!("the certificate is for {id}")));
+    }
+    let (issued, not_after) = validity(&certificate)?;
+    let current = current(certificate, pair, issued, not_after)?;
+    current.certified.keys_match().map_err(|_| IdentityError::Key("does not fit the certificate".into()))?;
+    Ok(current)
+}
+
+/// From when to when a certificate is valid.
+pub(super) fn validity(certificate: &[u8]) -> Result<(SystemTime, SystemTime), IdentityError> {
+    let unreadable = || IdentityError::Untrusted("the certificate is not X.509".into());
+    let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| unreadable())?;
+    let time = |at: i64| u64::try_from(at).map(|at| UNIX_EPOCH + Duration::from_secs(at)).map_err(|_| unreadable());
+    let validity = parsed.validity();
+    Ok((time(validity.not_before.timestamp())?, time(validity.not_after.timestamp())?))
+}
+
+fn current(
+    certificate: CertificateDer<'static>,
+    pair: &KeyPair,
+    issued: SystemTime,
+    not_after: SystemTime,
+) -> Result<Current, IdentityError> {
+    let signer = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, pair.serialized_der())
+        .map_err(|error| IdentityError::Key(error.to_string()))?;
+    let certified = Arc::new(CertifiedKey::new(vec![certificate], signing_key(pair)?));
+    Ok(Current { certified, signer, issued, not_after })
+}
+
+/// A key as TLS wants it.
+pub(super) fn signing_key(pair: &KeyPair) -> Result<Arc<dyn SigningKey>, IdentityError> {
+    let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pair.serialize_der()));
+    rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).map_err(|error| IdentityError::Key(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_of_a_clock_that_was_ahead_is_renewed() {
+        let files = crate::CaFiles::generate().unwrap();
+        let ca = MeshCa::open(&files, &files.certificate, "test").unwrap();
+        let made = issue(&ca, &NodeName("n1".into())).unwrap();
+        let now = SystemTime::now();
+        assert!(made.spent(now) < 0.01);
+        assert!(made.spent(now - BACKDATED / 2) < 0.01, "it is backdated, so that others believe it");
+        assert!(made.spent(now + NODE_LIFE / 2) > 0.49);
+        assert!(made.spent(now - NODE_LIFE / 3) >= 1.0);
+    }
+}

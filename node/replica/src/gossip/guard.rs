@@ -1,0 +1,155 @@
+//! Which instances gossip hears of. The library remembers every id that a message names, and passes it on; a member
+//! that makes up thousands would fill everybody's messages, and nobody's facts would get through.
+//!
+//! So ids are passed on only once their node has signed for them, and each member may name a few that nobody has
+//! signed for yet: who is honest names none for long.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use chitchat::{ChitchatId, Deserializable as _};
+use meshgate_identity::NodeName;
+
+/// Ids that one member may name and nobody has signed for yet. A new node learns so many others a round.
+const UNSIGNED: usize = 128;
+/// Lives of one node that are known at once: old ones are remembered for ten minutes.
+const LIVES: usize = 64;
+/// How long a message may take from here into gossip's state.
+const ON_ITS_WAY: Duration = Duration::from_secs(5);
+/// Magic number, version and type of a message.
+const HEADER: usize = 4;
+/// Types of messages that name ids.
+const WITH_DIGEST: [u8; 2] = [0, 1];
+/// What follows each id: heartbeat and two versions.
+const NUMBERS: usize = 24;
+
+/// Shared by what reads gossip's state and what carries its messages.
+#[derive(Clone, Default)]
+pub(super) struct Guard(Arc<Mutex<Known>>);
+
+#[derive(Default)]
+struct Known {
+    signed: HashSet<ChitchatId>,
+    /// With who named them first, and when.
+    unsigned: HashMap<ChitchatId, (NodeName, Instant)>,
+}
+
+impl Guard {
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A life of gossip begins, which knows only itself.
+    pub(super) fn begin(&self, own: ChitchatId) {
+        *self.known() = Known { signed: HashSet::from([own]), unsigned: HashMap::new() };
+    }
+
+    /// These are signed for; `held`: gossip's state has it.
+    pub(super) fn learn<'a>(&self, signed: impl Iterator<Item = &'a ChitchatId>, held: impl Fn(&ChitchatId) -> bool) {
+        let mut known = self.known();
+        let Known { signed: all, unsigned } = &mut *known;
+        all.retain(|id| held(id));
+        all.extend(signed.cloned());
+        unsigned.retain(|id, (_, named)| !all.contains(id) && (held(id) || named.elapsed() < ON_ITS_WAY));
+    }
+
+    /// A message of a member without the ids that it may not name, and how many those are; `None`: it is unreadable.
+    pub(super) fn admit(&self, from: &NodeName, message: &[u8]) -> Option<(Vec<u8>, usize)> {
+        let mut known = self.known();
+        let Known { signed, unsigned } = &mut *known;
+        let mut named = unsigned.values().filter(|(by, _)| by == from).count();
+        sift(message, |id| {
+            if signed.contains(id) || unsigned.contains_key(id) {
+                return true;
+            }
+            let lives = signed.iter().chain(unsigned.keys()).filter(|other| other.node_id == id.node_id).count();
+            if named >= UNSIGNED || lives >= LIVES {
+                return false;
+            }
+            named += 1;
+            unsigned.insert(id.clone(), (from.clone(), Instant::now()));
+            true
+        })
+    }
+
+    /// A message of ours without what is not signed for.
+    pub(super) fn pass_on(&self, message: Vec<u8>) -> Vec<u8> {
+        let known = self.known();
+        sift(&message, |id| known.signed.contains(id)).map_or(message, |(sifted, _)| sifted)
+    }
+}
+
+/// Takes ids out of a message's digest. The format is that of the library's version, which is pinned.
+fn sift(message: &[u8], mut keep: impl FnMut(&ChitchatId) -> bool) -> Option<(Vec<u8>, usize)> {
+    let (header, mut rest) = message.split_at_checked(HEADER)?;
+    if !header.last().is_some_and(|kind| WITH_DIGEST.contains(kind)) {
+        return Some((message.to_vec(), 0));
+    }
+    let count = u16::deserialize(&mut rest).ok()?;
+    let (mut kept, mut digest) = (0u16, Vec::with_capacity(message.len()));
+    for _ in 0..count {
+        let entry = rest;
+        let id = ChitchatId::deserialize(&mut rest).ok()?;
+        rest = rest.get(NUMBERS..)?;
+        if keep(&id) {
+            kept += 1;
+            digest.extend_from_slice(entry.get(..entry.len() - rest.len())?);
+        }
+    }
+    Some(([header, &kept.to_le_bytes(), &digest, rest].concat(), usize::from(count - kept)))
+}
+
+#[cfg(test)]
+mod tests {
+    use chitchat::Serializable as _;
+
+    use super::*;
+
+    fn id(node: &str, generation: u64) -> ChitchatId {
+        ChitchatId::new(node, generation, "127.0.0.1:1".parse().unwrap())
+    }
+
+    fn message(ids: &[ChitchatId]) -> Vec<u8> {
+        let mut message = vec![0x53, 0xb0, 0, 0];
+        (ids.len() as u16).serialize(&mut message);
+        for id in ids {
+            id.serialize(&mut message);
+            message.extend([7; NUMBERS]);
+        }
+        message.extend(b"the rest");
+        message
+    }
+
+    #[test]
+    fn a_member_names_few_ids_that_nobody_signed_for() {
+        let guard = Guard::default();
+        guard.begin(id("own", 1));
+        let made_up: Vec<_> = (0..1000).map(|index| id(&index.to_string(), 1)).collect();
+        let liar = NodeName::from("liar");
+        let (admitted, dropped) = guard.admit(&liar, &message(&made_up)).unwrap();
+        assert_eq!((admitted, dropped), (message(&made_up[..UNSIGNED]), 1000 - UNSIGNED));
+        assert_eq!(guard.admit(&liar, &message(&made_up[500..])).unwrap().1, 500);
+        // Others may still.
+        let real = [id("own", 1), id("real", 1)];
+        assert_eq!(guard.admit(&"honest".into(), &message(&real)).unwrap(), (message(&real), 0));
+        // What is signed for is passed on, and nothing else.
+        assert_eq!(guard.pass_on(message(&real)), message(&real[..1]));
+        guard.learn([&real[1]].into_iter(), |_| true);
+        assert_eq!(guard.pass_on(message(&[&real, &made_up[..9]].concat())), message(&real));
+        // Nor has a node thousands of lives.
+        let lives: Vec<_> = (2..1000).map(|generation| id("real", generation)).collect();
+        assert_eq!(guard.admit(&"real".into(), &message(&lives)).unwrap().1, 998 - (LIVES - 1));
+    }
+
+    #[test]
+    fn what_can_not_be_read_is_nothing() {
+        let guard = Guard::default();
+        let whole = message(&[id("a", 1)]);
+        for length in 0..whole.len() - 8 {
+            assert!(guard.admit(&"a".into(), &whole[..length]).is_none(), "{length}");
+        }
+        let without = [0x53, 0xb0, 0, 2, 9];
+        assert_eq!(guard.admit(&"a".into(), &without).unwrap(), (without.to_vec(), 0));
+    }
+}

@@ -1,0 +1,184 @@
+//! Who is there, as far as it is signed.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::time::Instant;
+
+use chitchat::{Chitchat, ChitchatId};
+use meshgate_identity::{NodeName, Trust};
+
+use super::facts::{self, Facts, LeaderClaim, Life, Signed};
+use super::metrics::ClusterMetrics;
+
+/// Most instances that are believed to be members: the library's messages have room for about 850, and those that died
+/// lately are among them.
+pub const MAX_MEMBERS: usize = 600;
+/// Keys under which the library keeps a node's values.
+pub(super) const FACTS_KEY: &str = "facts";
+pub(super) const CERTIFICATE_KEY: &str = "cert";
+
+/// Drops the keys that no node has: whoever has most news is gossiped first, so a member that makes up thousands
+/// would keep the others' away.
+pub(super) fn drop_surplus(chitchat: &mut Chitchat, metrics: &ClusterMetrics) {
+    let own = chitchat.self_chitchat_id();
+    let others = chitchat.node_states().iter().filter(|(id, _)| *id != own);
+    let known = |key: &str| key == FACTS_KEY || key == CERTIFICATE_KEY;
+    let bloated = others.filter(|(_, state)| state.key_values_including_deleted().any(|(key, _)| !known(key)));
+    let bloated: Vec<ChitchatId> = bloated.map(|(id, _)| id.clone()).collect();
+    for id in bloated {
+        let Some(state) = chitchat.node_state(&id) else { continue };
+        // A state is only replaced by one that looks newer.
+        let Some(collected) = state.last_gc_version().checked_add(1) else { continue };
+        let (version, all) = (state.max_version(), state.key_values_including_deleted().count());
+        let kept = [FACTS_KEY, CERTIFICATE_KEY].into_iter();
+        let kept: Vec<_> = kept.filter_map(|key| Some((key.to_owned(), state.get_versioned(key)?.clone()))).collect();
+        metrics.surplus.inc_by((all - kept.len()) as u64);
+        chitchat.reset_node_state_if_update(&id, kept.into_iter(), version, collected);
+    }
+}
+
+/// One instance of a node.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Member {
+    /// What it last said of itself, signed.
+    pub facts: Facts,
+    /// Gossip hears from it.
+    pub alive: bool,
+    /// When its facts or its liveness last changed here.
+    pub last_change: Instant,
+    /// When it began to gossip, in milliseconds since 1970 by its own clock.
+    pub generation: u64,
+}
+
+/// Everyone, ordered by node, newest first.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Members(Vec<Member>);
+
+impl Members {
+    /// These, in their order.
+    pub(crate) fn of(mut members: Vec<Member>) -> Self {
+        members.sort_by(|a, b| (&a.facts.node, b.generation).cmp(&(&b.facts.node, a.generation)));
+        Members(members)
+    }
+
+    /// Every instance that is or recently was there.
+    pub fn all(&self) -> &[Member] {
+        &self.0
+    }
+
+    /// The instances that are there.
+    pub fn alive(&self) -> impl Iterator<Item = &Member> {
+        self.0.iter().filter(|member| member.alive)
+    }
+
+    /// One instance a node: the one that [`Members::node`] names.
+    pub fn nodes(&self) -> impl Iterator<Item = &Member> {
+        self.0.chunk_by(|a, b| a.facts.node == b.facts.node).filter_map(one)
+    }
+
+    /// Who leads by its own word, the highest epoch first. Only reconcilers can lead; and others may
+    /// not have heard yet that a leader stepped down, so only a node's word about itself counts.
+    pub fn leader(&self) -> Option<LeaderClaim> {
+        let own_word = |member: &Member| {
+            let may = member.alive && member.facts.roles.reconciler;
+            member.facts.leader.clone().filter(|claim| may && claim.node == member.facts.node)
+        };
+        self.nodes().filter_map(own_word).max_by_key(|claim| claim.epoch)
+    }
+
+    /// A node's newest live instance, a ready one first; else its newest.
+    pub fn node(&self, node: &NodeName) -> Option<&Member> {
+        let first = self.0.partition_point(|member| member.facts.node < *node);
+        let others = &self.0[first..];
+        one(&others[..others.partition_point(|member| member.facts.node == *node)])
+    }
+}
+
+/// The one that counts of a node's instances, of which the newest comes first.
+fn one(instances: &[Member]) -> Option<&Member> {
+    let ready = instances.iter().find(|member| member.alive && member.facts.ready);
+    ready.or_else(|| instances.iter().find(|member| member.alive)).or(instances.first())
+}
+
+/// Leaves the dead out first, and reconcilers last: one of them leads, and the mesh can't do without. Of the others the
+/// oldest.
+fn cut(members: &mut Vec<Member>, most: usize) {
+    if members.len() > most {
+        members.sort_by_key(|member| (!member.alive, !member.facts.roles.reconciler, Reverse(member.generation)));
+        members.truncate(most);
+    }
+}
+
+/// What was read of each instance, so that a signature is checked once.
+#[derive(Default)]
+pub(super) struct Reader {
+    known: HashMap<ChitchatId, Known>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// The values as they were last looked at, believed or not.
+    raw: Option<Signed>,
+    believed: Option<Member>,
+    serial: u64,
+}
+
+impl Reader {
+    /// Reads what gossip holds now.
+    pub(super) fn read(&mut self, chitchat: &Chitchat, trust: &Trust, metrics: &ClusterMetrics) -> Members {
+        let live: std::collections::HashSet<&ChitchatId> = chitchat.live_nodes().collect();
+        self.known.retain(|id, _| chitchat.node_states().contains_key(id));
+        for (id, state) in chitchat.node_states() {
+            let known = self.known.entry(id.clone()).or_default();
+            if let (Some(facts), Some(certificate)) = (state.get(FACTS_KEY), state.get(CERTIFICATE_KEY)) {
+                known.look(id, facts, certificate, trust, metrics);
+            }
+            let alive = live.contains(id);
+            if let Some(member) = known.believed.as_mut().filter(|member| member.alive != alive) {
+                member.alive = alive;
+                member.last_change = Instant::now();
+            }
+        }
+        self.members(metrics)
+    }
+
+    /// Instances that their nodes have signed for.
+    pub(super) fn signed(&self) -> impl Iterator<Item = &ChitchatId> {
+        self.known.iter().filter(|(_, known)| known.believed.is_some()).map(|(id, _)| id)
+    }
+
+    fn members(&self, metrics: &ClusterMetrics) -> Members {
+        let mut members: Vec<Member> = self.known.values().filter_map(|known| known.believed.clone()).collect();
+        let over = members.len().saturating_sub(MAX_MEMBERS);
+        metrics.over_limit.set(i64::try_from(over).unwrap_or(i64::MAX));
+        cut(&mut members, MAX_MEMBERS);
+        let alive = members.iter().filter(|member| member.alive).count();
+        metrics.peers(alive, members.len() - alive);
+        Members::of(members)
+    }
+}
+
+impl Known {
+    fn look(&mut self, id: &ChitchatId, facts: &str, certificate: &str, trust: &Trust, metrics: &ClusterMetrics) {
+        if self.raw.as_ref().is_some_and(|raw| raw.facts == facts && raw.certificate == certificate) {
+            return;
+        }
+        let value = Signed { facts: facts.to_owned(), certificate: certificate.to_owned() };
+        let life = Life { generation: id.generation_id, address: id.gossip_advertise_addr };
+        match facts::verify(trust, &id.node_id, life, &value) {
+            Ok(verified) if verified.serial >= self.serial => {
+                self.serial = verified.serial;
+                let alive = self.believed.as_ref().is_some_and(|member| member.alive);
+                let generation = id.generation_id;
+                self.believed = Some(Member { facts: verified.facts, alive, last_change: Instant::now(), generation });
+            }
+            // What was believed before goes on being believed.
+            Ok(_) => metrics.ignored("stale"),
+            Err(error) => {
+                tracing::debug!(?id, %error, "gossip value ignored");
+                metrics.ignored(error.reason());
+            }
+        }
+        self.raw = Some(value);
+    }
+}

@@ -1,0 +1,102 @@
+//! Gossip's transport: messages pass through bounded channels, whose other end is authenticated.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use chitchat::transport::{Socket, Transport};
+use chitchat::{ChitchatMessage, Deserializable as _, Serializable as _};
+use meshgate_identity::NodeName;
+use tokio::sync::mpsc::{Receiver, Sender};
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use super::guard::Guard;
+use super::metrics::ClusterMetrics;
+use super::rounds::Rounds;
+
+/// Largest message that the library means to send.
+const MAX_MESSAGE: usize = 65_507;
+
+/// The two channels; opened again by each life of gossip.
+#[derive(Clone)]
+pub(super) struct Channels {
+    outgoing: Sender<(SocketAddr, Bytes)>,
+    incoming: Arc<Mutex<Receiver<(SocketAddr, NodeName, Bytes)>>>,
+    pub(super) guard: Guard,
+    pub(super) rounds: Rounds,
+    metrics: ClusterMetrics,
+}
+
+impl Channels {
+    pub(super) fn new(
+        outgoing: Sender<(SocketAddr, Bytes)>,
+        incoming: Receiver<(SocketAddr, NodeName, Bytes)>,
+        rounds: Rounds,
+        metrics: ClusterMetrics,
+    ) -> Self {
+        Channels { outgoing, incoming: Arc::new(Mutex::new(incoming)), guard: Guard::default(), rounds, metrics }
+    }
+}
+
+#[async_trait]
+impl Transport for Channels {
+    async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
+        let incoming = self.incoming.clone().lock_owned().await;
+        let (outgoing, metrics) = (self.outgoing.clone(), self.metrics.clone());
+        Ok(Box::new(Open { outgoing, incoming, guard: self.guard.clone(), rounds: self.rounds.clone(), metrics }))
+    }
+}
+
+struct Open {
+    outgoing: Sender<(SocketAddr, Bytes)>,
+    incoming: OwnedMutexGuard<Receiver<(SocketAddr, NodeName, Bytes)>>,
+    guard: Guard,
+    rounds: Rounds,
+    metrics: ClusterMetrics,
+}
+
+#[async_trait]
+impl Socket for Open {
+    /// Never waits: gossip's loop must not, and a lost message is made up for by the next round.
+    async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        if self.rounds.spares(to, &message) {
+            return Ok(());
+        }
+        let bytes = self.guard.pass_on(message.serialize_to_vec());
+        if bytes.len() > MAX_MESSAGE {
+            self.metrics.dropped("too_long");
+            return Ok(());
+        }
+        self.metrics.message("out", bytes.len());
+        if self.outgoing.try_send((to, bytes.into())).is_err() {
+            self.metrics.dropped("queue_full");
+        }
+        Ok(())
+    }
+
+    async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
+        loop {
+            let Some((from, node, bytes)) = self.incoming.recv().await else {
+                anyhow::bail!("the channel of incoming gossip is closed");
+            };
+            self.metrics.message("in", bytes.len());
+            if bytes.len() > MAX_MESSAGE {
+                self.metrics.dropped("too_long");
+                continue;
+            }
+            let admitted = self.guard.admit(&node, &bytes);
+            let message = admitted.and_then(|(bytes, dropped)| {
+                self.metrics.surplus.inc_by(dropped as u64);
+                ChitchatMessage::deserialize(&mut &bytes[..]).ok()
+            });
+            match message {
+                Some(message) => {
+                    self.rounds.came(from, &message);
+                    return Ok((from, message));
+                }
+                None => self.metrics.dropped("unreadable"),
+            }
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Process-level building blocks that every part of a peer uses: shutdown phases, timers, the watchdog, cooperative
+//! yielding, connection limits, logs and the metrics registry.
+
+pub mod conn_limit;
+pub mod coop;
+pub mod drain;
+pub mod telemetry;
+pub mod timer;
+pub mod watchdog;

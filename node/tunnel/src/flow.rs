@@ -1,0 +1,179 @@
+//! UDP flows through the tunnel: a stream a flow, that opens and ends it. Datagrams go in QUIC datagrams
+//! that begin with the stream's number, those that don't fit into a packet in frames on the stream.
+
+use std::borrow::BorrowMut;
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
+use meshgate_http::relay::{Flow, Waiting, datagrams};
+use meshgate_identity::NodeName;
+use quinn::{Connection, SendDatagramError};
+use tokio::net::UdpSocket;
+use tokio::sync::mpsc;
+
+use super::class::Class;
+use super::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind, StreamError};
+use super::stream::ask;
+use super::{StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind};
+
+/// Datagrams of a flow that wait; more are lost.
+const QUEUE: usize = 64;
+/// Bytes of datagrams that wait, of all flows of a connection.
+const MAX_WAITING: usize = 16 * 1024 * 1024;
+/// Bytes before a datagram: the number of the flow's stream.
+const HEADER: usize = 8;
+/// The largest UDP datagram.
+const MAX_DATAGRAM: usize = 65_535;
+
+/// Where the QUIC datagrams of one connection go, by flow.
+#[derive(Clone, Default)]
+pub(super) struct Flows {
+    open: Arc<Mutex<HashMap<u64, mpsc::Sender<Bytes>>>>,
+    waiting: Arc<Waiting>,
+}
+
+impl Flows {
+    fn lock(&self) -> MutexGuard<'_, HashMap<u64, mpsc::Sender<Bytes>>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Hands on a QUIC datagram. What has no flow, or no room, is lost.
+    pub(super) fn deliver(&self, mut datagram: Bytes) {
+        if datagram.len() < HEADER {
+            return;
+        }
+        let number = datagram.get_u64();
+        let Some(datagram) = self.waiting.keep(MAX_WAITING, datagram) else { return };
+        if let Some(flow) = self.lock().get(&number) {
+            let _ = flow.try_send(datagram);
+        }
+    }
+
+    /// Hands on all that comes, until the connection is closed.
+    pub(super) async fn receive(&self, connection: &Connection) {
+        while let Ok(datagram) = connection.read_datagram().await {
+            self.deliver(datagram);
+        }
+    }
+}
+
+/// One end of a flow.
+pub(super) struct End<W, T> {
+    connection: Connection,
+    number: u64,
+    flows: Flows,
+    datagrams: mpsc::Receiver<Bytes>,
+    writer: W,
+    reader: FrameReader,
+    _held: T,
+}
+
+impl<W, T> Drop for End<W, T> {
+    fn drop(&mut self) {
+        self.flows.lock().remove(&self.number);
+    }
+}
+
+impl<W: BorrowMut<FrameWriter> + Send, T: Send> End<W, T> {
+    /// Of a stream; what is sent to it is kept from now on.
+    pub(super) fn new((connection, flows): (Connection, Flows), (writer, reader): (W, FrameReader), held: T) -> Self {
+        let number = reader.number();
+        let (sender, datagrams) = mpsc::channel(QUEUE);
+        flows.lock().insert(number, sender);
+        End { connection, number, flows, datagrams, writer, reader, _held: held }
+    }
+
+    /// Says that the pod's socket is there.
+    pub(super) async fn accept(&mut self) -> Result<(), StreamError> {
+        let writer = self.writer.borrow_mut();
+        writer.queue(Kind::Accepted, |_| {});
+        writer.flush().await
+    }
+
+    async fn put(&mut self, datagram: Bytes) -> Result<(), StreamError> {
+        let mut whole = BytesMut::with_capacity(HEADER + datagram.len());
+        whole.put_u64(self.number);
+        whole.extend_from_slice(&datagram);
+        match self.connection.send_datagram(whole.freeze()) {
+            Ok(()) => Ok(()),
+            Err(SendDatagramError::ConnectionLost(error)) => Err(StreamError::Connection(error.to_string())),
+            Err(_) => {
+                let writer = self.writer.borrow_mut();
+                writer.queue(Kind::Datagram, |buffer| buffer.extend_from_slice(&datagram));
+                writer.flush().await
+            }
+        }
+    }
+
+    /// May be cancelled.
+    async fn take(&mut self) -> Result<Bytes, StreamError> {
+        tokio::select! {
+            Some(datagram) = self.datagrams.recv() => Ok(datagram),
+            frame = self.reader.next() => match frame? {
+                Incoming::Frame(Kind::Datagram, datagram) => Ok(datagram),
+                _ => Err(super::codec::Malformed("a frame out of place").into()),
+            },
+        }
+    }
+
+    /// The hosting side's share: until the stream or the pod ends.
+    pub(super) async fn serve(mut self, pod: UdpSocket) -> &'static str {
+        let mut buffer = vec![0; MAX_DATAGRAM];
+        loop {
+            let went = tokio::select! {
+                taken = self.take() => match taken {
+                    Ok(datagram) => match pod.send(&datagram).await {
+                        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return "flow_refused",
+                        _ => Ok(()),
+                    },
+                    // The sender has ended it.
+                    Err(_) => return "flow",
+                },
+                ready = datagrams(&pod) => match ready.and_then(|()| pod.try_recv(&mut buffer)) {
+                    Ok(length) => self.put(Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default())).await,
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+                    Err(_) => return "flow_refused",
+                },
+            };
+            if went.is_err() {
+                return "flow_broken";
+            }
+        }
+    }
+}
+
+impl<W: BorrowMut<FrameWriter> + Send, T: Send> Flow for End<W, T> {
+    fn send(&mut self, datagram: Bytes) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { self.put(datagram).await.map_err(io::Error::other) })
+    }
+
+    fn receive(&mut self) -> BoxFuture<'_, io::Result<Bytes>> {
+        Box::pin(async move { self.take().await.map_err(io::Error::other) })
+    }
+}
+
+impl Tunnel {
+    /// Opens a flow of datagrams to the endpoint on `node`.
+    ///
+    /// # Errors
+    /// Nothing was sent to the pod.
+    pub async fn flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailure> {
+        let result = self.opened_flow(node, header).await;
+        result.map_err(|kind| {
+            self.shared.metrics.failed(&kind);
+            TunnelFailure { kind, accepted: false }
+        })
+    }
+
+    async fn opened_flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailureKind> {
+        let (slot, speaker, send, receive) = self.open(node, Class::Udp, &header).await?;
+        let (mut writer, mut reader) = (FrameWriter::new(send, CLIENT_GONE), FrameReader::new(receive));
+        let gives_up = self.shared.gives_up(slot.link());
+        ask(Kind::Flow, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
+        let link = Arc::clone(slot.link());
+        Ok(Box::new(End::new((link.connection.clone(), link.flows.clone()), (writer, reader), slot)))
+    }
+}

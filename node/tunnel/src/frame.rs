@@ -1,0 +1,454 @@
+//! Frames on a stream: one byte kind, four bytes length, content. See `tunnel.proto`.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures_util::FutureExt as _;
+use http::HeaderMap;
+use http_body::{Body, Frame};
+use http_body_util::BodyExt as _;
+use meshgate_http::BodyError;
+use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
+use smallvec::SmallVec;
+use tokio::io::{AsyncRead as _, ReadBuf};
+
+use super::codec::{self, Malformed};
+use super::{Revoked, StreamHeader};
+
+/// Reset code: the client is gone.
+pub(super) const CLIENT_GONE: VarInt = VarInt::from_u32(1);
+/// Reset code: the upstream failed.
+pub(super) const UPSTREAM_FAILED: VarInt = VarInt::from_u32(2);
+/// Reset code: the frames make no sense.
+pub(super) const MALFORMED: VarInt = VarInt::from_u32(3);
+/// Content of FAILED: nothing was sent to the pod.
+pub(super) const UNSENT: &[u8] = &[1];
+/// Content of FAILED: the pod said what is no answer.
+pub(super) const GARBLED: &[u8] = &[2];
+/// Content of FAILED: policies have come to forbid the request. Older peers take it for a pod that broke off.
+pub(super) const REVOKED: &[u8] = &[3];
+/// Reset code: given up before anything was accepted.
+pub(super) const GIVEN_UP: VarInt = VarInt::from_u32(5);
+/// Reset code: a deadline passed.
+pub(super) const TOO_LATE: VarInt = VarInt::from_u32(4);
+
+/// Reset code: the client is not who it was, or may not any more.
+pub(super) const ENDED: VarInt = VarInt::from_u32(6);
+
+/// Largest frame that is not data.
+const MAX_HEAD: usize = 256 * 1024;
+/// Most packets' worth that is taken from QUIC at once of a long body, and so the most that is copied together.
+const READ_BATCH: usize = 32;
+/// The same of all else: most streams come in one or two packets.
+const READ_FEW: usize = 3;
+/// Data that is left of a frame from which on its packets are taken together.
+const LONG: usize = 8 * 1024;
+/// Data up to this length is copied behind its frame header instead of sent as a chunk of its own.
+const COPY_LIMIT: usize = 4 * 1024;
+/// Queued bytes from which on they are written before more of a body is taken.
+const WRITE_BATCH: usize = 64 * 1024;
+/// Room for the heads of most requests.
+const HEADS: usize = 512;
+const HEADER: usize = 5;
+/// The whole frame that ends a body.
+const END: [u8; HEADER] = [Kind::End as u8, 0, 0, 0, 0];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Open = 1,
+    Head = 2,
+    Data = 3,
+    Trailers = 4,
+    End = 5,
+    Accepted = 6,
+    Refused = 7,
+    Failed = 8,
+    Interim = 9,
+    Connect = 10,
+    Flow = 11,
+    Datagram = 12,
+    ConnectSecure = 13,
+    Proxied = 14,
+    OpenSecure = 16,
+    Prove = 17,
+}
+
+impl Kind {
+    fn of(code: u8) -> Option<Self> {
+        use Kind::*;
+        let openings = [Open, OpenSecure, Connect, ConnectSecure, Flow, Proxied, Prove, Accepted, Refused, Failed];
+        let others = [Head, Data, End, Trailers, Interim, Datagram];
+        others.into_iter().chain(openings).find(|kind| *kind as u8 == code)
+    }
+}
+
+/// Why a stream can't be read or written any further.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StreamError {
+    #[error("{0}")]
+    Malformed(#[from] Malformed),
+    #[error("the stream ended without an end")]
+    Truncated,
+    #[error("the client is gone")]
+    ClientGone,
+    #[error("the upstream failed")]
+    UpstreamFailed,
+    #[error("the upstream took nothing")]
+    UpstreamUnsent,
+    #[error("the upstream broke off")]
+    UpstreamBroke { heard: bool },
+    #[error("{0}")]
+    Revoked(#[from] Revoked),
+    #[error("reset with code {0}")]
+    Reset(VarInt),
+    #[error("{0}")]
+    Connection(String),
+}
+
+impl From<ReadError> for StreamError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Reset(code) if code == CLIENT_GONE => StreamError::ClientGone,
+            ReadError::Reset(code) if code == UPSTREAM_FAILED => StreamError::UpstreamFailed,
+            ReadError::Reset(code) => StreamError::Reset(code),
+            other => StreamError::Connection(other.to_string()),
+        }
+    }
+}
+
+impl From<WriteError> for StreamError {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Stopped(code) => StreamError::Reset(code),
+            other => StreamError::Connection(other.to_string()),
+        }
+    }
+}
+
+/// Writes frames. What is queued survives the cancellation of a flush. Dropped before its end, it
+/// resets the stream, since QUIC would otherwise make the drop look like an end.
+pub(super) struct FrameWriter {
+    /// Until it is finished or reset: QUIC lets go of a stream that is dropped in one step with its end.
+    stream: Option<SendStream>,
+    scratch: BytesMut,
+    queue: SmallVec<[Bytes; 2]>,
+    /// Bytes in `queue`.
+    queued: usize,
+    drop_code: VarInt,
+}
+
+impl FrameWriter {
+    pub(super) fn new(stream: SendStream, drop_code: VarInt) -> Self {
+        FrameWriter { stream: Some(stream), scratch: BytesMut::new(), queue: SmallVec::new(), queued: 0, drop_code }
+    }
+
+    /// Queues a frame whose content `write` appends.
+    pub(super) fn queue(&mut self, kind: Kind, write: impl FnOnce(&mut BytesMut)) {
+        let start = self.scratch.len();
+        if self.scratch.capacity() == 0 {
+            self.scratch.reserve(HEADS);
+        }
+        self.scratch.put_u8(kind as u8);
+        self.scratch.put_u32(0);
+        write(&mut self.scratch);
+        // Heads are far below 4 GiB; data is split before.
+        let length = u32::try_from(self.scratch.len() - start - HEADER).unwrap_or(u32::MAX);
+        self.scratch[start + 1..start + HEADER].copy_from_slice(&length.to_be_bytes());
+    }
+
+    /// Queues what opens a stream of a kind; `speaker` is the number of who speaks.
+    pub(super) fn queue_opening(&mut self, kind: Kind, header: &StreamHeader, speaker: u32) {
+        if let Some(dialled) = header.proxied {
+            self.queue(Kind::Proxied, |buffer| buffer.extend_from_slice(&codec::encode_proxied(dialled)));
+        }
+        let kind = match kind {
+            Kind::Open if header.secure.is_some() => Kind::OpenSecure,
+            Kind::Connect if header.secure.is_some() => Kind::ConnectSecure,
+            kind => kind,
+        };
+        self.queue(kind, |buffer| codec::encode_header(header, speaker, buffer));
+    }
+
+    /// Queues a frame of a body.
+    pub(super) fn queue_body(&mut self, frame: Frame<Bytes>) {
+        match frame.into_data() {
+            Ok(data) => self.queue_data(data),
+            Err(frame) => {
+                if let Ok(trailers) = frame.into_trailers() {
+                    self.queue(Kind::Trailers, |buffer| codec::encode_trailers(&trailers, buffer));
+                }
+            }
+        }
+    }
+
+    fn queue_data(&mut self, mut data: Bytes) {
+        while !data.is_empty() {
+            let part = data.split_to(data.len().min(u32::MAX as usize));
+            if part.len() <= COPY_LIMIT {
+                // With room for the end.
+                self.scratch.reserve(part.len() + 2 * HEADER);
+                self.queue(Kind::Data, |buffer| buffer.put_slice(&part));
+                continue;
+            }
+            self.scratch.put_u8(Kind::Data as u8);
+            self.scratch.put_u32(u32::try_from(part.len()).unwrap_or(u32::MAX));
+            self.queue_scratch();
+            self.queued += part.len();
+            self.queue.push(part);
+        }
+    }
+
+    fn queue_scratch(&mut self) {
+        if !self.scratch.is_empty() {
+            self.queued += self.scratch.len();
+            self.queue.push(self.scratch.split().freeze());
+        }
+    }
+
+    /// The next frame of a body. What is queued is written first if that one has to be waited for, else with it. May
+    /// be cancelled.
+    pub(super) async fn next_of<B>(
+        &mut self,
+        body: &mut B,
+    ) -> Result<Option<Result<Frame<Bytes>, B::Error>>, StreamError>
+    where
+        B: Body<Data = Bytes> + Unpin,
+    {
+        if self.queued + self.scratch.len() < WRITE_BATCH
+            && let Some(frame) = body.frame().now_or_never()
+        {
+            return Ok(frame);
+        }
+        self.flush().await?;
+        Ok(body.frame().await)
+    }
+
+    /// Writes what is queued, as the peer's window allows. May be cancelled and called again.
+    pub(super) async fn flush(&mut self) -> Result<(), StreamError> {
+        self.queue_scratch();
+        while !self.queue.is_empty() {
+            let stream = self.stream.as_mut().ok_or(WriteError::ClosedStream)?;
+            let written = stream.write_chunks(&mut self.queue).await?;
+            self.queued -= written.bytes;
+            self.queue.drain(..written.chunks);
+        }
+        Ok(())
+    }
+
+    /// Queues the end; [`FrameWriter::finish`] follows once it is flushed.
+    pub(super) fn queue_end(&mut self) {
+        self.queue(Kind::End, |_| {});
+    }
+
+    /// Flushes and closes the stream.
+    pub(super) async fn finish(&mut self) -> Result<(), StreamError> {
+        self.flush().await?;
+        self.stream = None;
+        Ok(())
+    }
+
+    /// Writes bytes without a frame around them. Everything queued must be flushed.
+    pub(super) fn poll_raw(&mut self, bytes: &[u8], cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let stream = self.stream.as_mut().ok_or(WriteError::ClosedStream)?;
+        Pin::new(stream).poll_write(cx, bytes).map_err(io::Error::from)
+    }
+
+    /// Closes the stream without a frame that says so.
+    pub(super) fn end_raw(&mut self) {
+        self.stream = None;
+    }
+
+    /// With which code the stream is reset if this is dropped before its end.
+    pub(super) fn set_drop_code(&mut self, code: VarInt) {
+        self.drop_code = code;
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.stream.is_none()
+    }
+
+    pub(super) fn reset(&mut self, code: VarInt) {
+        if let Some(mut stream) = self.stream.take() {
+            let _ = stream.reset(code);
+        }
+    }
+}
+
+impl Drop for FrameWriter {
+    fn drop(&mut self) {
+        self.reset(self.drop_code);
+    }
+}
+
+/// What was read.
+#[derive(Debug)]
+pub(super) enum Incoming {
+    /// A whole frame of a kind that is not data.
+    Frame(Kind, Bytes),
+    /// A part of the body.
+    Data(Bytes),
+}
+
+/// Reads frames; data is handed on as it comes. `next` may be cancelled.
+pub(super) struct FrameReader {
+    stream: RecvStream,
+    buffer: Bytes,
+    data_left: usize,
+}
+
+impl FrameReader {
+    pub(super) fn new(stream: RecvStream) -> Self {
+        FrameReader { stream, buffer: Bytes::new(), data_left: 0 }
+    }
+
+    /// The stream's number, the same on both sides.
+    pub(super) fn number(&self) -> u64 {
+        self.stream.id().index()
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Incoming, StreamError> {
+        poll_fn(|cx| self.poll_next(cx)).await
+    }
+
+    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Incoming, StreamError>> {
+        loop {
+            if self.data_left > 0 {
+                ready!(self.poll_need(1, cx))?;
+                let part = self.buffer.split_to(self.buffer.len().min(self.data_left));
+                self.data_left -= part.len();
+                return Poll::Ready(Ok(Incoming::Data(part)));
+            }
+            ready!(self.poll_need(HEADER, cx))?;
+            let mut header = self.buffer.as_ref();
+            let (code, length) = (header.get_u8(), header.get_u32() as usize);
+            let kind = Kind::of(code).ok_or(Malformed("unknown kind of frame"))?;
+            if kind == Kind::Data {
+                self.buffer.advance(HEADER);
+                self.data_left = length;
+                continue;
+            }
+            if length > MAX_HEAD {
+                return Poll::Ready(Err(Malformed("a frame is too long").into()));
+            }
+            ready!(self.poll_need(HEADER + length, cx))?;
+            self.buffer.advance(HEADER);
+            let content = self.buffer.split_to(length);
+            if kind == Kind::Failed {
+                return Poll::Ready(Err(match &*content {
+                    UNSENT => StreamError::UpstreamUnsent,
+                    REVOKED => Revoked.into(),
+                    content => StreamError::UpstreamBroke { heard: content == GARBLED },
+                }));
+            }
+            if kind == Kind::End {
+                self.take_end();
+            }
+            return Poll::Ready(Ok(Incoming::Frame(kind, content)));
+        }
+    }
+
+    /// The end of the stream is usually there already; reading it lets QUIC forget it.
+    fn take_end(&mut self) {
+        let _ = self.stream.read_chunk(1, true).now_or_never();
+    }
+
+    /// Reads bytes without a frame around them, from the end of the last frame on.
+    pub(super) fn poll_raw(&mut self, into: &mut ReadBuf<'_>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.buffer.is_empty() {
+            return Pin::new(&mut self.stream).poll_read(cx, into);
+        }
+        let part = self.buffer.split_to(self.buffer.len().min(into.remaining()));
+        into.put_slice(&part);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads until the buffer holds `length` bytes.
+    fn poll_need(&mut self, length: usize, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
+        while self.buffer.len() < length {
+            ready!(if self.data_left < LONG {
+                self.poll_read::<READ_FEW>(cx)
+            } else {
+                self.poll_read::<READ_BATCH>(cx)
+            })?;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads what came in so many packets at most.
+    fn poll_read<const PACKETS: usize>(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
+        let mut chunks = [const { Bytes::new() }; PACKETS];
+        let read = ready!(pin!(self.stream.read_chunks(&mut chunks)).poll(cx))?;
+        let count = read.ok_or(StreamError::Truncated)?;
+        if count == 1 && self.buffer.is_empty() {
+            self.buffer = std::mem::take(&mut chunks[0]);
+            return Poll::Ready(Ok(()));
+        }
+        let total = self.buffer.len() + chunks.iter().map(Bytes::len).sum::<usize>();
+        let mut joined = BytesMut::with_capacity(total);
+        joined.extend_from_slice(&self.buffer);
+        chunks.iter().for_each(|chunk| joined.extend_from_slice(chunk));
+        self.buffer = joined.freeze();
+        Poll::Ready(Ok(()))
+    }
+
+    /// The next part of a body; nothing at its end.
+    pub(super) async fn next_body(&mut self) -> Result<Option<Frame<Bytes>>, StreamError> {
+        poll_fn(|cx| self.poll_body(cx)).await
+    }
+
+    fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, StreamError>> {
+        Poll::Ready(Ok(match ready!(self.poll_next(cx))? {
+            Incoming::Data(data) => Some(Frame::data(data)),
+            Incoming::Frame(Kind::Trailers, content) => {
+                let trailers: HeaderMap = codec::decode_trailers(content)?;
+                Some(Frame::trailers(trailers))
+            }
+            Incoming::Frame(Kind::End, _) => None,
+            Incoming::Frame(..) => return Poll::Ready(Err(Malformed("a frame out of place").into())),
+        }))
+    }
+
+    /// Whether the end of the body has come, and is all that has; then it is taken.
+    fn at_end(&mut self) -> bool {
+        let ended = self.data_left == 0 && self.buffer == END[..];
+        if ended {
+            self.take_end();
+        }
+        ended
+    }
+}
+
+/// The rest of a stream as a body, which ends with the last of its frames if the end came with that.
+pub(super) struct Rest<T>(Option<(FrameReader, T)>);
+
+impl<T> Rest<T> {
+    /// `held` goes when the body ends or is dropped.
+    pub(super) fn new(reader: FrameReader, held: T) -> Self {
+        Rest(Some((reader, held)))
+    }
+}
+
+impl<T: Unpin> Body for Rest<T> {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let Some((reader, _)) = &mut self.0 else { return Poll::Ready(None) };
+        let frame = ready!(reader.poll_body(cx));
+        if !matches!(frame, Ok(Some(_))) || reader.at_end() {
+            self.0 = None;
+        }
+        let told = |error| match error {
+            StreamError::Revoked(revoked) => BodyError::from(revoked),
+            error => error.into(),
+        };
+        Poll::Ready(frame.map_err(told).transpose())
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_none()
+    }
+}

@@ -1,0 +1,235 @@
+//! Gossip messages: one unidirectional stream each, on connections of their own.
+//!
+//! A message is a hint and may be lost: whatever is full drops it and counts.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use meshgate_identity::NodeName;
+use meshgate_runtime::timer;
+use quinn::{Connection, RecvStream};
+use tokio::sync::mpsc::{self, Receiver, Sender};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+
+use super::endpoint::{Below, CONTROL_ALPN};
+use super::hearing::{Hearing, SILENT_TICKS, TICK};
+use super::metrics::TunnelMetrics;
+use super::runner::Dialler;
+use super::tcp::Carrier;
+
+/// Largest message.
+pub const MAX_GOSSIP_MESSAGE: usize = 65_507;
+/// Messages that wait between the tunnel and gossip, either way.
+const QUEUE: usize = 256;
+/// Messages that wait for one address.
+const PEER_QUEUE: usize = 16;
+/// Addresses that are gossiped with at once.
+const MAX_ADDRESSES: usize = 512;
+/// A connection that gossip has not used for so long is closed.
+const UNUSED: Duration = Duration::from_secs(30);
+/// How long an address that could not be reached is left alone.
+const RETRY: Duration = Duration::from_millis(200);
+/// How long UDP is waited for before TCP is tried beside it.
+const UDP_FIRST: Duration = Duration::from_millis(600);
+/// After so long over TCP, UDP is tried again.
+const TCP_TERM: Duration = Duration::from_secs(30);
+/// How long a message may take on its way in or out.
+const MESSAGE_LIMIT: Duration = Duration::from_secs(2);
+
+/// What gossip sends and receives through the tunnel. Addresses are gossip addresses: where the
+/// peer's tunnel listens. Senders are nodes of the mesh, though not necessarily the nodes that a
+/// message speaks of.
+#[derive(Debug)]
+pub struct GossipChannel {
+    /// To an address; `try_send`, and drop the message when it is full.
+    pub outgoing: Sender<(SocketAddr, Bytes)>,
+    /// From an address, of a node.
+    pub incoming: Receiver<Received>,
+}
+
+/// The tunnel's ends of the channel.
+pub(super) struct GossipEnds {
+    pub outgoing: Receiver<(SocketAddr, Bytes)>,
+    pub incoming: Sender<Received>,
+}
+
+/// The gossip address of the sender, its node, and what it sent.
+pub type Received = (SocketAddr, NodeName, Bytes);
+
+pub(super) fn channel() -> (GossipChannel, GossipEnds) {
+    let (outgoing, to_send) = mpsc::channel(QUEUE);
+    let (received, incoming) = mpsc::channel(QUEUE);
+    (GossipChannel { outgoing, incoming }, GossipEnds { outgoing: to_send, incoming: received })
+}
+
+/// Sends what gossip wants sent, until its channel closes. Its tasks end with it.
+pub(super) struct Sending {
+    pub dialler: Dialler,
+    pub me: SocketAddr,
+    pub metrics: TunnelMetrics,
+}
+
+impl Sending {
+    pub(super) async fn run(self, mut outgoing: Receiver<(SocketAddr, Bytes)>) {
+        let mut queues: HashMap<SocketAddr, Sender<Bytes>> = HashMap::new();
+        let mut tasks: JoinSet<SocketAddr> = JoinSet::new();
+        loop {
+            tokio::select! {
+                message = outgoing.recv() => match message {
+                    Some((to, message)) => self.pass_on(to, message, &mut queues, &mut tasks),
+                    None => return,
+                },
+                Some(ended) = tasks.join_next(), if !tasks.is_empty() => {
+                    if let Ok(address) = ended {
+                        queues.remove(&address);
+                    }
+                }
+            }
+        }
+    }
+
+    fn pass_on(
+        &self,
+        to: SocketAddr,
+        message: Bytes,
+        queues: &mut HashMap<SocketAddr, Sender<Bytes>>,
+        tasks: &mut JoinSet<SocketAddr>,
+    ) {
+        if message.len() > MAX_GOSSIP_MESSAGE || to == self.me {
+            self.metrics.gossip_dropped.inc();
+            return;
+        }
+        if !queues.contains_key(&to) {
+            if queues.len() >= MAX_ADDRESSES {
+                self.metrics.gossip_dropped.inc();
+                return;
+            }
+            let (sender, receiver) = mpsc::channel(PEER_QUEUE);
+            queues.insert(to, sender);
+            let (dialler, me, metrics) = (self.dialler.clone(), self.me, self.metrics.clone());
+            tasks.spawn(async move {
+                connect_and_send(to, me, dialler, receiver, metrics).await;
+                to
+            });
+        }
+        if queues.get(&to).is_none_or(|queue| queue.try_send(message).is_err()) {
+            self.metrics.gossip_dropped.inc();
+        }
+    }
+}
+
+/// Sends to one address over one connection, until it breaks, is silent or is not used.
+async fn connect_and_send(
+    to: SocketAddr,
+    me: SocketAddr,
+    dialler: Dialler,
+    messages: Receiver<Bytes>,
+    metrics: TunnelMetrics,
+) {
+    let Some((connection, carrier)) = connect(&dialler, to).await else {
+        metrics.dialled("gossip_failed");
+        tokio::time::sleep(RETRY).await;
+        return;
+    };
+    metrics.dialled(if carrier.is_none() { "gossip" } else { "gossip_tcp" });
+    let sending = send_all(&connection, me, messages, &metrics);
+    match carrier {
+        None => sending.await,
+        // Err: its term is over, the next message dials anew.
+        Some(mut carrier) => drop(timeout(TCP_TERM, carrier.drive(sending)).await),
+    }
+}
+
+async fn send_all(connection: &Connection, me: SocketAddr, mut messages: Receiver<Bytes>, metrics: &TunnelMetrics) {
+    let mut hearing = Hearing::default();
+    let mut tick = timer::every(TICK);
+    let mut unused = Instant::now() + UNUSED;
+    loop {
+        let message = tokio::select! {
+            message = messages.recv() => message,
+            _ = connection.closed() => return,
+            () = tokio::time::sleep_until(unused) => return,
+            _ = tick.tick() => {
+                if hearing.tick(&connection.stats()) >= SILENT_TICKS {
+                    return;
+                }
+                continue;
+            }
+        };
+        let Some(message) = message else { return };
+        unused = Instant::now() + UNUSED;
+        if !matches!(timeout(MESSAGE_LIMIT, send(connection, me, message)).await, Ok(Some(()))) {
+            metrics.gossip_dropped.inc();
+            return;
+        }
+    }
+}
+
+/// By UDP, or by TCP where that takes long or fails.
+async fn connect(dialler: &Dialler, to: SocketAddr) -> Option<(Connection, Option<Carrier>)> {
+    let udp = async { dialler.dial(None, to, CONTROL_ALPN, Below::Udp).await.ok() };
+    let tcp = async {
+        tokio::time::sleep(UDP_FIRST).await;
+        dialler.dial(None, to, CONTROL_ALPN, Below::Tcp).await.ok()
+    };
+    let (mut udp, mut tcp) = (pin!(udp), pin!(tcp));
+    tokio::select! {
+        Some(connected) = &mut udp => Some(connected),
+        Some(connected) = &mut tcp => Some(connected),
+        else => None,
+    }
+}
+
+async fn send(connection: &Connection, me: SocketAddr, message: Bytes) -> Option<()> {
+    let mut stream = connection.open_uni().await.ok()?;
+    let mut head = BytesMut::with_capacity(HEAD);
+    put_address(&mut head, me);
+    stream.write_all_chunks(&mut [head.freeze(), message]).await.ok()?;
+    stream.finish().ok()
+}
+
+/// The sender's gossip address, which stands before each message: what the network shows of a sender
+/// may be another one's (pods behind their node's address).
+const HEAD: usize = 18;
+
+fn put_address(head: &mut BytesMut, address: SocketAddr) {
+    let ip = match address.ip() {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+        IpAddr::V6(ip) => ip,
+    };
+    head.put_u128(ip.to_bits());
+    head.put_u16(address.port());
+}
+
+fn take_address(message: &mut Bytes) -> Option<SocketAddr> {
+    if message.len() < HEAD {
+        return None;
+    }
+    let ip = IpAddr::V6(Ipv6Addr::from_bits(message.get_u128())).to_canonical();
+    Some(SocketAddr::new(ip, message.get_u16()))
+}
+
+/// Reads one message of a peer.
+pub(super) async fn receive(
+    mut stream: RecvStream,
+    node: NodeName,
+    incoming: Sender<Received>,
+    metrics: TunnelMetrics,
+) {
+    let Ok(Ok(message)) = timeout(MESSAGE_LIMIT, stream.read_to_end(MAX_GOSSIP_MESSAGE + HEAD)).await else {
+        metrics.gossip_dropped.inc();
+        return;
+    };
+    let mut message = Bytes::from(message);
+    let Some(from) = take_address(&mut message) else {
+        metrics.gossip_dropped.inc();
+        return;
+    };
+    if incoming.try_send((from, node, message)).is_err() {
+        metrics.gossip_dropped.inc();
+    }
+}

@@ -1,0 +1,433 @@
+//! The peers that can be dialled, their connections, and which of them are silent.
+//!
+//! The runner is the one writer; handles on any thread read, and ask the runner to dial.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use meshgate_identity::NodeName;
+use quinn::Connection;
+use tokio::sync::watch;
+
+use super::class::{Class, Demand, SPARE_TICKS};
+use super::endpoint::{Below, CLOSE_BYE, MAX_STREAMS};
+use super::flow::Flows;
+use super::hearing::{DOUBTFUL_TICKS, Hearing, SILENT_TICKS, TICK};
+use super::metrics::{PeerLabel, TunnelMetrics};
+use super::speakers::Proven;
+use super::{ConnectionName, Transport, TunnelStats};
+
+/// Ticks that UDP has to itself before TCP is dialled beside it.
+const LATE_TICKS: u32 = 2;
+/// Connections of one class to one peer: room for 4,096 streams at a time.
+const MAX_LINKS: usize = 16;
+/// Streams on the least used connection at which another one is dialled.
+const GROW_AT: usize = (MAX_STREAMS as usize / 4) * 3;
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+
+/// All peers, swapped whole when the directory changes.
+pub(super) struct Peers {
+    all: ArcSwap<HashMap<NodeName, Arc<Peer>>>,
+    replaced: watch::Sender<u64>,
+}
+
+/// One peer.
+pub(super) struct Peer {
+    pub node: NodeName,
+    pub address: SocketAddr,
+    links: ArcSwap<Vec<Arc<Link>>>,
+    /// Moves when a dial ends, either way.
+    pub dialled: watch::Sender<u64>,
+    demand: Demand,
+    udp: Dialling,
+    tcp: Dialling,
+    /// New streams travel over TCP.
+    on_tcp: AtomicBool,
+}
+
+/// The attempts to reach a peer in one way.
+#[derive(Default)]
+struct Dialling {
+    backoff: ArcSwap<Backoff>,
+    under_way: AtomicBool,
+    /// Ticks since the attempt under way began.
+    ticks: AtomicU32,
+}
+
+#[derive(Clone, Default)]
+struct Backoff {
+    failures: u32,
+    not_before: Option<Instant>,
+    error: String,
+}
+
+/// One connection that this node dialled.
+pub(super) struct Link {
+    pub connection: Connection,
+    pub name: ConnectionName,
+    /// UDP flows on it.
+    pub flows: Flows,
+    /// Whom this node may speak for on it.
+    pub proven: Proven,
+    class: Class,
+    below: Below,
+    streams: AtomicUsize,
+    hearing: Mutex<Hearing>,
+    lost: AtomicUsize,
+    silent_ticks: AtomicU32,
+    spare_ticks: AtomicU32,
+    closed: AtomicBool,
+}
+
+/// A stream's place on a connection.
+pub(super) struct Slot(Arc<Link>);
+
+impl Slot {
+    pub(super) fn link(&self) -> &Arc<Link> {
+        &self.0
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.0.streams.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Peers {
+    pub(super) fn new() -> Self {
+        Peers { all: ArcSwap::default(), replaced: watch::channel(0).0 }
+    }
+
+    /// Moves when the directory was taken over.
+    pub(super) fn replaced(&self) -> watch::Receiver<u64> {
+        self.replaced.subscribe()
+    }
+
+    pub(super) fn get(&self, node: &NodeName) -> Option<Arc<Peer>> {
+        self.all.load().get(node).cloned()
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Peer>> {
+        self.all.load().values().cloned().collect()
+    }
+
+    /// Takes over a directory. A peer that moved is a new peer; its streams end on the old
+    /// connections, which close when the last of them does.
+    pub(super) fn replace(&self, me: &NodeName, directory: &HashMap<NodeName, SocketAddr>, metrics: &TunnelMetrics) {
+        let old = self.all.load_full();
+        let mut new = HashMap::with_capacity(directory.len());
+        for (node, address) in directory.iter().filter(|(node, _)| *node != me) {
+            let peer = match old.get(node) {
+                Some(peer) if peer.address == *address => peer.clone(),
+                _ => Arc::new(Peer::new(node.clone(), *address)),
+            };
+            new.insert(node.clone(), peer);
+        }
+        for node in old.keys().filter(|node| !new.contains_key(*node)) {
+            metrics.forget(&node.0);
+        }
+        self.all.store(Arc::new(new));
+        self.replaced.send_modify(|count| *count += 1);
+    }
+}
+
+impl Peer {
+    fn new(node: NodeName, address: SocketAddr) -> Self {
+        Peer {
+            node,
+            address,
+            links: ArcSwap::default(),
+            dialled: watch::channel(0).0,
+            demand: Demand::default(),
+            udp: Dialling::default(),
+            tcp: Dialling::default(),
+            on_tcp: AtomicBool::new(false),
+        }
+    }
+
+    /// A place on the class's connection with the fewest streams that is heard from, by UDP if possible. From now on
+    /// the runner keeps one for the class.
+    pub(super) fn slot(&self, class: Class) -> Option<Slot> {
+        self.demand.ask(class);
+        let links = self.links.load();
+        let usable = links.iter().filter(|link| link.takes(class));
+        let link = usable.min_by_key(|link| (link.rank(), link.streams.load(Ordering::Relaxed)))?;
+        link.streams.fetch_add(1, Ordering::Relaxed);
+        // Streams may come and go between two ticks.
+        link.spare_ticks.store(0, Ordering::Relaxed);
+        Some(Slot(link.clone()))
+    }
+
+    /// The connections to it.
+    pub(super) fn links(&self) -> Vec<Arc<Link>> {
+        Vec::clone(&self.links.load())
+    }
+
+    /// How many connections of a class there are.
+    pub(super) fn connections(&self, class: Class) -> usize {
+        self.links.load().iter().filter(|link| link.class == class).count()
+    }
+
+    /// Returns once there are more connections of a class than so many.
+    pub(super) async fn grows_beyond(&self, class: Class, links: usize) {
+        let mut dialled = self.dialled.subscribe();
+        // Err: never, as the sender is here.
+        while self.connections(class) <= links && dialled.changed().await.is_ok() {}
+    }
+
+    /// Whether a connection of the class is open and heard from.
+    pub(super) fn takes(&self, class: Class) -> bool {
+        self.links.load().iter().any(|link| link.takes(class))
+    }
+
+    /// Whether all connections of a class are so full that another one should be dialled.
+    pub(super) fn wants_more(&self, class: Class) -> bool {
+        self.lacks(class, Below::Udp) && (!self.on_tcp.load(Ordering::Relaxed) || self.lacks(class, Below::Tcp))
+    }
+
+    fn lacks(&self, class: Class, below: Below) -> bool {
+        let links = self.links.load();
+        let usable = || links.iter().filter(|link| link.below == below && link.takes(class));
+        usable().count() < MAX_LINKS && usable().all(|link| link.streams.load(Ordering::Relaxed) >= GROW_AT)
+    }
+
+    /// UDP has not proved to work for a class: nothing is heard by it, and it was waited for.
+    fn doubts_udp(&self, class: Class) -> bool {
+        let links = self.links.load();
+        let by_udp = || links.iter().filter(|link| (link.class, link.below) == (class, Below::Udp));
+        let well = by_udp().any(|link| link.usable() && !link.doubtful());
+        let doubtful = by_udp().next().is_some();
+        !well && (doubtful || self.udp.failures() > 0 || self.udp.ticks.load(Ordering::Relaxed) >= LATE_TICKS)
+    }
+
+    fn dialling(&self, below: Below) -> &Dialling {
+        match below {
+            Below::Udp => &self.udp,
+            Below::Tcp => &self.tcp,
+        }
+    }
+
+    /// Why no dial is worth waiting for now, if so: the last ones failed, by UDP and by TCP, and the peer has
+    /// not come back on the connection that it had.
+    pub(super) fn unreachable(&self) -> Option<String> {
+        let failed = self.udp.failures() > 0 && self.tcp.failures() > 0 && !self.takes(Class::Http);
+        failed.then(|| format!("{}; {}", self.udp.backoff.load().error, self.tcp.backoff.load().error))
+    }
+
+    /// For the runner: for which class to dial now, if any; the dial then counts as begun.
+    pub(super) fn begin_dial(&self, below: Below) -> Option<Class> {
+        let wanted = |class: &Class| self.lacks(*class, below) && (below == Below::Udp || self.doubts_udp(*class));
+        let class = self.demand.classes().find(wanted)?;
+        let dialling = self.dialling(below);
+        let begins = !dialling.backing_off() && !dialling.under_way.swap(true, Ordering::Relaxed);
+        if begins {
+            dialling.ticks.store(0, Ordering::Relaxed);
+        }
+        begins.then_some(class)
+    }
+
+    /// For the runner: the end of a dial.
+    pub(super) fn end_dial(&self, class: Class, below: Below, result: Result<(Connection, Flows), String>) {
+        let dialling = self.dialling(below);
+        match result {
+            Ok(connection) => {
+                let link = Arc::new(Link::new(connection, class, below));
+                let mut links = Vec::clone(&self.links.load());
+                links.push(link);
+                self.links.store(Arc::new(links));
+                dialling.backoff.store(Arc::default());
+            }
+            Err(error) => dialling.failed(error),
+        }
+        dialling.under_way.store(false, Ordering::Relaxed);
+        dialling.ticks.store(0, Ordering::Relaxed);
+        self.dialled.send_modify(|count| *count += 1);
+        self.note_way();
+    }
+
+    /// Notes, and tells once, in which way new streams go.
+    fn note_way(&self) {
+        let (node, links) = (&self.node, self.links.load());
+        let Some(best) = links.iter().filter(|link| link.usable()).map(|link| link.rank()).min() else { return };
+        let tcp = best == Link::TCP_RANK;
+        match (self.on_tcp.swap(tcp, Ordering::Relaxed), tcp) {
+            (false, true) => tracing::warn!(%node, "UDP does not get through: its tunnel goes over TCP"),
+            (true, false) => tracing::info!(%node, "UDP gets through again: its tunnel goes over QUIC"),
+            _ => {}
+        }
+    }
+
+    /// For the runner: looks at every connection, and lets go of those that closed or are spare.
+    pub(super) fn tick(&self, metrics: &TunnelMetrics) {
+        self.demand.tick();
+        self.udp.tick();
+        self.tcp.tick();
+        let links = self.links.load_full();
+        let silent = |links: &[Arc<Link>]| !links.is_empty() && links.iter().all(|link| !link.usable());
+        let silent_before = silent(&links);
+        let mut keep: Vec<Arc<Link>> = links.iter().filter(|link| link.tick(&self.node, metrics)).cloned().collect();
+        let silent_now = silent(&keep);
+        let best = |class| keep.iter().filter(|link| link.class == class).min_by_key(|link| link.rank()).cloned();
+        let best: Vec<Arc<Link>> = self.demand.classes().filter_map(best).collect();
+        for spare in keep.extract_if(.., |link| link.spare() && !best.iter().any(|best| Arc::ptr_eq(best, link))) {
+            // To let go of it is not enough: who reads its datagrams holds it, too.
+            spare.connection.close(CLOSE_BYE, b"spare");
+        }
+        if keep.len() != links.len() {
+            self.links.store(Arc::new(keep));
+        }
+        if silent_now && !silent_before {
+            // Who has become silent is not waited for.
+            self.udp.lost();
+            self.tcp.lost();
+        }
+        self.note_way();
+    }
+
+    pub(super) fn stats(&self, gso: bool) -> Option<TunnelStats> {
+        let links = self.links.load();
+        let first =
+            links.iter().filter(|link| link.usable()).min_by_key(|link| link.rank()).or_else(|| links.first())?;
+        let transport = match first.below {
+            Below::Udp => Transport::Quic,
+            Below::Tcp => Transport::Tcp,
+        };
+        let sum = |of: fn(&quinn::ConnectionStats) -> u64| -> u64 {
+            links.iter().map(|link| of(&link.connection.stats())).sum()
+        };
+        let (lost, sent) = (sum(|stats| stats.path.lost_packets), sum(|stats| stats.path.sent_packets));
+        let path = first.connection.stats().path;
+        Some(TunnelStats {
+            transport,
+            rtt: path.rtt,
+            lost_percent: if sent == 0 { 0.0 } else { lost as f64 * 100.0 / sent as f64 },
+            mtu: path.current_mtu,
+            connections: links.len(),
+            streams: links.iter().map(|link| link.streams.load(Ordering::Relaxed)).sum(),
+            gso: gso && first.below == Below::Udp,
+            silent_for: TICK * first.silent_ticks.load(Ordering::Relaxed),
+        })
+    }
+}
+
+impl Dialling {
+    fn failures(&self) -> u32 {
+        self.backoff.load().failures
+    }
+
+    fn backing_off(&self) -> bool {
+        self.backoff.load().not_before.is_some_and(|at| Instant::now() < at)
+    }
+
+    fn failed(&self, error: String) {
+        let failures = self.failures().saturating_add(1);
+        let wait = FIRST_BACKOFF.saturating_mul(1 << (failures - 1).min(8)).min(MAX_BACKOFF);
+        let not_before = Some(Instant::now() + wait);
+        self.backoff.store(Arc::new(Backoff { failures, not_before, error }));
+    }
+
+    /// What was reached in this way, or might have been, is silent: another dial may begin at once.
+    fn lost(&self) {
+        if self.failures() == 0 {
+            let error = "the peer is silent".to_owned();
+            self.backoff.store(Arc::new(Backoff { failures: 1, not_before: None, error }));
+        }
+    }
+
+    fn tick(&self) {
+        if self.under_way.load(Ordering::Relaxed) {
+            self.ticks.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Link {
+    const TCP_RANK: u8 = 1;
+
+    fn new((connection, flows): (Connection, Flows), class: Class, below: Below) -> Self {
+        Link {
+            name: ConnectionName::of(&connection),
+            connection,
+            flows,
+            proven: Proven::default(),
+            class,
+            below,
+            streams: AtomicUsize::new(0),
+            hearing: Mutex::default(),
+            lost: AtomicUsize::new(0),
+            silent_ticks: AtomicU32::new(0),
+            spare_ticks: AtomicU32::new(0),
+            closed: AtomicBool::new(false),
+        }
+    }
+
+    /// Lower is better.
+    fn rank(&self) -> u8 {
+        match self.below {
+            Below::Udp if !self.doubtful() => 0,
+            Below::Tcp => Link::TCP_RANK,
+            Below::Udp => 2,
+        }
+    }
+
+    fn doubtful(&self) -> bool {
+        self.silent_ticks.load(Ordering::Relaxed) >= DOUBTFUL_TICKS
+    }
+
+    fn takes(&self, class: Class) -> bool {
+        self.class == class && self.usable()
+    }
+
+    fn usable(&self) -> bool {
+        !self.closed.load(Ordering::Relaxed) && !self.silent()
+    }
+
+    /// The peer has been silent for too long.
+    pub(super) fn silent(&self) -> bool {
+        self.silent_ticks.load(Ordering::Relaxed) >= SILENT_TICKS
+    }
+
+    /// A stream could not be opened on it: no more work for it.
+    pub(super) fn close(&self) {
+        self.closed.store(true, Ordering::Relaxed);
+    }
+
+    fn spare(&self) -> bool {
+        self.spare_ticks.load(Ordering::Relaxed) >= SPARE_TICKS
+    }
+
+    /// Whether the connection is still open.
+    fn tick(&self, node: &NodeName, metrics: &TunnelMetrics) -> bool {
+        if self.closed.load(Ordering::Relaxed) || self.connection.close_reason().is_some() {
+            self.closed.store(true, Ordering::Relaxed);
+            return false;
+        }
+        let stats = self.connection.stats();
+        let ticks = self.hearing.lock().unwrap_or_else(PoisonError::into_inner).tick(&stats);
+        self.silent_ticks.store(ticks, Ordering::Relaxed);
+        if self.streams.load(Ordering::Relaxed) == 0 {
+            self.spare_ticks.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.spare_ticks.store(0, Ordering::Relaxed);
+        }
+        let lost = usize::try_from(stats.path.lost_packets).unwrap_or(usize::MAX);
+        let more = lost.saturating_sub(self.lost.swap(lost, Ordering::Relaxed));
+        let label = PeerLabel { peer: node.to_string() };
+        if more > 0 {
+            metrics.lost_packets.get_or_create(&label).inc_by(more as u64);
+        }
+        if self.class == Class::Http {
+            metrics.cwnd_bytes.get_or_create(&label).set(i64::try_from(stats.path.cwnd).unwrap_or(i64::MAX));
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests;

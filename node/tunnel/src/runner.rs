@@ -1,0 +1,392 @@
+//! What makes a tunnel go: endpoints, dials, incoming connections, liveness, gossip.
+
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshgate_identity::{MeshTls, NodeName};
+use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::timer;
+use quinn::crypto::rustls::HandshakeData;
+use quinn::{Connection, Endpoint, Incoming, VarInt};
+use rustls_pki_types::CertificateDer;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::client::CONNECT_LIMIT;
+use super::endpoint::{Below, CLOSE_BYE};
+use super::flow::Flows;
+use super::gossip::{self, GossipChannel, GossipEnds};
+use super::hearing::TICK;
+use super::host::{Hosting, Origin};
+use super::peers::Peer;
+use super::speakers::Heard;
+use super::tcp::{self, Carrier};
+use super::{ConnectionName, Host, Shared, Tunnel, TunnelConfig, TunnelError, endpoint};
+
+/// Names are checked by SPIFFE id; QUIC wants one all the same, and does not send it.
+pub(super) const SERVER_NAME: &str = "meshgate";
+/// Dials that wait for the runner.
+const DIAL_QUEUE: usize = 64;
+/// Streams that one connection may have under way here; QUIC's own limit, plus gossip.
+const MAX_CONNECTION_TASKS: usize = 2 * endpoint::MAX_STREAMS as usize;
+/// Connections that peers may hold open here.
+const MAX_CONNECTIONS: usize = 4096;
+/// Connections of TCP whose other side has not shown yet who it is.
+const MAX_HANDSHAKES: usize = 64;
+/// After a failure to accept, which is a lack of descriptors or memory.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Free ports that are tried where any will do: one must be free for UDP and for TCP.
+const PORT_ATTEMPTS: usize = 8;
+/// How long farewells may take.
+const FAREWELL: Duration = Duration::from_millis(500);
+/// Ticks between two updates of gauges.
+const GAUGE_TICKS: u32 = 4;
+/// How often it is looked whether peers' certificates for pods have ended.
+const EXPIRY_CHECK: Duration = Duration::from_secs(5);
+const CLOSE_REFUSED: VarInt = VarInt::from_u32(1);
+
+/// A handle's wish for another connection to a peer.
+pub(super) struct Dial(pub Arc<Peer>);
+
+/// A tunnel that is bound and does not run yet.
+pub struct TunnelRunner {
+    shared: Arc<Shared>,
+    config: TunnelConfig,
+    listening: UdpSocket,
+    listening_tcp: std::net::TcpListener,
+    dialling: UdpSocket,
+    dials: mpsc::Receiver<Dial>,
+    gossip: GossipEnds,
+}
+
+impl Tunnel {
+    /// Binds the sockets. The handle may be used, from any thread and runtime, as soon as the
+    /// runner runs.
+    pub fn bind(mut config: TunnelConfig) -> Result<(Tunnel, GossipChannel, TunnelRunner), TunnelError> {
+        let (listening, listening_tcp) = bind_both(&mut config.listen)?;
+        let dialling = endpoint::bind((config.dial_from, 0).into())?;
+        let (dial, dials) = mpsc::channel(DIAL_QUEUE);
+        let (channel, gossip) = gossip::channel();
+        let shared = Arc::new(Shared::new(config.peers.clone(), config.workloads.clone(), dial));
+        let runner = TunnelRunner { shared: shared.clone(), config, listening, listening_tcp, dialling, dials, gossip };
+        Ok((Tunnel { shared }, channel, runner))
+    }
+}
+
+/// One port for both.
+fn bind_both(listen: &mut SocketAddr) -> Result<(UdpSocket, std::net::TcpListener), TunnelError> {
+    let mut attempt = 1;
+    loop {
+        let fail = |source| TunnelError::Bind { address: *listen, source };
+        let udp = endpoint::bind(*listen)?;
+        let bound = udp.local_addr().map_err(fail)?;
+        match tcp::bind(bound) {
+            Ok(tcp) => {
+                *listen = bound;
+                return Ok((udp, tcp));
+            }
+            Err(_) if listen.port() == 0 && attempt < PORT_ATTEMPTS => attempt += 1,
+            Err(source) => return Err(TunnelError::Bind { address: bound, source }),
+        }
+    }
+}
+
+/// What dialling takes.
+#[derive(Clone)]
+pub(super) struct Dialler {
+    pub config: Arc<TunnelConfig>,
+    /// By UDP.
+    pub endpoint: Endpoint,
+    /// By TCP.
+    pub tls: MeshTls,
+}
+
+/// What a connection's task is given.
+#[derive(Clone)]
+struct Serving {
+    hosting: Arc<Hosting>,
+    gossip: mpsc::Sender<gossip::Received>,
+    trust: meshgate_identity::Trust,
+}
+
+impl TunnelRunner {
+    /// Where it listens, with the port that was bound.
+    pub fn listen(&self) -> SocketAddr {
+        self.config.listen
+    }
+
+    /// Runs the tunnel until the process is cut. Give it a current-thread runtime of its own: all
+    /// QUIC connections are driven there, and nothing else should stand in their way.
+    pub async fn run(self, host: Arc<dyn Host>, drain: Drain) -> Result<(), TunnelError> {
+        let TunnelRunner { shared, config, listening, listening_tcp, dialling, mut dials, gossip } = self;
+        let identity = config.identity.clone();
+        let serving_udp = endpoint::server_config(&identity, Below::Udp)?;
+        let (server, gso) = endpoint::endpoint(listening, &config, Some(serving_udp))?;
+        let (endpoint, _) = endpoint::endpoint(dialling, &config, None)?;
+        let tls = MeshTls::speaking(identity.clone(), tcp::TCP_ALPN);
+        let tls = tls.map_err(|error| TunnelError::Config(error.to_string()))?;
+        let dialler = Dialler { config: Arc::new(config), endpoint, tls };
+        let config = &dialler.config;
+        shared.started(gso);
+        let sending = gossip::Sending { dialler: dialler.clone(), me: config.listen, metrics: shared.metrics.clone() };
+        let mut sending = std::pin::pin!(sending.run(gossip.outgoing));
+        let serving = Serving {
+            hosting: Arc::new(Hosting::new(host, drain.clone(), shared.metrics.clone(), shared.hosted.clone())),
+            gossip: gossip.incoming,
+            trust: identity.trust().clone(),
+        };
+        let tcp = TcpListener::from_std(listening_tcp).map_err(|error| TunnelError::Config(error.to_string()))?;
+        let mut accepting_tcp = std::pin::pin!(accept_tcp(tcp, &dialler, &serving));
+        let mut directory = config.peers.clone();
+        directory.mark_changed();
+        let mut certificates = config.workloads.changed();
+        let mut directory_open = true;
+        let mut tasks: JoinSet<()> = JoinSet::new();
+        let mut tick = timer::every(TICK);
+        let (mut gossiping, mut ticks) = (true, 0u32);
+        let mut cut = std::pin::pin!(drain.reached(Phase::Cut));
+        loop {
+            tokio::select! {
+                () = &mut cut => break,
+                changed = directory.changed(), if directory_open => {
+                    directory_open = changed.is_ok();
+                    let peers = directory.borrow_and_update().clone();
+                    shared.peers.replace(identity.node(), &peers, &shared.metrics);
+                    dial_all(&shared, &dialler, &mut tasks);
+                }
+                // The sender lives in the configuration.
+                Ok(()) = certificates.changed() => {
+                    let shared = Arc::clone(&shared);
+                    tasks.spawn(async move { shared.renew_proofs().await });
+                }
+                Some(Dial(peer)) = dials.recv() => dial(&shared, &dialler, &peer, &mut tasks),
+                Some(incoming) = server.accept() => accept(incoming, &serving, &mut tasks),
+                Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
+                () = &mut sending, if gossiping => gossiping = false,
+                () = &mut accepting_tcp => {}
+                _ = tick.tick() => {
+                    ticks = ticks.wrapping_add(1);
+                    shared.tick(ticks.is_multiple_of(GAUGE_TICKS));
+                    dial_all(&shared, &dialler, &mut tasks);
+                }
+            }
+        }
+        for endpoint in [&server, &dialler.endpoint] {
+            endpoint.close(CLOSE_BYE, b"bye");
+        }
+        let _ = timeout(FAREWELL, async { tokio::join!(server.wait_idle(), dialler.endpoint.wait_idle()) }).await;
+        Ok(())
+    }
+}
+
+/// Keeps a connection to every peer, so that requests find one.
+fn dial_all(shared: &Shared, dialler: &Dialler, tasks: &mut JoinSet<()>) {
+    for peer in shared.peers.all() {
+        dial(shared, dialler, &peer, tasks);
+    }
+}
+
+/// Dials by UDP, and by TCP where UDP has not proved to work.
+fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSet<()>) {
+    for below in [Below::Udp, Below::Tcp] {
+        if let Some(class) = peer.begin_dial(below) {
+            let (dialler, peer, metrics) = (dialler.clone(), Arc::clone(peer), shared.metrics.clone());
+            tasks.spawn(async move {
+                let (connection, carrier) =
+                    match dialler.dial(Some(&peer.node), peer.address, endpoint::HTTP_ALPN, below).await {
+                        Ok((connection, carrier)) => (Ok(connection), carrier),
+                        Err(error) => (Err(error), None),
+                    };
+                metrics.dialled(match (&connection, below) {
+                    (Ok(_), Below::Udp) => "ok",
+                    (Ok(_), Below::Tcp) => "tcp",
+                    (Err(_), Below::Udp) => "failed",
+                    (Err(_), Below::Tcp) => "tcp_failed",
+                });
+                if let Err(error) = &connection {
+                    tracing::debug!(peer = %peer.node, address = %peer.address, %error, "tunnel not dialled");
+                }
+                let (flows, dialled) = (Flows::default(), connection.as_ref().ok().cloned());
+                peer.end_dial(class, below, connection.map(|connection| (connection, flows.clone())));
+                drop(peer);
+                let received = async {
+                    if let Some(connection) = dialled {
+                        flows.receive(&connection).await;
+                    }
+                };
+                match carrier {
+                    Some(carrier) => drop(tokio::join!(received, carrier.carry())),
+                    None => received.await,
+                }
+            });
+        }
+    }
+}
+
+impl Dialler {
+    /// A connection to `node`, or to whoever listens at the address. What is dialled by TCP lives as long as its
+    /// carrier is driven.
+    pub(super) async fn dial(
+        &self,
+        node: Option<&NodeName>,
+        address: SocketAddr,
+        alpn: &[u8],
+        below: Below,
+    ) -> Result<(Connection, Option<Carrier>), String> {
+        if below == Below::Tcp {
+            let (connection, carrier) = tcp::dial(&self.config, &self.tls, node, address, alpn).await?;
+            return Ok((connection, Some(carrier)));
+        }
+        let tls = endpoint::client_config(&self.config, node, alpn, below).map_err(|error| error.to_string())?;
+        let connecting = self.endpoint.connect_with(tls, address, SERVER_NAME).map_err(|error| error.to_string())?;
+        match timeout(CONNECT_LIMIT, connecting).await {
+            Ok(connected) => Ok((connected.map_err(|error| error.to_string())?, None)),
+            Err(_) => Err(format!("no answer from {address} within {CONNECT_LIMIT:?}")),
+        }
+    }
+}
+
+/// Accepts connections of TCP for ever, and serves the QUIC connections that they carry.
+async fn accept_tcp(listener: TcpListener, dialler: &Dialler, serving: &Serving) {
+    let room = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+    let mut tasks: JoinSet<()> = JoinSet::new();
+    loop {
+        while tasks.try_join_next().is_some() {}
+        let Ok(permit) = room.clone().acquire_owned().await else { return };
+        let Ok((stream, from)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        if tasks.len() >= MAX_CONNECTIONS {
+            continue;
+        }
+        let (dialler, serving) = (dialler.clone(), serving.clone());
+        tasks.spawn(async move {
+            match timeout(CONNECT_LIMIT, carried(&dialler, stream, from)).await {
+                Ok(Ok((connection, mut carrier))) => {
+                    drop(permit);
+                    carrier.drive(serving.serve(connection)).await;
+                    // What was written last is still on its way.
+                    let _ = timeout(FAREWELL, carrier.carry()).await;
+                }
+                Ok(Err(error)) => tracing::debug!(%from, %error, "incoming tunnel over TCP refused"),
+                Err(_) => tracing::debug!(%from, "incoming tunnel over TCP: no handshake in time"),
+            }
+        });
+    }
+}
+
+/// The one QUIC connection that a connection of TCP carries.
+async fn carried(dialler: &Dialler, stream: TcpStream, from: SocketAddr) -> Result<(Connection, Carrier), TunnelError> {
+    let refused = |error: String| TunnelError::Config(error);
+    let (stream, _) = dialler.tls.accept(stream).await.map_err(|error| refused(error.to_string()))?;
+    let server = endpoint::server_config(&dialler.config.identity, Below::Tcp)?;
+    let mut carrier = Carrier::over(stream, from, &dialler.config, Some(server))?;
+    let endpoint = carrier.endpoint();
+    let accepted = async {
+        let incoming = endpoint.accept().await.ok_or_else(|| refused("no connection came".to_owned()))?;
+        incoming.await.map_err(|error| refused(error.to_string()))
+    };
+    let connection = carrier.drive(accepted).await.unwrap_or_else(|| Err(refused("it was closed".to_owned())))?;
+    Ok((connection, carrier))
+}
+
+fn accept(incoming: Incoming, serving: &Serving, tasks: &mut JoinSet<()>) {
+    if tasks.len() >= MAX_CONNECTIONS {
+        incoming.ignore();
+        return;
+    }
+    let Ok(connecting) = incoming.accept() else {
+        return;
+    };
+    let serving = serving.clone();
+    tasks.spawn(async move {
+        match timeout(CONNECT_LIMIT, connecting).await {
+            Ok(Ok(connection)) => serving.serve(connection).await,
+            Ok(Err(error)) => tracing::debug!(%error, "incoming tunnel refused"),
+            Err(_) => tracing::debug!("incoming tunnel: no handshake in time"),
+        }
+    });
+}
+
+impl Serving {
+    async fn serve(self, connection: Connection) {
+        let Some((node, control)) = self.who(&connection) else {
+            connection.close(CLOSE_REFUSED, b"identity");
+            return;
+        };
+        if control {
+            self.listen(connection, node).await;
+        } else {
+            self.host(connection, node).await;
+        }
+    }
+
+    /// Takes gossip until the connection ends.
+    async fn listen(self, connection: Connection, node: NodeName) {
+        let mut tasks: JoinSet<()> = JoinSet::new();
+        while let Ok(stream) = connection.accept_uni().await {
+            let metrics = self.hosting.metrics.clone();
+            tasks.spawn(gossip::receive(stream, node.clone(), self.gossip.clone(), metrics));
+            make_room(&mut tasks).await;
+        }
+    }
+
+    /// Takes streams and datagrams until the connection ends.
+    async fn host(self, connection: Connection, peer: NodeName) {
+        let mut tasks: JoinSet<()> = JoinSet::new();
+        let (flows, heard) = (Flows::default(), Heard::new(self.trust));
+        let origin = Arc::new(Origin {
+            peer,
+            name: ConnectionName::of(&connection),
+            connection: connection.clone(),
+            flows: flows.clone(),
+            heard,
+        });
+        // On its own, so that streams that come don't look for datagrams.
+        tasks.spawn({
+            let connection = connection.clone();
+            async move { flows.receive(&connection).await }
+        });
+        let mut expiry = timer::every(EXPIRY_CHECK);
+        loop {
+            tokio::select! {
+                biased;
+                stream = connection.accept_bi() => match stream {
+                    Ok((send, receive)) => {
+                        // In a box: a task is copied whole a few times in its life.
+                        tasks.spawn(Box::pin(Arc::clone(&self.hosting).serve(Arc::clone(&origin), send, receive)));
+                    }
+                    Err(_) => return,
+                },
+                _ = expiry.tick() => {
+                    let ended = origin.heard.expire();
+                    if ended > 0 {
+                        self.hosting.metrics.heard("ended", ended);
+                    }
+                }
+            }
+            make_room(&mut tasks).await;
+        }
+    }
+
+    /// The peer's node, and whether the connection is for control.
+    fn who(&self, connection: &Connection) -> Option<(NodeName, bool)> {
+        let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
+        let node = self.trust.peer_node(&chain).ok()?;
+        let data = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
+        Some((node, data.protocol.as_deref() == Some(endpoint::CONTROL_ALPN)))
+    }
+}
+
+/// Forgets tasks that have ended; waits for one where there are too many. Else none is waited for, since each that ends
+/// would wake the connection's.
+async fn make_room(tasks: &mut JoinSet<()>) {
+    while tasks.try_join_next().is_some() {}
+    if tasks.len() >= MAX_CONNECTION_TASKS {
+        let _ = tasks.join_next().await;
+    }
+}

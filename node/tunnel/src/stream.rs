@@ -1,0 +1,71 @@
+//! Connections through the tunnel: a stream that carries bytes without frames once the host has
+//! accepted, each way with an end of its own.
+
+use std::time::Duration;
+
+use meshgate_http::relay::Stream;
+use meshgate_identity::NodeName;
+use tokio::time::timeout;
+
+use super::class::Class;
+use super::client::unanswered;
+use super::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind};
+use super::raw::Raw;
+use super::{Refusal, StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind, codec};
+
+/// How long the first frame may take to be written.
+const OPENING: Duration = Duration::from_secs(1);
+
+impl Tunnel {
+    /// Opens a connection to the endpoint on `node`, which its peer has dialled when this returns.
+    /// Dropped before its end, it is reset, and so is the pod's connection.
+    ///
+    /// # Errors
+    /// Nothing was sent to the pod.
+    pub async fn connect(&self, node: &NodeName, header: StreamHeader) -> Result<Stream, TunnelFailure> {
+        let result = self.connected_stream(node, header).await;
+        result.map_err(|kind| {
+            self.shared.metrics.failed(&kind);
+            TunnelFailure { kind, accepted: false }
+        })
+    }
+
+    async fn connected_stream(&self, node: &NodeName, header: StreamHeader) -> Result<Stream, TunnelFailureKind> {
+        let (slot, speaker, send, receive) = self.open(node, Class::Tcp, &header).await?;
+        let mut writer = FrameWriter::new(send, CLIENT_GONE);
+        let mut reader = FrameReader::new(receive);
+        let gives_up = self.shared.gives_up(slot.link());
+        ask(Kind::Connect, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
+        Ok(Box::pin(Raw::new(writer, reader, slot)))
+    }
+}
+
+/// Sends the header and waits until the host accepts.
+pub(super) async fn ask(
+    kind: Kind,
+    (header, speaker): (&StreamHeader, u32),
+    gives_up: impl Future<Output = TunnelFailureKind>,
+    writer: &mut FrameWriter,
+    reader: &mut FrameReader,
+) -> Result<(), TunnelFailureKind> {
+    let broken = |why: &str| TunnelFailureKind::Broken(why.to_owned());
+    writer.queue_opening(kind, header, speaker);
+    timeout(OPENING, writer.flush())
+        .await
+        .map_err(|_| TunnelFailureKind::Refused(Refusal::Overloaded))?
+        .map_err(|error| unanswered(error).kind)?;
+    let answer = tokio::select! {
+        biased;
+        answer = reader.next() => answer,
+        kind = gives_up => return Err(kind),
+    };
+    match answer {
+        Ok(Incoming::Frame(Kind::Accepted, _)) => Ok(()),
+        Ok(Incoming::Frame(Kind::Refused, content)) => match codec::decode_refusal(content) {
+            Ok(refusal) => Err(TunnelFailureKind::Refused(refusal)),
+            Err(error) => Err(broken(&error.to_string())),
+        },
+        Ok(_) => Err(broken("neither accepted nor refused")),
+        Err(error) => Err(unanswered(error).kind),
+    }
+}
