@@ -16,7 +16,7 @@ mod session;
 pub mod source;
 pub mod status_store;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_core::compile::Settings;
@@ -25,6 +25,7 @@ use meshgate_core::snapshot::HeadId;
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_wire::{Commit, HeadSigner, Snapshot};
+use parking_lot::Mutex;
 use status_store::{Book, BookReader};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::warn;
@@ -133,7 +134,7 @@ impl LeaderHandle {
             self.source.refresh(object).await?;
             let (answer, answered) = oneshot::channel();
             self.requests.try_send(answer).map_err(|_| busy.to_owned())?;
-            let waker = self.waker.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let waker = self.waker.lock().clone();
             if let Some(wake) = waker {
                 wake();
             }

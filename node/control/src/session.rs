@@ -1,7 +1,6 @@
 //! One term of leading: read the source whole, compile, commit; then follow its changes.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
@@ -44,7 +43,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut Desk, drain
     let signer = (config.signer)(term.epoch).context("cannot get a leader's key")?;
     desk.book.begin(term.epoch, term.since_ms);
     let mut source = config.source.open()?;
-    *desk.waker.lock().unwrap_or_else(PoisonError::into_inner) = Some(source.wake());
+    *desk.waker.lock() = Some(source.wake());
     catch_up(config, term);
     let mut trouble = Trouble::default();
     let Some(mut batch) = first(config, term, &desk.book, source.as_mut(), &mut trouble, drain) else {

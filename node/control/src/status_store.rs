@@ -2,12 +2,13 @@
 //! leading session, read by the admin API.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use meshgate_core::compile::ObjectStatus;
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
 use meshgate_core::snapshot::{HeadId, Key, Kind};
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 /// Code of the finding about a source that can't be read.
@@ -102,7 +103,7 @@ impl Book {
 
     /// Starts a term with empty pages.
     pub fn begin(&self, epoch: u64, since_ms: u64) {
-        let mut pages = self.pages.write().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.pages.write();
         let status_news = pages.status_news.is_some().then(BTreeSet::new);
         *pages = Pages { epoch, since_ms, status_news, ..Pages::default() };
     }
@@ -117,13 +118,13 @@ impl Book {
             message: format!("{error}. Edits have no effect until it can be read; what was published is served"),
             origin: source.to_owned(),
         };
-        self.pages.write().unwrap_or_else(PoisonError::into_inner).complaint = Some(finding);
+        self.pages.write().complaint = Some(finding);
     }
 
     /// Writes down a pass. Returns what was not found before, wherever it is declared.
     pub fn enter(&self, entry: Entry) -> Vec<Finding> {
         let changed = Changed { head: entry.head, read_at: entry.read_at };
-        let mut pages = self.pages.write().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.pages.write();
         pages.head = entry.head;
         if entry.unpublished.is_none() {
             pages.begun.get_or_insert(changed);
@@ -198,7 +199,7 @@ fn note_new(before: &[Finding], now: &[Finding], new: &mut Vec<Finding>) {
 
 impl BookReader {
     fn read<T>(&self, with: impl FnOnce(&Pages) -> T) -> T {
-        with(&self.pages.read().unwrap_or_else(PoisonError::into_inner))
+        with(&self.pages.read())
     }
 
     /// Epoch of the term and when it began (Unix time in milliseconds).
@@ -259,14 +260,14 @@ impl BookReader {
     /// Begins to collect what [`BookReader::take_status_news`] returns; moves with every pass. For one
     /// reader: whoever takes news takes them from all.
     pub fn follow_statuses(&self) -> watch::Receiver<()> {
-        let mut pages = self.pages.write().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.pages.write();
         pages.status_news.get_or_insert_default();
         self.news.clone()
     }
 
     /// Objects whose status, or whose resource, is other than at the last call.
     pub fn take_status_news(&self) -> BTreeSet<ObjectRef> {
-        let mut pages = self.pages.write().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.pages.write();
         pages.status_news.as_mut().map(std::mem::take).unwrap_or_default()
     }
 

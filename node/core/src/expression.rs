@@ -6,8 +6,9 @@
 mod usual;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use regex_automata::meta::{BuildError, Regex};
 use regex_automata::nfa::thompson::WhichCaptures;
 use regex_automata::util::captures::Captures;
@@ -107,7 +108,7 @@ impl Expressions {
     /// The author's, in one line: it does not parse, or is beyond the bounds.
     pub fn compile(&self, pattern: &str, place: Place) -> Result<Expression, String> {
         let (start, rest) = split(pattern, place);
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let key = (rest.to_owned(), place);
         let rest = match known.get(&key).and_then(Weak::upgrade) {
             Some(known) => known,
@@ -340,7 +341,7 @@ mod tests {
             all.compile(&format!("/(a{number})"), Place::Path).unwrap();
         }
         let shop = all.compile("/shop/v2(/|$)(.*)", Place::PathPrefix).unwrap();
-        assert!(Arc::ptr_eq(&cart.rest, &shop.rest) && all.0.lock().unwrap().len() < 16);
+        assert!(Arc::ptr_eq(&cart.rest, &shop.rest) && all.0.lock().len() < 16);
         assert!(!cart.is_match("/shop/v2/x") && shop.groups("/Shop/v2/x").get(2) == Some("x"));
     }
 

@@ -2,14 +2,15 @@
 //! has arrived for good.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 
 use super::BodyError;
 use crate::relay::Interim;
@@ -95,7 +96,7 @@ impl Replay {
     #[must_use]
     pub fn asked_for(self, waits: bool) -> Self {
         if waits && let Some(shared) = &self.0 {
-            lock(shared).waits = true;
+            shared.lock().waits = true;
         }
         self
     }
@@ -104,7 +105,7 @@ impl Replay {
     #[must_use]
     pub fn at_most(self, bytes: Option<u64>) -> Self {
         if let (Some(most), Some(shared)) = (bytes, &self.0) {
-            lock(shared).most = most;
+            shared.lock().most = most;
         }
         self
     }
@@ -112,7 +113,7 @@ impl Replay {
     /// The body from its start; an earlier attempt can't read on. `None`: its start is gone.
     pub fn attempt(&self) -> Option<Attempt> {
         let Some(shared) = &self.0 else { return Some(Attempt::empty()) };
-        let mut state = lock(shared);
+        let mut state = shared.lock();
         if state.forgotten {
             return None;
         }
@@ -123,18 +124,18 @@ impl Replay {
     /// The request has arrived: nothing is kept any more.
     pub fn forget(&self) {
         if let Some(shared) = &self.0 {
-            lock(shared).forgotten = true;
+            shared.lock().forgotten = true;
         }
     }
 
     /// Another attempt could read it from its start.
     pub fn returns(&self) -> bool {
-        self.0.as_ref().is_none_or(|shared| !lock(shared).forgotten)
+        self.0.as_ref().is_none_or(|shared| !shared.lock().forgotten)
     }
 
     /// Bytes that were ever read of the body.
     pub fn read(&self) -> u64 {
-        self.0.as_ref().map_or(0, |shared| lock(shared).read)
+        self.0.as_ref().map_or(0, |shared| shared.lock().read)
     }
 
     /// The body is empty.
@@ -144,20 +145,20 @@ impl Replay {
 
     /// Whoever sends the body is waited for; false where nobody reads what has come.
     pub fn awaited(&self) -> bool {
-        self.0.as_ref().is_some_and(|shared| lock(shared).awaited)
+        self.0.as_ref().is_some_and(|shared| shared.lock().awaited)
     }
 
     /// It broke off because it had more bytes than it may have.
     pub fn is_too_large(&self) -> bool {
         self.0.as_ref().is_some_and(|shared| {
-            let state = lock(shared);
+            let state = shared.lock();
             state.read > state.most
         })
     }
 
     /// The body broke off: whoever sent it is to blame for what failed.
     pub fn broke(&self) -> bool {
-        self.0.as_ref().is_some_and(|shared| lock(shared).broke)
+        self.0.as_ref().is_some_and(|shared| shared.lock().broke)
     }
 }
 
@@ -188,7 +189,7 @@ impl Attempt {
     /// stops reading when this says no.
     pub fn has_room(&self) -> bool {
         let Some(shared) = &self.state else { return true };
-        let state = lock(shared);
+        let state = shared.lock();
         self.next < state.kept.len() || state.ended || !state.forgotten && !state.waits && state.has_room()
     }
 }
@@ -274,7 +275,7 @@ impl Body for Attempt {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
         let Some(shared) = &this.state else { return Poll::Ready(None) };
-        let mut state = lock(shared);
+        let mut state = shared.lock();
         if state.turn != this.turn {
             return Poll::Ready(Some(Err("another attempt took over".into())));
         }
@@ -298,14 +299,14 @@ impl Body for Attempt {
 
     fn is_end_stream(&self) -> bool {
         let Some(shared) = &self.state else { return true };
-        let state = lock(shared);
+        let state = shared.lock();
         self.done
             || self.next >= state.kept.len() && state.trailers.is_none() && (state.ended || state.body.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
         let Some(shared) = &self.state else { return SizeHint::with_exact(0) };
-        let state = lock(shared);
+        let state = shared.lock();
         let unread = state.kept.iter().skip(self.next).map(|data| data.len() as u64).sum::<u64>();
         let rest = state.body.size_hint();
         let mut hint = SizeHint::new();
@@ -321,10 +322,6 @@ impl Body for Attempt {
 /// A body of nothing.
 pub fn empty() -> super::Body {
     http_body_util::Empty::new().map_err(|never: std::convert::Infallible| match never {}).boxed_unsync()
-}
-
-fn lock(shared: &Mutex<State>) -> MutexGuard<'_, State> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

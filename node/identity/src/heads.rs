@@ -1,9 +1,8 @@
 //! Who may sign heads, and the key of an epoch, as the wire format asks for them.
 
-use std::sync::{Mutex, PoisonError};
-
 use bytes::Bytes;
 use meshgate_wire::{HeadSigner, LeaderVerifier};
+use parking_lot::Mutex;
 
 use super::{LeaderKey, Trust};
 
@@ -22,7 +21,7 @@ impl MeshVerifier {
     }
 
     fn known(&self, certificate: &[u8], mesh_id: &str) -> Option<meshgate_wire::LeaderKey> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock();
         let (known, key) = last.as_ref()?;
         (known == certificate && mesh_id == self.trust.mesh_id()).then(|| key.clone())
     }
@@ -37,7 +36,7 @@ impl LeaderVerifier for MeshVerifier {
             self.trust.leader_key(certificate, mesh_id).map_err(|error| error.to_string())?;
         let key = meshgate_wire::LeaderKey { epoch, public_key: public_key.to_vec(), node: node.to_string() };
         let checked = Some((Bytes::copy_from_slice(certificate), key.clone()));
-        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = checked;
+        *self.last.lock() = checked;
         Ok(key)
     }
 }

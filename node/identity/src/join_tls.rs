@@ -3,9 +3,10 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use rcgen::ExtendedKeyUsagePurpose;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -62,7 +63,7 @@ struct Shown {
 
 impl Shown {
     fn now(&self) -> Result<Arc<CertifiedKey>, IdentityError> {
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         let trust = self.ca.trust();
         let fresh = |(certified, renew_at): &&(Arc<CertifiedKey>, SystemTime)| {
             // More is left when a clock that was ahead has been put right: then nobody believes it yet.

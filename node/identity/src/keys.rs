@@ -6,10 +6,11 @@ use std::fmt;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use meshgate_core::collections::Counts;
+use parking_lot::RwLock;
 use rustls::sign::SigningKey;
 use rustls_pki_types::PrivateKeyDer;
 
@@ -125,20 +126,20 @@ impl KeyStore {
     /// `withdrawn`. A key can't be forgotten while it has any, because the next head may need what no table needs yet, or
     /// any more.
     pub fn give_out(&self, served: &[KeyHash], withdrawn: &[KeyHash]) {
-        let given_out = &mut self.keys.write().unwrap_or_else(PoisonError::into_inner).given_out;
+        let given_out = &mut self.keys.write().given_out;
         given_out.add(served);
         given_out.remove(withdrawn);
     }
 
     /// This process publishes nothing any more.
     pub fn withdraw_all(&self) {
-        self.keys.write().unwrap_or_else(PoisonError::into_inner).given_out = Counts::default();
+        self.keys.write().given_out = Counts::default();
     }
 
     /// Removes these, from memory and from disk, but for what is given out. Others that come meanwhile stay.
     pub fn forget(&self, unwanted: &BTreeSet<KeyHash>) {
         let gone: Vec<KeyHash> = {
-            let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+            let mut keys = self.keys.write();
             let Keys { entries, given_out } = &mut *keys;
             let goes = |hash: &KeyHash| {
                 !given_out.has(hash)
@@ -171,7 +172,7 @@ impl KeyStore {
     }
 
     fn put(&self, hash: KeyHash, entry: Entry) -> Result<(), IdentityError> {
-        let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+        let mut keys = self.keys.write();
         if keys.entries.len() >= MAX_KEYS && !keys.entries.contains_key(&hash) {
             return Err(IdentityError::Key(format!("more than {MAX_KEYS} keys")));
         }
@@ -180,7 +181,7 @@ impl KeyStore {
     }
 
     fn read<T>(&self, look: impl FnOnce(&HashMap<KeyHash, Entry>) -> T) -> T {
-        look(&self.keys.read().unwrap_or_else(PoisonError::into_inner).entries)
+        look(&self.keys.read().entries)
     }
 
     fn path(&self, hash: &KeyHash) -> PathBuf {

@@ -1,11 +1,12 @@
 //! Whom the mesh believes: chains to its roots, signatures, leaders' certificates.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use rustls_pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -84,7 +85,7 @@ impl Trust {
     /// Whether a certificate that was believed is by the root that signs now.
     pub fn is_current(&self, certificate: &[u8]) -> bool {
         let (roots, digest) = (self.roots.load(), blake3::hash(certificate));
-        let mut known = roots.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = roots.current.lock();
         if known.len() >= MAX_KNOWN {
             known.clear();
         }

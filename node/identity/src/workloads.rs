@@ -5,9 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use parking_lot::Mutex;
 use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
@@ -150,7 +151,7 @@ impl Workloads {
 
     /// The same, and waits for it if it is about to come: an account's first pod on a node is as fast as that.
     pub async fn wait(&self, account: &Account, limit: Duration) -> Option<Arc<WorkloadCertificate>> {
-        let vain = || self.0.vain.lock().unwrap_or_else(PoisonError::into_inner);
+        let vain = || self.0.vain.lock();
         if let Some(held) = self.get(account) {
             return Some(held);
         }

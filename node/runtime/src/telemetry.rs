@@ -1,8 +1,9 @@
 //! Logs and the metrics registry. Each part registers its own metrics; this encodes them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
@@ -46,7 +47,7 @@ impl Telemetry {
     /// Lets a part register its metrics.
     pub fn register<T>(&self, with: impl FnOnce(&mut Registry) -> T) -> T {
         // A panic while registering leaves a registry that can still be read.
-        with(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner))
+        with(&mut self.registry.lock())
     }
 
     /// Everything in the OpenMetrics text format. Reads atomics; never holds up the data path.
@@ -55,7 +56,7 @@ impl Telemetry {
     /// A metric could not be written, which is a bug of whoever registered it.
     pub fn openmetrics(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::with_capacity(16 * 1024);
-        let registry = self.registry.lock().unwrap_or_else(PoisonError::into_inner);
+        let registry = self.registry.lock();
         prometheus_client::encoding::text::encode(&mut text, &registry)?;
         Ok(text)
     }

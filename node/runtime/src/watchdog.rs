@@ -6,9 +6,10 @@
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Interval;
 
 /// How often a runtime beats, and how often the watchdog looks.
@@ -70,7 +71,7 @@ impl Watchdog {
             #[cfg(debug_assertions)]
             stalls: std::env::var_os(STALL).is_some_and(|stalls| stalls == name),
         });
-        lock(&self.0).push(Arc::clone(&runtime));
+        self.0.lock().push(Arc::clone(&runtime));
         Pulse(runtime)
     }
 }
@@ -143,7 +144,7 @@ struct Seen {
 
 /// Looks once; the name of a runtime that has stalled.
 fn look(runtimes: &Runtimes, seen: &mut Vec<Seen>) -> Option<String> {
-    let new = std::mem::take(&mut *lock(runtimes));
+    let new = std::mem::take(&mut *runtimes.lock());
     seen.extend(new.into_iter().map(|runtime| Seen { runtime, beats: 0, without: 0 }));
     seen.retain(|seen| !seen.runtime.ended.load(Ordering::Relaxed));
     for seen in seen.iter_mut() {
@@ -164,10 +165,6 @@ fn end(name: &str) -> ! {
     let _ = std::thread::Builder::new().spawn(move || tracing::error!("{words}"));
     std::thread::sleep(LAST_WORDS);
     std::process::exit(EXIT_STALLED)
-}
-
-fn lock(runtimes: &Runtimes) -> MutexGuard<'_, Vec<Arc<Runtime>>> {
-    runtimes.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

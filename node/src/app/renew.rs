@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshgate_config::{Config, Kubernetes};
@@ -11,6 +11,7 @@ use meshgate_identity::join::{self, JoinError};
 use meshgate_identity::{InstanceId, Joined, NodeIdentity, NodeKey, NodeName, Trust, TrustFile};
 use meshgate_replica::gossip::Members;
 use meshgate_runtime::drain::{Drain, Phase};
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -163,7 +164,7 @@ impl Alarm {
     }
 
     fn over(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.over.lock().unwrap_or_else(PoisonError::into_inner)
+        self.over.lock()
     }
 }
 

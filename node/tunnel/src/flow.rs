@@ -4,12 +4,13 @@
 use std::borrow::BorrowMut;
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use meshgate_http::relay::{Flow, Waiting, datagrams};
 use meshgate_identity::NodeName;
+use parking_lot::{Mutex, MutexGuard};
 use quinn::{Connection, SendDatagramError};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
@@ -37,7 +38,7 @@ pub(super) struct Flows {
 
 impl Flows {
     fn lock(&self) -> MutexGuard<'_, HashMap<u64, mpsc::Sender<Bytes>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Hands on a QUIC datagram. What has no flow, or no room, is lost.

@@ -4,12 +4,13 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use meshgate_identity::NodeName;
+use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::sync::watch;
 
@@ -409,7 +410,7 @@ impl Link {
             return false;
         }
         let stats = self.connection.stats();
-        let ticks = self.hearing.lock().unwrap_or_else(PoisonError::into_inner).tick(&stats);
+        let ticks = self.hearing.lock().tick(&stats);
         self.silent_ticks.store(ticks, Ordering::Relaxed);
         if self.streams.load(Ordering::Relaxed) == 0 {
             self.spare_ticks.fetch_add(1, Ordering::Relaxed);

@@ -9,12 +9,13 @@ use std::future::Future;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use meshgate_identity::{MeshTls, NodeName};
+use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Connection, Endpoint, ServerConfig, UdpPoller};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -212,7 +213,7 @@ impl AsyncUdpSocket for Wire {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let mut incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut incoming = self.incoming.lock();
         let mut count = 0;
         for (buffer, meta) in buffers.iter_mut().zip(meta) {
             let packet = match incoming.poll_recv(cx) {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -21,8 +21,9 @@ use meshgate_proto::replication as pb;
 use meshgate_replica::replicate::{
     self, BoxedIo, Dialer, ForwardError, ForwardHandler, KeyEnsurer, KeyLookup, LiveReport, ReplicaConfig,
 };
-use meshgate_runtime::drain::{self, Drain, Phase};
+use meshgate_runtime::drain::{self, Phase};
 use meshgate_wire::{Commit, Snapshot};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::{mpsc, watch};
 
@@ -31,8 +32,6 @@ use crate::world::{self, Size};
 
 /// How long everything may take that an edit sets off.
 const SETTLE: Duration = Duration::from_millis(15);
-/// How long it takes until what is full of the heap is on huge pages.
-const HEAP_MOVES: Duration = Duration::from_secs(8);
 /// How long the first commit may take.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A term that outlasts the measurement.
@@ -44,18 +43,18 @@ struct Published(Mutex<(HeadId, Snapshot)>);
 
 impl Published {
     fn take(&self, commit: &Commit) {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.lock();
         *held = (commit.head.id(), held.1.apply(&commit.changes));
     }
 }
 
 impl ReplicaView for Published {
     fn held(&self) -> (HeadId, Snapshot) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     fn head(&self) -> HeadId {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).0
+        self.0.lock().0
     }
 
     fn newest(&self) -> HeadId {

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 
 use anyhow::Context;
@@ -21,6 +21,7 @@ use meshgate_http::{Body, BodyError};
 use meshgate_identity::{InstanceId, MeshTls, NodeIdentity, NodeName, RunDir, Workloads};
 use meshgate_runtime::drain;
 use meshgate_tunnel::{Host, Speaker, StreamHeader, Tunnel, TunnelConfig};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
@@ -120,7 +121,7 @@ impl Way {
                 received(answer)
             }
             Way::Pod(address, idle) => {
-                let kept = idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+                let kept = idle.lock().pop();
                 let mut connection = match kept {
                     Some(connection) => connection,
                     None => dial(*address).await?,
@@ -128,7 +129,7 @@ impl Way {
                 let answer = received(connection.send_request(Request::from_parts(head, body.boxed_unsync())).await?);
                 let read = read(answer).await?;
                 connection.ready().await?;
-                idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+                idle.lock().push(connection);
                 return Ok(read);
             }
         };

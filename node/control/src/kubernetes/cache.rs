@@ -5,11 +5,12 @@ mod news;
 mod progress;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshgate_api::{Batch, PrivateKey, Translated};
 use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Refusal};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use self::news::note_change;
@@ -118,7 +119,7 @@ impl Cache {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn view(&self) -> ObjectsView {
@@ -222,7 +223,7 @@ impl Cache {
             if left.is_zero() {
                 return state.trouble(patience).map_or(Ok(false), Err);
             }
-            state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut state, left);
         }
     }
 
@@ -250,7 +251,7 @@ impl Cache {
             if left.is_zero() {
                 return known;
             }
-            state = self.changed.wait_timeout(state, left.min(HOLD)).unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut state, left.min(HOLD));
         }
     }
 
@@ -266,8 +267,7 @@ impl Cache {
 
     /// Waits until as much was read here as another process had noted.
     pub(super) fn wait_noted(&self, theirs: &str, within: Duration) -> bool {
-        let waited = self.changed.wait_timeout_while(self.lock(), within, |state| state.noted.is_behind(theirs));
-        !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+        !self.changed.wait_while_for(&mut self.lock(), |state| state.noted.is_behind(theirs), within).timed_out()
     }
 
     /// Why something can't be read, where that has lasted for longer than `patience`.
@@ -290,16 +290,15 @@ impl Cache {
             if left.is_zero() {
                 return false;
             }
-            state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            self.changed.wait_for(&mut state, left);
         }
     }
 
     /// Does more happen within `quiet`?
     pub(super) fn grows_within(&self, quiet: Duration) -> bool {
-        let state = self.lock();
+        let mut state = self.lock();
         let before = state.moves;
-        let waited = self.changed.wait_timeout_while(state, quiet, |state| state.moves == before);
-        !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+        !self.changed.wait_while_for(&mut state, |state| state.moves == before, quiet).timed_out()
     }
 
     /// Everything that is new since the last call; nothing for a session that is over.

@@ -1,6 +1,6 @@
 //! The blocking end of the API server as a source.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
@@ -8,6 +8,7 @@ use kube::Client;
 use meshgate_api::Batch;
 use meshgate_core::compile::Allocations;
 use meshgate_core::intent::{Finding, ObjectRef};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tracing::info;
@@ -97,7 +98,7 @@ impl KubeSource {
     /// Begins to read for a term, or goes on with what was read before it; reading ends when what is returned is
     /// dropped.
     pub fn open(&self) -> Opened {
-        let next = self.next.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let next = self.next.lock().take();
         let mut opened = next.filter(Opened::lasts).unwrap_or_else(|| self.begin());
         opened.opened = Instant::now();
         opened
@@ -117,14 +118,14 @@ impl KubeSource {
 
     /// What was read ahead is complete only once it was compared with what the API server holds from now on.
     pub(super) fn read_again(&self) {
-        if let Some(ahead) = &mut *self.next.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(ahead) = &mut *self.next.lock() {
             ahead.wanted.round = self.cache.list_again();
         }
     }
 
     /// What was read ahead will do for a term, once it holds what the last leader had [noted](Cache::noted).
     pub(super) fn go_on(&self, after: String) {
-        if let Some(ahead) = &mut *self.next.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(ahead) = &mut *self.next.lock() {
             ahead.after = after;
         }
     }
@@ -152,7 +153,7 @@ impl KubeSource {
     }
 
     fn keep(&self, next: Option<Opened>) {
-        let before = std::mem::replace(&mut *self.next.lock().unwrap_or_else(PoisonError::into_inner), next);
+        let before = std::mem::replace(&mut *self.next.lock(), next);
         // Ends its reading, if nobody else reads by now.
         drop(before);
     }
@@ -241,7 +242,7 @@ impl Source for Opened {
     /// everything anew would cost the API server most when it has just come back.
     fn leave(mut self: Box<Self>, read: Batch) {
         let Some(next) = self.next.upgrade() else { return };
-        let mut next = next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = next.lock();
         if next.is_none() && self.lasts() {
             let earlier = std::mem::replace(&mut self.read, read);
             // Not empty where a term ended before it took anything out.

@@ -1,9 +1,10 @@
 //! What the API server holds about objects that somebody here writes to: read by those who write.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use meshgate_core::intent::{ObjectKind, ObjectRef};
+use parking_lot::RwLock;
 use serde_json::Value;
 use tokio::sync::watch;
 
@@ -98,19 +99,19 @@ pub struct ObjectsView {
 impl ObjectsView {
     /// The object, if it is there.
     pub fn get(&self, object: &ObjectRef) -> Option<Arc<Seen>> {
-        self.objects.read().unwrap_or_else(PoisonError::into_inner).kinds.get(&object.kind)?.get(object).cloned()
+        self.objects.read().kinds.get(&object.kind)?.get(object).cloned()
     }
 
     /// All objects of a kind, in no order.
     pub fn of_kind(&self, kind: ObjectKind) -> Vec<(ObjectRef, Arc<Seen>)> {
-        let objects = self.objects.read().unwrap_or_else(PoisonError::into_inner);
+        let objects = self.objects.read();
         let of_kind = objects.kinds.get(&kind).into_iter().flatten();
         of_kind.map(|(object, seen)| (object.clone(), Arc::clone(seen))).collect()
     }
 
     /// All objects, in no order.
     pub fn all(&self) -> Vec<(ObjectRef, Arc<Seen>)> {
-        let objects = self.objects.read().unwrap_or_else(PoisonError::into_inner);
+        let objects = self.objects.read();
         objects.kinds.values().flatten().map(|(object, seen)| (object.clone(), Arc::clone(seen))).collect()
     }
 
@@ -127,7 +128,7 @@ impl ObjectsView {
     /// The objects that came or changed since the last call, and are there. For one reader: whoever takes news takes them
     /// from all.
     pub fn take_news(&self) -> HashSet<ObjectRef> {
-        std::mem::take(&mut self.objects.write().unwrap_or_else(PoisonError::into_inner).news)
+        std::mem::take(&mut self.objects.write().news)
     }
 
     /// Was everything read since this process began to lead?
@@ -168,7 +169,7 @@ impl ViewWriter {
 
     /// What the API server shows of an object now.
     pub(super) fn put(&mut self, object: &ObjectRef, seen: Option<Seen>) {
-        let mut objects = self.objects.write().unwrap_or_else(PoisonError::into_inner);
+        let mut objects = self.objects.write();
         let Objects { kinds, news } = &mut *objects;
         let of_kind = kinds.entry(object.kind).or_default();
         if of_kind.get(object).map(Arc::as_ref) == seen.as_ref() {
@@ -198,7 +199,7 @@ impl ViewWriter {
 
     /// The term is over.
     pub(super) fn clear(&mut self) {
-        *self.objects.write().unwrap_or_else(PoisonError::into_inner) = Objects::default();
+        *self.objects.write() = Objects::default();
         self.complete = false;
         self.changed.send_replace(0);
     }

@@ -3,7 +3,8 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::table::{Endpoint, ServicePort};
 
@@ -37,7 +38,7 @@ impl RetryBudget {
     /// clock)? Counts it, if so.
     pub fn withdraw(&self, port: &ServicePort, now: u64) -> bool {
         // Whoever panicked left numbers behind, nothing else.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).withdraw(port, now)
+        self.0.lock().withdraw(port, now)
     }
 }
 

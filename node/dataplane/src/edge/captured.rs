@@ -4,12 +4,13 @@
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_core::snapshot::{Frontend, Key, Protocol};
 use meshgate_core::table::Table;
 use meshgate_http::h1::Closing;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::net::sockopt::{ip_original_dst, ipv6_original_dst};
 use socket2::SockRef;
 use tokio_util::sync::CancellationToken;
@@ -125,7 +126,7 @@ impl Frontends {
     }
 
     fn lock(&self) -> MutexGuard<'_, Open> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

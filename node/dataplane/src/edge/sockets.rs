@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use socket2::{Domain, Protocol, Socket, Type};
 
 /// Connections that wait in the kernel for `accept`.
@@ -39,8 +40,8 @@ impl SocketStore {
         Ok(listener)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<SocketAddr, TcpListener>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<SocketAddr, TcpListener>> {
+        self.0.lock()
     }
 }
 

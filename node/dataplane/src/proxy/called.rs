@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -15,10 +15,10 @@ use http_body_util::BodyExt as _;
 use meshgate_core::snapshot::HeadId;
 use meshgate_http::{Body, BodyError};
 use meshgate_tunnel::{Hosted, StreamHeader};
+use parking_lot::Mutex;
 
 use super::caller::{Call, Pair, Side};
 use super::context::ProxyContext;
-use super::lock;
 use super::tee::Watched;
 
 /// Callers and callees that are remembered; beyond, all are looked up anew.
@@ -50,7 +50,7 @@ impl Called {
 
     fn pair(&self, context: &ProxyContext, caller: IpAddr, called: SocketAddr) -> Option<Arc<Pair>> {
         let table = context.table.load();
-        let mut known = lock(&self.0);
+        let mut known = self.0.lock();
         if known.head != table.head() || known.pairs.len() >= MAX_KNOWN {
             // Their counters are found again by name.
             *known = Known { head: table.head(), pairs: HashMap::new() };

@@ -2,7 +2,7 @@
 //! caller's node and by that of the called pod's.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use http::StatusCode;
@@ -10,13 +10,13 @@ use meshgate_core::snapshot::{Key, Kind};
 use meshgate_core::table::Table;
 use meshgate_identity::Account;
 use meshgate_tunnel::Speaker;
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
 use super::context::Local;
 use super::latency::Latency;
-use super::lock;
 use super::metrics::{self, Bounded, OTHER};
 
 /// Label sets of each metric; what comes later counts as `other`.
@@ -250,7 +250,7 @@ impl Caller {
 
     fn pair(&self, table: &Table, called: Option<IpAddr>) -> Arc<Pair> {
         let account = called.and_then(|address| account(table, address));
-        let mut pairs = lock(&self.pairs);
+        let mut pairs = self.pairs.lock();
         let known = pairs.iter().find(|pair| match account {
             Some(account) => pair.destination.split_once('/') == Some(account),
             None => pair.destination == UNKNOWN,

@@ -3,8 +3,8 @@
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -15,13 +15,13 @@ use meshgate_core::table::Table;
 use meshgate_identity::{ClientCertificate, KeyStore, NodeName};
 use meshgate_runtime::timer::CoarseTimer;
 use meshgate_tunnel::Speaker;
+use parking_lot::Mutex;
 
 use super::access_log::AccessLog;
 use super::caller::Caller;
 use super::clock::Clock;
 use super::guard::{Known, Used};
 use super::judge::{OfConnection, Permits, is_captured};
-use super::lock;
 use super::metrics::ProxyMetrics;
 use super::mirror::Mirrors;
 use super::pool::Pool;
@@ -159,7 +159,7 @@ impl Local {
     /// The table for one request, with this thread's own counter of references.
     pub(super) fn view(&self) -> Arc<View> {
         let current = self.context.table.load();
-        let mut view = lock(&self.view);
+        let mut view = self.view.lock();
         if !Arc::ptr_eq(&view.table, &current) {
             *view = Arc::new(View::new(Arc::clone(&current)));
         }

@@ -4,17 +4,17 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Method, Uri, request};
 use meshgate_core::snapshot::{Key, Kind, Transport};
 use meshgate_core::table::{Denial, Endpoint, Flow, Origin, Table, Verdict};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::arrivals::Opener;
 use super::context::{ConnectionInfo, ProxyContext};
-use super::lock;
 
 /// Verdicts that were worked out, for as long as policies stay as they are.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ impl<K: Eq + Hash> Verdicts<K> {
         judge: impl FnOnce() -> Verdict,
         then: impl FnOnce(&Verdict) -> T,
     ) -> T {
-        let mut known = lock(&self.0);
+        let mut known = self.0.lock();
         if !Arc::ptr_eq(&known.by, table.judges_by()) || known.verdicts.len() >= MAX_KNOWN {
             *known = Known { by: Arc::clone(table.judges_by()), verdicts: HashMap::new() };
         }
@@ -238,7 +238,7 @@ pub(super) struct Permit {
 impl Permits {
     /// Takes one that was allowed; `revoked` is cancelled when it is not any more.
     pub(super) fn grant(&self, lasting: Lasting, context: &ProxyContext, revoked: CancellationToken) -> Permit {
-        let mut open = lock(&self.0);
+        let mut open = self.0.lock();
         // Policies may have changed since, and whoever follows them has not seen it.
         if lasting.forbidden(context, &context.table.load()).is_some() {
             revoked.cancel();
@@ -251,7 +251,7 @@ impl Permits {
 
     /// Ends what policies forbid now.
     pub(super) fn follow(&self, context: &ProxyContext) {
-        let mut open = lock(&self.0);
+        let mut open = self.0.lock();
         if open.all.is_empty() {
             return;
         }
@@ -279,6 +279,6 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        lock(&self.among.0).all.remove(&self.id);
+        self.among.0.lock().all.remove(&self.id);
     }
 }

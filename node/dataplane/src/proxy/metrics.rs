@@ -6,12 +6,13 @@ mod rule;
 
 use std::hash::Hash;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use http::{StatusCode, Version};
 use meshgate_core::snapshot::{Backend, BackendTarget, Key};
 use meshgate_core::table::{Matched, Table};
+use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::TypedMetric;
 use prometheus_client::metrics::counter::Counter;
@@ -22,7 +23,6 @@ use prometheus_client::registry::Registry;
 use super::caller::CallerMetrics;
 use super::latency::Latency;
 use super::layer4::StreamMetrics;
-use super::lock;
 
 pub(super) use bounded::{Bounded, Labels, OTHER};
 pub use rule::RuleMetrics;
@@ -281,7 +281,7 @@ impl ProxyMetrics {
 
     /// The one copy of a Gateway's name that all counters share.
     fn gateway(&self, key: &Key) -> Arc<Key> {
-        let mut known = lock(&self.gateways);
+        let mut known = self.gateways.lock();
         if let Some(known) = known.iter().find(|known| ***known == *key) {
             return Arc::clone(known);
         }

@@ -60,7 +60,6 @@ pub use source::{PodSource, Source};
 pub use spans::Spans;
 pub use upgrade::WEBSOCKET;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
 
 use bytes::Bytes;
@@ -75,9 +74,4 @@ fn clean<E>(polled: Poll<Option<Result<Frame<Bytes>, E>>>) -> Poll<Option<Result
         }
         frame
     })
-}
-
-/// Locks; what a panicked thread left behind is used as it is.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,20 +6,19 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use meshgate_core::snapshot::{Authorities, BackendTls, Key, SubjectName};
 use meshgate_core::table::Table;
 use meshgate_identity::KeyStore;
+use parking_lot::Mutex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
-
-use super::lock;
 
 /// How to speak TLS with the pods of a port.
 pub struct Secure {
@@ -83,7 +82,7 @@ impl UpstreamTls {
         };
         let shown = table.client_certificate(gateway).map(|(_, certificate)| certificate);
         let print = print(tls, &bundles, shown.map(|certificate| certificate.chain.as_slice()));
-        if let Some(known) = lock(&self.made).get_mut(&print) {
+        if let Some(known) = self.made.lock().get_mut(&print) {
             known.used = Instant::now();
             return Some(Arc::clone(&known.secure));
         }
@@ -97,7 +96,7 @@ impl UpstreamTls {
             None => None,
         };
         let secure = Arc::new(self.make(tls, roots, client)?);
-        let mut all = lock(&self.made);
+        let mut all = self.made.lock();
         let used = Instant::now();
         all.retain(|_, made| used.duration_since(made.used) < KEPT || Arc::strong_count(&made.secure) > 1);
         // Threads that raced share what the first one made.

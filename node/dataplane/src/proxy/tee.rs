@@ -5,16 +5,15 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use meshgate_http::BodyError;
 use meshgate_http::replay::PIECE;
-
-use super::lock;
+use parking_lot::Mutex;
 
 /// Bytes that a copy may be behind.
 pub const MAX_LAG: usize = 256 * 1024;
@@ -77,14 +76,14 @@ impl Copy {
     /// Tells later whether the copy was lost because it was read too slowly.
     pub fn lagged(&self) -> impl Fn() -> bool + Send + 'static + use<> {
         let state = Arc::clone(&self.0);
-        move || lock(&state).end == Some(End::Lagged)
+        move || state.lock().end == Some(End::Lagged)
     }
 }
 
 impl Writer {
     /// False once nobody reads any more.
     fn push(&self, data: &Bytes) -> bool {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if state.reader_gone || state.end.is_some() {
             return false;
         }
@@ -117,13 +116,13 @@ impl State {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        lock(&self.0).finish(End::Broken);
+        self.0.lock().finish(End::Broken);
     }
 }
 
 impl Drop for Copy {
     fn drop(&mut self) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.reader_gone = true;
         state.queue.clear();
     }
@@ -145,10 +144,10 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Watched<B> {
                 }
                 // Trailers are not copied: nobody reads the answer that may depend on them.
                 if frame.is_trailers() || self.inner.is_end_stream() {
-                    self.copies.drain(..).for_each(|copy| lock(&copy.0).finish(End::Whole));
+                    self.copies.drain(..).for_each(|copy| copy.0.lock().finish(End::Whole));
                 }
             }
-            Poll::Ready(None) => self.copies.drain(..).for_each(|copy| lock(&copy.0).finish(End::Whole)),
+            Poll::Ready(None) => self.copies.drain(..).for_each(|copy| copy.0.lock().finish(End::Whole)),
             Poll::Ready(Some(Err(_))) => self.copies.clear(),
             Poll::Pending => {}
         }
@@ -169,7 +168,7 @@ impl Body for Copy {
     type Error = BodyError;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         if let Some(data) = state.queue.pop_front() {
             state.bytes -= data.len() + PIECE;
             state.left = state.left.map(|left| left.saturating_sub(data.len() as u64));
@@ -187,12 +186,12 @@ impl Body for Copy {
     }
 
     fn is_end_stream(&self) -> bool {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         state.queue.is_empty() && state.end == Some(End::Whole)
     }
 
     fn size_hint(&self) -> SizeHint {
-        lock(&self.0).left.map_or_else(SizeHint::default, SizeHint::with_exact)
+        self.0.lock().left.map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 }
 

@@ -1,14 +1,14 @@
 //! A thread's view of one table.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use meshgate_core::snapshot::{BackendTls, BasicAuth, Key, Passwords};
 use meshgate_core::table::Table;
 use meshgate_identity::KeyStore;
+use parking_lot::Mutex;
 
 use super::guard::Users;
-use super::lock;
 use super::metrics::RuleMetrics;
 use super::secure::{Secure, UpstreamTls};
 use super::session::Seal;
@@ -40,7 +40,7 @@ impl View {
     /// How a port's pods are spoken to over TLS, for the requests of a Gateway. `None`: they can't be.
     pub fn secure(&self, made: &UpstreamTls, gateway: &Key, tls: &Arc<BackendTls>) -> Option<Arc<Secure>> {
         let address = Arc::as_ptr(tls) as usize;
-        let mut all = lock(&self.secure);
+        let mut all = self.secure.lock();
         let known = all.entry(address).or_default();
         if let Some((_, secure)) = known.iter().find(|(known, _)| known == gateway) {
             return Some(Arc::clone(secure));
@@ -54,12 +54,12 @@ impl View {
     pub fn users(&self, keys: Option<&KeyStore>, auth: &BasicAuth) -> Option<Arc<Users>> {
         let Passwords::Sealed(sealed) = &auth.users else { return None };
         let address = sealed.as_ptr() as usize;
-        if let Some(known) = lock(&self.users).get(&address) {
+        if let Some(known) = self.users.lock().get(&address) {
             return Some(Arc::clone(known));
         }
         let key = keys?.der(&self.table.sealing_key()?)?;
         let users = Arc::new(Users::open(sealed, key.secret_der())?);
-        lock(&self.users).insert(address, Arc::clone(&users));
+        self.users.lock().insert(address, Arc::clone(&users));
         Some(users)
     }
 
@@ -75,6 +75,6 @@ impl View {
 
     /// Where the counters of a Gateway's requests are kept that no rule matched.
     pub fn unrouted(&self, gateway: &Key) -> Arc<OnceLock<RuleMetrics>> {
-        Arc::clone(lock(&self.unrouted).entry(gateway.clone()).or_default())
+        Arc::clone(self.unrouted.lock().entry(gateway.clone()).or_default())
     }
 }

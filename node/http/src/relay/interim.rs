@@ -1,11 +1,12 @@
 //! Interim responses (RFC 9110 15.2) on their way from a pod to the client.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::{HeaderMap, StatusCode};
 use meshgate_core::sanitize;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::MAX_INTERIM;
 
@@ -65,6 +66,6 @@ impl Interim {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }

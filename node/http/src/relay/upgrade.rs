@@ -3,12 +3,13 @@
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use meshgate_runtime::timer::CoarseTimer;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// How long nothing may come from either side. Far longer than between requests: who switches
@@ -49,13 +50,13 @@ impl Upgraded {
 
     /// The stream, for whoever comes first.
     pub fn take(&self) -> Option<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
-        self.stream.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.stream.lock().take()
     }
 
     /// The same stream, which breaks off once `over` has ended.
     #[must_use]
     pub fn until(self, over: impl Future<Output = ()> + Send + 'static) -> Self {
-        let mut stream = self.stream.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stream = self.stream.lock();
         *stream = stream.take().map(|stream| Box::pin(Cut { stream, over: Box::pin(over) }) as Stream);
         drop(stream);
         self

@@ -2,12 +2,13 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use meshgate_proto::join as pb;
+use parking_lot::Mutex;
 use pb::join_client::JoinClient;
 use tokio::time::timeout;
 use tonic::Code;
@@ -50,7 +51,7 @@ async fn ask(address: SocketAddr, trust: &Trust, request: pb::JoinRequest) -> Re
     // The one stream there is: the channel can't connect again by itself.
     let once = Arc::new(Mutex::new(Some(stream)));
     let connector = tower::service_fn(move |_: Uri| {
-        let stream = once.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let stream = once.lock().take();
         async move { stream.map(TokioIo::new).ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)) }
     });
     let channel = Endpoint::from_static("http://join").connect_with_connector(connector).await;

@@ -4,13 +4,14 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use meshgate_proto::join as pb;
 use meshgate_runtime::conn_limit::Seats;
 use meshgate_runtime::drain::{Drain, Phase};
+use parking_lot::Mutex;
 use pb::join_server::{Join, JoinServer};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -75,7 +76,7 @@ impl Joining {
             let why = format!("the token has {} bytes, 1 to {MAX_TOKEN} are allowed", request.token.len());
             return Err(JoinError::Refused(why));
         }
-        if !inner.rates.lock().unwrap_or_else(PoisonError::into_inner).take(from, Instant::now()) {
+        if !inner.rates.lock().take(from, Instant::now()) {
             return Err(JoinError::Unavailable("too many nodes join at this moment; try again".into()));
         }
         let busy = |_| JoinError::Unavailable(format!("the API server did not review within {REVIEW_WITHIN:?}"));

@@ -5,11 +5,12 @@
 //! signed for yet: who is honest names none for long.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chitchat::{ChitchatId, Deserializable as _};
 use meshgate_identity::NodeName;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Ids that one member may name and nobody has signed for yet. A new node learns so many others a round.
 const UNSIGNED: usize = 128;
@@ -37,7 +38,7 @@ struct Known {
 
 impl Guard {
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// A life of gossip begins, which knows only itself.

@@ -4,10 +4,11 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chitchat::ChitchatMessage;
+use parking_lot::{Mutex, MutexGuard};
 
 /// Shared by what carries gossip's messages and what publishes. Cheap to clone.
 #[derive(Clone)]
@@ -26,7 +27,7 @@ impl Rounds {
     }
 
     fn begun(&self) -> MutexGuard<'_, HashMap<SocketAddr, Instant>> {
-        self.begun.lock().unwrap_or_else(PoisonError::into_inner)
+        self.begun.lock()
     }
 
     /// A message has come.

@@ -1,6 +1,6 @@
 //! Keeps one Sync stream to the source that is chosen, and brings what comes to the replica.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshgate_core::replica::{End, Follow, Held as HeldState, Sources, Stay};
@@ -8,6 +8,7 @@ use meshgate_core::snapshot::HeadId;
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_wire::{LeaderVerifier, Snapshot};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -31,7 +32,7 @@ pub(super) struct Following(Mutex<Follow<NodeName>>);
 
 impl Following {
     pub(super) fn lock(&self) -> MutexGuard<'_, Follow<NodeName>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

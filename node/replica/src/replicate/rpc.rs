@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
+use parking_lot::Mutex;
 use pb::mesh_client::MeshClient;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
@@ -44,7 +45,7 @@ pub(super) async fn connect(dialer: &dyn Dialer, node: &NodeName, addr: SocketAd
         // The one stream there is: the channel can't connect again by itself.
         let once = Arc::new(Mutex::new(Some(io)));
         let connector = tower::service_fn(move |_: Uri| {
-            let io = once.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let io = once.lock().take();
             async move { io.map(TokioIo::new).ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected)) }
         });
         let endpoint = Endpoint::from_static("http://mesh");

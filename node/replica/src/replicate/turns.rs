@@ -1,10 +1,11 @@
 //! Turns at full snapshots, for streams that wait for theirs.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use meshgate_core::replica::{Turn, Turns};
 use meshgate_identity::NodeName;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 /// Who sends a full snapshot now, and who waits: at most one stream of each node, so that no node
@@ -25,7 +26,7 @@ struct Line {
 
 impl SnapshotTurns {
     fn lock(&self) -> MutexGuard<'_, Line> {
-        self.line.lock().unwrap_or_else(PoisonError::into_inner)
+        self.line.lock()
     }
 
     /// A place for `node`, to be kept until the snapshot is sent; it loses the one that it had.

@@ -4,12 +4,11 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use meshgate_core::limit::spend;
 use meshgate_core::snapshot::{ClientLimits, Key};
-
-use crate::proxy::lock;
+use parking_lot::Mutex;
 
 /// Parts with a lock each.
 const PARTS: usize = 64;
@@ -77,14 +76,14 @@ impl Used {
         {
             if limit > 0 {
                 let burst = limit.saturating_mul(limits.burst);
-                lock(self.0.part(id(of))).spend(id(of), now, period / u64::from(limit), burst)?;
+                self.0.part(id(of)).lock().spend(id(of), now, period / u64::from(limit), burst)?;
             }
         }
         if limits.concurrent == 0 {
             return Ok(None);
         }
         let id = id(Of::Open);
-        let mut part = lock(self.0.part(id));
+        let mut part = self.0.part(id).lock();
         let open = part.open.entry(id).or_default();
         if *open >= limits.concurrent {
             return Err(TooMany);
@@ -129,7 +128,7 @@ impl Part {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        let mut part = lock(self.used.part(self.id));
+        let mut part = self.used.part(self.id).lock();
         if let Some(open) = part.open.get_mut(&self.id) {
             *open -= 1;
             if *open == 0 {
@@ -179,7 +178,7 @@ mod tests {
         drop(first);
         assert!(take().is_ok_and(|seat| seat.is_some()));
         drop(second);
-        assert!(used.0.parts.iter().all(|part| lock(part).open.is_empty()));
+        assert!(used.0.parts.iter().all(|part| part.lock().open.is_empty()));
     }
 
     #[test]

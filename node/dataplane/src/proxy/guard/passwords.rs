@@ -2,7 +2,6 @@
 //! requests, a few at a time; what was right is remembered, as a digest with a key of this process.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -13,9 +12,8 @@ use http::{HeaderMap, HeaderValue, header};
 use md5::{Digest as _, Md5};
 use meshgate_core::htpasswd::{self, Scheme};
 use meshgate_identity::{PASSWORDS, Seal};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-
-use crate::proxy::lock;
 
 /// Hashes that are worked out at the same time.
 const MAX_WORK: usize = 2;
@@ -77,7 +75,7 @@ impl Known {
         let Some(value) = headers.get(header::AUTHORIZATION) else { return Some(false) };
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         let digest = *hasher.update(&users.digest).update(value.as_bytes()).finalize().as_bytes();
-        if lock(&self.right).contains(&digest) {
+        if self.right.lock().contains(&digest) {
             return Some(true);
         }
         let Some((name, password)) = credentials(value) else { return Some(false) };
@@ -87,7 +85,7 @@ impl Known {
         let fits = self.workshop.fits(users.digest, worked_out.clone(), password).await?;
         let right = fits && hash.is_some();
         if right {
-            let mut known = lock(&self.right);
+            let mut known = self.right.lock();
             if known.len() >= MAX_KNOWN {
                 known.clear();
             }
@@ -124,7 +122,7 @@ impl Workshop {
 
     /// A place among those that wait; `None`: there is none.
     fn wait(&self, file: [u8; 32]) -> Option<Waits<'_>> {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         let all: usize = waiting.values().sum();
         let of_file = waiting.get(&file).copied().unwrap_or_default();
         if all >= MAX_WAITING || of_file >= MAX_WAITING_OF_FILE {
@@ -149,7 +147,7 @@ impl Workshop {
 
 impl Drop for Waits<'_> {
     fn drop(&mut self) {
-        let mut waiting = lock(&self.0.waiting);
+        let mut waiting = self.0.waiting.lock();
         if let Some(of_file) = waiting.get_mut(&self.1) {
             *of_file -= 1;
             if *of_file == 0 {
@@ -264,7 +262,7 @@ mod tests {
         let headers: HeaderMap = [(header::AUTHORIZATION, value)].into_iter().collect();
         for _ in 0..2 {
             assert_eq!(known.is_right(&first, &headers).await, Some(true));
-            assert_eq!(lock(&known.right).len(), 1);
+            assert_eq!(known.right.lock().len(), 1);
         }
         assert_eq!(known.is_right(&second, &headers).await, Some(false));
         assert_eq!(known.is_right(&first, &HeaderMap::new()).await, Some(false));
@@ -288,7 +286,7 @@ mod tests {
                 assert_eq!(known.is_right(&users, &asks(name)).await, expected, "{name}");
             }
         }
-        assert!(lock(&workshop.waiting).is_empty());
+        assert!(workshop.waiting.lock().is_empty());
     }
 
     #[test]

@@ -2,14 +2,13 @@
 
 use std::collections::HashSet;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use meshgate_core::snapshot::{HeadId, Key, Kind};
 use meshgate_core::table::Table;
+use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
-
-use crate::proxy::lock;
 
 /// The label value of what is over a limit.
 pub(in crate::proxy) const OTHER: &str = "other";
@@ -53,7 +52,7 @@ impl<L: Labels, M: Clone + Default> Bounded<L, M> {
     }
 
     pub(in crate::proxy) fn get(&self, labels: &L) -> M {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         if known.labels.contains(labels) {
             return self.family.get_or_create_owned(labels);
         }

@@ -12,18 +12,18 @@ mod websocket;
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
 use meshgate_core::snapshot::AppProtocol;
+use parking_lot::Mutex;
 
 pub(in crate::proxy) use connect::{connect, fits};
 
 pub use body::{PooledBody, RequestBody};
 pub use lease::{Lease, SendError};
 
-use super::lock;
 use super::proxied::Ends;
 use super::secure::Secure;
 use meshgate_http::h1::Connection;
@@ -146,7 +146,7 @@ impl Pool {
     /// Closes what was idle for too long; does nothing where it was called a moment ago.
     pub fn sweep(&self) {
         let now = Instant::now();
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         if state.swept.is_some_and(|swept| now.duration_since(swept) < SWEEP) {
             return;
         }
@@ -163,7 +163,7 @@ impl Pool {
 
     /// Open connections that no request uses: (HTTP/1, HTTP/2).
     pub fn idle_connections(&self) -> (usize, usize) {
-        let state = lock(&self.0.state);
+        let state = self.0.state.lock();
         let unused = |shared: &&Shared| shared.sender.streams() == 0;
         (state.h1.values().map(Vec::len).sum(), state.h2.values().flatten().filter(unused).count())
     }
@@ -181,7 +181,7 @@ impl Pool {
 
     /// The connection used last that is still good for a request.
     fn idle_h1(&self, place: Place) -> Option<H1> {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         let idle = state.h1.get_mut(&place)?;
         while let Some(mut last) = idle.pop() {
             if last.connection.stream().is_idle() {
@@ -193,7 +193,7 @@ impl Pool {
 
     /// A stream of the connection with the fewest, where that is few or no more may be opened.
     fn shared_h2(&self, place: Place) -> Option<http2::Stream> {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         let shared = state.h2.get_mut(&place)?;
         shared.retain(|shared| !shared.sender.is_closed());
         let full = is_full(shared);
@@ -206,7 +206,7 @@ impl Pool {
     }
 
     fn share(&self, place: Place, connection: Shared) {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         let shared = state.h2.entry(place).or_default();
         // Dials that raced: the surplus connection serves the request it was made for.
         if !is_full(shared) {
@@ -217,7 +217,7 @@ impl Pool {
     /// Takes an HTTP/1 connection back; closes it where it has no place.
     fn checkin(&self, place: Option<Place>, connection: H1) {
         let Some(place) = place else { return };
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         let since = *state.swept.get_or_insert_with(Instant::now);
         let idle = state.h1.entry(place).or_default();
         if idle.len() >= MAX_IDLE {

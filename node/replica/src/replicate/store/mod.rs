@@ -13,14 +13,15 @@ mod writer;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meshgate_core::snapshot::Key;
 use meshgate_wire::{Commit, LeaderVerifier, SignedHead, Snapshot};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
 pub(super) use marker::Marker;
@@ -90,7 +91,7 @@ struct Work {
 
 impl Shared {
     fn work(&self) -> MutexGuard<'_, Work> {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner)
+        self.work.lock()
     }
 
     /// The thread begins to write what has waited since then.
@@ -115,11 +116,11 @@ impl Shared {
     }
 
     fn latest(&self) -> Option<(SignedHead, Snapshot)> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.latest.lock().clone()
     }
 
     fn set_latest(&self, state: (SignedHead, Snapshot)) {
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Some(state);
+        *self.latest.lock() = Some(state);
     }
 
     /// Raises or clears the alarm; logs each change of it once.
@@ -207,7 +208,7 @@ impl Store {
 
     /// Stores what goes on serving for held resources, before the next commit.
     pub(super) fn keep_serving(&self, serving: Serving) {
-        *self.shared.serving.lock().unwrap_or_else(PoisonError::into_inner) = Some(serving);
+        *self.shared.serving.lock() = Some(serving);
     }
 
     /// Stores an applied commit. Never waits.

@@ -156,7 +156,7 @@ async fn a_write_that_hangs_raises_the_alarm_until_one_is_in_time() {
     store.fence(1).await;
     {
         // The thread hangs where it takes the state to write a base of.
-        let _held = store.shared.latest.lock().unwrap();
+        let _held = store.shared.latest.lock();
         assert!(store.queue.send(Command::Close(oneshot::channel().0)).is_ok());
         while failed.borrow().is_none() {
             std::thread::sleep(Duration::from_millis(10));

@@ -3,9 +3,9 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use meshgate_wire::Commit;
@@ -125,7 +125,7 @@ impl Writer {
 
     /// Brings on disk what serves for held resources, if it is not there.
     fn write_serving(&self) -> io::Result<()> {
-        let waiting = || self.shared.serving.lock().unwrap_or_else(PoisonError::into_inner);
+        let waiting = || self.shared.serving.lock();
         let Some(serving) = waiting().take() else { return Ok(()) };
         let written = small::write_serving(&self.dir, &serving);
         if written.is_err() {
