@@ -56,7 +56,8 @@ pub struct Members(Vec<Member>);
 
 impl Members {
     /// These, in their order.
-    pub(crate) fn of(mut members: Vec<Member>) -> Self {
+    #[doc(hidden)]
+    pub fn of(mut members: Vec<Member>) -> Self {
         members.sort_by(|a, b| (&a.facts.node, b.generation).cmp(&(&b.facts.node, a.generation)));
         Members(members)
     }
