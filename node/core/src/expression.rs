@@ -3,8 +3,6 @@
 //! Those of paths mostly differ in a text at their start alone: `/cart(/|$)(.*)`, `/shop(/|$)(.*)`. That is compared as
 //! a text, and the rest is compiled once for all that have it, since each would take 9 KiB and more for every thread.
 
-mod usual;
-
 use std::fmt;
 use std::sync::{Arc, Weak};
 
@@ -19,7 +17,6 @@ use regex_syntax::hir::{
 use smol_str::SmolStr;
 
 use crate::collections::HashMap;
-pub(crate) use usual::is_usual;
 
 /// A compiled expression is at most this large, in bytes; `(a{1000}){1000}` is refused, not executed.
 const SIZE_LIMIT: usize = 256 * 1024;

@@ -10,15 +10,19 @@
 pub mod balance;
 pub mod client_hello;
 pub mod collections;
+#[doc(hidden)]
+mod compat;
 pub mod compile;
 pub mod expression;
 pub mod filter;
 pub mod htpasswd;
 pub mod intent;
 pub mod limit;
-pub mod prefetch;
 pub mod replica;
 pub mod sanitize;
 pub mod session;
 pub mod snapshot;
 pub mod table;
+
+#[doc(hidden)]
+pub use compat::prefetch;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use meshgate_core::prefetch;
 use meshgate_core::snapshot::{Digest, Key, Root};
 
 use crate::leaf::{Leaf, LeafChange, hash_key, key_bytes};
@@ -196,13 +195,9 @@ impl Tree {
         if touched.is_empty() {
             return;
         }
-        self.groups.iter().for_each(prefetch::whole);
         let groups = Arc::make_mut(&mut self.groups);
         for (number, changes) in touched {
-            let group = &mut groups[number / GROUP];
-            group.shards.iter().for_each(|shard| prefetch::counts(&shard.leaves));
-            group.shards[number % GROUP].leaves.iter().for_each(|(_, leaf)| prefetch::whole(leaf));
-            let group = Arc::make_mut(group);
+            let group = Arc::make_mut(&mut groups[number / GROUP]);
             let shard = &mut group.shards[number % GROUP];
             let next = shard.apply(&changes);
             self.len = self.len + next.leaves.len() - shard.leaves.len();

@@ -29,9 +29,6 @@ impl Regexes {
     /// What is wrong with an expression; `None` if it is good.
     pub(crate) fn problem(&mut self, pattern: &str, place: Place) -> Option<String> {
         let (_, rest) = expression::split(pattern, place);
-        if expression::is_usual(rest) {
-            return None;
-        }
         if self.known.len() >= self.in_use.saturating_mul(2).saturating_add(SPARE) {
             self.old = std::mem::take(&mut self.known);
         }

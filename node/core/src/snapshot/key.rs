@@ -145,9 +145,8 @@ impl Kind {
     }
 }
 
-/// Names one resource. The kind comes first in memory, too: of a request's route it is often all that is read.
+/// Names one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[repr(C)]
 pub struct Key {
     /// The kind.
     pub kind: Kind,

@@ -1,39 +1,14 @@
 //! Why a request goes where it goes, for `meshctl explain`: what [`Table::decide`] says, and the matches of the
 //! host in the order in which they are tried, each with what the request lacks of it.
 
-use std::fmt;
-
 use http::uri::Scheme;
-use http::{HeaderName, Method, Version, request};
+use http::{Version, request};
 
 use super::lines::line;
+use super::mismatch::Lack;
 use super::{Decision, Endpoint, RequestHead, RouteLine, Table};
 use crate::sanitize::{self, Connection, Refused};
 use crate::snapshot::{BackendTarget, HostPattern, Key, Kind, Protocol};
-
-/// What a request lacks of a match.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lack<'t> {
-    /// Another path.
-    Path,
-    /// This method.
-    Method(&'t Method),
-    /// This field, with the value that is asked for.
-    Header(&'t HeaderName),
-    /// This parameter of the query, with the value that is asked for.
-    Query(&'t str),
-}
-
-impl fmt::Display for Lack<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Lack::Path => f.write_str("path"),
-            Lack::Method(method) => write!(f, "method {method}"),
-            Lack::Header(name) => write!(f, "header {name}"),
-            Lack::Query(name) => write!(f, "query {name}"),
-        }
-    }
-}
 
 /// What a match says to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -27,7 +27,6 @@ type Names<T> = SharedMap<Named<T>, (), 64>;
 struct Named<T>(Arc<Entry<T>>);
 
 #[derive(Clone, Debug)]
-#[repr(C)]
 struct Entry<T> {
     name: Text,
     value: T,
@@ -148,11 +147,6 @@ impl<T: Clone> HostMap<T> {
             }
         }
         self.any.as_deref().and_then(f)
-    }
-
-    /// See [`super::Table::foresee`].
-    pub(super) fn prefetch(&self, host: &str) {
-        self.exact.prefetch(host);
     }
 
     /// All values, in no order.

@@ -1,6 +1,7 @@
 //! Answers requests. Built from resources, swapped whole; a request sees one table from start to
 //! end.
 
+mod action;
 mod explain;
 mod gateway;
 mod host;
@@ -10,6 +11,7 @@ mod lines;
 mod listening;
 mod matched;
 mod mesh;
+mod mismatch;
 mod path;
 mod pods;
 mod policy;
@@ -27,8 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use http::header::HOST;
-use http::{HeaderMap, Method, StatusCode, request};
+use http::{HeaderMap, Method, StatusCode};
 use smol_str::SmolStr;
 
 use crate::balance::{EndpointState, RetryBudget};
@@ -39,15 +40,17 @@ use crate::snapshot::{
     SessionAffinity, Transport, feature,
 };
 
-pub use explain::{Explained, Lack, Verdict as Tried};
+pub use action::{Action, Beside};
+pub use explain::{Explained, Verdict as Tried};
 use gateway::{GatewayEntry, ListenerEntry};
 pub use layer4::Met;
 use leads::Leads;
 use listening::Certificates;
 pub use listening::Listening;
-pub use matched::{Action, Beside, Matched, OwnedMatch};
+pub use matched::{Matched, OwnedMatch};
 use mesh::Mesh;
 pub use mesh::{Captured, Population};
+pub use mismatch::Lack;
 pub use policy::{Flow, Origin};
 use route::CompiledRoute;
 use service::Services;
@@ -59,9 +62,6 @@ pub use tls::{covers_name, server_name};
 
 /// Features that this version has (`Route::needs`).
 pub const FEATURES: &[u32] = &[feature::SESSION_PERSISTENCE];
-
-/// With fewer, hosts are in the processor's caches anyway.
-const MANY_ROUTES: usize = 2_000;
 
 /// A change of one resource.
 pub type Change = (Key, Option<Arc<Resource>>);
@@ -351,7 +351,6 @@ impl Table {
             }
         }
         let Some(found) = listener.hosts.find(head.host, |paths| paths.find(head)) else { return NO_ROUTE };
-        found.rule.prefetch();
         // Its pods may take the path for one that another rule guards.
         if let Some(path) = decoded(head.path)
             && let Some(other) =
@@ -361,18 +360,6 @@ impl Table {
             return Decision::Reject(StatusCode::BAD_REQUEST, "path_of_guarded");
         }
         Decision::Rule(Matched::new(&listener.listener.name, found))
-    }
-
-    /// Where there are many routes: has the place of a request's host brought to the processor, so that a [`Table::decide`]
-    /// a little later need not wait for it. The request need not be canonical; nothing depends on what is found.
-    pub fn foresee(&self, gateway: &Key, port: u16, request: &request::Parts) {
-        let authority = || request.uri.host().or_else(|| request.headers.get(HOST)?.to_str().ok());
-        if self.routes.len() >= MANY_ROUTES
-            && let Some(host) = authority().and_then(|authority| authority.split(':').next())
-            && let Some(listener) = self.gateways.get(gateway).and_then(|gateway| gateway.listener(port, host))
-        {
-            listener.hosts.prefetch(host);
-        }
     }
 
     /// The listener that has the routes of a host on a Gateway's port, and the one that a TLS client meets by that name.

@@ -14,14 +14,13 @@ use std::sync::Arc;
 use self::few::Few;
 use self::many::Many;
 use super::RequestHead;
-use super::explain::Lack;
+use super::mismatch::Lack;
 use super::route::{CompiledMatch, CompiledRule};
 use super::rpc::names;
 use crate::snapshot::{PathMatch, Specificity};
 
 /// One match of one rule of one route. Small, so that the paths of most hosts fit in what is fetched at once.
 #[derive(Clone, Debug)]
-#[repr(C)]
 pub(super) struct Candidate {
     pub(super) rule: Arc<CompiledRule>,
     index: u32,

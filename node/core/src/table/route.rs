@@ -5,13 +5,12 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, Method};
 use smallvec::SmallVec;
 
-use super::explain::Lack;
+use super::mismatch::Lack;
 use super::rpc::RpcNames;
 use super::{Action, Beside, FEATURES, RequestHead, query};
 use crate::compile::precedence::{Precedence, precedence};
 use crate::expression::{Expression, Expressions, Place};
 use crate::filter::MatchedPath;
-use crate::prefetch;
 use crate::sanitize::path;
 use crate::snapshot::{
     Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, PathMatch, Route, RouteHost, Rule,
@@ -28,7 +27,6 @@ pub(super) struct CompiledRoute {
 /// A rule of it, in one piece of memory: with many routes each request meets rules that no cache holds. It starts with
 /// what each request reads, in as few lines of a cache as that takes.
 #[derive(Debug)]
-#[repr(C, align(64))]
 pub(super) struct CompiledRule {
     pub(super) action: Action,
     /// The route.
@@ -227,13 +225,6 @@ pub(super) fn compiled(all: &Expressions, expression: &str, place: Place) -> Res
 }
 
 impl CompiledRule {
-    /// Has what every request needs of it brought to the processor, without waiting for it: with many routes hardly any
-    /// rule is in a cache. That is its reference counts, in the line before it, and its first three.
-    pub(super) fn prefetch(&self) {
-        let start = std::ptr::from_ref(self).cast::<u8>();
-        [-64, 0, 64, 128].into_iter().for_each(|offset| prefetch::line(start.wrapping_offset(offset)));
-    }
-
     fn compile(
         rule: &Rule,
         route: &Route,
@@ -324,11 +315,7 @@ impl CompiledRoute {
 
 #[cfg(test)]
 mod tests {
-    use std::mem::offset_of;
-
     use super::*;
-    use crate::table::Text;
-    use crate::table::path::PathIndex;
 
     /// With many routes, rules are most of what a table takes. Its reference counts take the 64 bytes before it, and the
     /// allocator's next size is 640.
@@ -336,15 +323,5 @@ mod tests {
     fn a_rule_takes_448_bytes() {
         let size = size_of::<CompiledRule>();
         assert!(size <= 448, "{size}; a match takes {}", size_of::<CompiledMatch>());
-    }
-
-    /// What is fetched at once comes in lines of 64 bytes, of which each request shall need few.
-    #[test]
-    fn the_paths_of_a_host_and_what_a_rule_does_take_few_lines() {
-        let counts = 2 * size_of::<usize>();
-        let (name, paths) = (size_of::<Text>(), size_of::<PathIndex>());
-        assert!(counts + name + paths <= 2 * 64, "{paths}");
-        let fetched = [offset_of!(Action, filters), offset_of!(Action, session), offset_of!(CompiledRule, route)];
-        assert_eq!(fetched.map(|offset| offset / 64), [0, 1, 2], "{fetched:?}");
     }
 }

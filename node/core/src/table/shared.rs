@@ -8,8 +8,6 @@ use std::sync::Arc;
 
 use foldhash::quality::RandomState;
 
-use crate::prefetch;
-
 /// Bits of the hash that choose a child.
 const BITS: u32 = 4;
 /// Children of a branch.
@@ -93,11 +91,6 @@ fn position<K: Borrow<Q>, V, Q: Eq + ?Sized>(entries: &[Entry<K, V>], hash: u64,
 }
 
 impl<K, V, const LEAF: usize> SharedMap<K, V, LEAF> {
-    /// How many entries there are.
-    pub(super) fn len(&self) -> usize {
-        self.len
-    }
-
     /// There is none.
     pub(super) fn is_empty(&self) -> bool {
         self.len == 0
@@ -132,14 +125,6 @@ impl<K: Hash + Eq, V, const LEAF: usize> SharedMap<K, V, LEAF> {
         let entries = self.root.leaf(hash);
         let found = &entries[position(entries, hash, key)?];
         Some((&found.key, &found.value))
-    }
-
-    /// Has the entry of a key brought to the processor, most likely, without waiting for it.
-    pub(super) fn prefetch<Q: Hash + ?Sized>(&self, key: &Q) {
-        let hash = self.hasher.hash_one(key);
-        let entries = self.root.leaf(hash);
-        let near = entries.as_ptr().wrapping_add(guess(entries, hash)).cast::<u8>();
-        [-64, 0, 64].into_iter().for_each(|offset| prefetch::line(near.wrapping_offset(offset)));
     }
 
     /// The entries that `other` lacks, or has with a value that is not the `same`. Where one map was made from the other,
@@ -277,7 +262,7 @@ impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> Node<K, V, LEAF> {
                 *self = Node::Leaf([entry].into());
                 None
             }
-            Node::Branch(children) => Node::own(children)[slot(entry.hash, level)].insert(entry, level + 1),
+            Node::Branch(children) => Arc::make_mut(children)[slot(entry.hash, level)].insert(entry, level + 1),
             Node::Leaf(entries) => {
                 match position(entries, entry.hash, &entry.key) {
                     Some(at) => return Some(std::mem::replace(&mut Arc::make_mut(entries)[at].value, entry.value)),
@@ -295,18 +280,6 @@ impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> Node<K, V, LEAF> {
         }
     }
 
-    /// The children of a branch, to be changed.
-    fn own(children: &mut Arc<[Self; CHILDREN]>) -> &mut [Self; CHILDREN] {
-        for child in children.iter() {
-            match child {
-                Node::Empty => {}
-                Node::Leaf(entries) => prefetch::counts(entries),
-                Node::Branch(children) => prefetch::counts(children),
-            }
-        }
-        Arc::make_mut(children)
-    }
-
     fn split(entries: &[Entry<K, V>], level: u32) -> Self {
         let mut children = [const { Node::Empty }; CHILDREN];
         for entry in entries {
@@ -322,7 +295,7 @@ impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> Node<K, V, LEAF> {
         match self {
             Node::Empty => None,
             Node::Branch(children) => {
-                let children = Node::own(children);
+                let children = Arc::make_mut(children);
                 let before = children[slot(hash, level)].remove(hash, key, level + 1);
                 if children.iter().all(|child| matches!(child, Node::Empty)) {
                     *self = Node::Empty;
@@ -355,7 +328,7 @@ impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> Node<K, V, LEAF> {
                     let found = position(entries, hash, key).map(|at| &mut entries[at]);
                     return found.map(|entry| (&mut entry.key, &mut entry.value));
                 }
-                Node::Branch(children) => node = &mut Node::own(children)[slot(hash, level)],
+                Node::Branch(children) => node = &mut Arc::make_mut(children)[slot(hash, level)],
             }
             level += 1;
         }

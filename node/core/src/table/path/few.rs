@@ -16,15 +16,12 @@ const FIRST: usize = 2;
 
 /// At most [`FEW`] candidates in the order in which they are tried.
 #[derive(Clone, Debug, Default)]
-#[repr(C)]
 pub(in crate::table) struct Few {
     first: [Option<Item>; FIRST],
     others: Option<Box<SmallVec<[Item; FEW - FIRST]>>>,
 }
 
-/// In this order, so that a short path is in the 64 bytes that begin with the host's name.
 #[derive(Clone, Debug)]
-#[repr(C)]
 struct Item {
     candidate: Candidate,
     /// The path; of a prefix its stem.
