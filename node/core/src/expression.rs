@@ -1,7 +1,8 @@
-//! Regular expressions, compiled by one set of rules and bounds: what the leader accepts, every peer can use.
+//! Regexes, compiled with one set of rules and limits so that every peer can compile what the leader accepts.
 //!
-//! Those of paths mostly differ in a text at their start alone: `/cart(/|$)(.*)`, `/shop(/|$)(.*)`. That is compared as
-//! a text, and the rest is compiled once for all that have it, since each would take 9 KiB and more for every thread.
+//! Path regexes mostly differ only in a literal prefix: `/cart(/|$)(.*)`, `/shop(/|$)(.*)`. Each regex is therefore
+//! split into a prefix, which is compared as a string, and a suffix, which is compiled once and shared. A compiled
+//! regex takes 9 KiB, and more for every thread that uses it.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -18,26 +19,26 @@ use smol_str::SmolStr;
 
 use crate::collections::HashMap;
 
-/// A compiled expression is at most this large, in bytes; `(a{1000}){1000}` is refused, not executed.
+/// The maximum size of a compiled regex in bytes. It rejects patterns such as `(a{1000}){1000}`.
 const SIZE_LIMIT: usize = 256 * 1024;
 
 /// Groups nest at most this deep.
 const NEST_LIMIT: u32 = 64;
 
-/// Where an expression stands.
+/// The context of a regex, which determines its anchoring and case sensitivity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Place {
-    /// It matches a whole path, or a whole name within one.
+    /// Matches a whole path, or a whole gRPC service or method name.
     Path,
-    /// It matches the start of a path, in any case (what nginx calls `~* ^`).
+    /// Matches the start of a path, ignoring case (`~* ^` in nginx).
     PathPrefix,
-    /// It matches anywhere in a value.
+    /// Matches anywhere in a value.
     Value,
 }
 
-/// An expression in the syntax of the `regex` crate. Matching takes time in proportion to the text.
+/// A regex in the syntax of the `regex` crate. Matching takes time linear in the input.
 ///
-/// `\w`, `\d`, `\s`, `\b` and `(?i)` know only ASCII, as in nginx, unless it names characters beyond that.
+/// As in nginx, `\w`, `\d`, `\s`, `\b` and `(?i)` are ASCII-only, unless the pattern names non-ASCII characters.
 #[derive(Debug)]
 pub struct Expression {
     place: Place,
@@ -45,20 +46,20 @@ pub struct Expression {
     rest: Arc<Rest>,
 }
 
-/// What follows the text, as it was written and compiled.
+/// The part of a pattern after its literal prefix, in source and compiled form.
 struct Rest {
     pattern: Box<str>,
     regex: Regex,
 }
 
-/// As it was written.
+/// Writes the original pattern.
 impl fmt::Display for Expression {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.start, self.rest.pattern)
     }
 }
 
-/// Without the engine, whose caches change with every use.
+/// Omits the engine, whose caches change with every use.
 impl fmt::Debug for Rest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.pattern.fmt(f)
@@ -66,12 +67,12 @@ impl fmt::Debug for Rest {
 }
 
 impl Expression {
-    /// Whether it matches.
+    /// Whether the regex matches `text`.
     pub fn is_match(&self, text: &str) -> bool {
         self.behind_start(text).is_some_and(|input| self.rest.regex.is_match(input))
     }
 
-    /// What its groups catch of a path.
+    /// The capture groups for a path.
     pub fn groups<'t>(&self, text: &'t str) -> Groups<'t> {
         let mut captures = self.rest.regex.create_captures();
         if let Some(input) = self.behind_start(text) {
@@ -80,7 +81,8 @@ impl Expression {
         Groups { text, captures }
     }
 
-    /// What is left to the rest, which still sees what stands before: for `^` and `\b`.
+    /// Checks the literal prefix and returns the input for the suffix. The input retains the prefix as context for `^`
+    /// and `\b`.
     fn behind_start<'t>(&self, text: &'t str) -> Option<Input<'t>> {
         let start = text.get(..self.start.len())?;
         let begins = match self.place {
@@ -92,17 +94,18 @@ impl Expression {
     }
 }
 
-/// Compiles expressions, and knows the rests that are in use. Clones are the same.
+/// Compiles regexes and shares the suffixes that are in use. Clones share one cache.
 #[derive(Clone, Debug, Default)]
 pub struct Expressions(Arc<Mutex<Rests>>);
 
 type Rests = HashMap<(String, Place), Weak<Rest>>;
 
 impl Expressions {
-    /// Compiles a pattern. One for paths matches normalised ones ([`crate::sanitize::path`]), which are ASCII.
+    /// Compiles a pattern. Path patterns are matched against normalised paths ([`crate::sanitize::path`]), which are
+    /// ASCII.
     ///
     /// # Errors
-    /// The author's, in one line: it does not parse, or is beyond the bounds.
+    /// A one-line message for the pattern's author if it does not parse or exceeds the limits.
     pub fn compile(&self, pattern: &str, place: Place) -> Result<Expression, String> {
         let (start, rest) = split(pattern, place);
         let mut known = self.0.lock();
@@ -113,7 +116,7 @@ impl Expressions {
                 let new = Arc::new(Rest { pattern: rest.into(), regex: build(parse(rest, place)?, place)? });
                 if known.len() == known.capacity() {
                     known.retain(|_, rest| rest.strong_count() > 0);
-                    // So that the next look at all is as many compilations away.
+                    // Reserve as many slots again, so that the cost of this sweep is amortised.
                     let in_use = known.len();
                     known.reserve(in_use);
                 }
@@ -125,7 +128,7 @@ impl Expressions {
     }
 }
 
-/// What the groups of an expression have caught.
+/// The capture groups of a match.
 #[derive(Debug)]
 pub struct Groups<'t> {
     text: &'t str,
@@ -133,23 +136,23 @@ pub struct Groups<'t> {
 }
 
 impl<'t> Groups<'t> {
-    /// That of a group, counted from 1; `None` if there is no such group, or it took no part in a match.
+    /// The text of a group, numbered from 1; `None` if the group does not exist or did not participate in the match.
     pub fn get(&self, number: usize) -> Option<&'t str> {
         self.text.get(self.captures.get_group(number)?.range())
     }
 }
 
-/// A pattern's text at its start, and the rest, which alone says whether it compiles.
+/// Splits a pattern into its literal prefix and suffix. The suffix alone determines whether the pattern compiles.
 pub(crate) fn split(pattern: &str, place: Place) -> (&str, &str) {
-    // Only the parser can tell for sure where classes and comments end, and so what a `|` behind them belongs to.
+    // Only the parser knows where classes and comments end, and so whether a later `|` is at the top level.
     let is_doubtful = pattern.rsplit_once('|').is_some_and(|(before, _)| before.contains(['[', '#']));
     let start = Some(literal_start(pattern)).filter(|start| place != Place::Value && !is_doubtful && start.is_ascii());
     let length = start.map_or(0, str::len);
-    // What is repeated belongs to the rest.
+    // A repeated character belongs to the suffix.
     pattern.split_at(length.saturating_sub(usize::from(pattern[length..].starts_with('+'))))
 }
 
-/// The text with which a pattern begins, and all that it can match; also of one that only PCRE can read.
+/// The literal prefix shared by everything that a pattern can match. It also works for PCRE-only patterns.
 pub(crate) fn literal_start(pattern: &str) -> &str {
     let end = pattern.find(|c| r"\.+*?()|[]{}^$".contains(c)).unwrap_or(pattern.len());
     let (text, rest) = pattern.split_at(end);
@@ -158,7 +161,7 @@ pub(crate) fn literal_start(pattern: &str) -> &str {
     if has_alternatives(rest) { "" } else { text }
 }
 
-/// Is there a `|` outside of all groups and classes?
+/// Whether the pattern has a `|` outside all groups and classes.
 fn has_alternatives(expression: &str) -> bool {
     let (mut chars, mut depth, mut in_class) = (expression.chars(), 0_usize, false);
     while let Some(char) = chars.next() {
@@ -175,13 +178,13 @@ fn has_alternatives(expression: &str) -> bool {
     false
 }
 
-/// What [`Expressions::compile`] would say of a rest.
+/// The error that [`Expressions::compile`] would return for a suffix, if any.
 pub(crate) fn problem(rest: &str, place: Place) -> Option<String> {
     parse(rest, place).and_then(|parsed| build(parsed, place)).err()
 }
 
-/// Without Unicode's tables, where they are not asked for: with all that those call a letter, one `\w` takes six times as
-/// long to compile as a whole expression does without, and eight times the memory.
+/// Parses without Unicode classes unless the pattern needs them. A single Unicode `\w` takes six times as long to
+/// compile as a whole ASCII regex, and eight times the memory.
 fn parse(rest: &str, place: Place) -> Result<Hir, String> {
     let mut parser = regex_syntax::ParserBuilder::new();
     parser.nest_limit(NEST_LIMIT).case_insensitive(place == Place::PathPrefix);
@@ -200,13 +203,13 @@ fn build(parsed: Hir, place: Place) -> Result<Regex, String> {
         Place::Value => (parsed, WhichCaptures::Implicit),
     };
     let config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT)).which_captures(captures).utf8_empty(false);
-    // Texts are short, so that literals to skip to save less than it costs to find them. A full DFA would be built where
-    // any other crate has the feature turned on, as the filter of logs does, and take twice as long as all the rest.
+    // Inputs are short, so a prefilter costs more to build than it saves. The full DFA is disabled explicitly: another
+    // crate (the log filter) enables the feature, and building it takes twice as long as everything else.
     let config = config.auto_prefilter(false).dfa(false);
     Regex::builder().configure(config).build_from_hir(&hir).map_err(|error| unusable(&error))
 }
 
-/// The same with other texts and classes; `None` if there is none for one of them.
+/// Applies `map` to every literal and class. Returns `None` if `map` does for any of them.
 fn map_leaves(hir: Hir, map: &impl Fn(HirKind) -> Option<Hir>) -> Option<Hir> {
     // The parser has bounded the depth.
     let one = |part: Box<Hir>| map_leaves(*part, map).map(Box::new);
@@ -222,7 +225,8 @@ fn map_leaves(hir: Hir, map: &impl Fn(HirKind) -> Option<Hir>) -> Option<Hir> {
     })
 }
 
-/// A text or class of bytes as one of characters. `None`: it tells some that are beyond ASCII from others.
+/// Converts a byte literal or class to one that matches whole characters. Returns `None` if it distinguishes between
+/// non-ASCII characters.
 fn of_characters(leaf: HirKind, place: Place) -> Option<Hir> {
     match leaf {
         HirKind::Literal(text) if text.0.is_ascii() => Some(Hir::literal(text.0)),
@@ -233,7 +237,7 @@ fn of_characters(leaf: HirKind, place: Place) -> Option<Hir> {
     }
 }
 
-/// A text or class of Unicode, for paths.
+/// Restricts a Unicode class to ASCII, for paths.
 fn within_ascii(leaf: HirKind) -> Option<Hir> {
     match leaf {
         HirKind::Literal(text) => Some(Hir::literal(text.0)),
@@ -246,7 +250,8 @@ fn within_ascii(leaf: HirKind) -> Option<Hir> {
     }
 }
 
-/// A class such as `.` or `[^;]`, for whole characters of UTF-8. `None`: it has only some bytes beyond ASCII.
+/// Makes a class such as `.` or `[^;]` match whole UTF-8 characters. Returns `None` if it contains only some of the
+/// non-ASCII bytes.
 fn any_beyond_ascii(mut class: ClassBytes, place: Place) -> Option<Hir> {
     let bytes = |first, last| ClassBytes::new([ClassBytesRange::new(first, last)]);
     class.ranges().last().filter(|range| range.start() <= 0x80 && range.end() == 0xff)?;
@@ -254,14 +259,14 @@ fn any_beyond_ascii(mut class: ClassBytes, place: Place) -> Option<Hir> {
         class.intersect(&bytes(0, 0x7f));
         return Some(Hir::class(Class::Bytes(class)));
     }
-    // A byte that begins a character, and those that go on with it.
+    // A leading byte followed by its continuation bytes.
     class.difference(&bytes(0x80, 0xbf));
     let sub = Hir::class(Class::Bytes(bytes(0x80, 0xbf))).into();
     let more = Hir::repetition(Repetition { min: 0, max: None, greedy: true, sub });
     Some(Hir::concat(vec![Hir::class(Class::Bytes(class)), more]))
 }
 
-/// Without the lines that draw where.
+/// The parse error without its multi-line position marker.
 fn unreadable(error: &regex_syntax::Error) -> String {
     match error {
         regex_syntax::Error::Parse(error) => error.kind().to_string(),

@@ -8,21 +8,21 @@ use smallvec::SmallVec;
 
 use crate::snapshot::{Backend, Filter, Retry, SessionPersistence, Timeouts};
 
-/// What a rule does, ready to execute.
+/// The action of a rule, ready to execute.
 #[derive(Debug)]
 pub struct Action {
     /// Filters, in order.
     pub filters: Box<[Filter]>,
-    /// What the shell keeps of the rule.
+    /// Extension slot for the proxy's per-rule state.
     pub beside: Beside,
     pub(super) timeouts: Option<Box<Timeouts>>,
-    /// When to try again; `None` is the peer's own rule.
+    /// The retry policy; `None` uses the peer's default.
     pub retry: Option<Box<Retry>>,
     /// Every request gets 500.
     pub broken: bool,
-    /// There are filters that may refuse a request ([`Filter::is_guard`]).
+    /// The rule has access filters, which may reject a request ([`Filter::is_guard`]).
     pub guarded: bool,
-    /// Clients come back to the endpoint that answered them first.
+    /// Session persistence: a client returns to the endpoint that first served it.
     pub session: Option<Box<SessionPersistence>>,
     /// Weighted backends.
     pub backends: SmallVec<[Backend; 1]>,
@@ -34,20 +34,20 @@ impl Action {
         self.timeouts.as_deref().copied().unwrap_or_default()
     }
 
-    /// It asks something of requests that the other one does not ask.
+    /// Whether this action enforces an access rule that `other` does not. A broken rule counts as rejecting everything.
     pub(super) fn guards_more_than(&self, other: &Action) -> bool {
         let is_missing = |filter: &Filter| filter.is_guard() && !other.filters.contains(filter);
         !other.broken && (self.broken || self.guarded && self.filters.iter().any(is_missing))
     }
 }
 
-/// A place for what the shell keeps of a rule: made once, found without a search, and there as long as
-/// the rule's route does not change, in however many tables.
+/// An extension slot in which the proxy stores per-rule state. The value is created once, needs no lookup, and is
+/// shared by successive tables until the rule's route changes.
 #[derive(Default)]
 pub struct Beside(OnceLock<Box<dyn Any + Send + Sync>>);
 
 impl Beside {
-    /// What is kept; made if nothing is. `None` where something of another type is kept.
+    /// Returns the stored value, creating it if the slot is empty. Returns `None` if the slot holds another type.
     pub fn get_or_init<T: Any + Send + Sync>(&self, make: impl FnOnce() -> T) -> Option<&T> {
         self.0.get_or_init(|| Box::new(make())).downcast_ref()
     }

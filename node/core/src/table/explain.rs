@@ -1,5 +1,5 @@
-//! Why a request goes where it goes, for `meshctl explain`: what [`Table::decide`] says, and the matches of the
-//! host in the order in which they are tried, each with what the request lacks of it.
+//! Explains a routing decision for `meshctl explain`: the result of [`Table::decide`], and the host's matches in
+//! evaluation order, each with the reason it failed.
 
 use http::uri::Scheme;
 use http::{Version, request};
@@ -10,45 +10,45 @@ use super::{Decision, Endpoint, RequestHead, RouteLine, Table};
 use crate::sanitize::{self, Connection, Refused};
 use crate::snapshot::{BackendTarget, HostPattern, Key, Kind, Protocol};
 
-/// What a match says to a request.
+/// The outcome of evaluating one match against a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict<'t> {
     /// Its rule serves the request.
     Taken,
-    /// It holds too, and stands behind the one that is taken.
+    /// The request matches, but a match of higher precedence was taken.
     Later,
-    /// It does not hold.
+    /// The request does not match.
     Lacks(Lack<'t>),
 }
 
-/// What a Gateway does with a request.
+/// The routing decision of one Gateway port for a request.
 #[derive(Debug)]
 pub struct Explained<'t> {
     /// The Gateway.
     pub gateway: &'t Key,
-    /// The port that the request would come to.
+    /// The port on which the request would arrive.
     pub port: u16,
-    /// The status and the reason of the Gateway's own answer, where no rule serves the request.
+    /// The status and reason of the local reply, if no rule serves the request.
     pub rejected: Option<(u16, &'static str)>,
     /// Matches of the host, in the order in which they are tried.
     pub tried: Vec<(RouteLine, Verdict<'t>)>,
-    /// Endpoints of the backends that the rule has, each with the backend's `name:port`.
+    /// Endpoints of the rule's backends, each with the backend's `name:port`.
     pub endpoints: Vec<(String, &'t Endpoint)>,
 }
 
 impl Table {
-    /// What becomes of a request, at each Gateway that a client could send it to: one with a listener for the
-    /// scheme of `parts.uri`, and for its port if it has one. A client that is asked for a certificate is taken to
-    /// have a valid one. `wanted` chooses among the Gateways.
+    /// Explains how each Gateway that could receive the request would route it. A Gateway qualifies if it passes
+    /// `wanted` and has a listener for the scheme of `parts.uri`, and for its port if one is given. The client is
+    /// assumed to have a valid certificate where one is required.
     ///
     /// # Errors
-    /// Every Gateway refuses it before any route is looked at ([`sanitize::request`]).
+    /// The request is invalid, so every Gateway rejects it before routing ([`sanitize::request`]).
     pub fn explain(
         &self,
         mut parts: request::Parts,
         wanted: impl Fn(&Key) -> bool,
     ) -> Result<Vec<Explained<'_>>, Refused> {
-        // There the address alone names the host.
+        // In HTTP/2 the URI alone gives the host, so no `Host` header is needed.
         parts.version = Version::HTTP_2;
         let tls = parts.uri.scheme() == Some(&Scheme::HTTPS);
         let asked = parts.uri.port_u16();
@@ -74,7 +74,7 @@ impl Table {
             .collect())
     }
 
-    /// The ports of a Gateway on which HTTP is spoken, with or without TLS.
+    /// The HTTPS ports of a Gateway if `tls` is set, otherwise its HTTP ports.
     fn ports(&self, gateway: &Key, tls: bool) -> impl Iterator<Item = u16> {
         let protocol = if tls { Protocol::Https } else { Protocol::Http };
         let listeners = self.gateways.get(gateway).into_iter().flat_map(|entry| entry.listeners());
@@ -85,7 +85,7 @@ impl Table {
         ports.into_iter()
     }
 
-    /// `None`: no listener of the port has the host.
+    /// Returns `None` if no listener on the port matches the host.
     fn explain_at<'t>(&'t self, gateway: &'t Key, port: u16, head: &RequestHead<'_>) -> Option<Explained<'t>> {
         let (entry, _) = self.meet(gateway, port, head.host)?;
         let trust = entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice());

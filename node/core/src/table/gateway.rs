@@ -13,14 +13,14 @@ use crate::snapshot::{
 /// The routes of a listener. Unchanged hosts are shared between tables.
 pub(super) type Hosts = HostMap<PathIndex>;
 
-/// Listeners that tables share as one. With ListenerSets a Gateway may have thousands.
+/// Listeners per copy-on-write chunk. With ListenerSets a Gateway may have thousands of listeners.
 const PIECE: usize = 64;
 
-/// A Gateway, ready to be asked.
+/// A Gateway, indexed for lookups.
 #[derive(Clone, Debug)]
 pub(super) struct GatewayEntry {
     pub(super) address: GatewayAddress,
-    /// In pieces of [`PIECE`].
+    /// In chunks of [`PIECE`].
     listeners: Vec<Arc<[ListenerEntry]>>,
     pub(super) tls_hosts: bool,
     pub(super) client_certificate: Option<Key>,
@@ -35,11 +35,11 @@ pub(super) struct ListenerEntry {
     pub(super) hosts: Hosts,
 }
 
-/// How listeners are found: positions in [`GatewayEntry::listeners`]. Routes don't change it.
+/// Maps ports, hostnames and names to positions in [`GatewayEntry::listeners`]. Route changes do not affect it.
 #[derive(Debug, Default)]
 struct Shape {
     ports: Vec<Port>,
-    /// UDP has ports of its own.
+    /// UDP ports are separate from TCP ports.
     udp: Vec<(u16, usize)>,
     names: HashMap<String, Vec<usize>>,
 }
@@ -51,7 +51,7 @@ struct Port {
     listeners: HostMap<usize>,
 }
 
-/// A changed route as it was and as it is.
+/// The old and new versions of a changed route.
 pub(super) type ChangedRoute = (Option<Arc<CompiledRoute>>, Option<Arc<CompiledRoute>>);
 
 /// Routes by the names of the listeners that they are attached to.
@@ -70,7 +70,7 @@ fn by_listener<'r>(gateway: &Key, routes: impl Iterator<Item = &'r Arc<CompiledR
     all
 }
 
-/// Changed routes of one Gateway: as they were, and as they are.
+/// The old and new versions of one Gateway's changed routes.
 struct Moves<'r> {
     gone: ByListener<'r>,
     come: ByListener<'r>,
@@ -86,9 +86,9 @@ impl<'r> Moves<'r> {
 }
 
 impl GatewayEntry {
-    /// A Gateway's entry. Listeners that `old` has by name keep the hosts that no changed route
-    /// touches; `attached` are all routes with an attachment to this Gateway, as they are now.
-    /// `touched` counts the candidates that are placed or removed.
+    /// Builds the entry of a Gateway. A listener whose name exists in `old` reuses the hosts that no changed route
+    /// affects. `attached` holds the current version of every route attached to this Gateway. `touched` is incremented
+    /// for each candidate added or removed.
     pub(super) fn build(
         key: &Key,
         gateway: &Gateway,
@@ -124,7 +124,7 @@ impl GatewayEntry {
         }
     }
 
-    /// The same Gateway after routes changed.
+    /// Returns a copy of this Gateway with route changes applied.
     pub(super) fn reroute(&self, key: &Key, changed: &[ChangedRoute], touched: &mut usize) -> Self {
         let mut next = self.clone();
         let changed = Moves::of(key, changed);
@@ -160,8 +160,8 @@ impl GatewayEntry {
         self.at(*position)
     }
 
-    /// Ports with what is spoken on them, once for each listener. Listeners that a server name tells
-    /// apart share a socket; where not all are of HTTPS, it speaks TLS.
+    /// The port and socket protocol of each listener. Listeners that are told apart by SNI share a socket, whose
+    /// protocol is TLS unless all of them are HTTPS.
     pub(super) fn binds(&self) -> impl Iterator<Item = (u16, Protocol)> {
         let all = || self.listeners().map(|entry| (entry.listener.port, entry.listener.protocol));
         let mixed: BTreeSet<u16> =
@@ -188,8 +188,8 @@ impl Shape {
                 ports.push(Port { number, listeners: HostMap::default() });
                 ports.len() - 1
             });
-            // Of two listeners with one hostname (which compile reports as a conflict) the first
-            // declared serves.
+            // If two listeners have the same hostname, the first declared one serves. The compiler reports the
+            // conflict.
             if ports[at].listeners.get(&entry.listener.hostname).is_none() {
                 ports[at].listeners.insert(&entry.listener.hostname, position);
             }
@@ -199,8 +199,8 @@ impl Shape {
 }
 
 impl ListenerEntry {
-    /// Routes changed: what they were goes, what they are comes. Nothing else is looked at. Returns
-    /// how many candidates that were.
+    /// Removes the old versions of changed routes and adds the new ones, without visiting other routes. Returns the
+    /// number of candidates added or removed.
     fn reroute(&mut self, gateway: &Key, changed: &Moves<'_>) -> usize {
         let [gone, come] =
             [&changed.gone, &changed.come].map(|all| all.get(&*self.listener.name).into_iter().flatten());
@@ -233,8 +233,8 @@ impl ListenerEntry {
         touched
     }
 
-    /// What a route has on the hosts of this listener. Of several hostnames that lead to one host, the
-    /// most specific counts.
+    /// The candidates that a route contributes to each host of this listener. If several of its hostnames lead to the
+    /// same host, the most specific one applies.
     fn candidates<'r>(&self, gateway: &Key, route: &'r Arc<CompiledRoute>) -> Vec<(&'r HostPattern, Candidate)> {
         let mut rules: BTreeMap<(&HostPattern, usize), Specificity> = BTreeMap::new();
         route.placements(gateway, &self.listener.name, |host, declared, rule| {

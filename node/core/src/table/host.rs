@@ -1,4 +1,4 @@
-//! Hosts: which pattern covers which, and a map from patterns that finds the most specific first.
+//! A map from host patterns to values, searched from the most specific pattern to the least.
 
 use std::borrow::Borrow;
 use std::hash::{Hash, Hasher};
@@ -8,8 +8,7 @@ use super::Text;
 use super::shared::SharedMap;
 use crate::snapshot::HostPattern;
 
-/// Values by host pattern. A look-up allocates nothing and costs one hash a label; clones share
-/// what they have in common.
+/// Values by host pattern. A lookup allocates nothing and computes one hash per label. Clones share structure.
 #[derive(Debug)]
 pub(super) struct HostMap<T> {
     exact: Names<T>,
@@ -18,11 +17,11 @@ pub(super) struct HostMap<T> {
     any: Option<Arc<T>>,
 }
 
-/// Leaves are large, because there are many names, and a level more is one thing more to wait for.
+/// Uses large leaves: there can be many names, and each extra level adds a cache miss.
 type Names<T> = SharedMap<Named<T>, (), 64>;
 
-/// A value and its name in one piece of memory, with the name as its key. So a map of many hosts is small, and a request
-/// waits for one thing less.
+/// A name and its value in one allocation, used as the map key. This keeps a map of many hosts small and saves one
+/// indirection per request.
 #[derive(Debug)]
 struct Named<T>(Arc<Entry<T>>);
 
@@ -77,7 +76,7 @@ fn value<'m, T>(map: &'m Names<T>, name: &str) -> Option<&'m T> {
 }
 
 impl<T: Clone> HostMap<T> {
-    /// Puts a value under a pattern, in place of an earlier one.
+    /// Inserts or replaces the value of a pattern.
     pub(super) fn insert(&mut self, pattern: &HostPattern, value: T) {
         if let Some(known) = self.get_mut(pattern) {
             *known = value;
@@ -89,7 +88,7 @@ impl<T: Clone> HostMap<T> {
         }
     }
 
-    /// Takes a pattern out.
+    /// Removes a pattern.
     pub(super) fn remove(&mut self, pattern: &HostPattern) {
         match self.named(pattern) {
             Some((map, name)) => drop(map.remove(name)),
@@ -107,7 +106,7 @@ impl<T: Clone> HostMap<T> {
         }
     }
 
-    /// The value of exactly this pattern, to be changed.
+    /// Mutable access to the value of exactly this pattern.
     pub(super) fn get_mut(&mut self, pattern: &HostPattern) -> Option<&mut T> {
         if *pattern == HostPattern::Any {
             return self.any.as_mut().map(Arc::make_mut);
@@ -116,7 +115,7 @@ impl<T: Clone> HostMap<T> {
         map.get_key_value_mut(name).map(|(named, ())| &mut Arc::make_mut(&mut named.0).value)
     }
 
-    /// The map of a pattern's kind, and its name there; `None` for [`HostPattern::Any`].
+    /// The map for a pattern's kind, and the pattern's key in it; `None` for [`HostPattern::Any`].
     fn named<'p>(&mut self, pattern: &'p HostPattern) -> Option<(&mut Names<T>, &'p str)> {
         match pattern {
             HostPattern::Exact(name) => Some((&mut self.exact, name)),
@@ -126,8 +125,8 @@ impl<T: Clone> HostMap<T> {
         }
     }
 
-    /// The first answer of `f` over the values whose pattern matches `host`, the most specific
-    /// first: exact, wildcards from the longest (of equal ones the one-label kind), any.
+    /// Calls `f` on each value whose pattern matches `host` and returns the first `Some`. The order is: exact,
+    /// wildcards from longest to shortest (single-label first on a tie), then the catch-all.
     pub(super) fn find<'a, R>(&'a self, host: &str, mut f: impl FnMut(&'a T) -> Option<R>) -> Option<R> {
         if let Some(found) = value(&self.exact, host).and_then(&mut f) {
             return Some(found);

@@ -1,8 +1,7 @@
-//! Connections and datagrams that are not looked into: the route is that of their listener, or of
-//! the server name that their TLS asks for.
+//! Routing of TCP connections and UDP datagrams. The route is chosen by listener, or by SNI for TLS.
 //!
-//! Such a route is one rule that matches everything, so that its place among others (the most specific
-//! hostname, then age and name) is decided where that of all routes is.
+//! A layer 4 route is one rule that matches everything, so it shares the precedence logic of HTTP routes: most specific
+//! hostname, then age, then name.
 
 use http::{HeaderMap, Method};
 
@@ -10,25 +9,25 @@ use super::gateway::ListenerEntry;
 use super::{Matched, RequestHead, ServicePort, Table, server_name};
 use crate::snapshot::{Key, Listener};
 
-/// What a connection or a flow meets.
+/// The listener and route for a TCP connection or UDP flow.
 #[derive(Clone, Copy, Debug)]
 pub struct Met<'t> {
     /// The listener.
     pub listener: &'t Listener,
-    /// The route that serves it; `None` without one.
+    /// The matching route, if any.
     pub route: Option<Matched<'t>>,
 }
 
 impl Table {
-    /// What a TCP connection to a Gateway's port meets; with `sni`, the server name that a TLS client
-    /// asks for (empty for none). `None`: no listener is for it.
+    /// Routes a TCP connection to a Gateway's port. For TLS, `sni` is the requested server name (empty if the client
+    /// sent none). Returns `None` if no listener matches.
     pub fn connection(&self, gateway: &Key, port: u16, sni: Option<&str>) -> Option<Met<'_>> {
         let name = server_name(sni.unwrap_or_default());
         let (entry, _) = self.meet(gateway, port, &name)?;
         Some(Met { listener: &entry.listener, route: route(entry, &name) })
     }
 
-    /// What a datagram to a Gateway's port meets.
+    /// Routes a datagram sent to a Gateway's port.
     pub fn datagram(&self, gateway: &Key, port: u16) -> Option<Met<'_>> {
         let entry = self.gateways.get(gateway)?.udp(port)?;
         Some(Met { listener: &entry.listener, route: route(entry, "") })
@@ -45,6 +44,6 @@ fn route<'t>(entry: &'t ListenerEntry, name: &str) -> Option<Matched<'t>> {
     let (method, query, sni) = (&Method::GET, None, None);
     let head = RequestHead { host: name, path: "/", query, method, headers: &headers, sni, verified: None };
     let found = entry.hosts.find(name, |paths| paths.find(&head))?;
-    // A listener that has become one of another protocol has no routes of that one yet.
+    // A listener whose protocol just changed may still have routes of the old protocol.
     found.rule.route.kind.is_layer4().then(|| Matched::new(&entry.listener.name, found))
 }

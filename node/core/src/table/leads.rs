@@ -1,4 +1,4 @@
-//! Which Gateways have routes that lead to which Services.
+//! A reverse index from each Service to the Gateways whose routes reach it.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +8,17 @@ use super::route::CompiledRoute;
 use super::shared::SharedMap;
 use crate::snapshot::{Backend, BackendTarget, Filter, Key, Kind};
 
-/// By Service: the Gateways, each with how many routes do. Sorted by Gateway.
+/// Maps a Service to its Gateways, sorted, each with the number of routes that connect the two.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leads(SharedMap<Key, SmallVec<[(Key, usize); 1]>>);
 
 impl Leads {
-    /// The Gateways from which a request may get to a Service.
+    /// The Gateways from which a request can reach a Service.
     pub(super) fn to(&self, service: &Key) -> impl Iterator<Item = &Key> {
         self.0.get(service).into_iter().flatten().map(|(gateway, _)| gateway)
     }
 
-    /// A route came, changed, or went.
+    /// Updates the index for a route that was added, changed or removed.
     pub(super) fn replace(&mut self, before: Option<&CompiledRoute>, after: Option<&CompiledRoute>) {
         let (before, after) = (ways(before), ways(after));
         for (service, gateway) in before.difference(&after) {
@@ -41,8 +41,7 @@ impl Leads {
     }
 }
 
-/// The Services that a route leads to, copies of requests and questions about them included, each with the Gateways
-/// that it is attached to.
+/// All (Service, Gateway) pairs that a route connects. Mirror and external authorization targets are included.
 fn ways(route: Option<&CompiledRoute>) -> BTreeSet<(&Key, &Key)> {
     let Some(route) = route else { return BTreeSet::new() };
     let gateways = route.attachments.iter().map(|attachment| &attachment.gateway);

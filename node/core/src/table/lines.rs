@@ -1,4 +1,4 @@
-//! The table in words, for `meshctl routes`.
+//! Renders the table as text for `meshctl routes`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -26,7 +26,7 @@ impl Table {
         lines
     }
 
-    /// How many [`Table::lines`] there are.
+    /// The number of [`Table::lines`].
     pub fn count_lines(&self) -> usize {
         let listeners = self.gateways.values().flat_map(|gateway| gateway.listeners());
         listeners.flat_map(|entry| entry.hosts.values()).map(|paths| paths.count()).sum()
@@ -108,7 +108,7 @@ fn target(target: &BackendTarget) -> String {
     }
 }
 
-/// How much is copied, unless it is all.
+/// The mirrored fraction; empty if every request is mirrored.
 fn share(mirror: &Mirror) -> String {
     match (mirror.numerator, mirror.denominator) {
         (numerator, denominator) if numerator == denominator => String::new(),

@@ -1,5 +1,5 @@
-//! What the listeners of all Gateways want of a peer: sockets, certificates, private keys. It is kept up change by change,
-//! and tells what differs from an earlier one, so that whoever serves it looks at nothing else either.
+//! The sockets, certificates and private keys that all listeners need. The set is updated incrementally and can be
+//! diffed against an earlier version, so the edge also handles only what changed.
 
 use std::collections::BTreeSet;
 use std::hash::Hash;
@@ -12,8 +12,8 @@ use crate::snapshot::{Certificate, Gateway, HostPattern, Key, Listener, Resource
 /// Certificates and trust bundles.
 pub(super) type Certificates = SharedMap<Key, Arc<Resource>>;
 
-/// The sockets and certificates that all listeners want. The very same value in two tables says that
-/// both want the same, so whoever serves them has nothing to do.
+/// The sockets and certificates that all listeners need. If two tables share the same allocation, nothing changed and
+/// the edge has no work to do.
 #[derive(Clone, Debug, Default)]
 pub struct Listening {
     /// Sorted, without duplicates.
@@ -21,32 +21,32 @@ pub struct Listening {
     gateways: SharedMap<Key, Arc<Declared>>,
     /// By Gateway.
     hosts: SharedMap<Key, Hosts>,
-    /// How often each certificate and bundle is referred to.
+    /// The reference count of each certificate and trust bundle.
     references: SharedMap<Key, usize>,
-    /// Those of them that are here.
+    /// The referenced certificates and trust bundles that exist.
     referred: Certificates,
-    /// How many of these have each public key, by its hash.
+    /// The number of referenced certificates per public key hash.
     keys: SharedMap<[u8; 32], usize>,
 }
 
-/// What a Gateway itself wants.
+/// The TLS listeners and references that a Gateway declares itself.
 #[derive(Debug)]
 struct Declared {
-    /// Those at which TLS ends.
+    /// The listeners that terminate TLS.
     listeners: Vec<Arc<Listener>>,
     references: Vec<Key>,
 }
 
-/// TLS hosts by what a server name must end with: `a.example`, `.example` for a wildcard, nothing for every host.
+/// TLS hosts by server name suffix: `a.example` for an exact name, `.example` for a wildcard, empty for any host.
 type Hosts = SharedMap<Text, Claims>;
 
-/// A host as a listener, by namespace; the first counts. There are two only in the middle of a head that gives it to
-/// another namespace, as many changes are applied a few at a time.
+/// The listeners that claim a host, sorted by namespace; the first applies. Large commits are applied in batches, so
+/// there can briefly be two while a commit moves the host to another namespace.
 type Claims = Arc<[(Arc<str>, Arc<Listener>)]>;
 
 impl Listening {
-    /// The listeners at which TLS ends, with their Gateways, that `other` does not have just so; perhaps with the others of a
-    /// Gateway that changed. Each TLS host is one.
+    /// The TLS-terminating listeners, with their Gateways, that are missing or different in `other`. The result may
+    /// include the unchanged listeners of a changed Gateway. Each TLS host counts as a listener.
     pub fn listeners_unlike(&self, other: &Listening) -> Vec<(&Key, &Arc<Listener>)> {
         let mut found = Vec::new();
         for (gateway, declared) in self.gateways.unlike(&other.gateways, Arc::ptr_eq) {
@@ -59,32 +59,32 @@ impl Listening {
         found
     }
 
-    /// The certificates and trust bundles in use that are not in `other`, or not just so.
+    /// The referenced certificates and trust bundles that are missing or different in `other`.
     pub fn referred_unlike(&self, other: &Listening) -> Vec<&Key> {
         self.referred.unlike(&other.referred, Arc::ptr_eq).into_iter().map(|(key, _)| key).collect()
     }
 
-    /// Hashes of the public keys whose private halves it needs, and `other` does not.
+    /// Public key hashes of the private keys that `self` needs and `other` does not.
     pub fn keys_unlike(&self, other: &Listening) -> BTreeSet<[u8; 32]> {
         self.keys.unlike(&other.keys, |_, _| true).into_iter().map(|(hash, _)| *hash).collect()
     }
 
-    /// No Gateway has changed between the two.
+    /// Whether no Gateway changed between the two.
     pub fn has_gateways_of(&self, other: &Listening) -> bool {
         self.gateways.same(&other.gateways)
     }
 
-    /// Does it need the private half of the public key with this hash?
+    /// Whether the private key with this public key hash is needed.
     pub fn needs_key(&self, hash: &[u8; 32]) -> bool {
         self.keys.get(hash).is_some()
     }
 
-    /// A certificate, if it is here and something refers to it.
+    /// Returns a certificate if it exists and is referenced.
     pub fn certificate(&self, key: &Key) -> Option<&Certificate> {
         as_certificate(self.referred.get(key)?)
     }
 
-    /// All such, in no order.
+    /// All referenced certificates, in no particular order.
     pub(super) fn certificates(&self) -> impl Iterator<Item = (&Key, &Certificate)> {
         self.referred.iter().filter_map(|(key, resource)| Some((key, as_certificate(resource)?)))
     }
@@ -93,14 +93,14 @@ impl Listening {
     pub(super) fn tls_host(&self, gateway: &Key, name: &str) -> Option<&Listener> {
         let hosts = self.hosts.get(gateway)?;
         let named = match name.find('.') {
-            // No label stands before it.
+            // The first label is empty, so no wildcard matches.
             Some(0) => None,
             dot => hosts.get(name).or_else(|| hosts.get(&name[dot?..])),
         };
         Some(&named.or_else(|| hosts.get(""))?.first()?.1)
     }
 
-    /// A Gateway is this now. `here` are all certificates and bundles that there are.
+    /// Adds, replaces or removes a Gateway. `here` holds all existing certificates and trust bundles.
     pub(super) fn put_gateway(&mut self, key: &Key, gateway: Option<&Gateway>, here: &Certificates) {
         let now = gateway.map(|gateway| {
             let listeners = gateway.listeners.iter().filter(|listener| listener.protocol.ends_tls());
@@ -112,7 +112,7 @@ impl Listening {
         self.refer(before, now, here);
     }
 
-    /// A TLS host is this now. One whose key names no host is served to nobody.
+    /// Adds, replaces or removes a TLS host. It is ignored if its key does not name a host.
     pub(super) fn put_host(&mut self, key: &Key, host: Option<&TlsHost>, here: &Certificates) {
         let Some((gateway, hostname)) = TlsHost::place(key) else { return };
         let name = format!("{}/{hostname}", TlsHost::LISTENER);
@@ -134,7 +134,8 @@ impl Listening {
         self.refer(before, host.map_or(&[], |host| &host.certificates), here);
     }
 
-    /// A certificate or bundle may have come, gone or changed, or the last reference to it has.
+    /// Refreshes a certificate or trust bundle after it changed, or after it gained its first or lost its last
+    /// reference.
     pub(super) fn look_at(&mut self, key: &Key, here: &Certificates) {
         let now = self.references.get(key).and_then(|_| here.get(key));
         let before = self.referred.set(key.clone(), now.cloned());
@@ -154,7 +155,7 @@ impl Listening {
     }
 }
 
-/// Counts one more or less. True: it was the first, or the last.
+/// Adjusts a reference count. Returns true if the count was zero or is now zero.
 fn count<K: Hash + Eq + Clone>(counts: &mut SharedMap<K, usize>, key: &K, by: isize) -> bool {
     let before = counts.get(key).copied().unwrap_or(0);
     let now = before.saturating_add_signed(by);

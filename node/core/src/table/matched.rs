@@ -1,4 +1,4 @@
-//! The rule that a request has matched, and what it does.
+//! The result of routing a request: the matched rule and its action.
 
 use super::action::Action;
 use super::path::Candidate;
@@ -12,7 +12,7 @@ pub struct Matched<'t> {
     pub listener: &'t str,
     /// The route.
     pub route: &'t Key,
-    /// What the rule does.
+    /// The rule's action.
     pub action: &'t Action,
     pub(super) by: &'t Candidate,
 }
@@ -32,24 +32,25 @@ impl<'t> Matched<'t> {
         self.by.compiled().matched()
     }
 
-    /// The same for who outlives the table.
+    /// Returns a copy that can outlive the table.
     pub fn owned(&self) -> OwnedMatch {
         OwnedMatch(self.by.clone())
     }
 
-    /// Whether another rule that serves the same host may speak for this one: it is of the same namespace, or its route
-    /// names the host in the same way. Whoever has a wider or a narrower name may be anybody.
+    /// Whether `other`, a rule for the same host, is trusted to act for this one. That is so if both are in the same
+    /// namespace, or if their routes declare equally specific hostnames. A route with a wider or narrower hostname
+    /// could belong to any tenant.
     pub fn trusts(&self, other: &Matched<'_>) -> bool {
         self.route.namespace == other.route.namespace || self.by.declared == other.by.declared
     }
 }
 
-/// A rule that matched, which needs no table.
+/// A matched rule that does not borrow from the table.
 #[derive(Debug)]
 pub struct OwnedMatch(pub(super) Candidate);
 
 impl OwnedMatch {
-    /// The rule, without the name of a listener.
+    /// Borrows the match. Its listener name is empty.
     pub fn matched(&self) -> Matched<'_> {
         Matched::new("", &self.0)
     }

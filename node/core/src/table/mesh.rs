@@ -1,4 +1,5 @@
-//! Services whose connections are captured, what serves a captured connection, and whose it is.
+//! Lookups for captured connections: the Service ports to capture, the frontend that serves a connection, and the pod
+//! that opened it.
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
@@ -16,8 +17,8 @@ use crate::snapshot::{
     Workload,
 };
 
-/// Ports of Services (cluster address and port, TCP) whose connections the mesh serves instead of
-/// kube-proxy. Sorted, without duplicates. The very same value in two tables says that both want the same.
+/// The cluster IPs and TCP ports whose connections the mesh serves instead of kube-proxy; sorted, without duplicates.
+/// If two tables share the same allocation, the set is unchanged.
 pub type Captured = Arc<Vec<SocketAddr>>;
 
 /// Services and pods by address.
@@ -26,7 +27,7 @@ pub(super) struct Mesh {
     services: Claims<Key>,
     pods: Claims<Pod>,
     workloads: SharedMap<Key, Arc<Resource>>,
-    /// Workloads without an address: pods in their node's network.
+    /// The number of workloads without an address, which are host-network pods.
     on_nodes: usize,
     captured: Captured,
     pub(super) policies: Policies,
@@ -37,22 +38,22 @@ pub(super) struct Mesh {
 pub struct Population(SharedMap<Key, Arc<Resource>>);
 
 impl Population {
-    /// No pod has changed since one was taken from the same table as the other, or from the one after it.
+    /// Whether both are the same version, that is, no pod changed between the tables that they came from.
     pub fn same(&self, other: &Population) -> bool {
         self.0.same(&other.0)
     }
 
-    /// The pods on a node, each with the key that names it.
+    /// The pods on a node, with their keys.
     pub fn on<'p>(&'p self, node: &'p str) -> impl Iterator<Item = (&'p Key, &'p Workload)> {
         let all = self.0.iter().filter_map(|(key, resource)| Some((key, workload_of(resource)?)));
         all.filter(move |(_, workload)| workload.node == node)
     }
 }
 
-/// Of several pods with one address the younger comes first.
+/// A pod's sort key. If several pods have the same address, the newest comes first.
 type Pod = (Reverse<Option<i64>>, Key);
 
-/// Who says to have an address, in order: it is the first one's.
+/// The claimants of each address, sorted. The first one owns the address.
 #[derive(Clone, Debug)]
 struct Claims<T>(SharedMap<IpAddr, SmallVec<[T; 1]>>);
 
@@ -88,13 +89,13 @@ impl<T: Ord + Clone> Claims<T> {
 }
 
 impl Mesh {
-    /// A Service has other cluster addresses than before.
+    /// Updates the cluster IPs of a Service.
     pub(super) fn readdress(&mut self, service: &Key, before: &[IpAddr], after: &[IpAddr]) {
         self.services.remove(service, before);
         self.services.add(service, after);
     }
 
-    /// A workload came, changed, or went.
+    /// Adds, replaces or removes a workload.
     pub(super) fn put(&mut self, key: &Key, workload: Option<&Arc<Resource>>) {
         self.policies.renew();
         let before = match workload {
@@ -111,13 +112,13 @@ impl Mesh {
         }
     }
 
-    /// The leader publishes pods in their node's network, too, as meshgate's own are. An older one doesn't: then nobody
-    /// can tell them from new ones.
+    /// Whether the leader publishes host-network pods. A current leader always does, because meshgate's own pods are
+    /// such pods. An older leader does not, and then they cannot be told apart from pods that are not yet published.
     pub(super) fn tells_of_nodes_pods(&self) -> bool {
         self.on_nodes > 0
     }
 
-    /// What is to be captured now; the value of before if that is the same.
+    /// Sets the addresses to capture, and reuses the old allocation if they are unchanged.
     pub(super) fn capture(&mut self, mut now: Vec<SocketAddr>) {
         now.sort_unstable();
         now.dedup();
@@ -127,7 +128,7 @@ impl Mesh {
     }
 }
 
-/// A workload, and where it stands among others.
+/// A workload with its sort key.
 fn claim<'r>(key: &Key, resource: &'r Resource) -> Option<(Pod, &'r Workload)> {
     let workload = workload_of(resource)?;
     Some(((Reverse(workload.created), key.clone()), workload))
@@ -141,18 +142,18 @@ fn workload_of(resource: &Resource) -> Option<&Workload> {
 }
 
 impl Table {
-    /// What is to be captured.
+    /// The Service ports to capture.
     pub fn captured(&self) -> &Captured {
         &self.mesh.captured
     }
 
-    /// Who serves a connection that a client opened to a captured port: routes of the client's namespace
-    /// (consumer routes) before those of the Service's. `None` if nobody does any more.
+    /// The frontend that serves a client's connection to a captured port. Routes in the client's namespace (consumer
+    /// routes) take precedence over those in the Service's. Returns `None` if no routes apply any more.
     pub fn frontend(&self, to: SocketAddr, client: IpAddr) -> Option<Bind> {
         self.frontend_of(to, self.workload(client).map(|(pod, _)| &*pod.namespace))
     }
 
-    /// The same for a client whose namespace is known; `None`: it is no pod's.
+    /// Like [`Table::frontend`], given the client's namespace; `None` means that the client is not a pod.
     pub fn frontend_of(&self, to: SocketAddr, clients: Option<&str>) -> Option<Bind> {
         let service = self.mesh.services.get(to.ip())?;
         let of = |routes: &str| {
@@ -169,8 +170,8 @@ impl Table {
         self.gateways.get(frontend).is_some_and(|entry| entry.binds().any(|(number, _)| number == port))
     }
 
-    /// The Service by which a client's request came to an endpoint on a node. Of several that list it that is the first
-    /// by name with routes that hold for the client, or the first.
+    /// The Service through which a client reached an endpoint on a node. If several Services list the endpoint, this is
+    /// the first by name with routes that apply to the client, or else the first by name.
     pub fn listed_by(&self, node: &str, address: SocketAddr, client: IpAddr) -> Option<&Key> {
         let clients = self.workload(client).map(|(pod, _)| &*pod.namespace);
         let has_routes = |service: &&Key| {
@@ -182,7 +183,8 @@ impl Table {
         listed().find(has_routes).or_else(|| listed().next())
     }
 
-    /// What serves requests to an address whose Service has no routes any more. `None`: no Service has it.
+    /// A passthrough rule for requests to a Service that no longer has routes. Returns `None` if no Service has the
+    /// address.
     pub fn passing(&self, to: SocketAddr) -> Option<OwnedMatch> {
         let (service, port) = self.service_at(to)?;
         let target = BackendTarget::Service { service: service.clone(), port };
@@ -205,31 +207,31 @@ impl Table {
         Some(OwnedMatch(Candidate::new(HostPattern::Any.specificity(), compiled.rules.first()?, 0)))
     }
 
-    /// The Service's port that a cluster address and port stand for.
+    /// The Service and port behind a cluster IP and port.
     pub fn service_at(&self, to: SocketAddr) -> Option<(Key, u16)> {
         let service = self.mesh.services.get(to.ip())?;
         self.services.port(service, to.port()).map(|_| (service.clone(), to.port()))
     }
 
-    /// The pod that has an address, while the mesh serves any Service. Its key names it.
+    /// The pod with this address, and its key. Pods are published only while the mesh needs them.
     pub fn workload(&self, address: IpAddr) -> Option<(&Key, &Workload)> {
         let (_, pod) = self.mesh.pods.get(address)?;
         let (key, resource) = self.mesh.workloads.get_key_value(pod)?;
         Some((key, workload_of(resource)?))
     }
 
-    /// A pod by its name, whether it has an address of its own or not.
+    /// Looks up a pod by name. This also finds host-network pods.
     pub(super) fn workload_named(&self, namespace: &str, name: &str) -> Option<(&Key, &Workload)> {
         let (key, resource) = self.mesh.workloads.get_key_value(&Key::new(Kind::Workload, namespace, name))?;
         Some((key, workload_of(resource)?))
     }
 
-    /// All pods, while the mesh serves any Service.
+    /// All published pods.
     pub fn population(&self) -> Population {
         Population(self.mesh.workloads.clone())
     }
 
-    /// The cluster addresses of all Services that have routes, with the ports that have any.
+    /// The cluster IPs and ports of all Service ports that have routes.
     pub(super) fn wants_captured(&self) -> Vec<SocketAddr> {
         let frontends = self.gateways.iter().filter_map(|(key, entry)| Some((Frontend::of(key)?, entry)));
         let places = frontends.flat_map(|(frontend, entry)| {

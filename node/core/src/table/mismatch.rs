@@ -4,16 +4,16 @@ use std::fmt;
 
 use http::{HeaderName, Method};
 
-/// What a request lacks of a match.
+/// The first condition of a match that a request fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lack<'t> {
-    /// Another path.
+    /// The path does not match.
     Path,
-    /// This method.
+    /// The match requires this method.
     Method(&'t Method),
-    /// This field, with the value that is asked for.
+    /// This header is missing or has another value.
     Header(&'t HeaderName),
-    /// This parameter of the query, with the value that is asked for.
+    /// This query parameter is missing or has another value.
     Query(&'t str),
 }
 

@@ -1,5 +1,5 @@
-//! Answers requests. Built from resources, swapped whole; a request sees one table from start to
-//! end.
+//! The routing table. It is immutable, built from resources and swapped atomically, so a request sees one table from
+//! start to end.
 
 mod action;
 mod explain;
@@ -60,7 +60,7 @@ pub use verdict::{Denial, Verdict};
 
 pub use tls::{covers_name, server_name};
 
-/// Features that this version has (`Route::needs`).
+/// The features that this version supports (`Route::needs`).
 pub const FEATURES: &[u32] = &[feature::SESSION_PERSISTENCE];
 
 /// A change of one resource.
@@ -77,7 +77,7 @@ pub struct Table {
     routes: SharedMap<Key, Arc<CompiledRoute>>,
     leads: Leads,
     services: Services,
-    /// The same of UDP.
+    /// The same index for UDP ports.
     datagrams: Services,
     certificates: Certificates,
     listening: Arc<Listening>,
@@ -86,23 +86,23 @@ pub struct Table {
     touched: usize,
 }
 
-/// A resource that can't be applied; its previous version goes on serving.
+/// A resource that cannot be applied. Its previous version keeps serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Which.
+    /// The resource's key.
     pub key: Key,
-    /// Why (a regular expression that does not compile here).
+    /// The cause, such as a regex that does not compile on this peer.
     pub reason: String,
 }
 
-/// One socket that the table wants: a Gateway's port.
+/// A socket that the table needs: one port of a Gateway.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Bind {
-    /// The Gateway; or, of a captured connection, the [`Kind::Frontend`].
+    /// The Gateway, or the [`Kind::Frontend`] for a captured connection.
     pub gateway: Key,
-    /// The listeners' port (logical; the shell may map it).
+    /// The listeners' logical port. The edge may map it to another port.
     pub port: u16,
-    /// What is spoken on it.
+    /// The protocol of the socket.
     pub protocol: Protocol,
 }
 
@@ -119,49 +119,49 @@ pub struct RequestHead<'a> {
     pub method: &'a Method,
     /// Headers.
     pub headers: &'a HeaderMap,
-    /// SNI of the connection, for HTTPS listeners; the empty string for a TLS client that named
-    /// nobody (it is on the listener for every host), `None` where there is no TLS.
+    /// The connection's SNI. It is empty for a TLS client that sent none, which selects the listener without a
+    /// hostname, and `None` without TLS.
     pub sni: Option<&'a str>,
-    /// The trust bundles against which the client's certificate was verified in the handshake;
-    /// `None` where it showed none that is valid, or was not asked.
+    /// The trust bundles against which the client's certificate was verified in the handshake; `None` if the client
+    /// presented no valid certificate or none was requested.
     pub verified: Option<&'a [Key]>,
 }
 
-/// What to do with a request.
+/// The routing decision for a request.
 #[derive(Debug)]
 pub enum Decision<'t> {
     /// A rule matched.
     Rule(Matched<'t>),
-    /// Nothing matched, or nothing may: answer with this status and reason.
+    /// No rule matched, or the request is not allowed: respond with this status and reason.
     Reject(StatusCode, &'static str),
 }
 
-/// A host or a path as look-ups compare it: without a pointer to follow where it is short.
+/// A host or path as a lookup key. Short values are stored inline.
 type Text = SmolStr;
 
 /// A port of a Service with its endpoints.
 #[derive(Clone, Debug)]
 pub struct ServicePort {
-    /// What its pods speak.
+    /// The application protocol of the pods.
     pub app: AppProtocol,
-    /// How its pods are spoken to, if over TLS.
+    /// Upstream TLS settings, if any.
     pub tls: Option<Arc<BackendTls>>,
-    /// Its pods want a header of the PROXY protocol before anything else.
+    /// The pods expect a PROXY protocol header first.
     pub proxy_protocol: bool,
     /// Session affinity.
     pub affinity: SessionAffinity,
     /// Endpoints that may be picked: the ready ones; if none is, those that are serving though
     /// terminating (kube-proxy's rule).
     pub endpoints: Vec<Endpoint>,
-    /// So many at the start of `endpoints` are the ones that topology prefers; all of them where
-    /// it prefers none. The others are for when none of these can be had.
+    /// The number of leading `endpoints` that topology prefers; all of them if there is no preference. The others are
+    /// fallbacks for when no preferred endpoint is available.
     pub preferred: usize,
-    /// How much may be repeated. Outlives the table, as long as the port exists.
+    /// The retry budget. It is carried over between tables for as long as the port exists.
     pub retries: Arc<RetryBudget>,
 }
 
 impl ServicePort {
-    /// What its pods are spoken to in. Behind a GRPCRoute that is HTTP/2, whatever the port says.
+    /// The upstream protocol. For a GRPCRoute it is always HTTP/2, whatever the port declares.
     pub fn spoken(&self, rpc: bool) -> AppProtocol {
         if rpc { AppProtocol::H2c } else { self.app }
     }
@@ -176,19 +176,18 @@ pub struct Endpoint {
     pub node: Option<Arc<str>>,
     /// The pod, for display.
     pub pod: Option<Arc<str>>,
-    /// Tells it from the others of its Service, for persistent sessions: as long as the pod has its name,
-    /// at whatever address.
+    /// Identifies the endpoint within its Service, for persistent sessions. It follows the pod's name, not its address.
     pub id: u64,
     /// Requests in flight and latency as seen from this peer.
     pub state: Arc<EndpointState>,
 }
 
-/// What the hosting peer knows of an address that another peer wants to reach.
+/// The state of a local endpoint that another peer wants to reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hosted {
-    /// It is here and may be used. Which protocol its pods speak.
+    /// The endpoint is on this node and usable, with this application protocol.
     Here(AppProtocol),
-    /// It is here but going away, and others of its Service are ready.
+    /// The endpoint is terminating, and its Service has other ready endpoints.
     Terminating,
     /// No such endpoint on this node.
     NotHere,
@@ -197,7 +196,7 @@ pub enum Hosted {
 /// One line of `meshctl routes`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RouteLine {
-    /// Gateway and listener.
+    /// The Gateway.
     pub gateway: Key,
     /// Listener name.
     pub listener: String,
@@ -209,7 +208,7 @@ pub struct RouteLine {
     pub host: HostPattern,
     /// Path as shown: `/cart`, `/cart/*`, `~ regex`.
     pub path: String,
-    /// Method, headers and query in short; empty for none.
+    /// A summary of the method, header and query conditions; empty if there are none.
     pub matches: String,
     /// The route.
     pub route: Key,
@@ -219,7 +218,7 @@ pub struct RouteLine {
     pub rule_name: Option<String>,
     /// `name:port` with weights in percent when there are several.
     pub backends: String,
-    /// Filters and timeouts in short.
+    /// A summary of filters and timeouts.
     pub policies: String,
     /// Generation of the route.
     pub generation: u64,
@@ -232,7 +231,7 @@ impl Default for Table {
 }
 
 impl Table {
-    /// An empty table of the peer at `place`; all that are made from it are that peer's.
+    /// An empty table for the peer at `place`. Tables derived from it inherit that location.
     pub fn at(place: Place) -> Self {
         let (head, held, gateways, routes, leads, certificates, listening, mesh, expressions, touched) =
             Default::default();
@@ -253,7 +252,7 @@ impl Table {
         }
     }
 
-    /// A table from nothing, of a peer that is nowhere.
+    /// Builds a table from scratch, for a peer with no node or zone.
     pub fn build<'a>(
         head: HeadId,
         resources: impl IntoIterator<Item = (&'a Key, &'a Arc<Resource>)>,
@@ -263,38 +262,38 @@ impl Table {
         Table::default().update(head, &changes)
     }
 
-    /// The next table: what did not change is reused, endpoint state is carried over. Resources
-    /// that can't be applied keep their previous version; all that are held back now are named,
-    /// also those of earlier updates. [`Table::build`] is its oracle.
+    /// Returns the next table, which shares unchanged parts and carries over endpoint state. A resource that cannot be
+    /// applied keeps its previous version. All resources now held back are returned, including those from earlier
+    /// updates. Tests check the result against [`Table::build`].
     pub fn update(&self, head: HeadId, changes: &[Change]) -> (Self, Vec<Held>) {
         let next = update::update(self, head, changes);
         let held = next.held.values().cloned().collect();
         (next, held)
     }
 
-    /// The head that this table shows.
+    /// The ID of the snapshot that this table was built from.
     pub fn head(&self) -> HeadId {
         self.head
     }
 
-    /// The sockets wanted, sorted, without duplicates.
+    /// The sockets to bind, sorted, without duplicates.
     pub fn binds(&self) -> Vec<Bind> {
         self.listening.binds.to_vec()
     }
 
-    /// Those of one Gateway.
+    /// The sockets to bind for one Gateway.
     pub fn binds_of(&self, gateway: &Key) -> impl Iterator<Item = &Bind> {
         let all = &self.listening.binds;
         all[all.partition_point(|bind| bind.gateway < *gateway)..].iter().take_while(|bind| bind.gateway == *gateway)
     }
 
-    /// What all listeners want; the same value as long as no Gateway, no TLS host and no certificate changes.
+    /// The needs of all listeners. The allocation is reused until a Gateway, TLS host or certificate changes.
     pub fn listening(&self) -> &Arc<Listening> {
         &self.listening
     }
 
-    /// How many resources, candidates and endpoints the update that made this table looked at: what
-    /// it cost, whatever else the table holds. For tests.
+    /// The number of resources, candidates and endpoints that the last update visited. Tests use it to check that an
+    /// update's cost does not depend on the table's size.
     pub fn touched(&self) -> usize {
         self.touched
     }
@@ -313,28 +312,27 @@ impl Table {
         }
     }
 
-    /// Where a Gateway listens.
+    /// The address on which a Gateway listens.
     pub fn gateway_address(&self, gateway: &Key) -> Option<&GatewayAddress> {
         self.gateways.get(gateway).map(|entry| &entry.address)
     }
 
-    /// How a Gateway's clients are served, where that is otherwise than the peer is configured.
+    /// A Gateway's overrides of the peer's client-facing configuration.
     pub fn parameters(&self, gateway: &Key) -> Option<&Parameters> {
         self.gateways.get(gateway).map(|entry| &*entry.parameters)
     }
 
-    /// Decides a request that came in on a Gateway's port.
+    /// Routes a request received on a Gateway's port.
     ///
-    /// The listener is the one whose hostname matches the host most specifically, and no other
-    /// (GEP-3567 adds: 421 when the connection's SNI chose another one). 421 also answers a client
-    /// that was not asked for the certificate which the listener demands: its connection is older
-    /// than the demand, or than TLS on the port. Within the listener, hosts are tried from the most specific, and matches
-    /// of a host in order of precedence.
+    /// Only the listener whose hostname matches the host most specifically is considered. The response is 421 if the
+    /// connection's SNI selected another listener (GEP-3567), or if the connection predates the listener's requirement
+    /// for TLS or for a client certificate. Within the listener, hosts are tried from the most specific, and the
+    /// matches of a host in order of precedence.
     pub fn decide(&self, gateway: &Key, port: u16, head: &RequestHead<'_>) -> Decision<'_> {
         const NO_ROUTE: Decision<'_> = Decision::Reject(StatusCode::NOT_FOUND, "no_route");
         let Some((listener, met)) = self.meet(gateway, port, head.host) else { return NO_ROUTE };
-        // The port changed its protocol under the connection: what a listener asks of TLS clients
-        // holds for nobody who came without.
+        // The port's protocol may have changed since the connection was accepted. A plaintext connection must not
+        // bypass the requirements of a TLS listener.
         let spoken = match listener.listener.protocol {
             Protocol::Http => head.sni.is_none(),
             Protocol::Https => head.sni.is_some(),
@@ -351,7 +349,7 @@ impl Table {
             }
         }
         let Some(found) = listener.hosts.find(head.host, |paths| paths.find(head)) else { return NO_ROUTE };
-        // Its pods may take the path for one that another rule guards.
+        // The backend may decode the path into one that another rule protects with access filters.
         if let Some(path) = decoded(head.path)
             && let Some(other) =
                 listener.hosts.find(head.host, |paths| paths.find(&RequestHead { path: &path, ..*head }))
@@ -362,8 +360,8 @@ impl Table {
         Decision::Rule(Matched::new(&listener.listener.name, found))
     }
 
-    /// The listener that has the routes of a host on a Gateway's port, and the one that a TLS client meets by that name.
-    /// They are the same, but for TLS hosts.
+    /// Returns the listener that holds a host's routes on a Gateway's port, and the listener that SNI selects for the
+    /// same name. They differ only for TLS hosts.
     fn meet(&self, gateway: &Key, port: u16, host: &str) -> Option<(&ListenerEntry, &Listener)> {
         let of = self.gateways.get(gateway)?;
         let entry = of.listener(port, host)?;
@@ -378,12 +376,12 @@ impl Table {
         self.services.port(service, port)
     }
 
-    /// What is known here of an endpoint that another peer wants to reach on `node`.
+    /// The state of an endpoint on `node` that another peer wants to reach.
     pub fn hosted(&self, node: &str, address: SocketAddr) -> Hosted {
         self.services.hosted(node, address)
     }
 
-    /// The Gateways whose routes lead to an endpoint on a node, or to another of its Service; sorted.
+    /// The Gateways whose routes reach any Service that lists this endpoint; sorted.
     pub fn gateways_to(&self, node: &str, endpoint: SocketAddr, transport: Transport) -> Vec<Key> {
         let leading = self.services_by(transport).listed_by(node, endpoint).flat_map(|service| self.leads.to(service));
         leading.collect::<BTreeSet<_>>().into_iter().cloned().collect()
@@ -396,7 +394,7 @@ impl Table {
         }
     }
 
-    /// The same of an endpoint that takes datagrams.
+    /// Like [`Table::hosted`], for a UDP endpoint.
     pub fn hosted_udp(&self, node: &str, address: SocketAddr) -> Hosted {
         self.datagrams.hosted(node, address)
     }

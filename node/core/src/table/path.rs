@@ -1,8 +1,7 @@
-//! The paths of one host, in the order in which they are tried: exact ones, regular expressions,
-//! prefixes by length.
+//! The path index of one host. Exact paths are tried first, then regexes, then prefixes from longest to shortest.
 //!
-//! Routes whose own hostname is more specific come before all others of the host, whatever their
-//! paths (`HTTPRoute.spec.hostnames`): a tier for each specificity, nearly always one.
+//! A route with a more specific hostname precedes all other routes of the host, whatever their paths
+//! (`HTTPRoute.spec.hostnames`). The index therefore has one tier per specificity; most hosts have a single tier.
 
 mod few;
 mod list;
@@ -19,28 +18,28 @@ use super::route::{CompiledMatch, CompiledRule};
 use super::rpc::names;
 use crate::snapshot::{PathMatch, Specificity};
 
-/// One match of one rule of one route. Small, so that the paths of most hosts fit in what is fetched at once.
+/// One match of one rule of one route. It is small because a host stores its first candidates inline.
 #[derive(Clone, Debug)]
 pub(super) struct Candidate {
     pub(super) rule: Arc<CompiledRule>,
     index: u32,
-    /// How specific the route's own hostname is.
+    /// The specificity of the route's own hostname.
     pub(super) declared: Specificity,
-    /// There is nothing but the path: the rule need not be looked at.
+    /// The match has no condition but the path, so a lookup need not read the rule.
     path_only: bool,
     reach: Reach,
 }
 
-/// What a path of a match says of a request's.
+/// The way in which a match's path is compared with the request path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
-    /// It is the whole path.
+    /// The whole path must be equal.
     Whole,
-    /// It ends with a segment.
+    /// A prefix that ends at a segment boundary.
     Segments,
-    /// It may end within one.
+    /// A prefix that may end within a segment.
     Text,
-    /// It is no text.
+    /// A regex or gRPC match.
     Other,
 }
 
@@ -70,7 +69,7 @@ impl Candidate {
         &self.rule.matches[self.index as usize]
     }
 
-    /// What a request lacks of it; `None` where it holds.
+    /// The first condition that the request fails; `None` if it matches.
     pub(super) fn lacks(&self, head: &RequestHead<'_>) -> Option<Lack<'_>> {
         let compiled = self.compiled();
         let path = match &compiled.path {
@@ -81,7 +80,7 @@ impl Candidate {
         if path { compiled.rest_lacks(head) } else { Some(Lack::Path) }
     }
 
-    /// Whether everything but the path holds.
+    /// Whether all conditions other than the path match.
     fn rest_holds(&self, head: &RequestHead<'_>) -> bool {
         self.path_only || self.compiled().rest_lacks(head).is_none()
     }
@@ -91,12 +90,12 @@ impl Candidate {
     }
 }
 
-/// All matches of one host. A clone shares what is large.
+/// All matches of one host. Clones share the large parts.
 #[derive(Clone, Debug)]
 pub(super) enum PathIndex {
-    /// A host as most are.
+    /// The common case: a few exact paths and prefixes.
     Few(Few),
-    /// One with many paths, or with regular expressions: by tier, the first one first.
+    /// Many paths, or regexes: tiers in order of precedence.
     Many(Vec<Tier>),
 }
 
@@ -114,14 +113,14 @@ impl Default for PathIndex {
 }
 
 impl PathIndex {
-    /// That of a host with one candidate.
+    /// An index with one candidate.
     pub(super) fn of(candidate: Candidate) -> Self {
         let mut paths = PathIndex::default();
         paths.add(candidate);
         paths
     }
 
-    /// Adds a candidate; one that is there already counts once.
+    /// Adds a candidate unless it is already present.
     pub(super) fn add(&mut self, candidate: Candidate) {
         let refused = match self {
             PathIndex::Few(few) => few.add(candidate),
@@ -134,7 +133,7 @@ impl PathIndex {
         }
     }
 
-    /// Takes out a candidate of a route that goes; others of that route may go with it.
+    /// Removes a candidate of a departing route. Other candidates of that route may be removed with it.
     pub(super) fn remove(&mut self, candidate: &Candidate) {
         match self {
             PathIndex::Few(few) => few.remove(candidate),
@@ -149,12 +148,12 @@ impl PathIndex {
         }
     }
 
-    /// There is no candidate.
+    /// Whether the index has no candidates.
     pub(super) fn is_empty(&self) -> bool {
         self.candidates().next().is_none()
     }
 
-    /// The match with the highest precedence that holds for a request.
+    /// The highest-precedence candidate that matches the request.
     pub(super) fn find(&self, head: &RequestHead<'_>) -> Option<&Candidate> {
         match self {
             PathIndex::Few(few) => few.find(head),
@@ -162,7 +161,7 @@ impl PathIndex {
         }
     }
 
-    /// How many candidates there are.
+    /// The number of candidates.
     pub(super) fn count(&self) -> usize {
         self.candidates().count()
     }
@@ -191,7 +190,7 @@ fn add(tiers: &mut Vec<Tier>, candidate: Candidate) {
     tiers[at].paths.add(candidate);
 }
 
-/// A prefix as it is looked up: the root is the empty string.
+/// The lookup key of a prefix: no trailing `/`, so the root is the empty string.
 fn stem(prefix: &str) -> &str {
     prefix.trim_end_matches('/')
 }
@@ -202,7 +201,7 @@ fn segments(path: &str, length: usize) -> Option<&str> {
     if ends { path.get(..length) } else { None }
 }
 
-/// Whether a prefix, or else the expression, of a match holds.
+/// Whether the candidate's prefix or regex matches the path.
 fn prefix_or_regex_holds(candidate: &Candidate, path: &str) -> bool {
     match &candidate.compiled().path {
         PathMatch::Prefix(prefix) => segments(path, stem(prefix).len()) == Some(stem(prefix)),
@@ -272,7 +271,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whether few or many: the first in the order of precedence that holds, also after some have gone.
+        /// Both index types find the highest-precedence match, also after removals.
         #[test]
         fn the_first_that_holds_is_found(
             routes in prop::collection::vec(prop::collection::vec((path_match(), any::<bool>()), 1..4), 1..8),

@@ -1,11 +1,11 @@
-//! Endpoints as slices list them, in little memory: there are more of them than of anything else.
+//! A compact form of EndpointSlices. Endpoints outnumber everything else in a table, so their size matters.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::snapshot::{Endpoint, EndpointSlice};
 
-/// What counts of an EndpointSlice.
+/// The parts of an EndpointSlice that the table uses.
 #[derive(Debug)]
 pub(super) struct Slice {
     /// Name and number.
@@ -33,7 +33,8 @@ struct Hints {
 }
 
 impl Slice {
-    /// The slice with its UDP ports, or else its TCP ports. `known` gives a name as others have it.
+    /// Converts a slice with its UDP ports if `udp` is set, otherwise its TCP ports. `known` returns an existing copy
+    /// of a name to share.
     pub(super) fn of(slice: &EndpointSlice, udp: bool, known: impl Fn(&str) -> Option<Arc<str>>) -> Self {
         let ports = if udp { &slice.udp } else { &slice.ports };
         let mut names: Vec<Arc<str>> = Vec::new();

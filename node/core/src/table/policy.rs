@@ -1,6 +1,7 @@
-//! Whether policies let somebody reach a pod or a Gateway. NetworkPolicies judge connections that were captured on
-//! their way to a Service: all others meet the pod network's own enforcement. AuthorizationPolicies judge whatever
-//! comes here.
+//! Evaluates NetworkPolicies and AuthorizationPolicies for connections to pods and Gateways.
+//!
+//! NetworkPolicies apply only to connections captured on their way to a Service, because the pod network enforces them
+//! for all others. AuthorizationPolicies apply to all traffic that passes through meshgate.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -15,29 +16,30 @@ use crate::snapshot::{
     NetworkPort, NetworkRule, Resource, Transport, Workload,
 };
 
-/// Who opens a connection to a pod.
+/// The source of a connection to a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin<'a> {
-    /// Who has the address, a pod as a rule; its connection to a Service was captured.
+    /// A client, usually a pod, whose connection to a Service was captured.
     Client(IpAddr),
-    /// The node of this name itself, likewise.
+    /// The named node itself, whose connection to a Service was captured.
     Node(&'a str, IpAddr),
-    /// Any of these Gateways, whoever its client is.
+    /// Any client of any of these Gateways.
     Gateways(&'a [Key]),
 }
 
 /// A connection to a pod, or a flow of datagrams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flow<'a> {
-    /// Who opens it.
+    /// The source.
     pub origin: Origin<'a>,
     /// The pod's own address and port.
     pub to: SocketAddr,
-    /// Of which transport the port is.
+    /// The transport protocol of the port.
     pub transport: Transport,
     /// The node behind `to`, if known.
     pub node: Option<&'a str>,
-    /// The kernel of the client's node says that `to` is its own: `node` is only what a slice says, which tenants write.
+    /// The kernel of the client's node confirms that `to` is a local address. `node` alone is not trusted for this,
+    /// because it comes from an EndpointSlice, which tenants can write.
     pub to_own_node: bool,
 }
 
@@ -47,18 +49,18 @@ pub(super) struct Policies {
     namespaces: SharedMap<Arc<str>, Arc<Resource>>,
     by_namespace: SharedMap<Arc<str>, Arc<OfNamespace>>,
     counts: Counts,
-    /// Another one whenever something changes by which they judge.
+    /// Replaced whenever an input of policy evaluation changes.
     stamp: Arc<()>,
 }
 
 /// The policies of a namespace, by key.
 type OfNamespace = Vec<(Key, Arc<Resource>)>;
 
-/// How many policies there are.
+/// The number of policies of each kind.
 #[derive(Clone, Copy, Debug, Default)]
 struct Counts {
     network: usize,
-    /// Of them, those for clients.
+    /// NetworkPolicies that restrict egress.
     egress: usize,
     authorization: usize,
 }
@@ -74,7 +76,7 @@ impl Counts {
         }
     }
 
-    /// These, with one more and one less.
+    /// Returns these counts plus `more` and minus `less`.
     fn change(self, more: Counts, less: Counts) -> Self {
         Counts {
             network: self.network + more.network - less.network,
@@ -88,33 +90,33 @@ impl Counts {
 #[derive(Clone, Copy)]
 struct Party<'t> {
     address: IpAddr,
-    /// None where it is no pod that is known.
+    /// `None` if the address is not that of a known pod.
     pod: Option<Pod<'t>>,
 }
 
 type Pod<'t> = (&'t Key, &'t Workload);
 
-/// Who is behind an address that is dialled. Slices name pods, and what is written by hand names none: that tells a
-/// pod of which more is to come from what is no pod.
+/// The destination behind a dialled address. Controller-managed EndpointSlices name their pods and hand-written ones do
+/// not, which distinguishes a pod that is not yet published from an endpoint that is not a pod.
 #[derive(Clone, Copy)]
 enum Called<'t> {
     /// A pod with an address of its own.
     Pod(Pod<'t>),
-    /// A pod in its node's network. NetworkPolicies are not for such pods.
+    /// A host-network pod. NetworkPolicies do not apply to it.
     OnNode(Pod<'t>),
     /// A pod of this namespace whose labels are not known yet.
     New(&'t str),
-    /// No pod.
+    /// Not a pod.
     Other,
 }
 
 impl Policies {
-    /// A pod, a namespace or a policy is otherwise than before.
+    /// Invalidates cached verdicts after a pod, namespace or policy changed.
     pub(super) fn renew(&mut self) {
         self.stamp = Arc::default();
     }
 
-    /// A namespace or a policy came, changed, or went.
+    /// Adds, replaces or removes a namespace or policy.
     pub(super) fn put(&mut self, key: &Key, resource: Option<&Arc<Resource>>) {
         self.renew();
         if key.kind == Kind::Namespace {
@@ -163,8 +165,8 @@ impl Policies {
         })
     }
 
-    /// Do those that are for a pod let it have a connection with another party? `rules` are those of the
-    /// direction; `to` is the party whose port is dialled.
+    /// Whether the NetworkPolicies that select a pod allow a connection with `other`. `rules` returns a policy's rules
+    /// for the direction in question; `to` is the destination.
     fn allow<'t>(
         &'t self,
         (pod, workload): Pod<'_>,
@@ -179,7 +181,7 @@ impl Policies {
             (rule.peers.is_empty() || rule.peers.iter().any(peer))
                 && (rule.ports.is_empty() || rule.ports.iter().any(|known| is_port(known, to, port)))
         };
-        // Of a pod for which there is none everything is allowed.
+        // A pod that no policy selects is unrestricted.
         all.peek().is_none() || all.any(|rules| rules.iter().any(holds))
     }
 
@@ -199,8 +201,8 @@ impl Policies {
         }
     }
 
-    /// Is there any policy that may be for a pod of a namespace when somebody calls it? `network`: also those that
-    /// NetworkPolicies judge.
+    /// Whether any policy could restrict inbound traffic to a pod in the namespace. NetworkPolicies count only if
+    /// `network` is set.
     fn may_be_for_pods(&self, namespace: &str, network: bool) -> bool {
         self.of(namespace).any(|resource| match resource {
             Resource::NetworkPolicy(policy) => network && policy.ingress.is_some(),
@@ -216,7 +218,7 @@ impl Policies {
         }
     }
 
-    /// What AuthorizationPolicies of a namespace say to somebody who asks one of their targets.
+    /// Evaluates the AuthorizationPolicies of a namespace for one source, target and port.
     fn authorize(
         &self,
         namespace: &str,
@@ -257,24 +259,26 @@ fn is_port(known: &NetworkPort, to: Party<'_>, (transport, port): (Transport, u1
 }
 
 impl Table {
-    /// Can [`Table::judge`] say anything else than yes to what was captured, or to what comes through a Gateway?
+    /// Whether [`Table::judge`] could deny anything, for captured traffic or (if `captured` is false) for Gateway
+    /// traffic.
     pub fn has_policies(&self, captured: bool) -> bool {
         let Counts { network, authorization, .. } = self.mesh.policies.counts;
         authorization > 0 || captured && network > 0
     }
 
-    /// The very same value in two tables says that both judge alike.
+    /// A token for caching verdicts: two tables that share this allocation reach the same verdicts.
     pub fn judges_by(&self) -> &Arc<()> {
         &self.mesh.policies.stamp
     }
 
-    /// What policies say of a connection to a pod, on both sides.
+    /// Evaluates egress and ingress policies for a connection to a pod.
     pub fn judge(&self, flow: &Flow<'_>) -> Verdict {
         if let Some(pod) = self.workload(flow.to.ip()) {
             return self.judge_called(flow, Called::Pod(pod));
         }
-        // Whoever may write slices may name a pod there. None lifts what is said of another, and what can't be there
-        // says nothing of what is.
+        // Anyone who can write EndpointSlices can name any pod at this address. So the verdicts for all named pods are
+        // combined, and one cannot lift another's restrictions. If a named host-network pod does run on the node, pods
+        // that cannot be at the address are ignored.
         let named = self.services_by(flow.transport).pods_at(flow.node.unwrap_or_default(), flow.to);
         let named: SmallVec<[Called<'_>; 2]> = named.map(|(namespace, name)| self.called(namespace, name)).collect();
         let runs_there =
@@ -292,18 +296,18 @@ impl Table {
         }
     }
 
-    /// Who is behind an address that is no pod's own, where a slice names a pod.
+    /// Classifies a pod that an EndpointSlice names at an address that no pod owns.
     fn called<'t>(&'t self, namespace: &'t str, name: &str) -> Called<'t> {
         match self.workload_named(namespace, name) {
             Some(pod) if pod.1.addresses.is_empty() => Called::OnNode(pod),
-            // In a network beside the cluster's, or it came again under its name and that is all that changed.
+            // The address is on a secondary network, or the pod was recreated with the same name and a new address.
             Some(pod) => Called::Pod(pod),
             None if self.mesh.tells_of_nodes_pods() => Called::New(namespace),
             None => Called::Other,
         }
     }
 
-    /// What those for the client say.
+    /// Evaluates the client's egress policies.
     fn judge_leaving(&self, flow: &Flow<'_>, called: Called<'_>) -> Result<(), Denial> {
         let Origin::Client(address) = flow.origin else { return Ok(()) };
         let policies = &self.mesh.policies;
@@ -311,14 +315,14 @@ impl Table {
             return Ok(());
         }
         let Some(client) = self.workload(address) else { return Err(Denial::UnknownClient) };
-        // A pod that a slice names at an address which is not among its own may be there soon, or never: as if it was new.
+        // If a slice names a pod at an address that the pod does not have (yet), treat the pod as not yet published.
         let has = |(_, pod): &(_, &Workload)| pod.addresses.contains(&flow.to.ip());
         let (pod, is_new) = match called {
             Called::Pod(pod) => (Some(pod).filter(has), !has(&pod)),
             called => (None, matches!(called, Called::New(_))),
         };
         let to = Party { address: flow.to.ip(), pod };
-        // Neither itself nor its node can be forbidden to a pod.
+        // A pod may always reach itself and its own node.
         let itself = to.pod.is_some_and(|(pod, _)| pod == client.0);
         let node = to.pod.is_none() && !is_new && flow.to_own_node && flow.node == Some(client.1.node.as_str());
         let port = (flow.transport, flow.to.port());
@@ -329,7 +333,7 @@ impl Table {
         }
     }
 
-    /// What those for the pod say.
+    /// Evaluates the destination pod's ingress and authorization policies.
     fn judge_arriving(&self, flow: &Flow<'_>, called: Called<'_>) -> Verdict {
         let policies = &self.mesh.policies;
         let runs_on = match called {
@@ -338,7 +342,7 @@ impl Table {
         };
         let client = match flow.origin {
             Origin::Client(address) => Some(self.party(address)),
-            // A node is never kept from its own pods.
+            // A node may always reach its own pods.
             Origin::Node(node, address) => (runs_on != Some(node)).then_some(Party { address, pod: None }),
             Origin::Gateways(_) => None,
         };
@@ -364,7 +368,7 @@ impl Table {
         policies.authorize(&pod.0.namespace, is_target, |source| self.is_source(source, flow.origin), flow.to.port())
     }
 
-    /// What policies for a Gateway say to its clients, who have no identity; `port` is the listener's.
+    /// Evaluates the policies that target a Gateway, whose clients have no identity. `port` is the listener's port.
     pub fn judge_entering(&self, gateway: &Key, port: u16) -> Verdict {
         let is_target = |target: &AuthorizationTarget| match target {
             AuthorizationTarget::Pods(_) => false,

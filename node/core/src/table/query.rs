@@ -1,7 +1,7 @@
 //! Query parameters, compared without allocating.
 //!
-//! Names and values are percent-decoded; `+` stays a plus (the specification does not give it a
-//! meaning). Of equal names the first counts (HTTPQueryParamMatch).
+//! Names and values are percent-decoded; `+` stays a plus, because the specification gives it no meaning. If a name is
+//! repeated, the first occurrence applies (HTTPQueryParamMatch).
 
 use std::borrow::Cow;
 
@@ -30,7 +30,7 @@ pub(super) fn decoded(raw: &str) -> Cow<'_, str> {
     Cow::Owned(String::from_utf8_lossy(&decoded).into_owned())
 }
 
-/// The decoded bytes; a `%` that is no escape stands for itself.
+/// The decoded bytes. A `%` that does not start a valid escape is left as it is.
 fn bytes(raw: &str) -> impl Iterator<Item = u8> {
     let raw = raw.as_bytes();
     let mut at = 0;

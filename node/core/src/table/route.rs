@@ -1,4 +1,4 @@
-//! Routes, ready to be matched: names parsed, expressions compiled, precedence decided.
+//! Routes compiled for matching: header names parsed, regexes compiled and precedence computed.
 
 use std::sync::Arc;
 
@@ -17,15 +17,14 @@ use crate::snapshot::{
     Specificity, StringMatch, Timeouts, ValueMatch,
 };
 
-/// A route, ready to be matched. Shared by all tables in which it is the same.
+/// A compiled route, shared by successive tables until it changes.
 #[derive(Debug)]
 pub(super) struct CompiledRoute {
     pub(super) attachments: Vec<Attachment>,
     pub(super) rules: Vec<Arc<CompiledRule>>,
 }
 
-/// A rule of it, in one piece of memory: with many routes each request meets rules that no cache holds. It starts with
-/// what each request reads, in as few lines of a cache as that takes.
+/// A compiled rule. The common case fits in one allocation, which limits cache misses when there are many routes.
 #[derive(Debug)]
 pub(super) struct CompiledRule {
     pub(super) action: Action,
@@ -45,13 +44,13 @@ pub(super) struct CompiledRule {
 pub(super) struct CompiledMatch {
     pub(super) path: PathMatch,
     pub(super) precedence: Precedence,
-    /// What must hold besides the path: hardly any match has it.
+    /// Conditions other than the path. Boxed, because few matches have any.
     pub(super) rest: Option<Box<Rest>>,
     regex: Option<Box<Expression>>,
     rpc: Option<Box<RpcNames>>,
 }
 
-/// What must hold besides the path.
+/// The method, header and query conditions of a match.
 #[derive(Debug)]
 pub(super) struct Rest {
     pub(super) method: Option<Method>,
@@ -59,12 +58,12 @@ pub(super) struct Rest {
     pub(super) query: Vec<(String, Value)>,
 }
 
-/// What a value must be.
+/// A condition on a header or query value.
 #[derive(Debug)]
 pub(super) enum Value {
     /// Equal.
     Exact(String),
-    /// Matched anywhere.
+    /// An unanchored regex.
     Regex(Expression),
 }
 
@@ -91,7 +90,7 @@ impl Value {
     }
 }
 
-/// What a table has already of what a route needs.
+/// Values in an existing table that a route can share when it is compiled.
 #[derive(Clone, Copy)]
 pub(super) struct Known<'t> {
     /// Gives the table's own copy of a Service's or Gateway's key, so that all routes share one.
@@ -100,7 +99,7 @@ pub(super) struct Known<'t> {
 }
 
 impl<'t> Known<'t> {
-    /// Of a route that is in no table.
+    /// A context without shared keys, for a route that is not part of a table.
     pub(super) fn nothing(expressions: &'t Expressions) -> Self {
         Known { key: &|_| None, expressions }
     }
@@ -148,12 +147,12 @@ impl CompiledMatch {
         })
     }
 
-    /// There is nothing but the path to match.
+    /// Whether the path is the only condition.
     pub(super) fn is_path_only(&self) -> bool {
         self.rest.is_none()
     }
 
-    /// What a request lacks besides the path, if anything.
+    /// The first method, header or query condition that the request fails.
     pub(super) fn rest_lacks(&self, head: &RequestHead<'_>) -> Option<Lack<'_>> {
         let rest = self.rest.as_deref()?;
         if let Some(method) = rest.method.as_ref().filter(|method| *method != head.method) {
@@ -177,19 +176,18 @@ impl CompiledMatch {
         }
     }
 
-    /// Whether the path's regular expression holds; false for other kinds.
+    /// Whether the path regex matches; false for other kinds of match.
     pub(super) fn regex_holds(&self, path: &str) -> bool {
         self.regex.as_ref().is_some_and(|regex| regex.is_match(path))
     }
 
-    /// Whether the path is that of a call which is meant; false for other kinds.
+    /// Whether the gRPC service and method match; false for other kinds of match.
     pub(super) fn rpc_holds(&self, service: &str, method: &str) -> bool {
         self.rpc.as_ref().is_some_and(|names| names.hold(service, method))
     }
 }
 
-/// A header that stands on several lines holds when one of them does, or all of them joined by
-/// commas (RFC 9110 5.3).
+/// A repeated header matches if any one value does, or if all values joined by commas do (RFC 9110 5.3).
 fn header_holds(headers: &HeaderMap, name: &HeaderName, value: &Value) -> bool {
     let mut lines = headers.get_all(name).iter();
     let Some(first) = lines.next() else { return false };
@@ -219,7 +217,7 @@ fn parameter(m: &ValueMatch, all: &Expressions) -> Result<(String, Value), Strin
     Ok((m.name.clone(), Value::compile(&m.value, all)?))
 }
 
-/// By the compiler's own rules and limits, so that what compiled there compiles here.
+/// Compiles a regex with the same rules and limits as the leader, so that what the leader accepts compiles here.
 pub(super) fn compiled(all: &Expressions, expression: &str, place: Place) -> Result<Expression, String> {
     all.compile(expression, place).map_err(|problem| format!("regular expression {expression:?}: {problem}"))
 }
@@ -270,7 +268,7 @@ impl CompiledRoute {
     /// Compiles a route.
     ///
     /// # Errors
-    /// Why it can't be served here: a regular expression, a method or a header name.
+    /// A regex, method or header name is invalid on this peer.
     pub(super) fn compile(key: &Key, route: &Route, known: Known<'_>) -> Result<Arc<Self>, String> {
         let supported = route.needs.iter().all(|feature| FEATURES.contains(feature));
         let rules = route.rules.iter().enumerate();
@@ -286,8 +284,8 @@ impl CompiledRoute {
         }))
     }
 
-    /// Calls `place` with every host of a listener, the specificity of the hostname that brought
-    /// the route there, and every rule that this route serves there; the same may come twice.
+    /// Calls `place` for each host and rule that this route serves on a listener, with the specificity of the route
+    /// hostname that attached it. The same combination may be reported twice.
     pub(super) fn placements<'r>(
         &'r self,
         gateway: &Key,
@@ -317,8 +315,7 @@ impl CompiledRoute {
 mod tests {
     use super::*;
 
-    /// With many routes, rules are most of what a table takes. Its reference counts take the 64 bytes before it, and the
-    /// allocator's next size is 640.
+    /// With many routes, rules account for most of a table's memory.
     #[test]
     fn a_rule_takes_448_bytes() {
         let size = size_of::<CompiledRule>();

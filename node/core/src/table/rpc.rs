@@ -4,7 +4,7 @@ use super::route::compiled;
 use crate::expression::{Expression, Expressions, Place};
 use crate::snapshot::{RpcMatch, StringMatch};
 
-/// The names that a match asks for, ready to be compared.
+/// The compiled service and method conditions of a match.
 #[derive(Debug)]
 pub(super) struct RpcNames {
     service: Name,
@@ -22,7 +22,7 @@ impl Name {
     fn compile(name: Option<&StringMatch>, all: &Expressions) -> Result<Self, String> {
         Ok(match name {
             Some(StringMatch::Exact(name)) => Name::Exact(name.clone()),
-            // A name is matched whole, as a path is.
+            // A name is matched in full, like a path.
             Some(StringMatch::Regex(expression)) => Name::Regex(compiled(all, expression, Place::Path)?),
             None => Name::All,
         })

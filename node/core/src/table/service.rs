@@ -1,7 +1,7 @@
-//! Services with their endpoints merged from slices, and the same endpoints by node.
+//! Services with their endpoints merged from EndpointSlices, and an index of the same endpoints by node.
 //!
-//! Which endpoints may be picked follows kube-proxy: the ready ones; if there is none, those that
-//! still serve while they terminate.
+//! Endpoint eligibility follows kube-proxy: the ready endpoints or, if there are none, those that are terminating but
+//! still serving.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -21,34 +21,34 @@ use crate::snapshot::{self, AppProtocol, Key, Resource, SessionAffinity};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Services {
     entries: SharedMap<Key, Arc<Entry>>,
-    /// Which Service a slice belongs to.
+    /// Maps each slice to its Service.
     owners: SharedMap<Key, Key>,
     /// Endpoints by node; those without one are under the empty name.
     nodes: SharedMap<Arc<str>, Addresses>,
-    /// Where this peer is said to be.
+    /// The configured location of this peer.
     place: Arc<Place>,
-    /// Where it is, with what the endpoints of its node say.
+    /// The effective location: the zone may be inferred from the endpoints on this node.
     found: Arc<Place>,
-    /// Endpoints of the peer's own node came or went since it was found.
+    /// The endpoints on this node changed, so the zone must be inferred again.
     doubt: bool,
-    /// Of UDP ports, else of TCP ports.
+    /// Whether this index covers UDP ports instead of TCP ports.
     udp: bool,
 }
 
-/// An address with its port; a `SocketAddr` takes half as much again.
+/// An address and port. A `SocketAddr` would be about 50 % larger.
 type At = (IpAddr, u16);
 
 type Addresses = SharedMap<At, Address>;
 
-/// An address on a node: its live state, and what each Service that lists it says about it.
+/// An address on a node: its live state, and one entry for each Service that lists it.
 #[derive(Clone, Debug, Default)]
 struct Address {
     state: Arc<EndpointState>,
-    /// Sorted by Service, of which there is hardly ever more than one.
+    /// Sorted by Service. There is rarely more than one.
     listed: SmallVec<[Listed; 1]>,
 }
 
-/// What a Service says about an address.
+/// One Service's entry for an address.
 #[derive(Clone, Debug)]
 struct Listed {
     by: Arc<Key>,
@@ -56,7 +56,7 @@ struct Listed {
     zone: Option<Arc<str>>,
 }
 
-/// A Service: what it was made from and what it offers.
+/// A Service: its source resources and the ports derived from them.
 #[derive(Clone, Debug, Default)]
 struct Entry {
     service: Option<Arc<snapshot::Service>>,
@@ -66,7 +66,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// Puts a slice in place of an earlier one of its name; `None` takes that away.
+    /// Adds or replaces a slice; `None` removes it.
     fn put(&mut self, key: &Key, slice: Option<Arc<Slice>>) {
         match (self.slices.binary_search_by(|(known, _)| known.cmp(key)), slice) {
             (Ok(at), Some(slice)) => self.slices[at].1 = slice,
@@ -77,22 +77,22 @@ impl Entry {
     }
 }
 
-/// Endpoints of one port name, merged from all slices: first come first, each address once.
+/// Endpoints by port name, merged from all slices in order, without duplicate addresses.
 type Merged<'r> = BTreeMap<&'r str, Vec<(SocketAddr, &'r Pod)>>;
 
 impl Services {
-    /// No Services, seen from `place`.
+    /// An empty TCP index for a peer at `place`.
     pub(super) fn at(place: Place) -> Self {
         let place = Arc::new(place);
         Services { found: Arc::clone(&place), place, ..Services::default() }
     }
 
-    /// No Services, of which the UDP ports will count.
+    /// An empty UDP index for a peer at `place`.
     pub(super) fn of_udp(place: Place) -> Self {
         Services { udp: true, ..Services::at(place) }
     }
 
-    /// Is there anything in a resource that counts here?
+    /// Whether a resource is relevant to this index.
     fn counts(&self, resource: &Resource) -> bool {
         match resource {
             Resource::Endpoints(slice) => !self.udp || !slice.udp.is_empty(),
@@ -112,12 +112,12 @@ impl Services {
         service.map_or(&[], |service| &service.cluster_ips)
     }
 
-    /// The key of a Service that is known, to be shared.
+    /// The table's own copy of a Service's key, for sharing.
     pub(super) fn key(&self, service: &Key) -> Option<&Key> {
         self.entries.get_key_value(service).map(|(key, _)| key)
     }
 
-    /// What is known of an address on a node: usable if any Service says so.
+    /// The state of an address on a node. It is usable if it is usable for any Service.
     pub(super) fn hosted(&self, node: &str, address: SocketAddr) -> Hosted {
         let Some(found) = self.nodes.get(node).and_then(|addresses| addresses.get(&at(address))) else {
             return Hosted::NotHere;
@@ -136,15 +136,15 @@ impl Services {
     pub(super) fn pods_at(&self, node: &str, address: SocketAddr) -> impl Iterator<Item = (&str, &str)> {
         self.listed_by(node, address).flat_map(move |service| {
             let slices = self.entries.get(service).into_iter().flat_map(|entry| &entry.slices).map(|(_, slice)| slice);
-            // Pods in a node's network have its address, and ports of their own.
+            // Host-network pods share the node's address and differ by port.
             let with_port = slices.filter(move |slice| slice.ports.iter().any(|(_, port)| *port == address.port()));
             let there = with_port.flat_map(|slice| &slice.pods).filter(move |pod| pod.address == address.ip());
             there.filter_map(|pod| Some((&*service.namespace, pod.pod.as_deref()?)))
         })
     }
 
-    /// The next state, and how many endpoints were looked at for it: Services and slices changed
-    /// (`Some`) or went (`None`).
+    /// Applies changed (`Some`) and removed (`None`) Services and slices. Returns the next state and the number of
+    /// endpoints visited.
     pub(super) fn update<'a>(
         &self,
         changes: impl Iterator<Item = (&'a Key, Option<&'a Arc<Resource>>)>,
@@ -152,7 +152,7 @@ impl Services {
         let mut next = self.clone();
         let mut dirty: BTreeSet<Key> = BTreeSet::new();
         for (key, resource) in changes {
-            // Most Services have no UDP ports: there, they are not at all.
+            // Most Services have no UDP ports and are left out of the UDP index.
             match resource.filter(|resource| self.counts(resource)).map(|resource| &**resource) {
                 Some(Resource::Endpoints(slice)) => {
                     let service = next.key(&slice.service).unwrap_or(&slice.service).clone();
@@ -184,9 +184,8 @@ impl Services {
         (next, unlisted + listed + sorted)
     }
 
-    /// Learns the zone, where it was not said, from the endpoints of the peer's own node. All
-    /// Services are sorted anew when it changes, which it hardly ever does. Returns how many
-    /// endpoints were looked at.
+    /// Infers the zone from the endpoints on this node, unless it is configured. In the rare case that the zone
+    /// changes, all Services are rebuilt. Returns the number of endpoints visited.
     fn find_place(&mut self) -> usize {
         let doubt = std::mem::take(&mut self.doubt);
         let Some(node) = self.place.node.as_deref().filter(|_| doubt && self.place.zone.is_none()) else { return 0 };
@@ -195,7 +194,7 @@ impl Services {
         let listed = listed.inspect(|_| seen += 1).flat_map(|address| &address.listed);
         let mut named: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
         listed.filter_map(|listed| listed.zone.as_ref()).for_each(|zone| *named.entry(zone).or_default() += 1);
-        // Of those named equally often the first by name, so that all tables agree.
+        // Ties go to the first zone by name, so that the result is deterministic.
         let most = named.into_iter().max_by(|(a, m), (b, n)| m.cmp(n).then_with(|| b.cmp(a)));
         let zone = most.map(|(zone, _)| Arc::clone(zone));
         if zone == self.found.zone {
@@ -210,7 +209,7 @@ impl Services {
         seen + unlisted + listed
     }
 
-    /// The ports of a Service that count here.
+    /// The ports of a Service for this index's transport.
     fn declared<'s>(&self, service: &'s snapshot::Service) -> &'s [snapshot::ServicePort] {
         if self.udp { &service.udp } else { &service.ports }
     }
@@ -219,7 +218,7 @@ impl Services {
         self.place.node.as_deref() == Some(node)
     }
 
-    /// Takes a slice from the Service that has it, which is returned.
+    /// Removes a slice from its Service and returns that Service.
     fn disown(&mut self, slice: &Key) -> Option<Key> {
         let owner = self.owners.remove(slice)?;
         self.change(&owner, |entry| entry.put(slice, None));
@@ -232,8 +231,8 @@ impl Services {
         }
     }
 
-    /// Removes what a Service said of addresses in `old`; addresses nobody lists any more go. Returns how
-    /// many there were.
+    /// Removes the address entries that a Service had in `old`, and drops addresses that no Service lists any more.
+    /// Returns the number of entries.
     fn unlist(&mut self, service: &Key, old: &Services) -> usize {
         let Some(entry) = old.entries.get(service) else { return 0 };
         let mut count = 0;
@@ -255,8 +254,8 @@ impl Services {
         count
     }
 
-    /// Merges a Service anew. Live state comes from here or from `old`, so that it survives. Returns
-    /// how many addresses it has.
+    /// Rebuilds a Service from its slices, and carries over live endpoint state from `self` or `old`. Returns the
+    /// number of addresses.
     fn rebuild(&mut self, key: &Key, old: &Services) -> usize {
         let Some(mut entry) = self.entries.remove(key).map(|entry| Entry::clone(&entry)) else { return 0 };
         if entry.service.is_none() && entry.slices.is_empty() {
@@ -304,7 +303,7 @@ impl Services {
         count
     }
 
-    /// Notes what a Service says of an address.
+    /// Records a Service's entry for an address.
     fn list(&mut self, service: &Arc<Key>, endpoint: &Pod, address: SocketAddr, hosted: Hosted, old: &Services) {
         let (node, address) = (endpoint.node.clone().unwrap_or_default(), at(address));
         let known = old.nodes.get(&node).and_then(|addresses| addresses.get(&address));
@@ -317,7 +316,7 @@ impl Services {
             if let Some(known) = known.filter(|_| new) {
                 found.state = Arc::clone(&known.state);
             }
-            // One address under two port names: usable if either says so.
+            // An address listed under two port names is usable if either entry is.
             match found.listed.binary_search_by(|listed| listed.by.cmp(service)) {
                 Ok(at) if matches!(found.listed[at].hosted, Hosted::Terminating) => found.listed[at].hosted = hosted,
                 Ok(_) => {}
@@ -326,7 +325,7 @@ impl Services {
         }
     }
 
-    /// An endpoint with the state that was noted for it.
+    /// Builds an endpoint with the live state recorded for its address.
     fn endpoint(&self, address: SocketAddr, endpoint: &Pod) -> Option<Endpoint> {
         let (node, addresses) = self.nodes.get_key_value(endpoint.node.as_deref().unwrap_or_default())?;
         Some(Endpoint {
@@ -352,8 +351,8 @@ fn eligible<'m, 'r>(all: &'m [(SocketAddr, &'r Pod)]) -> impl Iterator<Item = &'
     })
 }
 
-/// Merges slices by port name. An address may be in two slices while it moves between them: the
-/// readier entry counts.
+/// Merges slices by port name. An address may be in two slices while it moves between them; the entry that is more
+/// ready wins.
 fn merge(slices: &[(Key, Arc<Slice>)]) -> Merged<'_> {
     let mut merged = Merged::new();
     let mut seen: HashMap<(&str, SocketAddr), usize> = HashMap::new();

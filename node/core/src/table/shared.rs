@@ -1,5 +1,5 @@
-//! A hash map whose clones share what they have in common: a change copies a few small nodes, however
-//! large the map is. So the next table costs what changed, and dropping the old one does too.
+//! A persistent hash map whose clones share structure. A change copies a few small nodes however large the map is, so
+//! building the next table and dropping the old one both cost time in proportion to the change.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -12,11 +12,11 @@ use foldhash::quality::RandomState;
 const BITS: u32 = 4;
 /// Children of a branch.
 const CHILDREN: usize = 1 << BITS;
-/// Levels after which the hash has no more bits: equal hashes stay together.
+/// The depth at which the hash bits run out. Leaves at this depth are never split.
 const LEVELS: u32 = u64::BITS / BITS;
 
-/// A persistent hash map. A clone costs one reference count. Leaves with more than `LEAF` entries are split: a change
-/// copies one of them.
+/// A persistent hash map. A clone costs one reference count. A change copies one leaf, and a leaf is split when it
+/// exceeds `LEAF` entries.
 #[derive(Clone)]
 pub(super) struct SharedMap<K, V, const LEAF: usize = 16> {
     root: Node<K, V, LEAF>,
@@ -34,7 +34,7 @@ struct Entry<K, V> {
 /// Cloning one costs at most a reference count.
 enum Node<K, V, const LEAF: usize> {
     Empty,
-    /// By hash. One piece of memory without room to spare: with many endpoints, that would be most of what they take.
+    /// Sorted by hash. There is no spare capacity, which would dominate memory use with many endpoints.
     Leaf(Arc<[Entry<K, V>]>),
     Branch(Arc<[Node<K, V, LEAF>; CHILDREN]>),
 }
@@ -66,12 +66,12 @@ fn slot(hash: u64, level: u32) -> usize {
     (hash >> (level * BITS)) as usize % CHILDREN
 }
 
-/// About where a leaf has a hash: they are spread evenly.
+/// Estimates the position of a hash in a leaf, since hashes are uniformly distributed.
 fn guess<K, V>(entries: &[Entry<K, V>], hash: u64) -> usize {
     ((u128::from(hash) * entries.len() as u128) >> u64::BITS) as usize
 }
 
-/// Where a leaf's entries of a hash begin, or would.
+/// The position of the first entry with this hash, or where it would be inserted.
 fn first<K, V>(entries: &[Entry<K, V>], hash: u64) -> usize {
     let mut at = guess(entries, hash);
     while at > 0 && entries[at - 1].hash >= hash {
@@ -83,7 +83,7 @@ fn first<K, V>(entries: &[Entry<K, V>], hash: u64) -> usize {
     at
 }
 
-/// Where a leaf has a key.
+/// The position of a key in a leaf.
 fn position<K: Borrow<Q>, V, Q: Eq + ?Sized>(entries: &[Entry<K, V>], hash: u64, key: &Q) -> Option<usize> {
     let first = first(entries, hash);
     let same = entries[first..].iter().take_while(|entry| entry.hash == hash);
@@ -91,12 +91,12 @@ fn position<K: Borrow<Q>, V, Q: Eq + ?Sized>(entries: &[Entry<K, V>], hash: u64,
 }
 
 impl<K, V, const LEAF: usize> SharedMap<K, V, LEAF> {
-    /// There is none.
+    /// Whether the map has no entries.
     pub(super) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The very same map: neither has changed since one was cloned from the other.
+    /// Whether both maps share one root: neither has changed since one was cloned from the other.
     pub(super) fn same(&self, other: &Self) -> bool {
         self.root.same(&other.root)
     }
@@ -127,8 +127,8 @@ impl<K: Hash + Eq, V, const LEAF: usize> SharedMap<K, V, LEAF> {
         Some((&found.key, &found.value))
     }
 
-    /// The entries that `other` lacks, or has with a value that is not the `same`. Where one map was made from the other,
-    /// it costs what changed between them.
+    /// The entries that are missing from `other` or have a different value there, as compared by `same`. If one map was
+    /// derived from the other, the cost is proportional to the changes between them.
     pub(super) fn unlike(&self, other: &Self, same: impl Fn(&V, &V) -> bool) -> Vec<(&K, &V)> {
         let mut found = Vec::new();
         self.root.unshared(&other.root, &mut found);
@@ -146,7 +146,7 @@ impl<K: Hash + Eq, V, const LEAF: usize> SharedMap<K, V, LEAF> {
 }
 
 impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> SharedMap<K, V, LEAF> {
-    /// Puts a value under a key; returns what was there.
+    /// Inserts a value and returns the previous one.
     pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let hash = self.hasher.hash_one(&key);
         let before = self.root.insert(Entry { hash, key, value }, 0);
@@ -154,7 +154,7 @@ impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> SharedMap<K, V, LEAF> {
         before
     }
 
-    /// Puts a value under a key, or takes the key out; returns what was there.
+    /// Inserts a value, or removes the key if `value` is `None`. Returns the previous value.
     pub(super) fn set(&mut self, key: K, value: Option<V>) -> Option<V> {
         match value {
             Some(value) => self.insert(key, value),
@@ -162,19 +162,19 @@ impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> SharedMap<K, V, LEAF> {
         }
     }
 
-    /// Takes a key out; returns what was there.
+    /// Removes a key and returns its value.
     pub(super) fn remove<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
     {
-        // A key that is not there must not copy anything.
+        // Check first, so that a missing key copies no nodes.
         self.get(key)?;
         let before = self.root.remove(self.hasher.hash_one(key), key, 0);
         self.len -= usize::from(before.is_some());
         before
     }
 
-    /// The value of a key, to be changed.
+    /// Mutable access to the value of a key.
     pub(super) fn get_mut<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -182,17 +182,17 @@ impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> SharedMap<K, V, LEAF> {
         self.get_key_value_mut(key).map(|(_, value)| value)
     }
 
-    /// The entry of a key, to be changed; the key must stay equal.
+    /// Mutable access to an entry. The key must keep its hash and equality.
     pub(super) fn get_key_value_mut<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<(&mut K, &mut V)>
     where
         K: Borrow<Q>,
     {
-        // A key that is not there must not copy anything.
+        // Check first, so that a missing key copies no nodes.
         self.get(key)?;
         self.root.get_mut(self.hasher.hash_one(key), key)
     }
 
-    /// The value of a key, to be changed; a default one where there was none.
+    /// Mutable access to the value of a key, which is inserted with its default if missing.
     pub(super) fn get_or_default(&mut self, key: &K) -> Option<&mut V>
     where
         V: Default,
@@ -214,7 +214,7 @@ impl<K, V, const LEAF: usize> Node<K, V, LEAF> {
         }
     }
 
-    /// The entries among which a hash is, if anywhere. They are not read.
+    /// The leaf that would contain a hash.
     fn leaf(&self, hash: u64) -> &[Entry<K, V>] {
         let (mut node, mut level) = (self, 0);
         loop {
@@ -343,7 +343,7 @@ mod tests {
 
     use super::*;
 
-    /// All keys have one of three hashes: the deepest leaves are met too.
+    /// A key with only three distinct hashes, to exercise the deepest leaves.
     #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
     struct Clashing(u16);
 
@@ -360,7 +360,7 @@ mod tests {
         assert!(model.iter().all(|(key, value)| map.get(key) == Some(value)));
     }
 
-    /// After every step, the map is what a plain one is, and so is each clone that was made on the way.
+    /// After every step, the map and each earlier clone must equal their plain models.
     fn steps<K: Hash + Eq + Ord + Clone + fmt::Debug>(steps: &[(u8, u16)], key: impl Fn(u16) -> K) {
         let (mut map, mut model): (SharedMap<K, u32>, _) = (SharedMap::default(), BTreeMap::new());
         let mut earlier = Vec::new();

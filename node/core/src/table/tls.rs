@@ -1,4 +1,4 @@
-//! TLS: the listener that a client's server name chooses, what it shows, and whom it lets in.
+//! TLS lookups: listener selection by SNI, certificate selection, and client certificate requirements.
 
 use std::borrow::Cow;
 
@@ -8,15 +8,14 @@ use crate::session;
 use crate::snapshot::{Certificate, ClientValidation, ClientValidationMode, Key, Listener, Resource, TrustBundle};
 
 impl Table {
-    /// The listener that a TLS client which names `sni` meets on a Gateway's port: the one with
-    /// the most specific matching hostname. A TLS host counts as a listener.
+    /// The listener that `sni` selects on a Gateway's port: the one with the most specific matching hostname. A TLS
+    /// host counts as a listener.
     pub fn listener(&self, gateway: &Key, port: u16, sni: Option<&str>) -> Option<&Listener> {
         Some(self.meet(gateway, port, &server_name(sni.unwrap_or_default()))?.1)
     }
 
-    /// The certificate a TLS client that names `sni` is shown on a Gateway's port: among its
-    /// listener's certificates the first that covers the name, else the first. (Of several that
-    /// cover it the edge takes one that the client can check.)
+    /// The certificate to present for `sni` on a Gateway's port: the listener's first certificate that covers the name,
+    /// or else its first. If several cover the name, the edge picks one that the client can verify.
     pub fn certificate(&self, gateway: &Key, port: u16, sni: Option<&str>) -> Option<&Certificate> {
         let listener = self.listener(gateway, port, sni)?;
         let name = server_name(sni.unwrap_or_default());
@@ -24,25 +23,25 @@ impl Table {
         covering.or_else(|| self.offered(listener).next()).map(|(_, certificate)| certificate)
     }
 
-    /// The certificates of a listener that are here, in declared order.
+    /// The listener's certificates that exist in the table, in declared order.
     pub fn offered<'t>(&'t self, listener: &'t Listener) -> impl Iterator<Item = (&'t Key, &'t Certificate)> {
         listener.certificates.iter().filter_map(|key| Some((key, self.certificate_by_key(key)?)))
     }
 
-    /// The certificate that a Gateway shows to pods over TLS, with its key.
+    /// The client certificate that a Gateway presents to backends, with its resource key.
     pub fn client_certificate(&self, gateway: &Key) -> Option<(&Key, &Certificate)> {
         let key = self.gateways.get(gateway)?.client_certificate.as_ref()?;
         Some((key, self.certificate_by_key(key)?))
     }
 
-    /// All certificates that Gateways and their listeners refer to, in no order; whoever serves them needs their
-    /// private keys.
+    /// All certificates that Gateways and their listeners reference, in no particular order. A peer that serves them
+    /// needs their private keys.
     pub fn certificates(&self) -> impl Iterator<Item = (&Key, &Certificate)> {
         self.listening.certificates()
     }
 
-    /// Hashes of the public keys whose private halves a peer must have: of [`Table::certificates`], and of
-    /// the one that seals session tokens.
+    /// Public key hashes of the private keys that a peer needs: those of [`Table::certificates`], and the key that
+    /// seals session tokens.
     pub fn needed_keys(&self) -> impl Iterator<Item = [u8; 32]> {
         self.certificates().map(|(_, certificate)| certificate.key_hash).chain(self.sealing_key())
     }
@@ -52,7 +51,7 @@ impl Table {
         self.certificate_by_key(&session::sealing_key()).map(|certificate| certificate.key_hash)
     }
 
-    /// The certificates of authorities that a listener trusts ([`ClientValidation::trust`]).
+    /// A bundle of CA certificates that a listener trusts ([`ClientValidation::trust`]).
     pub fn trust_bundle(&self, key: &Key) -> Option<&TrustBundle> {
         match &**self.certificates.get(key)? {
             Resource::TrustBundle(bundle) => Some(bundle),
@@ -65,9 +64,9 @@ impl Table {
     }
 }
 
-/// May a client whose certificate was verified against `verified` ask a listener? Compared are the
-/// bundles' names: a bundle that changes its content closes nobody's connection. A listener that
-/// asks and trusts nobody takes no request, in either mode.
+/// Whether a listener accepts requests from a client whose certificate was verified against `verified`. Bundles are
+/// compared by name, so a change to a bundle's content closes no connection. A listener that validates clients but has
+/// no trust bundle rejects all requests, in either mode.
 pub(super) fn vouched(listener: &Listener, verified: Option<&[Key]>) -> bool {
     match &listener.clients {
         Some(ClientValidation { trust, .. }) if trust.is_empty() => false,
@@ -78,7 +77,7 @@ pub(super) fn vouched(listener: &Listener, verified: Option<&[Key]>) -> bool {
     }
 }
 
-/// A server name as hostnames are written here: lower case, without a trailing dot.
+/// Normalises a server name: lower case, without a trailing dot.
 pub fn server_name(name: &str) -> Cow<'_, str> {
     let name = name.strip_suffix('.').unwrap_or(name);
     if name.bytes().any(|byte| byte.is_ascii_uppercase()) {

@@ -1,11 +1,11 @@
-//! Which endpoints a peer prefers, by where it is.
+//! Topology-aware routing: the endpoints that a peer prefers, given its node and zone.
 //!
-//! kube-proxy's rule over the hints of the ready endpoints: when all have node hints and one is for
-//! this node, those for this node; else when all have zone hints and one is for this zone, those for
-//! this zone; else all. An endpoint without hints has those that the cluster's controller would
-//! give it for the Service's `trafficDistribution`: its own node and zone.
+//! The rule is kube-proxy's, applied to the hints of the ready endpoints. If all have node hints and one names this
+//! node, those for this node are preferred. Otherwise, if all have zone hints and one names this zone, those for this
+//! zone are. Otherwise all are. An endpoint without hints gets the ones that the EndpointSlice controller would assign
+//! for the Service's `trafficDistribution`: its own node and zone.
 //!
-//! Unlike kube-proxy, the others stay behind the preferred ones, for when those fail.
+//! Unlike in kube-proxy, the other endpoints remain as fallbacks for when the preferred ones fail.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use std::sync::Arc;
 use super::pods::Pod;
 use crate::snapshot::{Service, TrafficDistribution};
 
-/// Where a peer is.
+/// The location of a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Place {
     /// Its node.
     pub node: Option<Arc<str>>,
-    /// Its zone; where it is not given, the one that endpoints on its node have.
+    /// Its zone. If unset, it is inferred from the endpoints on the node.
     pub zone: Option<Arc<str>>,
 }
 
-/// What a Service wishes of the choice.
+/// A Service's topology preference.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Wish {
     distribution: TrafficDistribution,
-    /// `internalTrafficPolicy: Local`. It speaks of traffic from within the cluster; what comes in
-    /// by a Gateway does not, so that it is a wish here: the own node's endpoints, if there are any.
+    /// `internalTrafficPolicy: Local`. The field covers in-cluster traffic, which Gateway traffic is not, so here it is
+    /// only a preference: use the endpoints on this node if there are any.
     local: bool,
 }
 
@@ -39,8 +39,7 @@ impl Wish {
         Wish { distribution: service.distribution, local: service.internal_local }
     }
 
-    /// The endpoints that are preferred at `place`, and the others. All are preferred where none
-    /// is before others.
+    /// Splits endpoints into those preferred at `place` and the others. Without a preference, all are preferred.
     pub(super) fn split<'m, 'r>(
         self,
         place: &Place,
@@ -74,7 +73,7 @@ impl Wish {
     }
 }
 
-/// The hints, else the place itself.
+/// The hints or, if there are none, the endpoint's own node or zone.
 fn named<'e>(hints: &'e [String], own: Option<&'e str>) -> Vec<&'e str> {
     if hints.is_empty() { own.into_iter().collect() } else { hints.iter().map(String::as_str).collect() }
 }
@@ -107,7 +106,7 @@ mod tests {
         Pod::of(&endpoint, |name| name.as_deref().map(Arc::from))
     }
 
-    /// Places of the preferred ones in the list, seen from node n1 in zone z1.
+    /// Indices of the preferred endpoints, as seen from node n1 in zone z1.
     fn preferred(wish: Wish, endpoints: &[Pod]) -> Vec<u16> {
         let place = Place { node: Some("n1".into()), zone: Some("z1".into()) };
         let listed: Vec<(SocketAddr, &Pod)> =

@@ -1,4 +1,4 @@
-//! From one table to the next: what did not change is shared.
+//! Incremental table updates. The next table shares everything that did not change.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -58,7 +58,7 @@ pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
         }
     }
     let capture = !services.is_empty() && next.update_services(old, &services);
-    // After the Services, whose keys they share.
+    // Routes are compiled after Services, because they share the Services' keys.
     for (key, route) in declared {
         let known = |key: &Key| match key.kind {
             Kind::Service => next.services.key(key).cloned(),
@@ -91,7 +91,7 @@ impl Table {
         }
     }
 
-    /// Services and slices changed. Has any Service other cluster addresses?
+    /// Applies changes to Services and slices. Returns whether any cluster IP changed.
     fn update_services(&mut self, old: &Table, changed: &[(&Key, Option<&Arc<Resource>>)]) -> bool {
         let (datagrams, of_udp) = old.datagrams.update(changed.iter().copied());
         let (services, of_tcp) = old.services.update(changed.iter().copied());
@@ -108,7 +108,7 @@ impl Table {
         readdressed
     }
 
-    /// Gateways changed, and have their entries: what they want of the peer.
+    /// Updates the needed sockets and certificates. The entries of the changed Gateways must already be rebuilt.
     fn listen(&mut self, changed: &BTreeMap<&Key, Option<&Gateway>>) {
         let listening = Arc::make_mut(&mut self.listening);
         for (key, gateway) in changed.iter().filter(|(key, _)| key.kind == Kind::Gateway) {

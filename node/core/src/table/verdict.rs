@@ -1,32 +1,32 @@
-//! What policies say, and by which names metrics and logs know it.
+//! The results of policy evaluation, and their names in metrics and logs.
 
 use std::sync::Arc;
 
 use crate::snapshot::HttpAttributes;
 
-/// What policies say of a flow.
+/// The result of evaluating policies for a flow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Whatever it carries.
+    /// All traffic is allowed.
     Allowed,
-    /// Requests that have any of these, and nothing else.
+    /// Only HTTP requests that match one of these are allowed.
     Requests(Arc<[Arc<HttpAttributes>]>),
-    /// Nothing.
+    /// All traffic is denied.
     Denied(Denial),
 }
 
-/// Which policies forbid something.
+/// The reason that a flow or request is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Denial {
-    /// NetworkPolicies for the client.
+    /// NetworkPolicies that select the client.
     Egress,
-    /// NetworkPolicies for the pod that it wants to reach.
+    /// NetworkPolicies that select the destination pod.
     Ingress,
     /// AuthorizationPolicies.
     Authorization,
-    /// Some NetworkPolicies are for clients, and this one is no pod that is known.
+    /// Egress NetworkPolicies exist, and the client is not a known pod.
     UnknownClient,
-    /// Some policies may be for the pod, of which nothing but its name is known yet.
+    /// Policies may apply to the destination pod, but only its name is known so far.
     UnknownPod,
 }
 
@@ -34,12 +34,12 @@ impl Denial {
     const ALL: [Denial; 5] =
         [Denial::Egress, Denial::Ingress, Denial::Authorization, Denial::UnknownClient, Denial::UnknownPod];
 
-    /// The one that metrics and logs know by a name.
+    /// The inverse of [`Denial::name`].
     pub fn named(name: &str) -> Option<Self> {
         Denial::ALL.into_iter().find(|denial| denial.name() == name)
     }
 
-    /// The kind of the policies that forbid it; `None`: it may be either.
+    /// The kind of policy that caused the denial; `None` if it may be either kind.
     pub fn policy(self) -> Option<&'static str> {
         match self {
             Denial::Egress | Denial::Ingress | Denial::UnknownClient => Some("NetworkPolicy"),
@@ -48,7 +48,7 @@ impl Denial {
         }
     }
 
-    /// For metrics and logs.
+    /// The name used in metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
             Denial::Egress => "denied_egress",
@@ -61,11 +61,11 @@ impl Denial {
 }
 
 impl Verdict {
-    /// What both allow. Of requests, that is what both say in the same words.
+    /// The intersection of two verdicts. Two request lists must be identical, or the result is a denial.
     pub(super) fn and(self, other: Verdict) -> Verdict {
         match (self, other) {
             (Verdict::Allowed, other) | (other, Verdict::Allowed) => other,
-            // It ends nothing that is open, so it hides no other.
+            // `UnknownPod` does not close open connections, so it must not mask a denial that does.
             (Verdict::Denied(Denial::UnknownPod), Verdict::Denied(other)) => Verdict::Denied(other),
             (Verdict::Denied(denial), _) | (_, Verdict::Denied(denial)) => Verdict::Denied(denial),
             (Verdict::Requests(any), Verdict::Requests(others)) if any == others => Verdict::Requests(any),
@@ -73,10 +73,10 @@ impl Verdict {
         }
     }
 
-    /// What it means for a request. `path` is normalised, without query.
+    /// Applies the verdict to a request. `path` is normalised and has no query.
     ///
     /// # Errors
-    /// It is forbidden.
+    /// The request is denied.
     pub fn of_request(&self, method: &str, path: &str) -> Result<(), Denial> {
         match self {
             Verdict::Allowed => Ok(()),
@@ -86,10 +86,10 @@ impl Verdict {
         }
     }
 
-    /// What it means for bytes that nobody looks into.
+    /// Applies the verdict to opaque (non-HTTP) traffic.
     ///
     /// # Errors
-    /// They are forbidden.
+    /// The traffic is denied.
     pub fn of_bytes(&self) -> Result<(), Denial> {
         match self {
             Verdict::Allowed => Ok(()),
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn denials_are_known_by_their_names() {
         for (at, denial) in Denial::ALL.into_iter().enumerate() {
-            // Whoever adds one is reminded of the list here.
+            // This match fails to compile when a variant is added, as a reminder to extend the list.
             let place = match denial {
                 Denial::Egress => 0,
                 Denial::Ingress => 1,

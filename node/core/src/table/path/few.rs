@@ -1,4 +1,4 @@
-//! A handful of exact paths and prefixes, tried in turn: what nearly every host has.
+//! The path index for the common case: a few exact paths and prefixes, scanned linearly.
 
 use std::cmp::{Ordering, Reverse};
 
@@ -8,10 +8,10 @@ use super::{Candidate, Reach, segments, stem};
 use crate::snapshot::PathMatch;
 use crate::table::{RequestHead, Text};
 
-/// So many are tried in turn at most.
+/// The maximum number of candidates in a linear scan.
 const FEW: usize = 8;
-/// So many of them lie beside the host's name. Among many hosts a request meets one that no cache holds, and waits for
-/// each piece of memory.
+/// The number of candidates stored inline with the host's name. With many hosts, each further allocation is a likely
+/// cache miss.
 const FIRST: usize = 2;
 
 /// At most [`FEW`] candidates in the order in which they are tried.
@@ -24,7 +24,7 @@ pub(in crate::table) struct Few {
 #[derive(Clone, Debug)]
 struct Item {
     candidate: Candidate,
-    /// The path; of a prefix its stem.
+    /// The path, without the trailing `/` for a prefix.
     text: Text,
 }
 
@@ -37,7 +37,7 @@ impl Item {
         }
     }
 
-    /// The most specific hostnames first; of one the exact paths, then prefixes from the longest.
+    /// Orders by hostname specificity, then exact paths before prefixes, then longest first.
     fn compare(&self, other: &Item) -> Ordering {
         let is_prefix = |item: &Item| item.candidate.reach != Reach::Whole;
         let precedence = |item: &Item| (item.candidate.declared, is_prefix(item), Reverse(item.text.len()));
@@ -46,7 +46,7 @@ impl Item {
     }
 }
 
-/// What is compared with a request's path; none of an expression.
+/// The literal to compare with the request path; `None` for a regex or gRPC match.
 fn text(candidate: &Candidate) -> Option<&str> {
     match &candidate.compiled().path {
         PathMatch::Exact(path) | PathMatch::TextPrefix(path) => Some(path),
@@ -56,10 +56,10 @@ fn text(candidate: &Candidate) -> Option<&str> {
 }
 
 impl Few {
-    /// Adds a candidate; one that is there already counts once.
+    /// Adds a candidate unless it is already present.
     ///
     /// # Errors
-    /// It can't be among the few; it comes back.
+    /// Returns the candidate if the index is full or the path is not a literal.
     pub(super) fn add(&mut self, candidate: Candidate) -> Result<(), Candidate> {
         let Some(text) = text(&candidate) else { return Err(candidate) };
         let item = Item { text: Text::new(text), candidate };
@@ -76,7 +76,7 @@ impl Few {
         refused.map_or(Ok(()), Err)
     }
 
-    /// Takes out everything of the candidate's route that has the candidate's path.
+    /// Removes all candidates with the same route and path as `candidate`.
     pub(super) fn remove(&mut self, candidate: &Candidate) {
         let Some(text) = text(candidate) else { return };
         let here = |item: &Item| {
@@ -90,18 +90,18 @@ impl Few {
         self.put(items);
     }
 
-    /// The first that holds for a request.
+    /// The first candidate that matches the request.
     pub(super) fn find(&self, head: &RequestHead<'_>) -> Option<&Candidate> {
         let holds = |item: &&Item| item.holds(head.path) && item.candidate.rest_holds(head);
         self.items().find(holds).map(|item| &item.candidate)
     }
 
-    /// All of them.
+    /// All candidates.
     pub(super) fn candidates(&self) -> impl Iterator<Item = &Candidate> {
         self.items().map(|item| &item.candidate)
     }
 
-    /// Takes all of them out.
+    /// Removes and returns all candidates.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Candidate> {
         self.take().into_iter().map(|item| item.candidate)
     }

@@ -1,5 +1,5 @@
-//! Candidates in order of precedence. Thousands of routes may have expressions on one host, or one path with a header
-//! each, so tables share a list in pieces, and a change copies one of them.
+//! A list of candidates in order of precedence. Thousands of routes may have regexes on one host, or share one path and
+//! differ by header. The list is therefore stored in chunks that tables share, and a change copies one chunk.
 
 use std::sync::Arc;
 
@@ -7,25 +7,25 @@ use smallvec::SmallVec;
 
 use super::Candidate;
 
-/// Candidates of a piece at most.
+/// The maximum number of candidates per chunk.
 const PIECE: usize = 128;
 
-/// No piece is empty.
+/// A sorted, chunked list. No chunk is empty.
 #[derive(Clone, Debug, Default)]
 pub(super) struct List(SmallVec<[Arc<Vec<Candidate>>; 1]>);
 
 impl List {
-    /// There is none.
+    /// Whether the list has no candidates.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All, the first in precedence first.
+    /// All candidates, highest precedence first.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Candidate> {
         self.0.iter().flat_map(|piece| piece.iter())
     }
 
-    /// Puts a candidate into its place. False: it was there.
+    /// Inserts a candidate in order. Returns false if it was already present.
     pub(super) fn put(&mut self, candidate: Candidate) -> bool {
         let (number, Err(at)) = self.place(&candidate) else { return false };
         let Some(piece) = self.0.get_mut(number).map(Arc::make_mut) else {
@@ -40,7 +40,7 @@ impl List {
         true
     }
 
-    /// Takes a candidate out. False: it was not there.
+    /// Removes a candidate. Returns false if it was not present.
     pub(super) fn take(&mut self, candidate: &Candidate) -> bool {
         let (number, Ok(at)) = self.place(candidate) else { return false };
         match self.0[number].len() {
@@ -50,7 +50,7 @@ impl List {
         true
     }
 
-    /// The piece of a candidate, and where it is in it, or would be.
+    /// The index of a candidate's chunk, and the result of a binary search within it.
     fn place(&self, candidate: &Candidate) -> (usize, Result<usize, usize>) {
         let order = |other: &Candidate| other.compiled().precedence.cmp(&candidate.compiled().precedence);
         let number = self.0.partition_point(|piece| order(&piece[0]).is_le()).saturating_sub(1);

@@ -1,5 +1,5 @@
-//! Many paths, or regular expressions among them: exact ones by hash, regular expressions in order,
-//! prefixes by length.
+//! The path index for hosts with many paths or with regexes. Exact paths are looked up by hash, regexes are tried in
+//! order, and prefixes are looked up by length.
 
 use super::list::List;
 use super::rpc::RpcIndex;
@@ -16,20 +16,21 @@ pub(super) struct Many {
     prefix: SharedMap<Text, List>,
     /// Prefixes that may end within a segment.
     text: SharedMap<Text, List>,
-    /// Lengths that occur in `prefix` and `text`, longest first, each with how often: bounds the look-ups for a
-    /// hostile path.
+    /// The key lengths in `prefix` and `text`, longest first, each with its count. Only these lengths are tried, which
+    /// bounds the lookups that a hostile path can cause.
     lengths: Vec<(usize, usize)>,
     regex: List,
-    /// Of GRPCRoutes.
+    /// GRPCRoute matches.
     rpc: RpcIndex,
-    /// Where an Ingress has expressions: these and all prefixes, which stand among each other.
+    /// Ingress regexes. While there are any, all prefixes are in this list too, because the two interleave in
+    /// precedence.
     mixed: List,
-    /// How many of `mixed` are expressions.
+    /// The number of regexes in `mixed`.
     expressions: usize,
 }
 
 impl Many {
-    /// Adds a candidate; one that is there already counts once.
+    /// Adds a candidate unless it is already present.
     pub(super) fn add(&mut self, candidate: Candidate) {
         match &candidate.compiled().path {
             PathMatch::Exact(path) => {
@@ -63,7 +64,7 @@ impl Many {
         }
     }
 
-    /// Takes a candidate out, if it is there.
+    /// Removes a candidate if it is present.
     pub(super) fn remove(&mut self, candidate: &Candidate) {
         match &candidate.compiled().path {
             PathMatch::Exact(path) => {
@@ -92,7 +93,7 @@ impl Many {
         }
     }
 
-    /// Brings all prefixes among the expressions.
+    /// Moves all prefixes into `mixed`.
     fn mix(&mut self) {
         let (prefixes, texts) = (std::mem::take(&mut self.prefix), std::mem::take(&mut self.text));
         self.lengths.clear();
@@ -116,7 +117,7 @@ impl Many {
         }
     }
 
-    /// The match with the highest precedence that holds for a request.
+    /// The highest-precedence candidate that matches the request.
     pub(super) fn find(&self, head: &RequestHead<'_>) -> Option<&Candidate> {
         let holds = |c: &&Candidate| c.rest_holds(head);
         if let Some(found) = self.exact.get(head.path).and_then(|list| list.iter().find(holds)) {
@@ -142,7 +143,7 @@ impl Many {
         self.mixed.iter().find(|c| prefix_or_regex_holds(c, head.path) && c.rest_holds(head))
     }
 
-    /// All of them.
+    /// All candidates.
     pub(super) fn candidates(&self) -> impl Iterator<Item = &Candidate> {
         let lists = self.exact.values().chain(self.prefix.values()).chain(self.text.values());
         let lists = lists.chain([&self.regex, &self.mixed]);
@@ -150,7 +151,7 @@ impl Many {
     }
 }
 
-/// Takes a candidate from under a path. True if nothing is left there.
+/// Removes a candidate from the list of a path. Returns true if that list is now gone.
 pub(super) fn take_from(lists: &mut SharedMap<Text, List>, path: &str, of: &Candidate) -> bool {
     let Some(list) = lists.get_mut(path) else { return false };
     list.take(of);

@@ -1,4 +1,4 @@
-//! The calls of gRPC of one host.
+//! The index of one host's gRPC matches.
 
 use super::Candidate;
 use super::list::List;
@@ -8,7 +8,7 @@ use crate::table::rpc::names;
 use crate::table::shared::SharedMap;
 use crate::table::{RequestHead, Text};
 
-/// The calls of one host: those of a named service by hash, all others in order.
+/// Matches with an exact service name are looked up by hash; all others are tried in order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RpcIndex {
     services: SharedMap<Text, List>,
@@ -32,7 +32,7 @@ impl RpcIndex {
         }
     }
 
-    /// Takes out everything of the candidate's route that has the candidate's service.
+    /// Removes a candidate if it is present.
     pub(super) fn remove(&mut self, candidate: &Candidate) {
         match named(candidate) {
             Some(service) => {
@@ -42,7 +42,7 @@ impl RpcIndex {
         }
     }
 
-    /// The match with the highest precedence. One of a named service comes before all others.
+    /// The highest-precedence match. A match with an exact service name precedes all others.
     pub(super) fn find(&self, head: &RequestHead<'_>) -> Option<&Candidate> {
         let (service, method) = names(head.path)?;
         let holds = |c: &&Candidate| c.compiled().rpc_holds(service, method) && c.rest_holds(head);
@@ -55,7 +55,7 @@ impl RpcIndex {
     }
 }
 
-/// The service that a candidate names.
+/// The candidate's exact service name, if it has one.
 fn named(candidate: &Candidate) -> Option<&str> {
     let PathMatch::Rpc(rpc) = &candidate.compiled().path else { return None };
     match &rpc.service {
