@@ -49,11 +49,7 @@ pub struct RedirectContext<'a> {
 /// Where copies of a request go. `random` gives a number for each mirror, evenly distributed.
 pub fn mirrors(filters: &[Filter], mut random: impl FnMut() -> u32) -> impl Iterator<Item = &BackendTarget> {
     filters.iter().filter_map(move |filter| match filter {
-        // The share of all numbers that is below the fraction.
-        Filter::Mirror(mirror) => {
-            let chosen = (u64::from(random()) * u64::from(mirror.denominator)) >> 32 < u64::from(mirror.numerator);
-            chosen.then_some(&mirror.target)
-        }
+        Filter::Mirror(mirror) => mirror.samples(random()).then_some(&mirror.target),
         _ => None,
     })
 }
@@ -204,22 +200,31 @@ pub fn apply_request(
     for filter in filters {
         match filter {
             Filter::RequestHeaders(modifier) => modify_headers(modifier, headers),
-            Filter::Rewrite(Rewrite { hostname, path: new }) => {
-                if let Some(host) = hostname
-                    && let Ok(value) = HeaderValue::from_str(host)
-                {
-                    headers.insert(HOST, value);
-                }
-                if let Some(new) = new {
-                    result = rewrite_path(new, path, matched)?.or(result);
-                }
-            }
+            Filter::Rewrite(rewrite) => result = apply_rewrite(rewrite, path, matched, headers)?.or(result),
             Filter::ResponseHeaders(_) | Filter::Redirect(_) | Filter::Mirror(_) | Filter::Cors(_) => {}
             Filter::Clients(_) | Filter::Limits(_) | Filter::BodySize(_) => {}
             Filter::BasicAuth(_) | Filter::ExternalAuth(_) => {}
         }
     }
     Ok(result)
+}
+
+/// Applies a rewrite: puts a new host into `Host`, and returns the new path if there is one.
+///
+/// # Errors
+/// The client's path would escape from the rewrite's template.
+pub fn apply_rewrite(
+    rewrite: &Rewrite,
+    path: &str,
+    matched: MatchedPath<'_>,
+    headers: &mut HeaderMap,
+) -> Result<Option<String>, Refused> {
+    if let Some(host) = &rewrite.hostname
+        && let Ok(value) = HeaderValue::from_str(host)
+    {
+        headers.insert(HOST, value);
+    }
+    rewrite.path.as_ref().map_or(Ok(None), |new| rewrite_path(new, path, matched))
 }
 
 /// Applies the response-side filters.

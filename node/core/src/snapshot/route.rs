@@ -179,6 +179,13 @@ pub struct Mirror {
     pub numerator: u32,
 }
 
+impl Mirror {
+    /// Whether a request is copied. `random` must be uniformly distributed.
+    pub fn samples(&self, random: u32) -> bool {
+        (u64::from(random) * u64::from(self.denominator)) >> 32 < u64::from(self.numerator)
+    }
+}
+
 /// `CORS` (HTTPCORSFilter; the Fetch standard, HTTP CORS protocol).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Cors {

@@ -1,77 +1,52 @@
-//! The proxy: from a request's head to its answer. Shared by the edge (requests of clients) and
-//! the hosting side of the tunnel (requests of other peers for pods of this node).
+//! The proxy: takes a request from its head to the end of its response.
 //!
-//! Way in: [`handle()`] for clients, [`PodHost`] for peers, [`Session`] for what is not HTTP. The way of a request through the files:
-//! [`handle`](mod@handle) (sanitize, decide, answer) -> [`forward`] (pick, attempt, pick again)
-//! -> [`pool`] (a connection to a pod of this node) or [`Remote`] (the tunnel) -> [`body`]
-//! (the response on its way back, and the end of the exchange).
+//! There are three entry points: [`handle()`] for HTTP requests of clients, [`PodHost`] for streams that other peers
+//! send through the tunnel, and [`Session`] for TCP, TLS and UDP routes.
+//!
+//! The folders are layered. Each imports only from those below it, except that `policy` and `state` use each other.
+//!
+//! | folder | job |
+//! |---|---|
+//! | [`request`] | sanitizes and routes a client's request, and runs it through the filters to a backend |
+//! | [`inbound`] | the receiving side of the tunnel |
+//! | [`layer4`] | connections and flows that are not HTTP |
+//! | [`filter`] | the ordered filter pipeline, one file a filter |
+//! | [`upstream`] | picks endpoints; attempts, retries and timeouts |
+//! | [`exchange`] | the record of one request, and its bodies |
+//! | [`policy`] | authorization, and revocation of long-lived streams |
+//! | [`state`] | what lives for a process, a thread or a connection |
+//! | [`transport`] | connections to pods and to other peers |
+//! | [`telemetry`] | access log, metrics and traces |
 
-pub mod access_log;
-mod answer;
-mod arrivals;
-mod attempt;
-pub mod body;
-mod called;
-mod caller;
-mod captured;
-mod client_body;
-mod clock;
-mod context;
 mod exchange;
-mod forward;
-mod grpc;
-mod guard;
-mod handle;
-mod host;
-mod judge;
-mod lasts;
-mod latency;
+mod filter;
+mod inbound;
 mod layer4;
-pub mod metrics;
-mod mirror;
-mod plan;
-pub mod pool;
-mod proxied;
-mod remote;
-mod retry;
-mod secure;
-mod session;
-mod source;
-mod spans;
-mod tee;
-mod upgrade;
-mod view;
+mod local_reply;
+mod origin;
+mod policy;
+mod reason;
+mod request;
+mod state;
+mod telemetry;
+mod transport;
+mod upstream;
 
-pub use access_log::{AccessLog, AccessLogTarget};
-pub use body::ResponseBody;
-pub use caller::Caller;
-pub use client_body::ClientBody;
-pub use clock::Clock;
-pub use context::{ConnectionInfo, ExpectedPeers, Local, ProxyContext};
-pub use guard::Used;
-pub use handle::{handle, refuse};
-pub use host::PodHost;
-pub use judge::INTRODUCTION;
+pub use exchange::client_body::ClientBody;
+pub use exchange::response_body::{self, ResponseBody};
+pub use inbound::pod_host::PodHost;
+pub use inbound::source::{PodSource, Source};
 pub use layer4::{Arrived, Session};
-pub use metrics::{ProxyMetrics, Totals};
-pub use remote::{Remote, RemoteError};
-pub use secure::UpstreamTls;
-pub use source::{PodSource, Source};
-pub use spans::Spans;
-pub use upgrade::WEBSOCKET;
-
-use std::task::Poll;
-
-use bytes::Bytes;
-use http_body::Frame;
-use meshgate_core::sanitize;
-
-/// What was read of a body, without the trailers that may only stand in a head.
-fn clean<E>(polled: Poll<Option<Result<Frame<Bytes>, E>>>) -> Poll<Option<Result<Frame<Bytes>, E>>> {
-    polled.map_ok(|mut frame| {
-        if let Some(trailers) = frame.trailers_mut() {
-            sanitize::trailers(trailers);
-        }
-        frame
-    })
-}
+pub use policy::authorization::INTRODUCTION;
+pub use request::{handle, refuse};
+pub use state::caller::Caller;
+pub use state::clock::Clock;
+pub use state::context::{ConnectionInfo, ExpectedPeers, Local, ProxyContext};
+pub use state::limits::Used;
+pub use telemetry::access_log::{self, AccessLog, AccessLogTarget};
+pub use telemetry::metrics::{self, ProxyMetrics, Totals};
+pub use telemetry::spans::Spans;
+pub use transport::pool;
+pub use transport::tls::UpstreamTls;
+pub use transport::tunnel::{Remote, RemoteError};
+pub use transport::upgrade::WEBSOCKET;

@@ -11,12 +11,12 @@ use meshgate_identity::NodeName;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
-use super::reach::{Failure, Next, Tried, failure};
+use super::connect::{Failure, Next, Tried, failure};
 use super::session::Session;
 use crate::proxy::exchange::InFlight;
-use crate::proxy::judge::REVOKED;
-use crate::proxy::metrics::{OK, Via};
-use crate::proxy::pool::fits;
+use crate::proxy::reason::REVOKED;
+use crate::proxy::telemetry::metrics::{OK, Via};
+use crate::proxy::transport::pool::fits;
 
 /// The largest UDP datagram.
 const MAX_DATAGRAM: usize = 65_535;
@@ -43,7 +43,7 @@ enum Way {
 }
 
 /// A UDP socket that is connected to an endpoint: what is unreachable is told by its errors (ICMP).
-pub(in crate::proxy) fn dial_udp(address: SocketAddr, source: Option<IpAddr>) -> io::Result<UdpSocket> {
+pub(crate) fn dial_udp(address: SocketAddr, source: Option<IpAddr>) -> io::Result<UdpSocket> {
     let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
     let source = source.filter(|source| fits(*source, address.ip())).unwrap_or(any);
     let socket = std::net::UdpSocket::bind(SocketAddr::new(source, 0))?;

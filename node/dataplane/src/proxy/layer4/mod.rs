@@ -4,13 +4,11 @@
 //! [`Session::relay`] or, for datagrams, [`Session::flow`]. A pod's connection is in hand before a byte is sent, so that an endpoint that takes
 //! none is left for another. What ends is counted and logged, however it ends.
 
+mod connect;
 mod flow;
-mod metrics;
-mod reach;
 mod session;
 
 pub(super) use flow::dial_udp;
-pub use metrics::StreamMetrics;
 pub use session::{Arrived, Session};
 
 use meshgate_core::snapshot::Protocol;

@@ -10,14 +10,15 @@ use meshgate_tunnel::{Carriage, Speaker};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::metrics::StreamLabels;
-use super::reach::Reached;
+use super::connect::Reached;
 use super::shown;
-use crate::proxy::access_log::{BodyBytes, Judged, Record, pod_of, reporter, text, timestamp};
-use crate::proxy::caller::{account_of, gateway_name, speaker};
-use crate::proxy::context::Local;
-use crate::proxy::judge::REVOKED;
-use crate::proxy::metrics::{OK, Via, backend_name};
+use crate::proxy::reason::REVOKED;
+use crate::proxy::state::caller::speaker;
+use crate::proxy::state::context::Local;
+use crate::proxy::telemetry::access_log::{BodyBytes, Judged, Record, pod_of, reporter, text, timestamp};
+use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
+use crate::proxy::telemetry::metrics::{OK, Via, backend_name};
+use crate::proxy::telemetry::stream_metrics::StreamLabels;
 
 /// What is known of a connection or flow when it comes in.
 #[derive(Clone, Debug)]

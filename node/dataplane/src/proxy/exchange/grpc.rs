@@ -1,0 +1,182 @@
+//! gRPC calls: their deadlines, and errors of our own as their clients understand them: a status in the head
+//! and nothing behind it ("Trailers-Only" of the gRPC protocol over HTTP/2), or that of gRPC-Web.
+
+mod web;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use meshgate_core::snapshot::Timeouts;
+
+use super::response_body::ResponseBody;
+
+pub use web::Decoded;
+pub(crate) use web::{Encoder, Web};
+
+const GRPC: &[u8] = b"application/grpc";
+const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
+
+/// What a message of a gRPC call is written in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Family {
+    /// gRPC itself.
+    Grpc,
+    /// gRPC-Web.
+    Web,
+    /// The same in base64.
+    WebText,
+}
+
+/// The family that a media type names, and what stands behind it: `+proto`.
+fn family(value: &HeaderValue) -> Option<(Family, &[u8])> {
+    let (start, rest) = value.as_bytes().split_at_checked(GRPC.len())?;
+    if !start.eq_ignore_ascii_case(GRPC) {
+        return None;
+    }
+    let families: [(&[u8], Family); 3] = [(b"-web-text", Family::WebText), (b"-web", Family::Web), (b"", Family::Grpc)];
+    families.into_iter().find_map(|(name, family)| {
+        let (found, format) = rest.split_at_checked(name.len())?;
+        let ends = matches!(format.first(), None | Some(b'+' | b';' | b' ' | b','));
+        (found.eq_ignore_ascii_case(name) && ends).then_some((family, format))
+    })
+}
+
+/// The fields that tell how a call ended.
+fn status_fields() -> [HeaderName; 3] {
+    [GRPC_STATUS, GRPC_MESSAGE, HeaderName::from_static("grpc-status-details-bin")]
+}
+
+/// How a client calls.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Call {
+    /// Over HTTP/2, and with trailers.
+    Grpc,
+    /// As browsers do.
+    Web(Web),
+}
+
+impl Call {
+    /// Of a request's head; `None` where that is no call.
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Call> {
+        let (family, _) = family(headers.get(CONTENT_TYPE)?)?;
+        if family == Family::Grpc { Some(Call::Grpc) } else { Web::of(headers).map(Call::Web) }
+    }
+}
+
+/// What the client's own deadline leaves of a rule's timeouts.
+pub(crate) fn timeouts(mut timeouts: Timeouts, headers: &HeaderMap) -> Timeouts {
+    let asked = headers.get(GRPC_TIMEOUT).and_then(|value| timeout(value.as_bytes()));
+    if let Some(asked) = asked {
+        let own = timeouts.request.filter(|own| !own.is_zero());
+        timeouts.request = Some(own.map_or(asked, |own| own.min(asked)));
+    }
+    timeouts
+}
+
+/// `TimeoutValue TimeoutUnit`: at most eight digits and one letter. Zero, which would mean none, is
+/// the shortest time.
+fn timeout(text: &[u8]) -> Option<Duration> {
+    let (unit, digits) = text.split_last()?;
+    if digits.is_empty() || digits.len() > 8 || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let number = digits.iter().fold(0_u64, |number, digit| number * 10 + u64::from(digit - b'0'));
+    let timeout = match unit {
+        b'H' => Duration::from_secs(number * 3600),
+        b'M' => Duration::from_secs(number * 60),
+        b'S' => Duration::from_secs(number),
+        b'm' => Duration::from_millis(number),
+        b'u' => Duration::from_micros(number),
+        b'n' => Duration::from_nanos(number),
+        _ => return None,
+    };
+    Some(timeout.max(Duration::from_nanos(1)))
+}
+
+/// Makes an error of the proxy itself a gRPC status. A pod's answers stay as they are.
+pub(crate) fn shape(call: Call, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
+    let status = response.status();
+    if !status.is_client_error() && !status.is_server_error() {
+        return response;
+    }
+    let Some(text) = response.body_mut().own_text() else { return response };
+    // The texts are printable ASCII without a percent sign: nothing needs to be encoded.
+    let message = HeaderValue::from_bytes(text.trim_ascii()).ok();
+    let mut told = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(code(status)))]);
+    told.extend(message.map(|message| (GRPC_MESSAGE, message)));
+    *text = match call {
+        Call::Grpc => Bytes::new(),
+        Call::Web(web) => web.trailers(&told),
+    };
+    let length = text.len();
+    *response.status_mut() = StatusCode::OK;
+    let headers = response.headers_mut();
+    match call {
+        Call::Grpc => {
+            headers.remove(CONTENT_LENGTH);
+            headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+            headers.extend(told);
+        }
+        Call::Web(web) => {
+            headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
+            headers.insert(CONTENT_TYPE, web.content_type(b"+proto"));
+        }
+    }
+    response
+}
+
+/// The gRPC status that a client would take the HTTP status for, had a proxy answered with that;
+/// but for 504 and 500.
+fn code(status: StatusCode) -> u16 {
+    match status {
+        StatusCode::BAD_REQUEST => 13,
+        StatusCode::UNAUTHORIZED => 16,
+        StatusCode::FORBIDDEN => 7,
+        StatusCode::NOT_FOUND => 12,
+        StatusCode::GATEWAY_TIMEOUT => 4,
+        // A rule that can't be served, or a backend that does not resolve: `GRPCRouteRule.backendRefs` asks for
+        // UNAVAILABLE.
+        StatusCode::INTERNAL_SERVER_ERROR
+        | StatusCode::TOO_MANY_REQUESTS
+        | StatusCode::BAD_GATEWAY
+        | StatusCode::SERVICE_UNAVAILABLE => 14,
+        _ => 2,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clients_deadline_shortens_the_rules() {
+        let request = |own: Option<u64>, asked: &'static str| {
+            let headers = HeaderMap::from_iter([(GRPC_TIMEOUT, HeaderValue::from_static(asked))]);
+            let own = Timeouts { request: own.map(Duration::from_millis), ..Timeouts::default() };
+            timeouts(own, &headers).request.map(|request| request.as_nanos())
+        };
+        let cases = [
+            (None, "1H", Some(3_600_000_000_000)),
+            (None, "99999999H", Some(359_999_996_400_000_000_000)),
+            (None, "2M", Some(120_000_000_000)),
+            (None, "3S", Some(3_000_000_000)),
+            (None, "4m", Some(4_000_000)),
+            (None, "5u", Some(5_000)),
+            (None, "6n", Some(6)),
+            (None, "0n", Some(1)),
+            (Some(0), "4m", Some(4_000_000)),
+            (Some(3), "4m", Some(3_000_000)),
+            (Some(5), "4m", Some(4_000_000)),
+        ];
+        for (own, asked, expected) in cases {
+            assert_eq!(request(own, asked), expected, "{own:?} {asked}");
+        }
+        for bad in ["", "m", "4", "4x", "-4m", "123456789n", "4 m"] {
+            assert_eq!((request(None, bad), request(Some(7), bad)), (None, Some(7_000_000)), "{bad}");
+        }
+    }
+}

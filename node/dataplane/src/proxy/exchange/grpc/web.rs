@@ -1,0 +1,261 @@
+//! gRPC-Web, which browsers speak because they see no trailers: a call becomes a gRPC call where the pod
+//! speaks HTTP/2, and its answer's trailers a last frame of the body (`PROTOCOL-WEB.md` of gRPC).
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{BufMut as _, Bytes, BytesMut};
+use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, TE, TRAILER};
+use http::{HeaderMap, HeaderValue, Response, request};
+use http_body::{Body, Frame};
+use meshgate_http::BodyError;
+
+use super::{Family, GRPC_MESSAGE, GRPC_STATUS, family, status_fields};
+use crate::proxy::exchange::client_body::ClientBody;
+use crate::proxy::exchange::response_body::ResponseBody;
+
+/// Flag of a frame that holds trailers.
+const TRAILERS: u8 = 0x80;
+
+/// Characters that encode three bytes.
+const GROUP: usize = 4;
+
+/// How a browser calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Web {
+    /// Its body is base64.
+    sends_text: bool,
+    /// It reads base64.
+    wants_text: bool,
+}
+
+impl Web {
+    /// Of a request's head; `None` for any other request.
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Web> {
+        let (sent, _) = family(headers.get(CONTENT_TYPE)?)?;
+        let sends_text = match sent {
+            Family::Grpc => return None,
+            Family::Web => false,
+            Family::WebText => true,
+        };
+        let accepted = headers.get(ACCEPT).and_then(family).map(|(accepted, _)| accepted);
+        let wants_text = match accepted {
+            Some(Family::WebText) => true,
+            Some(Family::Web) => false,
+            _ => sends_text,
+        };
+        Some(Web { sends_text, wants_text })
+    }
+
+    /// Makes it a gRPC call.
+    pub(crate) fn translate(self, parts: &mut request::Parts, body: ClientBody) -> ClientBody {
+        let format = format_of(&parts.headers);
+        parts.headers.insert(CONTENT_TYPE, named(b"application/grpc", &format));
+        parts.headers.insert(TE, HeaderValue::from_static("trailers"));
+        if !self.sends_text {
+            return body;
+        }
+        parts.headers.remove(CONTENT_LENGTH);
+        ClientBody::Text(Box::new(Decoded { inner: body, rest: BytesMut::new() }))
+    }
+
+    /// Makes a pod's gRPC answer one that the browser understands. What is no gRPC stays as it is.
+    pub(crate) fn answer(self, response: Response<ResponseBody>) -> Response<ResponseBody> {
+        let answered = response.headers().get(CONTENT_TYPE).and_then(family);
+        if !matches!(answered, Some((Family::Grpc, _))) {
+            return response;
+        }
+        let (mut parts, body) = response.into_parts();
+        let format = format_of(&parts.headers);
+        parts.headers.insert(CONTENT_TYPE, self.content_type(&format));
+        parts.headers.remove(CONTENT_LENGTH);
+        parts.headers.remove(TRAILER);
+        // An answer without messages has its status in the head, which a browser shows to a page of another
+        // origin only where it is told to.
+        let mut status = HeaderMap::new();
+        for name in status_fields() {
+            if let Some(value) = parts.headers.remove(&name) {
+                status.insert(name, value);
+            }
+        }
+        Response::from_parts(parts, body.for_browser(Encoder { web: self, status, ended: false }))
+    }
+
+    pub(super) fn content_type(self, format: &[u8]) -> HeaderValue {
+        named(if self.wants_text { b"application/grpc-web-text" } else { b"application/grpc-web" }, format)
+    }
+
+    /// Bytes of a body, as the browser wants them.
+    fn written(self, bytes: Bytes) -> Bytes {
+        // Each piece is padded: what has come can be read before the next one comes.
+        if self.wants_text { Bytes::from(STANDARD.encode(&bytes)) } else { bytes }
+    }
+
+    /// The frame that holds trailers.
+    pub(super) fn trailers(self, trailers: &HeaderMap) -> Bytes {
+        let length = trailers.iter().map(|(name, value)| name.as_str().len() + value.len() + 3).sum::<usize>();
+        let mut frame = BytesMut::with_capacity(5 + length);
+        frame.put_u8(TRAILERS);
+        frame.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+        for (name, value) in trailers {
+            frame.put_slice(name.as_str().as_bytes());
+            frame.put_u8(b':');
+            frame.put_slice(value.as_bytes());
+            frame.put_slice(b"\r\n");
+        }
+        self.written(frame.freeze())
+    }
+}
+
+/// What stands behind the family in a message's type: `+proto`.
+fn format_of(headers: &HeaderMap) -> Vec<u8> {
+    let kind = headers.get(CONTENT_TYPE).and_then(family);
+    kind.map(|(_, format)| format.to_vec()).unwrap_or_default()
+}
+
+fn named(family: &[u8], format: &[u8]) -> HeaderValue {
+    let name = [family, format].concat();
+    // Both are parts of valid values.
+    HeaderValue::from_bytes(&name).unwrap_or_else(|_| HeaderValue::from_static("application/grpc"))
+}
+
+/// Writes an answer's body for a browser.
+#[derive(Debug)]
+pub(crate) struct Encoder {
+    web: Web,
+    /// The status that stood in the head.
+    status: HeaderMap,
+    ended: bool,
+}
+
+impl Encoder {
+    /// The last frame was given.
+    pub(crate) fn ended(&self) -> bool {
+        self.ended
+    }
+
+    /// What becomes of a piece, and of the end.
+    pub(crate) fn encode(
+        &mut self,
+        piece: Option<Result<Frame<Bytes>, BodyError>>,
+    ) -> Option<Result<Frame<Bytes>, BodyError>> {
+        let trailers = match piece.transpose() {
+            Err(error) => {
+                self.ended = true;
+                return Some(Err(error));
+            }
+            Ok(None) => HeaderMap::new(),
+            Ok(Some(frame)) => match frame.into_data() {
+                Ok(data) => return Some(Ok(Frame::data(self.web.written(data)))),
+                Err(frame) => frame.into_trailers().unwrap_or_default(),
+            },
+        };
+        self.ended = true;
+        let mut last = std::mem::take(&mut self.status);
+        last.extend(trailers);
+        if !last.contains_key(GRPC_STATUS) {
+            // As a gRPC client would take it: UNKNOWN.
+            last.insert(GRPC_STATUS, HeaderValue::from_static("2"));
+            last.insert(GRPC_MESSAGE, HeaderValue::from_static("the backend ended the call without a status"));
+        }
+        Some(Ok(Frame::data(self.web.trailers(&last))))
+    }
+}
+
+/// A request's body that came as base64, in groups of which each may be padded.
+#[derive(Debug)]
+pub struct Decoded {
+    inner: ClientBody,
+    /// The start of a group.
+    rest: BytesMut,
+}
+
+impl Decoded {
+    /// The next piece.
+    pub(crate) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        loop {
+            let data = match ready!(Pin::new(&mut self.inner).poll_frame(cx)?) {
+                None if self.rest.is_empty() => return Poll::Ready(None),
+                None => return Poll::Ready(Some(Err("the body is no whole base64".into()))),
+                Some(frame) => match frame.into_data() {
+                    Ok(data) => data,
+                    Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
+                },
+            };
+            let decoded = self.decode(&data)?;
+            if !decoded.is_empty() {
+                return Poll::Ready(Some(Ok(Frame::data(decoded))));
+            }
+        }
+    }
+
+    fn decode(&mut self, data: &[u8]) -> Result<Bytes, BodyError> {
+        self.rest.extend_from_slice(data);
+        let groups = self.rest.split_to(self.rest.len() / GROUP * GROUP);
+        let mut decoded = Vec::with_capacity(groups.len() / GROUP * 3);
+        let mut left = &groups[..];
+        while !left.is_empty() {
+            let padded = memchr::memchr(b'=', left).map_or(left.len(), |at| at / GROUP * GROUP + GROUP);
+            let (part, behind) = left.split_at(padded);
+            STANDARD.decode_vec(part, &mut decoded).map_err(|_| "the body is no base64")?;
+            left = behind;
+        }
+        Ok(decoded.into())
+    }
+
+    /// Nothing more will come.
+    pub(crate) fn is_end_stream(&self) -> bool {
+        self.rest.is_empty() && self.inner.is_end_stream()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt as _;
+
+    use super::*;
+
+    fn of(sent: &'static str, accepted: Option<&'static str>) -> Option<(bool, bool)> {
+        let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(sent))]);
+        headers.extend(accepted.map(|accepted| (ACCEPT, HeaderValue::from_static(accepted))));
+        Web::of(&headers).map(|web| (web.sends_text, web.wants_text))
+    }
+
+    #[test]
+    fn the_types_say_who_reads_and_writes_base64() {
+        for (sent, accepted, expected) in [
+            ("application/grpc-web", None, Some((false, false))),
+            ("application/grpc-web+proto", Some("*/*"), Some((false, false))),
+            ("application/grpc-web-text", None, Some((true, true))),
+            ("Application/GRPC-Web-Text+proto; x=y", Some("application/grpc-web-text"), Some((true, true))),
+            ("application/grpc-web-text", Some("application/grpc-web+proto"), Some((true, false))),
+            ("application/grpc-web", Some("application/grpc-web-text"), Some((false, true))),
+            ("application/grpc", None, None),
+            ("application/grpc+proto", None, None),
+            ("application/grpc-webs", None, None),
+            ("application/json", None, None),
+        ] {
+            assert_eq!(of(sent, accepted), expected, "{sent} {accepted:?}");
+        }
+    }
+
+    #[test]
+    fn base64_is_read_however_it_is_cut_and_padded() {
+        let text = [STANDARD.encode("a"), STANDARD.encode("bcd"), STANDARD.encode("efghi")].concat();
+        for cut in 1..=text.len() {
+            let mut body = Decoded { inner: ClientBody::H1(meshgate_http::h1::Body::empty()), rest: BytesMut::new() };
+            let decoded: Vec<u8> =
+                text.as_bytes().chunks(cut).flat_map(|part| body.decode(part).unwrap().to_vec()).collect();
+            assert_eq!((decoded.as_slice(), body.rest.len()), (b"abcdefghi".as_slice(), 0), "{cut}");
+        }
+    }
+
+    #[tokio::test]
+    async fn what_is_no_base64_breaks_the_request() {
+        let body = |rest: &[u8]| Decoded { inner: ClientBody::H1(meshgate_http::h1::Body::empty()), rest: rest.into() };
+        assert!(body(b"").decode(b"a*bc").is_err() && body(b"").decode(b"=abc").is_err());
+        assert!(ClientBody::Text(Box::new(body(b"YW"))).collect().await.is_err(), "it ends within a group");
+    }
+}

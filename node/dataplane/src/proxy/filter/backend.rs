@@ -1,0 +1,54 @@
+//! Chooses the backend of a rule, between the rule's access filters and the backend's own filters.
+
+use meshgate_core::balance::choose_backend;
+use meshgate_core::session::Session;
+use meshgate_core::snapshot::{Backend, BackendTarget, Key};
+use meshgate_core::table::{Action, ServicePort, Table};
+
+use crate::proxy::local_reply::{self, Answer};
+
+/// The backend that serves a request.
+#[derive(Clone, Copy)]
+pub(crate) struct Choice<'t> {
+    /// The backend.
+    pub backend: &'t Backend,
+    /// Its index among the rule's backends.
+    pub index: usize,
+    /// Its Service.
+    pub service: &'t Key,
+    /// The number of the Service's port.
+    pub number: u16,
+    /// The port with its endpoints.
+    pub port: &'t ServicePort,
+}
+
+/// Chooses a backend and resolves its Service.
+pub(super) fn choose<'t>(
+    table: &'t Table,
+    action: &'t Action,
+    session: Option<&Session>,
+) -> Result<Choice<'t>, Answer> {
+    if action.broken {
+        return Err(local_reply::RULE_BROKEN);
+    }
+    let Some((index, backend)) = pick(table, action, session) else { return Err(local_reply::NO_BACKEND) };
+    let BackendTarget::Service { service, port: number } = &backend.target else {
+        return Err(local_reply::BACKEND_INVALID);
+    };
+    let Some(port) = table.service(service, *number) else { return Err(local_reply::BACKEND_INVALID) };
+    Ok(Choice { backend, index, service, number: *number, port })
+}
+
+/// The backend of the client's sticky session, or else one by weight.
+fn pick<'t>(table: &Table, action: &'t Action, session: Option<&Session>) -> Option<(usize, &'t Backend)> {
+    if let Some(index) = session.and_then(|session| session.backend(&action.backends, table)) {
+        return Some((index, action.backends.get(index)?));
+    }
+    match action.backends.as_slice() {
+        [only] if only.weight > 0 => Some((0, only)),
+        several => {
+            let index = choose_backend(several, rand::random())?;
+            Some((index, several.get(index)?))
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! The `RequestHeaderModifier` and `ResponseHeaderModifier` filters.
+
+use meshgate_core::filter::modify_headers;
+use meshgate_core::snapshot::HeaderModifier;
+
+use super::request::FilteredRequest;
+use crate::proxy::local_reply::Answer;
+
+pub(super) async fn on_request(modifier: &HeaderModifier, request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+    modify_headers(modifier, &mut request.parts.headers);
+    Ok(())
+}
+
+pub(super) async fn on_response<'a>(
+    modifier: &'a HeaderModifier,
+    request: &mut FilteredRequest<'a>,
+) -> Result<(), Answer> {
+    request.hooks.on_upstream_response(move |headers| modify_headers(modifier, headers));
+    Ok(())
+}

@@ -1,0 +1,14 @@
+//! Limits each client's request rate and concurrency (an Ingress's `limit-*` annotations).
+
+use meshgate_core::snapshot::ClientLimits;
+
+use super::request::{FilteredRequest, Routed};
+use crate::proxy::local_reply::{self, Answer};
+
+pub(super) async fn apply(limits: &ClientLimits, request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+    let Routed { local, connection, matched, .. } = request.routed;
+    let (context, client) = (local.context(), connection.client_address(&request.parts.headers));
+    let taken = context.used.take(limits, matched.route, client, context.clock.now());
+    request.permit = taken.map_err(|_| local_reply::CLIENT_LIMITED)?;
+    Ok(())
+}

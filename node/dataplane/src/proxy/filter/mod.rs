@@ -1,0 +1,119 @@
+//! The filter pipeline: one list says which code enforces each filter, and in which order.
+//!
+//! A filter is a function `async fn(&Config, &mut FilteredRequest) -> Result<(), Answer>`. That is its request phase: it
+//! may change the request head, wait, or end the request with a local reply. To act on the request body or on the
+//! response, it registers a hook on [`FilteredRequest::hooks`]. A rule without filters allocates nothing.
+//!
+//! Filters run in the order of the list below, not in the order in which a route declares them.
+
+mod backend;
+mod basic_auth;
+mod body_size;
+mod client_ranges;
+mod cors;
+mod external_auth;
+mod headers;
+mod hooks;
+mod limits;
+mod mirror;
+mod redirect;
+mod request;
+mod rewrite;
+
+use meshgate_core::session::Session;
+use meshgate_core::snapshot::Filter;
+
+use super::local_reply::{self, Answer};
+
+pub(super) use backend::Choice;
+pub(super) use request::{FilteredRequest, Routed};
+
+/// Generates one function for each stage, which runs that stage's filters in the listed order, and [`stage_of`].
+macro_rules! pipeline {
+    ($($(#[$doc:meta])* $stage:ident as $run:ident { $($variant:ident => $enforce:path,)+ })+) => {
+        /// A part of the pipeline.
+        #[derive(PartialEq, Eq)]
+        enum Stage {
+            $($(#[$doc])* $stage,)+
+        }
+
+        /// The match has no wildcard arm, so a filter that the list lacks does not compile.
+        fn stage_of(filter: &Filter) -> Stage {
+            match filter {
+                $($(Filter::$variant(_))|+ => Stage::$stage,)+
+            }
+        }
+
+        $(
+            $(#[$doc])*
+            async fn $run<'a>(filters: &'a [Filter], request: &mut FilteredRequest<'a>) -> Result<(), Answer> {
+                $(for filter in filters {
+                    if let Filter::$variant(config) = filter {
+                        $enforce(config, request).await?;
+                    }
+                })+
+                Ok(())
+            }
+        )+
+    };
+}
+
+pipeline! {
+    /// Replies to CORS preflights, which carry no credentials and so must come before every access check.
+    Preflight as run_preflight {
+        Cors => cors::apply,
+    }
+    /// Redirects. They come before the access filters, as in ingress-nginx, so no password is asked for without TLS.
+    Redirect as run_redirect {
+        Redirect => redirect::apply,
+    }
+    /// Decides whether the client may send the request. The cheap checks come first.
+    Access as run_access {
+        Limits => limits::apply,
+        Clients => client_ranges::apply,
+        BodySize => body_size::apply,
+        BasicAuth => basic_auth::apply,
+        ExternalAuth => external_auth::apply,
+    }
+    /// Changes the request and its response, once a backend is chosen.
+    Transform as run_transform {
+        RequestHeaders => headers::on_request,
+        Rewrite => rewrite::apply,
+        Mirror => mirror::apply,
+        ResponseHeaders => headers::on_response,
+    }
+}
+
+/// Runs the filters that come before AuthorizationPolicies.
+pub(super) async fn before_authorization(request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+    run_preflight(request.routed.filters(), request).await
+}
+
+/// Runs the filters that decide whether the request goes to a backend at all.
+pub(super) async fn admit(request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+    let filters = request.routed.filters();
+    run_redirect(filters, request).await?;
+    run_access(filters, request).await?;
+    request.remove_consumed_headers();
+    Ok(())
+}
+
+/// Chooses one of the rule's backends and runs the remaining filters: afterwards the head is what the pod will get.
+pub(super) async fn prepare<'a>(
+    request: &mut FilteredRequest<'a>,
+    session: Option<&Session>,
+) -> Result<Choice<'a>, Answer> {
+    let choice = backend::choose(&request.routed.view.table, request.routed.matched.action, session)?;
+    // A backend's own filters apply to the requests that would go to it (HTTPBackendRef.filters).
+    let of_backend = &choice.backend.filters;
+    // Access filters are not run for a backend, and a restriction that is not enforced denies.
+    if of_backend.iter().any(|filter| stage_of(filter) == Stage::Access) {
+        return Err(local_reply::RULE_BROKEN);
+    }
+    run_redirect(of_backend, request).await?;
+    run_preflight(of_backend, request).await?;
+    run_transform(request.routed.filters(), request).await?;
+    run_transform(of_backend, request).await?;
+    request.finish_head()?;
+    Ok(choice)
+}

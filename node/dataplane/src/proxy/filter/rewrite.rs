@@ -1,0 +1,17 @@
+//! The `URLRewrite` filter, and an Ingress's `rewrite-target` and `upstream-vhost`.
+
+use meshgate_core::filter::apply_rewrite;
+use meshgate_core::snapshot::Rewrite;
+
+use super::request::FilteredRequest;
+use crate::proxy::local_reply::{self, Answer};
+
+pub(super) async fn apply(rewrite: &Rewrite, request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+    // A backend's rewrite starts from the result of the rule's.
+    let path = request.rewritten_path.as_deref().unwrap_or(&request.routed.canonical.path);
+    let rewritten = apply_rewrite(rewrite, path, request.routed.matched.path(), &mut request.parts.headers);
+    if let Some(path) = rewritten.map_err(local_reply::refused)? {
+        request.rewritten_path = Some(path);
+    }
+    Ok(())
+}

@@ -1,0 +1,131 @@
+//! Counts requests of other nodes' pods for pods of this node, at their end.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::{Request, Response, StatusCode};
+use http_body::{Frame, SizeHint};
+use http_body_util::BodyExt as _;
+use meshgate_core::snapshot::HeadId;
+use meshgate_http::{Body, BodyError};
+use meshgate_tunnel::{Hosted, StreamHeader};
+use parking_lot::Mutex;
+
+use crate::proxy::exchange::tee::Watched;
+use crate::proxy::state::context::ProxyContext;
+use crate::proxy::telemetry::mesh_metrics::{Call, Pair, Side};
+
+/// Callers and callees that are remembered; beyond, all are looked up anew.
+const MAX_KNOWN: usize = 4_096;
+
+/// Who is who, by the table of now.
+#[derive(Default)]
+pub struct Called(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    head: HeadId,
+    pairs: HashMap<(IpAddr, SocketAddr), Option<Arc<Pair>>>,
+}
+
+impl Called {
+    /// The pod's connection, whose request is counted if the mesh knows both pods.
+    pub fn count(
+        &self,
+        context: &Arc<ProxyContext>,
+        header: &StreamHeader,
+        hosted: Box<dyn Hosted>,
+    ) -> Box<dyn Hosted> {
+        match self.pair(context, header.client.ip(), header.endpoint) {
+            Some(pair) => Box::new(Counted { hosted, pair, context: Arc::clone(context) }),
+            None => hosted,
+        }
+    }
+
+    fn pair(&self, context: &ProxyContext, caller: IpAddr, called: SocketAddr) -> Option<Arc<Pair>> {
+        let table = context.table.load();
+        let mut known = self.0.lock();
+        if known.head != table.head() || known.pairs.len() >= MAX_KNOWN {
+            // Their counters are found again by name.
+            *known = Known { head: table.head(), pairs: HashMap::new() };
+        }
+        let find = || Pair::hosted(&table, &context.node.0, caller, called).map(Arc::new);
+        known.pairs.entry((caller, called)).or_insert_with(find).clone()
+    }
+}
+
+/// A pod's connection whose request is counted.
+struct Counted {
+    hosted: Box<dyn Hosted>,
+    pair: Arc<Pair>,
+    context: Arc<ProxyContext>,
+}
+
+impl Hosted for Counted {
+    fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>> {
+        let Counted { hosted, pair, context } = *self;
+        let (started, sent) = (context.clock.now(), Arc::new(AtomicU64::new(0)));
+        let request = request.map(|body| Watched::new(body, Some(Arc::clone(&sent))).boxed_unsync());
+        let mut counting = Counting { pair, context, started, sent, received: 0, status: None };
+        Box::pin(async move {
+            let response = hosted.send(request).await?;
+            counting.status = Some(response.status());
+            Ok(response.map(|body| Answer { body, counting }.boxed_unsync()))
+        })
+    }
+}
+
+/// Counts when it is dropped.
+struct Counting {
+    pair: Arc<Pair>,
+    context: Arc<ProxyContext>,
+    started: u64,
+    sent: Arc<AtomicU64>,
+    received: u64,
+    status: Option<StatusCode>,
+}
+
+impl Drop for Counting {
+    fn drop(&mut self) {
+        let call = Call {
+            status: self.status,
+            duration: self.context.clock.now().saturating_sub(self.started),
+            sent: self.sent.load(Ordering::Relaxed),
+            received: self.received,
+        };
+        self.pair.finished(&self.context.metrics.callers, Side::Destination, &call);
+    }
+}
+
+/// The answer's body.
+struct Answer {
+    body: Body,
+    counting: Counting,
+}
+
+impl http_body::Body for Answer {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if let Poll::Ready(Some(Ok(frame))) = &polled {
+            self.counting.received += frame.data_ref().map_or(0, |data| data.len() as u64);
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,7 @@
+//! Values of the `reason` label and log field that several parts of the proxy report.
+
+/// A policy change ended a request or connection that was in progress.
+pub(crate) const REVOKED: &str = "revoked";
+
+/// The peer on the pod's node denied the request. It may have newer policies than this one.
+pub(crate) const DENIED_BY_PEER: &str = "denied_by_peer";

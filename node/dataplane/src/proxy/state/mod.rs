@@ -1,0 +1,10 @@
+//! State that outlives a request. It belongs to the process, to one thread, or to one client connection.
+
+pub(crate) mod caller;
+pub(crate) mod clock;
+pub(crate) mod context;
+pub(crate) mod credentials;
+pub(crate) mod limits;
+pub(crate) mod mirrors;
+pub(crate) mod session;
+pub(crate) mod view;

@@ -1,0 +1,83 @@
+//! Tokens of persistent sessions: opened where a request comes in, sealed where its answer goes out.
+//! What they mean is core's to say ([`meshgate_core::session`]).
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::HeaderMap;
+use meshgate_core::session::Session;
+use meshgate_core::snapshot::{BackendTarget, SessionPersistence};
+use meshgate_core::table::Endpoint;
+
+/// Seals and opens tokens. Each is good for the session's name only.
+pub struct Seal(meshgate_identity::Seal);
+
+impl Seal {
+    /// With a key that is made of a private key which all peers have. `None`: the library can't.
+    pub fn new(private: &[u8]) -> Option<Self> {
+        Some(Seal(meshgate_identity::Seal::new("meshgate 2026-12 session tokens", private)?))
+    }
+
+    fn seal(&self, name: &str, session: Session) -> Option<String> {
+        Some(URL_SAFE_NO_PAD.encode(self.0.seal(name, session.to_bytes())?))
+    }
+
+    fn open(&self, name: &str, token: &[u8]) -> Option<Session> {
+        let mut bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
+        Session::from_bytes(self.0.open(name, &mut bytes)?)
+    }
+}
+
+/// A client at a rule with persistent sessions.
+#[derive(Clone)]
+pub struct Visit<'a> {
+    rule: &'a SessionPersistence,
+    seal: Arc<Seal>,
+    /// The session that it brings.
+    pub session: Option<Session>,
+    /// Unix time in seconds.
+    now: u64,
+    tls: bool,
+}
+
+impl<'a> Visit<'a> {
+    /// Looks for a session that has not ended in a request's head.
+    pub fn new(rule: &'a SessionPersistence, seal: Arc<Seal>, headers: &HeaderMap, tls: bool) -> Self {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+        let open = |token| seal.open(&rule.name, token).filter(|session| rule.holds(session, now));
+        let session = rule.tokens(headers).find_map(open);
+        Visit { rule, seal, session, now, tls }
+    }
+
+    /// Tells the client where it belongs, unless it knows.
+    pub fn answered(&self, backend: &BackendTarget, endpoint: &Endpoint, headers: &mut HeaderMap) {
+        let here = Session::at(backend, endpoint, self.now);
+        let Some(session) = self.rule.renewal(self.session, here) else { return };
+        if let Some(token) = self.seal.seal(&self.rule.name, session) {
+            self.rule.tell(&session, &token, self.tls, headers);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_tokens_of_the_same_name_and_key_open() {
+        let (ours, others) = (Seal::new(b"key").unwrap(), Seal::new(b"other").unwrap());
+        let session = Session::from_bytes(&[7; 24]).unwrap();
+        let token = ours.seal("a", session).unwrap();
+        assert_eq!(Seal::new(b"key").unwrap().open("a", token.as_bytes()), Some(session), "another peer reads it");
+        assert_eq!(ours.open("b", token.as_bytes()), None);
+        assert_eq!(others.open("a", token.as_bytes()), None);
+        for at in 0..token.len() {
+            let mut forged = token.clone().into_bytes();
+            forged[at] = if forged[at] == b'A' { b'B' } else { b'A' };
+            assert_eq!(ours.open("a", &forged), None, "{at}");
+        }
+        assert_eq!(ours.open("a", b""), None);
+    }
+}

@@ -1,0 +1,201 @@
+//! Who calls whom in the mesh: requests of pods by the service accounts of both, counted by the peer of the
+//! caller's node and by that of the called pod's.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use http::StatusCode;
+use meshgate_core::snapshot::{Key, Kind};
+use meshgate_core::table::Table;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
+
+use super::latency::Latency;
+use super::metrics::{self, Bounded, OTHER};
+
+/// Label sets of each metric; what comes later counts as `other`.
+const MAX_SERIES: usize = 2_000;
+
+/// Label sets of the histogram, which are dearer.
+const MAX_DURATIONS: usize = 400;
+
+/// The peer that counts a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// That of the caller's node.
+    Source,
+    /// That of the called pod's.
+    Destination,
+}
+
+/// Labels of requests.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct RequestLabels {
+    reporter: &'static str,
+    source: String,
+    destination: String,
+    service: String,
+    code_class: &'static str,
+}
+
+/// Labels of durations.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct DurationLabels {
+    reporter: &'static str,
+    source: String,
+    destination: String,
+    service: String,
+}
+
+/// Labels of bytes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByteLabels {
+    reporter: &'static str,
+    source: String,
+    destination: String,
+    service: String,
+    direction: &'static str,
+}
+
+macro_rules! bounded {
+    ($($labels:ident),*) => {$(
+        impl metrics::Labels for $labels {
+            fn overflow(&self) -> Self {
+                $labels { source: OTHER.into(), destination: OTHER.into(), service: OTHER.into(), ..self.clone() }
+            }
+
+            fn names(&self) -> [&str; 3] {
+                ["", "", &self.service]
+            }
+        }
+    )*};
+}
+
+bounded!(RequestLabels, DurationLabels, ByteLabels);
+
+/// Counters of all callers.
+pub struct CallerMetrics {
+    requests: Bounded<RequestLabels, Counter>,
+    durations: Bounded<DurationLabels, Latency>,
+    bytes: Bounded<ByteLabels, Counter>,
+}
+
+/// A request at its end.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Call {
+    /// The answer's status; `None` where there was none.
+    pub status: Option<StatusCode>,
+    /// From the request's head to the answer's end, in nanoseconds.
+    pub duration: u64,
+    /// Bytes of the request's body.
+    pub sent: u64,
+    /// Bytes of the answer's.
+    pub received: u64,
+}
+
+/// The counters of a caller and a callee, by [`Side`].
+#[derive(Debug)]
+pub struct Pair {
+    /// `namespace/service account`, or `node/NAME` of what runs in a node's own network.
+    source: String,
+    destination: String,
+    /// `namespace/name` of the Service.
+    service: String,
+    counters: [Counters; 2],
+}
+
+#[derive(Debug, Default)]
+struct Counters {
+    /// By the first digit of the status; 0 where there was none.
+    requests: [OnceLock<Counter>; 6],
+    duration: OnceLock<Latency>,
+    sent: OnceLock<Counter>,
+    received: OnceLock<Counter>,
+}
+
+/// A Gateway as operators see it; for what serves captured connections, the Service that they were meant for.
+pub fn gateway_name(gateway: &Key) -> String {
+    match gateway.kind {
+        // Its name is both names of the Service.
+        Kind::Frontend => gateway.name.to_string(),
+        _ => format!("{}/{}", gateway.namespace, gateway.name),
+    }
+}
+
+/// The namespace and the service account of the pod that has an address.
+pub(crate) fn account(table: &Table, address: IpAddr) -> Option<(&str, &str)> {
+    table.workload(address).map(|(pod, workload)| (&*pod.namespace, workload.service_account.as_str()))
+}
+
+/// The same as it is shown.
+pub fn account_of(table: &Table, address: IpAddr) -> Option<String> {
+    account(table, address).map(|(namespace, name)| format!("{namespace}/{name}"))
+}
+
+impl CallerMetrics {
+    /// Makes the metrics and registers them.
+    pub(crate) fn new(registry: &mut Registry, table: &Arc<ArcSwap<Table>>) -> Self {
+        let requests = Bounded::new(table, MAX_SERIES);
+        let help = "Requests of pods to Services, by the service accounts of both pods";
+        registry.register("meshgate_mesh_requests", help, requests.family());
+        let durations = Bounded::new(table, MAX_DURATIONS);
+        let help = "From such a request's head to the end of its answer";
+        registry.register("meshgate_mesh_request_duration_seconds", help, durations.family());
+        let bytes = Bounded::new(table, MAX_SERIES);
+        let help = "Bytes of the bodies of such requests (sent) and of their answers (received)";
+        registry.register("meshgate_mesh_bytes", help, bytes.family());
+        CallerMetrics { requests, durations, bytes }
+    }
+}
+
+impl Pair {
+    /// Counters for requests from `source` to `destination` through `service`.
+    pub(crate) fn new(source: String, destination: String, service: String) -> Self {
+        Pair { source, destination, service, counters: Default::default() }
+    }
+
+    /// The workload that is called.
+    pub(crate) fn destination(&self) -> &str {
+        &self.destination
+    }
+
+    /// Of a caller's pod and a pod of this node, where both are known.
+    pub(crate) fn hosted(table: &Table, node: &str, caller: IpAddr, called: SocketAddr) -> Option<Pair> {
+        let (source, destination) = (account_of(table, caller)?, account_of(table, called.ip())?);
+        let service = table.listed_by(node, called, caller).map(gateway_name).unwrap_or_default();
+        Some(Pair::new(source, destination, service))
+    }
+
+    /// A request came to its end.
+    pub(crate) fn finished(&self, metrics: &CallerMetrics, side: Side, call: &Call) {
+        const CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
+        let (reporter, counters) = match (side, &self.counters) {
+            (Side::Source, [counters, _]) => ("source", counters),
+            (Side::Destination, [_, counters]) => ("destination", counters),
+        };
+        let names = || (self.source.clone(), self.destination.clone(), self.service.clone());
+        let class = call.status.map_or(0, |status| usize::from(status.as_u16() / 100).min(5));
+        if let (Some(counter), Some(code_class)) = (counters.requests.get(class), CLASSES.get(class)) {
+            let labels = || {
+                let (source, destination, service) = names();
+                RequestLabels { reporter, source, destination, service, code_class }
+            };
+            counter.get_or_init(|| metrics.requests.get(&labels())).inc();
+        }
+        let labels = || {
+            let (source, destination, service) = names();
+            DurationLabels { reporter, source, destination, service }
+        };
+        counters.duration.get_or_init(|| metrics.durations.get(&labels())).observe(call.duration);
+        let ways = [("sent", &counters.sent, call.sent), ("received", &counters.received, call.received)];
+        for (direction, counter, bytes) in ways.into_iter().filter(|(.., bytes)| *bytes > 0) {
+            let labels = || {
+                let (source, destination, service) = names();
+                ByteLabels { reporter, source, destination, service, direction }
+            };
+            counter.get_or_init(|| metrics.bytes.get(&labels())).inc_by(bytes);
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Metric families whose label sets are bounded. Those of what is gone make room for new ones.
+
+use std::collections::HashSet;
+use std::hash::Hash;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use meshgate_core::snapshot::{HeadId, Key, Kind};
+use meshgate_core::table::Table;
+use parking_lot::Mutex;
+use prometheus_client::metrics::family::Family;
+
+/// The label value of what is over a limit.
+pub(crate) const OTHER: &str = "other";
+
+/// What a route may be.
+const ROUTES: [Kind; 6] =
+    [Kind::HttpRoute, Kind::GrpcRoute, Kind::Ingress, Kind::TlsRoute, Kind::TcpRoute, Kind::UdpRoute];
+
+/// A label set that names objects of users.
+pub(crate) trait Labels: Clone + Eq + Hash {
+    /// What stands in for those over the limit.
+    fn overflow(&self) -> Self;
+
+    /// Gateway, route and backend, as they are shown.
+    fn names(&self) -> [&str; 3];
+}
+
+/// A family with at most `limit` label sets, and stand-ins.
+pub(crate) struct Bounded<L, M> {
+    family: Family<L, M>,
+    known: Mutex<Known<L>>,
+    table: Arc<ArcSwap<Table>>,
+    limit: usize,
+}
+
+struct Known<L> {
+    labels: HashSet<L>,
+    /// By which table it was last looked for those that are gone.
+    swept: HeadId,
+}
+
+impl<L: Labels, M: Clone + Default> Bounded<L, M> {
+    pub(crate) fn new(table: &Arc<ArcSwap<Table>>, limit: usize) -> Self {
+        let known = Mutex::new(Known { labels: HashSet::new(), swept: HeadId::default() });
+        Bounded { family: Family::default(), known, table: Arc::clone(table), limit }
+    }
+
+    /// All of it, for the registry.
+    pub(crate) fn family(&self) -> Family<L, M> {
+        self.family.clone()
+    }
+
+    pub(crate) fn get(&self, labels: &L) -> M {
+        let mut known = self.known.lock();
+        if known.labels.contains(labels) {
+            return self.family.get_or_create_owned(labels);
+        }
+        if known.labels.len() >= self.limit {
+            self.sweep(&mut known);
+        }
+        if known.labels.len() < self.limit {
+            known.labels.insert(labels.clone());
+            return self.family.get_or_create_owned(labels);
+        }
+        self.family.get_or_create_owned(&labels.overflow())
+    }
+
+    /// Drops the label sets of what is in the table no more. Once a table: it costs a look at each.
+    fn sweep(&self, known: &mut Known<L>) {
+        let table = self.table.load();
+        if std::mem::replace(&mut known.swept, table.head()) == table.head() {
+            return;
+        }
+        known.labels.retain(|labels| {
+            let stays = all_there(&table, labels.names());
+            if !stays {
+                self.family.remove(labels);
+            }
+            stays
+        });
+    }
+}
+
+/// Whether the table still has what is named. Names without a namespace are words of our own.
+fn all_there(table: &Table, [gateway, route, backend]: [&str; 3]) -> bool {
+    let there = |name: &str, kinds: &[Kind]| {
+        let Some((namespace, name)) = name.split_once('/') else { return true };
+        kinds.iter().any(|kind| table.knows(&Key::new(*kind, namespace, name)))
+    };
+    let service = backend.rsplit_once(':').map_or(backend, |(service, _)| service);
+    there(gateway, &[Kind::Gateway, Kind::Service]) && there(route, &ROUTES) && there(service, &[Kind::Service])
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::snapshot::{Resource, Route};
+    use prometheus_client::metrics::counter::Counter;
+
+    use super::*;
+
+    #[derive(Clone, Debug, PartialEq, Eq, Hash, prometheus_client::encoding::EncodeLabelSet)]
+    struct Of {
+        route: String,
+    }
+
+    impl Labels for Of {
+        fn overflow(&self) -> Self {
+            Of { route: OTHER.into() }
+        }
+
+        fn names(&self) -> [&str; 3] {
+            ["", &self.route, "invalid"]
+        }
+    }
+
+    #[test]
+    fn what_is_gone_makes_room_and_what_is_there_goes_on_counting() {
+        let key = |name: &str| Key::new(Kind::GrpcRoute, "n", name);
+        let route = Route { generation: 1, created: None, attachments: vec![], rules: vec![], needs: vec![] };
+        let there = |name: &str| (key(name), Some(Arc::new(Resource::Route(route.clone()))));
+        let table = Arc::new(ArcSwap::from_pointee(Table::default()));
+        let bounded = Bounded::<Of, Counter>::new(&table, 2);
+        let count = |name| {
+            bounded.get(&Of { route: format!("n/{name}") }).inc();
+        };
+        let change = |rev, changes: &[_]| {
+            let next = table.load().update(HeadId { epoch: 1, rev }, changes).0;
+            table.store(Arc::new(next));
+        };
+        let counted = |name: &str| bounded.family.get(&Of { route: name.into() }).map(|counter| counter.get());
+        change(1, &[there("a"), there("b"), there("c")]);
+        ["a", "b", "b", "c"].into_iter().for_each(count);
+        assert_eq!([counted("n/a"), counted("n/b"), counted("n/c"), counted(OTHER)], [Some(1), Some(2), None, Some(1)]);
+        change(2, &[(key("a"), None)]);
+        ["b", "c"].into_iter().for_each(count);
+        assert_eq!([counted("n/a"), counted("n/b"), counted("n/c"), counted(OTHER)], [None, Some(3), Some(1), Some(1)]);
+    }
+}

@@ -1,0 +1,117 @@
+//! The counters of one rule, made once and kept beside it.
+
+use std::sync::{Arc, OnceLock};
+
+use http::Version;
+use meshgate_core::snapshot::Key;
+use meshgate_core::table::Matched;
+use prometheus_client::metrics::counter::Counter;
+
+use super::{DurationLabels, End, OTHER, PROTOCOLS, ProxyMetrics, RequestLabels, backend_name, short};
+use crate::proxy::telemetry::latency::Latency;
+use crate::proxy::telemetry::mesh_metrics::gateway_name;
+
+/// Where a rule's requests are counted that came by one Gateway and ended in one way, and behind it those of the other
+/// ways that there have been. Most rules have one, and it is one line of a cache: with many routes each request meets
+/// one that no cache holds.
+#[repr(align(64))]
+pub struct RuleMetrics {
+    /// Shared by all rules.
+    gateway: Arc<Key>,
+    way: Way,
+    requests: Counter,
+    duration: Latency,
+    next: OnceLock<Box<RuleMetrics>>,
+}
+
+/// What tells the series of a rule apart.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Way {
+    backend: Option<u16>,
+    /// Of the status.
+    class: u8,
+    protocol: u8,
+    reason: &'static str,
+}
+
+impl Way {
+    fn of(end: &End) -> Way {
+        Way {
+            // No rule has so many backends.
+            backend: end.backend.map(|index| u16::try_from(index).unwrap_or(u16::MAX)),
+            class: end.status.map_or(0, |status| (status.as_u16() / 100).min(5) as u8),
+            protocol: match end.version {
+                Version::HTTP_3 => 2,
+                Version::HTTP_2 => 1,
+                _ => 0,
+            },
+            reason: end.reason,
+        }
+    }
+}
+
+impl RuleMetrics {
+    /// For requests like this one; without a rule, for those that none matched.
+    pub(super) fn new(metrics: &ProxyMetrics, of: &Key, rule: Option<&Matched<'_>>, end: &End) -> Self {
+        const CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
+        let (way, gateway) = (Way::of(end), gateway_name(of));
+        let route = rule.map(|rule| short(rule.route)).unwrap_or_default();
+        let backend =
+            rule.and_then(|rule| rule.action.backends.get(end.backend?)).map(backend_name).unwrap_or_default();
+        let labels = DurationLabels { reporter: "edge", gateway, route, backend };
+        let duration = metrics.durations.get(&labels);
+        let DurationLabels { reporter, gateway, route, backend } = labels;
+        let requests = metrics.requests.get(&RequestLabels {
+            reporter,
+            gateway,
+            route,
+            rule: rule.map(|rule| rule.rule().to_string()).unwrap_or_default(),
+            backend,
+            code_class: CLASSES.get(usize::from(way.class)).copied().unwrap_or(OTHER),
+            protocol: PROTOCOLS.get(usize::from(way.protocol)).copied().unwrap_or(OTHER),
+            reason: way.reason,
+        });
+        RuleMetrics { gateway: metrics.gateway(of), way, requests, duration, next: OnceLock::new() }
+    }
+
+    /// Counts a request here or further behind; `make` makes the counters for the first of its kind.
+    pub(super) fn count(&self, gateway: &Key, end: &End, make: impl Fn() -> RuleMetrics) {
+        let (way, mut found) = (Way::of(end), self);
+        // Ends: what is made fits, and a rule has few Gateways, backends and ways to end.
+        while found.way != way || *found.gateway != *gateway {
+            found = found.next.get_or_init(|| Box::new(make()));
+        }
+        found.requests.inc();
+        found.duration.observe(end.duration);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::StatusCode;
+    use meshgate_core::snapshot::Kind;
+    use prometheus_client::registry::Registry;
+
+    use super::*;
+    use crate::proxy::telemetry::metrics::OK;
+
+    #[test]
+    fn what_most_requests_need_is_in_64_bytes() {
+        assert_eq!(size_of::<RuleMetrics>(), 64);
+    }
+
+    #[test]
+    fn each_gateway_and_each_way_to_end_has_counters_of_its_own_made_once() {
+        let metrics = ProxyMetrics::new(&mut Registry::default(), &Arc::default());
+        let [a, b] = ["a", "b"].map(|name| Key::new(Kind::Gateway, "n", name));
+        let (status, version) = (Some(StatusCode::OK), Version::HTTP_11);
+        let ok = End { status, version, reason: OK, failed: false, duration: 1, own: 1, via: None, backend: None };
+        let (gone, h2) = (End { reason: "client_gone", ..ok }, End { version: Version::HTTP_2, ..ok });
+        let first = RuleMetrics::new(&metrics, &a, None, &ok);
+        for (gateway, end) in [(&a, ok), (&b, ok), (&a, gone), (&b, ok), (&a, h2), (&a, ok), (&a, ok)] {
+            first.count(gateway, &end, || RuleMetrics::new(&metrics, gateway, None, &end));
+        }
+        let all = std::iter::successors(Some(&first), |one| one.next.get().map(Box::as_ref));
+        assert_eq!(Vec::from_iter(all.map(|one| one.requests.get())), [3, 2, 1, 1]);
+    }
+}

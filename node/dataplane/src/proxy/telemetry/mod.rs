@@ -1,0 +1,8 @@
+//! What the proxy reports about its traffic: the access log, metrics and traces.
+
+pub mod access_log;
+pub(crate) mod latency;
+pub(crate) mod mesh_metrics;
+pub mod metrics;
+pub(crate) mod spans;
+pub(crate) mod stream_metrics;

@@ -1,0 +1,122 @@
+//! Metrics of connections and flows. Label sets are bounded.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use meshgate_core::table::Table;
+use meshgate_http::relay::Moved;
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use super::metrics::{Bounded, Labels, OTHER};
+
+/// Label sets of each metric; what comes later counts as `other`.
+const MAX_SERIES: usize = 1_000;
+
+/// Labels of a connection or flow.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct StreamLabels {
+    /// Gateway.
+    pub gateway: String,
+    /// Route; empty where none matched.
+    pub route: String,
+    /// `namespace/name:port`; empty where none was chosen.
+    pub backend: String,
+    /// `tcp`, `tls`, `udp`.
+    pub protocol: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct EndLabels {
+    gateway: String,
+    route: String,
+    backend: String,
+    protocol: &'static str,
+    reason: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ByteLabels {
+    gateway: String,
+    route: String,
+    backend: String,
+    protocol: &'static str,
+    direction: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ActiveLabels {
+    protocol: &'static str,
+}
+
+impl Labels for EndLabels {
+    fn overflow(&self) -> Self {
+        EndLabels { gateway: OTHER.into(), route: OTHER.into(), backend: OTHER.into(), ..self.clone() }
+    }
+
+    fn names(&self) -> [&str; 3] {
+        [&self.gateway, &self.route, &self.backend]
+    }
+}
+
+impl Labels for ByteLabels {
+    fn overflow(&self) -> Self {
+        ByteLabels { gateway: OTHER.into(), route: OTHER.into(), backend: OTHER.into(), ..self.clone() }
+    }
+
+    fn names(&self) -> [&str; 3] {
+        [&self.gateway, &self.route, &self.backend]
+    }
+}
+
+/// Counters of connections and flows.
+pub struct StreamMetrics {
+    ended: Bounded<EndLabels, Counter>,
+    bytes: Bounded<ByteLabels, Counter>,
+    active: Family<ActiveLabels, Gauge>,
+    dropped: Family<ActiveLabels, Counter>,
+}
+
+impl StreamMetrics {
+    /// Makes the metrics and registers them.
+    pub(crate) fn new(registry: &mut Registry, table: &Arc<ArcSwap<Table>>) -> Self {
+        let metrics = StreamMetrics {
+            ended: Bounded::new(table, MAX_SERIES),
+            bytes: Bounded::new(table, MAX_SERIES),
+            active: Family::default(),
+            dropped: Family::default(),
+        };
+        let help = "Connections and flows that ended, by how";
+        registry.register("meshgate_streams", help, metrics.ended.family());
+        let help = "Bytes of connections and flows that ended, by direction as the client sees it";
+        registry.register("meshgate_stream_bytes", help, metrics.bytes.family());
+        registry.register("meshgate_streams_active", "Connections and flows with a pod", metrics.active.clone());
+        registry.register("meshgate_datagrams_dropped", "Datagrams that went nowhere", metrics.dropped.clone());
+        metrics
+    }
+
+    /// Those with a pod now.
+    pub fn active(&self, protocol: &'static str) -> Gauge {
+        self.active.get_or_create_owned(&ActiveLabels { protocol })
+    }
+
+    /// A datagram found no place.
+    pub fn dropped(&self) {
+        self.dropped.get_or_create(&ActiveLabels { protocol: "udp" }).inc();
+    }
+
+    /// One came to its end.
+    pub fn ended(&self, labels: StreamLabels, reason: &'static str, moved: Moved) {
+        let StreamLabels { gateway, route, backend, protocol } = labels;
+        for (direction, bytes) in [("sent", moved.sent), ("received", moved.received)] {
+            if bytes > 0 {
+                let (gateway, route, backend) = (gateway.clone(), route.clone(), backend.clone());
+                self.bytes.get(&ByteLabels { gateway, route, backend, protocol, direction }).inc_by(bytes);
+            }
+        }
+        self.ended.get(&EndLabels { gateway, route, backend, protocol, reason }).inc();
+    }
+}

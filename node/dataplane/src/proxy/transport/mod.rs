@@ -1,0 +1,23 @@
+//! The connections that carry a request to a pod: pooled ones, with TLS or the PROXY protocol, and the tunnel.
+
+pub mod pool;
+pub(crate) mod proxy_protocol;
+pub(crate) mod tls;
+pub(crate) mod tunnel;
+pub(crate) mod upgrade;
+
+use std::task::Poll;
+
+use bytes::Bytes;
+use http_body::Frame;
+use meshgate_core::sanitize;
+
+/// What was read of a body, without the trailers that may only stand in a head.
+pub(crate) fn clean<E>(polled: Poll<Option<Result<Frame<Bytes>, E>>>) -> Poll<Option<Result<Frame<Bytes>, E>>> {
+    polled.map_ok(|mut frame| {
+        if let Some(trailers) = frame.trailers_mut() {
+            sanitize::trailers(trailers);
+        }
+        frame
+    })
+}

@@ -1,0 +1,197 @@
+//! Bodies on their way to a pod and back.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+use meshgate_http::http2::{Received, Stream};
+use meshgate_http::relay::Wire;
+use meshgate_http::replay::Attempt;
+use meshgate_http::{BodyError, h1};
+
+use super::{Place, Pool};
+use crate::proxy::transport::clean;
+
+/// A request's body.
+pub enum RequestBody {
+    /// None.
+    Empty,
+    /// Of a client.
+    Attempt(Attempt),
+    /// Of another peer.
+    Other(meshgate_http::Body),
+}
+
+impl From<Attempt> for RequestBody {
+    fn from(attempt: Attempt) -> Self {
+        if attempt.is_empty() { RequestBody::Empty } else { RequestBody::Attempt(attempt) }
+    }
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        match &mut *self {
+            RequestBody::Empty => Poll::Ready(None),
+            RequestBody::Attempt(body) => clean(Pin::new(body).poll_frame(cx)),
+            RequestBody::Other(body) => clean(Pin::new(body).poll_frame(cx)),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            RequestBody::Empty => true,
+            RequestBody::Attempt(body) => body.is_end_stream(),
+            RequestBody::Other(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            RequestBody::Empty => SizeHint::with_exact(0),
+            RequestBody::Attempt(body) => body.size_hint(),
+            RequestBody::Other(body) => body.size_hint(),
+        }
+    }
+}
+
+/// An answer's body. Holds its connection until its end: then an HTTP/1 connection goes back to
+/// its pool, if it may be used again. Dropped before, it is closed.
+pub struct PooledBody(Inner);
+
+enum Inner {
+    /// All of it, which came with the head: its connection has gone back already.
+    Whole(Bytes),
+    H1(Box<Pieces>),
+    H2 {
+        incoming: Received,
+        stream: Option<Stream>,
+    },
+}
+
+/// What comes over an HTTP/1 connection.
+struct Pieces {
+    incoming: h1::Incoming<Wire, RequestBody>,
+    pool: Pool,
+    place: Option<Place>,
+}
+
+impl Pieces {
+    /// The answer was read to its end.
+    fn ended(&mut self) {
+        if let Some(connection) = self.incoming.into_idle() {
+            self.pool.checkin(self.place, connection);
+        }
+    }
+}
+
+impl PooledBody {
+    pub(super) fn h1(incoming: h1::Incoming<Wire, RequestBody>, pool: Pool, place: Option<Place>) -> Self {
+        let mut pieces = Pieces { incoming, pool, place };
+        let whole = pieces.incoming.whole();
+        if pieces.incoming.is_end_stream() {
+            pieces.ended();
+            return PooledBody(Inner::Whole(whole));
+        }
+        PooledBody(Inner::H1(Box::new(pieces)))
+    }
+
+    pub(super) fn h2(incoming: Received, stream: Stream) -> Self {
+        let mut body = PooledBody(Inner::H2 { incoming, stream: Some(stream) });
+        if body.is_end_stream() {
+            body.ended();
+        }
+        body
+    }
+
+    /// No body, of no connection.
+    pub(crate) fn none() -> Self {
+        PooledBody(Inner::Whole(Bytes::new()))
+    }
+
+    fn ended(&mut self) {
+        match &mut self.0 {
+            Inner::H1(pieces) => pieces.ended(),
+            Inner::H2 { stream, .. } => *stream = None,
+            Inner::Whole(_) => {}
+        }
+    }
+
+    /// Goes on with sending the request, where the answer came before its end and is not asked for
+    /// more just now.
+    pub fn poll_upload(&mut self, cx: &mut Context<'_>) {
+        if let Inner::H1(pieces) = &mut self.0 {
+            pieces.incoming.poll_upload(cx);
+        }
+    }
+}
+
+impl Body for PooledBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let polled = match &mut self.0 {
+            Inner::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
+            Inner::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            Inner::H1(pieces) => Pin::new(&mut pieces.incoming).poll_frame(cx),
+            Inner::H2 { incoming, .. } => Pin::new(incoming).poll_frame(cx),
+        };
+        match &polled {
+            Poll::Ready(None | Some(Err(_))) => self.ended(),
+            Poll::Ready(Some(Ok(_))) if self.is_end_stream() => self.ended(),
+            _ => {}
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &self.0 {
+            Inner::Whole(bytes) => bytes.is_empty(),
+            Inner::H1(pieces) => pieces.incoming.is_end_stream(),
+            Inner::H2 { incoming, .. } => incoming.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.0 {
+            Inner::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Inner::H1(pieces) => pieces.incoming.size_hint(),
+            Inner::H2 { incoming, .. } => incoming.size_hint(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicUsize;
+
+    use http::{HeaderMap, HeaderValue};
+    use http_body_util::{BodyExt, StreamBody};
+
+    use super::*;
+    use meshgate_http::replay::Replay;
+
+    fn with_trailers() -> meshgate_http::Body {
+        let mut trailers = HeaderMap::new();
+        for name in ["x-sum", "authorization", "x-forwarded-for", "content-length"] {
+            trailers.insert(name, HeaderValue::from_static("7"));
+        }
+        let frames = [Ok(Frame::data(Bytes::from_static(b"body"))), Ok::<_, BodyError>(Frame::trailers(trailers))];
+        StreamBody::new(futures_util::stream::iter(frames)).boxed_unsync()
+    }
+
+    #[tokio::test]
+    async fn trailers_bring_a_pod_nothing_that_belongs_in_a_head() {
+        let replay = Replay::new(with_trailers(), &Arc::new(AtomicUsize::new(0)));
+        for body in [RequestBody::Attempt(replay.attempt().unwrap()), RequestBody::Other(with_trailers())] {
+            let collected = body.collect().await.unwrap();
+            let names: Vec<_> = collected.trailers().unwrap().keys().collect();
+            assert_eq!(names, ["x-sum"]);
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! Connections to pods: idle HTTP/1 connections, last used first, and shared HTTP/2 ones.
+//!
+//! One pool a thread at the edge, one for the hosting side of the tunnel. An HTTP/1 connection is
+//! driven by whoever uses it; an HTTP/2 connection's task runs on the runtime that dialled it and
+//! ends with the connection.
+
+mod body;
+mod connect;
+mod lease;
+mod websocket;
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use foldhash::fast::RandomState;
+use meshgate_core::snapshot::AppProtocol;
+use parking_lot::Mutex;
+
+pub(crate) use connect::{connect, fits};
+
+pub use body::{PooledBody, RequestBody};
+pub use lease::{Lease, SendError};
+
+use super::proxy_protocol::Ends;
+use super::tls::Secure;
+use meshgate_http::h1::Connection;
+use meshgate_http::http2;
+use meshgate_http::relay::Wire;
+
+/// Idle HTTP/1 connections kept an endpoint: as many as a thread's clients use at once, or each
+/// burst would dial anew.
+const MAX_IDLE: usize = 512;
+
+/// How long a connection stays idle before it is closed. Below the 60 s and more that servers use.
+const IDLE: Duration = Duration::from_secs(30);
+
+/// How often idle connections are looked at.
+const SWEEP: Duration = Duration::from_secs(1);
+
+/// Streams on an HTTP/2 connection before another one is opened; fewer where the pod allows fewer.
+const H2_STREAMS: usize = 100;
+
+/// Streams an endpoint for which connections are opened: where there are as many, they share what is there,
+const H2_STREAMS_IN_ALL: usize = 4 * H2_STREAMS;
+
+/// and also where there are so many connections.
+const MAX_H2_CONNECTIONS: usize = 64;
+
+/// Where to connect to.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// The endpoint.
+    pub address: SocketAddr,
+    /// What it speaks.
+    pub app: AppProtocol,
+    /// How, if over TLS.
+    pub tls: Option<Arc<Secure>>,
+    /// Whose connection it is told to be by the PROXY protocol. Such a connection serves one request.
+    pub proxied: Option<Ends>,
+}
+
+/// Whose connections are alike: the endpoint's, and those of one way to speak TLS (0 for none).
+type Place = (SocketAddr, u64);
+
+impl Target {
+    /// Where its connections are kept, if they may serve others.
+    fn place(&self) -> Option<Place> {
+        self.proxied.is_none().then(|| (self.address, self.tls.as_ref().map_or(0, |tls| tls.id)))
+    }
+}
+
+/// A pool. Clones are the same pool.
+#[derive(Clone)]
+pub struct Pool(Arc<Inner>);
+
+struct Inner {
+    source: Option<IpAddr>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    h1: HashMap<Place, Vec<Idle>, RandomState>,
+    h2: HashMap<Place, Vec<Shared>, RandomState>,
+    swept: Option<Instant>,
+}
+
+/// An HTTP/1 connection.
+type H1 = Connection<Wire>;
+
+/// An idle HTTP/1 connection.
+struct Idle {
+    connection: H1,
+    since: Instant,
+}
+
+/// An HTTP/2 connection.
+#[derive(Clone)]
+struct Shared {
+    sender: http2::Client,
+    used: Instant,
+}
+
+impl Pool {
+    /// An empty pool whose dials come from `source`.
+    pub fn new(source: Option<IpAddr>) -> Self {
+        Pool(Arc::new(Inner { source, state: Mutex::new(State::default()) }))
+    }
+
+    /// A live connection for one request: an idle one, else a new one.
+    ///
+    /// # Errors
+    /// The endpoint does not accept connections.
+    pub async fn checkout(&self, target: &Target) -> io::Result<Lease<'static>> {
+        match self.idle(target) {
+            Some(lease) => Ok(lease),
+            // Boxed: a dial costs more than that, and an idle connection needs none.
+            None => Box::pin(self.fresh(target)).await,
+        }
+    }
+
+    /// A new connection for one request.
+    ///
+    /// # Errors
+    /// The endpoint does not accept connections.
+    pub async fn fresh(&self, target: &Target) -> io::Result<Lease<'static>> {
+        match target.app {
+            AppProtocol::Http1 => {
+                let connection = connect::http1(target, self.0.source).await?;
+                Ok(Lease::h1(self.clone(), target.place(), connection, false))
+            }
+            AppProtocol::H2c => {
+                let sender = connect::http2(target, self.0.source).await?;
+                let lease = Lease::h2(self.clone(), target.clone(), sender.stream(), false);
+                if let Some(place) = target.place() {
+                    self.share(place, Shared { sender, used: Instant::now() });
+                }
+                Ok(lease)
+            }
+        }
+    }
+
+    /// Closes what was idle for too long; does nothing where it was called a moment ago.
+    pub fn sweep(&self) {
+        let now = Instant::now();
+        let mut state = self.0.state.lock();
+        if state.swept.is_some_and(|swept| now.duration_since(swept) < SWEEP) {
+            return;
+        }
+        state.swept = Some(now);
+        state.h1.retain(|_, idle| {
+            idle.retain_mut(|idle| idle.connection.stream().is_idle() && now.duration_since(idle.since) < IDLE);
+            !idle.is_empty()
+        });
+        state.h2.retain(|_, shared| {
+            shared.retain(|shared| !shared.sender.is_closed() && shared.wanted(now));
+            !shared.is_empty()
+        });
+    }
+
+    /// Open connections that no request uses: (HTTP/1, HTTP/2).
+    pub fn idle_connections(&self) -> (usize, usize) {
+        let state = self.0.state.lock();
+        let unused = |shared: &&Shared| shared.sender.streams() == 0;
+        (state.h1.values().map(Vec::len).sum(), state.h2.values().flatten().filter(unused).count())
+    }
+
+    fn idle(&self, target: &Target) -> Option<Lease<'static>> {
+        let place = target.place()?;
+        match target.app {
+            AppProtocol::Http1 => {
+                let connection = self.idle_h1(place)?;
+                Some(Lease::h1(self.clone(), Some(place), connection, true))
+            }
+            AppProtocol::H2c => Some(Lease::h2(self.clone(), target.clone(), self.shared_h2(place)?, true)),
+        }
+    }
+
+    /// The connection used last that is still good for a request.
+    fn idle_h1(&self, place: Place) -> Option<H1> {
+        let mut state = self.0.state.lock();
+        let idle = state.h1.get_mut(&place)?;
+        while let Some(mut last) = idle.pop() {
+            if last.connection.stream().is_idle() {
+                return Some(last.connection);
+            }
+        }
+        None
+    }
+
+    /// A stream of the connection with the fewest, where that is few or no more may be opened.
+    fn shared_h2(&self, place: Place) -> Option<http2::Stream> {
+        let mut state = self.0.state.lock();
+        let shared = state.h2.get_mut(&place)?;
+        shared.retain(|shared| !shared.sender.is_closed());
+        let full = is_full(shared);
+        let least = shared.iter_mut().min_by_key(|shared| shared.sender.streams())?;
+        if least.sender.streams() >= least.room() && !full {
+            return None;
+        }
+        least.used = Instant::now();
+        Some(least.sender.stream())
+    }
+
+    fn share(&self, place: Place, connection: Shared) {
+        let mut state = self.0.state.lock();
+        let shared = state.h2.entry(place).or_default();
+        // Dials that raced: the surplus connection serves the request it was made for.
+        if !is_full(shared) {
+            shared.push(connection);
+        }
+    }
+
+    /// Takes an HTTP/1 connection back; closes it where it has no place.
+    fn checkin(&self, place: Option<Place>, connection: H1) {
+        let Some(place) = place else { return };
+        let mut state = self.0.state.lock();
+        let since = *state.swept.get_or_insert_with(Instant::now);
+        let idle = state.h1.entry(place).or_default();
+        if idle.len() >= MAX_IDLE {
+            idle.remove(0);
+        }
+        // As of the last look at all of them: it may be closed that much earlier, and no clock is asked.
+        idle.push(Idle { connection, since });
+    }
+}
+
+/// No more connections are opened beside these.
+fn is_full(shared: &[Shared]) -> bool {
+    shared.len() >= MAX_H2_CONNECTIONS || shared.iter().map(Shared::room).sum::<usize>() >= H2_STREAMS_IN_ALL
+}
+
+impl Shared {
+    /// Streams that it may have before another one is opened. One that allows none for now is as good as any.
+    fn room(&self) -> usize {
+        self.sender.max_streams().clamp(1, H2_STREAMS)
+    }
+
+    fn wanted(&self, now: Instant) -> bool {
+        self.sender.streams() > 0 || now.duration_since(self.used) < IDLE
+    }
+}

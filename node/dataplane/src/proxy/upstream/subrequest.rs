@@ -1,0 +1,124 @@
+//! Requests that a filter sends on its own account: a mirrored copy, or a check with an authentication service.
+
+use std::sync::Arc;
+
+use http::{request, response};
+use http_body_util::BodyExt;
+use meshgate_core::balance::{Asked, Picked, pick};
+use meshgate_core::snapshot::Key;
+use meshgate_core::table::{Endpoint, ServicePort};
+use meshgate_http::replay::Replay;
+
+use super::attempt::{Failed, Secured, Sender};
+use super::retry::{Policy, Tried};
+use crate::proxy::exchange::InFlight;
+use crate::proxy::exchange::response_body::Inner;
+use crate::proxy::state::context::{ConnectionInfo, Local};
+use crate::proxy::state::view::View;
+
+/// Bytes of an answer that are read, so that its connection can be used again.
+const MAX_ANSWER: usize = 1024 * 1024;
+
+/// A request beside the client's own: a copy, or a question about it.
+pub(crate) struct Errand {
+    /// The thread's share.
+    pub local: Arc<Local>,
+    /// The client's connection.
+    pub connection: Arc<ConnectionInfo>,
+    /// The table that decided.
+    pub view: Arc<View>,
+    /// The Service that gets it.
+    pub service: Key,
+    /// Its port.
+    pub port: u16,
+    /// Its pods speak HTTP/2, whatever their port says.
+    pub rpc: bool,
+    /// The head, as it is sent.
+    pub parts: request::Parts,
+    /// The body.
+    pub body: Replay,
+}
+
+impl Errand {
+    /// Sends it to an endpoint, and to others where nothing was taken. Returns the answer, which counts as in
+    /// flight until it was read; or what became of it, in one word.
+    pub async fn run(&self) -> Result<(response::Parts, Inner, InFlight), &'static str> {
+        let port = self.view.table.service(&self.service, self.port).ok_or("invalid")?;
+        let (local, connection) = (&self.local, &self.connection);
+        let secure = match &port.tls {
+            Some(tls) => {
+                let made = &local.context().upstream_tls;
+                let tls = self.view.secure(made, &connection.gateway, tls).ok_or("invalid")?;
+                Some(Secured { tls, service: &self.service, port: self.port })
+            }
+            None => None,
+        };
+        // Interim responses are as little read as the answer.
+        let (app, proxied) = (port.spoken(self.rpc), port.proxy_protocol);
+        let (table, asked) = (&self.view.table, self.parts.uri.path());
+        let sender = Sender { local, connection, interim: None, table, asked, app, secure, proxied };
+        let clock = &self.local.context().clock;
+        let mut tried = Tried::default();
+        while !tried.over(Policy::new(None), false) {
+            let Some(endpoint) = self.pick(port, &tried) else { break };
+            let body = self.body.attempt().ok_or("failed")?;
+            let in_flight = InFlight::new(&endpoint.state);
+            let via = sender.via(endpoint);
+            let sent = clock.now();
+            match sender.send((endpoint, via), (tried.dial, None), &self.parts, body).await {
+                Ok((parts, inner)) => {
+                    let now = clock.now();
+                    endpoint.state.observe(now, now.saturating_sub(sent));
+                    self.body.forget();
+                    return Ok((parts, inner, in_flight));
+                }
+                Err(Failed::Stale) => tried.redial(endpoint, via),
+                Err(Failed::Node(why)) => tried.node(why, endpoint, port, clock.now()),
+                Err(Failed::Refused(_)) => {
+                    tried.attempts += 1;
+                    tried.refused(endpoint, clock.now());
+                }
+                Err(Failed::Denied(_)) => tried.denied(endpoint),
+                Err(Failed::New) => tried.is_new(endpoint),
+                // The pod closed it while it was idle, as it seems: once more on a new one, which is none.
+                Err(Failed::Broken { silent: true, reused: true, .. }) if self.repeats() => tried.redial(endpoint, via),
+                Err(Failed::Broken { .. } | Failed::Late | Failed::Revoked) => return Err("failed"),
+            }
+        }
+        Err("refused")
+    }
+
+    /// It may be sent again though a pod may have seen it.
+    fn repeats(&self) -> bool {
+        Policy::new(None).repeats(&self.parts.method, !self.body.is_empty())
+    }
+
+    fn pick<'p>(&self, port: &'p ServicePort, tried: &Tried<'_>) -> Option<&'p Endpoint> {
+        let context = self.local.context();
+        let asked = Asked {
+            now: context.clock.now(),
+            entropy: rand::random(),
+            exclude: &tried.refused,
+            wanted: None,
+            client: self.connection.client_address(&self.parts.headers),
+            limit: context.max_requests_per_endpoint,
+            // A copy says nothing of how its endpoint fares.
+            may_try: false,
+        };
+        match pick(port, &asked) {
+            Picked::Endpoint(endpoint) => Some(endpoint),
+            Picked::Full | Picked::Nothing => None,
+        }
+    }
+}
+
+/// Reads an answer to its end, if that is not far.
+pub(crate) async fn discard(mut inner: Inner) {
+    let mut read = 0;
+    while let Some(Ok(frame)) = inner.frame().await {
+        read += frame.data_ref().map_or(0, bytes::Bytes::len);
+        if read > MAX_ANSWER {
+            return;
+        }
+    }
+}
