@@ -17,6 +17,14 @@ const CA_BACKDATED: Duration = Duration::from_secs(3600);
 /// How far leaves are backdated, for clocks that are behind.
 pub(super) const BACKDATED: Duration = Duration::from_secs(300);
 
+/// How long a node's certificate is valid.
+pub(super) const NODE_LIFE: Duration = Duration::from_secs(24 * 3600);
+
+/// What a node's certificate is good for: both ends of a connection.
+pub(super) fn node_usages() -> Vec<ExtendedKeyUsagePurpose> {
+    vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
+}
+
 /// A key that may issue certificates of the mesh.
 pub(super) struct Authority {
     certificate: CertificateDer<'static>,

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use rcgen::{CertificateSigningRequestParams, ExtendedKeyUsagePurpose, KeyPair};
-use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use super::authority::{self, Authority, Leaf};
-use super::node::{NODE_LIFE, node_usages};
+use super::authority::{self, Authority, Leaf, NODE_LIFE, node_usages};
+use super::x509::{certificates, pem};
 use super::{Account, Authorities, IdentityError, NodeName, SpiffeId, Trust};
 
 /// What a mesh consists of, as it is kept. The key is for reconcilers only.
@@ -172,28 +171,5 @@ pub(super) fn check_mesh_id(mesh_id: &str) -> Result<(), String> {
     match mesh_id.len() == 16 && mesh_id.bytes().all(hex) {
         true => Ok(()),
         false => Err("is not 16 hexadecimal digits".into()),
-    }
-}
-
-/// A certificate as PEM.
-pub fn pem(certificate: &CertificateDer<'_>) -> String {
-    use base64::Engine as _;
-    let text = base64::engine::general_purpose::STANDARD.encode(certificate);
-    let mut pem = String::from("-----BEGIN CERTIFICATE-----\n");
-    for line in text.as_bytes().chunks(64) {
-        pem.push_str(&String::from_utf8_lossy(line));
-        pem.push('\n');
-    }
-    pem.push_str("-----END CERTIFICATE-----\n");
-    pem
-}
-
-/// The certificates of a PEM file, at least one.
-pub(super) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    match all {
-        Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err("holds no certificate".into()),
-        Err(error) => Err(error.to_string()),
     }
 }

@@ -14,10 +14,10 @@ use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use super::authority::{BACKDATED, Leaf};
+use super::authority::{BACKDATED, Leaf, NODE_LIFE};
 use super::mesh_tls::{limited, tls};
-use super::node::{NODE_LIFE, new_key, signing_key};
 use super::tls::{join_client_config, join_server_config};
+use super::x509::{new_key, signing_key};
 use super::{IdentityError, MeshCa, NodeName, SpiffeId, Trust};
 
 /// The protocol that these connections carry.

@@ -1,6 +1,5 @@
 //! What a node has by joining, kept on tmpfs (0600), so that its restart needs nobody.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -9,11 +8,11 @@ use rcgen::{CertificateParams, KeyPair};
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
-use super::ca::{certificates, check_mesh_id, pem};
+use super::ca::check_mesh_id;
+use super::files::{private_folder, read_if_present, replace_private};
 use super::keys::hex;
-use super::node::new_key;
-use super::run_dir::{private_folder, read_if_present, write_private};
-use super::{IdentityError, NodeName, Trust, io_error};
+use super::x509::{certificates, new_key, pem};
+use super::{IdentityError, NodeName, Trust};
 
 const FILE: &str = "identity.json";
 
@@ -160,15 +159,6 @@ fn account_uid(token: &str) -> Option<String> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
     claims.pointer("/kubernetes.io/serviceaccount/uid")?.as_str().map(str::to_owned)
-}
-
-/// Writes a file that only its owner can read; whoever reads it sees the whole of it or what was there before.
-pub(super) fn replace_private(path: &Path, text: &str) -> Result<(), IdentityError> {
-    let temporary = path.with_extension(format!("tmp-{:016x}", rand::random::<u64>()));
-    write_private(&temporary, text.as_bytes())
-        .and_then(|()| fs::rename(&temporary, path))
-        .inspect_err(|_| drop(fs::remove_file(&temporary)))
-        .map_err(io_error(path))
 }
 
 /// What everybody may know of a mesh: the trust ConfigMap, as it is mounted.

@@ -14,8 +14,9 @@ use parking_lot::RwLock;
 use rustls::sign::SigningKey;
 use rustls_pki_types::PrivateKeyDer;
 
-use super::run_dir::write_private;
-use super::{IdentityError, NodeName, RunDir, io_error};
+use super::error::io_error;
+use super::files::write_private;
+use super::{IdentityError, NodeName, RunDir};
 
 /// SHA-256 of a public key's SubjectPublicKeyInfo in DER.
 pub type KeyHash = [u8; 32];

@@ -2,22 +2,20 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use meshgate_runtime::drain::{Drain, Phase};
-use rcgen::{ExtendedKeyUsagePurpose, KeyPair};
-use rustls::sign::{CertifiedKey, SigningKey};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use x509_parser::prelude::{FromDer, X509Certificate};
+use rcgen::KeyPair;
+use rustls::sign::CertifiedKey;
+use rustls_pki_types::CertificateDer;
 
-use super::authority::{BACKDATED, Leaf};
+use super::authority::{BACKDATED, Leaf, NODE_LIFE, node_usages};
+use super::x509::{new_key, signing_key, validity};
 use super::{IdentityError, InstanceId, Joined, MeshCa, NodeName, SpiffeId, Trust, tls};
 
-/// How long a node's certificate is valid.
-pub(super) const NODE_LIFE: Duration = Duration::from_secs(24 * 3600);
 /// How often the clock and the mesh's CA are looked at, and how soon a failed renewal is tried again.
 const RENEW_CHECK: Duration = Duration::from_secs(2);
 
@@ -191,22 +189,12 @@ impl fmt::Debug for NodeIdentity {
     }
 }
 
-/// What a node's certificate is good for: both ends of a connection.
-pub(super) fn node_usages() -> Vec<ExtendedKeyUsagePurpose> {
-    vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
-}
-
 fn issue(ca: &MeshCa, node: &NodeName) -> Result<Current, IdentityError> {
     let pair = new_key()?;
     let id = SpiffeId::node(ca.mesh_id(), node)?;
     let leaf = Leaf { id: &id, usages: node_usages(), life: NODE_LIFE };
     let (certificate, not_after) = ca.authority().issue(leaf, &pair)?;
     current(certificate, &pair, SystemTime::now(), not_after)
-}
-
-/// A new key for a node.
-pub(super) fn new_key() -> Result<KeyPair, IdentityError> {
-    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|error| IdentityError::Issue(error.to_string()))
 }
 
 /// What was got by joining, checked: the certificate is this node's and fits the key.
@@ -232,15 +220,6 @@ pub(super) fn loaded(
     Ok(current)
 }
 
-/// From when to when a certificate is valid.
-pub(super) fn validity(certificate: &[u8]) -> Result<(SystemTime, SystemTime), IdentityError> {
-    let unreadable = || IdentityError::Untrusted("the certificate is not X.509".into());
-    let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| unreadable())?;
-    let time = |at: i64| u64::try_from(at).map(|at| UNIX_EPOCH + Duration::from_secs(at)).map_err(|_| unreadable());
-    let validity = parsed.validity();
-    Ok((time(validity.not_before.timestamp())?, time(validity.not_after.timestamp())?))
-}
-
 fn current(
     certificate: CertificateDer<'static>,
     pair: &KeyPair,
@@ -251,12 +230,6 @@ fn current(
         .map_err(|error| IdentityError::Key(error.to_string()))?;
     let certified = Arc::new(CertifiedKey::new(vec![certificate], signing_key(pair)?));
     Ok(Current { certified, signer, issued, not_after })
-}
-
-/// A key as TLS wants it.
-pub(super) fn signing_key(pair: &KeyPair) -> Result<Arc<dyn SigningKey>, IdentityError> {
-    let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pair.serialize_der()));
-    rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).map_err(|error| IdentityError::Key(error.to_string()))
 }
 
 #[cfg(test)]

@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustls_pki_types::{CertificateDer, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
 
-use super::node::validity;
 use super::spiffe::Role;
 use super::workloads::CONTEXT;
+use super::x509::validity;
 use super::{Account, IdentityError, SpiffeId, Trust};
 
 /// Why a proof is not believed.

@@ -4,9 +4,6 @@
 //! several processes that start at once one wins, file by file, and the others read what it wrote:
 //! the mesh's name, then the CA's key, then the certificate for that key, then the trust bundle.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,9 +11,10 @@ use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 
-use super::ca::{CaFiles, MeshCa, check_mesh_id, new_mesh_id, pem};
-use super::joined::replace_private;
-use super::{Authorities, IdentityError, NodeName, Trust, authority, io_error};
+use super::ca::{CaFiles, MeshCa, check_mesh_id, new_mesh_id};
+use super::error::folder;
+use super::files::{link_if_absent, private_folder, read_if_present, replace_private};
+use super::{Authorities, IdentityError, NodeName, Trust, authority, pem};
 
 /// Where the authorities are kept once the mesh has had another than its first.
 const AUTHORITIES: &str = "authorities.json";
@@ -141,54 +139,4 @@ fn mesh_id(path: &Path) -> Result<String, IdentityError> {
     let mesh: MeshFile = serde_json::from_str(&text).map_err(|error| folder(path, format!("mesh.json: {error}")))?;
     check_mesh_id(&mesh.mesh_id).map_err(|why| folder(path, format!("mesh.json: mesh_id {why}")))?;
     Ok(mesh.mesh_id)
-}
-
-/// Makes a folder for keys, and refuses one that others can read.
-pub(super) fn private_folder(path: &Path) -> Result<(), IdentityError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io_error(path))?;
-    let metadata = fs::metadata(path).map_err(io_error(path))?;
-    let me = rustix::process::geteuid().as_raw();
-    if metadata.uid() != me {
-        let reason = format!("belongs to user {}, this process runs as user {me}; name another folder", metadata.uid());
-        return Err(folder(path, reason));
-    }
-    let mode = metadata.mode() & 0o777;
-    if mode & 0o077 != 0 {
-        let reason =
-            format!("has mode {mode:03o}, so others can reach the keys in it; run: chmod 700 {}", path.display());
-        return Err(folder(path, reason));
-    }
-    Ok(())
-}
-
-fn folder(path: &Path, reason: String) -> IdentityError {
-    IdentityError::Folder { path: path.to_owned(), reason }
-}
-
-pub(super) fn read_if_present(path: &Path) -> Result<Option<String>, IdentityError> {
-    match fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(io_error(path)(error)),
-    }
-}
-
-/// Makes a file with this content unless it exists, and returns the content that it has.
-fn link_if_absent(path: &Path, content: &str) -> Result<String, IdentityError> {
-    let temporary = path.with_extension(format!("tmp-{:016x}", rand::random::<u64>()));
-    write_private(&temporary, content.as_bytes()).map_err(io_error(&temporary))?;
-    let linked = fs::hard_link(&temporary, path);
-    let _ = fs::remove_file(&temporary);
-    match linked {
-        Ok(()) => Ok(content.to_owned()),
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => fs::read_to_string(path).map_err(io_error(path)),
-        Err(error) => Err(io_error(path)(error)),
-    }
-}
-
-/// Writes a new file that only its owner can read.
-pub(super) fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut file: File = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(content)?;
-    file.sync_all()
 }

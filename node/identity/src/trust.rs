@@ -11,8 +11,8 @@ use rustls_pki_types::{CertificateDer, SignatureVerificationAlgorithm, TrustAnch
 use webpki::{EndEntityCert, KeyUsage};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::node::validity;
 use super::spiffe::Role;
+use super::x509::{short, validity};
 use super::{IdentityError, NodeName, SpiffeId};
 
 /// How long past its end a node's certificate is still believed, once [`Trust::accept_expired`]
@@ -53,11 +53,6 @@ impl Roots {
         let anchors = anchors.map_err(|error| IdentityError::Untrusted(format!("root certificate: {error}")))?;
         Ok(Roots { anchors, digests: roots.iter().map(|root| short(root)).collect(), current: Mutex::default() })
     }
-}
-
-/// A certificate's digest, for people and gossip.
-pub(super) fn short(certificate: &[u8]) -> String {
-    blake3::hash(certificate).to_hex().chars().take(8).collect()
 }
 
 impl Trust {

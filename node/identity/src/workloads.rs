@@ -15,10 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::ca::{certificates, pem};
-use super::joined::replace_private;
+use super::files::{read_if_present, replace_private};
 use super::node::{Current, loaded};
-use super::run_dir::read_if_present;
+use super::x509::{certificates, pem};
 use super::{Account, IdentityError, NodeKey, SpiffeId, Trust};
 
 /// How long such a certificate is valid.

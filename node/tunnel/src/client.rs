@@ -23,14 +23,13 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use super::class::Class;
+use super::endpoint::CONNECT_LIMIT;
 use super::frame::{CLIENT_GONE, FrameReader, FrameWriter, GIVEN_UP, Incoming, Kind, Rest, StreamError, TOO_LATE};
 use super::peers::{Peer, Slot};
 use super::raw::Raw;
-use super::runner::Dial;
+use super::shared::Dial;
 use super::{Refusal, StreamHeader, StreamName, Tunnel, TunnelFailure, TunnelFailureKind, codec};
 
-/// How long a request waits for a connection to be dialled.
-pub(super) const CONNECT_LIMIT: Duration = Duration::from_millis(1500);
 /// How long a request waits for a place on full connections.
 const OPEN_LIMIT: Duration = Duration::from_secs(1);
 /// Attempts to open a stream, each on another connection: those that close, and those that come while it waits.

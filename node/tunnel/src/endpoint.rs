@@ -12,13 +12,19 @@ use quinn::{
 };
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::door::{Door, Names};
 use super::{TunnelConfig, TunnelError};
+use crate::cid_filter::{Door, Names};
 
 /// What a connection for gossip speaks.
 pub(super) const CONTROL_ALPN: &[u8] = b"meshgate-control/1";
 /// What a connection for requests speaks.
 pub(super) const HTTP_ALPN: &[u8] = b"meshgate-http/1";
+
+/// How long a request waits for a connection to be dialled.
+pub(super) const CONNECT_LIMIT: Duration = Duration::from_millis(1500);
+
+/// Names are checked by SPIFFE id; QUIC wants one all the same, and does not send it.
+pub(super) const SERVER_NAME: &str = "meshgate";
 
 /// Ends a connection with which nothing is wrong.
 pub(super) const CLOSE_BYE: VarInt = VarInt::from_u32(0);

@@ -9,16 +9,12 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use meshgate_http::relay::{Flow, Waiting, datagrams};
-use meshgate_identity::NodeName;
 use parking_lot::{Mutex, MutexGuard};
 use quinn::{Connection, SendDatagramError};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
-use super::class::Class;
-use super::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind, StreamError};
-use super::stream::ask;
-use super::{StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind};
+use super::frame::{FrameReader, FrameWriter, Incoming, Kind, StreamError};
 
 /// Datagrams of a flow that wait; more are lost.
 const QUEUE: usize = 64;
@@ -153,28 +149,5 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> Flow for End<W, T> {
 
     fn receive(&mut self) -> BoxFuture<'_, io::Result<Bytes>> {
         Box::pin(async move { self.take().await.map_err(io::Error::other) })
-    }
-}
-
-impl Tunnel {
-    /// Opens a flow of datagrams to the endpoint on `node`.
-    ///
-    /// # Errors
-    /// Nothing was sent to the pod.
-    pub async fn flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailure> {
-        let result = self.opened_flow(node, header).await;
-        result.map_err(|kind| {
-            self.shared.metrics.failed(&kind);
-            TunnelFailure { kind, accepted: false }
-        })
-    }
-
-    async fn opened_flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailureKind> {
-        let (slot, speaker, send, receive) = self.open(node, Class::Udp, &header).await?;
-        let (mut writer, mut reader) = (FrameWriter::new(send, CLIENT_GONE), FrameReader::new(receive));
-        let gives_up = self.shared.gives_up(slot.link());
-        ask(Kind::Flow, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
-        let link = Arc::clone(slot.link());
-        Ok(Box::new(End::new((link.connection.clone(), link.flows.clone()), (writer, reader), slot)))
     }
 }

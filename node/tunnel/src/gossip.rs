@@ -15,11 +15,11 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use super::dialler::Dialler;
 use super::endpoint::{Below, CONTROL_ALPN};
-use super::hearing::{Hearing, SILENT_TICKS, TICK};
 use super::metrics::TunnelMetrics;
-use super::runner::Dialler;
 use super::tcp::Carrier;
+use crate::liveness::{Hearing, SILENT_TICKS, TICK};
 
 /// Largest message.
 pub const MAX_GOSSIP_MESSAGE: usize = 65_507;

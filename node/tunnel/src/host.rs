@@ -1,380 +1,70 @@
-//! The hosting side: takes streams of peers, and reaches pods of this node through [`Host`].
+//! The interface through which the tunnel hands inbound streams to the proxy, which connects them to local pods.
 
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::task::Poll;
-use std::time::Duration;
+use std::any::Any;
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
-use http_body::Body as _;
-use http_body_util::BodyExt as _;
-use meshgate_http::relay::{Interim, Upgraded};
+use meshgate_http::relay::{Abrupt, Wire};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
-use meshgate_runtime::drain::{Drain, Phase};
-use meshgate_runtime::timer::within;
-use quinn::{Connection, RecvStream, SendStream};
-use tokio::sync::Semaphore;
+use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
-use super::flow::{End, Flows};
-use super::frame::{
-    ENDED, FrameReader, FrameWriter, GARBLED, GIVEN_UP, Incoming, Kind, MALFORMED, REVOKED, Rest, StreamError,
-    TOO_LATE, UNSENT, UPSTREAM_FAILED,
-};
-use super::metrics::{TunnelMetrics, refusal_reason};
-use super::speakers::Heard;
-use super::{
-    Admitted, Connected, ConnectionName, Garbled, Host, Hosted, Refusal, Revoked, StreamHeader, Unsent, codec, raw,
-};
+use super::{Refusal, StreamHeader};
 
-/// Streams that are served at once, over all connections of the process.
-pub(super) const MAX_HOSTED: usize = 16_384;
-/// How long a stream's opening may take.
-const OPENING_LIMIT: Duration = Duration::from_secs(5);
-/// How long a connection to a pod may take, the wait for a newer head included; below the time
-/// that senders wait.
-const CONNECT_LIMIT: Duration = Duration::from_millis(4500);
-
-/// The connection that a stream came on.
-pub(super) struct Origin {
-    pub peer: NodeName,
-    pub connection: Connection,
-    pub name: ConnectionName,
-    pub flows: Flows,
-    pub heard: Heard,
+/// What a host has connected a stream to.
+pub struct Admitted<T> {
+    /// The pod's end.
+    pub pod: T,
+    /// Cancelled when the stream may not go on: it is then reset.
+    pub ended: Option<CancellationToken>,
+    /// Kept for as long as the stream.
+    pub held: Option<Box<dyn Any + Send>>,
 }
 
-/// What serving a stream takes.
-pub(super) struct Hosting {
-    pub host: Arc<dyn Host>,
-    pub drain: Drain,
-    pub metrics: TunnelMetrics,
-    room: Arc<Semaphore>,
-}
-
-impl Hosting {
-    pub(super) fn new(host: Arc<dyn Host>, drain: Drain, metrics: TunnelMetrics, room: Arc<Semaphore>) -> Self {
-        Hosting { host, drain, metrics, room }
-    }
-
-    /// Serves one stream to its end.
-    pub(super) async fn serve(self: Arc<Self>, origin: Arc<Origin>, send: SendStream, receive: RecvStream) {
-        let (stream, stopped) = (send.id().index(), send.stopped());
-        let mut writer = FrameWriter::new(send, GIVEN_UP);
-        let reader = FrameReader::new(receive);
-        let gone = async {
-            // Everything arrived, which is the end of this way only.
-            if let Ok(None) = stopped.await {
-                std::future::pending::<()>().await;
-            }
-        };
-        let mut gone = pin!(gone);
-        let result = tokio::select! {
-            biased;
-            result = self.exchange(&origin, &mut writer, reader) => result,
-            // The sender wants no answer: everything goes, the upstream with it.
-            () = &mut gone => return self.metrics.hosted("client_gone"),
-        };
-        let Origin { peer, name: connection, .. } = &*origin;
-        match result {
-            Ok(word) => self.metrics.hosted(word),
-            Err(StreamError::Malformed(error)) => {
-                tracing::debug!(%peer, %connection, stream, %error, "stream refused");
-                writer.reset(MALFORMED);
-                self.metrics.hosted("malformed");
-            }
-            Err(error) => {
-                tracing::debug!(%peer, %connection, stream, %error, "stream broke");
-                self.metrics.hosted("broken");
-            }
-        }
-    }
-
-    async fn exchange(
-        &self,
-        origin: &Origin,
-        writer: &mut FrameWriter,
-        mut reader: FrameReader,
-    ) -> Result<&'static str, StreamError> {
-        let Some(opening) = within(OPENING_LIMIT, opening(&mut reader)).await else {
-            writer.reset(TOO_LATE);
-            return Ok("too_late");
-        };
-        let (header, speaker, opened) = match opening? {
-            Opening::Stream(header, speaker, opened) => (header, speaker, opened),
-            Opening::Proof(content) => return self.hear(origin, content, writer).await,
-        };
-        let Ok(_room) = self.room.try_acquire() else {
-            return refuse(writer, Refusal::Overloaded).await;
-        };
-        let Some((speaker, ended)) = origin.heard.speaker(speaker) else {
-            self.metrics.heard("not_shown", 1);
-            return refuse(writer, Refusal::Denied).await;
-        };
-        let header = StreamHeader { speaker, ..header };
-        let stream = self.stream(origin, header, opened, (&mut *writer, reader));
-        let served = until(ended.as_ref(), pin!(stream)).await;
-        served.unwrap_or_else(|| Ok(cut(writer)))
-    }
-
-    /// Looks at whom the peer says to speak for.
-    async fn hear(
-        &self,
-        origin: &Origin,
-        content: Bytes,
-        writer: &mut FrameWriter,
-    ) -> Result<&'static str, StreamError> {
-        if let Some(reason) = origin.heard.take(&origin.connection, content)? {
-            self.metrics.heard(reason, 1);
-            return refuse(writer, Refusal::Denied).await;
-        }
-        self.metrics.heard("ok", 1);
-        writer.queue(Kind::Accepted, |_| {});
-        writer.finish().await?;
-        Ok("identity")
-    }
-
-    async fn stream(
-        &self,
-        origin: &Origin,
-        header: StreamHeader,
-        opened: Opened,
-        (writer, reader): (&mut FrameWriter, FrameReader),
-    ) -> Result<&'static str, StreamError> {
-        let peer = &origin.peer;
-        let (request, end) = match opened {
-            Opened::Request(request, end) => (*request, end),
-            // In boxes, because every request would have room for them.
-            Opened::Connection => return Box::pin(self.connection(peer, header, writer, reader)).await,
-            Opened::Flow => return Box::pin(self.flow(origin, header, (writer, reader))).await,
-        };
-        let Admitted { pod, ended, held: _held } = match self.connect(self.host.connect(peer, header)).await {
-            Ok(admitted) => admitted,
-            Err(refusal) => return refuse(writer, refusal).await,
-        };
-        let answer = self.answer(peer, pod, (request, end), (&mut *writer, reader));
-        let served = until(ended.as_ref(), pin!(answer)).await;
-        served.unwrap_or_else(|| Ok(cut(writer)))
-    }
-
-    /// Serves a request to its end.
-    async fn answer(
-        &self,
-        peer: &NodeName,
-        hosted: Box<dyn Hosted>,
-        (request, end): (Request<()>, bool),
-        (writer, reader): (&mut FrameWriter, FrameReader),
-    ) -> Result<&'static str, StreamError> {
-        writer.set_drop_code(UPSTREAM_FAILED);
-        writer.queue(Kind::Accepted, |_| {});
-        writer.flush().await?;
-        let (body, reader) = if end {
-            (meshgate_http::replay::empty(), Some(reader))
-        } else {
-            // The reader goes with the body, to wherever the upstream reads it.
-            (Rest::new(reader, ()).boxed_unsync(), None)
-        };
-        let interim = request.extensions().get::<Interim>().cloned();
-        let sent = hosted.send(request.map(|()| body));
-        let mut response = match answered(sent, writer, interim.as_ref()).await? {
-            Ok(response) => response,
-            Err(error) => {
-                tracing::debug!(%peer, %error, "upstream failed");
-                return failed(writer, &error).await;
-            }
-        };
-        if let (Some(upgraded), Some(reader)) = (response.extensions_mut().remove::<Upgraded>(), reader) {
-            writer.queue(Kind::Head, |buffer| codec::encode_response(&response, false, buffer));
-            writer.flush().await?;
-            Box::pin(raw::copy(writer, reader, &upgraded)).await;
-            return Ok("upgraded");
-        }
-        let end = response.is_end_stream();
-        writer.queue(Kind::Head, |buffer| codec::encode_response(&response, end, buffer));
-        respond(writer, response.into_body()).await
-    }
-
-    /// Serves a connection to its end.
-    async fn connection(
-        &self,
-        peer: &NodeName,
-        header: StreamHeader,
-        writer: &mut FrameWriter,
-        reader: FrameReader,
-    ) -> Result<&'static str, StreamError> {
-        let Admitted { pod, ended, held: _held } = match self.connect(self.host.connect_tcp(peer, header)).await {
-            Ok(admitted) => admitted,
-            Err(refusal) => return refuse(writer, refusal).await,
-        };
-        writer.set_drop_code(UPSTREAM_FAILED);
-        writer.queue(Kind::Accepted, |_| {});
-        writer.flush().await?;
-        let served = until(ended.as_ref(), pin!(raw::join(writer, reader, pod))).await;
-        Ok(served.unwrap_or_else(|| cut(writer)))
-    }
-
-    /// Serves a flow of datagrams to its end.
-    async fn flow(
-        &self,
-        origin: &Origin,
-        header: StreamHeader,
-        (writer, reader): (&mut FrameWriter, FrameReader),
-    ) -> Result<&'static str, StreamError> {
-        let connected = self.connect(self.host.connect_udp(&origin.peer, header)).await;
-        let Admitted { pod, ended, held } = match connected {
-            Ok(admitted) => admitted,
-            Err(refusal) => return refuse(writer, refusal).await,
-        };
-        writer.set_drop_code(UPSTREAM_FAILED);
-        // Before the sender may send, so that nothing of it is lost here.
-        let flows = (origin.connection.clone(), origin.flows.clone());
-        let mut end = End::new(flows, (&mut *writer, reader), held);
-        end.accept().await?;
-        let served = until(ended.as_ref(), pin!(end.serve(pod))).await;
-        Ok(served.unwrap_or_else(|| cut(writer)))
-    }
-
-    async fn connect<T>(&self, connected: Connected<T>) -> Result<Admitted<T>, Refusal> {
-        if self.drain.phase() >= Phase::Draining {
-            return Err(Refusal::Draining);
-        }
-        within(CONNECT_LIMIT, connected).await.unwrap_or(Err(Refusal::NotHere))
+/// A stream that may go on until it ends.
+impl<T> From<T> for Admitted<T> {
+    fn from(pod: T) -> Self {
+        Admitted { pod, ended: None, held: None }
     }
 }
 
-/// Serves to the end, or until the stream may not go on; then `None`. What serves stays where it is: it is large, and was
-/// held three times when it was given away.
-async fn until<T>(ended: Option<&CancellationToken>, serving: Pin<&mut impl Future<Output = T>>) -> Option<T> {
-    match ended {
-        Some(ended) => ended.run_until_cancelled(serving).await,
-        None => Some(serving.await),
+/// What a host answers.
+pub type Connected<T> = BoxFuture<'static, Result<Admitted<T>, Refusal>>;
+
+/// Implemented by the proxy: reaches pods of this node for streams that come in.
+pub trait Host: Send + Sync + 'static {
+    /// Gets a live connection to the endpoint, or refuses. Nothing is written to the pod yet.
+    fn connect(&self, peer: &NodeName, header: StreamHeader) -> Connected<Box<dyn Hosted>>;
+
+    /// Dials the endpoint for bytes that are no request, over TLS where that is asked for, or refuses.
+    fn connect_tcp(&self, _: &NodeName, _: StreamHeader) -> Connected<Wire<Abrupt>> {
+        Box::pin(async { Err(Refusal::NotHere) })
+    }
+
+    /// A socket for datagrams to and from the endpoint, or refuses.
+    fn connect_udp(&self, _: &NodeName, _: StreamHeader) -> Connected<UdpSocket> {
+        Box::pin(async { Err(Refusal::NotHere) })
     }
 }
 
-/// Ends a stream that may not go on.
-fn cut(writer: &mut FrameWriter) -> &'static str {
-    writer.reset(ENDED);
-    "cut"
+/// A live upstream connection, checked out for one request.
+pub trait Hosted: Send {
+    /// Sends the request and returns the response head and body.
+    fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>>;
 }
 
-/// What a stream is for.
-enum Opened {
-    /// A request, and whether nothing follows its head.
-    Request(Box<Request<()>>, bool),
-    /// Bytes.
-    Connection,
-    /// Datagrams.
-    Flow,
-}
+/// What [`Hosted::send`] fails with where provably nothing was sent to the pod after all.
+#[derive(Debug, thiserror::Error)]
+#[error("nothing was sent: {0}")]
+pub struct Unsent(pub BodyError);
 
-/// How a stream begins.
-enum Opening {
-    /// With its header, and the number of who speaks.
-    Stream(StreamHeader, u32, Opened),
-    /// With whom the peer may speak for.
-    Proof(Bytes),
-}
+/// What [`Hosted::send`] fails with where the pod said what is no answer.
+#[derive(Debug, thiserror::Error)]
+#[error("no answer: {0}")]
+pub struct Garbled(pub BodyError);
 
-async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
-    let (mut proxied, mut first) = (None, reader.next().await?);
-    if let Incoming::Frame(Kind::Proxied, content) = first {
-        proxied = Some(codec::decode_proxied(content)?);
-        first = reader.next().await?;
-    }
-    let Incoming::Frame(kind, content) = first else {
-        return Err(codec::Malformed("a stream must open with a header").into());
-    };
-    if kind == Kind::Prove && proxied.is_none() {
-        return Ok(Opening::Proof(content));
-    }
-    let secure = matches!(kind, Kind::OpenSecure | Kind::ConnectSecure);
-    if !secure && !matches!(kind, Kind::Open | Kind::Connect | Kind::Flow) {
-        return Err(codec::Malformed("a stream must open with a header").into());
-    }
-    let (header, speaker) = codec::decode_header(content)?;
-    let header = StreamHeader { proxied, ..header };
-    if header.secure.is_some() != secure {
-        return Err(codec::Malformed("TLS is asked for by the kind of frame and the header, or by neither").into());
-    }
-    match kind {
-        Kind::Connect | Kind::ConnectSecure => return Ok(Opening::Stream(header, speaker, Opened::Connection)),
-        Kind::Flow => return Ok(Opening::Stream(header, speaker, Opened::Flow)),
-        _ => {}
-    }
-    let Incoming::Frame(Kind::Head, content) = reader.next().await? else {
-        return Err(codec::Malformed("a request head must follow").into());
-    };
-    let (request, end) = codec::decode_request(content)?;
-    Ok(Opening::Stream(header, speaker, Opened::Request(Box::new(request), end)))
-}
-
-/// Waits for the answer; what comes before it is written as it comes.
-async fn answered<T>(
-    mut sent: BoxFuture<'_, T>,
-    writer: &mut FrameWriter,
-    interim: Option<&Interim>,
-) -> Result<T, StreamError> {
-    let Some(interim) = interim else { return Ok(sent.await) };
-    loop {
-        let mut came = false;
-        let answer = poll_fn(|cx| {
-            let answer = sent.as_mut().poll(cx);
-            while let Some((status, headers)) = interim.take() {
-                let mut response = Response::new(());
-                (*response.status_mut(), *response.headers_mut()) = (status, headers);
-                writer.queue(Kind::Interim, |buffer| codec::encode_response(&response, false, buffer));
-                came = true;
-            }
-            match answer {
-                Poll::Ready(answer) => Poll::Ready(Some(answer)),
-                Poll::Pending if came => Poll::Ready(None),
-                Poll::Pending => Poll::Pending,
-            }
-        })
-        .await;
-        if let Some(answer) = answer {
-            return Ok(answer);
-        }
-        writer.flush().await?;
-    }
-}
-
-async fn refuse(writer: &mut FrameWriter, refusal: Refusal) -> Result<&'static str, StreamError> {
-    let content = codec::encode_refusal(refusal);
-    writer.queue(Kind::Refused, |buffer| buffer.extend_from_slice(&content));
-    writer.finish().await?;
-    Ok(refusal_reason(refusal))
-}
-
-/// A frame, not a reset: a reset would overtake and discard what was sent before it.
-async fn failed(writer: &mut FrameWriter, error: &BodyError) -> Result<&'static str, StreamError> {
-    let (content, word): (&[u8], _) = match error {
-        error if error.is::<Unsent>() => (UNSENT, "upstream_failed"),
-        error if error.is::<Garbled>() => (GARBLED, "upstream_failed"),
-        error if error.is::<Revoked>() => (REVOKED, "revoked"),
-        _ => (&[], "upstream_failed"),
-    };
-    writer.queue(Kind::Failed, |buffer| buffer.extend_from_slice(content));
-    writer.finish().await?;
-    Ok(word)
-}
-
-async fn respond(writer: &mut FrameWriter, mut body: Body) -> Result<&'static str, StreamError> {
-    while !body.is_end_stream() {
-        match writer.next_of(&mut body).await? {
-            Some(Ok(frame)) => writer.queue_body(frame),
-            Some(Err(error)) => {
-                tracing::debug!(%error, "upstream's body broke");
-                return failed(writer, &error).await;
-            }
-            None => break,
-        }
-    }
-    writer.queue_end();
-    writer.finish().await?;
-    Ok("ok")
-}
+/// What [`Hosted::send`], or the answer's body, fails with where policies have come to forbid the request.
+#[derive(Debug, thiserror::Error)]
+#[error("policies forbid the request by now")]
+pub struct Revoked;

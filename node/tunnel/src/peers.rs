@@ -17,10 +17,10 @@ use tokio::sync::watch;
 use super::class::{Class, Demand, SPARE_TICKS};
 use super::endpoint::{Below, CLOSE_BYE, MAX_STREAMS};
 use super::flow::Flows;
-use super::hearing::{DOUBTFUL_TICKS, Hearing, SILENT_TICKS, TICK};
 use super::metrics::{PeerLabel, TunnelMetrics};
-use super::speakers::Proven;
 use super::{ConnectionName, Transport, TunnelStats};
+use crate::liveness::{DOUBTFUL_TICKS, Hearing, SILENT_TICKS, TICK};
+use crate::principals::Proven;
 
 /// Ticks that UDP has to itself before TCP is dialled beside it.
 const LATE_TICKS: u32 = 2;

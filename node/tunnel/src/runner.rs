@@ -8,26 +8,25 @@ use meshgate_identity::{MeshTls, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::timer;
 use quinn::crypto::rustls::HandshakeData;
-use quinn::{Connection, Endpoint, Incoming, VarInt};
+use quinn::{Connection, Incoming, VarInt};
 use rustls_pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::client::CONNECT_LIMIT;
-use super::endpoint::{Below, CLOSE_BYE};
+use super::dialler::Dialler;
+use super::endpoint::{Below, CLOSE_BYE, CONNECT_LIMIT};
 use super::flow::Flows;
 use super::gossip::{self, GossipChannel, GossipEnds};
-use super::hearing::TICK;
-use super::host::{Hosting, Origin};
 use super::peers::Peer;
-use super::speakers::Heard;
+use super::shared::{Dial, Shared};
 use super::tcp::{self, Carrier};
-use super::{ConnectionName, Host, Shared, Tunnel, TunnelConfig, TunnelError, endpoint};
+use super::{ConnectionName, Host, Tunnel, TunnelConfig, TunnelError, endpoint};
+use crate::inbound::{Hosting, Origin};
+use crate::liveness::TICK;
+use crate::principals::Heard;
 
-/// Names are checked by SPIFFE id; QUIC wants one all the same, and does not send it.
-pub(super) const SERVER_NAME: &str = "meshgate";
 /// Dials that wait for the runner.
 const DIAL_QUEUE: usize = 64;
 /// Streams that one connection may have under way here; QUIC's own limit, plus gossip.
@@ -47,9 +46,6 @@ const GAUGE_TICKS: u32 = 4;
 /// How often it is looked whether peers' certificates for pods have ended.
 const EXPIRY_CHECK: Duration = Duration::from_secs(5);
 const CLOSE_REFUSED: VarInt = VarInt::from_u32(1);
-
-/// A handle's wish for another connection to a peer.
-pub(super) struct Dial(pub Arc<Peer>);
 
 /// A tunnel that is bound and does not run yet.
 pub struct TunnelRunner {
@@ -92,16 +88,6 @@ fn bind_both(listen: &mut SocketAddr) -> Result<(UdpSocket, std::net::TcpListene
             Err(source) => return Err(TunnelError::Bind { address: bound, source }),
         }
     }
-}
-
-/// What dialling takes.
-#[derive(Clone)]
-pub(super) struct Dialler {
-    pub config: Arc<TunnelConfig>,
-    /// By UDP.
-    pub endpoint: Endpoint,
-    /// By TCP.
-    pub tls: MeshTls,
 }
 
 /// What a connection's task is given.
@@ -222,29 +208,6 @@ fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSe
                     None => received.await,
                 }
             });
-        }
-    }
-}
-
-impl Dialler {
-    /// A connection to `node`, or to whoever listens at the address. What is dialled by TCP lives as long as its
-    /// carrier is driven.
-    pub(super) async fn dial(
-        &self,
-        node: Option<&NodeName>,
-        address: SocketAddr,
-        alpn: &[u8],
-        below: Below,
-    ) -> Result<(Connection, Option<Carrier>), String> {
-        if below == Below::Tcp {
-            let (connection, carrier) = tcp::dial(&self.config, &self.tls, node, address, alpn).await?;
-            return Ok((connection, Some(carrier)));
-        }
-        let tls = endpoint::client_config(&self.config, node, alpn, below).map_err(|error| error.to_string())?;
-        let connecting = self.endpoint.connect_with(tls, address, SERVER_NAME).map_err(|error| error.to_string())?;
-        match timeout(CONNECT_LIMIT, connecting).await {
-            Ok(connected) => Ok((connected.map_err(|error| error.to_string())?, None)),
-            Err(_) => Err(format!("no answer from {address} within {CONNECT_LIMIT:?}")),
         }
     }
 }

@@ -1,14 +1,16 @@
 //! Connections through the tunnel: a stream that carries bytes without frames once the host has
 //! accepted, each way with an end of its own.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use meshgate_http::relay::Stream;
+use meshgate_http::relay::{Flow, Stream};
 use meshgate_identity::NodeName;
 use tokio::time::timeout;
 
 use super::class::Class;
 use super::client::unanswered;
+use super::flow::End;
 use super::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind};
 use super::raw::Raw;
 use super::{Refusal, StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind, codec};
@@ -38,10 +40,31 @@ impl Tunnel {
         ask(Kind::Connect, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
         Ok(Box::pin(Raw::new(writer, reader, slot)))
     }
+
+    /// Opens a flow of datagrams to the endpoint on `node`.
+    ///
+    /// # Errors
+    /// Nothing was sent to the pod.
+    pub async fn flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailure> {
+        let result = self.opened_flow(node, header).await;
+        result.map_err(|kind| {
+            self.shared.metrics.failed(&kind);
+            TunnelFailure { kind, accepted: false }
+        })
+    }
+
+    async fn opened_flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailureKind> {
+        let (slot, speaker, send, receive) = self.open(node, Class::Udp, &header).await?;
+        let (mut writer, mut reader) = (FrameWriter::new(send, CLIENT_GONE), FrameReader::new(receive));
+        let gives_up = self.shared.gives_up(slot.link());
+        ask(Kind::Flow, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
+        let link = Arc::clone(slot.link());
+        Ok(Box::new(End::new((link.connection.clone(), link.flows.clone()), (writer, reader), slot)))
+    }
 }
 
 /// Sends the header and waits until the host accepts.
-pub(super) async fn ask(
+async fn ask(
     kind: Kind,
     (header, speaker): (&StreamHeader, u32),
     gives_up: impl Future<Output = TunnelFailureKind>,

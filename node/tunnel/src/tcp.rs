@@ -24,9 +24,7 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::timeout;
 use tokio_util::sync::PollSender;
 
-use super::client::CONNECT_LIMIT;
-use super::endpoint::{self, Below, MAX_PACKET};
-use super::runner::SERVER_NAME;
+use super::endpoint::{self, Below, CONNECT_LIMIT, MAX_PACKET, SERVER_NAME};
 use super::{TunnelConfig, TunnelError};
 
 /// What such a connection speaks, by ALPN.

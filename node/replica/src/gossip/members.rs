@@ -7,7 +7,7 @@ use std::time::Instant;
 use chitchat::{Chitchat, ChitchatId};
 use meshgate_identity::{NodeName, Trust};
 
-use super::facts::{self, Facts, LeaderClaim, Life, Signed};
+use super::metadata::{self, Facts, LeaderClaim, Life, Signed};
 use super::metrics::ClusterMetrics;
 
 /// Most instances that are believed to be members: the library's messages have room for about 850, and those that died
@@ -166,7 +166,7 @@ impl Known {
         }
         let value = Signed { facts: facts.to_owned(), certificate: certificate.to_owned() };
         let life = Life { generation: id.generation_id, address: id.gossip_advertise_addr };
-        match facts::verify(trust, &id.node_id, life, &value) {
+        match metadata::verify(trust, &id.node_id, life, &value) {
             Ok(verified) if verified.serial >= self.serial => {
                 self.serial = verified.serial;
                 let alive = self.believed.as_ref().is_some_and(|member| member.alive);

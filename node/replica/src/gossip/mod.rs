@@ -3,9 +3,9 @@
 //! A hint, never an authority: a lying member can delay, never change, what is served. Nodes sign
 //! what they say of themselves, because gossip relays values and any member may rewrite another's.
 
-mod facts;
-mod guard;
+mod admission;
 mod members;
+mod metadata;
 mod metrics;
 mod rounds;
 mod runner;
@@ -20,8 +20,8 @@ use bytes::Bytes;
 use meshgate_identity::{NodeIdentity, NodeName};
 use tokio::sync::{mpsc, watch};
 
-pub use facts::{Facts, LeaderClaim, MAX_FACTS, Roles};
 pub use members::{MAX_MEMBERS, Member, Members};
+pub use metadata::{Facts, LeaderClaim, MAX_FACTS, Roles};
 pub use metrics::ClusterMetrics;
 pub use runner::ClusterRunner;
 

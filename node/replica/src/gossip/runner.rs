@@ -11,8 +11,8 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::ClusterConfig;
-use super::facts::{self, Facts, Life, Signed};
 use super::members::{self, CERTIFICATE_KEY, FACTS_KEY, Members, Reader};
+use super::metadata::{self, Facts, Life, Signed};
 use super::metrics::ClusterMetrics;
 use super::transport::Channels;
 
@@ -153,12 +153,12 @@ impl ClusterRunner {
 
     /// Of this life.
     fn id(&self) -> ChitchatId {
-        let node = facts::gossip_id(self.config.identity.node());
+        let node = metadata::gossip_id(self.config.identity.node());
         ChitchatId::new(node, self.generation, self.config.gossip_addr)
     }
 
     fn certificate(&self) -> String {
-        facts::encoded(&self.config.identity.certificate_der())
+        metadata::encoded(&self.config.identity.certificate_der())
     }
 
     /// The facts of now, signed for this life.
@@ -166,7 +166,7 @@ impl ClusterRunner {
         self.serial += 1;
         let facts = self.facts.borrow_and_update().clone();
         let life = Life { generation: self.generation, address: self.config.gossip_addr };
-        facts::sign(&self.config.identity, &facts, life, self.serial).map_err(|error| End::Broken(error.to_string()))
+        metadata::sign(&self.config.identity, &facts, life, self.serial).map_err(|error| End::Broken(error.to_string()))
     }
 
     /// Puts our values where gossip reads them, unless they are there, and tells peers if it matters.

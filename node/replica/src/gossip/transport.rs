@@ -11,7 +11,7 @@ use meshgate_identity::NodeName;
 use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::guard::Guard;
+use super::admission::Guard;
 use super::metrics::ClusterMetrics;
 use super::rounds::Rounds;
 

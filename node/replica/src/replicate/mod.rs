@@ -21,7 +21,7 @@ mod session;
 mod start;
 mod store;
 mod transfer;
-mod turns;
+mod transfer_slots;
 mod types;
 
 pub use acks::{Ack, Follower, FollowerMap, Followers};

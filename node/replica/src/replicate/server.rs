@@ -24,7 +24,7 @@ use super::metrics::Metrics;
 use super::replica::Published;
 use super::rpc::{MAX_FORWARD_BYTES, MAX_KEYS, MAX_MESSAGE_BYTES, PeerIdentity, PeerIo, to_status};
 use super::session::Session;
-use super::turns::SnapshotTurns;
+use super::transfer_slots::SnapshotTurns;
 use super::types::{BoxedIo, ForwardHandler, KeyLookup};
 
 /// Followers at once.

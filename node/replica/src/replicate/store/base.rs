@@ -10,7 +10,7 @@ use meshgate_proto::snapshot as pb;
 use meshgate_wire::{MAX_SNAPSHOT_BYTES, SignedHead, Snapshot, read_leaves, write_leaves};
 use prost::Message;
 
-use super::small::sync_dir;
+use super::small_files::sync_dir;
 
 /// Format and version.
 const MAGIC: &[u8; 8] = b"MGBASE\x001";

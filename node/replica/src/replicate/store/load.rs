@@ -6,7 +6,7 @@ use meshgate_core::snapshot::HeadId;
 use meshgate_wire::{LeaderVerifier, SignedHead, Snapshot, verify};
 
 use super::log::Entry;
-use super::{Loaded, base, log, small};
+use super::{Loaded, base, log, small_files};
 
 /// Where the writer goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,9 +32,9 @@ pub(super) struct Found {
 /// Loads a folder. What can't be read is skipped, with a message.
 pub(super) fn load(dir: &Path, mesh_id: &str, verifier: &dyn LeaderVerifier) -> Found {
     let mut found = Found::default();
-    found.loaded.damaged = small::count_damaged(dir);
-    found.loaded.fence = small::read_fence(dir);
-    found.loaded.serving = small::read_serving(dir);
+    found.loaded.damaged = small_files::count_damaged(dir);
+    found.loaded.fence = small_files::read_fence(dir);
+    found.loaded.serving = small_files::read_serving(dir);
     let generations = base::generations(dir).unwrap_or_default();
     found.newest = generations.first().copied().unwrap_or_default();
     for generation in generations {

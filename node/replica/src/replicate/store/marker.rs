@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use meshgate_core::replica::{Death, Suspects};
 
-use super::{Pair, small};
+use super::{Pair, small_files};
 
 /// What is being applied, behind its length, which is 0 while nothing is. The file is written over: to make it longer and
 /// shorter would cost more than all the rest.
@@ -36,9 +36,9 @@ impl Marker {
     /// Opens the one in `dir`, and counts the death that it tells of. Returns also what is quarantined, which is kept in
     /// the state folder.
     pub(in crate::replicate) fn open(dir: &Path, state_dir: &Path) -> (Marker, BTreeSet<Pair>) {
-        let suspects = small::read(&dir.join(SUSPECTS)).ok().flatten().and_then(|body| decode(&body));
+        let suspects = small_files::read(&dir.join(SUSPECTS)).ok().flatten().and_then(|body| decode(&body));
         let mut marker = Marker { dir: dir.into(), file: None, suspects: suspects.unwrap_or_default(), failed: false };
-        let mut quarantine = small::read_quarantine(state_dir);
+        let mut quarantine = small_files::read_quarantine(state_dir);
         let counted = marker.count_death(state_dir, &mut quarantine);
         marker.note(counted);
         (marker, quarantine)
@@ -54,12 +54,12 @@ impl Marker {
             Death::Suspect(suspects) => {
                 tracing::warn!(resources = suspects.pairs.len(), "the last process died while applying a change");
                 self.suspects = suspects;
-                small::replace(&self.dir, SUSPECTS, &encode(&self.suspects), false)
+                small_files::replace(&self.dir, SUSPECTS, &encode(&self.suspects), false)
             }
             Death::Quarantine(pairs) => {
                 tracing::error!(resources = pairs.len(), "two processes died while applying these: they are held back");
                 quarantine.extend(pairs);
-                if let Err(error) = small::write_quarantine(state_dir, quarantine) {
+                if let Err(error) = small_files::write_quarantine(state_dir, quarantine) {
                     tracing::warn!(folder = %state_dir.display(), %error, "the quarantine can't be written");
                     return Ok(());
                 }
@@ -71,7 +71,7 @@ impl Marker {
     /// These are about to be applied.
     pub(in crate::replicate) fn set(&mut self, pairs: Vec<Pair>) {
         if (1..=MAX_PAIRS).contains(&pairs.len()) {
-            let written = self.write(&small::sealed(&encode(&self.suspects.mark(pairs))));
+            let written = self.write(&small_files::sealed(&encode(&self.suspects.mark(pairs))));
             self.note(written);
         }
     }
@@ -103,20 +103,20 @@ impl Marker {
 /// What the file says is being applied. Half of it, of a process that was killed while it wrote, says nothing.
 fn marked(file: &File) -> io::Result<Option<Suspects>> {
     let mut all = Vec::new();
-    file.take(small::MAX_BYTES).read_to_end(&mut all)?;
+    file.take(small_files::MAX_BYTES).read_to_end(&mut all)?;
     let content = all.split_first_chunk().and_then(|(length, rest)| rest.get(..u64::from_be_bytes(*length) as usize));
-    Ok(content.and_then(|content| decode(small::unsealed(content).ok()?)))
+    Ok(content.and_then(|content| decode(small_files::unsealed(content).ok()?)))
 }
 
 fn encode(suspects: &Suspects) -> Vec<u8> {
     let mut body = suspects.deaths.to_be_bytes().to_vec();
-    small::encode_pairs(&suspects.pairs, &mut body);
+    small_files::encode_pairs(&suspects.pairs, &mut body);
     body
 }
 
 fn decode(body: &[u8]) -> Option<Suspects> {
     let (deaths, pairs) = body.split_first_chunk()?;
-    Some(Suspects { deaths: u32::from_be_bytes(*deaths), pairs: small::decode_pairs(pairs)? })
+    Some(Suspects { deaths: u32::from_be_bytes(*deaths), pairs: small_files::decode_pairs(pairs)? })
 }
 
 #[cfg(test)]

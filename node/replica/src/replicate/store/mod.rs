@@ -8,7 +8,7 @@ mod base;
 mod load;
 mod log;
 mod marker;
-mod small;
+mod small_files;
 mod writer;
 
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use meshgate_core::snapshot::{Digest, Head, HeadId, Key, Kind};
 use meshgate_wire::{Ed25519Signer, LeafChange};
 
-use super::small;
+use super::small_files;
 use super::*;
 
 fn pair(name: &str) -> Pair {
@@ -15,25 +15,25 @@ fn pair(name: &str) -> Pair {
 #[test]
 fn the_fence_is_read_back_and_half_of_it_is_none() {
     let dir = tempfile::tempdir().unwrap();
-    assert_eq!(small::read_fence(dir.path()), 0);
-    small::write_fence(dir.path(), 7).unwrap();
-    assert_eq!(small::read_fence(dir.path()), 7);
+    assert_eq!(small_files::read_fence(dir.path()), 0);
+    small_files::write_fence(dir.path(), 7).unwrap();
+    assert_eq!(small_files::read_fence(dir.path()), 7);
     let path = dir.path().join("fence");
     let mut content = std::fs::read(&path).unwrap();
     content[7] ^= 1;
     std::fs::write(&path, content).unwrap();
-    assert_eq!(small::read_fence(dir.path()), 0);
+    assert_eq!(small_files::read_fence(dir.path()), 0);
 }
 
 #[test]
 fn the_quarantine_is_not_for_another_executable() {
     let dir = tempfile::tempdir().unwrap();
-    small::write_quarantine(dir.path(), &BTreeSet::from([pair("b")])).unwrap();
-    assert_eq!(small::read_quarantine(dir.path()), BTreeSet::from([pair("b")]));
-    let mut content = small::read(&dir.path().join("quarantine")).unwrap().unwrap();
+    small_files::write_quarantine(dir.path(), &BTreeSet::from([pair("b")])).unwrap();
+    assert_eq!(small_files::read_quarantine(dir.path()), BTreeSet::from([pair("b")]));
+    let mut content = small_files::read(&dir.path().join("quarantine")).unwrap().unwrap();
     content[0] ^= 1;
-    small::replace(dir.path(), "quarantine", &content, false).unwrap();
-    assert_eq!(small::read_quarantine(dir.path()), BTreeSet::new());
+    small_files::replace(dir.path(), "quarantine", &content, false).unwrap();
+    assert_eq!(small_files::read_quarantine(dir.path()), BTreeSet::new());
 }
 
 /// Believes one key.
@@ -118,7 +118,7 @@ async fn the_alarm_of_a_late_fence_ends_with_the_next_write() {
     store.shared.report(Some("epoch 2 is not on disk".to_owned()));
     store.fence(3).await;
     assert_eq!(*store.failed().borrow(), None);
-    assert_eq!(small::read_fence(dir.path()), 3);
+    assert_eq!(small_files::read_fence(dir.path()), 3);
 }
 
 #[tokio::test]
@@ -127,7 +127,7 @@ async fn a_fence_that_found_no_room_in_the_queue_is_written_with_the_next() {
     let (store, _) = Store::open(dir.path(), "mesh", &NoLeader);
     store.shared.fence.store(9, Ordering::Release);
     store.fence(8).await;
-    assert_eq!(small::read_fence(dir.path()), 9);
+    assert_eq!(small_files::read_fence(dir.path()), 9);
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use meshgate_wire::Commit;
 
 use super::load::Resume;
-use super::{Command, Shared, base, log, small};
+use super::{Command, Shared, base, log, small_files};
 
 /// The log is synced at most this often.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
@@ -117,7 +117,7 @@ impl Writer {
     fn write_fence(&mut self) -> io::Result<()> {
         let wanted = self.shared.fence.load(Ordering::Acquire);
         if wanted > self.fence {
-            small::write_fence(&self.dir, wanted)?;
+            small_files::write_fence(&self.dir, wanted)?;
             self.fence = wanted;
         }
         Ok(())
@@ -127,7 +127,7 @@ impl Writer {
     fn write_serving(&self) -> io::Result<()> {
         let waiting = || self.shared.serving.lock();
         let Some(serving) = waiting().take() else { return Ok(()) };
-        let written = small::write_serving(&self.dir, &serving);
+        let written = small_files::write_serving(&self.dir, &serving);
         if written.is_err() {
             waiting().get_or_insert(serving);
         }
@@ -230,7 +230,7 @@ impl Writer {
         let path = base::log_path(&self.dir, state.generation);
         let log = OpenOptions::new().create(true).append(true).open(path)?;
         log.set_len(state.log_bytes)?;
-        small::sync_dir(&self.dir)?;
+        small_files::sync_dir(&self.dir)?;
         Ok(Open { log, state, dirty: None })
     }
 

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::IdentityError;
 use super::authority;
-use super::ca::{CaFiles, certificates, pem};
-use super::trust::short;
+use super::ca::CaFiles;
+use super::x509::{certificates, pem, short};
 
 /// An authority as it is kept.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

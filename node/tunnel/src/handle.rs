@@ -1,0 +1,45 @@
+//! The [`Tunnel`] handle and its status queries. `client` and `stream` add the methods that open streams.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use meshgate_identity::NodeName;
+
+use super::class::Class;
+use super::shared::{MAX_HOSTED, Shared};
+use super::{TunnelMetrics, TunnelStats};
+
+/// A node's tunnels, for sending. Cheap to clone; usable from any thread.
+#[derive(Clone)]
+pub struct Tunnel {
+    pub(super) shared: Arc<Shared>,
+}
+
+impl Tunnel {
+    /// Whether a connection to the node is open and was heard from within 1.5 s.
+    pub fn alive(&self, node: &NodeName) -> bool {
+        self.shared.peers.get(node).is_some_and(|peer| peer.takes(Class::Http))
+    }
+
+    /// The connections to one node, if there are any.
+    pub fn stats(&self, node: &NodeName) -> Option<TunnelStats> {
+        self.shared.peers.get(node)?.stats(self.shared.gso.load(Ordering::Relaxed))
+    }
+
+    /// Streams of other peers that this node serves now: what a drain waits for.
+    pub fn hosted(&self) -> usize {
+        MAX_HOSTED.saturating_sub(self.shared.hosted.available_permits())
+    }
+
+    /// What is counted.
+    pub fn metrics(&self) -> &TunnelMetrics {
+        &self.shared.metrics
+    }
+}
+
+impl fmt::Debug for Tunnel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tunnel").finish_non_exhaustive()
+    }
+}

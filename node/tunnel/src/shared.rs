@@ -1,0 +1,60 @@
+//! The state that [`Tunnel`](crate::Tunnel) handles share with the runner.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use meshgate_identity::Workloads;
+use tokio::sync::{Notify, Semaphore, mpsc};
+
+use super::liveness::given_up;
+use super::peers::{Link, Peer, Peers};
+use super::{PeerDirectory, TunnelFailureKind, TunnelMetrics};
+
+/// Streams that are served at once, over all connections of the process.
+pub(super) const MAX_HOSTED: usize = 16_384;
+
+/// A handle's wish for another connection to a peer.
+pub(super) struct Dial(pub Arc<Peer>);
+
+/// What handles and the runner share.
+pub(super) struct Shared {
+    pub peers: Peers,
+    pub directory: PeerDirectory,
+    pub workloads: Workloads,
+    pub dial: mpsc::Sender<Dial>,
+    pub metrics: TunnelMetrics,
+    pub gso: AtomicBool,
+    /// A permit for each stream that may be served.
+    pub hosted: Arc<Semaphore>,
+    /// Every connection was looked at once more.
+    pub ticked: Notify,
+}
+
+impl Shared {
+    pub(super) fn new(directory: PeerDirectory, workloads: Workloads, dial: mpsc::Sender<Dial>) -> Self {
+        let (peers, metrics, gso) = (Peers::new(), TunnelMetrics::default(), AtomicBool::new(false));
+        let hosted = Arc::new(Semaphore::new(MAX_HOSTED));
+        Shared { peers, directory, workloads, dial, metrics, gso, hosted, ticked: Notify::new() }
+    }
+
+    pub(super) fn started(&self, gso: bool) {
+        self.gso.store(gso, Ordering::Relaxed);
+        self.metrics.gso_enabled.set(i64::from(gso));
+    }
+
+    /// Looks at every connection.
+    pub(super) fn tick(&self, gauges: bool) {
+        for peer in self.peers.all() {
+            peer.tick(&self.metrics);
+            if let Some(stats) = gauges.then(|| peer.stats(self.gso.load(Ordering::Relaxed))).flatten() {
+                self.metrics.show(&peer.node.0, &stats);
+            }
+        }
+        self.ticked.notify_waiters();
+    }
+
+    /// Resolves when the host's answer on a connection is not worth waiting for any longer.
+    pub(super) async fn gives_up(&self, link: &Link) -> TunnelFailureKind {
+        TunnelFailureKind::Broken(given_up(&self.ticked, || link.silent()).await.to_owned())
+    }
+}
