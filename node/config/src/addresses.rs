@@ -6,7 +6,7 @@ pub use meshgate_core::intent::ServiceType;
 use meshgate_core::sanitize::Cidr;
 use serde::{Deserialize, Serialize};
 
-/// How Gateways get addresses on a cluster (ARCHITECTURE.md, "Gateway addresses").
+/// How Gateways get addresses on a cluster (docs/design/addresses.md).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields, tag = "mode")]
 pub enum GatewayAddresses {
