@@ -4,10 +4,10 @@ gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.7.0
 implementation:
   contact:
-  - https://meshgate.dev
+  - https://meshgate.invalid
   organization: meshgate
   project: meshgate
-  url: https://meshgate.dev
+  url: https://meshgate.invalid
   version: 95ae1d5
 kind: ConformanceReport
 mode: default
