@@ -4,14 +4,14 @@
 //! [`session`]: read the source whole, compile, sign, commit; then again for every change.
 
 pub mod elect;
-mod kept;
 pub mod kubernetes;
+mod last_good;
 pub mod lease_file;
 mod passwords;
 mod private_keys;
 mod publish;
+mod quota;
 mod references;
-mod room;
 mod session;
 pub mod source;
 pub mod status_store;

@@ -7,7 +7,7 @@ use meshgate_core::intent::{Finding, Severity};
 use meshgate_core::snapshot::{Head, HeadId, Key, Resource};
 use meshgate_wire::{Commit, HeadSigner, LeafChange, LeafError, Snapshot, encode, generation, sign};
 
-use super::room::{MESH, Waiting, admit};
+use crate::quota::{MESH, Waiting, admit};
 use crate::status_store::object;
 
 /// Code of the finding about a resource that is too large.

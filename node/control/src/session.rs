@@ -16,11 +16,11 @@ use tokio::sync::mpsc;
 use tracing::{info, warn};
 
 use super::elect::Term;
-use super::kept::Kept;
 use super::private_keys::PrivateKeys;
 use super::publish::{Publisher, Resources};
 use super::source::Source;
 use super::{Desk, ReadNow, ReconcileConfig, passwords};
+use crate::last_good::Kept;
 use crate::status_store::{Book, Entry};
 
 /// Pause after a session that ended by a fault.

@@ -23,12 +23,14 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tracing::info;
 
-use super::member::{self, Issuer, Member};
-use super::on_cluster::About;
+use super::discovery::About;
+use super::enrollment::{self, Issuer, Member};
 use super::renew::{Alarm, Renewal};
 use super::rotation::{Rotation, Store};
 use super::workloads::{Certifier, Follower, Issuing};
-use super::{Tasks, candidate, data_plane, facts, glue, on_cluster, ready, scene, views, wiring, workloads};
+use super::{
+    Tasks, adapters, candidate, data_plane, discovery, node_metadata, published_state, ready, views, wiring, workloads,
+};
 use crate::admin::AdminContext;
 use crate::admin::http::Health;
 use crate::admin::leader::{LeaderSide, NeverLeads};
@@ -208,10 +210,10 @@ impl<'a> Base<'a> {
                 _ => About::Mounted(kubernetes.trust.clone()),
             };
             let own = (self.member.mesh_id().to_owned(), self.node.clone());
-            tasks.spawn("others", on_cluster::find_others(about, own, cluster.clone(), self.drain.clone()));
+            tasks.spawn("others", discovery::find_others(about, own, cluster.clone(), self.drain.clone()));
             let own = self.config.at(self.config.ports.tunnel);
-            let file = member::seeds_file(self.config, self.member.mesh_id());
-            tasks.spawn_ok("seeds", on_cluster::keep_seeds(file, own, members.clone(), self.drain.clone()));
+            let file = enrollment::seeds_file(self.config, self.member.mesh_id());
+            tasks.spawn_ok("seeds", discovery::keep_seeds(file, own, members.clone(), self.drain.clone()));
         }
         if let Issuer::Reconciler(renewal) = &self.member.issuer {
             let (alarm, failures) = self.telemetry.register(|registry| {
@@ -258,7 +260,7 @@ impl<'a> Base<'a> {
             seeds: self.member.seeds.clone(),
             interval: INTERVAL,
         };
-        let facts = facts::initial(self.config, &self.member.identity);
+        let facts = node_metadata::initial(self.config, &self.member.identity);
         let (cluster, runner) = Cluster::start(config, gossip.outgoing, gossip.incoming, facts);
         self.telemetry.register(|registry| cluster.metrics().register(registry));
         tasks.spawn_ok("gossip", runner.run(self.drain.clone()));
@@ -276,7 +278,7 @@ impl<'a> Base<'a> {
         tasks: &mut Tasks,
     ) -> anyhow::Result<Mesh> {
         let tls = MeshTls::new(self.member.identity.clone())?;
-        let dialer: Arc<dyn Dialer> = Arc::new(glue::SyncDialer { tls: tls.clone(), from: self.config.base() });
+        let dialer: Arc<dyn Dialer> = Arc::new(adapters::SyncDialer { tls: tls.clone(), from: self.config.base() });
         let caller = Caller::new(Arc::clone(&dialer));
         let forward = wiring::LateForward::default();
         let verifier = Arc::new(MeshVerifier::new(self.member.identity.trust().clone()));
@@ -285,16 +287,16 @@ impl<'a> Base<'a> {
             place: Place { node: Some(Arc::clone(&self.node.0)), zone: self.config.zone.as_deref().map(Arc::from) },
             instance: self.member.identity.instance(),
             mesh_id: self.member.mesh_id().to_owned(),
-            state_dir: member::state_dir(self.config, self.member.mesh_id()),
+            state_dir: enrollment::state_dir(self.config, self.member.mesh_id()),
             marker_dir: self.config.run.join("applying").join(&self.config.node),
             verifier: verifier.clone(),
-            key_ensurer: Arc::new(glue::KeyFetcher {
+            key_ensurer: Arc::new(adapters::KeyFetcher {
                 keys: Arc::clone(&self.keys),
                 members: members.clone(),
                 caller: caller.clone(),
                 own: self.node.clone(),
             }),
-            key_lookup: Arc::new(glue::StoredKeys(Arc::clone(&self.keys))),
+            key_lookup: Arc::new(adapters::StoredKeys(Arc::clone(&self.keys))),
             forward: Arc::new(forward.clone()),
             dialer,
             view,
@@ -320,12 +322,12 @@ impl<'a> Base<'a> {
         replica: &Handles,
         leader: Option<LeaderHandle>,
         readiness: Arc<ready::Ready>,
-    ) -> facts::Publisher {
-        facts::Publisher {
+    ) -> node_metadata::Publisher {
+        node_metadata::Publisher {
             cluster,
             identity: self.member.identity.clone(),
             workloads: self.workloads.clone(),
-            base: facts::initial(self.config, &self.member.identity),
+            base: node_metadata::initial(self.config, &self.member.identity),
             applied: replica.applied.clone(),
             leader,
             readiness,
@@ -357,7 +359,7 @@ impl<'a> Base<'a> {
         };
         let informed = wiring::informed(self.node.clone(), members.clone(), replica.applied.clone());
         let source = candidate::stand(standing, informed, terms_sender, tasks).await?;
-        let scene = scene::follow(
+        let scene = published_state::follow(
             replica.applied.clone(),
             replica.followers.clone(),
             members.clone(),
@@ -365,13 +367,13 @@ impl<'a> Base<'a> {
             tasks,
         );
         let (followers, nodes) = (replica.followers.clone(), source.nodes());
-        let peers = glue::StatusPeers { followers, members: members.clone(), nodes };
+        let peers = adapters::StatusPeers { followers, members: members.clone(), nodes };
         let node = self.node.clone();
         let config = ReconcileConfig {
             mesh_id: self.member.mesh_id().to_owned(),
             settings,
             source: source.clone(),
-            replica: Arc::new(glue::OwnReplica { applied: replica.applied.clone(), members }),
+            replica: Arc::new(adapters::OwnReplica { applied: replica.applied.clone(), members }),
             signer: Arc::new(move |epoch| {
                 let key = LeaderKey::issue(&ca, &node, epoch)?;
                 Ok(Box::new(EpochSigner(key, ca.trust().clone())) as Box<_>)

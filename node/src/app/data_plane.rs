@@ -18,7 +18,7 @@ use meshgate_tunnel::{Connected, Host, Hosted, Refusal, StreamHeader, Tunnel, Tu
 use tokio::sync::watch;
 
 use super::build::Base;
-use super::{Tasks, glue, wiring};
+use super::{Tasks, adapters, wiring};
 use crate::admin::Surroundings;
 
 /// What the rest of the process knows of it.
@@ -69,7 +69,7 @@ pub(super) fn start(
         ended.send_replace(true);
     });
     let (metrics, shown) = (Arc::clone(&proxy.metrics), captured.clone());
-    let surroundings = Arc::new(glue::DataPath { live: live.clone(), tunnel, metrics, captured: shown });
+    let surroundings = Arc::new(adapters::DataPath { live: live.clone(), tunnel, metrics, captured: shown });
     Ok(DataPlane { live, done, captured, surroundings })
 }
 
@@ -94,7 +94,7 @@ pub(super) fn none(
         }
     });
     let (done, captured) = (watch::channel(true).1, Some(Reported::default()));
-    Ok(DataPlane { live, done, captured, surroundings: Arc::new(glue::NoDataPath) })
+    Ok(DataPlane { live, done, captured, surroundings: Arc::new(adapters::NoDataPath) })
 }
 
 /// Hosts no pods.

@@ -1,24 +1,24 @@
 //! The composition root: builds every part of a peer, owns every channel between them, spawns
 //! every long-lived task, and ends them in order.
 
+mod adapters;
 mod build;
 mod candidate;
 mod data_plane;
-mod facts;
-mod glue;
-mod member;
-mod on_cluster;
-mod own;
+mod discovery;
+mod enrollment;
+mod node_metadata;
+mod ownership;
+mod published_state;
 mod ready;
 mod renew;
 mod rotation;
-mod scene;
 mod shutdown;
 mod views;
 mod wiring;
 mod workloads;
 
-pub use own::own;
+pub use ownership::own;
 
 use std::time::Instant;
 

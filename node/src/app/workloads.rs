@@ -19,7 +19,7 @@ use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
-use super::member::{Issuer, Member};
+use super::enrollment::{Issuer, Member};
 
 /// How often it is looked which certificates are to be renewed.
 const CHECK: Duration = Duration::from_secs(60);

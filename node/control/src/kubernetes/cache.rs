@@ -1,7 +1,7 @@
 //! What was read of the API server and not yet handed to the session: written by the watches, read
 //! by the session, which blocks on it.
 
-mod news;
+mod pending;
 mod progress;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use meshgate_api::{Batch, PrivateKey, Translated};
 use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Refusal};
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use pending::note_change;
 use tokio::sync::{Notify, watch};
 
-use self::news::note_change;
 use super::kinds::is_meshed;
-use super::noted::{Noted, is_older};
 use super::view::{ObjectsView, Seen, ViewWriter};
-use super::wanted::Wanted;
+use super::watch_request::Wanted;
+use super::watermarks::{Noted, is_older};
 use crate::references::{References, TARGETS};
 
 /// How long changes wait for Secrets and ConfigMaps that they refer to for the first time.

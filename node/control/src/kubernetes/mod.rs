@@ -11,14 +11,14 @@ pub mod client;
 mod kinds;
 pub mod lease;
 mod nodes;
-mod noted;
 mod raw;
 mod reader;
 mod source;
 pub mod status;
 pub mod tokens;
 mod view;
-mod wanted;
+mod watch_request;
+mod watermarks;
 
 pub use reader::start;
 pub use source::{KubeSource, Opened};

@@ -1,7 +1,7 @@
 //! Watches the API server while this process leads or is next to: one watch a kind, and Secrets and ConfigMaps by name.
 
+mod by_name;
 mod confirm;
-mod named;
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -30,7 +30,7 @@ use super::nodes;
 use super::raw::Raw;
 use super::source::KubeSource;
 use super::view::Seen;
-use super::wanted::Wanted;
+use super::watch_request::Wanted;
 use crate::source::Nodes;
 
 /// How many objects one answer to a list holds.

@@ -18,7 +18,7 @@ use super::cache::Cache;
 use super::kinds::KINDS;
 use super::reader::explain;
 use super::view::ObjectsView;
-use super::wanted::Wanted;
+use super::watch_request::Wanted;
 use crate::source::{Nodes, Source, Wake};
 
 /// How long something must have kept a kind from being read before it is said.

@@ -4,13 +4,13 @@
 //! on which a Gateway's port is bound. Only the process that leads writes ([`Writer`]); what it wants
 //! is decided without the API server ([`plan`], [`nodes`], [`reach`]).
 
-mod earlier;
+mod endpoints;
 mod names;
-mod nodes;
 mod plan;
 mod probe;
-mod reach;
+mod recover;
 mod request;
+mod resolve;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -23,7 +23,7 @@ use meshgate_core::compile::Allocations;
 use meshgate_core::intent::ObjectKind;
 use meshgate_core::snapshot::{GatewayAddress, HeadId, Key, Transport};
 
-pub use reach::{Address, Addresses, Unreached};
+pub use resolve::{Address, Addresses, Unreached};
 pub use writer::Writer;
 
 use self::plan::Present;
@@ -87,5 +87,5 @@ fn present(view: &ObjectsView) -> Present {
 
 /// Gateways' addresses as earlier leaders gave them, by what the API server shows.
 pub(super) fn allocations(view: &ObjectsView) -> Allocations {
-    earlier::allocations(&present(view))
+    recover::allocations(&present(view))
 }

@@ -10,7 +10,7 @@ use meshgate_core::intent::{Infrastructure, ObjectKind, ObjectRef, ServiceParame
 use meshgate_core::snapshot::{GatewayAddress, Key, Transport};
 use serde_json::{Value, json};
 
-use super::nodes::{Place, places};
+use super::endpoints::{Place, places};
 use super::{Options, Peer, Published, names, service};
 use crate::kubernetes::view::{MANAGED_BY, Seen};
 

@@ -8,9 +8,9 @@ use meshgate_core::intent::{Infrastructure, ObjectKind, ObjectRef, ServiceParame
 use meshgate_core::snapshot::{GatewayAddress, HeadId, Key, Kind, TargetPort, Transport};
 use serde_json::{Value, json};
 
-use super::earlier::allocations;
 use super::plan::{Present, Wish, Write, Writes, nodes, plan, spare};
-use super::reach::{Address, reach};
+use super::recover::allocations;
+use super::resolve::{Address, reach};
 use super::{Options, Peer, Published, names};
 use crate::kubernetes::view::Seen;
 

@@ -17,8 +17,8 @@ use tracing::{debug, warn};
 
 use super::plan::{Present, Wish, Write, nodes, plan, spare};
 use super::probe::Probes;
-use super::reach::{Addresses, not_assigned, reach};
 use super::request::send;
+use super::resolve::{Addresses, not_assigned, reach};
 use super::{Options, Scene, present};
 use crate::LeaderHandle;
 use crate::elect::Term;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 
 use super::State;
-use crate::kubernetes::noted::is_older;
+use crate::kubernetes::watermarks::is_older;
 
 impl State {
     /// The round in which a kind was read completely last; 0 before the first.

@@ -15,9 +15,9 @@ use tracing::info;
 
 use super::{PAGE_WITHIN, Reader, newer};
 use crate::kubernetes::kinds::{Keep, Watched};
-use crate::kubernetes::noted::is_older;
 use crate::kubernetes::raw::Raw;
-use crate::kubernetes::wanted::Wanted;
+use crate::kubernetes::watch_request::Wanted;
+use crate::kubernetes::watermarks::is_older;
 
 /// How many versions one answer holds.
 const PAGE: u32 = 2000;
