@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use backon::{BackoffBuilder as _, ExponentialBuilder};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use meshgate_config::Kubernetes;
@@ -19,6 +20,23 @@ pub(super) const WATCH_SECONDS: u32 = 60;
 
 /// How long the API server may be silent on a watch: longer than one lasts.
 const WATCH_SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 15);
+
+/// Delays between failed reads: 50 to 100 ms at first, doubling up to 2.5 to 5 s. The jitter adds up to 100 %.
+pub(super) const READ_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(50))
+    .with_max_delay(Duration::from_millis(2500))
+    .with_jitter()
+    .without_max_times();
+
+/// Upper bound of [`READ_BACKOFF`], including jitter.
+pub(super) const MAX_READ_DELAY: Duration = Duration::from_secs(5);
+
+/// Delay before retrying a write: `first`, doubled for each of `failures`, up to `max`. It has no jitter, because only
+/// the leader writes.
+pub(super) fn write_delay(first: Duration, failures: u32, max: Duration) -> Duration {
+    let backoff = ExponentialBuilder::new().with_min_delay(first).with_max_delay(max).with_max_times(16);
+    backoff.build().nth(failures as usize).unwrap_or(max)
+}
 
 /// A client for reads and writes that are answered at once.
 ///
@@ -54,4 +72,23 @@ async fn connect(kubernetes: &Kubernetes, silence: Duration) -> anyhow::Result<C
     // Who asks knows how often and how long; kube's own retries would outlast a term.
     config.default_retry = false;
     Client::try_from(config).context("kubernetes: cannot make a client")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_delays_grow_within_bounds() {
+        let delays: Vec<_> = READ_BACKOFF.build().take(100).collect();
+        assert!((50..=100).contains(&delays[0].as_millis()));
+        assert!(delays[6..].iter().all(|delay| (MAX_READ_DELAY / 2..=MAX_READ_DELAY).contains(delay)));
+        assert!(delays[6..].iter().any(|delay| *delay != delays[99]), "no jitter");
+    }
+
+    #[test]
+    fn write_delays_double_up_to_the_maximum() {
+        let delay = |failures| write_delay(Duration::from_millis(250), failures, Duration::from_secs(60)).as_millis();
+        assert_eq!([0, 1, 7, 8, u32::MAX].map(delay), [250, 500, 32_000, 60_000, 60_000]);
+    }
 }

@@ -4,7 +4,6 @@
 //! readable by those who write to the API server while they lead ([`ObjectsView`]).
 
 pub mod addresses;
-mod backoff;
 pub mod bootstrap;
 mod cache;
 pub mod client;

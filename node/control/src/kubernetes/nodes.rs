@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 
+use backon::BackoffBuilder as _;
 use futures_util::StreamExt as _;
 use k8s_openapi::api::core::v1::Node;
 use kube::core::PartialObjectMeta;
@@ -13,15 +14,14 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::debug;
 
-use super::backoff::Backoff;
-use super::client::WATCH_SECONDS;
+use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
 use crate::source::Nodes;
 
 /// Follows the names for as long as it is polled; what can't be read is not known.
 pub(super) async fn follow(client: &Client, told: &watch::Sender<Nodes>) {
     let config = Config::default().timeout(WATCH_SECONDS);
     let mut events = pin!(watcher(Api::<PartialObjectMeta<Node>>::all(client.clone()), config));
-    let mut backoff = Backoff::default();
+    let mut backoff = READ_BACKOFF.build();
     let (mut names, mut complete) = (BTreeSet::new(), false);
     while let Some(event) = events.next().await {
         match event {
@@ -30,11 +30,11 @@ pub(super) async fn follow(client: &Client, told: &watch::Sender<Nodes>) {
             Ok(Event::Delete(node)) => drop(names.remove(&node.name_any())),
             Ok(Event::InitDone) => {
                 complete = true;
-                backoff.reset();
+                backoff = READ_BACKOFF.build();
             }
             Err(error) => {
                 debug!("Nodes can't be read: {error}");
-                sleep(backoff.next()).await;
+                sleep(backoff.next().unwrap_or(MAX_READ_DELAY)).await;
             }
         }
         if complete {

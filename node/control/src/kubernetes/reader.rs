@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backon::{BackoffBuilder as _, ExponentialBackoff};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use kube::core::{ApiResource, PartialObjectMeta};
@@ -22,9 +23,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info, warn};
 
-use super::backoff::Backoff;
 use super::cache::{Cache, State};
-use super::client::WATCH_SECONDS;
+use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
 use super::kinds::{KINDS, Keep, Watched};
 use super::nodes;
 use super::raw::Raw;
@@ -144,7 +144,7 @@ impl Reader<'_> {
     }
 
     async fn read(&self, watched: &Watched, mut wanted: watch::Receiver<Wanted>) {
-        let mut backoff = Backoff::default();
+        let mut backoff = READ_BACKOFF.build();
         let mut missing = 0;
         loop {
             let round = wanted.borrow_and_update().round;
@@ -172,24 +172,24 @@ impl Reader<'_> {
             };
             match ended {
                 Ended::Asked => {}
-                Ended::Gone => sleep(backoff.next()).await,
+                Ended::Gone => sleep(backoff.next().unwrap_or(MAX_READ_DELAY)).await,
                 Ended::Failed(error) => self.rest(watched, error, &mut backoff).await,
             }
         }
     }
 
-    async fn rest(&self, watched: &Watched, error: String, backoff: &mut Backoff) {
+    async fn rest(&self, watched: &Watched, error: String, backoff: &mut ExponentialBackoff) {
         debug!(kind = watched.kind.name(), "{error}");
         self.with(|state| state.set_trouble(watched.kind, Some(error)));
         self.pause(backoff).await;
     }
 
     /// Waits after a failure, or until the API server is known to answer again, or everything is to be read anew.
-    async fn pause(&self, backoff: &mut Backoff) {
+    async fn pause(&self, backoff: &mut ExponentialBackoff) {
         let mut wanted = self.cache.wanted();
         let before = (wanted.borrow().answers, wanted.borrow().round);
         tokio::select! {
-            () = sleep(backoff.next()) => {}
+            () = sleep(backoff.next().unwrap_or(MAX_READ_DELAY)) => {}
             // The sender lives as long as the cache.
             _ = wanted.wait_for(|wanted| (wanted.answers, wanted.round) != before) => {}
         }
@@ -231,7 +231,7 @@ impl Reader<'_> {
         watched: &Watched,
         resource: &ApiResource,
         wanted: &mut watch::Receiver<Wanted>,
-        backoff: &mut Backoff,
+        backoff: &mut ExponentialBackoff,
     ) -> Ended
     where
         K: Resource<DynamicType = ApiResource> + Into<Raw> + Clone + Debug + DeserializeOwned + Send + 'static,
@@ -257,7 +257,7 @@ impl Reader<'_> {
                 () = sleep_until(works_at.unwrap_or(give_up)), if works_at.is_some() => {
                     works_at = None;
                     self.with(|state| state.set_trouble(watched.kind, None));
-                    backoff.reset();
+                    *backoff = READ_BACKOFF.build();
                     continue;
                 }
             };
@@ -267,7 +267,7 @@ impl Reader<'_> {
                     let done = matches!(event, Event::InitDone);
                     self.take_in(watched, resource, round, event, &mut listing);
                     if done {
-                        backoff.reset();
+                        *backoff = READ_BACKOFF.build();
                         works_at = None;
                     }
                 }

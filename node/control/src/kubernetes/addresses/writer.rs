@@ -22,7 +22,7 @@ use super::resolve::{Addresses, not_assigned, reach};
 use super::{Options, Scene, present};
 use crate::LeaderHandle;
 use crate::elect::Term;
-use crate::kubernetes::backoff::doubled;
+use crate::kubernetes::client::write_delay;
 use crate::kubernetes::view::ObjectsView;
 
 /// Writes under way at once.
@@ -218,7 +218,7 @@ impl Session<'_> {
             Ok(()) => record.failures = 0,
             Err(error) => {
                 record.failures += 1;
-                let pause = doubled(RETRY, record.failures, RETRY_MOST);
+                let pause = write_delay(RETRY, record.failures, RETRY_MOST);
                 record.again = Instant::now() + pause;
                 warn!("{object} can't be written, trying again in {pause:?}: {error}");
             }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use backon::BackoffBuilder as _;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use kube::Api;
@@ -13,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{Reader, explain};
-use crate::kubernetes::backoff::Backoff;
+use crate::kubernetes::client::READ_BACKOFF;
 use crate::kubernetes::kinds::{KINDS, Watched, is_name};
 use crate::kubernetes::raw::Raw;
 
@@ -60,7 +61,7 @@ impl Reader<'_> {
         let watched = KINDS.iter().find(|watched| watched.kind == target.kind)?;
         let resource = watched.resource("v1");
         let api: Api<Raw> = Api::namespaced_with(self.requests.clone(), &target.namespace, &resource);
-        let mut backoff = Backoff::default();
+        let mut backoff = READ_BACKOFF.build();
         let known = self.with(|state| state.is_refused(&target)) == Some(true);
         let mut times = if known { DENIED_TIMES } else { 1 };
         let failed = loop {

@@ -24,7 +24,7 @@ use super::queue::Queue;
 use super::request::{Failure, Wish, bundle, write};
 use crate::elect::Term;
 use crate::kubernetes::addresses::Addresses;
-use crate::kubernetes::backoff::doubled;
+use crate::kubernetes::client::write_delay;
 use crate::kubernetes::view::{ObjectsView, Seen};
 use crate::{LeaderHandle, status_store};
 
@@ -337,7 +337,7 @@ impl<'a> Session<'a> {
         let same = |said: &Arc<ObjectStatus>| status.as_ref().is_some_and(|status| Arc::ptr_eq(said, status));
         let undone = record.said.as_ref().is_some_and(same) && record.right != seen.resource_version;
         if let Some(at) = record.written_at.filter(|_| undone) {
-            let until = at + doubled(RETRY, record.undone, RETRY_MOST);
+            let until = at + write_delay(RETRY, record.undone, RETRY_MOST);
             if until > now {
                 self.queue.defer(object.clone(), until);
                 return None;
@@ -377,7 +377,7 @@ impl<'a> Session<'a> {
             Err(Failure::Other(error)) => warn!("can't write the status of {object}: {error}"),
         }
         record.from.clear();
-        let pause = doubled(RETRY, record.failures, RETRY_MOST);
+        let pause = write_delay(RETRY, record.failures, RETRY_MOST);
         record.failures += 1;
         self.queue.defer(object.clone(), Instant::now() + pause);
     }
