@@ -1,4 +1,4 @@
-//! The `meshgate` binary: a peer (`run`), or the demo of three of them (`demo`).
+//! The `meshgate` binary: runs a peer (`run`) or a local demo of three peers (`demo`).
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -25,35 +25,36 @@ struct Cli {
 enum Command {
     /// Run one peer.
     Run {
-        /// Configuration file (YAML).
+        /// Path to the configuration file (YAML).
         #[arg(long, env = "MESHGATE_CONFIG", value_name = "FILE")]
         config: PathBuf,
-        /// Ends when standard input does: for a parent that holds its pipe.
+        /// Exit when standard input closes, for a parent process that holds the pipe.
         #[arg(long, hide = true)]
         with_parent: bool,
-        /// Overrides `node` of the file.
+        /// Node name. Overrides `node` in the configuration file.
         #[arg(long, env = "MESHGATE_NODE", value_name = "NAME")]
         node: Option<String>,
-        /// Overrides `address` of the file; behind a comma, `moreAddresses`.
+        /// Comma-separated node addresses. The first overrides `address` in the configuration file, the rest
+        /// `moreAddresses`.
         #[arg(long, env = "MESHGATE_ADDRESS", value_name = "IP", value_delimiter = ',')]
         address: Vec<IpAddr>,
-        /// Captures connections to Services, as `capture: {}` in the file does.
+        /// Capture pods' connections to Services. Same as `capture: {}` in the configuration file.
         #[arg(long, env = "MESHGATE_CAPTURE")]
         capture: bool,
-        /// Captures as `capture: {failClosed: true}` does: without this process, captured Services can't be reached.
+        /// Capture, and block captured Services while this process is down. Same as `capture: {failClosed: true}`.
         #[arg(long, env = "MESHGATE_MESH_FAIL_CLOSED")]
         mesh_fail_closed: bool,
-        /// Captures as `capture: {hostNetwork: true}` does: clients in the node's own network, too.
+        /// Capture, including clients in the host network. Same as `capture: {hostNetwork: true}`.
         #[arg(long, env = "MESHGATE_MESH_HOST_NETWORK")]
         mesh_host_network: bool,
     },
-    /// Give folders to a user, so that a process without privileges can keep its state in them.
+    /// Change the owner of folders, so that an unprivileged process can keep its state in them.
     #[command(hide = true)]
     Own {
-        /// Id of the user and of its group.
+        /// User ID, also used as the group ID.
         #[arg(long)]
         user: u32,
-        /// Which folders; they become private (0700). What is in them follows.
+        /// Folders to change recursively. Each is set to mode 0700.
         folders: Vec<PathBuf>,
     },
     /// Run three peers and their backends on this machine, without a cluster.
@@ -63,7 +64,8 @@ enum Command {
 fn main() -> ExitCode {
     // With transparent huge pages an idle peer takes 60 MB instead of 26. A failure here only costs memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    // Private keys are in memory: no core dump, and only root may look into it. Linux can always do it.
+    // Private keys are in memory, so disable core dumps and let only root inspect the process. This cannot fail on
+    // Linux.
     let _ = rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
     let result = match Cli::parse().command {
         Command::Run { config, with_parent, node, address, capture, mesh_fail_closed, mesh_host_network } => {

@@ -221,7 +221,7 @@ async fn a_gateway_waits_joins_and_restarts_without_anybody() {
     fs::write(folder.join("trust/roots.pem"), pem(ca.certificate())).unwrap();
     logged(folder, "is it mounted?").await;
     fs::write(folder.join("token"), "token-n2\n").unwrap();
-    logged(folder, "the token is of node n2").await;
+    logged(folder, "the token belongs to node n2").await;
     fs::write(folder.join("token"), by_account("1", "n1")).unwrap();
     logged(folder, "started in").await;
 
@@ -229,7 +229,7 @@ async fn a_gateway_waits_joins_and_restarts_without_anybody() {
     let (both, _) = Authorities::first(&files).step(Some("once"), &[]).unwrap().unwrap();
     ca.follow(&both).unwrap();
     mount_roots(folder, &ca);
-    logged(folder, "the mesh's CA changes").await;
+    logged(folder, "updated the trusted roots").await;
     let (new, _) = both.step(Some("once"), &[]).unwrap().unwrap();
     ca.follow(&new).unwrap();
     mount_roots(folder, &ca);

@@ -214,5 +214,5 @@ fn a_reconciler_alone_leads_and_gateways_alone_serve_even_without_it() {
         assert_eq!(served(number).unwrap().0, 200);
     }
     let log = fs::read_to_string(folder.join(format!("{one}.log"))).unwrap();
-    assert!(!log.contains("leads now"), "a gateway alone never leads:\n{log}");
+    assert!(!log.contains("is now the leader"), "a gateway alone never leads:\n{log}");
 }

@@ -1,4 +1,6 @@
-//! Runs the election: renews or takes the lease, and opens a new epoch with every term.
+//! Leader election: terms and epochs, and the file-based election of directory mode.
+//!
+//! Every term opens a new epoch. The Kubernetes election in [`crate::kubernetes::lease`] shares the term handling.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,24 +17,24 @@ use tracing::{info, warn};
 
 use super::lease_file::LeaseFile;
 
-/// One time of leading: from a takeover to its end.
+/// One period of leadership, from acquiring the lease to losing it.
 #[derive(Clone, Debug)]
 pub struct Term {
     /// The epoch that this term opened; no other term of the mesh has it.
     pub epoch: u64,
-    /// When it began, Unix time in milliseconds (for people only).
+    /// Start of the term, as Unix time in milliseconds. For display only.
     pub since_ms: u64,
     deadline: Arc<Deadline>,
 }
 
 impl Term {
-    /// Does it still hold? Asked right before every act: a process that was stopped past its
-    /// deadline learns it here, before it does harm.
+    /// Whether the term is still valid. Check this right before acting as leader, so that a process that was paused
+    /// past its deadline notices before it does harm.
     pub fn holds(&self) -> bool {
         Instant::now() < self.deadline.get()
     }
 
-    /// A term that holds for `lasting`, without a lease: for tests and offline tools.
+    /// A term that is valid for `lasting` without a lease, for tests and offline tools.
     pub fn fixed(epoch: u64, lasting: Duration) -> Self {
         let deadline = Arc::new(Deadline::new());
         deadline.set(Instant::now() + lasting);
@@ -40,7 +42,7 @@ impl Term {
     }
 }
 
-/// An instant that others may read while it moves.
+/// An instant that one task updates while others read it.
 #[derive(Debug)]
 struct Deadline {
     base: Instant,
@@ -61,7 +63,7 @@ impl Deadline {
         self.after_us.store(after, Ordering::Release);
     }
 
-    /// It has passed.
+    /// Moves the deadline into the past.
     fn end(&self) {
         self.after_us.store(0, Ordering::Release);
     }
@@ -70,26 +72,26 @@ impl Deadline {
 /// A candidate's configuration.
 #[derive(Debug)]
 pub struct Candidate {
-    /// The run folder with lease and epoch.
+    /// The run folder, which holds the lease and epoch files.
     pub run: PathBuf,
     /// This node.
     pub node: NodeName,
     /// This process.
     pub instance: InstanceId,
-    /// Epochs that it knows of.
+    /// Epochs learned from the mesh.
     pub epochs: KnownEpochs,
 }
 
-/// What a candidate knows of earlier terms, besides the epoch that is stored.
+/// Epochs of earlier terms that a candidate knows of, in addition to the stored epoch.
 pub struct KnownEpochs {
     /// The highest epoch in leader-signed heads, on disk or from peers.
     pub seen: watch::Receiver<u64>,
-    /// The highest that peers say they have. Asked when a term is about to begin.
+    /// The highest epoch that peers announce. Called just before a term begins.
     pub announced: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
 impl KnownEpochs {
-    /// That of a candidate whom nobody tells anything.
+    /// For a candidate that has no peers.
     pub fn alone(seen: u64) -> Self {
         KnownEpochs { seen: watch::channel(seen).1, announced: Box::new(|| 0) }
     }
@@ -103,10 +105,10 @@ impl fmt::Debug for KnownEpochs {
 
 /// Runs until the process drains; then releases the lease, so that the next leader need not wait.
 ///
-/// `terms` holds the current term while this process leads. The one writer is this future.
+/// `terms` holds the current term while this process is the leader. This future is its only writer.
 ///
 /// # Errors
-/// The run folder can't be used at all.
+/// The run folder is unusable.
 pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain: Drain) -> anyhow::Result<()> {
     let mut election = Election {
         file: LeaseFile::open(&candidate.run)?,
@@ -132,14 +134,14 @@ pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain
     tokio::task::spawn_blocking(move || election.release()).await.context("the election task ended")
 }
 
-/// Tells of a term that began or ended.
+/// Announces the start or end of a term.
 pub(super) fn publish(terms: &watch::Sender<Option<Term>>, term: Option<Term>) {
     terms.send_if_modified(|now| {
         let changed = now.as_ref().map(|term| term.epoch) != term.as_ref().map(|term| term.epoch);
         if changed {
             match &term {
-                Some(term) => info!(epoch = term.epoch, "this peer leads now"),
-                None => warn!("this peer does not lead any more"),
+                Some(term) => info!(epoch = term.epoch, "this peer is now the leader"),
+                None => warn!("this peer is no longer the leader"),
             }
             *now = term;
         }
@@ -147,7 +149,7 @@ pub(super) fn publish(terms: &watch::Sender<Option<Term>>, term: Option<Term>) {
     });
 }
 
-/// The rules of the election, and the deadline that the holders of a term look at.
+/// The election rules, plus the deadline shared by all clones of the current [`Term`].
 pub(super) struct Tenure {
     pub(super) rules: Rules,
     deadline: Arc<Deadline>,
@@ -159,29 +161,29 @@ impl Tenure {
         Tenure { rules: Rules::new(node, instance, times), deadline: Arc::new(Deadline::new()), epochs }
     }
 
-    /// What to do about the lease `current`; `stored` is the highest epoch that was stored, as far as it was read.
+    /// Decides whether to take, renew or leave the lease `current`. `stored` is the highest stored epoch read so far.
     pub(super) fn decide(&mut self, started: Instant, current: Option<Record>, stored: u64) -> Attempt {
         let seen = *self.epochs.seen.borrow();
         self.rules.decide(started, current, stored.max(seen))
     }
 
-    /// The epoch of a term that begins over the highest that was stored.
+    /// The epoch for a new term, given the highest stored epoch.
     pub(super) fn next_epoch(&self, stored: u64) -> u64 {
         next_epoch(stored, *self.epochs.seen.borrow(), (self.epochs.announced)())
     }
 
-    /// Whatever was led before is over, also for who holds a copy of its term.
+    /// Ends the current term, including all its clones.
     pub(super) fn end(&self) {
         self.deadline.end();
     }
 
-    /// The epoch is stored: a term begins.
+    /// Begins a term. Call this once the epoch is stored.
     pub(super) fn open(&mut self, epoch: u64) {
         self.rules.opened(epoch);
         self.deadline = Arc::new(Deadline::new());
     }
 
-    /// The term, if this process leads after an attempt that was begun at `started`.
+    /// The term, if this process is the leader after an attempt that began at `started`.
     pub(super) fn term(&self, started: Instant, current: Option<Term>) -> Option<Term> {
         let Some((epoch, deadline)) = self.rules.term(started).zip(self.rules.deadline()) else {
             self.deadline.end();
@@ -199,7 +201,7 @@ struct Election {
 }
 
 impl Election {
-    /// One attempt to renew or take. Returns the term if this process leads now.
+    /// Tries once to renew or acquire the lease. Returns the term if this process is now the leader.
     fn step(&mut self, current: Option<Term>) -> Option<Term> {
         match self.attempt(current.clone()) {
             Ok(term) => term,
@@ -226,7 +228,7 @@ impl Election {
                 self.tenure.end();
                 locked.put_lease(&record).context("cannot write the lease")?;
                 self.tenure.rules.written(started, record);
-                // Its epoch is durable before anybody hears of it.
+                // The epoch must be durable before it is announced.
                 locked.put_epoch(epoch).context("cannot store the epoch")?;
                 self.tenure.open(epoch);
             }
@@ -241,7 +243,7 @@ impl Election {
             self.tenure.rules.release(lease).map_or(Ok(()), |record| locked.put_lease(&record))
         });
         if let Err(error) = released {
-            warn!("lease not released, the next leader waits for its end: {error}");
+            warn!("lease not released; the next leader must wait for it to expire: {error}");
         }
     }
 }

@@ -1,5 +1,7 @@
-//! What an earlier leader published of objects that are refused when this one first reads them, and of what depends on
-//! them: it stays until they are good again, or gone.
+//! Last known good resources across a change of leader.
+//!
+//! A new leader has no earlier version of an object that is already invalid when it first reads it. It therefore
+//! retains what the previous leader published for that object and its dependents, until the object is fixed or deleted.
 
 mod ingress;
 
@@ -14,16 +16,16 @@ use meshgate_wire::{Snapshot, decode};
 use crate::status_store::resource_key;
 use ingress::Secrets;
 
-/// Resources as they were published.
+/// Resources that stay as the previous leader published them.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
-    /// Each with the refused object that is the reason.
+    /// Each retained resource, with the rejected object that causes its retention.
     resources: BTreeMap<Key, ObjectRef>,
-    /// Objects that the compiler has as they were published.
+    /// Objects that the compiler received as reconstructed from the published snapshot.
     recalled: BTreeSet<ObjectRef>,
-    /// The Secrets of Ingresses among them.
+    /// The Secrets of the reconstructed Ingresses.
     secrets: Secrets,
-    /// Ingresses that were kept as they were made for older peers.
+    /// Retained Ingresses that were compiled for older peers.
     older: Vec<Key>,
 }
 
@@ -31,7 +33,8 @@ fn resource(published: &Snapshot, key: &Key) -> Option<Resource> {
     decode(key.kind, &published.get(key)?.value).ok()
 }
 
-/// The refused parameters that a Gateway refers to itself, if any: without them it would not be served.
+/// The rejected GatewayParameters that a Gateway references directly, if any. The Gateway cannot be served without
+/// them.
 fn refused_parameters(refused: &BTreeSet<ObjectRef>, gateway: &Object) -> Option<ObjectRef> {
     let Spec::Gateway(spec) = &gateway.spec else { return None };
     let name = &spec.parameters.as_ref()?.name;
@@ -40,8 +43,8 @@ fn refused_parameters(refused: &BTreeSet<ObjectRef>, gateway: &Object) -> Option
 }
 
 impl Kept {
-    /// Looks at the first read of a term, and recalls what was published of refused Secrets and ConfigMaps, and of the
-    /// TLS of refused Ingresses.
+    /// Inspects the first read of a term. Adds to `batch` the published versions of rejected Secrets and ConfigMaps,
+    /// and the published TLS settings of rejected Ingresses.
     pub(super) fn first(batch: &mut Batch, published: &Snapshot) -> Kept {
         let mut kept = Kept::default();
         let mut gateways: BTreeMap<Key, ObjectRef> = BTreeMap::new();
@@ -76,7 +79,7 @@ impl Kept {
         kept
     }
 
-    /// Keeps Gateways, what their listeners refer to, and their routes.
+    /// Retains `gateways`, their routes, and the resources that their listeners reference.
     fn depend(&mut self, gateways: &BTreeMap<Key, ObjectRef>, published: &Snapshot) {
         let mut keep = |key: &Key, because: &ObjectRef| {
             self.resources.entry(key.clone()).or_insert_with(|| because.clone());
@@ -97,10 +100,11 @@ impl Kept {
         }
     }
 
-    /// Lets go, and returns, what there is no reason any more to keep; adds to `changes` the recalled objects that come and go.
+    /// Releases and returns the resources that no longer need to be retained. Adds to `changes` the reconstructed
+    /// objects that appear or disappear.
     pub(super) fn free(&mut self, refused: &BTreeSet<ObjectRef>, changes: &mut Vec<Change>) -> Vec<Key> {
         for object in self.recalled.extract_if(.., |object| !refused.contains(object)) {
-            // Else it is good again.
+            // If it is among the changes, it has been fixed.
             if !changes.iter().any(|(changed, _)| *changed == object) {
                 changes.push((object, None));
             }
@@ -115,7 +119,8 @@ impl Kept {
         self.resources.extract_if(.., free).map(|(key, _)| key).collect()
     }
 
-    /// Gives compiled routes their places on kept Gateways back, and lets stay what only those need.
+    /// Restores the attachments of compiled routes to retained Gateways, and cancels the deletion of resources that
+    /// only those Gateways need.
     pub(super) fn complete(&self, resources: &mut Vec<(Key, Option<Resource>)>, published: &Snapshot) {
         resources.retain_mut(|(key, now)| {
             if !self.has(key) || key.kind == Kind::Gateway {
@@ -136,17 +141,17 @@ impl Kept {
         });
     }
 
-    /// Is it kept as it was published?
+    /// Whether the resource is retained in its published version.
     pub(super) fn has(&self, key: &Key) -> bool {
         self.resources.contains_key(key)
     }
 
-    /// Does a kept Ingress need the listeners that are made for older peers?
+    /// Whether a retained Ingress needs the listeners that are generated for older peers.
     pub(super) fn is_for_older_peers(&self) -> bool {
         self.older.iter().any(|key| self.has(key))
     }
 
-    /// Is it in the compiler as it was published, and not as it was read?
+    /// Whether the compiler has the reconstructed version of the object instead of the source's.
     pub(super) fn is_recalled(&self, object: &ObjectRef) -> bool {
         self.recalled.contains(object) || self.secrets.stands_in(object)
     }

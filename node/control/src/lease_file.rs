@@ -1,7 +1,7 @@
 //! The lease and the epoch as files in the run folder that all processes of a mesh share.
 //!
-//! Every read-modify-write happens under a short `flock`. The lock alone elects nobody (a stopped
-//! process would hold it for ever); it only makes the changes atomic.
+//! Every read-modify-write happens under a short `flock`. The lock only makes changes atomic. It cannot serve as the
+//! election, because a paused process would hold it for ever.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -20,7 +20,7 @@ const LOCK: &str = "lease.lock";
 
 /// How long to wait for the lock at most.
 const LOCK_WAIT: Duration = Duration::from_millis(100);
-/// How often to look.
+/// Interval between attempts to lock.
 const LOCK_POLL: Duration = Duration::from_millis(1);
 
 /// The two files and their lock.
@@ -30,17 +30,17 @@ pub struct LeaseFile {
     lock: File,
 }
 
-/// The lock, held.
+/// A guard that holds the lock.
 #[derive(Debug)]
 pub struct Locked<'a> {
     file: &'a LeaseFile,
 }
 
 impl LeaseFile {
-    /// Opens (and makes, if absent) the files in the run folder.
+    /// Opens the lock file in the run folder, creating it if necessary.
     ///
     /// # Errors
-    /// The operator's: the folder is missing or not writable.
+    /// The folder is missing or not writable.
     pub fn open(folder: &Path) -> anyhow::Result<Self> {
         let path = folder.join(LOCK);
         let lock = OpenOptions::new()
@@ -56,8 +56,8 @@ impl LeaseFile {
     /// Waits for the lock, which holders keep for one read and one write of a few bytes.
     ///
     /// # Errors
-    /// [`io::ErrorKind::WouldBlock`] after [`LOCK_WAIT`] (a process was stopped in that moment;
-    /// try again later), or the operating system's.
+    /// [`io::ErrorKind::WouldBlock`] after [`LOCK_WAIT`], which means that the holder is paused and the call should be
+    /// retried later, or an operating system error.
     pub fn lock(&self) -> io::Result<Locked<'_>> {
         let give_up = Instant::now() + LOCK_WAIT;
         loop {
@@ -71,8 +71,8 @@ impl LeaseFile {
 }
 
 impl Locked<'_> {
-    /// The lease; `None` when there is none, or none that can be read (then it is free: the
-    /// epoch, not the lease, is what fences).
+    /// The lease; `None` if it is missing or malformed. Treating it as free is safe, because the epoch does the
+    /// fencing.
     ///
     /// # Errors
     /// The file exists and can't be read.
@@ -99,13 +99,13 @@ impl Locked<'_> {
     pub fn epoch(&self) -> anyhow::Result<u64> {
         let path = self.file.folder.join(EPOCH);
         match fs::read_to_string(&path) {
-            Ok(text) => text.trim().parse().with_context(|| format!("{} does not hold a number", path.display())),
+            Ok(text) => text.trim().parse().with_context(|| format!("{} does not contain a number", path.display())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
     }
 
-    /// Stores a new epoch, durably, before anybody acts in it.
+    /// Stores a new epoch durably. This must happen before the epoch is used.
     ///
     /// # Errors
     /// The file can't be written.
@@ -130,8 +130,7 @@ impl Locked<'_> {
 
 impl Drop for Locked<'_> {
     fn drop(&mut self) {
-        // Unlocking an open descriptor that we locked can't fail in a way we could act on: the
-        // kernel drops the lock with the process at the latest.
+        // Nothing useful can be done if unlocking fails. The kernel releases the lock when the process exits.
         let _ = flock(&self.file.lock, FlockOperation::Unlock);
     }
 }

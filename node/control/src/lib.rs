@@ -1,7 +1,8 @@
-//! Reads the source and leads: the only writer of the mesh's configuration.
+//! The reconciler: leader election, reading the source, publishing configuration and writing status.
 //!
-//! Every reconciler runs for election ([`elect`]); the one that wins opens an epoch and leads a
-//! [`session`]: read the source whole, compile, sign, commit; then again for every change.
+//! Every reconciler runs for election ([`elect`]). The winner opens an epoch and becomes the only writer of the mesh's
+//! configuration. Its [`session`] reads the whole source, compiles it, signs and commits the result, and then repeats
+//! that for every change.
 
 pub mod elect;
 pub mod kubernetes;
@@ -33,24 +34,24 @@ use tracing::warn;
 use self::elect::Term;
 use self::source::{Nodes, SourceConfig, Wake};
 
-/// How long a requested read of the source may take.
+/// Timeout for a requested read of the source.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
-/// How often it is looked whether a term holds again that did not.
+/// Interval for checking whether a lapsed term is valid again.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Requests to read the source now that may wait.
+/// Maximum pending requests to read the source.
 const READ_REQUESTS: usize = 64;
 
-/// What this process's replica holds, for the leader to go on from.
+/// The state of this process's replica, from which a new leader continues.
 pub trait ReplicaView: Send + Sync {
-    /// Head and snapshot applied last.
+    /// The last applied head and its snapshot.
     fn held(&self) -> (HeadId, Snapshot);
-    /// Head applied last.
+    /// The last applied head.
     fn head(&self) -> HeadId;
-    /// The newest head that any live peer announces, this one included. A hint.
+    /// The newest head that any live peer announces, including this one. It is unverified, so only a hint.
     fn newest(&self) -> HeadId;
-    /// Some peer knows no TLS hosts as resources.
+    /// Whether some peer is too old to support TLS hosts as separate resources.
     fn has_older_peers(&self) -> bool {
         false
     }
@@ -59,36 +60,36 @@ pub trait ReplicaView: Send + Sync {
 /// Makes the signing key of an epoch.
 pub type SignerFactory = Arc<dyn Fn(u64) -> anyhow::Result<Box<dyn HeadSigner>> + Send + Sync>;
 
-/// What a reconciler works with.
+/// The settings and dependencies of a reconciler.
 #[derive(Clone)]
 pub struct ReconcileConfig {
-    /// The mesh.
+    /// The mesh's ID.
     pub mesh_id: String,
-    /// What the compiler must know besides the objects.
+    /// The compiler's settings.
     pub settings: Settings,
-    /// Where the objects are.
+    /// The source of users' objects.
     pub source: SourceConfig,
-    /// What is held here.
+    /// This process's replica.
     pub replica: Arc<dyn ReplicaView>,
-    /// Makes the key of an epoch.
+    /// Makes the signing key of an epoch.
     pub signer: SignerFactory,
-    /// Where listeners' private keys go.
+    /// The store for listeners' private keys.
     pub keys: Arc<KeyStore>,
-    /// Where commits go: this process's replica.
+    /// Sends commits to this process's replica.
     pub commits: mpsc::Sender<Commit>,
 }
 
-/// A request to read the source now; answered with the head that shows what it holds.
+/// A request to read the source now. The reply is the head that reflects the read.
 type ReadNow = oneshot::Sender<Result<HeadId, String>>;
 
 /// Ends the session's wait for changes of the source.
 type SharedWaker = Arc<Mutex<Option<Wake>>>;
 
-/// Asks the leading session things.
+/// A handle to this process's reconciler.
 #[derive(Clone)]
 pub struct LeaderHandle {
     requests: mpsc::Sender<ReadNow>,
-    /// One for each caller that may wait.
+    /// Limits concurrent callers of [`LeaderHandle::read_now`].
     places: Arc<Semaphore>,
     source: SourceConfig,
     waker: SharedWaker,
@@ -102,33 +103,34 @@ impl LeaderHandle {
         self.terms.borrow().clone().filter(Term::holds)
     }
 
-    /// Returns when this process has begun to lead, or ended, since it was last asked; never, once it can't lead any more.
+    /// Waits until this process has gained or lost leadership since the last call. Never returns after the election has
+    /// stopped.
     pub async fn changed(&mut self) {
         if self.terms.changed().await.is_err() {
             std::future::pending().await
         }
     }
 
-    /// What the session wrote down; only meaningful while this process leads.
+    /// The status store. Its content is meaningful only while this process is the leader.
     pub fn book(&self) -> &BookReader {
         &self.book
     }
 
-    /// The cluster's Nodes, as far as they are known here.
+    /// The names of the cluster's Nodes, if known.
     pub fn nodes(&self) -> watch::Receiver<Nodes> {
         self.source.nodes()
     }
 
-    /// Publishes what the source holds now: of one object, or all of it. Returns the head that shows it.
+    /// Publishes the source's current version of `object`, or of everything. Returns the head that reflects it.
     ///
     /// # Errors
-    /// This process does not lead (ask the leader), or the source can't be read.
+    /// This process is not the leader, or the source cannot be read.
     pub async fn read_now(&self, object: Option<&ObjectRef>) -> Result<HeadId, String> {
-        let unavailable = || "this peer does not lead".to_owned();
+        let unavailable = || "this peer is not the leader".to_owned();
         if self.term().is_none() {
             return Err(unavailable());
         }
-        let busy = "too many callers wait for the source; retry";
+        let busy = "too many pending requests to read the source; retry";
         let _place = self.places.try_acquire().map_err(|_| busy.to_owned())?;
         let read = async {
             self.source.refresh(object).await?;
@@ -145,16 +147,16 @@ impl LeaderHandle {
     }
 }
 
-/// What one session hands to the next.
+/// Leader state that outlives a session.
 struct Desk {
-    /// No rev is signed twice, whatever became of the commit.
+    /// Ensures that no revision is signed twice, even if its commit was lost.
     last_rev: u64,
     book: Book,
     waiting: mpsc::Receiver<ReadNow>,
     waker: SharedWaker,
 }
 
-/// A reconciler and the way to ask it.
+/// Creates a reconciler. Returns its handle and the future that runs it.
 pub fn start(
     config: ReconcileConfig,
     terms: watch::Receiver<Option<Term>>,
@@ -174,7 +176,7 @@ pub fn start(
     (handle, run(config, Desk { last_rev: 0, book, waiting, waker }, terms, drain))
 }
 
-/// Leads a session for every term, until the process drains.
+/// Runs a session for every term, until the process drains.
 async fn run(
     config: ReconcileConfig,
     mut desk: Desk,
@@ -192,13 +194,13 @@ async fn run(
         desk = tokio::task::spawn_blocking(move || {
             let epoch = term.epoch;
             if let Err(error) = session::lead(&config, &term, &mut desk, &session_drain) {
-                warn!(epoch, "the session ended: {error:#}");
+                warn!(epoch, "the leader session failed: {error:#}");
                 desk.book.complain(&config.source.name(), &format!("{error:#}"));
-                // The term may well hold; trying again at once would spin on a lasting fault.
+                // The term may still be valid, and an immediate retry would spin on a persistent error.
                 std::thread::sleep(session::AFTER_FAULT);
             }
             config.keys.withdraw_all();
-            // Nobody is left who would answer them in time.
+            // Fail pending requests, because no session would serve them in time.
             while desk.waiting.try_recv().is_ok() {}
             desk
         })
@@ -206,8 +208,8 @@ async fn run(
     }
 }
 
-/// Waits for a term that holds. `None` when the election is over. A term that lapsed, because its
-/// renewal was slow, may hold again without any news of it.
+/// Waits for a valid term; `None` when the election has stopped. A term that lapsed because of a slow renewal can
+/// become valid again without a notification, so it is polled.
 async fn next_term(terms: &mut watch::Receiver<Option<Term>>) -> Option<Term> {
     loop {
         let term = terms.borrow_and_update().clone();

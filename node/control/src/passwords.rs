@@ -1,9 +1,9 @@
-//! Passwords of users leave the leader sealed: snapshots are on disks.
+//! Encrypts basic-auth password files before they are published, because snapshots are stored on disk.
 
 use meshgate_core::snapshot::{Filter, Key, Passwords, Resource, Rule};
 use meshgate_identity::Seal;
 
-/// Seals all passwords in resources. Without a seal nobody knows any, and nobody is let in.
+/// Encrypts all password files in `resources`. Without a `seal` they are emptied, so that no user is admitted.
 pub(super) fn seal(resources: &mut [(Key, Option<Resource>)], seal: Option<&Seal>) {
     let routes = resources.iter_mut().filter_map(|(_, resource)| match resource {
         Some(Resource::Route(route)) => Some(route),

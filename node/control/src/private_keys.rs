@@ -1,4 +1,4 @@
-//! The private keys that a leader has read. Those of served certificates go to the key store, and no others.
+//! Tracks the private keys that the leader has read, and passes only those of served certificates to the key store.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,18 +10,18 @@ use tracing::warn;
 
 use crate::status_store::object;
 
-/// By Secret.
+/// Private keys by Secret.
 #[derive(Default)]
 pub(super) struct PrivateKeys {
     read: BTreeMap<ObjectRef, PrivateKey>,
     /// The key that the compiled certificate needs.
     served: HashMap<ObjectRef, KeyHash>,
-    /// The store did not take them: they are tried again with the next change of a key or a certificate.
+    /// Keys that the store rejected. They are retried with the next change of a key or certificate.
     refused: Vec<ObjectRef>,
 }
 
 impl PrivateKeys {
-    /// Takes the keys and the resources that changed in one pass.
+    /// Updates the key store from the keys and resources that changed in one pass.
     pub(super) fn hand_out(
         &mut self,
         store: &KeyStore,
@@ -49,7 +49,7 @@ impl PrivateKeys {
         if changed.is_empty() {
             return;
         }
-        // First, so that none is forgotten between the look and the use.
+        // Do this first, so that no key is dropped between the check below and its use.
         store.give_out(&served, &withdrawn);
         changed.append(&mut self.refused);
         changed.sort_unstable();
@@ -66,7 +66,7 @@ impl PrivateKeys {
         }
     }
 
-    /// All that were read.
+    /// All keys that were read.
     pub(super) fn into_changes(self) -> Vec<PrivateKeyChange> {
         self.read.into_iter().map(|(object, key)| PrivateKeyChange { object, key: Some(key) }).collect()
     }

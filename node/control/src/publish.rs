@@ -1,4 +1,4 @@
-//! Turns compiled resources into commits: stamps generations, drops what did not change, signs.
+//! Turns compiled resources into signed commits: assigns generations, drops unchanged resources and applies quotas.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use crate::status_store::object;
 
 /// Code of the finding about a resource that is too large.
 const TOO_LARGE: &str = "MG0501";
-/// Code of the finding about a resource for which there is no room.
+/// Code of the finding about a resource that exceeds a quota.
 const NO_ROOM: &str = "MG0505";
 
-/// What resources are now; `None` for those that are gone.
+/// The new state of resources; `None` for deleted ones.
 pub type Resources = BTreeMap<Key, Option<Resource>>;
 
 /// The leader's view of what it has published in its term.
@@ -30,22 +30,21 @@ pub struct Publisher<'a> {
 }
 
 impl<'a> Publisher<'a> {
-    /// Goes on from `held`. `next` is the first head of the term.
+    /// Continues from `held`. `next` is the first head of the term.
     pub fn new(mesh_id: &str, signer: &'a dyn HeadSigner, next: HeadId, held: (HeadId, Snapshot)) -> Self {
         let (head, snapshot) = held;
         let (refused, waiting) = Default::default();
         Publisher { mesh_id: mesh_id.to_owned(), signer, head, next, snapshot, refused, waiting }
     }
 
-    /// Findings about resources that are too large to travel, or for which there is no room; what was published of them
-    /// before goes on being served.
+    /// Findings about resources that are too large to replicate or exceed a quota. Their previous versions stay in use.
     pub fn refused(&self) -> impl Iterator<Item = Finding> {
         let finding = |code, key, message| Finding {
             code,
             severity: Severity::Error,
             object: object(key),
             field: String::new(),
-            message: format!("{message}. What was published before stays in use"),
+            message: format!("{message}. Any previously published version stays in use"),
             origin: String::new(),
         };
         let refused = self.refused.iter();
@@ -53,7 +52,11 @@ impl<'a> Publisher<'a> {
             refused.map(move |(key, why)| finding(TOO_LARGE, key, format!("{why}; make it smaller or split it")));
         let waiting = self.waiting.iter();
         refused.chain(waiting.map(move |(key, (_, why))| {
-            finding(NO_ROOM, key, format!("{key} waits: {why}; it is published once others are gone"))
+            finding(
+                NO_ROOM,
+                key,
+                format!("{key} is over quota: {why}; it will be published when other resources are removed"),
+            )
         }))
     }
 
@@ -62,21 +65,21 @@ impl<'a> Publisher<'a> {
         self.signer.outdated()
     }
 
-    /// What was published last, or gone on from.
+    /// The snapshot last published, or the initial one.
     pub fn snapshot(&self) -> &Snapshot {
         &self.snapshot
     }
 
-    /// The head published last, or gone on from.
+    /// The head last published, or the initial one.
     pub fn head(&self) -> HeadId {
         self.head
     }
 
-    /// The commit that makes `resources` so, which are left as they were. `None` when nothing differs and `force` is not set
-    /// (a term's first commit is forced: it tells everybody of the new epoch).
+    /// Builds the commit that publishes `resources`, which are unchanged on return. Returns `None` if nothing differs
+    /// and `force` is not set. A term's first commit is forced, to announce the new epoch.
     ///
     /// # Errors
-    /// The leader could not sign: its own fault, nothing was published.
+    /// Signing failed, or the snapshot exceeds its limits. Nothing was published.
     pub fn commit(&mut self, resources: &mut Resources, force: bool) -> Result<Option<Commit>, String> {
         let mut changes: Vec<LeafChange> = Vec::new();
         for (key, resource) in resources {
@@ -99,7 +102,7 @@ impl<'a> Publisher<'a> {
         Ok(Some(commit))
     }
 
-    /// One resource's change; `None` if it is published like this already, or can't be published.
+    /// The change for one resource; `None` if it is unchanged or cannot be published.
     fn change(&mut self, key: Key, resource: Option<&mut Resource>) -> Option<LeafChange> {
         self.refused.remove(&key);
         self.waiting.remove(&key);
@@ -122,8 +125,8 @@ impl<'a> Publisher<'a> {
     }
 }
 
-/// A resource's value. Where the source has no generations (directory mode), a resource's generation is a counter in
-/// the snapshot: it moves when the rest of the resource does.
+/// Encodes a resource. If the source has no generations (directory mode), the generation is a counter in the snapshot
+/// that increases whenever the rest of the resource changes.
 fn stamped(new: &mut Resource, old: Option<&Bytes>) -> Bytes {
     if generation_of(new).is_none_or(|given| *given != 0) {
         return encode(new);
@@ -221,7 +224,7 @@ mod tests {
         let waiting = 90 - publisher.snapshot().len();
         let found: Vec<Finding> = publisher.refused().collect();
         assert_eq!((waiting, found.len(), found[0].code), (7, 7, NO_ROOM));
-        assert!(found[0].message.contains("HTTPRoute greedy/83 waits: namespace greedy fills its half"), "{found:?}");
+        assert!(found[0].message.contains("HTTPRoute greedy/83 is over quota: namespace greedy"), "{found:?}");
 
         let of_others = Key::new(Kind::HttpRoute, "shop", "cart");
         let commit = publisher.commit(&mut [(of_others, Some(route(vec![])))].into(), false).unwrap().unwrap();

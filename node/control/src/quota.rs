@@ -1,5 +1,5 @@
-//! How much of a snapshot a namespace may fill, and what waits until there is room: one team's objects never keep
-//! another's from being published.
+//! Snapshot quotas. A namespace may fill at most half of a snapshot, so that it cannot block the others on its own.
+//! Changes over quota wait until there is space.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,16 +14,16 @@ pub(super) struct Size {
     bytes: usize,
 }
 
-/// What a snapshot may hold.
+/// The capacity of a snapshot.
 pub(super) const MESH: Size = Size { resources: MAX_LEAVES, bytes: MAX_SNAPSHOT_BYTES };
 
 impl Size {
-    /// What one namespace may fill of it.
+    /// The quota of one namespace.
     fn share(self) -> Size {
         Size { resources: self.resources / 2, bytes: self.bytes / 2 }
     }
 
-    /// How far it may be filled for a need.
+    /// The part of this capacity that a priority class may use.
     fn limit(self, need: Need) -> Size {
         let parts = match need {
             Need::Forbids => 32,
@@ -37,7 +37,7 @@ impl Size {
         other.resources <= self.resources && other.bytes <= self.bytes
     }
 
-    /// With another value for one resource.
+    /// The size after one resource changes from `before` to `after` bytes. `None` means absent.
     fn with(self, before: Option<usize>, after: Option<usize>) -> Size {
         Size {
             resources: self.resources + usize::from(after.is_some()) - usize::from(before.is_some()),
@@ -46,29 +46,29 @@ impl Size {
     }
 }
 
-/// Why a resource is not published though nothing is wrong with it.
+/// Why a valid resource is not published.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoRoom {
-    /// Its namespace has filled its share.
+    /// Its namespace has reached its quota.
     #[error(
-        "namespace {0} fills its half of what the mesh can hold ({resources} resources, {mebibytes} MiB)",
+        "namespace {0} has reached its limit of half the mesh's capacity ({resources} resources, {mebibytes} MiB)",
         resources = MESH.share().resources, mebibytes = MESH.share().bytes >> 20
     )]
     Namespace(Arc<str>),
-    /// All namespaces together have.
+    /// The snapshot as a whole is full.
     #[error("the mesh is full ({} resources, {} MiB)", MESH.resources, MESH.bytes >> 20)]
     Mesh,
 }
 
-/// What has to wait, and why.
+/// The changes that are over quota, with the reason.
 pub(super) type Waiting = BTreeMap<Key, (LeafChange, NoRoom)>;
 
-/// Keeps in `changes`, of which none has another's key, what there is room for beside `published`, and returns the rest.
+/// Keeps in `changes` those that fit on top of `published`, and returns the rest. Their keys must be distinct.
 pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: Size) -> Waiting {
     let added: usize = changes.iter().map(LeafChange::bytes).sum();
     let at_most = Size { resources: published.len() + changes.len(), bytes: published.bytes() + added };
     let mut waiting = Waiting::new();
-    // As good as always; then no namespace can be over its share either.
+    // The common case: if the total fits in one namespace's quota, no quota can be exceeded.
     if mesh.share().limit(Need::New).holds(at_most) {
         return waiting;
     }
@@ -79,7 +79,7 @@ pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: S
         *of = of.with(None, Some(leaf_bytes(key, &leaf.value)));
     }
     let before = |key: &Key| published.get(key).map(|leaf| leaf_bytes(key, &leaf.value));
-    // What makes room comes first, then what may use all of it.
+    // Apply changes that free space first, then the others by priority.
     changes.sort_by_cached_key(|change| {
         let (before, after) = (before(&change.key), change.value.as_ref().map(|_| change.bytes()));
         (after > before, Need::of(&change.key, before), change.key.clone())
@@ -90,7 +90,7 @@ pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: S
         let (next, next_of) = (all.with(before, after), of.with(before, after));
         let limit = |size: Size| size.limit(Need::of(&change.key, before));
         let grows = after > before;
-        // What has no namespace is nobody's share.
+        // Cluster-scoped resources count toward no namespace's quota.
         if grows && !change.key.namespace.is_empty() && !limit(mesh.share()).holds(next_of) {
             let why = NoRoom::Namespace(Arc::clone(&change.key.namespace));
             waiting.insert(change.key.clone(), (change.clone(), why));
@@ -106,12 +106,12 @@ pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: S
     waiting
 }
 
-/// Why a resource needs room. Each leaves some for those before it.
+/// The priority class of a resource, highest first. Each class leaves headroom for those above it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     /// A policy, or labels that policies select by.
     Forbids,
-    /// It is served already, or is a pod of what is: rollouts go on.
+    /// An update of a published resource, or a pod or its endpoints, so that rollouts can continue.
     GoesOn,
     New,
 }
@@ -144,7 +144,7 @@ mod tests {
         names.map(|name| change(Kind::HttpRoute, namespace, name, 10)).collect()
     }
 
-    /// Publishes what there is room for.
+    /// Publishes the changes that fit.
     fn publish(published: &mut Snapshot, mut changes: Vec<LeafChange>) -> Waiting {
         let waiting = admit(published, &mut changes, SMALL);
         *published = published.apply(&changes);

@@ -1,38 +1,40 @@
-//! Which Secrets and ConfigMaps others refer to, and may: on a cluster only those are read, by name, and what nobody
-//! refers to any more is forgotten; of a directory private keys are.
+//! Tracks permitted references to Secrets and ConfigMaps.
+//!
+//! On Kubernetes, only referenced objects are fetched, and they are dropped when the last reference goes. In directory
+//! mode the same applies to private keys.
 
 use std::collections::BTreeSet;
 
 use meshgate_core::collections::HashMap;
 use meshgate_core::intent::{Object, ObjectKind, ObjectRef, ReferenceGrant, Spec};
 
-/// The kinds whose objects are read for others only.
+/// The kinds that are read only when referenced.
 pub(super) const TARGETS: [ObjectKind; 2] = [ObjectKind::Secret, ObjectKind::ConfigMap];
 
 #[derive(Debug, Default)]
 pub(super) struct References {
-    /// What each object refers to, and may.
+    /// The permitted references of each object.
     of: HashMap<ObjectRef, Vec<ObjectRef>>,
-    /// The same of objects that refer to other namespaces, whether they may or not.
+    /// All references, permitted or not, of the objects that have a cross-namespace reference.
     abroad: HashMap<ObjectRef, Vec<ObjectRef>>,
     grants: HashMap<ObjectRef, ReferenceGrant>,
-    /// How many refer to each.
+    /// The reference count of each target.
     to: HashMap<ObjectRef, usize>,
-    /// To be got by name.
+    /// Targets to fetch.
     waiting: BTreeSet<ObjectRef>,
-    /// Being got, or waiting for another try.
+    /// Targets being fetched or waiting for a retry.
     underway: BTreeSet<ObjectRef>,
-    /// Nobody refers to them any more.
+    /// Targets that are no longer referenced.
     unused: BTreeSet<ObjectRef>,
-    /// Said to be deleted, until one is found again.
+    /// Targets reported as deleted and not seen since.
     lost: BTreeSet<ObjectRef>,
 }
 
 impl References {
-    /// How many are got at a time.
+    /// Maximum concurrent fetches.
     const AT_ONCE: usize = 16;
 
-    /// An object is now this; or gone.
+    /// Updates an object's references. `None` means that it was deleted.
     pub(super) fn refer(&mut self, object: &ObjectRef, now: Option<&Object>) {
         if object.kind == ObjectKind::ReferenceGrant {
             return self.grant(object, now);
@@ -46,7 +48,7 @@ impl References {
         self.count(object, now);
     }
 
-    /// A grant is now this; or gone.
+    /// Updates or removes a ReferenceGrant, and re-evaluates the references that it affects.
     fn grant(&mut self, grant: &ObjectRef, now: Option<&Object>) {
         match now.map(|object| &object.spec) {
             Some(Spec::ReferenceGrant(spec)) => drop(self.grants.insert(grant.clone(), spec.clone())),
@@ -64,7 +66,7 @@ impl References {
         object.namespace == target.namespace || there.any(|(_, grant)| grant.allows(from, (target.kind, &target.name)))
     }
 
-    /// Counts what an object refers to, as far as it may, in place of what it did before.
+    /// Replaces an object's counted references with the permitted ones in `now`.
     fn count(&mut self, object: &ObjectRef, mut now: Vec<ObjectRef>) {
         now.retain(|target| self.permitted(object, target));
         for target in &now {
@@ -90,19 +92,19 @@ impl References {
         }
     }
 
-    /// Does anybody refer to it?
+    /// Whether any object references the target.
     pub(super) fn has(&self, target: &ObjectRef) -> bool {
         self.to.contains_key(target)
     }
 
-    /// It may be other than it was: get it again, if anybody refers to it.
+    /// Queues a target that may have changed for fetching, if it is referenced.
     pub(super) fn look(&mut self, target: &ObjectRef) {
         if self.has(target) {
             self.waiting.insert(target.clone());
         }
     }
 
-    /// It was deleted. There may be a new one by now, which takes its place without a gap.
+    /// Marks a target as deleted and fetches it again, so that a replacement takes over without a gap.
     pub(super) fn lose(&mut self, target: &ObjectRef) {
         if self.has(target) {
             self.lost.insert(target.clone());
@@ -110,18 +112,18 @@ impl References {
         }
     }
 
-    /// It is there.
+    /// Marks a target as existing.
     pub(super) fn find(&mut self, target: &ObjectRef) {
         self.lost.remove(target);
     }
 
-    /// Was it deleted, for all that is known?
+    /// Whether the target was last seen as deleted.
     pub(super) fn is_lost(&self, target: &ObjectRef) -> bool {
         self.lost.contains(target)
     }
 
-    /// Something to get, with [`References::got`] or [`References::failed`] to follow; nothing twice at a time, or an old
-    /// answer could come after a new one.
+    /// The next target to fetch. Report the result with [`References::got`] or [`References::failed`]. A target is
+    /// never fetched twice at once, because an old response could overtake a new one.
     pub(super) fn next(&mut self) -> Option<ObjectRef> {
         let next = self.due()?.clone();
         self.waiting.remove(&next);
@@ -133,34 +135,34 @@ impl References {
         self.waiting.difference(&self.underway).next().filter(|_| self.underway.len() < Self::AT_ONCE)
     }
 
-    /// Everything that is to be got, by somebody who gets it at once.
+    /// Takes all queued targets, for a caller that reads them synchronously.
     pub(super) fn take_waiting(&mut self) -> BTreeSet<ObjectRef> {
         std::mem::take(&mut self.waiting)
     }
 
-    /// It was got, or is not there.
+    /// Records that a target was fetched or does not exist.
     pub(super) fn got(&mut self, target: &ObjectRef) {
         self.underway.remove(target);
     }
 
-    /// It could not be got: later again.
+    /// Queues a target again after a failed fetch.
     pub(super) fn failed(&mut self, target: &ObjectRef) {
         self.got(target);
         self.look(target);
     }
 
-    /// What may be forgotten.
+    /// Takes the targets that can be dropped.
     pub(super) fn take_unused(&mut self) -> BTreeSet<ObjectRef> {
         std::mem::take(&mut self.unused)
     }
 
-    /// Can something be got or forgotten right now? Who is woken for what has to wait would wake itself with each look,
-    /// and never let the answers come that it waits for.
+    /// Whether a target can be fetched or dropped right now. Blocked targets do not count: the fetcher would wake
+    /// itself on every check and starve the responses that it is waiting for.
     pub(super) fn is_waiting(&self) -> bool {
         self.due().is_some() || !self.unused.is_empty()
     }
 
-    /// Everything that is referred to was got, or is not there.
+    /// Whether every referenced target has been fetched or found missing.
     pub(super) fn is_complete(&self) -> bool {
         self.waiting.is_empty() && self.underway.is_empty()
     }

@@ -1,4 +1,4 @@
-//! One term of leading: read the source whole, compile, commit; then follow its changes.
+//! The leader's main loop for one term: reads the whole source, compiles and commits it, then follows its changes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -23,24 +23,24 @@ use super::{Desk, ReadNow, ReconcileConfig, passwords};
 use crate::last_good::Kept;
 use crate::status_store::{Book, Entry};
 
-/// Pause after a session that ended by a fault.
+/// Pause after an error.
 pub(super) const AFTER_FAULT: Duration = Duration::from_millis(200);
 
-/// How long a wait for changes lasts before requests, term and drain are looked at again.
+/// How long to wait for changes before checking for requests, the end of the term and a drain.
 const LOOK_AROUND: Duration = Duration::from_millis(50);
 
-/// How often an unreadable source is tried again, and a change that inotify missed is looked for.
+/// Interval of full reads, which retry an unreadable source and pick up changes that inotify missed.
 const READ_AGAIN: Duration = Duration::from_secs(5);
 
-/// How long it may take a new leader to hear of the older peers that the last one published for.
+/// How long a new leader may take to discover the older peers that the previous leader published for.
 const HEAR_ALL: Duration = Duration::from_secs(10);
 
 /// Leads until the term ends or the process drains.
 ///
 /// # Errors
-/// The source can't be opened or the leader can't sign. Nothing half-done was published.
+/// The source cannot be opened or signing fails. No partial state was published.
 pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut Desk, drain: &Drain) -> anyhow::Result<()> {
-    let signer = (config.signer)(term.epoch).context("cannot get a leader's key")?;
+    let signer = (config.signer)(term.epoch).context("cannot create the leader's signing key")?;
     desk.book.begin(term.epoch, term.since_ms);
     let mut source = config.source.open()?;
     *desk.waker.lock() = Some(source.wake());
@@ -72,14 +72,14 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut Desk, drain
         trouble,
     };
     let published = session.pass(source.as_ref(), batch, Instant::now());
-    // What can't be published is in the book, and tried again with every read.
+    // A failure to publish is recorded in the status store and retried with every read.
     let published = published.or_else(|error| if term.holds() { Ok(()) } else { Err(error) });
     let ended = published.and_then(|()| session.follow(source.as_mut(), &mut desk.waiting, drain));
     source.leave(session.read());
     ended
 }
 
-/// Reads the source whole. `None` when the term ends before that: half of it is never published.
+/// Reads the whole source. Returns `None` if the term ends first; a partial read is never published.
 fn first(
     config: &ReconcileConfig,
     term: &Term,
@@ -100,18 +100,17 @@ fn first(
     None
 }
 
-/// Why the source could not be read last; empty when it could.
+/// The last error in reading the source; empty after a successful read.
 #[derive(Default)]
 struct Trouble(String);
 
 impl Trouble {
-    /// Says once that the source can't be read, and rests: whatever keeps it from being read may
-    /// last, and may end any time.
+    /// Reports a read error unless it is a repeat, then pauses, because the cause may persist.
     fn unreadable(&mut self, config: &ReconcileConfig, book: &Book, error: &anyhow::Error) -> String {
         let error = format!("{error:#}");
         if self.0 != error {
             self.0.clone_from(&error);
-            warn!("the source can't be read, what is published goes on: {error}");
+            warn!("the source can't be read; the published configuration stays in use: {error}");
             book.complain(&config.source.name(), &error);
         }
         std::thread::sleep(AFTER_FAULT);
@@ -122,8 +121,8 @@ impl Trouble {
 /// How long this peer's own replica may take to apply what was published.
 const APPLY_WITHIN: Duration = Duration::from_secs(2);
 
-/// Sees to it that this peer's own replica follows. It may have moved on between the start of the
-/// term and its first commit (a last head of the old leader): then the session starts again.
+/// Checks that this peer's own replica applies the commits. If it applied a late head of the old leader between the
+/// start of the term and the first commit, it cannot, and the session must restart.
 struct Progress {
     head: HeadId,
     since: Instant,
@@ -137,7 +136,7 @@ impl Progress {
         }
         anyhow::ensure!(
             held >= published || self.since.elapsed() < APPLY_WITHIN,
-            "this peer's replica is at {held} and did not apply {published}; starting again from there"
+            "this peer's replica is at {held} and did not apply {published}; restarting the leader session from there"
         );
         Ok(())
     }
@@ -146,11 +145,11 @@ impl Progress {
 /// How long a new leader waits for its own replica to have what others announce.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
-/// How often it looks.
+/// Poll interval during that wait.
 const CATCH_UP_POLL: Duration = Duration::from_millis(5);
 
-/// Waits until this process has what live peers say they have: addresses and generations go on from
-/// what is held. Bounded, because what is announced is a hint, and perhaps a lie.
+/// Waits until the local replica has the newest head that live peers announce, because address allocations and
+/// generations continue from it. The wait is bounded, because announcements are unverified and may be false.
 fn catch_up(config: &ReconcileConfig, term: &Term) {
     let give_up = Instant::now() + CATCH_UP;
     while config.replica.head() < config.replica.newest() && term.holds() && Instant::now() < give_up {
@@ -167,11 +166,11 @@ struct Session<'a> {
     private_keys: PrivateKeys,
     first: bool,
     kept: Kept,
-    /// Until then there may be older peers that gossip has not told of.
+    /// Until this instant, there may be older peers that gossip has not reported yet.
     older_until: Option<Instant>,
-    /// What was logged of [`Session::older_peers`].
+    /// The result of [`Session::older_peers`] that was last logged.
     older_because: Option<&'static str>,
-    /// What was compiled and is not published yet, because publishing failed.
+    /// Compiled resources that are not yet published because publishing failed.
     pending: Resources,
     last_rev: &'a mut u64,
     trouble: Trouble,
@@ -186,7 +185,7 @@ impl Session<'_> {
     ) -> anyhow::Result<()> {
         let mut read_last = Instant::now();
         let mut replica = Progress { head: self.publisher.head(), since: Instant::now() };
-        // With another CA the term goes on in a new session, whose first head everybody gets.
+        // After a CA rotation the term continues in a new session, whose first head is signed under the new CA.
         while self.term.holds() && drain.phase() < Phase::Draining && !self.publisher.outdated() {
             let changed = source.wait(LOOK_AROUND)?;
             let read_at = Instant::now();
@@ -203,14 +202,14 @@ impl Session<'_> {
             } else {
                 continue;
             };
-            // An unreadable source is never an empty one: what is published goes on.
+            // An unreadable source is never treated as empty: the published configuration stays.
             let outcome = match batch {
                 Ok(batch) => self.pass(source, batch, read_at).map_err(|error| format!("{error:#}")),
                 Err(error) => Err(self.trouble.unreadable(self.config, self.book, &error)),
             };
             let ended = outcome.is_err() && !self.term.holds();
             for request in asked {
-                // Whoever asked may have given up.
+                // The caller may have timed out.
                 let _ = request.send(outcome.clone().map(|()| self.publisher.head()));
             }
             if ended {
@@ -220,8 +219,8 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Compiles and publishes what one read brought, and writes it down, published or not: compile
-    /// tells news only once.
+    /// Compiles and publishes one batch. Records the result even if publishing fails, because the compiler reports each
+    /// change only once.
     fn pass(&mut self, source: &dyn Source, batch: Batch, read_at: Instant) -> anyhow::Result<()> {
         self.trouble.0.clear();
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
@@ -232,7 +231,7 @@ impl Session<'_> {
         let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
         let (gone, appeared) = (name(gone), name(appeared));
         let Compiled { mut resources, findings, statuses } = self.compiler.apply_all(changes, refusals);
-        // Whoever applies a certificate asks for its key: it must be there first.
+        // A peer that applies a certificate requests its key, so the key must be stored first.
         self.private_keys.hand_out(&self.config.keys, keys, &resources);
         self.kept.complete(&mut resources, self.publisher.snapshot());
         let compiled = self.compiler.resources();
@@ -246,11 +245,11 @@ impl Session<'_> {
         let mut keys: BTreeSet<Key> = self.pending.keys().cloned().collect();
         let published = if quiet { Ok(Vec::new()) } else { self.publish() };
         match &published {
-            // With what waited for room.
+            // Include resources that were waiting for quota.
             Ok(changed) => keys.extend(changed.iter().cloned()),
             Err(_) => keys.clear(),
         }
-        // That the term is over is no fault.
+        // The end of the term is not an error to report.
         let fault = published.as_ref().err().filter(|_| self.term.holds());
         let mut unsent: Vec<Finding> = self.publisher.refused().collect();
         source.locate(&mut unsent);
@@ -273,35 +272,40 @@ impl Session<'_> {
         published.map(|_| ())
     }
 
-    /// Why TLS hosts are published as older peers need them, if so.
+    /// The reason to publish TLS hosts in the format for older peers, if there is one.
     fn older_peers(&self) -> Option<&'static str> {
         let reasons = [
             (self.config.replica.has_older_peers(), "a peer of an older version is in the mesh"),
-            (self.kept.is_for_older_peers(), "an Ingress is refused and kept as it was published; repair or delete it"),
-            (self.older_until.is_some_and(|until| Instant::now() < until), "the last leader did so"),
+            (
+                self.kept.is_for_older_peers(),
+                "a rejected Ingress is served in its last known good version; fix or delete it",
+            ),
+            (self.older_until.is_some_and(|until| Instant::now() < until), "the previous leader published this format"),
         ];
         reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
     }
 
-    /// Tells the compiler for whom it compiles. True: there is something to do about it.
+    /// Tells the compiler whether there are older peers. Returns whether that requires a new pass.
     fn mind_older_peers(&mut self) -> bool {
         let why = self.older_peers();
         if std::mem::replace(&mut self.older_because, why) != why {
             match why {
-                Some(why) => info!(why, "TLS hosts are published as listeners, and their changes are slow"),
-                None => info!("TLS hosts are published one by one"),
+                Some(why) => {
+                    info!(why, "publishing TLS hosts as listeners for older peers; changes to them are slower")
+                }
+                None => info!("publishing TLS hosts as separate resources"),
             }
         }
         self.compiler.serve_older_peers(why.is_some())
     }
 
-    /// What passwords are sealed with.
+    /// The key that encrypts password files.
     fn seal(&self) -> Option<Seal> {
         let key = self.config.keys.der(&self.config.settings.sealing_key?)?;
         Seal::new(PASSWORDS, key.secret_der())
     }
 
-    /// What is found now, with its place; and what was found before about objects that moved.
+    /// Adds source locations to new findings, and updates those of earlier findings whose objects have moved.
     fn located(
         &self,
         source: &dyn Source,
@@ -319,15 +323,15 @@ impl Session<'_> {
         findings
     }
 
-    /// All that was read, as it stands.
+    /// The current state of all objects read, for the next term to continue from.
     fn read(self) -> Batch {
         let (mut changes, refusals) = self.compiler.into_objects();
-        // The next term recalls what is still refused by then.
+        // The next term reconstructs the objects that are still rejected then.
         changes.retain(|(object, _)| !self.kept.is_recalled(object));
         Batch { changes, keys: self.private_keys.into_changes(), refusals, ..Batch::default() }
     }
 
-    /// Returns what the new head changed.
+    /// Commits the pending resources. Returns the keys that changed.
     fn publish(&mut self) -> anyhow::Result<Vec<Key>> {
         let commit = self.publisher.commit(&mut self.pending, self.first).map_err(|error| anyhow!(error))?;
         self.first = false;
@@ -338,7 +342,7 @@ impl Session<'_> {
         *self.last_rev = commit.head.id().rev;
         let head = commit.head.id();
         let changed: Vec<Key> = commit.changes.iter().map(|change| change.key.clone()).collect();
-        // Right before it acts, the leader asks whether it still leads. Receivers fence anyway.
+        // Check the term right before sending. Receivers also fence by epoch.
         if !self.term.holds() {
             return Err(anyhow!("the term of epoch {} ended before head {head} was sent", self.term.epoch));
         }
@@ -348,7 +352,7 @@ impl Session<'_> {
         Ok(changed)
     }
 
-    /// What an earlier leader published and the source does not hold any more.
+    /// Deletions for resources that an earlier leader published and that are no longer in the source.
     fn left_over(&self) -> Vec<(Key, Option<Resource>)> {
         let compiled = self.compiler.resources();
         let held = |key: &Key| compiled.contains_key(key) || self.kept.has(key);
@@ -357,8 +361,8 @@ impl Session<'_> {
     }
 }
 
-/// What Gateways had before. What this process does not hold, because its disk is new, the source still shows; but
-/// others may have written there, so that nobody gets by it what is a Gateway's that this process knows.
+/// Merges earlier address allocations. Those recovered from the source (`shown`) fill in for an empty disk. Others can
+/// write to the source, so they never take an address or port that the local snapshot (`held`) gives to a Gateway.
 fn earlier(held: Allocations, shown: Allocations) -> Allocations {
     let (mut numbers, mut fixed, mut ports) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for address in held.values() {
@@ -386,12 +390,12 @@ fn earlier(held: Allocations, shown: Allocations) -> Allocations {
     all
 }
 
-/// The Gateways' addresses as an earlier leader gave them.
+/// The Gateways' addresses in a snapshot.
 fn held_allocations(snapshot: &Snapshot) -> Allocations {
     gateways(snapshot).map(|(key, gateway)| (key.clone(), gateway.address)).collect()
 }
 
-/// Does the Gateway of a class name certificates itself?
+/// Whether the snapshot is in the format for older peers, in which a class's Gateway lists certificates itself.
 fn was_for_older_peers(snapshot: &Snapshot) -> bool {
     gateways(snapshot).any(|(key, gateway)| key.namespace.is_empty() && gateway.references().next().is_some())
 }

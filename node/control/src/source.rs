@@ -1,4 +1,4 @@
-//! What a session needs of where users' objects are: a directory, or a cluster's API server.
+//! The source of users' objects: a directory of manifests or a Kubernetes API server.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -14,67 +14,68 @@ use tokio::sync::watch;
 use super::references::References;
 use crate::kubernetes::KubeSource;
 
-/// Ends a source's wait from another thread.
+/// Interrupts a source's wait from another thread.
 pub type Wake = Arc<dyn Fn() + Send + Sync>;
 
-/// The names of a cluster's Nodes; `None` where there are none, or nobody has read them.
+/// The names of a cluster's Nodes; `None` in directory mode or before they are read.
 pub type Nodes = Option<Arc<BTreeSet<String>>>;
 
-/// Where users' objects are read. Everything here blocks, on the session's own thread; an error
-/// means that nothing could be read this time, and what was read before stays valid.
+/// A source of users' objects. All methods block the session's own thread. An error means that nothing was read this
+/// time, and earlier reads stay valid.
 pub trait Source: Send {
-    /// The first read of a term: everything that is declared, as it was after this source was
-    /// opened or later. `None` while it is not complete, after at most `within`.
+    /// The first read of a term: all objects, as of the opening of this source or later. Returns `None` if the read is
+    /// still incomplete after at most `within`.
     ///
     /// # Errors
-    /// What keeps it from being complete, in words for operators; worth trying again.
+    /// The read cannot be completed now and should be retried. The message is meant for operators.
     fn first(&mut self, within: Duration) -> anyhow::Result<Option<Batch>>;
 
-    /// Waits until something changed: `true`. After `timeout`, or when woken: `false`.
+    /// Waits for a change. Returns `false` after `timeout` or when woken.
     ///
     /// # Errors
-    /// The source can't be watched any more; open it anew.
+    /// The source can no longer be watched and must be reopened.
     fn wait(&mut self, timeout: Duration) -> anyhow::Result<bool>;
 
     /// Reads what changed.
     ///
     /// # Errors
-    /// It can't be read now.
+    /// The source is currently unreadable.
     fn read_changes(&mut self) -> anyhow::Result<Batch>;
 
-    /// Looks at everything again, for what the wait may have missed. `asked`: somebody waits, for whom
-    /// the source was refreshed ([`SourceConfig::refresh`]).
+    /// Rescans everything for changes that the wait may have missed. `asked` means that a caller is waiting and has
+    /// refreshed the source ([`SourceConfig::refresh`]).
     ///
     /// # Errors
-    /// It can't be read now.
+    /// The source is currently unreadable.
     fn read(&mut self, asked: bool) -> anyhow::Result<Batch>;
 
-    /// The term is over. `read` is all that this source has given out, as it stands: with it the next
-    /// term may go on, if that comes soon.
+    /// Ends the term. `read` is the current state of all objects that this source returned, from which the next term
+    /// can continue if it starts soon.
     fn leave(self: Box<Self>, read: Batch) {
         drop(read);
     }
 
-    /// Gateways' addresses as they stand beside the objects that were read.
+    /// The Gateways' address allocations that are recorded in the source.
     fn allocations(&self) -> Allocations {
         Allocations::new()
     }
 
-    /// Fills in where the objects of findings are declared, if the source has places.
+    /// Adds file locations to findings, if the source has files.
     fn locate(&self, findings: &mut [Finding]);
 
-    /// Something to end the current wait, or else the next one, with.
+    /// A callback that interrupts the current wait, or else the next one.
     fn wake(&self) -> Wake;
 }
 
-/// Which source there is.
+/// The configured source.
 #[derive(Clone)]
 pub enum SourceConfig {
     /// A directory of manifests.
     Directory {
         /// The directory.
         path: PathBuf,
-        /// Where last good manifests are kept for later leaders; on tmpfs, because Secrets are among them.
+        /// Where last known good manifests are saved for later leaders. It belongs on tmpfs, because they include
+        /// Secrets.
         last_good: PathBuf,
     },
     /// A cluster's API server.
@@ -82,16 +83,15 @@ pub enum SourceConfig {
 }
 
 impl SourceConfig {
-    /// Opens it for a term. Watching starts here, before the first read, so that no change falls
-    /// between the two.
+    /// Opens the source for a term. Watching starts before the first read, so that no change is missed.
     ///
     /// # Errors
-    /// The operator's: it is not there, or may not be read.
+    /// The source is missing or unreadable.
     pub fn open(&self) -> anyhow::Result<Box<dyn Source>> {
         match self {
             SourceConfig::Directory { path, last_good } => {
                 let mut directory = Directory::open(path)?;
-                directory.recall(last_good).context("cannot keep last good manifests")?;
+                directory.recall(last_good).context("cannot store the last known good manifests")?;
                 let watcher = directory.watch()?;
                 Ok(Box::new(WatchedDirectory { directory, watcher, references: References::default() }))
             }
@@ -99,11 +99,11 @@ impl SourceConfig {
         }
     }
 
-    /// Sees to it that the next read holds what is declared now: of one object, or everything. A
-    /// directory is read whole in any case.
+    /// Ensures that the next read has the current version of `object`, or of everything. A directory needs no refresh,
+    /// because it is read in full.
     ///
     /// # Errors
-    /// In words for operators; a retry is safe.
+    /// The source cannot be read. The message is meant for operators, and a retry is safe.
     pub async fn refresh(&self, object: Option<&ObjectRef>) -> Result<(), String> {
         match self {
             SourceConfig::Directory { .. } => Ok(()),
@@ -111,7 +111,7 @@ impl SourceConfig {
         }
     }
 
-    /// The cluster's Nodes, known while this process leads.
+    /// The names of the cluster's Nodes, known while this process watches the API server.
     pub fn nodes(&self) -> watch::Receiver<Nodes> {
         match self {
             SourceConfig::Directory { .. } => watch::channel(None).1,
@@ -119,7 +119,7 @@ impl SourceConfig {
         }
     }
 
-    /// What it is called in findings about the source as a whole.
+    /// The source's name in findings about the source as a whole.
     pub fn name(&self) -> String {
         match self {
             SourceConfig::Directory { path, .. } => path.display().to_string(),
@@ -135,7 +135,7 @@ struct WatchedDirectory {
 }
 
 impl WatchedDirectory {
-    /// Leaves private keys only of Secrets that others refer to, and may. The files have them, for when that changes.
+    /// Keeps only the private keys of Secrets with a permitted reference. Others are reread from the files when needed.
     fn spare(&mut self, mut batch: Batch) -> Batch {
         for (object, now) in &batch.changes {
             self.references.refer(object, now.as_ref());

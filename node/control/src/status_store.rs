@@ -1,5 +1,6 @@
-//! The leader's book: what it read, what it found wrong, what it published when. Written by the
-//! leading session, read by the admin API.
+//! The leader's in-memory record of objects, findings, statuses and when each resource was published.
+//!
+//! The leader session writes it. The admin API and the Kubernetes writers read it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ const SOURCE_UNREADABLE: &str = "MG0502";
 /// Code of the finding about a pass that can't be published.
 const UNPUBLISHED: &str = "MG0503";
 
-/// When a resource changed last.
+/// The last change of a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Changed {
     /// The head that brought the change.
@@ -32,96 +33,98 @@ struct Pages {
     head: HeadId,
     begun: Option<Changed>,
     objects: HashSet<ObjectRef>,
-    /// What compile found, by object; none of them is empty.
+    /// The compiler's findings by object. No list is empty.
     compiled: BTreeMap<ObjectRef, Vec<Finding>>,
-    /// What is wrong with manifests.
+    /// Findings from parsing and translating manifests.
     source: Arc<Vec<Finding>>,
-    /// What can't be published.
+    /// Findings about resources that cannot be published.
     refused: Vec<Finding>,
-    /// The source can't be read, or what was read of it can't be published.
+    /// The finding that the source cannot be read, or that publishing failed.
     complaint: Option<Finding>,
     statuses: HashMap<ObjectRef, Arc<ObjectStatus>>,
-    /// Objects whose status changed since the last look, if anybody looks.
+    /// Objects whose status changed since they were last taken; `None` if there is no subscriber.
     status_news: Option<BTreeSet<ObjectRef>>,
-    /// The last pass was not published, so that heads say nothing about it.
+    /// Whether the last pass failed to publish, so that no head reflects it.
     unpublished: bool,
     changed: HashMap<Key, Changed>,
     changed_last: Option<Changed>,
 }
 
 impl Pages {
-    /// Findings that are not kept by object: few, as a rule.
+    /// The findings that are not indexed by object. There are usually few.
     fn others(&self) -> impl Iterator<Item = &Finding> {
         self.source.iter().chain(&self.refused).chain(&self.complaint)
     }
 }
 
-/// The writing end: one, in the session that leads.
+/// Write access to the status store. Only the leader session has it.
 #[derive(Debug, Default)]
 pub struct Book {
     pages: Arc<RwLock<Pages>>,
     news: watch::Sender<()>,
 }
 
-/// The reading end.
+/// Read access to the status store.
 #[derive(Clone, Debug)]
 pub struct BookReader {
     pages: Arc<RwLock<Pages>>,
     news: watch::Receiver<()>,
 }
 
-/// What one pass over the source leads to.
+/// The result of one pass over the source.
 #[derive(Debug)]
 pub struct Entry {
     /// The head published, or the last one if nothing changed.
     pub head: HeadId,
     /// When the pass began.
     pub read_at: Instant,
-    /// Why nothing could be published; then `head` does not show what was read.
+    /// Why publishing failed. If set, `head` does not reflect this pass.
     pub unpublished: Option<String>,
-    /// Resources that changed; with what could not be published before, and none if nothing can be now.
+    /// Resources that changed, including those left over from failed passes. Empty if publishing failed.
     pub keys: Vec<Key>,
-    /// Objects that appeared.
+    /// Objects that were added or updated.
     pub appeared: Vec<ObjectRef>,
-    /// Objects that went.
+    /// Objects that were deleted.
     pub gone: Vec<ObjectRef>,
-    /// Objects about which compile finds something else than before, with all of it.
+    /// Objects whose compiler findings changed, each with all its findings.
     pub compiled: Vec<(ObjectRef, Vec<Finding>)>,
-    /// All that is wrong with manifests now.
+    /// All current findings from parsing and translating manifests.
     pub source: Arc<Vec<Finding>>,
-    /// All that can't be published now.
+    /// All current findings about resources that cannot be published.
     pub refused: Vec<Finding>,
-    /// Conditions that are other than before, or gone.
+    /// Statuses that changed; `None` for removed ones.
     pub statuses: Vec<(ObjectRef, Option<Arc<ObjectStatus>>)>,
 }
 
 impl Book {
-    /// A reader of it.
+    /// Creates a reader.
     pub fn reader(&self) -> BookReader {
         BookReader { pages: Arc::clone(&self.pages), news: self.news.subscribe() }
     }
 
-    /// Starts a term with empty pages.
+    /// Clears the store for a new term.
     pub fn begin(&self, epoch: u64, since_ms: u64) {
         let mut pages = self.pages.write();
         let status_news = pages.status_news.is_some().then(BTreeSet::new);
         *pages = Pages { epoch, since_ms, status_news, ..Pages::default() };
     }
 
-    /// Writes down that the source can't be read; the next pass takes it back.
+    /// Records that the source cannot be read. The next pass clears the finding.
     pub fn complain(&self, source: &str, error: &str) {
         let finding = Finding {
             code: SOURCE_UNREADABLE,
             severity: Severity::Error,
             object: None,
             field: String::new(),
-            message: format!("{error}. Edits have no effect until it can be read; what was published is served"),
+            message: format!(
+                "{error}. Edits have no effect until it can be read; the published configuration stays in use"
+            ),
             origin: source.to_owned(),
         };
         self.pages.write().complaint = Some(finding);
     }
 
-    /// Writes down a pass. Returns what was not found before, wherever it is declared.
+    /// Records a pass. Returns the findings that are new, ignoring changes of location.
     pub fn enter(&self, entry: Entry) -> Vec<Finding> {
         let changed = Changed { head: entry.head, read_at: entry.read_at };
         let mut pages = self.pages.write();
@@ -183,12 +186,12 @@ fn unpublished(error: &str) -> Finding {
         severity: Severity::Error,
         object: None,
         field: String::new(),
-        message: format!("can't publish: {error}; what was published goes on"),
+        message: format!("can't publish: {error}; the published configuration stays in use"),
         origin: String::new(),
     }
 }
 
-/// Adds what is in `now` and was not `before`. A finding that only moved within its file is not new.
+/// Adds the findings in `now` that are not in `before`. A finding that only moved within its file is not new.
 fn note_new(before: &[Finding], now: &[Finding], new: &mut Vec<Finding>) {
     fn news(finding: &Finding) -> (&str, &Option<ObjectRef>, &str, &str) {
         (finding.code, &finding.object, &finding.field, &finding.message)
@@ -212,7 +215,7 @@ impl BookReader {
         self.read(|pages| pages.head)
     }
 
-    /// Does the source hold the object, or did it and is it refused?
+    /// Whether the source has the object, even as a rejected one.
     pub fn knows(&self, object: &ObjectRef) -> bool {
         self.read(|pages| {
             pages.objects.contains(object)
@@ -242,7 +245,7 @@ impl BookReader {
         })
     }
 
-    /// What compile found about an object.
+    /// The compiler's findings about an object.
     pub fn compiled(&self, object: &ObjectRef) -> Option<Vec<Finding>> {
         self.read(|pages| pages.compiled.get(object).cloned())
     }
@@ -257,31 +260,31 @@ impl BookReader {
         self.read(|pages| pages.statuses.iter().map(|(object, status)| (object.clone(), Arc::clone(status))).collect())
     }
 
-    /// Begins to collect what [`BookReader::take_status_news`] returns; moves with every pass. For one
-    /// reader: whoever takes news takes them from all.
+    /// Starts collecting changes for [`BookReader::take_status_news`]. The receiver is notified after every pass. All
+    /// readers share the set, so only one may take from it.
     pub fn follow_statuses(&self) -> watch::Receiver<()> {
         let mut pages = self.pages.write();
         pages.status_news.get_or_insert_default();
         self.news.clone()
     }
 
-    /// Objects whose status, or whose resource, is other than at the last call.
+    /// Takes the objects whose status or resource changed since the last call.
     pub fn take_status_news(&self) -> BTreeSet<ObjectRef> {
         let mut pages = self.pages.write();
         pages.status_news.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Is the first pass of this epoch's term in it?
+    /// Whether the store has a published pass of this epoch.
     pub fn entered(&self, epoch: u64) -> bool {
         self.read(|pages| pages.epoch == epoch && pages.begun.is_some())
     }
 
-    /// When a resource changed last; `None` while what was read can't be published.
+    /// The last change of a resource; `None` while publishing fails.
     pub fn published(&self, key: &Key) -> Option<Changed> {
         self.read(|pages| pages.changed.get(key).copied().or(pages.begun).filter(|_| !pages.unpublished))
     }
 
-    /// Why the leader does not publish a resource as it was read last.
+    /// Why the latest version of a resource is not published.
     pub fn withheld(&self, key: &Key) -> Option<String> {
         self.read(|pages| {
             let object = Some(object(key)?);
@@ -289,8 +292,8 @@ impl BookReader {
         })
     }
 
-    /// When the object's resource changed last; what did not change in this term counts from its
-    /// first commit. `None` before that.
+    /// The last change of the object's resource, or the term's first commit if it has not changed since. `None` before
+    /// that commit.
     pub fn changed(&self, object: &ObjectRef) -> Option<Changed> {
         self.read(|pages| {
             let key = resource_key(object);
@@ -298,7 +301,7 @@ impl BookReader {
         })
     }
 
-    /// When anything changed last.
+    /// The last change of any resource.
     pub fn changed_last(&self) -> Option<Changed> {
         self.read(|pages| pages.changed_last.or(pages.begun))
     }

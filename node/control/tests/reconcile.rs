@@ -1,4 +1,5 @@
-//! A reconciler on a real directory and a real lease file, with its commits applied to a snapshot. And it says whether there are older peers.
+//! Tests a reconciler with a real directory and lease file. A fake replica applies its commits to a snapshot and
+//! reports whether there are older peers.
 
 #![allow(clippy::unwrap_used, reason = "an integration test")]
 

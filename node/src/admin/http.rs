@@ -19,21 +19,21 @@ use tokio::task::JoinSet;
 
 use super::Readiness;
 
-/// Scrapes and probes that may be under way at once.
+/// Maximum concurrent connections of scrapers and probes.
 const MAX_CONNECTIONS: usize = 64;
-/// A probe that sends no head for this long is closed.
+/// Timeout for reading a request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What the endpoints answer from.
+/// The data behind the endpoints.
 #[derive(Clone)]
 pub struct Health {
     /// The metrics.
     pub telemetry: Telemetry,
-    /// Is the peer ready, and if not, why?
+    /// The readiness check.
     pub readiness: Arc<dyn Readiness>,
 }
 
-/// Serves until the process is cut: probes must see "not ready" while it drains.
+/// Serves until [`Phase::Cut`], because probes must see "not ready" while the process drains.
 pub async fn serve(listener: TcpListener, health: Health, drain: Drain) {
     let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = JoinSet::new();
@@ -58,7 +58,7 @@ pub async fn serve(listener: TcpListener, health: Health, drain: Drain) {
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEAD_TIMEOUT)
                 .serve_connection(TokioIo::new(stream), service);
-            // A probe that went away is not our problem.
+            // A client that disconnects is not an error.
             let _ = connection.await;
             drop(permit);
         });
@@ -68,7 +68,7 @@ pub async fn serve(listener: TcpListener, health: Health, drain: Drain) {
 
 fn answer(health: &Health, request: &Request<Incoming>) -> Response<Full<Bytes>> {
     if request.method() != Method::GET && request.method() != Method::HEAD {
-        return text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD\n");
+        return text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are allowed\n");
     }
     match request.uri().path() {
         "/healthz" => text(StatusCode::OK, "ok\n"),
@@ -77,7 +77,7 @@ fn answer(health: &Health, request: &Request<Incoming>) -> Response<Full<Bytes>>
             Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
         },
         "/metrics" => metrics(health, request),
-        _ => text(StatusCode::NOT_FOUND, "there are /metrics, /healthz and /readyz\n"),
+        _ => text(StatusCode::NOT_FOUND, "not found; try /metrics, /healthz or /readyz\n"),
     }
 }
 

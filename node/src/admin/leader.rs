@@ -1,5 +1,5 @@
-//! What only the leader can answer: is it live everywhere, and what is wrong with which object.
-//! Other peers forward these calls to it.
+//! Admin calls that only the leader can serve: waiting until a change is live everywhere, and listing findings. Other
+//! peers forward these calls to it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,30 +25,30 @@ pub const WAIT: &str = "wait";
 /// See [`WAIT`].
 pub const FINDINGS: &str = "findings";
 
-/// Code of the finding about a node that captures nothing.
+/// Code of the finding about a node on which capture does not work.
 const UNCAPTURED: &str = "MG0504";
 
 /// The longest wait that a caller may ask for.
 pub const MAX_WAIT: Duration = Duration::from_secs(600);
 
-/// Reasons that an answer carries in full.
+/// Maximum reasons listed in a response.
 const MAX_REASONS: usize = 10;
 
-/// How often a waiting call looks at the source's state again.
+/// Poll interval while waiting for a deletion.
 const POLL: Duration = Duration::from_millis(20);
 
-/// How long a call waits for peers that gossip hears and that do not follow this leader yet: right
-/// after a takeover, all of them.
+/// How long a call waits for live peers that do not follow this leader yet. Right after a takeover, that is all of
+/// them.
 const ANSWER_WAIT: Duration = Duration::from_secs(5);
 
-/// Answers for the leader.
+/// Serves the leader-only calls.
 #[derive(Clone)]
 pub struct LeaderSide {
     /// This process's reconciler.
     pub leader: LeaderHandle,
-    /// Who follows.
+    /// The peers that replicate from this one.
     pub followers: Followers,
-    /// Who is there, by gossip.
+    /// The gossip membership.
     pub members: watch::Receiver<Arc<Members>>,
 }
 
@@ -57,7 +57,7 @@ impl ForwardHandler for LeaderSide {
         let (side, method) = (self.clone(), method.to_owned());
         Box::pin(async move {
             if side.leader.term().is_none() {
-                return Err(ForwardError::Unavailable("this peer does not lead".to_owned()));
+                return Err(ForwardError::Unavailable("this peer is not the leader".to_owned()));
             }
             let invalid = |error: prost::DecodeError| ForwardError::Invalid(error.to_string());
             match method.as_str() {
@@ -72,12 +72,12 @@ impl ForwardHandler for LeaderSide {
     }
 }
 
-/// Answers for a process that never leads.
+/// Rejects the leader-only calls in a process without the reconciler role.
 pub struct NeverLeads;
 
 impl ForwardHandler for NeverLeads {
     fn forward(&self, _: &NodeName, _: &str, _: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
-        Box::pin(async { Err(ForwardError::Unavailable("this peer is no reconciler".to_owned())) })
+        Box::pin(async { Err(ForwardError::Unavailable("this peer is not a reconciler".to_owned())) })
     }
 }
 
@@ -93,7 +93,7 @@ impl LeaderSide {
         pb::ListFindingsResponse { findings: wanted.map(finding_to_proto).collect() }
     }
 
-    /// Nodes on which routes on Services do nothing for pods.
+    /// Findings for the nodes on which routes attached to Services have no effect.
     fn uncaptured(&self) -> Vec<Finding> {
         let (followers, all) = (self.followers.snapshot(), Frontend::all());
         let connected = followers.iter().filter(|(_, follower)| follower.connected);
@@ -109,7 +109,7 @@ impl LeaderSide {
         said.filter(|(_, said)| said.gateway == all).map(finding).collect()
     }
 
-    /// Reads the source now and waits until what it holds is live on every expected peer.
+    /// Reads the source now and waits until the result is live on every expected peer.
     pub async fn wait(&self, request: pb::WaitRequest) -> pb::WaitResponse {
         let asked = Instant::now();
         let give_up = asked + Duration::from_millis(request.timeout_ms).min(MAX_WAIT);
@@ -134,7 +134,7 @@ impl LeaderSide {
         response
     }
 
-    /// Waits until what is meant is live on every peer that is waited for. False: it took too long.
+    /// Waits until the target is live on every expected peer. Returns `false` on timeout.
     async fn live_everywhere(&self, target: &Target, asked: Instant, give_up: Instant) -> bool {
         let (mut followers, mut members) = (self.followers.clone(), self.members.clone());
         loop {
@@ -162,8 +162,9 @@ impl LeaderSide {
         Expected::new(&self.followers.snapshot(), &self.members.borrow(), nodes.as_deref(), settled)
     }
 
-    /// Reads the source, and says what to wait for, or the answer if there is nothing to wait for. Of one object
-    /// only that is read first; a bad word about it may come from what it leads to, and is said once all was read.
+    /// Reads the source and returns the target to wait for, or the final response if there is nothing to wait for. For
+    /// a single object, only that object is refreshed at first. An error may come from a stale object that it
+    /// references, so it is reported only after a full refresh.
     async fn read(
         &self,
         object: Option<&ObjectRef>,
@@ -201,7 +202,7 @@ impl LeaderSide {
             }
             if book.knows(object) {
                 return Err(Box::new(pb::WaitResponse {
-                    reasons: vec![format!("the source still holds {object}")],
+                    reasons: vec![format!("{object} still exists in the source")],
                     ..result("timeout")
                 }));
             }
@@ -211,20 +212,20 @@ impl LeaderSide {
             }
             let mut reasons = errors(&book.findings_of(object));
             if reasons.is_empty() && unattached(book.status(object).as_deref(), object) {
-                reasons.push(format!("no parent accepts {object}: it is attached to nothing"));
+                reasons.push(format!("no parent accepts {object}, so it is not served"));
             }
             if !reasons.is_empty() {
                 return Err(Box::new(rejected(reasons)));
             }
         }
         let key = resource_key(object);
-        // What has no resource of its own (a ReferenceGrant, a Namespace, a class) changes those of others.
+        // An object without a resource of its own (a ReferenceGrant, a Namespace, a class) affects other resources.
         let changed = if key.is_some() { book.changed(object) } else { book.changed_last() };
         Ok(Target { changed: changed.ok_or_else(|| Box::new(result("not_found")))?, key })
     }
 }
 
-/// What must be live.
+/// The change that must become live.
 struct Target {
     changed: Changed,
     key: Option<Key>,
@@ -235,7 +236,7 @@ impl Target {
         follower.ack.live >= self.changed.head && !self.key.as_ref().is_some_and(|key| follower.ack.holds(key))
     }
 
-    /// Every expected peer has it live, as far as it is waited for.
+    /// Whether the change is live on every peer that is still waited for.
     fn done(&self, expected: &Expected) -> bool {
         let live = |follower: &Option<Follower>| match follower {
             Some(follower) => self.live_on(follower),
@@ -273,7 +274,7 @@ impl Target {
 
     fn held_back(&self, missing: &[(&NodeName, &Option<Follower>)]) -> Vec<String> {
         let silent = missing.iter().filter(|(_, follower)| follower.is_none());
-        let silent = silent.map(|(node, _)| format!("{node} is there, but does not follow the leader"));
+        let silent = silent.map(|(node, _)| format!("{node} is alive but does not replicate from the leader"));
         let Some(key) = &self.key else { return silent.collect() };
         let held = missing.iter().filter_map(|(node, follower)| Some((node, follower.as_ref()?)));
         let held = held.flat_map(|(node, follower)| {
@@ -283,7 +284,7 @@ impl Target {
         silent.chain(held).collect()
     }
 
-    /// Peers on which a Gateway's sockets are not bound, if it is a Gateway that is meant.
+    /// The peers' bind errors, if the target is a Gateway.
     fn not_bound(&self, expected: &Expected) -> Option<Vec<String>> {
         let key = self.key.as_ref()?;
         let errors: Vec<String> = expected
@@ -304,7 +305,7 @@ fn errors(findings: &[Finding]) -> Vec<String> {
     errors.map(|finding| format!("{} {}: {}", finding.code, finding.field, finding.message)).collect()
 }
 
-/// The errors of all objects, the first of them in full.
+/// The errors of all objects. The first [`MAX_REASONS`] are listed and the rest counted.
 fn all_errors(findings: &[Finding]) -> Vec<String> {
     let errors: Vec<&Finding> = findings.iter().filter(|finding| finding.severity == Severity::Error).collect();
     let words = |finding: &&Finding| {
@@ -318,7 +319,7 @@ fn all_errors(findings: &[Finding]) -> Vec<String> {
     reasons
 }
 
-/// A route that no parent accepts: nothing of it is served anywhere.
+/// Whether the object is a route that no parent accepts, so that it is not served anywhere.
 fn unattached(status: Option<&ObjectStatus>, object: &ObjectRef) -> bool {
     let accepted = |status: &ObjectStatus| {
         status.conditions.iter().any(|condition| condition.kind == "Accepted" && condition.status)
@@ -467,7 +468,8 @@ mod tests {
         let both = [member("a", true), member("b", true)];
         assert!(!done(&[], &[], true), "nobody serves");
         assert!(done(std::slice::from_ref(&own), &both[..1], false));
-        // Right after a takeover nobody follows yet: those that gossip hears are waited for.
+        // Right after a takeover there are no followers yet, so the call waits for the peers that gossip considers
+        // alive.
         assert!(!done(std::slice::from_ref(&own), &both, false));
         assert!(done(std::slice::from_ref(&own), &both, true), "not for ever");
         assert!(done(&[own.clone(), follower("b", 1, true, HEAD)], &both, false));

@@ -1,7 +1,7 @@
-//! What operators look at: the admin API ([`service`]), metrics and health ([`http`]).
+//! The operator's interfaces: the admin API ([`service`]), and metrics and health ([`http`]).
 //!
-//! Every answer comes from this peer's own memory, so that inspection works in an outage. What
-//! only the leader knows ([`leader`]) is asked of it over the mesh's own replication service.
+//! Responses come from this peer's own memory, so that inspection works during an outage. Calls that only the leader
+//! can serve ([`leader`]) are forwarded to it over the replication service.
 
 pub mod http;
 pub mod leader;
@@ -24,13 +24,13 @@ use meshgate_replica::replicate::{Applied, Caller, Followers};
 use meshgate_wire::LeaderVerifier;
 use tokio::sync::watch;
 
-/// Tells the truth about readiness.
+/// The readiness check of a peer.
 pub trait Readiness: Send + Sync {
     /// Why the peer is not ready; `None` when it is.
     fn not_ready(&self) -> Option<String>;
 }
 
-/// What `app` knows and the admin API shows.
+/// The data plane state that the admin API shows.
 pub trait Surroundings: Send + Sync {
     /// Sockets of Gateways, bound or failed.
     fn bound(&self) -> Vec<pb::Bound>;
@@ -40,33 +40,33 @@ pub trait Surroundings: Send + Sync {
     fn totals(&self) -> Totals;
 }
 
-/// What the admin API answers from.
+/// The data behind the admin API.
 pub struct AdminContext {
     /// This node.
     pub node: NodeName,
     /// When the process started.
     pub started: Instant,
-    /// What is applied here.
+    /// The configuration applied on this peer.
     pub applied: watch::Receiver<Option<Arc<Applied>>>,
-    /// Who follows this peer (the mesh, when it leads).
+    /// The peers that replicate from this one. On the leader, that is the whole mesh.
     pub followers: Followers,
-    /// Who is there, by gossip.
+    /// The gossip membership.
     pub members: watch::Receiver<Arc<Members>>,
-    /// The way to this process's reconciler, if it has that role.
+    /// This process's reconciler, if it has that role.
     pub leader: Option<LeaderHandle>,
     /// Calls the leader.
     pub caller: Caller,
-    /// Whom to believe.
+    /// Verifies leaders' signatures.
     pub verifier: Arc<dyn LeaderVerifier>,
-    /// Readiness.
+    /// The readiness check.
     pub readiness: Arc<dyn Readiness>,
-    /// Everything else.
+    /// The data plane's state.
     pub surroundings: Arc<dyn Surroundings>,
 }
 
 impl AdminContext {
-    /// Who leads, as far as is known here: this process by its own term, else what live peers say of
-    /// themselves, the highest epoch first.
+    /// The leader as far as this peer knows: this process if it has a valid term, otherwise the live peer that claims
+    /// the highest epoch.
     fn leader_claim(&self) -> Option<LeaderClaim> {
         if let Some(term) = self.leader.as_ref().and_then(LeaderHandle::term) {
             return Some(LeaderClaim { epoch: term.epoch, node: self.node.clone(), since_ms: term.since_ms });
@@ -75,7 +75,7 @@ impl AdminContext {
     }
 }
 
-/// A head's id as a message.
+/// Converts a head ID to its protobuf message.
 fn head_to_proto(id: HeadId) -> pb::HeadId {
     pb::HeadId { epoch: id.epoch, rev: id.rev }
 }

@@ -1,4 +1,4 @@
-//! `ListPeers` and `Verify`: who is there, and does everybody serve the same.
+//! `ListPeers` and `Verify`: the members of the mesh, and whether they all serve the same configuration.
 
 use meshgate_core::snapshot::{Digest, HeadId};
 use meshgate_identity::NodeName;
@@ -9,8 +9,8 @@ use meshgate_wire::{LeafChange, Snapshot};
 
 use super::{AdminContext, head_to_proto};
 
-/// Both roots as one short string for people: what `meshctl peers` shows under ROOT. Nodes gossip
-/// it, so it is the same everywhere.
+/// Both root digests as one short string, which `meshctl peers` shows under ROOT. Nodes gossip and compare it, so the
+/// format must be the same everywhere.
 pub fn short_root(roots: (Digest, Digest)) -> String {
     format!("{}-{}", roots.0, roots.1)
 }
@@ -31,8 +31,8 @@ pub(super) fn list(context: &AdminContext) -> Vec<pb::Peer> {
     peers
 }
 
-/// A node stays, whatever becomes of its process; a reconciler alone is a pod, and one that is gone
-/// never comes back under its name.
+/// Whether to list a member. A dead gateway stays, because its node remains. A dead reconciler-only pod never returns
+/// under the same name.
 fn is_shown(member: &Member) -> bool {
     member.alive || member.facts.roles.gateway
 }
@@ -71,7 +71,7 @@ fn peer(context: &AdminContext, member: &Member, newest: HeadId, leader: bool, o
     }
 }
 
-/// Recomputes the digests of what is applied and compares with the other peers.
+/// Recomputes the digests of the applied snapshot and compares them with those of the other peers.
 pub(super) fn verify(context: &AdminContext) -> pb::VerifyResponse {
     let Some(applied) = context.applied.borrow().clone() else {
         return pb::VerifyResponse { problem: "no configuration was applied yet".to_owned(), ..Default::default() };
@@ -109,7 +109,7 @@ pub(super) fn verify(context: &AdminContext) -> pb::VerifyResponse {
     }
 }
 
-/// The roots as they follow from the stored bytes, trusting no digest that was kept.
+/// Computes the root digests from the stored bytes, without trusting any cached digest.
 fn recompute(snapshot: &Snapshot) -> (Digest, Digest) {
     let leaves = snapshot.iter().map(|(key, leaf)| LeafChange { key: key.clone(), value: Some(leaf.value.clone()) });
     Snapshot::from_changes(&leaves.collect::<Vec<_>>()).roots()
@@ -117,7 +117,7 @@ fn recompute(snapshot: &Snapshot) -> (Digest, Digest) {
 
 fn digest(member: &Member, head: HeadId, root: &str, followers: &FollowerMap, own: &NodeName) -> pb::PeerDigest {
     let facts = &member.facts;
-    // Gossip lags behind by its interval: of itself a peer knows better.
+    // Gossip lags by its interval, so use the local state for this peer.
     let (theirs, their_root) = if facts.node == *own { (head, root) } else { (facts.head, facts.roots.as_str()) };
     let verdict = if !member.alive {
         "unreachable"

@@ -1,18 +1,18 @@
-//! `ListRoutes`: this peer's own table as lines.
+//! The filters of `ListRoutes`, which lists this peer's routing table.
 
 use meshgate_core::snapshot::HostPattern;
 use meshgate_core::table::RouteLine;
 use meshgate_proto::admin as pb;
 use meshgate_wire::answers::is_meant;
 
-/// Does a line pass the request's filters?
+/// Whether a line passes the request's filters.
 pub(super) fn wanted(line: &RouteLine, request: &pb::ListRoutesRequest) -> bool {
     let by_host = request.host.is_empty() || covers(&line.host, &request.host.to_ascii_lowercase());
     let by_namespace = request.namespace.is_empty() || *line.route.namespace == *request.namespace;
     by_host && by_namespace && is_meant(&line.gateway, &request.gateway)
 }
 
-/// Is a host one of those that the pattern serves, or the pattern itself as shown?
+/// Whether `host` matches the pattern, or is the pattern's own text.
 fn covers(pattern: &HostPattern, host: &str) -> bool {
     pattern.to_string() == host || pattern.covers(&HostPattern::Exact(host.to_owned()))
 }

@@ -19,19 +19,19 @@ use tonic::{Request, Response, Status};
 use super::leader::{FINDINGS, LeaderSide, MAX_WAIT, WAIT, object_ref};
 use super::{AdminContext, head_to_proto, peers, routes};
 
-/// The largest answer: `ListRoutes` of a mesh with tens of thousands of routes.
+/// Maximum response size, enough for `ListRoutes` with tens of thousands of routes.
 const MAX_MESSAGE: usize = 64 * 1024 * 1024;
 
-/// Calls under way at once.
+/// Maximum concurrent calls on one connection.
 const MAX_CALLS: usize = 64;
 
-/// How long the leader may take for what is not a wait.
+/// Timeout for calls forwarded to the leader. A `Wait` gets this on top of its own timeout.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves the admin API until the process is cut.
+/// Serves the admin API until [`Phase::Cut`].
 ///
 /// # Errors
-/// The listener broke.
+/// The listener failed.
 pub async fn serve(context: Arc<AdminContext>, listener: TcpListener, drain: Drain) -> anyhow::Result<()> {
     let service = AdminServer::new(Service(context)).max_encoding_message_size(MAX_MESSAGE);
     tonic::transport::Server::builder()
@@ -53,9 +53,9 @@ impl Service {
         Some(LeaderSide { leader, followers: self.0.followers.clone(), members: self.0.members.clone() })
     }
 
-    /// Has the leader answer.
+    /// Forwards a call to the leader.
     async fn forward(&self, method: &str, body: Vec<u8>, timeout: Duration) -> Result<bytes::Bytes, Status> {
-        let nobody = || Status::unavailable("nobody leads as far as this peer knows; retry in a moment");
+        let nobody = || Status::unavailable("this peer knows of no leader; retry in a moment");
         let claim = self.0.leader_claim().ok_or_else(nobody)?;
         let address = {
             let members = self.0.members.borrow();
@@ -66,14 +66,14 @@ impl Service {
         answer.map_err(|error| match error {
             ForwardError::Invalid(reason) => Status::invalid_argument(reason),
             ForwardError::UnknownMethod(_) => Status::unimplemented(error.to_string()),
-            ForwardError::Timeout => Status::deadline_exceeded(format!("the leader {} did not answer", claim.node)),
+            ForwardError::Timeout => Status::deadline_exceeded(format!("the leader {} did not respond", claim.node)),
             ForwardError::Unavailable(reason) => {
-                Status::unavailable(format!("the leader {} can't answer: {reason}; retry in a moment", claim.node))
+                Status::unavailable(format!("the leader {} is unavailable: {reason}; retry in a moment", claim.node))
             }
         })
     }
 
-    /// The generation of a resource as it is applied here; 0 where it is not, or has none.
+    /// The generation of a resource as applied on this peer; 0 if it is absent or has none.
     fn generation(&self, key: &Key) -> u64 {
         let applied = self.0.applied.borrow().clone();
         let resource = applied.and_then(|applied| {
@@ -95,7 +95,7 @@ impl Service {
         addresses
     }
 
-    /// Live peers that serve `head` or newer, and live peers in all, by gossip.
+    /// Counts the live peers that serve `head` or newer, and all live peers, according to gossip.
     fn live(&self, head: HeadId) -> (u32, u32) {
         let members = self.0.members.borrow();
         let alive = members.nodes().filter(|member| member.alive);
@@ -129,7 +129,7 @@ impl Admin for Service {
             return Err(Status::unavailable("this peer has no configuration yet; retry in a moment"));
         };
         let explained = answers::explain(&applied.table, request.get_ref())
-            .map_err(|error| Status::invalid_argument(format!("this is no request: {error}")))?;
+            .map_err(|error| Status::invalid_argument(format!("invalid request: {error}")))?;
         Ok(Response::new(pb::ExplainResponse { head: Some(head_to_proto(applied.id())), ..explained }))
     }
 
@@ -209,5 +209,5 @@ impl Admin for Service {
 }
 
 fn decode<T: Message + Default>(bytes: bytes::Bytes) -> Result<T, Status> {
-    T::decode(bytes).map_err(|error| Status::internal(format!("the leader's answer is malformed: {error}")))
+    T::decode(bytes).map_err(|error| Status::internal(format!("the leader's response is malformed: {error}")))
 }

@@ -1,4 +1,4 @@
-//! Joins the parts: implements the traits by which lower modules ask for what they may not import.
+//! Implements the traits through which lower crates use parts that they may not import.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -44,7 +44,7 @@ impl Dialer for SyncDialer {
     }
 }
 
-/// What peers acknowledge, for the statuses of users' objects.
+/// Supplies the peers' acknowledgements to the status writer.
 pub(super) struct StatusPeers {
     pub followers: Followers,
     pub members: watch::Receiver<Arc<Members>>,
@@ -82,8 +82,7 @@ impl Peers for StatusPeers {
     }
 }
 
-/// Private keys for peers that ask. Every peer of the mesh serves every listener, so every
-/// authenticated one may have them.
+/// Serves private keys to peers. Every peer serves every listener, so any authenticated peer may have them.
 pub(super) struct StoredKeys(pub Arc<KeyStore>);
 
 impl KeyLookup for StoredKeys {
@@ -127,8 +126,8 @@ impl KeyFetcher {
         hashes.iter().filter(|hash| self.keys.get(hash).is_none()).copied().collect()
     }
 
-    /// Whom to ask: who sent the head, the leader, then everybody else by chance, so that the same
-    /// few who don't answer do not use up each attempt.
+    /// The peers to ask, in order: the sender of the head, the leader, then the rest at random, so that the same few
+    /// unresponsive peers do not use up every attempt.
     fn sources(&self, source: Option<&NodeName>) -> Vec<(NodeName, SocketAddr)> {
         let members = self.members.borrow().clone();
         let leader = members.leader().map(|claim| claim.node);
@@ -157,7 +156,7 @@ impl KeyFetcher {
     }
 }
 
-/// What the reconciler goes on from.
+/// The reconciler's view of the local replica.
 pub(super) struct OwnReplica {
     pub applied: watch::Receiver<Option<Arc<Applied>>>,
     pub members: watch::Receiver<Arc<Members>>,
@@ -177,8 +176,8 @@ impl ReplicaView for OwnReplica {
         views::newest(&self.members.borrow()).max(self.head())
     }
 
-    /// Also one that drains beside its successor, and a gateway that is silent and has none. A reconciler's successor
-    /// has another name.
+    /// Counts peers that drain beside their replacement, and dead gateways that have none yet. Dead reconcilers do not
+    /// count, because their replacements have other names.
     fn has_older_peers(&self) -> bool {
         let members = self.members.borrow();
         let gateways = members.nodes().filter(|member| member.facts.roles.gateway);
@@ -186,7 +185,7 @@ impl ReplicaView for OwnReplica {
     }
 }
 
-/// What the admin API shows of a process without the gateway role.
+/// The admin API's view of a process without the gateway role.
 pub(super) struct NoDataPath;
 
 impl Surroundings for NoDataPath {
@@ -203,12 +202,12 @@ impl Surroundings for NoDataPath {
     }
 }
 
-/// What the admin API shows of the data path.
+/// The admin API's view of the data plane.
 pub(super) struct DataPath {
     pub live: watch::Receiver<edge::LiveReport>,
     pub tunnel: Tunnel,
     pub metrics: Arc<ProxyMetrics>,
-    /// Where connections to Services are captured.
+    /// The state of capture, if it is enabled.
     pub captured: Option<capture::Reported>,
 }
 

@@ -35,14 +35,14 @@ use crate::admin::AdminContext;
 use crate::admin::http::Health;
 use crate::admin::leader::{LeaderSide, NeverLeads};
 
-/// What lives outside the control runtime.
+/// The parts that run outside the control runtime.
 pub(super) struct Threads {
     pub handles: Vec<JoinHandle<()>>,
     pub edge_done: watch::Receiver<bool>,
     pub tunnel: Tunnel,
 }
 
-/// What every part is built from.
+/// The dependencies that all parts share.
 pub(super) struct Base<'a> {
     pub config: &'a Config,
     pub node: NodeName,
@@ -118,7 +118,7 @@ pub(super) async fn build(
     Ok(Threads { handles, edge_done: data.done, tunnel })
 }
 
-/// This peer's copy of the mesh's state, and what goes with it.
+/// This peer's replica and the related handles.
 struct Mesh {
     replica: Handles,
     forward: wiring::LateForward,
@@ -127,7 +127,8 @@ struct Mesh {
 }
 
 impl Mesh {
-    /// Answers what other peers forward to the leader, or ask of who holds the mesh's CA.
+    /// Installs the handler for forwarded calls: those for the leader, and certificate requests if this process has the
+    /// CA.
     fn answer_for(&self, leader: Option<LeaderHandle>, members: watch::Receiver<Arc<Members>>, ca: Option<MeshCa>) {
         let followers = self.replica.followers.clone();
         let others: Arc<dyn ForwardHandler> = match leader {
@@ -146,7 +147,7 @@ impl<'a> Base<'a> {
         let node = NodeName::from(config.node.as_str());
         let keys = Arc::new(KeyStore::in_folder(config.run.join("keys").join(&config.node))?);
         let listener_keys = keys.load()?;
-        info!(mesh = member.mesh_id(), instance = %member.identity.instance(), listener_keys, "identity");
+        info!(mesh = member.mesh_id(), instance = %member.identity.instance(), listener_keys, "identity loaded");
         let telemetry = Telemetry::new(&config.node);
         let workloads = workloads::kept(config, &member);
         Ok(Base { config, node, member, workloads, keys, telemetry, drain })
@@ -161,7 +162,7 @@ impl<'a> Base<'a> {
         }
     }
 
-    /// Follows changes of the mesh's CA, where this process holds it.
+    /// Starts following CA rotations, if this process holds the CA.
     fn follow_authorities(
         &self,
         leader: Option<LeaderHandle>,
@@ -179,7 +180,7 @@ impl<'a> Base<'a> {
         }
     }
 
-    /// Keeps certificates for the pods of this node.
+    /// Starts maintaining the workload certificates of this node's pods.
     fn certify_pods(
         &self,
         replica: &Handles,
@@ -194,8 +195,8 @@ impl<'a> Base<'a> {
         tasks.spawn_ok("pods' certificates", follower.run(self.drain.clone()));
     }
 
-    /// Keeps the certificate fresh and the way to the others known; a reconciler on a cluster helps
-    /// others with both.
+    /// Starts certificate renewal and peer discovery. On Kubernetes, a reconciler also starts the join server and
+    /// maintains the trust ConfigMap.
     async fn stay_member(
         &self,
         cluster: &Cluster,
@@ -210,7 +211,7 @@ impl<'a> Base<'a> {
                 _ => About::Mounted(kubernetes.trust.clone()),
             };
             let own = (self.member.mesh_id().to_owned(), self.node.clone());
-            tasks.spawn("others", discovery::find_others(about, own, cluster.clone(), self.drain.clone()));
+            tasks.spawn("peer discovery", discovery::find_others(about, own, cluster.clone(), self.drain.clone()));
             let own = self.config.at(self.config.ports.tunnel);
             let file = enrollment::seeds_file(self.config, self.member.mesh_id());
             tasks.spawn_ok("seeds", discovery::keep_seeds(file, own, members.clone(), self.drain.clone()));
@@ -218,7 +219,7 @@ impl<'a> Base<'a> {
         if let Issuer::Reconciler(renewal) = &self.member.issuer {
             let (alarm, failures) = self.telemetry.register(|registry| {
                 let failures = Counter::default();
-                let help = "Renewals of this node's certificate that failed";
+                let help = "Failed renewals of this node's certificate";
                 registry.register("meshgate_certificate_renewal_failures", help, failures.clone());
                 (Alarm::new(identity.trust().clone(), registry), failures)
             });

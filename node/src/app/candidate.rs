@@ -1,4 +1,4 @@
-//! Runs for election, and knows where users' objects are: in a directory, or on a cluster.
+//! Starts the reconciler's mode-specific parts: the election, the source and, on Kubernetes, the API server writers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use super::{Tasks, views};
 
-/// Who stands for election.
+/// The inputs for joining the election.
 pub(super) struct Standing<'a> {
     pub config: &'a Config,
     /// The run folder, which in directory mode all processes share.
@@ -26,15 +26,15 @@ pub(super) struct Standing<'a> {
     pub node: NodeName,
     pub instance: InstanceId,
     pub epochs: KnownEpochs,
-    /// Who is there, by gossip.
+    /// The gossip membership.
     pub members: watch::Receiver<Arc<Members>>,
     pub drain: &'a Drain,
 }
 
-/// Runs for election once `informed`, and returns the source to lead from.
+/// Joins the election once `informed` resolves. Returns the source to read as leader.
 ///
 /// # Errors
-/// The operator's: there is no way to the API server.
+/// The kubeconfig or the in-cluster configuration is unusable.
 pub(super) async fn stand(
     standing: Standing<'_>,
     informed: impl Future<Output = ()> + Send + 'static,
@@ -77,10 +77,10 @@ pub(super) async fn stand(
     Ok(SourceConfig::Directory { path, last_good: run.join("last-good") })
 }
 
-/// What users read of their objects, where they read it on an API server.
+/// Starts the writers of statuses and Gateway Services. Does nothing in directory mode.
 ///
 /// # Errors
-/// The operator's: there is no way to the API server.
+/// The kubeconfig or the in-cluster configuration is unusable.
 pub(super) async fn tell(
     config: &Config,
     source: &SourceConfig,

@@ -1,4 +1,4 @@
-//! What carries traffic, in a process with the role gateway; and what stands there in one without.
+//! Starts the data plane in a process with the gateway role, or a stub in one without it.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -21,19 +21,19 @@ use super::build::Base;
 use super::{Tasks, adapters, wiring};
 use crate::admin::Surroundings;
 
-/// What the rest of the process knows of it.
+/// The data plane's interface to the rest of the process.
 pub(super) struct DataPlane {
-    /// What is live here.
+    /// The head and the listeners that are live on this peer.
     pub live: watch::Receiver<LiveReport>,
     /// True once the last client is gone.
     pub done: watch::Receiver<bool>,
-    /// How capture stands, where it is on.
+    /// The state of capture, if it is enabled.
     pub captured: Option<Reported>,
-    /// What the admin API shows of it.
+    /// The state that the admin API shows.
     pub surroundings: Arc<dyn Surroundings>,
 }
 
-/// Starts the edge, the proxy, and the host of this node's pods.
+/// Starts the edge, the proxy, and the inbound side of the tunnel.
 pub(super) fn start(
     base: &Base<'_>,
     replica: &Handles,
@@ -73,7 +73,7 @@ pub(super) fn start(
     Ok(DataPlane { live, done, captured, surroundings })
 }
 
-/// A process without the role: whatever is applied is as live as it gets here.
+/// Starts the stub for a process without the gateway role. It reports every applied head as live.
 pub(super) fn none(
     base: &Base<'_>,
     replica: &Handles,
@@ -97,7 +97,7 @@ pub(super) fn none(
     Ok(DataPlane { live, done, captured, surroundings: Arc::new(adapters::NoDataPath) })
 }
 
-/// Hosts no pods.
+/// Refuses all inbound tunnel streams.
 struct NoPods;
 
 impl Host for NoPods {

@@ -1,5 +1,7 @@
-//! What reconcilers do for the mesh on a cluster besides leading: let nodes join, and tell where
-//! everybody is.
+//! Joining and peer discovery on Kubernetes.
+//!
+//! Reconcilers run the join server, and the leader publishes addresses in the trust ConfigMap. Every peer finds the
+//! others through that ConfigMap and saves their addresses for its next start.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -24,15 +26,15 @@ use super::Tasks;
 use super::build::Base;
 use super::renew::Alarm;
 
-/// Addresses are written at most this often.
+/// Minimum interval between writes of peer addresses.
 const TELL_EVERY: Duration = Duration::from_secs(10);
-/// How often a process that hears nobody looks where the others are.
+/// Interval at which an isolated process looks up the gossip seeds.
 const FIND_EVERY: Duration = Duration::from_secs(2);
-/// And compared with what is there this often, in case somebody changed it.
+/// Interval for checking the trust ConfigMap against edits by others.
 const COMPARE_EVERY: Duration = Duration::from_secs(60);
 
 impl Base<'_> {
-    /// Lets nodes join.
+    /// Starts the join server.
     pub(super) async fn serve_joins(
         &self,
         (ca, api, alarm): (&MeshCa, &Bootstrap, Alarm),
@@ -63,13 +65,13 @@ impl Base<'_> {
     }
 }
 
-/// Where gossip may begin: the tunnels of all that are there.
+/// The gossip seeds: the tunnel addresses of live peers.
 fn seeds(members: &Members) -> Vec<SocketAddr> {
     let alive: BTreeSet<SocketAddr> = members.alive().map(|member| member.facts.tunnel).collect();
     alive.into_iter().take(MAX_SEEDS).collect()
 }
 
-/// Reviews tokens, and learns by that whether certificates can be renewed at all.
+/// Reviews tokens with the API server. The outcome also shows whether certificate renewal is possible.
 struct ByApiServer {
     api: Bootstrap,
     alarm: Alarm,
@@ -113,7 +115,7 @@ impl Telling {
         }
     }
 
-    /// Writes what changed. False: it is worth trying again soon.
+    /// Updates the ConfigMap if necessary. Returns `false` if that failed and should be retried soon.
     async fn tell(&mut self) -> bool {
         let service = match self.api.join_service().await {
             Ok(service) => service,
@@ -133,7 +135,7 @@ impl Telling {
                 true
             }
             Err(error) => {
-                warn!("the trust ConfigMap was not written, trying again: {error:#}");
+                warn!("cannot write the trust ConfigMap; retrying: {error:#}");
                 false
             }
         }
@@ -152,7 +154,7 @@ impl Telling {
     }
 }
 
-/// Where a process reads about its mesh.
+/// Where a process reads the trust ConfigMap.
 pub(super) enum About {
     /// The ConfigMap, as the kubelet mounts it.
     Mounted(PathBuf),
@@ -160,9 +162,9 @@ pub(super) enum About {
     Api(Bootstrap),
 }
 
-/// Greets those who are said to be there while this process hears nobody: who started together with
-/// the others, or before the ConfigMap was there, knows none. Fails when the cluster has another mesh by
-/// now (meshgate was removed and installed anew): the process then has to join that one.
+/// Contacts the seeds in the trust ConfigMap while this process has no live peer. A process that started together with
+/// the others, or before the ConfigMap existed, knows no seeds. Fails if the cluster has a different mesh because
+/// meshgate was reinstalled; the process must then restart and join that one.
 pub(super) async fn find_others(
     about: About,
     (mesh_id, own): (String, NodeName),
@@ -185,17 +187,17 @@ pub(super) async fn find_others(
             Ok(Some(trust)) if trust.mesh_id != mesh_id => {
                 let now = trust.mesh_id;
                 anyhow::bail!(
-                    "this process belongs to mesh {mesh_id}, and the cluster's is {now} now; starting again to join it"
+                    "this process belongs to mesh {mesh_id}, but the cluster now has mesh {now}; restarting to join it"
                 )
             }
             Ok(Some(trust)) if alone => trust.seeds.iter().for_each(|seed| cluster.introduce(*seed)),
             Ok(_) => {}
-            Err(error) => debug!("where the others are is not known: {error:#}"),
+            Err(error) => debug!("cannot read the gossip seeds: {error:#}"),
         }
     }
 }
 
-/// Keeps on disk where everybody is, so that a restarted process finds them without anybody's help.
+/// Saves the peers' addresses to disk, so that a restarted process can find them without the API server.
 pub(super) async fn keep_seeds(path: PathBuf, own: SocketAddr, members: watch::Receiver<Arc<Members>>, drain: Drain) {
     let mut kept = Vec::new();
     loop {
@@ -205,7 +207,7 @@ pub(super) async fn keep_seeds(path: PathBuf, own: SocketAddr, members: watch::R
         }
         let mut now = seeds(&members.borrow());
         now.retain(|seed| *seed != own);
-        // Who hears nobody keeps what it knew.
+        // An isolated process keeps the addresses that it saved earlier.
         if now.is_empty() || now == kept {
             continue;
         }
@@ -217,7 +219,7 @@ pub(super) async fn keep_seeds(path: PathBuf, own: SocketAddr, members: watch::R
         };
         match written {
             Ok(()) => kept = now,
-            Err(error) => warn!("{}: the addresses of the others are not kept: {error}", path.display()),
+            Err(error) => warn!("{}: cannot save the gossip seeds: {error}", path.display()),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! How this process comes into its mesh: by the run folder (directory mode), by the CA's Secret
-//! (reconcilers on a cluster), or by joining (gateways on a cluster).
+//! Obtains this process's identity in the mesh: from the run folder (directory mode), from the CA's Secret (reconcilers
+//! on Kubernetes), or by joining (gateways on Kubernetes).
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,16 +13,16 @@ use tracing::{info, warn};
 
 use super::renew::{Joiner, Renewal};
 
-/// How often what is missing is looked for, and how often that is said.
+/// The retry interval while waiting, and the interval of the log message about it.
 const LOOK: Duration = Duration::from_secs(1);
 const SAY: Duration = Duration::from_secs(10);
 
-/// A process's place in its mesh.
+/// A process's identity in the mesh, and how it finds and keeps its membership.
 pub(super) struct Member {
     pub identity: NodeIdentity,
-    /// Keys QUIC's stateless resets; the same after a restart.
+    /// The key for QUIC stateless resets. It survives restarts.
     pub reset_secret: [u8; 32],
-    /// Where gossip begins.
+    /// The gossip seeds.
     pub seeds: Vec<SocketAddr>,
     pub issuer: Issuer,
 }
@@ -31,14 +31,14 @@ pub(super) struct Member {
 pub(super) enum Issuer {
     /// The run folder that all processes of this machine share.
     Shared(RunDir),
-    /// The cluster's Secret.
+    /// The CA in the cluster's Secret.
     Cluster(MeshCa, Bootstrap),
-    /// A reconciler that lets this node join.
+    /// A reconciler's join server.
     Reconciler(Box<Renewal>),
 }
 
 impl Member {
-    /// Waits until the process has its place; says what it waits for.
+    /// Waits until the process has an identity, and logs what it is waiting for.
     pub(super) async fn enter(config: &Config) -> anyhow::Result<Self> {
         let node = NodeName::from(config.node.as_str());
         match &config.kubernetes {
@@ -67,7 +67,7 @@ impl Member {
         };
         let identity = NodeIdentity::issue(&ca, node.clone(), InstanceId::random())?;
         let reset_secret = ca.reset_secret(&node);
-        // Whoever was there before has left its address; a new mesh has none.
+        // The ConfigMap has the addresses of existing peers. A new mesh has none.
         let trust = api.trust().await.unwrap_or_default().filter(|trust| trust.mesh_id == ca.mesh_id());
         let own = config.at(config.ports.tunnel);
         let mut seeds = read_seeds(config, ca.mesh_id());
@@ -79,7 +79,7 @@ impl Member {
         let instance = InstanceId::random();
         let kept = Joined::read(&config.run).or_else(|error| match error.is_unusable_content() {
             true => {
-                warn!("what was kept of an earlier join can't be used, joining anew: {error}");
+                warn!("the saved join credentials are unusable; joining again: {error}");
                 Ok(None)
             }
             false => Err(error),
@@ -90,13 +90,13 @@ impl Member {
         let mut patience = Patience::default();
         let (joined, mut seeds) = loop {
             let trust = TrustFile::read(&kubernetes.trust).unwrap_or_else(|error| {
-                warn!("the trust ConfigMap, as mounted: {error}");
+                warn!("cannot read the mounted trust ConfigMap: {error}");
                 None
             });
             match (&kept, trust) {
-                // Unless meshgate was removed and installed anew: what is on the disk is as old as that.
+                // Reuse the saved identity, unless the service account differs because meshgate was reinstalled.
                 (Some(kept), None) if kept.is_by_account_of(&token) => break (kept.clone(), Vec::new()),
-                // Not one whose CA the mesh has changed while this node was away.
+                // Reuse it only if the mesh did not rotate its CA while this node was down.
                 (Some(kept), Some(trust)) if kept.is_known_to(&trust) => break (kept.clone(), trust.seeds),
                 (_, Some(trust)) => match joiner.join(&trust, None, &[]).await {
                     Ok((joined, mut seeds)) => {
@@ -107,15 +107,15 @@ impl Member {
                 },
                 (_, None) => {
                     let why = format!(
-                        "waiting for the ConfigMap meshgate-trust to be mounted at {}: the first reconciler makes it, \
-                         and the kubelet needs up to a minute to show it",
+                        "waiting for the ConfigMap meshgate-trust to be mounted at {}: the first reconciler \
+                         creates it, and the kubelet needs up to a minute to mount it",
                         kubernetes.trust.display()
                     );
                     patience.wait(&why).await;
                 }
             }
         };
-        let identity = NodeIdentity::joined(&joined, instance).context("what was got by joining")?;
+        let identity = NodeIdentity::joined(&joined, instance).context("invalid join credentials")?;
         seeds.extend(read_seeds(config, joined.mesh_id()));
         let reset_secret = joined.reset_secret();
         let issuer = Issuer::Reconciler(Box::new(Renewal::new(identity.clone(), joiner, joined)));
@@ -127,7 +127,7 @@ impl Member {
     }
 }
 
-/// Waits, and says from time to time for what.
+/// Sleeps between retries, and logs the reason at a limited rate.
 #[derive(Default)]
 struct Patience(Option<Instant>);
 
@@ -141,18 +141,18 @@ impl Patience {
     }
 }
 
-/// A node's own folder of a mesh.
+/// This node's state folder for a mesh.
 pub(super) fn state_dir(config: &Config, mesh_id: &str) -> PathBuf {
     config.state.join(mesh_id).join(&config.node)
 }
 
-/// Where the addresses are kept that gossip knew last.
+/// The file that stores the last known peer addresses.
 pub(super) fn seeds_file(config: &Config, mesh_id: &str) -> PathBuf {
     state_dir(config, mesh_id).join("seeds")
 }
 
 fn read_seeds(config: &Config, mesh_id: &str) -> Vec<SocketAddr> {
-    // Not there: the first start, or an empty disk.
+    // The file is missing on the first start and after the disk was wiped.
     let text = std::fs::read_to_string(seeds_file(config, mesh_id)).unwrap_or_default();
     meshgate_identity::addresses(&text)
 }

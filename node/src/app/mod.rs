@@ -30,16 +30,16 @@ use meshgate_runtime::watchdog::{LOOK, Watchdog};
 use tokio::task::JoinSet;
 use tracing::{error, info};
 
-/// How long tasks may take to end once everything is cut.
+/// How long tasks may take to stop after [`Phase::Cut`].
 const END_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Threads of the control runtime: replication, gossip, election.
 const CONTROL_THREADS: usize = 2;
 
-/// Runs a peer until it is told to end (SIGTERM, SIGINT, or the end of the parent's pipe).
+/// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.
 ///
 /// # Errors
-/// A part could not start, or broke while running.
+/// A component failed to start, or failed while running.
 pub fn run(config: Config, with_parent: bool) -> anyhow::Result<()> {
     let started = Instant::now();
     meshgate_runtime::telemetry::init_logs();
@@ -50,7 +50,7 @@ pub fn run(config: Config, with_parent: bool) -> anyhow::Result<()> {
         .thread_name("control")
         .enable_all()
         .build()
-        .context("cannot make the control runtime")?;
+        .context("cannot create the control runtime")?;
     let result = control.block_on(peer(config, started, with_parent));
     control.shutdown_timeout(END_WITHIN);
     result
@@ -59,7 +59,7 @@ pub fn run(config: Config, with_parent: bool) -> anyhow::Result<()> {
 /// The long-lived tasks of the control runtime, by name.
 struct Tasks {
     set: JoinSet<(&'static str, anyhow::Result<()>)>,
-    /// Every runtime is announced to it.
+    /// Every runtime registers with this watchdog.
     watchdog: Watchdog,
 }
 
@@ -75,7 +75,7 @@ impl Tasks {
         });
     }
 
-    /// Shows that the control runtime runs.
+    /// Starts the control runtime's heartbeat for the watchdog.
     fn beat(&mut self, drain: Drain) {
         let pulse = self.watchdog.watch("control");
         self.spawn_ok("heartbeat", async move {
@@ -86,7 +86,7 @@ impl Tasks {
         });
     }
 
-    /// Returns when a task broke; tasks that end well are fine.
+    /// Waits until a task fails or panics. Tasks that finish successfully are ignored.
     async fn broken(&mut self) -> anyhow::Error {
         while let Some(ended) = self.set.join_next().await {
             match ended {
@@ -109,7 +109,7 @@ async fn peer(config: Config, started: Instant, with_parent: bool) -> anyhow::Re
     let mut requested = std::pin::pin!(shutdown::requested(with_parent));
     let threads = tokio::select! {
         threads = build::build(&config, started, &drain, &mut tasks) => threads?,
-        // It may wait for long: for the API server, for a reconciler.
+        // Startup can wait a long time for the API server or a reconciler.
         () = &mut requested => return Ok(()),
     };
     info!(node = config.node, base = %config.base(), "started in {} ms", started.elapsed().as_millis());
@@ -118,15 +118,15 @@ async fn peer(config: Config, started: Instant, with_parent: bool) -> anyhow::Re
         error = tasks.broken() => Some(error),
     };
     if let Some(error) = &broken {
-        error!("a part broke, the process ends and restarts from disk: {error:#}");
+        error!("a component failed; exiting so that the process can restart from its saved state: {error:#}");
     }
     shutdown::drain(&control, &config, threads.edge_done, &threads.tunnel).await;
     let joined = tokio::time::timeout(END_WITHIN, async { while tasks.set.join_next().await.is_some() {} }).await;
     if joined.is_err() {
-        error!("some tasks did not end within {END_WITHIN:?}");
+        error!("some tasks did not stop within {END_WITHIN:?}");
     }
     for thread in threads.handles {
-        // A thread that panicked has said so already.
+        // A thread that panicked has already printed its message.
         let _ = tokio::task::spawn_blocking(move || thread.join()).await;
     }
     broken.map_or(Ok(()), Err)

@@ -1,4 +1,4 @@
-//! What this peer tells the others by gossip.
+//! Publishes this peer's metadata by gossip.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -15,19 +15,19 @@ use tokio::sync::watch;
 use super::ready::Ready;
 use crate::admin::{Readiness, short_root};
 
-/// How often it is looked whether certificates are by the present CA.
+/// Interval for checking whether all certificates come from the current CA.
 const SETTLED: Duration = Duration::from_secs(1);
-/// How often it is looked at what changes without a word, such as certificates. A new head, a term and the end are told
-/// at once.
+/// Poll interval for state that changes without a notification, such as certificates. A new head, a change of
+/// leadership and a drain trigger an update at once.
 const LOOK: Duration = Duration::from_millis(250);
-/// The same until this peer is ready.
+/// The poll interval until this peer is ready.
 const LOOK_FIRST: Duration = Duration::from_millis(50);
 
-/// Unless something was told just before: everyone tells everyone, which is most of what a change costs when many
-/// follow each other.
+/// Minimum time between an update and the announcement of a new head. Every peer gossips to every other, which would be
+/// most of the cost of a rapid series of changes.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What is known before anything ran.
+/// The metadata at startup.
 pub(super) fn initial(config: &Config, identity: &NodeIdentity) -> Facts {
     Facts {
         node: identity.node().clone(),
@@ -54,7 +54,7 @@ fn not_after(identity: &NodeIdentity) -> u64 {
     identity.not_after().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// Keeps the facts true.
+/// Keeps the gossiped metadata up to date.
 pub(super) struct Publisher {
     pub cluster: Cluster,
     pub identity: NodeIdentity,
@@ -67,12 +67,12 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    /// Runs until the process is cut.
+    /// Runs until [`Phase::Cut`].
     pub(super) async fn run(mut self) {
         let mut told: Option<(Facts, Instant)> = None;
         let mut settled_at: Option<Instant> = None;
         loop {
-            // It costs a signature for each certificate while the mesh changes its CA.
+            // During a CA rotation, this verifies one signature for each certificate.
             if settled_at.is_none_or(|at| at.elapsed() >= SETTLED) {
                 self.base.settled = self.settled();
                 settled_at = Some(Instant::now());
@@ -115,7 +115,7 @@ impl Publisher {
         facts
     }
 
-    /// Whether nothing here is by another authority than the one that signs now.
+    /// Whether all certificates in use here were issued by the current signing CA.
     fn settled(&self) -> bool {
         let trust = self.identity.trust();
         let head =
@@ -124,7 +124,7 @@ impl Publisher {
     }
 }
 
-/// Returns when this process has begun or ended to lead; `None` where it never leads.
+/// Waits until this process gains or loses leadership. Returns `None` at once if it is not a reconciler.
 async fn news(leader: &mut Option<LeaderHandle>) -> Option<()> {
     leader.as_mut()?.changed().await;
     Some(())

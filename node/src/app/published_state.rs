@@ -1,4 +1,4 @@
-//! What is published and who serves it, for those who write Services for Gateways.
+//! Collects the published Gateways and the peers that serve them, for the writer of Gateway Services.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::Tasks;
 
-/// Follows this process's table, gossip, and what peers acknowledge.
+/// Keeps a [`Scene`] up to date from the local table, gossip and the peers' acknowledgements.
 pub(super) fn follow(
     mut applied: watch::Receiver<Option<Arc<Applied>>>,
     mut followers: Followers,
@@ -26,7 +26,7 @@ pub(super) fn follow(
         let mut listening = Arc::<Listening>::default();
         loop {
             let table = applied.borrow_and_update().as_ref().map(|applied| Arc::clone(&applied.table));
-            // Routes change all the time, and are nothing to Services.
+            // Routes change often and do not affect Services.
             let is_news = |table: &Arc<Table>| {
                 table.head().epoch != now.head.epoch || !table.listening().has_gateways_of(&listening)
             };
@@ -53,7 +53,7 @@ pub(super) fn follow(
     scene
 }
 
-/// The Gateways of a table; one that is as before is so since then.
+/// The Gateways of a table. An unchanged Gateway keeps its `since` head.
 fn gateways(table: &Table, before: &BTreeMap<Key, Published>, http3: bool) -> BTreeMap<Key, Published> {
     let mut ports: BTreeMap<Key, Vec<(u16, Transport)>> =
         table.gateways().map(|key| (key.clone(), Vec::new())).collect();
@@ -75,7 +75,7 @@ fn gateways(table: &Table, before: &BTreeMap<Key, Published>, http3: bool) -> BT
     ports.into_iter().filter_map(published).collect()
 }
 
-/// The peers that carry traffic. How far beyond `head` they are is of no interest.
+/// The peers that carry traffic. Their live heads are capped at `head`, because later ones make no difference.
 fn peers(followers: &FollowerMap, members: &Members, head: HeadId) -> Vec<Peer> {
     let peer = |member: &meshgate_replica::gossip::Member| {
         let facts = &member.facts;
@@ -85,7 +85,8 @@ fn peers(followers: &FollowerMap, members: &Members, head: HeadId) -> Vec<Peer> 
             .into_iter()
             .flat_map(|ack| &ack.bind_errors)
             .map(|error| (error.gateway.clone(), error.address.parse().ok()));
-        // An older one that has just come binds nothing for a class until the leader has spelled its TLS hosts out.
+        // An older peer that has just joined binds nothing for a class until the leader publishes TLS hosts as
+        // listeners.
         let held = ack.filter(|_| !facts.tls_hosts).into_iter().flat_map(|ack| &ack.held).map(|held| &held.key);
         let classes = held.filter(|key| key.kind == Kind::Gateway && key.namespace.is_empty());
         let more = facts.more_addresses.iter().copied();

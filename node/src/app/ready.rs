@@ -1,5 +1,5 @@
-//! Readiness that tells the truth: a peer is ready when it serves a table at least as new as what
-//! the mesh had when it started, and its listeners are bound and have their keys.
+//! The readiness check. A peer is ready when its table is at least as new as the mesh's was when it started, and its
+//! listeners are bound and have their keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,16 +15,16 @@ use tokio::sync::watch;
 
 use crate::admin::Readiness;
 
-/// How long a peer that has a table listens at its start for others that may have a newer one.
+/// How long a peer that starts with a table waits for others that may have a newer one.
 const LISTEN: Duration = Duration::from_millis(500);
 
-/// How long it listens if it has heard of others: gossip takes a few rounds to believe that they live.
+/// The longer wait if it knows of other peers, because gossip takes a few rounds to consider them alive.
 const LISTEN_AGAIN: Duration = Duration::from_secs(1);
 
-/// How long it waits for the newer one that it heard of, and for keys.
+/// How long it waits for an announced newer table, and for private keys.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
-/// See the module.
+/// The inputs and state of the readiness check.
 pub(super) struct Ready {
     pub node: NodeName,
     pub started: Instant,
@@ -73,35 +73,35 @@ impl Ready {
     }
 }
 
-/// Who leads by its own word.
+/// The peer that claims leadership.
 #[derive(Clone, Debug)]
 enum Leader {
     /// This peer.
     Own,
-    /// Another one, and the head that it says it has.
+    /// Another peer, with the head that it announces.
     Other(HeadId, NodeName),
 }
 
-/// All that readiness depends on.
+/// A snapshot of everything that readiness depends on.
 #[derive(Clone, Debug)]
 struct Now<'a> {
     serving: bool,
-    /// It was ready before.
+    /// Whether the peer has been ready before.
     caught_up: bool,
-    /// Since the process's start.
+    /// Time since the process started.
     since: Duration,
     applied: Option<HeadId>,
     live: &'a LiveReport,
-    /// The newest head that another live peer says it has; `None` when no other peer is heard.
+    /// The newest head that another live peer announces; `None` if there is no such peer.
     newest: Option<HeadId>,
-    /// Gossip knows others, which may be dead.
+    /// Whether gossip knows of other peers, alive or dead.
     heard_of: bool,
     leader: Option<Leader>,
 }
 
 impl Now<'_> {
-    /// Why the peer is not ready. What others say only delays it within the bounds: a peer that
-    /// nobody answers, or somebody lies to, serves what it has.
+    /// Why the peer is not ready. Announcements delay readiness only for a bounded time, so a peer that is isolated or
+    /// given false information serves what it has.
     fn not_ready(&self) -> Option<String> {
         if !self.serving {
             return Some("draining".to_owned());
@@ -117,7 +117,7 @@ impl Now<'_> {
         self.nothing_bound().or_else(|| self.behind(applied)).or_else(|| self.not_live(applied))
     }
 
-    /// Every socket that is wanted here failed. A Gateway without an address here wants none.
+    /// Not ready if every bind failed. A Gateway without an address on this node does not count.
     fn nothing_bound(&self) -> Option<String> {
         let error = self.live.errors.iter().find(|error| error.address.is_some())?;
         let address = error.address.map(|address| address.to_string()).unwrap_or_default();
@@ -125,14 +125,14 @@ impl Now<'_> {
         nothing.then(|| format!("no listener is bound: {} can't listen on {address}: {}", error.gateway, error.message))
     }
 
-    /// What is applied may not be the newest.
+    /// Not ready if the applied head may not be the newest.
     fn behind(&self, applied: HeadId) -> Option<String> {
         let newest = self.newest.unwrap_or_default();
         if applied < newest && self.since < CATCH_UP {
             return Some(format!("catching up: head {applied} is applied, others have {newest}"));
         }
-        // The leader has the newest; without its word the others are listened to for a while,
-        // because those heard first may have just started too.
+        // The leader has the newest head. Until it announces one, wait a while, because the first peers to appear may
+        // have just started too.
         let heard = match &self.leader {
             Some(Leader::Own) => true,
             Some(Leader::Other(head, _)) => *head != HeadId::default(),
@@ -140,11 +140,11 @@ impl Now<'_> {
         };
         let listen = if self.newest.is_none() && self.heard_of { LISTEN_AGAIN } else { LISTEN };
         let listening = !heard && self.since < listen;
-        listening.then(|| format!("head {applied} is applied; asking whether others have a newer one"))
+        listening.then(|| format!("head {applied} is applied; checking whether other peers have a newer one"))
     }
 
-    /// The listeners are not yet those of what is applied, or can't do TLS. Not for ever: the
-    /// others are served meanwhile.
+    /// Not ready if the listeners lag behind the applied head or lack a private key. The wait is bounded, so that the
+    /// other listeners get traffic.
     fn not_live(&self, applied: HeadId) -> Option<String> {
         if self.since >= CATCH_UP {
             return None;
@@ -153,14 +153,14 @@ impl Now<'_> {
             return Some(format!("head {applied} is applied, listeners are bound for {}", self.live.head));
         }
         let certificate = self.live.missing_keys.first()?;
-        Some(format!("the private key of {certificate} is not here yet"))
+        Some(format!("the private key of {certificate} is not available yet"))
     }
 
     fn why_nothing(&self) -> String {
         match &self.leader {
-            Some(Leader::Own) => "this peer leads and is reading the source".to_owned(),
+            Some(Leader::Own) => "this peer is the leader and is reading the source".to_owned(),
             Some(Leader::Other(_, node)) => format!("waiting for configuration from the leader, {node}"),
-            None => "nothing on disk, and nobody leads yet".to_owned(),
+            None => "no saved configuration and no leader yet".to_owned(),
         }
     }
 }
@@ -198,7 +198,7 @@ mod tests {
         live
     }
 
-    /// A peer that follows a leader and has all that it has.
+    /// A peer that has caught up with its leader.
     fn good(live: &LiveReport) -> Now<'_> {
         Now {
             serving: true,
@@ -230,7 +230,7 @@ mod tests {
         let live = report(5);
         let nothing = Now { applied: None, since: Duration::from_secs(99), ..good(&live) };
         assert_not_ready(&nothing, "from the leader, b");
-        assert_not_ready(&Now { leader: None, ..nothing.clone() }, "nobody leads");
+        assert_not_ready(&Now { leader: None, ..nothing.clone() }, "no leader yet");
         assert_not_ready(&Now { leader: Some(Leader::Own), ..nothing }, "reading the source");
     }
 
@@ -238,13 +238,13 @@ mod tests {
     fn others_are_listened_to_and_caught_up_with_within_bounds() {
         let live = report(5);
         let alone = Now { leader: None, newest: None, heard_of: false, ..good(&live) };
-        assert_not_ready(&alone, "asking");
+        assert_not_ready(&alone, "checking");
         assert_eq!(Now { since: LISTEN, ..alone.clone() }.not_ready(), None);
         let heard_of = Now { heard_of: true, since: LISTEN, ..alone.clone() };
-        assert_not_ready(&heard_of, "asking");
+        assert_not_ready(&heard_of, "checking");
         assert_eq!(Now { since: LISTEN_AGAIN, ..heard_of }.not_ready(), None);
         // Others that have just started say nothing about what the mesh has.
-        assert_not_ready(&Now { newest: Some(HeadId::default()), ..alone }, "asking");
+        assert_not_ready(&Now { newest: Some(HeadId::default()), ..alone }, "checking");
         let behind = Now { newest: Some(id(6)), ..good(&live) };
         assert_not_ready(&behind, "catching up");
         assert_eq!(Now { since: CATCH_UP, ..behind.clone() }.not_ready(), None);

@@ -1,5 +1,6 @@
-//! A node's certificate from a reconciler: joining, and renewing at half of its life. While nobody can
-//! renew, certificates that have ended are believed for a while, with an alarm.
+//! Obtains a node's certificate from a reconciler, and renews it at half of its lifetime.
+//!
+//! While renewal is unavailable, the node raises an alarm and accepts expired peer certificates for a limited time.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -18,21 +19,21 @@ use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
 
-/// How often the clock and the trust ConfigMap are looked at.
+/// Interval for checking the certificate's age and the trust ConfigMap.
 const CHECK: Duration = Duration::from_secs(2);
-/// How soon a failed renewal is tried again.
+/// Delay before retrying a failed renewal.
 const RETRY: Duration = Duration::from_secs(60);
-/// For how long ended certificates are believed after one could be renewed: until all others have tried again, and the
-/// kubelet has replaced tokens that have ended too.
+/// How long expired certificates are still accepted after renewal recovers. This gives the other nodes time to retry,
+/// and the kubelet time to replace expired tokens.
 const RECOVERY: Duration = Duration::from_secs(300);
 
-/// A certificate is renewed when this part of its life is gone, up to [`JITTER`] earlier, so that not
-/// all nodes come at once. Half at the latest: whoever has just renewed when the last reconciler dies
-/// then begins to believe ended certificates no later than others' certificates end.
+/// The fraction of its lifetime after which a certificate is renewed, less up to [`JITTER`] to spread the load. It must
+/// not exceed one half: a node that renewed just before the last reconciler died then notices the outage before any
+/// peer's certificate expires.
 const RENEW_AT: f64 = 0.5;
 const JITTER: f64 = 0.1;
 
-/// The environment in which the kubelet tells where the Service of the reconcilers is.
+/// The environment variables in which the kubelet gives the address of the reconcilers' Service.
 const SERVICE_HOST: &str = "MESHGATE_RECONCILER_SERVICE_HOST";
 const SERVICE_PORT: &str = "MESHGATE_RECONCILER_SERVICE_PORT_JOIN";
 
@@ -44,7 +45,7 @@ pub(super) struct Joiner {
     run: PathBuf,
     token: PathBuf,
     trust: PathBuf,
-    /// Where to ask, by configuration and environment.
+    /// Join addresses from the configuration and the environment.
     known: Vec<SocketAddr>,
     port: u16,
 }
@@ -66,7 +67,7 @@ impl Joiner {
         }
     }
 
-    /// Joins the mesh that is trusted, at the first reconciler that answers, and keeps what it got.
+    /// Joins the mesh described by `trust` through the first reconciler that responds, and saves the credentials.
     pub(super) async fn join(
         &self,
         trust: &TrustFile,
@@ -93,15 +94,15 @@ impl Joiner {
                     let joined = Joined::new(trust, &answer.node, &answer.certificate, &key, before);
                     let joined = joined.map_err(|error| refused(error.to_string()))?.by_token(&token);
                     if let Err(error) = joined.write(&self.run) {
-                        warn!("what was got by joining is not kept, a restart will have to join again: {error}");
+                        warn!("cannot save the join credentials; the node must join again after a restart: {error}");
                     }
                     return Ok((joined, answer.seeds));
                 }
                 Ok(answer) => {
-                    let why = format!("the token is of node {}, `node` says {}", answer.node, self.node);
+                    let why = format!("the token belongs to node {}, but `node` is set to {}", answer.node, self.node);
                     return Err(refused(why));
                 }
-                // Another one may know better only if this one did not know.
+                // A refusal is final. Only unavailability is a reason to try the next reconciler.
                 Err(JoinError::Refused(why)) => return Err(refused(format!("{address}: {why}"))),
                 Err(JoinError::Unavailable(why)) => failed.push(why),
             }
@@ -113,40 +114,41 @@ impl Joiner {
     }
 }
 
-/// Believes ended certificates while nobody can renew, and says so.
+/// Accepts expired certificates while renewal is unavailable, and reports that in a metric and the log.
 #[derive(Clone)]
 pub(super) struct Alarm {
     trust: Trust,
     gauge: Gauge,
-    /// When it is over, unless it is raised again before.
+    /// When the alarm clears, unless it is raised again first.
     over: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Alarm {
     pub(super) fn new(trust: Trust, registry: &mut Registry) -> Self {
         let gauge = Gauge::default();
-        let help = "1 while node certificates that have ended are believed, because none can be renewed";
+        let help = "1 while expired node certificates are accepted because renewal is failing";
         registry.register("meshgate_expired_certificates_accepted", help, gauge.clone());
         Alarm { trust, gauge, over: Arc::default() }
     }
 
-    /// Nobody can renew.
+    /// Reports that renewal is unavailable.
     pub(super) fn raise(&self, why: &str) {
         *self.over() = None;
         self.gauge.set(1);
         if !self.trust.accept_expired(true) {
             error!(
-                "no certificate can be renewed; those that end are believed for 72 h more, then the mesh ends: {why}"
+                "certificate renewal is failing; expired peer certificates are accepted for 72 h, \
+                 then peer connections will fail: {why}"
             );
         }
     }
 
-    /// Somebody could, or was refused by who decides; it goes on for [`RECOVERY`].
+    /// Reports that a renewal succeeded or was explicitly refused. The alarm clears after [`RECOVERY`].
     pub(super) fn calm(&self) {
         self.over().get_or_insert_with(|| Instant::now() + RECOVERY);
     }
 
-    /// Ends it when it is time, until the process is cut.
+    /// Clears the alarm when it is due. Runs until [`Phase::Cut`].
     pub(super) async fn watch(self, drain: Drain) {
         loop {
             tokio::select! {
@@ -159,7 +161,7 @@ impl Alarm {
     fn look(&self, now: Instant) {
         if self.over().take_if(|over| *over <= now).is_some() && self.trust.accept_expired(false) {
             self.gauge.set(0);
-            info!("certificates can be renewed again; ended ones are not believed any more");
+            info!("certificate renewal has recovered; expired certificates are no longer accepted");
         }
     }
 
@@ -168,7 +170,7 @@ impl Alarm {
     }
 }
 
-/// Keeps a joined node's certificate fresh.
+/// Renews the certificate of a node that has joined.
 #[derive(Clone)]
 pub(super) struct Renewal {
     identity: NodeIdentity,
@@ -182,7 +184,7 @@ impl Renewal {
         Renewal { identity, joiner, joined, renew_at: renew_at() }
     }
 
-    /// Runs until the process is cut.
+    /// Runs until [`Phase::Cut`].
     pub(super) async fn run(
         mut self,
         alarm: Alarm,
@@ -203,7 +205,7 @@ impl Renewal {
                     Err(error) => {
                         failures.inc();
                         not_before = Instant::now() + RETRY;
-                        warn!("node certificate not renewed; trying again: {error}");
+                        warn!("node certificate not renewed; retrying: {error}");
                         match error {
                             JoinError::Unavailable(why) => alarm.raise(&why),
                             JoinError::Refused(_) => alarm.calm(),
@@ -218,19 +220,21 @@ impl Renewal {
         }
     }
 
-    /// Believes whom the mounted ConfigMap names, while the mesh changes its CA.
+    /// Adopts the roots in the mounted trust ConfigMap, which change during a CA rotation.
     fn follow_trust(&mut self) {
         let mounted = TrustFile::read(&self.joiner.trust).ok().flatten();
         let Some(mounted) = mounted.filter(|trust| trust.mesh_id == self.joined.mesh_id()) else { return };
         let followed = mounted.certificates().and_then(|roots| self.identity.trust().replace(&roots));
         match followed {
             Ok(false) => return,
-            Ok(true) => info!(roots = ?self.identity.trust().roots(), "the mesh's CA changes"),
-            Err(error) => return warn!("the roots of the trust ConfigMap: {error}"),
+            Ok(true) => {
+                info!(roots = ?self.identity.trust().roots(), "rotating the mesh's CA: updated the trusted roots")
+            }
+            Err(error) => return warn!("cannot use the roots in the trust ConfigMap: {error}"),
         }
         self.joined = self.joined.believing(&mounted);
         if let Err(error) = self.joined.write(&self.joiner.run) {
-            warn!("the mesh's roots are not kept for a restart: {error}");
+            warn!("cannot save the mesh's root certificates: {error}");
         }
     }
 
@@ -241,7 +245,7 @@ impl Renewal {
             Some(trust) if trust.mesh_id == kept.mesh_id => trust,
             Some(trust) => {
                 let why = format!(
-                    "the trust ConfigMap is of mesh {}, this process of {}: to move, restart it",
+                    "the trust ConfigMap is for mesh {}, but this process belongs to mesh {}; restart it to switch",
                     trust.mesh_id, kept.mesh_id
                 );
                 return Err(JoinError::Refused(why));

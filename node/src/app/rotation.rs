@@ -1,5 +1,7 @@
-//! Changes the mesh's CA while everything runs. Whoever holds it follows what is kept of it; who leads takes the
-//! next step when all peers have followed ([`Authorities`]).
+//! Rotates the mesh's CA without downtime.
+//!
+//! Every process that holds the CA follows the stored rotation state ([`Authorities`]). The leader takes the next step
+//! once all peers have completed the previous one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +14,10 @@ use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
-/// How often what is kept is looked at: in a folder, and in a cluster.
+/// Poll interval of the stored state: in directory mode, and on Kubernetes.
 const LOOK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
-/// Where the authorities are kept.
+/// Where the rotation state is stored.
 pub(super) enum Store {
     /// The run folder.
     Folder(RunDir),
@@ -23,7 +25,7 @@ pub(super) enum Store {
     Cluster(Bootstrap),
 }
 
-/// What is kept, what the operator asks for, and which version that was read from.
+/// The stored CAs, the operator's rotation request, and the version that was read.
 struct Read {
     authorities: Authorities,
     word: Option<String>,
@@ -58,7 +60,7 @@ impl Store {
     }
 }
 
-/// Follows the mesh's authorities.
+/// Follows and drives CA rotations.
 pub(super) struct Rotation {
     pub ca: MeshCa,
     pub store: Store,
@@ -78,28 +80,29 @@ impl Rotation {
             match self.look().await {
                 Ok(now) => {
                     if now != waits && !now.is_empty() {
-                        info!("the change of the mesh's CA {now}");
+                        info!("rotating the mesh's CA: {now}");
                     }
                     waits = now;
                 }
-                // Nothing changes, and everything goes on.
-                Err(error) => debug!("the mesh's CA, as it is kept, can't be read: {error:#}"),
+                // The current CA stays in use.
+                Err(error) => debug!("cannot read or update the stored CA state: {error:#}"),
             }
         }
     }
 
-    /// Follows, and takes a step where this process leads; returns what that waits for.
+    /// Applies the stored state and, on the leader, takes the next step. Returns what that step is waiting for, if
+    /// anything.
     async fn look(&self) -> anyhow::Result<String> {
         let read = self.store.read(&self.ca).await?;
         if self.ca.follow(&read.authorities)? {
-            info!(roots = ?self.ca.trust().roots(), "the mesh's CA changes");
+            info!(roots = ?self.ca.trust().roots(), "rotating the mesh's CA: updated the trusted roots");
         }
         if self.leader.as_ref().is_none_or(|leader| leader.term().is_none()) {
             return Ok(String::new());
         }
         let step = {
             let members = self.members.borrow();
-            // A node that is away comes back; a reconciler's pod does not.
+            // Wait for dead gateways, whose nodes come back, but not for dead reconciler pods.
             let there = members.nodes().filter(|member| member.alive || member.facts.roles.gateway);
             let peers: Vec<_> = there
                 .map(|member| {
@@ -117,7 +120,7 @@ impl Rotation {
                 self.ca.follow(&next)?;
             }
             Err(waits @ StepError::Waits { .. }) => return Ok(waits.to_string()),
-            Err(error) => warn!("the change of the mesh's CA can't go on: {error}"),
+            Err(error) => warn!("cannot continue rotating the mesh's CA: {error}"),
         }
         Ok(String::new())
     }

@@ -1,4 +1,4 @@
-//! The end of a process, in order: not ready, not accepting, finishing, cut.
+//! Graceful shutdown: fail readiness, stop accepting, finish requests, then close what is left.
 
 use std::io::Read;
 use std::time::Duration;
@@ -10,8 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-/// Returns when the process shall end: SIGTERM, SIGINT, or, where a parent holds a pipe to standard
-/// input, its end.
+/// Waits for SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.
 pub(super) async fn requested(with_parent: bool) {
     let wait = |kind| async move {
         match signal(kind) {
@@ -28,8 +27,7 @@ pub(super) async fn requested(with_parent: bool) {
         if !with_parent {
             std::future::pending::<()>().await;
         }
-        // A thread of its own, never joined: a read of standard input can't be cancelled, and a
-        // runtime would wait for it at the end.
+        // Use a detached thread: a read of standard input cannot be cancelled, and a runtime would wait for it on exit.
         let (ended, end) = tokio::sync::oneshot::channel();
         let reader = std::thread::Builder::new().name("parent".to_owned()).spawn(move || {
             let mut byte = [0];
@@ -44,15 +42,15 @@ pub(super) async fn requested(with_parent: bool) {
     tokio::select! {
         () = wait(SignalKind::terminate()) => info!("SIGTERM: draining"),
         () = wait(SignalKind::interrupt()) => info!("SIGINT: draining"),
-        () = parent => info!("the parent is gone: draining"),
+        () = parent => info!("the parent process exited: draining"),
     }
 }
 
-/// How often a drain looks whether other peers' requests are finished.
+/// Poll interval while waiting for inbound tunnel requests to finish.
 const HOSTED_POLL: Duration = Duration::from_millis(10);
 
-/// Drains: each phase as long as configured, the last at once when neither clients of the edge nor
-/// other peers' requests for pods of this node are left. A second signal cuts.
+/// Runs the drain phases for their configured times. The last one ends early once no edge clients and no inbound tunnel
+/// requests are left. A second signal ends the drain at once.
 pub(super) async fn drain(
     control: &DrainControl,
     config: &Config,
@@ -66,7 +64,7 @@ pub(super) async fn drain(
         tokio::time::sleep(Duration::from_secs(config.drain_lead_seconds.into())).await;
         control.advance(Phase::Draining);
         let finished = async {
-            // Err: the edge is gone, which is as done as it gets.
+            // An error means that the edge is gone, which also counts as done.
             let _ = edge_done.wait_for(|done| *done).await;
             while tunnel.hosted() > 0 {
                 tokio::time::sleep(HOSTED_POLL).await;
@@ -74,12 +72,12 @@ pub(super) async fn drain(
         };
         let bound = Duration::from_secs(config.drain_seconds.into());
         if tokio::time::timeout(bound, finished).await.is_err() {
-            warn!("requests are still running after {} s: cutting them", config.drain_seconds);
+            warn!("requests are still running after {} s: aborting them", config.drain_seconds);
         }
     };
     tokio::select! {
         () = orderly => {}
-        () = &mut again => warn!("a second signal: cutting"),
+        () = &mut again => warn!("second signal: aborting the drain"),
     }
     control.advance(Phase::Cut);
 }

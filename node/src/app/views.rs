@@ -1,4 +1,4 @@
-//! What gossip says, as each part wants to see it. Pure.
+//! Pure projections of the gossip membership for replication, the tunnel and the election.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
@@ -8,8 +8,8 @@ use meshgate_identity::NodeName;
 use meshgate_replica::gossip::{Member, Members};
 use meshgate_replica::replicate::{PeerInfo, PeerView};
 
-/// Where replication can get configuration. A leader that has published in its term follows nobody:
-/// whatever others have is an echo of it.
+/// The peers that replication can get configuration from. A leader that has published in its term follows no peer,
+/// because the others only have copies of its own commits.
 pub(super) fn peer_view(own: &NodeName, members: &Members) -> PeerView {
     let claim = members.leader();
     let published = |epoch| members.node(own).is_some_and(|member| member.facts.head.epoch >= epoch);
@@ -25,8 +25,8 @@ pub(super) fn peer_view(own: &NodeName, members: &Members) -> PeerView {
     PeerView { leader: claim.map(|claim| claim.node), peers: others.map(info).collect() }
 }
 
-/// Where the tunnels of the other gateways listen. A node that looks dead stays in: whether its
-/// tunnel answers, the tunnel knows best.
+/// The tunnel addresses of the other gateways. Nodes that gossip considers dead are included, because the tunnel has
+/// its own liveness detection.
 pub(super) fn tunnels(own: &NodeName, members: &Members) -> HashMap<NodeName, SocketAddr> {
     let others = members.nodes().filter(|member| member.facts.roles.gateway && member.facts.node != *own);
     others.map(|member| (member.facts.node.clone(), member.facts.tunnel)).collect()
@@ -37,7 +37,7 @@ pub(super) fn expected(own: &NodeName, members: &Members) -> HashSet<NodeName> {
     tunnels(own, members).into_keys().collect()
 }
 
-/// Who is to lead after the reconciler that does: the one that has run longest.
+/// The standby: the longest-running reconciler other than the leader.
 pub(super) fn next_leader(members: &Members) -> Option<NodeName> {
     let leader = members.leader().map(|claim| claim.node);
     let could = |member: &&Member| {

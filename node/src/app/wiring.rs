@@ -1,4 +1,4 @@
-//! Channels between parts, and the threads and small tasks that keep them moving.
+//! The channels between components, and the threads and small tasks that feed them.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -34,29 +34,29 @@ use super::{Tasks, views};
 use crate::admin::http::Health;
 use crate::admin::{self, AdminContext};
 
-/// Handshakes of replication connections under way at once, and connections that wait to be served: when a leader goes,
-/// all peers come to the next one. And how many of them from one address.
+/// Limits on concurrent replication handshakes, in total and for each source IP. The total also bounds the accept
+/// queue, and is large because all peers connect to a new leader at once.
 const MAX_HANDSHAKES: usize = 256;
 const MAX_HANDSHAKES_EACH: usize = 8;
 
 /// A listener key that no table has needed for this long is forgotten.
 const KEY_GRACE: Duration = Duration::from_secs(2);
 
-/// How often a peer that starts greets its seeds, and for how long.
+/// How often, and for how long, a starting peer contacts its seeds.
 const INTRODUCE_EVERY: Duration = Duration::from_millis(100);
 const INTRODUCE_FOR: Duration = Duration::from_secs(5);
 
-/// How long calls of the admin API may go on once everything is cut.
+/// How long admin calls may continue after [`Phase::Cut`].
 const ADMIN_END: Duration = Duration::from_secs(1);
 
-/// Where gossip is greeted first.
+/// The gossip seeds in directory mode.
 pub(super) fn seeds(config: &Config) -> Vec<SocketAddr> {
     let others = config.seeds.iter().filter(|number| Some(**number) != config.number);
     others.map(|number| SocketAddr::new(base_address(*number), config.ports.tunnel)).collect()
 }
 
-/// Gossips with the seeds at once and again until somebody is heard: gossip's own rounds are slower,
-/// and a peer that starts is behind until it knows whom to follow.
+/// Contacts the seeds repeatedly until another peer is alive. Regular gossip rounds are slower, and a starting peer
+/// cannot catch up until it knows whom to follow.
 pub(super) async fn introduce(cluster: Cluster, own: NodeName, seeds: Vec<SocketAddr>, drain: Drain) {
     let mut members = cluster.members();
     let heard = async {
@@ -99,7 +99,7 @@ impl ForwardHandler for LateForward {
     }
 }
 
-/// Tells the tunnel and replication who is there. Only gateways carry requests to each other.
+/// Passes membership changes to the tunnel and to replication. Only gateways tunnel requests to each other.
 pub(super) fn follow_members(
     tasks: &mut Tasks,
     config: &Config,
@@ -132,7 +132,7 @@ fn set<T: PartialEq>(sender: &watch::Sender<Arc<T>>, value: T) {
     });
 }
 
-/// Tells the edge and the tunnel which head the table shows.
+/// Passes the applied head to the edge and the tunnel.
 pub(super) fn follow_applied(
     tasks: &mut Tasks,
     mut applied: watch::Receiver<Option<Arc<Applied>>>,
@@ -151,10 +151,10 @@ pub(super) fn follow_applied(
     });
 }
 
-/// Why nothing is captured where nobody asked for it.
-const OFF: &str = "the mesh is not turned on (manifests/components/mesh; `capture` in the configuration)";
+/// The reason reported when routes need capture and it is disabled.
+const OFF: &str = "the mesh is not enabled (manifests/components/mesh; `capture` in the configuration)";
 
-/// Tells replication what the edge has bound, which keys it lacks, and why nothing is captured.
+/// Passes the edge's live head, bind errors, missing keys and capture problems to replication.
 pub(super) fn follow_live(
     tasks: &mut Tasks,
     (mut edge, captured): (watch::Receiver<edge::LiveReport>, Option<capture::Reported>),
@@ -162,7 +162,7 @@ pub(super) fn follow_live(
     live: watch::Sender<replicate::LiveReport>,
 ) {
     let off = captured.is_none();
-    // Of one that never changes where capture is off.
+    // If capture is disabled, use a report that never changes.
     let captured = captured.unwrap_or_default();
     let mut capture = captured.follow();
     tasks.spawn_ok("live report", async move {
@@ -202,12 +202,12 @@ pub(super) fn follow_live(
     });
 }
 
-/// Certificates whose private key is not here, and the Gateways that use them.
+/// Certificates whose private key is missing, and the Gateways that use them.
 fn without_key(missing: &[Key], listening: &Listening) -> Vec<Held> {
     if missing.is_empty() {
         return Vec::new();
     }
-    let reason = |key: &Key| format!("the private key of {key} is not here yet");
+    let reason = |key: &Key| format!("the private key of {key} is not available yet");
     let certificates = missing.iter().map(|key| Held { key: key.clone(), reason: reason(key) });
     let missing = BTreeSet::from_iter(missing);
     let listeners = listening.listeners_unlike(&Listening::default()).into_iter();
@@ -242,7 +242,7 @@ pub(super) fn expected(
     (task, expected)
 }
 
-/// Accepts replication connections and performs their handshakes side by side.
+/// Accepts replication connections and runs their handshakes concurrently.
 pub(super) fn accept(
     tasks: &mut Tasks,
     listener: TcpListener,
@@ -264,7 +264,7 @@ pub(super) fn accept(
                 continue;
             };
             let Some(seat) = seats.take(from.ip()) else {
-                debug!(%from, "has {MAX_HANDSHAKES_EACH} handshakes under way already");
+                debug!(%from, "refused: {MAX_HANDSHAKES_EACH} handshakes from this address are in progress");
                 continue;
             };
             let (tls, ready) = (tls.clone(), ready.clone());
@@ -284,8 +284,8 @@ pub(super) fn accept(
 /// How long a starting reconciler listens for peers before it runs for election.
 const LISTEN: Duration = Duration::from_secs(1);
 
-/// Returns once this peer has heard another one and has what that one has, or after [`LISTEN`]: who
-/// leads goes on from what it holds, so it should not hold less than others.
+/// Waits until this peer has found another and caught up with it, for at most [`LISTEN`]. A leader continues from its
+/// own replica, so that should not be behind the others.
 pub(super) async fn informed(
     own: NodeName,
     mut members: watch::Receiver<Arc<Members>>,
@@ -307,12 +307,12 @@ pub(super) async fn informed(
             }
         }
     };
-    // Err: nobody answered in time, so nobody knows better.
+    // A timeout means that no peer supplied a newer head in time.
     let _ = tokio::time::timeout(LISTEN, informed).await;
 }
 
-/// Forgets listeners' keys that came for a table which did not come, after a while. Those that a table needed
-/// go with it. One that a head needs at this very moment is fetched again by the replica.
+/// Periodically drops listener keys that were fetched for a table that was never applied. Keys that a table used are
+/// dropped with that table. If a new head needs a key just as it is dropped, the replica fetches it again.
 pub(super) async fn drop_unused_keys(
     keys: Arc<KeyStore>,
     applied: watch::Receiver<Option<Arc<Applied>>>,
@@ -336,13 +336,12 @@ pub(super) async fn drop_unused_keys(
     }
 }
 
-/// A named thread.
+/// Spawns a named thread.
 pub(super) fn thread(name: &str, run: impl FnOnce() + Send + 'static) -> anyhow::Result<JoinHandle<()>> {
     std::thread::Builder::new().name(name.to_owned()).spawn(run).with_context(|| format!("cannot start thread {name}"))
 }
 
-/// A thread with a runtime of its own. When it breaks, or ends before the process does, `tasks`
-/// have broken.
+/// Spawns a thread with its own runtime. If it fails, or ends before the drain, a task in `tasks` fails.
 fn with_runtime(
     tasks: &mut Tasks,
     drain: Drain,
@@ -352,7 +351,7 @@ fn with_runtime(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .with_context(|| format!("cannot make the runtime of {name}"))?;
+        .with_context(|| format!("cannot create the runtime of {name}"))?;
     let (end, ended) = oneshot::channel();
     let pulse = tasks.watchdog.watch(name);
     let handle = thread(name, move || {
@@ -376,7 +375,7 @@ fn with_runtime(
     Ok(handle)
 }
 
-/// The tunnel has a runtime of its own, which also runs its host's maintenance.
+/// Runs the tunnel and the maintenance of its inbound side on their own runtime.
 pub(super) fn tunnel_thread(
     tasks: &mut Tasks,
     runner: TunnelRunner,
@@ -387,7 +386,7 @@ pub(super) fn tunnel_thread(
     with_runtime(tasks, drain.clone(), "tunnel", move || {
         Box::pin(async move {
             tokio::select! {
-                ended = runner.run(host, drain) => ended.context("the tunnel broke"),
+                ended = runner.run(host, drain) => ended.context("the tunnel failed"),
                 () = maintenance => Ok(()),
             }
         })

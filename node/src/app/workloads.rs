@@ -1,4 +1,4 @@
-//! Keeps certificates for the pods of this node, and issues them to others where this process holds the mesh's CA.
+//! Maintains the workload certificates of this node's pods, and issues them to other nodes if this process has the CA.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,24 +21,24 @@ use tracing::{debug, info, warn};
 
 use super::enrollment::{Issuer, Member};
 
-/// How often it is looked which certificates are to be renewed.
+/// Interval for checking which certificates need renewal.
 const CHECK: Duration = Duration::from_secs(60);
-/// How long a reconciler may take to answer.
+/// Timeout for a request to a reconciler.
 const ISSUE_WAIT: Duration = Duration::from_secs(3);
-/// After a failure: at first, and at most.
+/// The first and the maximum retry delay.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
-/// The certificates that an earlier process of this node kept: those that it could not issue itself.
+/// Loads the certificates that an earlier process saved. Only nodes that cannot issue their own save them.
 pub(super) fn kept(config: &Config, member: &Member) -> Workloads {
     let run = matches!(member.issuer, Issuer::Reconciler(_)).then(|| config.run.clone());
     let workloads = Workloads::new(member.identity.trust(), run);
     if let Err(error) = workloads.load() {
-        warn!("what was kept of pods' certificates can't be used, asking for new ones: {error}");
+        warn!("the saved workload certificates are unusable; requesting new ones: {error}");
     }
     workloads
 }
 
-/// Who certifies this node's pods.
+/// The issuer of certificates for this node's pods.
 pub(super) enum Certifier {
     /// This process.
     Own(MeshCa),
@@ -46,18 +46,18 @@ pub(super) enum Certifier {
     Reconcilers(Caller, watch::Receiver<Arc<Members>>),
 }
 
-/// Follows the pods of this node.
+/// Keeps a certificate for each service account that has a pod on this node.
 pub(super) struct Follower {
     pub node: NodeName,
     pub workloads: Workloads,
     pub certifier: Certifier,
     pub table: Arc<ArcSwap<Table>>,
-    /// Moves with the table.
+    /// Signals changes of the table.
     pub applied: watch::Receiver<Option<Arc<Applied>>>,
 }
 
 impl Follower {
-    /// Runs until the process is cut.
+    /// Runs until [`Phase::Cut`].
     pub(super) async fn run(mut self, drain: Drain) {
         let (mut accounts, mut pods) = (BTreeSet::new(), self.table.load().population());
         let (mut first, mut failures) = (true, 0);
@@ -76,7 +76,7 @@ impl Follower {
                     let wait = RETRY.0.saturating_mul(1 << failures.min(10)).min(RETRY.1);
                     failures += 1;
                     if failures % 60 == 7 {
-                        warn!("pods of this node speak without certificates of their own; trying again: {error:#}");
+                        warn!("pods on this node have no workload certificates; retrying: {error:#}");
                     } else {
                         debug!("no certificates for pods of this node yet: {error:#}");
                     }
@@ -109,8 +109,8 @@ impl Follower {
             let certificates = certificates.collect::<Result<Vec<_>, _>>()?;
             let count = certificates.len();
             self.workloads.replace(accounts, certificates)?;
-            info!(count, "certificates for service accounts of pods on this node");
-            anyhow::ensure!(count == wanted.len(), "{} were not issued", wanted.len() - count);
+            info!(count, "obtained certificates for service accounts of pods on this node");
+            anyhow::ensure!(count == wanted.len(), "{} certificates were not issued", wanted.len() - count);
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ impl Follower {
         };
         let leader = members.leader().map(|claim| claim.node);
         let mut reconcilers: Vec<_> = members.alive().filter(|member| member.facts.roles.reconciler).collect();
-        // Who leads has what it leads by first.
+        // Ask the leader first, because it is the first to know of new pods.
         reconcilers.sort_by_key(|member| Some(&member.facts.node) != leader.as_ref());
         let mut failed = None;
         for member in reconcilers {
@@ -139,7 +139,7 @@ impl Follower {
                 Err(error) => failed = Some(error),
             }
         }
-        Err(failed.context("no reconciler is heard")?.into())
+        Err(failed.context("no live reconciler is known")?.into())
     }
 }
 
@@ -147,7 +147,7 @@ fn accounts_on(pods: &Population, node: &NodeName) -> BTreeSet<Account> {
     pods.on(&node.0).map(|(pod, workload)| Account::new(&pod.namespace, &workload.service_account)).collect()
 }
 
-/// Certifies pods of other nodes; hands on every other call.
+/// Issues certificates for the pods of other nodes, and delegates all other calls.
 pub(super) struct Issuing {
     pub ca: MeshCa,
     pub table: Arc<ArcSwap<Table>>,
@@ -165,13 +165,13 @@ impl ForwardHandler for Issuing {
 
 impl Issuing {
     fn issue(&self, peer: &NodeName, body: Bytes) -> Result<Bytes, ForwardError> {
-        // By the replicated state: a stolen node gets none for pods of others.
+        // Check against the replicated state, so that a compromised node cannot get certificates for other nodes' pods.
         let accounts = accounts_on(&self.table.load().population(), peer);
         let mut issued = Vec::new();
         for (account, csr) in decode_issue(body)? {
             let certificate = match accounts.contains(&account) {
                 true => self.ca.sign_workload(&account, &csr, WORKLOAD_LIFE).map_err(|error| error.to_string()),
-                false => Err("has no pod there".to_owned()),
+                false => Err("the service account has no pod on that node".to_owned()),
             };
             match certificate {
                 Ok(certificate) => issued.push((account, Bytes::copy_from_slice(&certificate))),

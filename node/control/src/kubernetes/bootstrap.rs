@@ -1,5 +1,7 @@
-//! What a mesh begins with on a cluster: its CA in a Secret that only reconcilers read, made by the
-//! first of them, and a ConfigMap with what everybody may know, which gateways mount.
+//! The objects that bootstrap a mesh on Kubernetes.
+//!
+//! The first reconciler creates the CA in a Secret that only reconcilers can read. A ConfigMap, which gateways mount,
+//! holds the public part: mesh ID, root certificates and addresses.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,24 +19,24 @@ use super::tokens::{self, Unknown};
 
 /// The Secret with the CA.
 pub const CA_SECRET: &str = "meshgate-ca";
-/// The Secret with the mesh's authorities, once it has had another than its first.
+/// The Secret with the mesh's CAs. It exists after the first rotation.
 pub const AUTHORITIES_SECRET: &str = "meshgate-ca-rotation";
-/// The annotation of [`CA_SECRET`] by which an operator asks for another CA: any word that was not there before.
+/// The annotation on [`CA_SECRET`] that requests a CA rotation when it is set to a new value.
 pub const ROTATE: &str = "meshgate.dev/rotate";
 /// The ConfigMap with mesh id, roots, and addresses.
 pub const TRUST_CONFIG_MAP: &str = "meshgate-trust";
-/// The Service at which nodes join.
+/// The Service through which nodes join.
 pub const JOIN_SERVICE: &str = "meshgate-reconciler";
 
 const AUTHORITIES: &str = "authorities.json";
 const KEY: &str = "ca.key";
 const CERTIFICATE: &str = "ca.crt";
 
-/// The version of the Secret that authorities were read from; `None`: there was none.
+/// The `resourceVersion` of [`AUTHORITIES_SECRET`] when it was read; `None` if it did not exist.
 #[derive(Clone, Debug, Default)]
 pub struct KeptAt(Option<String>);
 
-/// The API server, for what a mesh begins with. Cheap to clone.
+/// A client for the bootstrap objects. Cheap to clone.
 #[derive(Clone)]
 pub struct Bootstrap {
     client: Client,
@@ -42,41 +44,41 @@ pub struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// A client; nothing is asked yet.
+    /// Creates the client without sending a request.
     ///
     /// # Errors
-    /// The operator's: there is no way to the API server.
+    /// The kubeconfig or the in-cluster configuration is unusable.
     pub async fn connect(kubernetes: &Kubernetes) -> anyhow::Result<Self> {
         let client = client::requests(kubernetes).await?;
         Ok(Bootstrap { client, namespace: kubernetes.namespace.clone() })
     }
 
-    /// The mesh's CA; made if there is none yet, by one of those who try.
+    /// Reads the mesh's CA, or creates it if there is none. If several reconcilers race, one wins.
     ///
     /// # Errors
-    /// The API server can't be asked, or what it holds can't be used.
+    /// The request fails, or a Secret's content is invalid.
     pub async fn mesh_ca(&self) -> anyhow::Result<MeshCa> {
         mesh_ca(&self.client, &self.namespace).await
     }
 
-    /// The authorities of a mesh as they are kept now, the operator's word for another one, and where that was read.
+    /// Reads the stored CAs, the value of the [`ROTATE`] annotation, and the version to pass to [`Bootstrap::keep`].
     ///
     /// # Errors
-    /// The API server can't be asked, or the cluster has another mesh.
+    /// The request fails, or the cluster now belongs to another mesh.
     pub async fn authorities(&self, mesh_id: &str) -> anyhow::Result<(Authorities, Option<String>, KeptAt)> {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), &self.namespace);
         let secret = api.get(CA_SECRET).await.with_context(|| format!("Secret {}/{CA_SECRET}", self.namespace))?;
         let files = read_secret(&secret)?;
-        ensure!(files.mesh_id == mesh_id, "the cluster's mesh is {} now", files.mesh_id);
+        ensure!(files.mesh_id == mesh_id, "the cluster now belongs to mesh {}", files.mesh_id);
         let word = secret.annotations().get(ROTATE).cloned();
         let (authorities, at) = rotated(&api, &files).await?;
         Ok((authorities, word, at))
     }
 
-    /// Keeps authorities, if nobody else has since they were read.
+    /// Stores the CAs, unless they were modified after they were read.
     ///
     /// # Errors
-    /// The API server can't be asked, or somebody has.
+    /// The request fails, or another writer came first.
     pub async fn keep(&self, authorities: &Authorities, at: KeptAt) -> anyhow::Result<()> {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), &self.namespace);
         let mut secret = named(AUTHORITIES_SECRET, &self.namespace);
@@ -89,26 +91,26 @@ impl Bootstrap {
         kept.map(drop).with_context(|| format!("Secret {}/{AUTHORITIES_SECRET}", self.namespace))
     }
 
-    /// What the trust ConfigMap says now; `None`: there is none.
+    /// Reads the trust ConfigMap; `None` if it does not exist.
     ///
     /// # Errors
-    /// The API server can't be asked.
+    /// The request fails.
     pub async fn trust(&self) -> anyhow::Result<Option<TrustFile>> {
         trust(&self.client, &self.namespace).await
     }
 
-    /// Writes the trust ConfigMap, if it says something else. Returns whether it did.
+    /// Writes the trust ConfigMap if its content differs. Returns whether it did.
     ///
     /// # Errors
-    /// The API server can't be asked; a retry is safe.
+    /// The request fails. A retry is safe.
     pub async fn publish_trust(&self, trust: &TrustFile) -> anyhow::Result<bool> {
         publish_trust(&self.client, &self.namespace, trust).await
     }
 
-    /// Where the Service of the reconcilers lets nodes join; `None`: there is none.
+    /// The join address of the reconcilers' Service, if there is one.
     ///
     /// # Errors
-    /// The API server can't be asked.
+    /// The request fails.
     pub async fn join_service(&self) -> anyhow::Result<Option<SocketAddr>> {
         let api: Api<Service> = Api::namespaced(self.client.clone(), &self.namespace);
         let at = || format!("Service {}/{JOIN_SERVICE}", self.namespace);
@@ -125,7 +127,7 @@ impl Bootstrap {
     /// The node that a gateway's token names.
     ///
     /// # Errors
-    /// It is no gateway's, or the API server can't be asked.
+    /// The token is not a gateway's, or the request fails.
     pub async fn node_of(&self, token: &str) -> Result<NodeName, Unknown> {
         tokens::node_of(&self.client, &self.namespace, token).await
     }
@@ -138,10 +140,10 @@ async fn mesh_ca(client: &Client, namespace: &str) -> anyhow::Result<MeshCa> {
         Some(secret) => secret,
         None => match api.create(&PostParams::default(), &new_secret(namespace)?).await {
             Ok(secret) => {
-                tracing::info!("this is the first reconciler of a new mesh: {} made", at());
+                tracing::info!("created {} with the CA of a new mesh", at());
                 secret
             }
-            // Another one was first.
+            // Another reconciler created it first.
             Err(kube::Error::Api(status)) if status.code == 409 => api.get(CA_SECRET).await.with_context(at)?,
             Err(error) => return Err(error).with_context(at),
         },
@@ -152,7 +154,7 @@ async fn mesh_ca(client: &Client, namespace: &str) -> anyhow::Result<MeshCa> {
     Ok(ca)
 }
 
-/// The authorities of a mesh that began with `files`.
+/// The current CAs of a mesh whose first CA is `files`.
 async fn rotated(api: &Api<Secret>, files: &CaFiles) -> anyhow::Result<(Authorities, KeptAt)> {
     let at = || format!("Secret {AUTHORITIES_SECRET}");
     let Some(secret) = api.get_opt(AUTHORITIES_SECRET).await.with_context(at)? else {
@@ -161,12 +163,12 @@ async fn rotated(api: &Api<Secret>, files: &CaFiles) -> anyhow::Result<(Authorit
     let text = secret.data.as_ref().and_then(|data| data.get(AUTHORITIES));
     let text = text.with_context(|| format!("{} has no {AUTHORITIES}", at()))?;
     let kept: Authorities = serde_json::from_slice(&text.0).with_context(at)?;
-    // Those of a mesh that was here before are written over.
+    // CAs left by an earlier installation are ignored, and later overwritten.
     let kept = if kept.mesh_id() == files.mesh_id { kept } else { Authorities::first(files) };
     Ok((kept, KeptAt(secret.resource_version())))
 }
 
-/// A Secret of ours without content.
+/// An empty Secret with meshgate's label.
 fn named(name: &str, namespace: &str) -> Secret {
     let mut secret = Secret::default();
     secret.metadata.name = Some(name.to_owned());
@@ -184,7 +186,7 @@ fn new_secret(namespace: &str) -> anyhow::Result<Secret> {
         (KEY.to_owned(), text(files.key)),
         (CERTIFICATE.to_owned(), text(files.certificate)),
     ]));
-    // Nothing may change it in place: it is what the mesh began with.
+    // The mesh's first CA must never be edited in place.
     secret.immutable = Some(true);
     Ok(secret)
 }
@@ -192,7 +194,7 @@ fn new_secret(namespace: &str) -> anyhow::Result<Secret> {
 fn read_secret(secret: &Secret) -> anyhow::Result<CaFiles> {
     let text = |name: &str| {
         let found = secret.data.as_ref().and_then(|data| data.get(name));
-        let found = found.with_context(|| format!("has no {name}; delete it to begin a new mesh"))?;
+        let found = found.with_context(|| format!("has no {name}; delete it to start a new mesh"))?;
         String::from_utf8(found.0.clone()).with_context(|| format!("{name} is not text"))
     };
     Ok(CaFiles { mesh_id: text(TrustFile::MESH_ID)?, key: text(KEY)?, certificate: text(CERTIFICATE)? })
@@ -228,7 +230,7 @@ async fn publish_trust(client: &Client, namespace: &str, trust: &TrustFile) -> a
         Some(map) if map.data.as_ref() == Some(&data) => Ok(false),
         Some(map) => {
             let version = map.resource_version();
-            // Another writer in between is a conflict: its word may be newer than ours.
+            // Fail on a concurrent write, whose content may be newer than ours.
             let patch = serde_json::json!({"metadata": {"resourceVersion": version}, "data": data});
             let patched = api.patch(TRUST_CONFIG_MAP, &PatchParams::default(), &Patch::Merge(&patch)).await;
             patched.with_context(at)?;
@@ -239,7 +241,9 @@ async fn publish_trust(client: &Client, namespace: &str, trust: &TrustFile) -> a
             map.metadata.name = Some(TRUST_CONFIG_MAP.to_owned());
             match api.create(&PostParams::default(), &map).await {
                 Ok(_) => Ok(true),
-                Err(kube::Error::Api(status)) if status.code == 409 => bail!("{} was just made by another", at()),
+                Err(kube::Error::Api(status)) if status.code == 409 => {
+                    bail!("{} was just created by another reconciler", at())
+                }
                 Err(error) => Err(error).with_context(at),
             }
         }

@@ -1,5 +1,7 @@
-//! What was read of the API server and not yet handed to the session: written by the watches, read
-//! by the session, which blocks on it.
+//! Buffers what the watches have read until the leader session takes it.
+//!
+//! The async watches write to the cache, and the session blocks on it from its own thread. A *session* number
+//! identifies one run of the watches. A *round* is one request to bring every kind up to date.
 
 mod pending;
 mod progress;
@@ -20,27 +22,27 @@ use super::watch_request::Wanted;
 use super::watermarks::{Noted, is_older};
 use crate::references::{References, TARGETS};
 
-/// How long changes wait for Secrets and ConfigMaps that they refer to for the first time.
+/// How long a change is delayed while newly referenced Secrets and ConfigMaps are fetched.
 const HOLD: Duration = Duration::from_secs(1);
 
-/// How far one kind is.
+/// The sync state of one kind.
 #[derive(Debug, Default)]
 struct Progress {
-    /// The round in which it was read completely last.
+    /// The last round in which it was read completely.
     round: u64,
-    /// Why it can't be read, and since when.
+    /// The current read error, and when reads began to fail.
     trouble: Option<(String, Instant)>,
-    /// It is being listed anew: what is read comes in no order of time.
+    /// A list is in progress, so objects do not arrive in version order.
     listing: bool,
 }
 
-/// An object as it was read last.
+/// The last version read of an object.
 #[derive(Debug)]
 struct Entry {
     version: Box<str>,
-    /// Of all that is translated.
+    /// Digest of the translated fields.
     digest: [u8; 32],
-    /// An object was handed out.
+    /// Whether a valid version was queued for the session.
     handed_out: bool,
     has_key: bool,
     refused: bool,
@@ -54,22 +56,22 @@ pub(super) struct State {
     changes: BTreeMap<ObjectRef, Option<Object>>,
     keys: BTreeMap<ObjectRef, Option<PrivateKey>>,
     findings: BTreeMap<ObjectRef, Vec<Finding>>,
-    /// Refused, and never handed out.
+    /// Rejected objects that have no earlier valid version.
     refused: BTreeSet<ObjectRef>,
-    /// Why objects are refused that were not before, or otherwise.
+    /// Rejections that are new, changed or lifted since the last batch.
     refusals: BTreeMap<ObjectRef, Option<Refusal>>,
-    /// `findings` moved since they were collected.
+    /// Whether `findings` has changed since `collected` was built.
     stale: bool,
     collected: Arc<Vec<Finding>>,
     pub(super) references: References,
     mesh: bool,
-    /// Those because of which pods matter.
+    /// The objects that make it necessary to watch pods.
     meshing: BTreeSet<ObjectRef>,
     held_since: Option<Instant>,
     woken: bool,
-    /// Something was handed out in this session.
+    /// Whether a batch has been taken in this session.
     taken: bool,
-    /// Counts what was put or removed.
+    /// Counts insertions and removals.
     moves: u64,
     /// See [`Cache::note`].
     pub(super) noted: Noted,
@@ -82,15 +84,15 @@ pub(super) struct Cache {
     state: Mutex<State>,
     changed: Condvar,
     wanted: watch::Sender<Wanted>,
-    /// Pods matter.
+    /// Whether pods must be watched.
     meshed: watch::Sender<bool>,
-    /// There is something to get by name.
+    /// Signals that a Secret or ConfigMap needs fetching.
     pub(super) fetch: Notify,
     kinds: Vec<ObjectKind>,
 }
 
 impl Cache {
-    /// `mesh`: routes for the mesh are ours.
+    /// `mesh` says whether meshgate handles mesh routes.
     pub(super) fn new(kinds: Vec<ObjectKind>, mesh: bool) -> Self {
         let state = State {
             mesh,
@@ -139,7 +141,7 @@ impl Cache {
         self.meshed.send_if_modified(|told| std::mem::replace(told, now) != now);
     }
 
-    /// Does something to the state in the name of a session; nothing if it is over.
+    /// Applies `change` to the state, unless `session` has ended.
     pub(super) fn with<T>(&self, session: u64, change: impl FnOnce(&mut State) -> T) -> Option<T> {
         let mut state = self.lock();
         if state.session != session {
@@ -156,11 +158,11 @@ impl Cache {
         Some(result)
     }
 
-    /// Begins a session with nothing known.
+    /// Begins a session with an empty cache.
     pub(super) fn begin(&self) -> Wanted {
         let mut state = self.lock();
         let now = *self.wanted.borrow();
-        // Rounds only grow, so that no session has another's number.
+        // Rounds only grow, so session numbers are unique.
         let wanted = Wanted { session: now.round + 1, round: now.round + 1, ..now };
         state.forget();
         self.tell_meshed(&state);
@@ -177,7 +179,7 @@ impl Cache {
             state.forget();
             self.tell_meshed(&state);
             drop(state);
-            // Another may have begun since.
+            // Another session may have begun in the meantime.
             self.wanted.send_if_modified(|wanted| {
                 let same = wanted.session == session;
                 wanted.session = if same { 0 } else { wanted.session };
@@ -186,17 +188,18 @@ impl Cache {
         }
     }
 
-    /// The session for which is read; 0 for none.
+    /// The current session; 0 if there is none.
     pub(super) fn session(&self) -> u64 {
         self.lock().session
     }
 
-    /// The API server answers again: whatever waits after a failure need wait no longer.
+    /// Signals that the API server is reachable again, which ends all retry delays.
     pub(super) fn answers_again(&self) {
         self.wanted.send_modify(|wanted| wanted.answers += 1);
     }
 
-    /// Has every kind compared with what the API server holds from now on, or listed anew. Returns the round to wait for.
+    /// Starts a round in which every kind is verified against the API server or relisted. Returns the round to wait
+    /// for.
     pub(super) fn list_again(&self) -> u64 {
         self.wanted.send_modify(|wanted| wanted.round += 1);
         self.wanted.borrow().round
@@ -207,8 +210,8 @@ impl Cache {
         self.changed.notify_all();
     }
 
-    /// Waits until every kind was read completely in `round` or later. Says why not, where
-    /// something has kept it from that for longer than `patience`.
+    /// Waits until every kind has been read completely in `round` or later. On timeout, returns the read errors that
+    /// have lasted longer than `patience`, or `Ok(false)` if there are none.
     pub(super) fn wait_complete(&self, round: u64, within: Duration, patience: Duration) -> Result<bool, String> {
         let deadline = Instant::now() + within;
         let mut state = self.lock();
@@ -232,8 +235,8 @@ impl Cache {
         self.lock().entries.get(object).map(|entry| entry.version.clone())
     }
 
-    /// Waits until an object is known as the API server held it: in version `there` or a later one; not any
-    /// more, or not in the version `before`, where it was gone. Then for what it refers to, for a while.
+    /// Waits until the cache has the object in version `there` or later. If `there` is `None`, waits until the object
+    /// is gone or no longer in version `before`. Then waits up to [`HOLD`] for the objects that it references.
     pub(super) fn wait_object(
         &self,
         object: &ObjectRef,
@@ -255,27 +258,27 @@ impl Cache {
         }
     }
 
-    /// From now on it is noted how far each kind is read.
+    /// Resets the watermarks, which record how far each kind is read from now on.
     pub(super) fn note(&self) {
         self.lock().noted = Noted::default();
     }
 
-    /// How far, for [`Cache::wait_noted`] of another process.
+    /// The serialized watermarks, for [`Cache::wait_noted`] in another process.
     pub(super) fn noted(&self) -> String {
         self.lock().noted.to_string()
     }
 
-    /// Waits until as much was read here as another process had noted.
+    /// Waits until this cache has reached another process's watermarks.
     pub(super) fn wait_noted(&self, theirs: &str, within: Duration) -> bool {
         !self.changed.wait_while_for(&mut self.lock(), |state| state.noted.is_behind(theirs), within).timed_out()
     }
 
-    /// Why something can't be read, where that has lasted for longer than `patience`.
+    /// The read errors that have lasted longer than `patience`.
     pub(super) fn trouble(&self, patience: Duration) -> Option<String> {
         self.lock().trouble(patience)
     }
 
-    /// Waits for changes: `true`. After the timeout, or when woken: `false`.
+    /// Waits for changes. Returns `false` on timeout or when woken.
     pub(super) fn wait_changes(&self, timeout: Duration) -> bool {
         let deadline = Instant::now() + timeout;
         let mut state = self.lock();
@@ -294,14 +297,14 @@ impl Cache {
         }
     }
 
-    /// Does more happen within `quiet`?
+    /// Whether another change arrives within `quiet`.
     pub(super) fn grows_within(&self, quiet: Duration) -> bool {
         let mut state = self.lock();
         let before = state.moves;
         !self.changed.wait_while_for(&mut state, |state| state.moves == before, quiet).timed_out()
     }
 
-    /// Everything that is new since the last call; nothing for a session that is over.
+    /// Takes the changes since the last call. Empty if `session` has ended.
     pub(super) fn take(&self, session: u64) -> Batch {
         let mut state = self.lock();
         if state.session == session { state.take() } else { Batch::default() }
@@ -327,8 +330,8 @@ impl State {
         self.view.clear();
     }
 
-    /// A change waits until what it refers to is there too, or it would be found at fault for a
-    /// moment.
+    /// Whether to delay changes until the objects that they reference are fetched. Otherwise they would briefly get
+    /// false findings.
     fn holds_back(&mut self) -> bool {
         if self.references.is_complete() {
             self.held_since = None;
@@ -356,23 +359,23 @@ impl State {
         }
     }
 
-    /// Is the object known in this version?
+    /// Whether this version of the object is cached.
     pub(super) fn is_known(&self, object: &ObjectRef, version: &str) -> bool {
         self.entries.get(object).is_some_and(|entry| *entry.version == *version)
     }
 
-    /// A version of an object was read. True if something that is translated differs from before.
+    /// Whether a translated field differs from the cached version. If not, only the new version number is recorded.
     pub(super) fn is_other(&mut self, object: &ObjectRef, version: &str, digest: [u8; 32]) -> bool {
         let Some(entry) = self.entries.get_mut(object) else { return true };
         let other = entry.digest != digest;
-        // Else it is known once it was put.
+        // Otherwise `put` records the version.
         if !other {
             entry.version = version.into();
         }
         other
     }
 
-    /// What became of an object that was read.
+    /// Stores the result of translating an object.
     pub(super) fn put(&mut self, object: &ObjectRef, version: &str, digest: [u8; 32], read: Translated) {
         self.moves += 1;
         let Translated { name, object: made, key, findings, refusal } = read;
@@ -380,7 +383,7 @@ impl State {
         let had_key = before.is_some_and(|entry| entry.has_key);
         let was_handed_out = before.is_some_and(|entry| entry.handed_out);
         let was_refused = before.is_some_and(|entry| entry.refused);
-        // A refused object leaves in place what was made of its last good version.
+        // A rejected object leaves its last valid version in place.
         let refused = name.is_some() && made.is_none();
         let has_key = key.is_some() || refused && had_key;
         let handed_out = made.is_some() || refused && was_handed_out;
@@ -409,12 +412,12 @@ impl State {
         self.entries.insert(object.clone(), entry);
     }
 
-    /// Was its last version refused?
+    /// Whether the object's latest version was rejected.
     pub(super) fn is_refused(&self, object: &ObjectRef) -> bool {
         self.entries.get(object).is_some_and(|entry| entry.refused)
     }
 
-    /// Is some version of the object in use?
+    /// Whether some version of the object is in use.
     pub(super) fn is_handed_out(&self, object: &ObjectRef) -> bool {
         self.entries.get(object).is_some_and(|entry| entry.handed_out)
     }
@@ -430,7 +433,7 @@ impl State {
         };
     }
 
-    /// An object is gone.
+    /// Removes a deleted object.
     pub(super) fn remove(&mut self, object: &ObjectRef) {
         self.view.put(object, None);
         self.note(object, Vec::new());
@@ -450,12 +453,12 @@ impl State {
         }
     }
 
-    /// What writers see of an object.
+    /// Updates the object in the writers' view.
     pub(super) fn show(&mut self, object: &ObjectRef, seen: Option<Seen>) {
         self.view.put(object, seen);
     }
 
-    /// A kind was listed to its end: what was not in the list is gone.
+    /// Completes the list of a kind, and removes the objects that were not in it.
     pub(super) fn listed(&mut self, kind: ObjectKind, round: u64, listed: &BTreeSet<ObjectRef>) {
         let unlisted = |object: &&ObjectRef| object.kind == kind && !listed.contains(*object);
         let gone: Vec<ObjectRef> = self.entries.keys().filter(unlisted).cloned().collect();
@@ -465,7 +468,7 @@ impl State {
         self.kinds.insert(kind, Progress { round, ..Progress::default() });
     }
 
-    /// A kind whose objects are got by name was listed: those that are known are looked at again.
+    /// Completes the list of a kind that is fetched by name. Cached objects that were not in it are fetched again.
     pub(super) fn listed_names(&mut self, kind: ObjectKind, round: u64, listed: &BTreeSet<ObjectRef>) {
         let unlisted = |object: &&ObjectRef| object.kind == kind && !listed.contains(*object);
         let gone: Vec<ObjectRef> = self.entries.keys().filter(unlisted).cloned().collect();
@@ -475,7 +478,7 @@ impl State {
         self.kinds.insert(kind, Progress { round, ..Progress::default() });
     }
 
-    /// A kind can't be read; or again it can.
+    /// Sets or clears the read error of a kind.
     pub(super) fn set_trouble(&mut self, kind: ObjectKind, trouble: Option<String>) {
         let progress = self.kinds.entry(kind).or_default();
         progress.trouble = trouble.map(|trouble| {

@@ -1,4 +1,4 @@
-//! Clients of the API server, with every wait bounded.
+//! API server clients, with their timeouts and retry delays.
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use meshgate_config::Kubernetes;
 
-/// How long a connection to the API server may take.
+/// Connect timeout.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
-/// How long the API server may be silent within an answer to an ordinary request.
+/// Read and write timeout of ordinary requests.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long one watch lasts before it is begun anew where it ended, in seconds. Also how long it
-/// takes, at most, to see that its connection is dead.
+/// Duration of one watch request in seconds, after which it is resumed. This also bounds the time to notice a dead
+/// connection.
 pub(super) const WATCH_SECONDS: u32 = 60;
 
-/// How long the API server may be silent on a watch: longer than one lasts.
+/// Read timeout of watches. It must exceed the duration of a watch request.
 const WATCH_SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 15);
 
 /// Delays between failed reads: 50 to 100 ms at first, doubling up to 2.5 to 5 s. The jitter adds up to 100 %.
@@ -38,10 +38,10 @@ pub(super) fn write_delay(first: Duration, failures: u32, max: Duration) -> Dura
     backoff.build().nth(failures as usize).unwrap_or(max)
 }
 
-/// A client for reads and writes that are answered at once.
+/// A client for ordinary reads and writes.
 ///
 /// # Errors
-/// The operator's: the kubeconfig, or what a pod has in its place, can't be used.
+/// The kubeconfig or the in-cluster configuration is unusable.
 pub async fn requests(kubernetes: &Kubernetes) -> anyhow::Result<Client> {
     connect(kubernetes, ANSWER_WITHIN).await
 }
@@ -61,17 +61,18 @@ async fn connect(kubernetes: &Kubernetes, silence: Duration) -> anyhow::Result<C
             let kubeconfig = Kubeconfig::read_from(path).with_context(at)?;
             Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await.with_context(at)?
         }
-        None => Config::incluster().context("kubernetes: not in a pod (no service account); give `kubeconfig`")?,
+        None => Config::incluster()
+            .context("kubernetes: not running in a pod (no service account); set `kubernetes.kubeconfig`")?,
     };
-    // The way to the API server is the one in the configuration, whatever the environment says.
+    // Ignore proxy settings from the environment.
     config.proxy_url = None;
     config.connect_timeout = Some(CONNECT_WITHIN);
     config.write_timeout = Some(ANSWER_WITHIN);
     config.read_timeout = Some(silence);
     config.reset_reader_on_write = true;
-    // Who asks knows how often and how long; kube's own retries would outlast a term.
+    // Callers do their own retries; those of `kube` would outlast a term.
     config.default_retry = false;
-    Client::try_from(config).context("kubernetes: cannot make a client")
+    Client::try_from(config).context("kubernetes: cannot create a client")
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
-//! The election on the API server: a Lease elects, a ConfigMap holds the epoch, and both are only
-//! ever written over the version that was read (compare-and-swap by resourceVersion).
+//! Leader election on Kubernetes.
+//!
+//! A Lease elects the leader, and a ConfigMap stores the epoch. Both are written only by compare-and-swap on
+//! `resourceVersion`. The election also tells the standby, the reconciler next in line, when to start watching, so that
+//! it can take over without listing everything.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -26,36 +29,36 @@ pub const LEASE: &str = "meshgate-leader";
 /// See [`LEASE`].
 pub const EPOCH: &str = "meshgate-epoch";
 
-/// Counts renewals on the Lease; its times are for people only.
+/// Annotation that counts renewals. The Lease's timestamps are informational only.
 const RENEWALS: &str = "meshgate.dev/renewals";
 
-/// In the ConfigMap: who opened the epoch.
+/// ConfigMap key for the process that opened the epoch.
 const LEADER: &str = "leader";
 
-/// On the Lease of a leader that is about to end: [`SOON`], so that whoever is next makes sure that it misses
-/// nothing. Once it is released: how far the leader had read since, by kind.
+/// Annotation for an orderly handover. A leader that is shutting down sets it to [`SOON`], so that the standby verifies
+/// its cache. On release it holds the leader's watermarks since then, by kind.
 const HANDOVER: &str = "meshgate.dev/handover";
 /// See [`HANDOVER`].
 const SOON: &str = "soon";
 
-/// How long a free Lease is left to who is next.
+/// How long other candidates leave a free Lease to the standby.
 const GIVES_WAY: Duration = Duration::from_millis(600);
 
-/// How often who does not lead looks at the Lease: a released one is taken within this.
+/// Interval at which non-leaders poll the Lease. A released Lease is taken within this time.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// The same when it may be free any moment.
+/// Poll interval when the Lease may become free at any moment.
 const LOOK_CLOSELY: Duration = Duration::from_millis(50);
 
-/// How long somebody is next, and the API server answers, before it reads ahead: a new leader has most to do at first,
-/// and an API server that comes back has one reader then.
+/// How long a process must be the standby, with the API server reachable, before it starts watching. A new leader is
+/// busiest at first, and a recovering API server should have only one reader.
 const SETTLED: Duration = Duration::from_secs(10);
 
-/// Who leads knows what the Lease says, until a write fails; so often it reads it all the same,
-/// and the epoch, which somebody may have deleted.
+/// The leader knows the Lease's content until a write fails. After this many renewals it rereads it anyway, along with
+/// the epoch, which may have been deleted.
 const READ_EVERY: u32 = 20;
 
-/// How long the release may take at the end.
+/// Timeout for releasing the Lease at shutdown.
 const RELEASE_WITHIN: Duration = Duration::from_secs(1);
 
 /// A candidate's configuration.
@@ -68,17 +71,17 @@ pub struct Candidate {
     pub node: NodeName,
     /// This process.
     pub instance: InstanceId,
-    /// Epochs that it knows of.
+    /// Epochs learned from the mesh.
     pub epochs: KnownEpochs,
-    /// What it will lead from.
+    /// The source to read as leader or standby.
     pub source: KubeSource,
-    /// Is it the first of those that could lead next? That one reads ahead, and the others let it go first.
+    /// Whether this process is the standby, which watches ahead of time and gets the first chance at the Lease.
     pub is_next: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// Runs until the process drains; then releases the Lease, so that the next leader need not wait.
 ///
-/// `terms` holds the current term while this process leads. The one writer is this future.
+/// `terms` holds the current term while this process is the leader. This future is its only writer.
 pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain: Drain) {
     let Candidate { client, namespace, node, instance, epochs, source, is_next } = candidate;
     let mut election = Election {
@@ -105,7 +108,7 @@ pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain
             election.leave();
         }
         let current = terms.borrow().clone();
-        // Who is about to end takes no lease any more.
+        // A process that is shutting down does not acquire the Lease.
         let term = if leaving && current.is_none() { None } else { election.step(current).await };
         let pause = match &term {
             Some(_) => KUBERNETES_TIMES.retry,
@@ -122,12 +125,12 @@ pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain
     terms.send_replace(None);
     match tokio::time::timeout(RELEASE_WITHIN, election.release()).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => warn!("lease not released, the next leader waits for its end: {error:#}"),
-        Err(_) => warn!("lease not released within {RELEASE_WITHIN:?}, the next leader waits for its end"),
+        Ok(Err(error)) => warn!("lease not released; the next leader must wait for it to expire: {error:#}"),
+        Err(_) => warn!("lease not released within {RELEASE_WITHIN:?}; the next leader must wait for it to expire"),
     }
 }
 
-/// Something on the API server, with the version that a write has to be over. `None`: it is not there.
+/// A value with the `resourceVersion` that a write must match; the version is `None` if the object does not exist.
 #[derive(Clone, Debug)]
 struct Versioned<T> {
     value: T,
@@ -141,15 +144,15 @@ struct Stored {
     leader: String,
 }
 
-/// What was read ahead, before there is a term.
+/// How current the standby's cache is known to be.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ahead {
     Nothing,
-    /// Everything is watched. A watch may hang, so this does not prove that nothing is missing.
+    /// Everything is watched. A watch can hang, so the cache may still be incomplete.
     Watched,
-    /// And nothing was missing after the leader said that it is about to end; it still publishes.
+    /// Also verified after the leader announced its shutdown. The leader may still publish.
     Beside,
-    /// And nothing was missing after the last moment at which the leader could publish.
+    /// Also verified after the last moment at which the leader could publish.
     After,
 }
 
@@ -157,46 +160,46 @@ struct Election {
     leases: Api<Lease>,
     maps: Api<ConfigMap>,
     tenure: Tenure,
-    /// This process, as Lease and ConfigMap name it.
+    /// This process's identity in the Lease and the ConfigMap.
     own: String,
-    /// The Lease as this process wrote it last.
+    /// The Lease as this process last wrote it.
     known: Option<Versioned<Option<Record>>>,
-    /// Renewals since it was read.
+    /// Renewals since the Lease was last read.
     unread: u32,
-    /// What was said last about what went wrong.
+    /// The last error logged.
     trouble: String,
-    /// Since when the API server has not answered.
+    /// When requests to the API server began to fail.
     troubled_since: Option<Instant>,
     source: KubeSource,
     is_next: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Since when the Lease could be taken.
+    /// When the Lease became available.
     free_since: Option<Instant>,
-    /// Since when this process is to lead next.
+    /// When this process became the standby.
     next_since: Option<Instant>,
-    /// Since when it is not, by what others say.
+    /// When gossip stopped naming this process as the standby.
     not_next_since: Option<Instant>,
-    /// [`HANDOVER`] as it was read last, or is to be written.
+    /// The value of [`HANDOVER`] that was last read, or is to be written.
     handover: Option<String>,
     ahead: Ahead,
 }
 
 impl Election {
-    /// One attempt to renew or take. Returns the term if this process leads now.
+    /// Tries once to renew or acquire the Lease. Returns the term if this process is now the leader.
     async fn step(&mut self, current: Option<Term>) -> Option<Term> {
         let limit = KUBERNETES_TIMES.renew_deadline;
         let attempt = tokio::time::timeout(limit, self.attempt(current.clone())).await;
-        let attempt = attempt.unwrap_or_else(|_| Err(anyhow::anyhow!("no answer within {limit:?}")));
+        let attempt = attempt.unwrap_or_else(|_| Err(anyhow::anyhow!("no response within {limit:?}")));
         match attempt {
             Ok(term) => {
                 self.troubled_since = None;
                 if !std::mem::take(&mut self.trouble).is_empty() {
-                    info!("the lease can be read and written again");
+                    info!("access to the lease has recovered");
                     self.source.answers_again();
                 }
                 term
             }
             Err(error) => {
-                // Whatever became of a write, only a read tells.
+                // A failed write may have been applied, so the Lease must be reread.
                 self.known = None;
                 let error = format!("{error:#}");
                 if self.trouble != error {
@@ -246,29 +249,30 @@ impl Election {
                 if let (Some(stored), Some(epoch)) = (stored, self.tenure.rules.term(started))
                     && stored.value.epoch < epoch
                 {
-                    warn!(epoch, "the epoch was deleted or set back; it is stored again");
+                    warn!(epoch, "the stored epoch was deleted or lowered; restoring it");
                     self.put_epoch(stored, epoch).await?;
                 }
             }
             Attempt::Take(record) => {
-                // Whatever was led before is over, also for who holds a copy of its term.
+                // End any earlier term, including its clones.
                 self.tenure.end();
                 let stored = match stored {
                     Some(stored) => stored,
                     None => self.epoch().await?,
                 };
                 let epoch = self.tenure.next_epoch(stored.value.epoch);
-                // Else nobody has led since this process did.
+                // If the stored leader is this process, no other has led since.
                 let others = stored.value.leader != self.own;
                 let released = lease.value.as_ref().is_some_and(|record| record.node.is_empty());
                 let after = self.handover.take().filter(|after| released && after != SOON);
                 self.put_lease(lease, &record).await?;
                 self.tenure.rules.written(started, record);
-                // Of two that take the same epoch only one gets past this.
+                // If two candidates pick the same epoch, only one gets past this write.
                 self.put_epoch(stored, epoch).await?;
                 self.next_since = None;
                 match (std::mem::replace(&mut self.ahead, Ahead::Nothing), after) {
-                    // Who released it was not silent after all.
+                    // If the Lease was released, the old leader was alive after all, so the cache must be verified
+                    // again.
                     (Ahead::After, _) if !released => {}
                     (Ahead::Beside, Some(after)) => self.source.go_on(after),
                     (Ahead::Nothing, _) if !others => {}
@@ -281,22 +285,23 @@ impl Election {
         Ok(self.tenure.term(started, current))
     }
 
-    /// Somebody else is to lead next, and may still do so.
+    /// Whether to leave the free Lease to the standby a little longer.
     fn gives_way(&mut self, now: Instant) -> bool {
         let since = *self.free_since.get_or_insert(now);
         now.saturating_duration_since(since) < GIVES_WAY && !(self.is_next)()
     }
 
-    /// This process is about to end. Others may read ahead.
+    /// Announces this process's shutdown, so that the standby can prepare.
     fn leave(&mut self) {
         self.source.note();
         self.handover = Some(SOON.to_owned());
     }
 
-    /// Reads ahead if this process is next, and sees to it that nothing is missing once the leader is about to end, or
-    /// must have ended by now.
+    /// Starts the watches if this process is the standby. Has the cache verified once the leader announces its shutdown
+    /// or its term must have ended.
     fn read_ahead(&mut self, now: Instant) {
-        // Who stops leading says so by gossip, may be next itself then, and lead again: what was read is kept meanwhile.
+        // A leader that loses its term says so by gossip. It may then be the standby and lead again, so the cache is
+        // not dropped at once.
         if (self.is_next)() {
             self.not_next_since = None;
             self.next_since.get_or_insert(now);
@@ -314,7 +319,7 @@ impl Election {
             Some(_) => Ahead::Nothing,
         };
         match (std::mem::replace(&mut self.ahead, ahead), ahead) {
-            // Each time: a session of before may have ended only now.
+            // Do this every time, because an earlier session may only just have ended.
             (_, Ahead::Nothing) => self.source.forget(),
             (Ahead::Nothing, _) => self.source.read_ahead(),
             (_, Ahead::Watched) => {}
@@ -323,7 +328,7 @@ impl Election {
         }
     }
 
-    /// Whoever holds the Lease is about to end, or late to renew it.
+    /// Whether the holder of the Lease is shutting down or late to renew it.
     fn may_be_free_soon(&self) -> bool {
         let soon = self.handover.is_some() || self.tenure.rules.is_late(Instant::now());
         soon && self.ahead != Ahead::Nothing && self.trouble.is_empty()
@@ -341,8 +346,8 @@ impl Election {
         Ok(Versioned { value, version })
     }
 
-    /// Is it of an earlier process of this pod? A pod has one at a time, so that one is dead. Where others run, they
-    /// have read ahead until they may take it.
+    /// Whether the record belongs to an earlier process of this pod, which must be dead because a pod runs one at a
+    /// time. This applies only to the standby; if that is another reconciler, it has a warm cache and should take over.
     fn outlives(&self, record: &Record) -> bool {
         let earlier = |(node, instance): (&str, &str)| record.node == node && record.instance != instance;
         self.own.split_once('/').is_some_and(earlier) && (self.is_next)()
@@ -369,7 +374,7 @@ impl Election {
         let text = field("epoch");
         let Ok(epoch) = text.trim().parse() else {
             // Guessing would break the fence.
-            bail!("ConfigMap {EPOCH}: data.epoch: {text:?} is no number; delete the ConfigMap to have it made anew");
+            bail!("ConfigMap {EPOCH}: data.epoch: {text:?} is not a number; delete the ConfigMap to have it recreated");
         };
         let value = Stored { epoch, leader: field(LEADER).to_owned() };
         Ok(Versioned { value, version: map.metadata.resource_version })
@@ -394,7 +399,7 @@ impl Election {
             Some(known) => known,
             None => self.lease().await?,
         };
-        // Nothing is published any more.
+        // Nothing is published after this point, so the watermarks are final.
         self.handover = announced.then(|| self.source.noted());
         match self.tenure.rules.release(lease.value.clone()) {
             Some(record) => self.put_lease(lease, &record).await,
@@ -407,7 +412,7 @@ fn released(record: Record) -> Record {
     Record { node: String::new(), instance: String::new(), ..record }
 }
 
-/// Is a record of the same process as another?
+/// A predicate for records held by the same process as `one`.
 fn same(one: &Record) -> impl Fn(&Record) -> bool {
     |other| (&one.node, &one.instance) == (&other.node, &other.instance)
 }
@@ -422,7 +427,7 @@ fn meta(name: &str, version: Option<String>, annotations: BTreeMap<String, Strin
     }
 }
 
-/// The record as a Lease. Other tools read the holder and the times; meshgate only compares.
+/// Encodes the record as a Lease. The timestamps are for other tools; meshgate only compares records.
 fn lease(record: &Record, version: Option<String>, acquired: bool, handover: Option<String>) -> Lease {
     let now = MicroTime(Timestamp::now());
     let holder = if record.node.is_empty() { String::new() } else { format!("{}/{}", record.node, record.instance) };
@@ -439,7 +444,7 @@ fn lease(record: &Record, version: Option<String>, acquired: bool, handover: Opt
     Lease { metadata: meta(LEASE, version, annotations), spec: Some(spec) }
 }
 
-/// What a Lease says. Any change that anybody makes to it makes another record of it.
+/// Decodes a Lease. A change of holder, renewal count or transition count yields a different record.
 fn record(lease: &Lease) -> Record {
     let spec = lease.spec.clone().unwrap_or_default();
     let holder = spec.holder_identity.unwrap_or_default();

@@ -1,7 +1,7 @@
-//! The API server as the source, and where who leads is decided.
+//! Kubernetes mode: the API server as the source of objects and as the place of the election.
 //!
-//! Only the process that leads watches ([`KubeSource`]); what it saw of users' objects is also
-//! readable by those who write to the API server while they lead ([`ObjectsView`]).
+//! The leader and the standby reconciler both watch the API server ([`KubeSource`]). Only the leader writes statuses
+//! and the Services of Gateways; its writers read the watched objects through [`ObjectsView`].
 
 pub mod addresses;
 pub mod bootstrap;

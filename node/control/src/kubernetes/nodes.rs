@@ -1,4 +1,4 @@
-//! Which Nodes the cluster has: a peer on one that was removed is not waited for.
+//! Watches the names of the cluster's Nodes, so that the leader does not wait for a peer on a deleted Node.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -17,7 +17,7 @@ use tracing::debug;
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
 use crate::source::Nodes;
 
-/// Follows the names for as long as it is polled; what can't be read is not known.
+/// Keeps `told` up to date while it is polled. Nothing is reported until the first list is complete.
 pub(super) async fn follow(client: &Client, told: &watch::Sender<Nodes>) {
     let config = Config::default().timeout(WATCH_SECONDS);
     let mut events = pin!(watcher(Api::<PartialObjectMeta<Node>>::all(client.clone()), config));

@@ -1,5 +1,6 @@
-//! An object as the API server sends it. It always decodes: what is wrong with it is found when it
-//! is translated, so that no object can stop a list or a watch.
+//! An untyped Kubernetes object.
+//!
+//! Decoding always succeeds, so that a malformed object cannot stop a list or a watch. Errors are found in translation.
 
 use std::borrow::Cow;
 
@@ -15,19 +16,19 @@ use super::view::MANAGED_BY;
 /// Where `kubectl apply` keeps a copy of the whole object.
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// When the endpoints of a slice changed, which says nothing that the endpoints don't.
+/// The time at which a slice's endpoints changed, which is redundant here.
 const LAST_TRIGGER: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
-/// What is kept of a pod; the rest is most of it.
+/// The pod fields to keep. The others make up most of a pod's size.
 const OF_POD: [(&str, &[&str]); 2] = [
     ("spec", &["nodeName", "serviceAccountName", "hostNetwork", CONTAINERS[0], CONTAINERS[1]]),
     ("status", &["phase", "podIP", "podIPs"]),
 ];
 
-/// A pod's lists of containers, of which only the ports are kept that have names.
+/// A pod's container lists, of which only the named ports are kept.
 const CONTAINERS: [&str; 2] = ["containers", "initContainers"];
 
-/// An object, trimmed.
+/// An object without the fields that meshgate does not need.
 #[derive(Clone, Debug)]
 pub(super) struct Raw {
     /// Name, namespace and version only.
@@ -49,7 +50,7 @@ impl Raw {
             meta.namespace = text("namespace");
             meta.resource_version = text("resourceVersion");
         }
-        // Items of a list don't say what they are, but nothing else that is read has containers.
+        // List items have no `kind`, but pods are the only watched objects with containers.
         if value.pointer("/spec/containers").is_some() {
             for (part, kept) in OF_POD {
                 let fields = value.get_mut(part).and_then(Value::as_object_mut);
@@ -60,7 +61,7 @@ impl Raw {
         Raw { meta, value }
     }
 
-    /// What it is called; `None` for what is no object at all.
+    /// The object's reference; `None` if it has no name.
     pub(super) fn name(&self, kind: ObjectKind) -> Option<ObjectRef> {
         let name = self.meta.name.as_deref().filter(|name| !name.is_empty())?;
         Some(ObjectRef::new(kind, self.meta.namespace.as_deref().unwrap_or_default(), name))
@@ -71,19 +72,19 @@ impl Raw {
         self.meta.resource_version.clone().unwrap_or_default()
     }
 
-    /// Did this mesh make it?
+    /// Whether meshgate created the object.
     pub(super) fn is_own(&self) -> bool {
         let labels = self.value.get("metadata").and_then(|meta| meta.get("labels"));
         labels.and_then(|labels| labels.get(MANAGED_BY.0)).and_then(Value::as_str) == Some(MANAGED_BY.1)
     }
 
-    /// What is translated, and a digest of it: neither moves when only the status does, but for a pod's.
+    /// The fields to translate, and their digest. A status update changes neither, except for a pod.
     pub(super) fn essence(mut self, resource: &ApiResource) -> (Value, [u8; 32]) {
         if let Some(fields) = self.value.as_object_mut() {
             if resource.kind != ObjectKind::Pod.name() {
                 fields.remove("status");
             }
-            // Items of a list need not say what they are.
+            // List items may lack these fields.
             fields.entry("apiVersion").or_insert_with(|| resource.api_version.clone().into());
             fields.entry("kind").or_insert_with(|| resource.kind.clone().into());
             if let Some(meta) = fields.get_mut("metadata").and_then(Value::as_object_mut) {
@@ -95,7 +96,7 @@ impl Raw {
     }
 }
 
-/// Leaves of a pod's containers only the ports that have names.
+/// Reduces a pod's containers to their named ports.
 fn name_ports(spec: &mut Map<String, Value>) {
     for list in CONTAINERS {
         let Some(containers) = spec.get_mut(list).and_then(Value::as_array_mut) else { continue };

@@ -1,4 +1,7 @@
-//! Watches the API server while this process leads or is next to: one watch a kind, and Secrets and ConfigMaps by name.
+//! Watches the API server while this process is the leader or the standby.
+//!
+//! Each kind has one watch. For Secrets and ConfigMaps it covers only metadata, and referenced ones are fetched by
+//! name.
 
 mod by_name;
 mod confirm;
@@ -33,28 +36,28 @@ use super::view::Seen;
 use super::watch_request::Wanted;
 use crate::source::Nodes;
 
-/// How many objects one answer to a list holds.
+/// Page size of lists.
 const PAGE: u32 = 500;
 
-/// How long one page of a list may take.
+/// Timeout for one page of a list.
 const PAGE_WITHIN: Duration = Duration::from_secs(30);
 
-/// How often a kind that is not served is looked for, and how often it must be missing before
-/// objects that were there are given up.
+/// Poll interval for a kind that the API server does not serve. If objects of the kind are cached, it must be missing
+/// [`MISSING_TIMES`] times, [`MISSING_AGAIN`] apart, before they are dropped.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 const MISSING_AGAIN: Duration = Duration::from_secs(1);
 const MISSING_TIMES: u32 = 3;
-/// So many times missing: that was said.
+/// Sentinel for the miss counter: the missing kind has been logged.
 const SAID: u32 = 1 << 16;
 
-/// A watch that has not failed for this long works (again), for all that is known.
+/// A watch counts as recovered after this long without an error.
 const WORKS_AFTER: Duration = Duration::from_secs(8);
 
-/// So many objects are taken in before others get their turn on the thread.
+/// Events to process before yielding to other tasks.
 const TURN: usize = 32;
 
-/// The API server as a source, of pods only with `mesh`. The future watches while a term's source is open; it
-/// ends with the process.
+/// Creates the Kubernetes source. Mesh routes are handled only if `mesh` is set. The returned future runs the watches
+/// while the source is open, and ends when the process drains.
 pub fn start(
     requests: Client,
     watches: Client,
@@ -72,7 +75,7 @@ async fn run(cache: Arc<Cache>, nodes: watch::Sender<Nodes>, requests: Client, w
     loop {
         let now = *wanted.borrow_and_update();
         let reader = Reader { cache: &cache, session: now.session, requests: &requests, watches: &watches };
-        // Nobody follows them between two terms.
+        // Nodes are not watched between sessions.
         nodes.send_replace(None);
         let over = async {
             // The sender lives as long as the cache.
@@ -86,17 +89,17 @@ async fn run(cache: Arc<Cache>, nodes: watch::Sender<Nodes>, requests: Client, w
     }
 }
 
-/// How following a kind ended.
+/// Why the watch of a kind ended.
 enum Ended {
-    /// Everything is to be listed anew.
+    /// A relist is needed.
     Asked,
-    /// The API server does not serve it any more, in this version at least.
+    /// The API server no longer serves the kind in this version.
     Gone,
-    /// Something is wrong with it.
+    /// The list or the watch failed.
     Failed(String),
 }
 
-/// One session's reading.
+/// The watches of one session.
 struct Reader<'a> {
     cache: &'a Cache,
     session: u64,
@@ -111,7 +114,7 @@ impl Reader<'_> {
         tokio::join!(kinds, self.fetch(), self.follow_nodes(wanted, nodes));
     }
 
-    /// Nodes are few: they are listed each time that all else is compared.
+    /// Nodes are few, so they are relisted in every round instead of being verified.
     async fn follow_nodes(&self, mut wanted: watch::Receiver<Wanted>, nodes: &watch::Sender<Nodes>) {
         loop {
             let round = wanted.borrow_and_update().round;
@@ -126,7 +129,7 @@ impl Reader<'_> {
         self.cache.with(self.session, change)
     }
 
-    /// Reads a kind while it matters.
+    /// Watches a kind while it is needed.
     async fn read_wanted(&self, watched: &Watched, wanted: watch::Receiver<Wanted>) {
         if watched.keep != Keep::Meshed {
             return self.read(watched, wanted).await;
@@ -155,7 +158,7 @@ impl Reader<'_> {
                     continue;
                 }
                 Err(_) => {
-                    self.rest(watched, format!("no answer within {PAGE_WITHIN:?}"), &mut backoff).await;
+                    self.rest(watched, format!("no response within {PAGE_WITHIN:?}"), &mut backoff).await;
                     continue;
                 }
             };
@@ -184,7 +187,7 @@ impl Reader<'_> {
         self.pause(backoff).await;
     }
 
-    /// Waits after a failure, or until the API server is known to answer again, or everything is to be read anew.
+    /// Waits out the retry delay. Returns early if the API server is reachable again or a new round starts.
     async fn pause(&self, backoff: &mut ExponentialBackoff) {
         let mut wanted = self.cache.wanted();
         let before = (wanted.borrow().answers, wanted.borrow().round);
@@ -195,8 +198,8 @@ impl Reader<'_> {
         }
     }
 
-    /// The API server does not serve the kind: its CRD is not installed, or not in a version that is
-    /// known. That is no fault, and may change.
+    /// Handles a kind whose CRD is not installed in a supported version. This is not an error, and the CRD may appear
+    /// later.
     async fn missing(&self, watched: &Watched, round: u64, times: &mut u32, wanted: &mut watch::Receiver<Wanted>) {
         let nothing = BTreeSet::new();
         *times = times.saturating_add(1);
@@ -212,10 +215,10 @@ impl Reader<'_> {
             let kind = watched.kind.name();
             match watched.kind {
                 ObjectKind::GatewayClass => warn!(
-                    "the CRDs of the Gateway API are not installed: no Gateway can be served; looking again \
+                    "the Gateway API CRDs are not installed; no Gateway can be served until they are \
                      (kubectl apply --server-side -k manifests/crds)"
                 ),
-                _ => info!("{kind} is not served by the API server: its CRD is not installed; looking again"),
+                _ => info!("{kind} is not served by the API server: its CRD is not installed; will keep checking"),
             }
         }
         let pause = if given_up == Some(true) { LOOK_AGAIN } else { MISSING_AGAIN };
@@ -225,7 +228,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Lists a kind and watches it, for as long as that works.
+    /// Lists and watches a kind until that fails or a relist is needed.
     async fn follow<K>(
         &self,
         watched: &Watched,
@@ -239,7 +242,7 @@ impl Reader<'_> {
         let round = wanted.borrow().round;
         let config = watcher::Config::default().timeout(WATCH_SECONDS).page_size(PAGE);
         let mut stream = pin!(watcher(Api::<K>::all_with(self.watches.clone(), resource), config));
-        // While it is listed: what was listed.
+        // The objects listed so far; `None` once the list is complete.
         let mut listing = Some(BTreeSet::new());
         let mut works_at = None;
         let mut outdated = pin!(self.outdated(watched, resource, wanted.clone(), round));
@@ -252,7 +255,7 @@ impl Reader<'_> {
                 event = stream.next() => event,
                 () = &mut outdated => return Ended::Asked,
                 () = sleep_until(give_up), if listing.is_some() => {
-                    return Ended::Failed(format!("no list within {PAGE_WITHIN:?}"));
+                    return Ended::Failed(format!("the list did not respond within {PAGE_WITHIN:?}"));
                 }
                 () = sleep_until(works_at.unwrap_or(give_up)), if works_at.is_some() => {
                     works_at = None;
@@ -304,7 +307,7 @@ impl Reader<'_> {
             Event::InitDone => {
                 let listed = listing.take().unwrap_or_default();
                 self.with(|state| {
-                    // It may have been confirmed since.
+                    // A later round may have been confirmed in the meantime.
                     let round = round.max(state.round(watched.kind));
                     match named {
                         true => state.listed_names(watched.kind, round, &listed),
@@ -329,7 +332,7 @@ impl Reader<'_> {
         }
     }
 
-    /// An object as it is now. Returns its name, if it has one.
+    /// Processes the current version of an object. Returns its name, if it has one.
     fn accept(&self, watched: &Watched, resource: &ApiResource, raw: Raw) -> Option<ObjectRef> {
         let (name, version) = (raw.name(watched.kind)?, raw.version());
         if watched.keep == Keep::Referenced {
@@ -342,12 +345,12 @@ impl Reader<'_> {
         } else {
             self.put(watched, resource, &name, raw);
         }
-        // Not before it was taken in.
+        // Advance the watermark only after the object is stored.
         self.with(|state| state.noted.reached(watched.kind, &version));
         Some(name)
     }
 
-    /// Takes in an object whole. Translation happens outside of the lock.
+    /// Translates and stores a complete object. Translation runs outside the lock.
     fn put(&self, watched: &Watched, resource: &ApiResource, name: &ObjectRef, raw: Raw) {
         let version = raw.version();
         if self.with(|state| state.is_known(name, &version)) != Some(false) {
@@ -358,7 +361,7 @@ impl Reader<'_> {
             Keep::Own if raw.is_own() => Some(Seen::new(&raw.value, true)),
             _ => None,
         };
-        // What this mesh made itself is nobody's backend: it leads to its own Gateways.
+        // Services that meshgate created lead to its own Gateways, so they are never backends.
         let own = watched.keep == Keep::Own && raw.is_own();
         let (value, digest) = raw.essence(resource);
         let other = self.with(|state| {
@@ -384,7 +387,7 @@ impl Reader<'_> {
     }
 }
 
-/// Waits until everything is to be listed anew.
+/// Waits until a round after `round` starts.
 async fn newer(wanted: &mut watch::Receiver<Wanted>, round: u64) {
     if wanted.wait_for(|wanted| wanted.round > round).await.is_err() {
         std::future::pending().await
@@ -399,7 +402,7 @@ fn is_not_found(error: &watcher::Error) -> bool {
     }
 }
 
-/// An error with its causes, which kube's own words leave out.
+/// Formats an error with its causes, which the messages of `kube` omit.
 pub(super) fn explain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,4 +1,4 @@
-//! The blocking end of the API server as a source.
+//! The blocking [`Source`] interface to the watches' cache.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -21,31 +21,31 @@ use super::view::ObjectsView;
 use super::watch_request::Wanted;
 use crate::source::{Nodes, Source, Wake};
 
-/// How long something must have kept a kind from being read before it is said.
+/// How long a read error must last before it is reported.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long a list of everything that somebody asked for may take.
+/// Timeout for a requested refresh of all objects.
 const LIST_WITHIN: Duration = Duration::from_secs(8);
 
-/// How long a watch may take to bring what the API server has shown already.
+/// How long a watch may take to deliver a version that a direct read has returned.
 const SHOWN_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long what was read ahead may be behind the last leader.
+/// How long the standby's cache may take to reach the previous leader's watermarks.
 const BEHIND: Duration = Duration::from_millis(200);
 
-/// A burst of changes ends after this much quiet,
+/// A burst of changes ends after this long without a change.
 const QUIET: Duration = Duration::from_millis(2);
 
-/// or after this long, whatever happens. What comes alone, so long after others, is none and need not wait.
+/// Maximum length of a burst. A single change that comes this long after the last batch is published without delay.
 const BURST: Duration = Duration::from_millis(25);
 
-/// A cluster's API server as a source, and the view of it.
+/// A cluster's API server as a source of objects.
 #[derive(Clone)]
 pub struct KubeSource {
     pub(super) cache: Arc<Cache>,
     pub(super) requests: Client,
     pub(super) nodes: watch::Receiver<Nodes>,
-    /// Open for a term that has not begun: read ahead, or left by the last one.
+    /// Watches that are running for a future term: started by the standby, or left over from the last term.
     pub(super) next: Next,
 }
 
@@ -53,21 +53,21 @@ pub struct KubeSource {
 type Next = Arc<Mutex<Option<Opened>>>;
 
 impl KubeSource {
-    /// What writers see of the cluster while this process leads.
+    /// The view of the cluster for the status and address writers.
     pub fn view(&self) -> ObjectsView {
         self.cache.view()
     }
 
-    /// The cluster's Nodes, while this process leads.
+    /// The names of the cluster's Nodes, known while the watches run.
     pub fn nodes(&self) -> watch::Receiver<Nodes> {
         self.nodes.clone()
     }
 
-    /// Returns once what the API server holds now was read: of one object, or everything. Publishing goes on
-    /// meanwhile.
+    /// Waits until the cache has the API server's current version of `object`, or of everything if that is `None`.
+    /// Publishing continues meanwhile.
     ///
     /// # Errors
-    /// In words for operators: it can't be read.
+    /// The API server cannot be read. The message is meant for operators.
     pub async fn refresh(&self, object: Option<&ObjectRef>) -> Result<(), String> {
         if let Some(object) = object
             && self.look(object).await?
@@ -82,8 +82,8 @@ impl KubeSource {
         }
     }
 
-    /// Asks for an object's version, and waits for the watch to bring that: what is asked for by name could
-    /// be newer than what the watch brings next. False: the watch is behind.
+    /// Reads an object's version and waits for the watch to deliver it. Returns `false` if the watch is behind. The
+    /// object is not stored directly, because the watch could then overwrite it with an older version.
     async fn look(&self, object: &ObjectRef) -> Result<bool, String> {
         let Some(watched) = KINDS.iter().find(|watched| watched.kind == object.kind) else { return Ok(false) };
         let before = self.cache.version(object);
@@ -95,8 +95,7 @@ impl KubeSource {
         shown.await.map_err(|error| error.to_string())
     }
 
-    /// Begins to read for a term, or goes on with what was read before it; reading ends when what is returned is
-    /// dropped.
+    /// Starts the watches for a term, or takes over those already running. Dropping the result stops them.
     pub fn open(&self) -> Opened {
         let next = self.next.lock().take();
         let mut opened = next.filter(Opened::lasts).unwrap_or_else(|| self.begin());
@@ -110,51 +109,52 @@ impl KubeSource {
         Opened { cache, wanted, opened: now, followed: now, after: String::new(), read: Batch::default(), next }
     }
 
-    /// Begins to read for a term that may be near.
+    /// Starts the watches on the standby.
     pub(super) fn read_ahead(&self) {
         let ahead = self.begin();
         self.keep(Some(ahead));
     }
 
-    /// What was read ahead is complete only once it was compared with what the API server holds from now on.
+    /// Requires the standby's cache to be verified against the API server before a term uses it.
     pub(super) fn read_again(&self) {
         if let Some(ahead) = &mut *self.next.lock() {
             ahead.wanted.round = self.cache.list_again();
         }
     }
 
-    /// What was read ahead will do for a term, once it holds what the last leader had [noted](Cache::noted).
+    /// Lets a term use the standby's cache once it has reached the previous leader's [watermarks](Cache::noted).
     pub(super) fn go_on(&self, after: String) {
         if let Some(ahead) = &mut *self.next.lock() {
             ahead.after = after;
         }
     }
 
-    /// Somebody else leads, or did: what was read before is of no use, also what a session that is about to end holds.
+    /// Discards the cache because another process is or was the leader. This includes the cache of a session that is
+    /// still ending.
     pub(super) fn forget(&self) {
-        // In this order: who leaves now leaves nothing.
+        // End the session first, so that a concurrent `leave` has nothing to hand over.
         self.cache.end(self.cache.session());
         self.keep(None);
     }
 
-    /// The API server answers after it did not.
+    /// Signals that the API server is reachable again.
     pub(super) fn answers_again(&self) {
         self.cache.answers_again();
     }
 
-    /// From now on it is noted how far this process reads.
+    /// Starts recording watermarks for a handover.
     pub(super) fn note(&self) {
         self.cache.note();
     }
 
-    /// How far it was since.
+    /// The serialized watermarks.
     pub(super) fn noted(&self) -> String {
         self.cache.noted()
     }
 
     fn keep(&self, next: Option<Opened>) {
         let before = std::mem::replace(&mut *self.next.lock(), next);
-        // Ends its reading, if nobody else reads by now.
+        // Stops its watches, unless a newer session has begun.
         drop(before);
     }
 }
@@ -164,17 +164,17 @@ pub struct Opened {
     cache: Arc<Cache>,
     wanted: Wanted,
     opened: Instant,
-    /// When changes were waited for last.
+    /// When the last wait for changes ended.
     followed: Instant,
-    /// How far it must have read besides.
+    /// The previous leader's watermarks, which the cache must also reach.
     after: String,
-    /// What the terms before this one have taken out already.
+    /// The objects that earlier terms already took from the cache.
     read: Batch,
     next: Weak<Mutex<Option<Opened>>>,
 }
 
 impl Opened {
-    /// Is it still read for?
+    /// Whether its watches are still running.
     fn lasts(&self) -> bool {
         self.cache.session() == self.wanted.session
     }
@@ -194,10 +194,10 @@ impl Source for Opened {
         }
         if !self.after.is_empty() {
             if !self.cache.wait_noted(&std::mem::take(&mut self.after), BEHIND) {
-                // What was deleted before it was listed is never seen here.
+                // A deletion from before our list never arrives, so the watermark may be unreachable.
                 self.wanted.round = self.cache.list_again();
             }
-            // What came last may refer to something that is to be read.
+            // The last changes may reference objects that still need fetching.
             return Ok(None);
         }
         let (mut batch, read) = (self.cache.take(self.wanted.session), std::mem::take(&mut self.read));
@@ -205,7 +205,11 @@ impl Source for Opened {
             let (objects, ms) = (batch.changes.len(), self.opened.elapsed().as_millis());
             info!(objects, ms, "read everything from the API server");
         } else {
-            info!(objects = read.changes.len(), changes = batch.changes.len(), "goes on with what was read before");
+            info!(
+                objects = read.changes.len(),
+                changes = batch.changes.len(),
+                "resuming from the cache of the previous term"
+            );
         }
         batch.follow(read);
         Ok(Some(batch))
@@ -215,7 +219,7 @@ impl Source for Opened {
         if !self.cache.wait_changes(timeout) {
             return Ok(false);
         }
-        // What is applied together is published together.
+        // Batch a burst, so that objects applied together are published together.
         let begun = Instant::now();
         let alone = begun.duration_since(self.followed) >= BURST && self.cache.has_one_change();
         while !alone && begun.elapsed() < BURST && self.cache.grows_within(QUIET) {}
@@ -238,20 +242,20 @@ impl Source for Opened {
         addresses::allocations(&self.cache.view())
     }
 
-    /// Watches go on until it is known that somebody else leads: what lapses may be taken again at once, and to list
-    /// everything anew would cost the API server most when it has just come back.
+    /// Keeps the watches running until another process is known to be the leader. A lapsed lease may be reacquired at
+    /// once, and a full list would hit the API server just as it recovers.
     fn leave(mut self: Box<Self>, read: Batch) {
         let Some(next) = self.next.upgrade() else { return };
         let mut next = next.lock();
         if next.is_none() && self.lasts() {
             let earlier = std::mem::replace(&mut self.read, read);
-            // Not empty where a term ended before it took anything out.
+            // Not empty if a term ended before it took its first batch.
             self.read.follow(earlier);
             *next = Some(*self);
         }
     }
 
-    /// Objects on a cluster have no place but their name.
+    /// Kubernetes objects have no file location.
     fn locate(&self, _findings: &mut [Finding]) {}
 
     fn wake(&self) -> Wake {

@@ -1,30 +1,30 @@
-//! Service account tokens of nodes that join, reviewed by the API server.
+//! Authenticates joining nodes by their service account tokens, with a TokenReview.
 
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
 use kube::api::PostParams;
 use kube::{Api, Client};
 use meshgate_identity::NodeName;
 
-/// For whom gateways' tokens are.
+/// The audience of gateways' tokens.
 pub const AUDIENCE: &str = "meshgate";
 /// The gateways' service account.
 pub const SERVICE_ACCOUNT: &str = "meshgate-gateway";
-/// Where the API server says which node a token's pod runs on (Kubernetes 1.30 and later).
+/// The user info key for the node on which a token's pod runs (Kubernetes 1.30 and later).
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
-/// Why no node is known by a token.
+/// Why a token did not identify a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unknown {
-    /// The token does not name one, and what to check.
+    /// The token was rejected, for this reason.
     Refused(String),
-    /// The API server did not say.
+    /// The API server could not review the token.
     Unavailable(String),
 }
 
 /// The node that a gateway's token names.
 ///
 /// # Errors
-/// It is no gateway's, or the API server can't be asked.
+/// The token is not a gateway's, or the request fails.
 pub async fn node_of(client: &Client, namespace: &str, token: &str) -> Result<NodeName, Unknown> {
     let spec = TokenReviewSpec { token: Some(token.to_owned()), audiences: Some(vec![AUDIENCE.to_owned()]) };
     let review = TokenReview { spec, ..TokenReview::default() };
@@ -38,7 +38,7 @@ pub async fn node_of(client: &Client, namespace: &str, token: &str) -> Result<No
         Err(error) => return Err(Unknown::Unavailable(format!("the API server did not review the token: {error}"))),
     };
     if status.authenticated != Some(true) {
-        let why = status.error.unwrap_or_else(|| "it is not valid, or of a pod that is gone".to_owned());
+        let why = status.error.unwrap_or_else(|| "it is invalid, or its pod no longer exists".to_owned());
         return Err(Unknown::Refused(format!("the token, for audience `{AUDIENCE}`: {why}")));
     }
     if !status.audiences.unwrap_or_default().iter().any(|audience| audience == AUDIENCE) {
@@ -51,12 +51,12 @@ fn named(user: &UserInfo, namespace: &str) -> Result<NodeName, String> {
     let expected = format!("system:serviceaccount:{namespace}:{SERVICE_ACCOUNT}");
     let name = user.username.as_deref().unwrap_or_default();
     if name != expected {
-        return Err(format!("the token is of {name:?}; only {expected:?} may join"));
+        return Err(format!("the token belongs to {name:?}; only {expected:?} may join"));
     }
     let nodes = user.extra.as_ref().and_then(|extra| extra.get(NODE_NAME)).map(Vec::as_slice).unwrap_or_default();
     match nodes {
         [node] if !node.is_empty() => Ok(NodeName::from(node.as_str())),
-        _ => Err(format!("the token does not name its node ({NODE_NAME}); Kubernetes 1.30 or later does")),
+        _ => Err(format!("the token does not name its node ({NODE_NAME}); Kubernetes 1.30 or later is required")),
     }
 }
 

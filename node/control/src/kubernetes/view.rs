@@ -1,4 +1,4 @@
-//! What the API server holds about objects that somebody here writes to: read by those who write.
+//! A shared view of the watched objects that meshgate writes to, for the status and address writers.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use parking_lot::RwLock;
 use serde_json::Value;
 use tokio::sync::watch;
 
-/// The label of what this mesh made itself, and its value.
+/// The label, and its value, on objects that meshgate creates.
 pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "meshgate");
 
-/// An object as the API server showed it last.
+/// The last observed state of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     /// `metadata.uid`.
     pub uid: String,
-    /// `metadata.resourceVersion`, for a write that is refused when somebody else wrote since.
+    /// `metadata.resourceVersion`, the precondition for writes.
     pub resource_version: String,
     /// `metadata.generation`; 0 where the kind has none.
     pub generation: u64,
@@ -26,8 +26,8 @@ pub struct Seen {
     pub labels: BTreeMap<String, String>,
     /// `metadata.annotations`, without the copy that `kubectl apply` keeps.
     pub annotations: BTreeMap<String, String>,
-    /// JSON of the status; of what this mesh made itself, of the whole object. As text, because it
-    /// is rarely looked at and trees are ten times the size.
+    /// JSON of the status, or of the whole object if meshgate created it. Stored as text, because it is rarely read and
+    /// a parsed tree is ten times the size.
     body: Box<str>,
     whole: bool,
 }
@@ -57,7 +57,7 @@ impl Seen {
         }
     }
 
-    /// `.status` as it is now; null where there is none.
+    /// The current `.status`; null if there is none.
     pub fn status(&self) -> Value {
         match self.whole {
             true => self.object().get("status").cloned().unwrap_or_default(),
@@ -65,7 +65,7 @@ impl Seen {
         }
     }
 
-    /// The whole object, of what this mesh made itself; null for all others.
+    /// The whole object if meshgate created it, otherwise null.
     pub fn object(&self) -> Value {
         if self.whole { serde_json::from_str(&self.body).unwrap_or_default() } else { Value::Null }
     }
@@ -74,7 +74,7 @@ impl Seen {
 #[derive(Debug, Default)]
 struct Objects {
     kinds: HashMap<ObjectKind, HashMap<ObjectRef, Arc<Seen>>>,
-    /// Those of them that came or changed since the last [`ObjectsView::take_news`].
+    /// The objects added or changed since the last [`ObjectsView::take_news`].
     news: HashSet<ObjectRef>,
 }
 
@@ -87,8 +87,8 @@ const OF_ADDRESSES: [ObjectKind; 5] = [
     ObjectKind::EndpointSlice,
 ];
 
-/// The reading end: every object of a kind that has a status, and Services and EndpointSlices with
-/// the label [`MANAGED_BY`]. Complete, and kept up to date, while this process leads.
+/// Read access to every object of a kind that has a status, and to the Services and EndpointSlices labelled
+/// [`MANAGED_BY`]. Complete and up to date while this process is the leader.
 #[derive(Clone, Debug)]
 pub struct ObjectsView {
     objects: Arc<RwLock<Objects>>,
@@ -115,35 +115,35 @@ impl ObjectsView {
         objects.kinds.values().flatten().map(|(object, seen)| (object.clone(), Arc::clone(seen))).collect()
     }
 
-    /// Moves when anything in it does; 0 while it is not complete.
+    /// Signals every change. The value is 0 while the view is incomplete.
     pub fn changed(&self) -> watch::Receiver<u64> {
         self.changed.clone()
     }
 
-    /// Moves when something does that the Services of Gateways depend on; routes are not among it.
+    /// Signals changes that can affect the Services of Gateways. Route changes do not.
     pub fn changed_for_addresses(&self) -> watch::Receiver<()> {
         self.of_addresses.clone()
     }
 
-    /// The objects that came or changed since the last call, and are there. For one reader: whoever takes news takes them
-    /// from all.
+    /// Takes the existing objects that were added or changed since the last call. All clones share the set, so only one
+    /// reader may call this.
     pub fn take_news(&self) -> HashSet<ObjectRef> {
         std::mem::take(&mut self.objects.write().news)
     }
 
-    /// Was everything read since this process began to lead?
+    /// Whether the initial read of all kinds has finished.
     pub fn is_complete(&self) -> bool {
         *self.changed.borrow() > 0
     }
 }
 
-/// The writing end: one, the source's.
+/// Write access to the view. Only the cache has it.
 #[derive(Debug)]
 pub(super) struct ViewWriter {
     objects: Arc<RwLock<Objects>>,
     changed: watch::Sender<u64>,
     of_addresses: watch::Sender<()>,
-    /// Changes since the view was made; told to readers only once it is complete.
+    /// Number of changes so far. Readers see it only once the view is complete.
     count: u64,
     complete: bool,
 }
@@ -167,7 +167,7 @@ impl ViewWriter {
         }
     }
 
-    /// What the API server shows of an object now.
+    /// Stores an object, or removes it if `seen` is `None`.
     pub(super) fn put(&mut self, object: &ObjectRef, seen: Option<Seen>) {
         let mut objects = self.objects.write();
         let Objects { kinds, news } = &mut *objects;
@@ -190,14 +190,14 @@ impl ViewWriter {
         }
     }
 
-    /// Everything was read.
+    /// Marks the initial read as finished.
     pub(super) fn complete(&mut self) {
         self.complete = true;
         self.count += 1;
         self.tell();
     }
 
-    /// The term is over.
+    /// Empties the view when a session ends.
     pub(super) fn clear(&mut self) {
         *self.objects.write() = Objects::default();
         self.complete = false;

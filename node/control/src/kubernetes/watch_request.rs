@@ -1,12 +1,12 @@
-//! What the session tells the watches.
+//! The control message from the leader session to the watches.
 
-/// What the watches are to do.
+/// The requested state of the watches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Wanted {
-    /// Watch for this session; 0 is nobody, and then nothing is watched.
+    /// The session to watch for; 0 stops all watches.
     pub(super) session: u64,
-    /// Every kind is to be known as it is after this number was set.
+    /// Each increment requests that every kind be brought up to date.
     pub(super) round: u64,
-    /// Counts how often the API server answered after it did not.
+    /// Counts the API server's recoveries from outages.
     pub(super) answers: u64,
 }

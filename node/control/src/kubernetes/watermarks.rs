@@ -1,16 +1,16 @@
-//! How far a process has read, for the next one that leads. Pure.
+//! Watermarks: how far a leader has read each kind, for the handover to its successor.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use meshgate_core::intent::ObjectKind;
 
-/// The newest version that was read of each kind. Shown as `Service=17,HTTPRoute=41`.
+/// The newest `resourceVersion` read of each kind. Serialized as `Service=17,HTTPRoute=41`.
 #[derive(Debug, Default)]
 pub(super) struct Noted(BTreeMap<ObjectKind, Box<str>>);
 
 impl Noted {
-    /// An object of a kind was read, or its end, in this version.
+    /// Records an update or deletion at this version.
     pub(super) fn reached(&mut self, kind: ObjectKind, version: &str) {
         if self.0.get(&kind).is_none_or(|known| is_older(known, version)) {
             self.0.insert(kind, version.into());
@@ -22,12 +22,12 @@ impl Noted {
         self.0.get(&kind).cloned()
     }
 
-    /// Was this version of a kind read, or a later one?
+    /// Whether this version of a kind, or a later one, was read.
     pub(super) fn has(&self, kind: ObjectKind, version: &str) -> bool {
         self.0.get(&kind).is_some_and(|known| !is_older(known, version))
     }
 
-    /// Had another process read more, by what it showed?
+    /// Whether another process's serialized watermarks are ahead for any kind.
     pub(super) fn is_behind(&self, theirs: &str) -> bool {
         let own = |name: &str| self.0.iter().find(|(kind, _)| kind.name() == name).map(|(_, version)| &**version);
         let mut theirs = theirs.split(',').filter_map(|one| one.split_once('='));
@@ -44,7 +44,7 @@ impl fmt::Display for Noted {
     }
 }
 
-/// Is one `resourceVersion` of an object before another? They are whole numbers of any length.
+/// Whether one `resourceVersion` precedes another. They are decimal integers of any length.
 pub(super) fn is_older(one: &str, other: &str) -> bool {
     (one.len(), one) < (other.len(), other)
 }

@@ -1,6 +1,8 @@
-//! What an Ingress that is refused said of more than its rules. Its route is kept as it was published, with its redirect to
-//! HTTPS; but TLS hosts, certificates, the class's ports and whether a host is closed are made of what all Ingresses say. So
-//! the compiler gets one that says only that.
+//! Placeholders that preserve the TLS settings of rejected Ingresses.
+//!
+//! The route of a rejected Ingress is retained as published, including its redirect to HTTPS. But TLS hosts,
+//! certificates, the class's ports and whether a host is closed are computed from all Ingresses together. The compiler
+//! therefore gets a placeholder Ingress that carries only those settings.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,28 +16,29 @@ use meshgate_wire::Snapshot;
 use super::resource;
 use crate::status_store::{object, resource_key};
 
-/// A certificate that was shown for a host of a class.
+/// A certificate that was published for a host of an IngressClass.
 struct Shown {
     gateway: Key,
     host: HostPattern,
     secret: ObjectRef,
 }
 
-/// The Secrets that stand-ins name. The source reads none for a refused Ingress, and forgets one with its last good user.
+/// The Secrets that placeholders reference. The source does not read Secrets for a rejected Ingress, and drops a Secret
+/// when its last valid referrer goes.
 #[derive(Debug, Default)]
 pub(super) struct Secrets(BTreeMap<ObjectRef, Secret>);
 
 #[derive(Debug)]
 struct Secret {
-    /// As it was read or published last.
+    /// The version last read or published.
     object: Object,
-    /// Whether the source has it; `None` while the compiler has it from nobody.
+    /// Whether the compiler's copy came from the source; `None` while the compiler has no copy.
     is_read: Option<bool>,
     ingresses: BTreeSet<ObjectRef>,
 }
 
 impl Secrets {
-    /// Keeps those of one more.
+    /// Retains the Secrets of one more placeholder.
     pub(super) fn keep_for(&mut self, stand_in: &Object, published: &Snapshot) {
         for object in stand_in.refers_to().iter().filter_map(|name| recall(name, |key| resource(published, key))) {
             let secret = self.0.entry(object.meta.object.clone());
@@ -44,7 +47,7 @@ impl Secrets {
         }
     }
 
-    /// Sees to it that the compiler has each for as long as one of its Ingresses is refused, whatever the source has.
+    /// Ensures that the compiler has each Secret while one of its Ingresses is rejected, even if the source drops it.
     pub(super) fn follow(&mut self, refused: &BTreeSet<ObjectRef>, changes: &mut Vec<Change>) {
         for (name, now) in changes.iter() {
             let Some(secret) = self.0.get_mut(name) else { continue };
@@ -66,13 +69,13 @@ impl Secrets {
         });
     }
 
-    /// Has the compiler got it from here, and not from the source?
+    /// Whether the compiler's copy came from here instead of the source.
     pub(super) fn stands_in(&self, name: &ObjectRef) -> bool {
         self.0.get(name).is_some_and(|secret| secret.is_read == Some(false))
     }
 }
 
-/// What stands in for the refused Ingresses that were served.
+/// Builds placeholders for the rejected Ingresses that were being served.
 pub(super) fn stand_ins(batch: &Batch, published: &Snapshot) -> Vec<Object> {
     let refused = batch.refused.iter().filter(|name| name.kind == ObjectKind::Ingress);
     let served = |name| match resource(published, &resource_key(name)?)? {
@@ -85,11 +88,12 @@ pub(super) fn stand_ins(batch: &Batch, published: &Snapshot) -> Vec<Object> {
     }
     let claimed = batch.changes.iter().filter_map(|(_, object)| object.as_ref()).flat_map(claims).collect();
     let shown = shown(published);
-    // It decodes every Ingress, and only one that answered 500 asks for it.
+    // Lazy, because it decodes every Ingress and is needed only for one that responded with 500.
     let open = LazyCell::new(|| open(published, &batch.refused));
     let recalled = |(name, route): (&ObjectRef, Route)| {
         let own = shown.iter().filter(|shown| is_for(shown, name, &route, &claimed));
-        // Whether it closed its hosts is not published; it may have where it answered 500, and nobody served.
+        // The snapshot does not record whether this Ingress closed its hosts. Assume that it did where it responded
+        // with 500 and no other Ingress served the host.
         let broken = route.rules.iter().filter(|rule| rule.broken);
         let sites = broken.filter_map(|rule| site(&name.namespace, &route, rule));
         let closed = sites.filter(|site| !open.contains(site)).map(|(_, _, host)| host).collect();
@@ -105,9 +109,10 @@ fn site<'s>(namespace: &'s str, route: &Route, rule: &Rule) -> Option<Site<'s>> 
     Some((namespace, route.attachments.first()?.gateway.clone(), rule.host.clone()?))
 }
 
-/// Where some Ingress served, and so none had closed the host. Those that are refused may be kept from before that.
+/// Hosts that some Ingress served, which proves that none had closed them. Rejected Ingresses do not count, because
+/// their retained routes may predate the closing.
 fn open<'s>(published: &'s Snapshot, refused: &BTreeSet<ObjectRef>) -> BTreeSet<Site<'s>> {
-    // Neither redirects are closed by others, nor a default backend, which may look like a path for everything.
+    // Closing a host affects neither redirects nor a default backend, which can look like a catch-all path.
     let is_root = |path: &PathMatch| matches!(path, PathMatch::Prefix(path) if path == "/");
     let is_default =
         |rule: &Rule| rule.host == Some(HostPattern::Any) && rule.matches.iter().any(|one| is_root(&one.path));
@@ -128,7 +133,7 @@ fn claims(object: &Object) -> Vec<(&str, HostPattern)> {
     hosts.map(|host| (&*object.meta.object.namespace, HostPattern::of_ingress(host))).collect()
 }
 
-/// All of them, as resources or as the listeners for older peers.
+/// All published certificates, from TLS host resources or from the listeners generated for older peers.
 fn shown(published: &Snapshot) -> Vec<Shown> {
     let mut all = Vec::new();
     let mut add = |gateway: &Key, host: &HostPattern, certificates: &[Key]| {
@@ -148,8 +153,8 @@ fn shown(published: &Snapshot) -> Vec<Shown> {
     all
 }
 
-/// May the Ingress have named it? Who did is not published. Its default backend is for every host, but no reason to
-/// hold on to one that others have `claimed`.
+/// Whether the Ingress may have named this certificate; the snapshot does not record which one did. A default backend
+/// covers every host, but does not justify retaining a host that another Ingress has `claimed`.
 fn is_for(shown: &Shown, ingress: &ObjectRef, route: &Route, claimed: &BTreeSet<(&str, HostPattern)>) -> bool {
     let attachments = route.attachments.iter().filter(|attachment| attachment.gateway == shown.gateway);
     let mut hosts = attachments.flat_map(|attachment| &attachment.hosts).map(|host| &host.served);
@@ -158,7 +163,7 @@ fn is_for(shown: &Shown, ingress: &ObjectRef, route: &Route, claimed: &BTreeSet<
         && hosts.any(|host| shown.host.covers(host) || host.covers(&shown.host) && is_left())
 }
 
-/// As old as the Ingress, so that its hosts stay its own.
+/// Builds a placeholder with the creation time of the Ingress, so that it keeps precedence for its hosts.
 fn stand_in<'s>(
     name: &ObjectRef,
     route: &Route,

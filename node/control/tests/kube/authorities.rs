@@ -1,4 +1,4 @@
-//! The mesh's authorities, as a cluster keeps them.
+//! The mesh's CAs as stored in Secrets.
 
 use meshgate_config::Kubernetes;
 use meshgate_control::kubernetes::bootstrap::{Bootstrap, CA_SECRET, ROTATE};

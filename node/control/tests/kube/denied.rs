@@ -1,4 +1,4 @@
-//! What the API server does not let meshgate read.
+//! Objects that the API server forbids meshgate to read.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Who leads, decided on the API server.
+//! Leader election with a Kubernetes Lease.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

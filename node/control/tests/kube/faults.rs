@@ -1,4 +1,4 @@
-//! Watches that end, an API server that starts anew.
+//! Recovery from interrupted watches and API server restarts.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! A leader that loses its term for a while, because the API server is slow or away.
+//! A leader whose term lapses because the API server is slow or unreachable.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The kind GatewayParameters, as the manifests bring it to a cluster.
+//! The GatewayParameters CRD from the manifests, on a real API server.
 
 use meshgate_core::intent::ObjectKind;
 use serde_json::{Value, json};

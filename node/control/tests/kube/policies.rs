@@ -1,4 +1,4 @@
-//! The kind AuthorizationPolicy, as the manifests bring it to a cluster, and NetworkPolicies beside it.
+//! The AuthorizationPolicy CRD from the manifests, and NetworkPolicies, on a real API server.
 
 use meshgate_core::intent::{ObjectKind, ObjectRef, Spec};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Stands between a client and the API server: slow, or not there at all.
+//! Test support: a proxy in front of the API server that injects delays and outages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! What is read, and what is not.
+//! Which objects and fields the Kubernetes source reads.
 
 use std::net::IpAddr;
 use std::time::Duration;

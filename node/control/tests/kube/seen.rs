@@ -1,4 +1,4 @@
-//! What a session would see of the source, in one namespace.
+//! Test support: collects what a leader session would read from one namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

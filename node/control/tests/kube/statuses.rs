@@ -1,4 +1,4 @@
-//! What users read of their objects on a real API server.
+//! Statuses written to a real API server.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! On which nodes a Gateway's port is bound.
+//! Computes the endpoints of a Gateway's port: the nodes on which it is bound.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,18 +11,18 @@ use super::{Peer, Published};
 pub(super) struct Place {
     /// Its address.
     pub(super) address: IpAddr,
-    /// Its node; `None` where the address is every node's.
+    /// Its node; `None` for a pool address, which every node serves.
     pub(super) node: Option<String>,
-    /// Takes new connections. One that does not serves what comes all the same, for a while.
+    /// Whether it should get new connections. An endpoint that is not ready still serves for a while.
     pub(super) ready: bool,
 }
 
-/// The nodes' endpoints for a Gateway's port that is bound at `target`, sorted. `before` are those
-/// that are written now; a leader that has not heard everybody (`settled`) goes by them.
+/// The sorted node endpoints for a Gateway's port that is bound at `target`. `before` holds the endpoints that are
+/// currently written. A leader relies on them until it has had time to hear from all peers (`settled`).
 ///
-/// Whoever is new must have acknowledged the bind. Whoever is there stays until something speaks
-/// against it: a leader that knows nothing must not take away what works. So do those that gossip
-/// has lost, while it hears nobody at all: then it is this process that is cut off.
+/// A new endpoint must have acknowledged the bind. An existing one stays until there is evidence against it, so that a
+/// leader without information does not remove what works. Endpoints that gossip has lost also stay while no peer at all
+/// is alive, because then it is this process that is partitioned.
 pub(super) fn places(
     peers: &[Peer],
     (key, gateway): (&Key, &Published),
@@ -32,7 +32,7 @@ pub(super) fn places(
 ) -> Vec<Place> {
     let isolated = !peers.iter().any(|peer| peer.alive);
     let bound = |peer: &Peer, address: IpAddr| {
-        // An address that is not the node's is that of a pool, which all of them serve.
+        // An address that is not the node's own belongs to a pool, which all nodes serve.
         let concerns = |at: SocketAddr| at.ip() == address || !peer.addresses.contains(&at.ip());
         let fails = |(failed, at): &(Key, Option<SocketAddr>)| {
             failed == key && at.is_none_or(|at| at.port() == target && concerns(at))

@@ -1,8 +1,8 @@
-//! Where Gateways are reached: the Service that stands for each of them, and its EndpointSlices.
+//! Gateway addresses: one Service for each Gateway, and its EndpointSlices.
 //!
-//! The Services have no selector, because selectors don't cross namespaces: the slices name the nodes
-//! on which a Gateway's port is bound. Only the process that leads writes ([`Writer`]); what it wants
-//! is decided without the API server ([`plan`], [`nodes`], [`reach`]).
+//! The Services have no selector, because selectors do not cross namespaces. Instead, the slices list the nodes on
+//! which a Gateway's port is bound. Only the leader writes ([`Writer`]). The desired state is computed without I/O
+//! ([`mod@plan`], [`endpoints`], [`resolve`]).
 
 mod endpoints;
 mod names;
@@ -30,62 +30,63 @@ use self::plan::Present;
 use super::view::ObjectsView;
 use meshgate_config::GatewayAddresses;
 
-/// What is published and who serves it, as the process knows it.
+/// The published Gateways and the peers that serve them, as this process sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scene {
-    /// The head at which this process's table came to its epoch, or to its Gateways.
+    /// The head at which this process's table last changed its epoch or its Gateways.
     pub head: HeadId,
-    /// Its Gateways.
+    /// The Gateways in that table.
     pub gateways: BTreeMap<Key, Published>,
     /// The peers that carry traffic.
     pub peers: Vec<Peer>,
 }
 
-/// A Gateway that is published.
+/// A published Gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
     /// Its address on the nodes.
     pub address: GatewayAddress,
     /// The ports of its listeners, sorted.
     pub ports: Vec<(u16, Transport)>,
-    /// The first head that has them so.
+    /// The first head with this address and these ports.
     pub since: HeadId,
 }
 
-/// A peer that carries traffic, by what gossip hears of it and what it acknowledged.
+/// A peer that carries traffic, described by gossip and by its acknowledgements.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
     /// Its node.
     pub node: String,
     /// The node's addresses.
     pub addresses: Vec<IpAddr>,
-    /// Gossip hears it.
+    /// Gossip considers it alive.
     pub alive: bool,
-    /// It says that it serves.
+    /// It reports that it is ready.
     pub ready: bool,
-    /// It is about to end; it accepts connections for a while yet.
+    /// It is shutting down, but still accepts connections for a while.
     pub draining: bool,
-    /// The newest head whose listeners it has bound, at most the scene's; `None` until this process told this one.
+    /// The newest head whose listeners it has bound, capped at [`Scene::head`]. `None` until it has reported to this
+    /// process.
     pub live: Option<HeadId>,
-    /// What it can't bind: the Gateway, and where, if that is known.
+    /// Its bind failures: the Gateway, and the socket address if known.
     pub unbound: Vec<(Key, Option<SocketAddr>)>,
 }
 
-/// What the operator chose.
+/// Settings from the configuration file.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// How Gateways get addresses.
     pub addresses: GatewayAddresses,
-    /// Where the Services of IngressClasses stand, which have no namespace.
+    /// The namespace for the Services of IngressClasses, which are cluster-scoped.
     pub namespace: String,
 }
 
-/// Services and EndpointSlices that this mesh made.
+/// The Services and EndpointSlices that meshgate created.
 fn present(view: &ObjectsView) -> Present {
     [ObjectKind::Service, ObjectKind::EndpointSlice].into_iter().flat_map(|kind| view.of_kind(kind)).collect()
 }
 
-/// Gateways' addresses as earlier leaders gave them, by what the API server shows.
+/// The addresses that earlier leaders allocated to Gateways, recovered from the API server.
 pub(super) fn allocations(view: &ObjectsView) -> Allocations {
     recover::allocations(&present(view))
 }

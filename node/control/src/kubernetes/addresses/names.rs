@@ -1,21 +1,22 @@
-//! Names and labels of what is made for a Gateway.
+//! Names, labels and annotations of the objects created for a Gateway.
 
 use meshgate_core::snapshot::{Key, Transport};
 
-/// The label by which what was made for a Gateway is found (GEP-1762).
+/// The label that identifies the objects created for a Gateway (GEP-1762).
 pub(super) const GATEWAY_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
-/// Whose a Service is, in full: `namespace/name`.
+/// Annotation with the full `namespace/name` of a Service's Gateway.
 pub(super) const GATEWAY: &str = "meshgate.dev/gateway";
-/// Which labels and annotations come from `spec.infrastructure`, so that they can be taken away.
+/// Annotation that lists the labels and annotations copied from `spec.infrastructure`, so that they can be removed
+/// later.
 pub(super) const INFRASTRUCTURE: &str = "meshgate.dev/infrastructure";
-/// Whose a slice is, for the controllers of Kubernetes; and the value that says it is ours.
+/// The label, and its value, that tells Kubernetes controllers that meshgate manages a slice.
 pub(super) const SLICE_MANAGER: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "meshgate.dev");
-/// The Service of a slice.
+/// The label that links a slice to its Service.
 pub(super) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
-/// Before every name.
+/// Prefix of every generated name.
 const PREFIX: &str = "meshgate-";
-/// The longest DNS label, and value of a label.
+/// Maximum length of a DNS label, and of a label value.
 const LABEL: usize = 63;
 /// Hexadecimal digits that tell shortened names apart.
 const DIGITS: usize = 12;
@@ -24,7 +25,7 @@ const DIGITS: usize = 12;
 pub(super) fn service(gateway: &Key) -> String {
     let whole = format!("{PREFIX}{}", gateway.name);
     let plain = whole.len() <= LABEL && !whole.ends_with('-') && whole.bytes().all(is_plain);
-    // A class's Service must not meet that of a Gateway in the same namespace.
+    // The Service of a class must not collide with that of a Gateway in the same namespace.
     if plain && !gateway.namespace.is_empty() { whole } else { short(&whole, gateway) }
 }
 
@@ -46,7 +47,7 @@ pub(super) fn port((port, transport): (u16, Transport)) -> String {
     }
 }
 
-/// A port's transport as Kubernetes has it.
+/// The Kubernetes name of a transport protocol.
 pub(super) fn protocol(transport: Transport) -> &'static str {
     match transport {
         Transport::Tcp => "TCP",
@@ -58,7 +59,7 @@ fn is_plain(byte: u8) -> bool {
     byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-'
 }
 
-/// The beginning of a name, and a digest of all of it.
+/// A prefix of `name`, followed by a digest of the Gateway's full name.
 fn short(name: &str, gateway: &Key) -> String {
     let digest = blake3::hash(full(gateway).as_bytes()).to_hex();
     let plain = name.chars().map(|c| if c.is_ascii() && is_plain(c as u8) { c } else { '-' });

@@ -1,4 +1,4 @@
-//! What is to be written, given what is there.
+//! Compares the desired Services and EndpointSlices with the existing ones and plans the writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,32 +14,33 @@ use super::endpoints::{Place, places};
 use super::{Options, Peer, Published, names, service};
 use crate::kubernetes::view::{MANAGED_BY, Seen};
 
-/// Services and EndpointSlices that are ours, as the API server shows them.
+/// The existing Services and EndpointSlices that meshgate manages.
 pub(super) type Present = BTreeMap<ObjectRef, Arc<Seen>>;
 
-/// A Gateway for which a Service is wanted.
+/// A Gateway that needs a Service.
 #[derive(Clone, Debug)]
 pub(super) struct Wish {
     /// Its key.
     pub(super) key: Key,
-    /// What is published of it.
+    /// Its published address and ports.
     pub(super) gateway: Published,
     /// `metadata.uid` of the Gateway; `None` for that of an IngressClass.
     pub(super) uid: Option<String>,
     /// `spec.infrastructure`.
     pub(super) infrastructure: Infrastructure,
-    /// What its parameters say of the Service.
+    /// The Service settings from its GatewayParameters.
     pub(super) service: ServiceParameters,
-    /// The addresses that it asks for.
+    /// The addresses that it requests.
     pub(super) addresses: Vec<IpAddr>,
-    /// From where it is to be reached.
+    /// Its requested routability.
     pub(super) reach: Reach,
-    /// What is asked of the Service is known in full. Else only ports follow of the one that is there, and none is made.
+    /// Whether all of its Service settings are known. If not, no Service is created, and only the ports of an existing
+    /// one are updated.
     pub(super) known: bool,
 }
 
 impl Wish {
-    /// How it gets addresses: as the operator chose for all, but for the type of its Service.
+    /// The configured address mode, with this Gateway's override of the Service type.
     pub(super) fn mode(&self, options: &Options) -> GatewayAddresses {
         let mut mode = options.addresses.clone();
         if let (GatewayAddresses::Service { service_type, .. }, Some(wanted)) = (&mut mode, self.service.service_type) {
@@ -48,7 +49,7 @@ impl Wish {
         mode
     }
 
-    /// Its Service.
+    /// The name of its Service.
     pub(super) fn service(&self, options: &Options) -> ObjectRef {
         let namespace = if self.key.namespace.is_empty() { options.namespace.as_str() } else { &self.key.namespace };
         ObjectRef::new(ObjectKind::Service, namespace, &names::service(&self.key))
@@ -58,18 +59,18 @@ impl Wish {
 /// One write.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Write {
-    /// A new object.
+    /// Creates the object.
     Create(Value),
-    /// A merge patch over the version that it names.
+    /// A merge patch, conditional on the `resourceVersion` in it.
     Patch(Value),
-    /// The object of this uid goes.
+    /// Deletes the object with this UID.
     Delete(String),
 }
 
-/// What is to be written for one object.
+/// The pending write for each object.
 pub(super) type Writes = BTreeMap<ObjectRef, Write>;
 
-/// Everything that differs from what is wanted. `settled`: everybody who is there has been heard.
+/// Plans the writes that lead to the desired state. `settled` means that all peers have had time to report.
 pub(super) fn plan(options: &Options, wishes: &[Wish], peers: &[Peer], settled: bool, present: &Present) -> Writes {
     let mut writes = Writes::new();
     let mut kept: BTreeSet<ObjectRef> = BTreeSet::new();
@@ -79,14 +80,14 @@ pub(super) fn plan(options: &Options, wishes: &[Wish], peers: &[Peer], settled: 
         let there = present.get(&name).filter(|seen| !seen.deleting);
         kept.insert(name.clone());
         if !wanted.has_ports() {
-            // What a listener in need of repair had before, it is to have again.
+            // Keep the slices, so that a broken listener gets its endpoints back once it is fixed.
             kept.extend(slices_of(&name, present));
             continue;
         }
         match there {
             None if present.contains_key(&name) || !wish.known => {}
             None => drop(writes.insert(name.clone(), Write::Create(wanted.object(&name.namespace, &name.name)))),
-            // Of some fields the API server takes no other value: it is made anew.
+            // An immutable field differs, so the Service must be recreated.
             Some(seen) if wanted.replaces(&seen.object()) => {
                 writes.insert(name.clone(), Write::Delete(seen.uid.clone()));
                 kept.extend(slices_of(&name, present));
@@ -115,8 +116,8 @@ pub(super) fn plan(options: &Options, wishes: &[Wish], peers: &[Peer], settled: 
     writes
 }
 
-/// Takes out of `present` what belongs to Gateways that are not published now and `may_be_again`: with its Service a
-/// Gateway would lose its load balancer, and that its address.
+/// Protects from deletion the objects of Gateways that are not published now but `may_be_again`, by removing them from
+/// `present`. Deleting the Service would release the load balancer and its address.
 pub(super) fn spare(present: &mut Present, wished: &BTreeSet<ObjectRef>, may_be_again: impl Fn(&ObjectRef) -> bool) {
     let of_gateway = |(name, seen): (&ObjectRef, &Arc<Seen>)| {
         let (namespace, gateway) = seen.annotations.get(names::GATEWAY)?.split_once('/')?;
@@ -129,7 +130,7 @@ pub(super) fn spare(present: &mut Present, wished: &BTreeSet<ObjectRef>, may_be_
     }
 }
 
-/// The nodes that serve any port of a Gateway, as its slices have them.
+/// The addresses of the ready endpoints in all of a Gateway's slices.
 pub(super) fn nodes(options: &Options, wish: &Wish, present: &Present) -> Vec<IpAddr> {
     let slices = slices_of(&wish.service(options), present);
     let seen = slices.iter().filter_map(|slice| present.get(slice));
@@ -147,7 +148,7 @@ pub(super) fn slices_of(service: &ObjectRef, present: &Present) -> Vec<ObjectRef
     present.iter().filter(of_it).map(|(name, _)| name.clone()).collect()
 }
 
-/// An EndpointSlice as it is to be: of one port, because ports are not bound together.
+/// A desired EndpointSlice. Each has a single port, because ports are bound independently.
 struct Slice {
     name: ObjectRef,
     v4: bool,
@@ -172,7 +173,7 @@ fn wanted_slices(
         let before = before.filter(|(port, _)| *port == Some(target)).map(|(_, places)| places).unwrap_or_default();
         let mut now = places(peers, (&wish.key, &wish.gateway), target, &before, settled);
         if let GatewayAddress::Fixed(ips) = &wish.gateway.address {
-            // Every node has these addresses; where nobody listens, none is of use.
+            // Every node serves these addresses, but they are useless if no node listens.
             let somebody = !now.is_empty() || !before.is_empty() && !settled;
             let place = |ip: &IpAddr| Place { address: *ip, node: None, ready: true };
             now = ips.iter().filter(|_| somebody).map(place).collect();
@@ -217,7 +218,7 @@ impl Slice {
             })));
         };
         let object = seen.object();
-        // Of an earlier Service of this name: it goes with that one, and is made anew.
+        // A slice owned by an earlier Service of this name would be garbage-collected with it, so recreate it.
         if seen.deleting
             || object.pointer("/metadata/ownerReferences/0/uid").and_then(Value::as_str) != Some(&owner.uid)
         {
@@ -239,7 +240,7 @@ fn endpoint(place: &Place) -> Value {
     }
 }
 
-/// Port and endpoints of a slice that is there, sorted.
+/// The port and the sorted endpoints of an existing slice.
 pub(super) fn read(slice: &Value) -> (Option<u16>, Vec<Place>) {
     let port = slice.pointer("/ports/0/port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
     let endpoints = slice.get("endpoints").and_then(Value::as_array).into_iter().flatten();

@@ -1,5 +1,7 @@
-//! Whether an address that was given answers already: a load balancer gives it before every node of the
-//! cluster knows what to do with it, and a first connection that comes too early can hang for minutes.
+//! Probes a Gateway's new address before it is reported in the status.
+//!
+//! A load balancer assigns an address before every node can route it, and a connection that comes too early can hang
+//! for minutes.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -14,18 +16,18 @@ use tokio::time::{sleep, timeout};
 
 use super::{Address, Published};
 
-/// How long one connection may take, and the pause before the next.
+/// Timeout of one connection attempt, and the pause before the next.
 const CONNECT: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// After this long an address is told although it does not answer: it may well answer others (a network
-/// policy, a balancer that is reached only from outside).
+/// After this long, an address is reported even if it is unreachable. It may work for others, for example because of a
+/// network policy or a load balancer that is reachable only from outside.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// Probes under way at once; who finds no room is told without.
+/// Maximum concurrent probes. Further addresses are reported without a probe.
 const PARALLEL: usize = 64;
 
-/// Addresses that were told, and those that are asked now.
+/// The addresses that may be reported, and those being probed.
 #[derive(Default)]
 pub(super) struct Probes {
     proven: BTreeMap<Key, Vec<Address>>,
@@ -34,7 +36,8 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Whether a Gateway's addresses may be told. `known`: they were there before this term.
+    /// Whether a Gateway's addresses may be reported; if not, starts a probe. `known` means that they predate this
+    /// term.
     pub(super) fn answers(&mut self, key: &Key, gateway: &Published, addresses: &[Address], known: bool) -> bool {
         if self.proven.get(key).is_some_and(|proven| proven == addresses) {
             return true;
@@ -61,7 +64,7 @@ impl Probes {
         false
     }
 
-    /// The next probe that ends. Pending for ever where none is under way.
+    /// Waits for the next probe to finish. Never returns if none is running.
     pub(super) async fn next(&mut self) {
         match self.flights.next().await {
             Some((key, addresses)) => {
@@ -81,7 +84,7 @@ impl Probes {
     }
 }
 
-/// Connects anew until each address has answered once, within [`PATIENCE`].
+/// Retries until each address has accepted a connection, for at most [`PATIENCE`].
 async fn until_answered(targets: Vec<SocketAddr>) {
     let end = Instant::now() + PATIENCE;
     for target in targets {
@@ -114,7 +117,7 @@ mod tests {
         timeout(PATIENCE / 2, probes.next()).await.expect("it answers");
         assert!(probes.answers(&key, &gateway(port, Transport::Tcp), &here, false));
 
-        // Nobody listens there: told all the same, later.
+        // Nothing listens there: the address is still reported, after the timeout.
         let there = [Address::Ip([127, 0, 0, 77].into())];
         assert!(!probes.answers(&key, &gateway(port, Transport::Tcp), &there, false));
         let begun = Instant::now();
@@ -122,7 +125,7 @@ mod tests {
         assert!(begun.elapsed() >= PATIENCE / 2);
         assert!(probes.answers(&key, &gateway(port, Transport::Tcp), &there, false));
 
-        // Nothing to ask: UDP, and what an earlier leader told.
+        // No probe for UDP, or for an address that an earlier leader reported.
         let other = Key::new(Kind::Gateway, "n", "h");
         assert!(probes.answers(&other, &gateway(port, Transport::Udp), &here, false));
         assert!(probes.answers(&other, &gateway(port, Transport::Tcp), &there, true));

@@ -1,5 +1,5 @@
-//! The addresses that earlier leaders gave, read back from what they made for Gateways: a leader with an
-//! empty disk moves nobody.
+//! Recovers earlier leaders' address allocations from the Services and EndpointSlices that they created, so that a
+//! leader with an empty disk does not move any Gateway.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,7 +14,8 @@ use super::names;
 use super::plan::{Present, read, slices_of};
 use crate::kubernetes::view::Seen;
 
-/// By Gateway. In mode `pool` its slices name the addresses, which are no node's; else its Service the ports.
+/// Allocations by Gateway. In `pool` mode, the addresses are the endpoints without a node name. Otherwise the Service
+/// gives the target ports.
 pub(super) fn allocations(present: &Present) -> Allocations {
     let services = present.iter().filter(|(name, seen)| name.kind == ObjectKind::Service && !seen.deleting);
     let allocation = |(name, seen): (_, &Arc<Seen>)| {

@@ -1,4 +1,4 @@
-//! One write of a Service or EndpointSlice.
+//! Sends one write of a Service or EndpointSlice.
 
 use http::{Method, Request};
 use kube::{Client, Error};
@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use super::plan::Write;
 
-/// Who writes, as the API server notes it.
+/// The field manager of these writes.
 const MANAGER: &str = "meshgate-addresses";
 
-/// Sends a write. An object that changed meanwhile, or is gone, is no error: then the view moves.
+/// Sends a write. It is not an error if the object has changed or is gone: the watch will trigger a new plan.
 pub(super) async fn send(client: &Client, object: &ObjectRef, write: &Write) -> Result<(), String> {
     let (method, path, kind, body) = match write {
         Write::Create(body) => (Method::POST, collection(object), "application/json", body.clone()),
@@ -30,7 +30,7 @@ pub(super) async fn send(client: &Client, object: &ObjectRef, write: &Write) -> 
     match client.request::<Value>(request).await {
         Ok(_) => Ok(()),
         Err(Error::Api(status)) if status.code == 409 && creates && status.reason == "AlreadyExists" => {
-            Err(format!("{object} is there and not made by meshgate; remove or rename it"))
+            Err(format!("{object} already exists and is not managed by meshgate; remove or rename it"))
         }
         Err(Error::Api(status)) if matches!(status.code, 404 | 409) && !creates => Ok(()),
         Err(error) => Err(error.to_string()),

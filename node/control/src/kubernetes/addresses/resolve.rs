@@ -1,4 +1,4 @@
-//! The addresses at which Gateways are reached, for their statuses.
+//! Determines the addresses to report in a Gateway's status.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,23 +10,23 @@ use serde_json::Value;
 
 use super::plan::Wish;
 
-/// Where a Gateway is reached.
+/// An address of a Gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Address {
-    /// At an IP address.
+    /// An IP address.
     Ip(IpAddr),
-    /// At a hostname.
+    /// A hostname.
     Hostname(String),
-    /// At an IP address within the cluster, where one was asked for (`routability: Cluster`).
+    /// A cluster-internal IP address, requested with `routability: Cluster`.
     Cluster(IpAddr),
 }
 
-/// Why a Gateway is not reached as it wants.
+/// Why a Gateway does not have the addresses that it needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreached {
-    /// The reason of the specification, for the condition `Programmed`.
+    /// The Gateway API reason for the `Programmed` condition.
     pub reason: &'static str,
-    /// In words.
+    /// The condition's message.
     pub message: String,
 }
 
@@ -37,8 +37,8 @@ pub(super) fn not_assigned(message: &str) -> Unreached {
     Unreached { reason: "AddressNotAssigned", message: message.to_owned() }
 }
 
-/// Where a Gateway is reached: its Service as it is, the nodes that serve it, and whether a load
-/// balancer has had time to give an address.
+/// Determines a Gateway's addresses from its current Service and the nodes that serve it. `waited` means that a load
+/// balancer has had time to assign an address.
 pub(super) fn reach(
     options: &GatewayAddresses,
     wish: &Wish,
@@ -50,7 +50,7 @@ pub(super) fn reach(
     match (&wish.gateway.address, options) {
         (GatewayAddress::Fixed(ips), _) => Ok(all(ips)),
         (_, GatewayAddresses::Service { service_type, external_ips, .. }) => {
-            let Some(service) = service else { return Err(not_assigned("its Service is not there yet")) };
+            let Some(service) = service else { return Err(not_assigned("the Gateway's Service does not exist yet")) };
             let given = || {
                 let given = of_service(service, *service_type, waited)?;
                 asked(&wish.addresses, given, *external_ips)
@@ -61,7 +61,7 @@ pub(super) fn reach(
                 Reach::Both => {
                     let within = within(service)?;
                     let mut all = given()?;
-                    // Without a balancer both are the same, and each is to be shown once.
+                    // Without a load balancer both are the cluster IP, which must be listed only once.
                     all.retain(
                         |address| !matches!((address, &within), (Address::Ip(a), Address::Cluster(b)) if a == b),
                     );
@@ -70,18 +70,18 @@ pub(super) fn reach(
                 }
             }
         }
-        _ if nodes.is_empty() => Err(not_assigned("no node serves it")),
+        _ if nodes.is_empty() => Err(not_assigned("no node serves the Gateway")),
         _ => asked(&wish.addresses, all(nodes), false),
     }
 }
 
-/// The address within the cluster.
+/// The Service's cluster IP.
 fn within(service: &Value) -> Result<Address, Unreached> {
     let ip = service.pointer("/spec/clusterIPs/0").and_then(Value::as_str).and_then(|ip| ip.parse().ok());
-    ip.map(Address::Cluster).ok_or_else(|| not_assigned("its Service has no address"))
+    ip.map(Address::Cluster).ok_or_else(|| not_assigned("the Gateway's Service has no cluster IP"))
 }
 
-/// What the load balancer gave, else the addresses within the cluster.
+/// The load balancer's addresses, or else the cluster IPs.
 fn of_service(service: &Value, service_type: ServiceType, waited: bool) -> Result<Vec<Address>, Unreached> {
     let texts = |pointer: &str| service.pointer(pointer).and_then(Value::as_array).into_iter().flatten();
     let given = texts("/status/loadBalancer/ingress").filter_map(|ingress| {
@@ -94,14 +94,14 @@ fn of_service(service: &Value, service_type: ServiceType, waited: bool) -> Resul
         return Ok(given);
     }
     if service_type == ServiceType::LoadBalancer && !waited {
-        return Err(not_assigned("the load balancer has not given its Service an address yet"));
+        return Err(not_assigned("the load balancer has not assigned an address to the Gateway's Service yet"));
     }
     let ips = texts("/spec/clusterIPs").filter_map(|ip| ip.as_str()?.parse().ok().map(Address::Ip));
     let ips: Vec<Address> = ips.collect();
-    if ips.is_empty() { Err(not_assigned("its Service has no address")) } else { Ok(ips) }
+    if ips.is_empty() { Err(not_assigned("the Gateway's Service has no cluster IP")) } else { Ok(ips) }
 }
 
-/// All addresses, or those that were asked for: then no other counts.
+/// The requested addresses, if they are available. If none is requested, all `given` addresses.
 fn asked(asked: &[IpAddr], given: Vec<Address>, external_ips: bool) -> Result<Vec<Address>, Unreached> {
     if asked.is_empty() {
         return Ok(given);
@@ -115,6 +115,7 @@ fn asked(asked: &[IpAddr], given: Vec<Address>, external_ips: bool) -> Result<Ve
     if missing.is_empty() {
         return Ok(wanted.collect());
     }
-    let message = format!("nothing gives the Gateway {}; ask for another address, or for none", missing.join(", "));
+    let message =
+        format!("spec.addresses: {} not assigned to the Gateway; request another address, or none", missing.join(", "));
     Err(Unreached { reason: "AddressNotUsable", message })
 }

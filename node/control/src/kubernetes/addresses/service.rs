@@ -1,4 +1,4 @@
-//! A Gateway's Service: how it is to be, and what of it is otherwise.
+//! Builds a Gateway's desired Service and diffs it against the existing one.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +12,20 @@ use super::names::{self, GATEWAY, GATEWAY_LABEL, INFRASTRUCTURE};
 use super::plan::Wish;
 use crate::kubernetes::view::{MANAGED_BY, Seen};
 
-/// The API group and version of Gateways as owners.
+/// The `apiVersion` in owner references to Gateways.
 const OWNER_VERSION: &str = "gateway.networking.k8s.io/v1";
 
-/// A Service as it is to be.
+/// A desired Service.
 pub(super) struct Service {
     labels: BTreeMap<String, String>,
     annotations: BTreeMap<String, String>,
     owners: Value,
     spec: Map<String, Value>,
-    /// Else only its ports are.
+    /// Whether all settings are known. If not, only the ports are reliable.
     known: bool,
 }
 
-/// How the Service of a Gateway is to be.
+/// Builds the desired Service of a Gateway.
 pub(super) fn wanted(options: &Options, wish: &Wish) -> Service {
     let infrastructure = &wish.infrastructure;
     let mut labels = infrastructure.labels.clone();
@@ -57,7 +57,7 @@ fn spec(options: &Options, wish: &Wish) -> Map<String, Value> {
     let ports: Vec<Value> = wish.gateway.ports.iter().filter_map(port).collect();
     let asked: Vec<String> = wish.addresses.iter().map(ToString::to_string).collect();
     let (balanced, external) = match (wish.mode(options), &wish.gateway.address) {
-        // One that is for the cluster has nothing that leads there from outside.
+        // A cluster-internal Gateway gets no load balancer and no external IPs.
         (GatewayAddresses::Service { service_type, external_ips, .. }, GatewayAddress::Node(_))
             if wish.reach != Reach::Cluster =>
         {
@@ -70,13 +70,13 @@ fn spec(options: &Options, wish: &Wish) -> Map<String, Value> {
     let mut spec = json!({
         "type": if balanced { "LoadBalancer" } else { "ClusterIP" },
         "ports": ports,
-        // The nodes' addresses of both families, where the cluster has two.
+        // Use both address families in a dual-stack cluster.
         "ipFamilyPolicy": "PreferDualStack",
         "externalTrafficPolicy": or_null(balanced || external && !asked.is_empty(), policy.into()),
         "loadBalancerIP": or_null(balanced, asked.first().cloned().into()),
         "externalIPs": or_null(external && !asked.is_empty(), asked.clone().into()),
     });
-    // Where none is asked for, the cluster may have chosen one.
+    // If no class is requested, leave the field alone: the cluster may have set a default.
     if let Some(class) = wish.service.load_balancer_class.as_ref().filter(|_| balanced) {
         spec["loadBalancerClass"] = class.clone().into();
     }
@@ -87,19 +87,19 @@ fn spec(options: &Options, wish: &Wish) -> Map<String, Value> {
 }
 
 impl Service {
-    /// Has it any port? Without one, the API server takes none.
+    /// Whether it has a port. The API server rejects a Service without one.
     pub(super) fn has_ports(&self) -> bool {
         self.spec.get("ports").and_then(Value::as_array).is_some_and(|ports| !ports.is_empty())
     }
 
-    /// Is it another one than is there, because the API server lets nobody change that?
+    /// Whether the existing Service must be recreated because an immutable field differs.
     pub(super) fn replaces(&self, present: &Value) -> bool {
         let is = |field: &str| present.pointer("/spec").and_then(|spec| spec.get(field));
         let class = self.spec.get("loadBalancerClass");
         self.known && class.is_some() && class != is("loadBalancerClass") && is("type") == self.spec.get("type")
     }
 
-    /// As a new object.
+    /// The manifest that creates it.
     pub(super) fn object(&self, namespace: &str, name: &str) -> Value {
         let spec: Map<String, Value> =
             self.spec.iter().filter(|(_, value)| !value.is_null()).map(|(k, v)| (k.clone(), v.clone())).collect();
@@ -114,8 +114,7 @@ impl Service {
         })
     }
 
-    /// What is to be written over what is there, as a merge patch; `None` when nothing is. What
-    /// others wrote there stays.
+    /// The merge patch for the existing Service, or `None` if it is up to date. Fields set by others are preserved.
     pub(super) fn patch(&self, seen: &Seen, present: &Value) -> Option<Value> {
         let said: Value =
             seen.annotations.get(INFRASTRUCTURE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
@@ -156,7 +155,7 @@ impl Service {
     }
 }
 
-/// Labels or annotations that are otherwise, and those that the Gateway does not want any more.
+/// The patch for labels or annotations: sets those that differ, and removes those that the Gateway has dropped.
 fn texts(
     field: &str,
     wanted: &BTreeMap<String, String>,
@@ -174,7 +173,7 @@ fn texts(
     (!changes.is_empty()).then(|| (field.to_owned(), Value::Object(changes)))
 }
 
-/// What matters of ports, in an order.
+/// The managed fields of `ports`, sorted for comparison.
 fn ports(ports: &Value) -> Vec<[Value; 4]> {
     let field = |port: &Value, name: &str| port.get(name).cloned().unwrap_or_default();
     let one = |port: &Value| ["name", "port", "protocol", "targetPort"].map(|name| field(port, name));
@@ -183,7 +182,7 @@ fn ports(ports: &Value) -> Vec<[Value; 4]> {
     ports
 }
 
-/// The ports with the nodes' ports that they have already: another number would cut connections.
+/// Copies the existing `nodePort` values into the desired ports, because a new number would break connections.
 fn with_node_ports(wanted: &Value, present: &Value, keep: bool) -> Value {
     let mut wanted = wanted.clone();
     let known = |name: Option<&Value>| {

@@ -1,4 +1,4 @@
-//! What is written for Gateways, and what their addresses are.
+//! Tests of the Services, EndpointSlices and addresses of Gateways.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ fn peer(number: u8) -> Peer {
     }
 }
 
-/// An API server that does what it is told, and counts.
+/// A fake API server that applies and counts writes.
 #[derive(Default)]
 struct Server {
     objects: std::collections::BTreeMap<ObjectRef, Value>,
@@ -109,7 +109,7 @@ impl Server {
         }
     }
 
-    /// Plans and writes until nothing is left to write; how many writes it took.
+    /// Plans and writes until nothing is left to write. Returns the number of writes.
     fn settle(&mut self, options: &Options, wishes: &[Wish], peers: &[Peer]) -> usize {
         let before = self.writes;
         for _ in 0..5 {
@@ -165,7 +165,7 @@ fn a_gateway_gets_a_service_and_a_slice_for_each_port_and_then_nothing_is_writte
     );
     assert_eq!(server.settle(&options, std::slice::from_ref(&wish), &peers), 0, "nothing changed");
 
-    // What others write stays; what the Gateway does not want any more goes.
+    // Fields set by others stay; those that the Gateway dropped are removed.
     let name = wish.service(&options);
     server.objects.get_mut(&name).unwrap()["metadata"]["annotations"]["lb.example.com/id"] = "7".into();
     wish.infrastructure = Infrastructure::default();
@@ -190,7 +190,7 @@ fn slices_follow_the_peers() {
     let dead = Peer { alive: false, ..peer(2) };
     assert_eq!(server.settle(&options, wishes, &[draining, dead, peer(3)]), 1);
     assert_eq!(endpoint_nodes(server.slice("meshgate-web-tcp-80-ipv4")), "node1- node3");
-    // A takeover, and nobody was heard yet: nothing is written.
+    // After a takeover, before any peer has reported, nothing is written.
     let present = server.present();
     assert_eq!(plan(&options, wishes, &[], false, &present), Writes::new());
     assert_eq!(nodes(&options, &wish, &present), [std::net::IpAddr::from([10, 88, 0, 3])]);
@@ -353,7 +353,7 @@ fn a_gateway_for_the_cluster_has_nothing_that_leads_there_from_outside() {
     let mut server = Server::default();
     server.settle(&options, std::slice::from_ref(&of_all), &[]);
     assert_eq!(server.service(&of_all)["spec"]["type"], "LoadBalancer");
-    // What it had is taken away.
+    // The earlier settings are removed.
     server.settle(&options, std::slice::from_ref(&of_cluster), &[]);
     let mut service = server.service(&of_cluster).clone();
     assert_eq!((&service["spec"]["type"], service["spec"].get("externalTrafficPolicy")), (&json!("ClusterIP"), None));

@@ -1,5 +1,6 @@
-//! Writes Services and EndpointSlices while this process leads: several at once, each object's one
-//! after the other, and nothing that is as it should be.
+//! Writes Services and EndpointSlices while this process is the leader.
+//!
+//! Writes run concurrently, but one at a time for each object. Objects that are up to date are not written.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -25,55 +26,54 @@ use crate::elect::Term;
 use crate::kubernetes::client::write_delay;
 use crate::kubernetes::view::ObjectsView;
 
-/// Writes under way at once.
+/// Maximum concurrent writes.
 const PARALLEL: usize = 8;
 
-/// How long changes are collected before they are looked at.
+/// How long to collect changes before planning.
 const COLLECT: Duration = Duration::from_millis(10);
 
-/// How often it is looked whether this process leads.
+/// Interval of the leadership check.
 const LOOK_AROUND: Duration = Duration::from_millis(50);
 
-/// How often it is looked whether time alone has changed something: that costs as much as there are Gateways.
+/// Interval of replanning without a change, for timers that have run out. A plan takes time linear in the Gateways.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
-/// How long the view may take to show what was written, and the first pause after a failed write;
-/// doubled with each.
+/// How long the view may take to reflect a write. Also the base of the retry delay, which doubles with each failure.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The longest pause.
+/// Maximum retry delay.
 const RETRY_MOST: Duration = Duration::from_secs(30);
 
-/// How long a new leader waits for peers that it has not heard.
+/// How long a new leader waits for peers that it has not heard from.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// How long a load balancer may take before the address within the cluster is told.
+/// How long to wait for a load balancer's address before reporting the cluster IP.
 const BALANCER: Duration = Duration::from_secs(5);
 
-/// Keeps the Services of Gateways.
+/// Maintains the Services and EndpointSlices of Gateways.
 pub struct Writer {
-    /// For requests.
+    /// The API server client.
     pub client: Client,
-    /// What the API server holds.
+    /// The current objects on the API server.
     pub view: ObjectsView,
-    /// Who leads, and what Gateways ask for.
+    /// Gives the current term and the Gateways' Service settings.
     pub leader: LeaderHandle,
-    /// What is published, and who serves it.
+    /// The published Gateways and the peers that serve them.
     pub scene: watch::Receiver<Arc<Scene>>,
-    /// What the operator chose.
+    /// Settings from the configuration file.
     pub options: Options,
-    /// Where Gateways are reached: told here.
+    /// Output: the addresses of each Gateway.
     pub told: watch::Sender<Arc<Addresses>>,
 }
 
-/// What is remembered of an object that was written.
+/// The state of the last write to an object.
 #[derive(Debug)]
 struct Record {
-    /// The version that the write went out from; empty for none.
+    /// The `resourceVersion` that the write was based on; empty for a creation.
     from: String,
-    /// It is under way.
+    /// Whether the write is in flight.
     flies: bool,
-    /// Not before this.
+    /// Earliest time of the next attempt.
     again: Instant,
     failures: u32,
 }
@@ -85,7 +85,7 @@ struct Session<'a> {
     began: Instant,
     records: HashMap<ObjectRef, Record>,
     flights: FuturesUnordered<BoxFuture<'static, Landed>>,
-    /// Since when a Service has been there without a load balancer's address.
+    /// When each Service was first seen, to time the wait for a load balancer's address.
     bare: BTreeMap<ObjectRef, Instant>,
     probes: Probes,
     first: bool,
@@ -105,7 +105,7 @@ impl Writer {
     async fn write_while(&self, term: &Term, drain: &Drain) {
         let leads = || term.holds() && drain.phase() < Phase::Draining;
         let (mut scene, mut view) = (self.scene.clone(), self.view.changed_for_addresses());
-        // What this term has not published is not known; nothing may be taken away before.
+        // Wait for this term's first head. Before that the Gateways are unknown, so nothing may be deleted.
         while leads() && !(self.view.is_complete() && scene.borrow().head.epoch == term.epoch) {
             tokio::time::sleep(LOOK_AROUND).await;
         }
@@ -120,7 +120,7 @@ impl Writer {
         };
         let mut looked: Option<Instant> = None;
         while leads() {
-            // While reading begins anew, nothing is known of what Gateways ask for.
+            // While the source is being read from scratch, the Gateways' settings are unknown.
             let entered = self.leader.book().entered(term.epoch);
             if entered && looked.is_none_or(|at| at.elapsed() >= LOOK_AGAIN) {
                 scene.mark_unchanged();
@@ -139,7 +139,7 @@ impl Writer {
         }
     }
 
-    /// The Gateways that are published, with what they ask for.
+    /// The published Gateways, with their Service settings.
     fn wishes(&self, scene: &Scene) -> Vec<Wish> {
         let wish = |(key, gateway): (&meshgate_core::snapshot::Key, &super::Published)| {
             let of_class = key.namespace.is_empty();
@@ -147,7 +147,7 @@ impl Writer {
             let object = ObjectRef::new(kind, &key.namespace, &key.name);
             let asks = self.leader.book().status(&object).and_then(|status| status.asks.clone());
             let uid = self.view.get(&object).filter(|seen| !seen.deleting).map(|seen| seen.uid.clone());
-            // A Gateway that is not there (any more) owns nothing; those of classes have no owner.
+            // A deleted Gateway gets no Service. Gateways generated for classes have no owner object.
             if uid.is_none() && !of_class {
                 return None;
             }
@@ -159,7 +159,8 @@ impl Writer {
         scene.gateways.iter().filter_map(wish).collect()
     }
 
-    /// A Gateway that is there and is ours, or whose class is missing: that may be made anew.
+    /// Whether an unpublished Gateway may come back: it exists, and is ours or its class is missing and may be
+    /// recreated.
     fn may_be_again(&self, gateway: &ObjectRef) -> bool {
         let book = self.leader.book();
         let without_class = || {
@@ -189,7 +190,7 @@ impl Session<'_> {
         self.first = false;
     }
 
-    /// Sends a write, unless one is under way, or the view does not show the last one yet.
+    /// Sends a write, unless one is in flight or the view does not reflect the last one yet.
     fn start(&mut self, object: ObjectRef, write: Write, from: String) {
         let now = Instant::now();
         if self.flights.len() >= PARALLEL {
@@ -205,7 +206,7 @@ impl Session<'_> {
         self.flights.push(Box::pin(async move {
             let landed = send(&client, &object, &write).await;
             if landed.is_ok() {
-                debug!(%object, "wrote");
+                debug!(%object, "wrote the object");
             }
             (object, landed)
         }));
@@ -220,19 +221,19 @@ impl Session<'_> {
                 record.failures += 1;
                 let pause = write_delay(RETRY, record.failures, RETRY_MOST);
                 record.again = Instant::now() + pause;
-                warn!("{object} can't be written, trying again in {pause:?}: {error}");
+                warn!("cannot write {object}; retrying in {pause:?}: {error}");
             }
         }
     }
 
-    /// Tells where Gateways are reached.
+    /// Publishes the Gateways' addresses to the status writer.
     fn tell(&mut self, wishes: &[Wish], present: &Present) {
         let options = &self.writer.options;
         let mut now = Addresses::new();
         for wish in wishes {
             let name = wish.service(options);
             let service = present.get(&name).map(|seen| seen.object());
-            // One that an earlier leader left without has waited enough.
+            // A Service from an earlier term has already waited long enough for its load balancer.
             let since = service.is_some().then(|| {
                 let begun = if self.first { self.began.checked_sub(BALANCER) } else { None };
                 *self.bare.entry(name.clone()).or_insert_with(|| begun.unwrap_or_else(Instant::now))
@@ -242,7 +243,11 @@ impl Session<'_> {
             let reached = reach(&wish.mode(options), wish, service.as_ref(), &nodes, waited);
             let reached = reached.and_then(|addresses| {
                 let answers = self.probes.answers(&wish.key, &wish.gateway, &addresses, self.first);
-                if answers { Ok(addresses) } else { Err(not_assigned("its address does not answer yet")) }
+                if answers {
+                    Ok(addresses)
+                } else {
+                    Err(not_assigned("the Gateway's address does not accept connections yet"))
+                }
             });
             now.insert(wish.key.clone(), reached);
         }

@@ -1,4 +1,4 @@
-//! What may be handed out now.
+//! Decides which pending changes the session may take now.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use super::{Cache, State};
 use crate::kubernetes::kinds::{KINDS, Keep, is_meshed};
 
 impl Cache {
-    /// There is one change to hand out, and no more.
+    /// Whether exactly one change is pending.
     pub(in crate::kubernetes) fn has_one_change(&self) -> bool {
         let state = self.lock();
         state.changes.len() == 1 && state.keys.is_empty()
     }
 }
 
-/// Notes what became of an object. Of what is gone nothing is kept as long as nobody was told of anything: who is next
-/// to lead may wait for months.
+/// Queues a change. Until the first batch is `taken`, a deletion only removes the queued entry. Otherwise the queue
+/// would grow without bound on a standby, which may wait for months.
 pub(super) fn note_change<T>(
     changes: &mut BTreeMap<ObjectRef, Option<T>>,
     taken: bool,
@@ -33,7 +33,7 @@ pub(super) fn note_change<T>(
 }
 
 impl State {
-    /// Everything that is new since the last call.
+    /// Takes the changes since the last call.
     pub(super) fn take(&mut self) -> Batch {
         self.taken = true;
         if std::mem::take(&mut self.stale) {
@@ -54,32 +54,32 @@ impl State {
         }
     }
 
-    /// There is something to hand out.
+    /// Whether a batch would contain anything.
     pub(super) fn has_news(&self) -> bool {
         let may_capture = self.may_capture();
         let changes = self.changes.iter().any(|(object, now)| may_capture || !self.waits(object, now.as_ref()));
         changes || !self.keys.is_empty() || !self.refusals.is_empty() || self.stale
     }
 
-    /// Does it wait for pods: a route for the mesh, for which peers capture what pods send, or a policy for pods?
+    /// Whether the change must wait until pods are listed: a mesh route, which turns on capture, or a policy for pods.
     fn waits(&self, object: &ObjectRef, now: Option<&Object>) -> bool {
         match now.map(|object| &object.spec) {
             Some(Spec::AuthorizationPolicy(declared)) => matches!(declared.policy.target, AuthorizationTarget::Pods(_)),
-            // Pods that are read anew are not gone.
+            // Pods that are being relisted must not appear deleted.
             None if is_meshed(object.kind) => true,
             _ => self.meshing.contains(object),
         }
     }
 
-    /// Pods and what is said of them were read. Before, nothing is handed out that captures: it would pass whatever
-    /// NetworkPolicies say. Nor are policies for pods: nobody could reach any pod of their namespace.
+    /// Whether pods and the kinds that apply to them have been read. Before that, capture would bypass NetworkPolicies,
+    /// and a policy for pods would make every pod in its namespace unreachable.
     fn may_capture(&self) -> bool {
         let read = |kind: &ObjectKind| self.kinds.get(kind).is_some_and(|progress| progress.round > 0);
         let meshed = || KINDS.iter().filter(|watched| watched.keep == Keep::Meshed);
         self.meshing.is_empty() || meshed().all(|watched| read(&watched.kind))
     }
 
-    /// What changed, as far as it may be handed out.
+    /// Takes the changes that need not wait.
     pub(super) fn take_changes(&mut self) -> Vec<(ObjectRef, Option<Object>)> {
         let mut now = std::mem::take(&mut self.changes);
         if !self.may_capture() {
@@ -141,7 +141,7 @@ mod tests {
         assert!(cache.lock().has_news());
         assert_eq!(taken(), ["pods"]);
 
-        // Made again, it comes before anybody was told that it was gone; and no pod is gone until they were read.
+        // It is recreated before its deletion was reported, and no pod counts as deleted until pods are listed.
         let pod = ObjectRef::new(ObjectKind::Pod, "shop", "cart");
         let read = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "cart", "namespace": "shop"},
             "spec": {"nodeName": "n1"}, "status": {"phase": "Running", "podIPs": [{"ip": "10.0.0.1"}]}});

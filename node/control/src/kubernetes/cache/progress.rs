@@ -1,4 +1,4 @@
-//! How far each kind was read.
+//! Tracks how far each kind has been read.
 
 use std::collections::BTreeMap;
 
@@ -8,25 +8,25 @@ use super::State;
 use crate::kubernetes::watermarks::is_older;
 
 impl State {
-    /// The round in which a kind was read completely last; 0 before the first.
+    /// The last round in which a kind was read completely; 0 before the first.
     pub(in crate::kubernetes) fn round(&self, kind: ObjectKind) -> u64 {
         self.kinds.get(&kind).map_or(0, |progress| progress.round)
     }
 
-    /// A kind is listed from here on.
+    /// Marks the start of a list.
     pub(in crate::kubernetes) fn begin_list(&mut self, kind: ObjectKind) {
         self.kinds.entry(kind).or_default().listing = true;
     }
 
-    /// What is known of a kind is what a list would bring in `round`.
+    /// Records that the cache is up to date for a kind in `round`, without a relist.
     pub(in crate::kubernetes) fn confirm(&mut self, kind: ObjectKind, round: u64) {
         if let Some(progress) = self.kinds.get_mut(&kind) {
             (progress.round, progress.trouble) = (round, None);
         }
     }
 
-    /// Has the watch of a kind brought all that a list showed in version `at`? A watch keeps the order: it has if it
-    /// brought something later, or if nothing differs.
+    /// Whether the watch has delivered everything in a list taken at version `at`. Watches are ordered, so it has if it
+    /// reached that version, or if the cache matches the list.
     pub(in crate::kubernetes) fn holds(
         &self,
         kind: ObjectKind,

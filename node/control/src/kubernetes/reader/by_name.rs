@@ -1,4 +1,4 @@
-//! Secrets and ConfigMaps: got by name, while somebody refers to them.
+//! Fetches Secrets and ConfigMaps by name, while another object references them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,19 +18,19 @@ use crate::kubernetes::client::READ_BACKOFF;
 use crate::kubernetes::kinds::{KINDS, Watched, is_name};
 use crate::kubernetes::raw::Raw;
 
-/// How long one Secret or ConfigMap may take.
+/// Timeout for fetching one object.
 const GET_WITHIN: Duration = Duration::from_secs(10);
 
-/// How often one is asked for that the API server denies, before that is taken for its word; and when it is asked for
-/// again then. An authorizer may have trouble of its own, and must not take certificates from listeners.
+/// How many denials count as final, and the retry interval after that. An authorizer can fail briefly, which must not
+/// take certificates away from listeners.
 const DENIED_TIMES: u32 = 6;
 const DENIED_AGAIN: Duration = Duration::from_secs(10);
 
 impl Reader<'_> {
-    /// Gets what others refer to, and forgets what nobody refers to any more.
+    /// Fetches referenced objects, and drops those that are no longer referenced.
     pub(super) async fn fetch(&self) {
         let (mut running, mut denied) = (FuturesUnordered::new(), FuturesUnordered::new());
-        // Those in `denied`, each once.
+        // The targets in `denied`, to avoid duplicates.
         let mut resting = BTreeSet::new();
         loop {
             let next = self.with(|state| {
@@ -56,7 +56,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Returns what is to be looked at again, later.
+    /// Fetches one object. Returns it if access was denied and it must be retried later.
     async fn get(&self, target: ObjectRef) -> Option<ObjectRef> {
         let watched = KINDS.iter().find(|watched| watched.kind == target.kind)?;
         let resource = watched.resource("v1");
@@ -67,7 +67,7 @@ impl Reader<'_> {
         let failed = loop {
             let answer = match is_name(&target.namespace) && is_name(&target.name) {
                 true => timeout(GET_WITHIN, api.get_opt(&target.name)).await,
-                // It would lead elsewhere in the API server, and nothing is called so.
+                // No object has such a name, and the request would go to a different API path.
                 false => Ok(Ok(None)),
             };
             match answer {
@@ -84,7 +84,7 @@ impl Reader<'_> {
                     self.pause(&mut backoff).await;
                 }
                 Ok(Err(error)) => break explain(&error),
-                Err(_) => break format!("no answer within {GET_WITHIN:?}"),
+                Err(_) => break format!("no response within {GET_WITHIN:?}"),
             }
         };
         self.with(|state| state.set_trouble(target.kind, Some(failed)));
@@ -93,7 +93,7 @@ impl Reader<'_> {
         None
     }
 
-    /// The API server does not show an object: what it held before stays in use, unless it was deleted.
+    /// Handles denied access. The previous version stays in use, unless the object was deleted.
     fn denied(&self, target: &ObjectRef, why: &str) {
         let refusal = Refusal { generation: 0, message: format!("it can't be read: {why}"), draft: None };
         let read = Translated { name: Some(target.clone()), refusal: Some(refusal), ..Translated::default() };
@@ -108,7 +108,7 @@ impl Reader<'_> {
             is_new
         });
         if is_new == Some(true) {
-            warn!("{target} can't be read, trying again every {DENIED_AGAIN:?}: {why}");
+            warn!("cannot read {target}; retrying every {DENIED_AGAIN:?}: {why}");
         }
     }
 

@@ -1,5 +1,5 @@
-//! Whether a watch has brought everything. To ask for versions alone costs a fraction of a list, and nothing is
-//! translated.
+//! Verifies that a watch is up to date by listing only metadata. This costs a fraction of a full list and needs no
+//! translation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use crate::kubernetes::raw::Raw;
 use crate::kubernetes::watch_request::Wanted;
 use crate::kubernetes::watermarks::is_older;
 
-/// How many versions one answer holds.
+/// Page size of metadata lists.
 const PAGE: u32 = 2000;
 
-/// How long a watch may take to bring what the API server has shown already, and how often it is looked.
+/// How long a watch may lag behind the list, and how often to check.
 const BEHIND: Duration = Duration::from_millis(200);
 const LOOK: Duration = Duration::from_millis(10);
 
@@ -38,7 +38,7 @@ struct Item {
     metadata: Named,
 }
 
-/// Of an object's metadata only this is decoded.
+/// The only metadata fields that are decoded.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Named {
@@ -49,8 +49,8 @@ struct Named {
 }
 
 impl Reader<'_> {
-    /// Returns when everything is to be read anew, and the watch that was begun for `round` can't be shown to have
-    /// brought it.
+    /// Verifies the watch that began in `round` whenever a new round starts. Returns when that fails and a relist is
+    /// needed.
     pub(super) async fn outdated(
         &self,
         watched: &Watched,
@@ -62,12 +62,12 @@ impl Reader<'_> {
             newer(&mut wanted, round).await;
             let asked = wanted.borrow_and_update().round;
             let listed = self.with(|state| state.round(watched.kind) >= round) == Some(true);
-            // Of what is read by name, a list has no more than this.
+            // Kinds that are fetched by name list only metadata anyway, so a relist costs no more.
             if !listed || watched.keep == Keep::Referenced {
                 return;
             }
             if !self.is_current(watched.kind, resource).await {
-                info!("the watch of {} is behind; everything is listed anew", watched.kind.name());
+                info!("the watch of {} is behind; relisting", watched.kind.name());
                 return;
             }
             self.with(|state| state.confirm(watched.kind, asked));
@@ -75,12 +75,12 @@ impl Reader<'_> {
         }
     }
 
-    /// Has the watch of a kind brought what the API server holds now?
+    /// Whether the watch has delivered everything that the API server now holds of a kind.
     async fn is_current(&self, kind: ObjectKind, resource: &ApiResource) -> bool {
         let before = self.with(|state| state.noted.of(kind));
         let Ok(Ok((at, there))) = timeout(PAGE_WITHIN, self.versions(kind, resource)).await else { return false };
-        // An older etcd was restored: watches wait for versions that come again, and what they brought may never have
-        // been.
+        // The version goes back when etcd is restored from a backup. The watch then waits for version numbers that will
+        // be reused, and may have delivered changes that no longer exist.
         let went_back = |before: &str| at.as_deref().is_none_or(|at| is_older(at, before));
         if before.flatten().is_some_and(|before| went_back(&before)) {
             return false;

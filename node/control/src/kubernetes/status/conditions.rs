@@ -1,10 +1,10 @@
-//! Lists of conditions: ours brought up to date, those of others left alone.
+//! Merges condition lists: updates meshgate's conditions and preserves those of other controllers.
 
 use std::borrow::Cow;
 
 use serde_json::{Map, Value, json};
 
-/// Types of conditions that are ours, wherever they stand. Any other is somebody else's.
+/// The condition types that meshgate owns, on any object.
 const OURS: &[&str] = &[
     "Accepted",
     "AddressesAssigned",
@@ -20,16 +20,16 @@ const OURS: &[&str] = &[
     CAPTURED,
 ];
 
-/// Of a route: a peer goes on serving an earlier version of it.
+/// Route condition: a peer still serves an earlier version of the route.
 pub(super) const HELD_BACK: &str = "meshgate.dev/HeldBack";
 
-/// Of a route on a Service: false where a peer can't lead connections of its node's pods there.
+/// Condition of a route attached to a Service: false if a peer cannot capture its pods' connections.
 pub(super) const CAPTURED: &str = "meshgate.dev/Captured";
 
-/// The longest message that the API server takes, in bytes.
+/// The longest message that the API server accepts, in bytes.
 const MAX_MESSAGE: usize = 32_768;
 
-/// A condition as it should be.
+/// A desired condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wanted<'a> {
     pub(super) kind: &'static str,
@@ -38,7 +38,7 @@ pub(super) struct Wanted<'a> {
     pub(super) message: Cow<'a, str>,
 }
 
-/// When a list of conditions is made, and for which generation.
+/// The time and generation to record in conditions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stamp<'a> {
     /// Now, in RFC 3339.
@@ -47,8 +47,8 @@ pub(super) struct Stamp<'a> {
     pub(super) generation: u64,
 }
 
-/// The conditions `present`, brought to what is `wanted`; in the order that they have, new ones last.
-/// `lastTransitionTime` moves only where the status does.
+/// Updates the conditions in `present` to match `wanted`, keeping their order and appending new ones.
+/// `lastTransitionTime` changes only with the status.
 pub(super) fn merge(present: Option<&Value>, wanted: &[Wanted<'_>], stamp: Stamp<'_>) -> Value {
     let present = present.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let kind_of = |condition: &Value| condition.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -80,7 +80,7 @@ fn condition(before: Option<&Value>, wanted: &Wanted<'_>, stamp: Stamp<'_>) -> V
     })
 }
 
-/// As much of a message as fits.
+/// Truncates a message to [`MAX_MESSAGE`].
 fn cut(message: &str) -> &str {
     let mut end = message.len().min(MAX_MESSAGE);
     while !message.is_char_boundary(end) {
@@ -89,7 +89,7 @@ fn cut(message: &str) -> &str {
     message.get(..end).unwrap_or_default()
 }
 
-/// Does a list say `True` of this condition, for this generation?
+/// Whether the list has this condition as `True` for this generation.
 pub(super) fn holds(present: Option<&Value>, kind: &str, generation: u64) -> bool {
     let is = |condition: &Value| {
         let text = |field: &str| condition.get(field).and_then(Value::as_str);
@@ -100,7 +100,7 @@ pub(super) fn holds(present: Option<&Value>, kind: &str, generation: u64) -> boo
     present.and_then(Value::as_array).is_some_and(|all| all.iter().any(is))
 }
 
-/// Puts a field, unless it is empty both before and after.
+/// Adds a field to the patch if its value differs. Null and an empty list count as equal.
 pub(super) fn put(patch: &mut Map<String, Value>, present: &Value, field: &str, value: Value) {
     let empty = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
     let before = present.get(field).unwrap_or(&Value::Null);

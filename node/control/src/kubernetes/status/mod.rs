@@ -1,7 +1,7 @@
-//! What users read of their objects on the API server: written by the process that leads.
+//! The `.status` of users' objects, which the leader writes to the API server.
 //!
-//! [`mod@patch`] says what of a status is to change, without IO; [`Programmed`] what peers say of it;
-//! [`Writer`] writes.
+//! [`mod@patch`] computes the change without I/O, [`Programmed`] sums up the peers' acknowledgements, and [`Writer`]
+//! sends the requests.
 
 mod conditions;
 mod patch;

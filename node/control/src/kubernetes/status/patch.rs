@@ -1,4 +1,4 @@
-//! The part of an object's `.status` that is to change, as a JSON merge patch of it.
+//! Computes the JSON merge patch that brings an object's `.status` up to date.
 
 use std::borrow::Cow;
 
@@ -10,45 +10,45 @@ use super::conditions::{CAPTURED, HELD_BACK, Stamp, Wanted, holds, merge, put};
 use super::programmed::Programmed;
 use crate::kubernetes::addresses::{Address, Unreached};
 
-/// The condition of Gateways and listeners that peers decide.
+/// The condition of Gateways and listeners that depends on the peers' acknowledgements.
 const PROGRAMMED: &str = "Programmed";
 
 /// The condition of Gateways about their addresses.
 const ASSIGNED: &str = "AddressesAssigned";
 
-/// Entries of `parents` and `ancestors` that the API server takes.
+/// Maximum entries in `parents` and `ancestors` that the API server accepts.
 const MAX_PARENTS: usize = 32;
 const MAX_ANCESTORS: usize = 16;
 
-/// Addresses that a Gateway's status may have.
+/// Maximum addresses in a Gateway's status.
 const MAX_ADDRESSES: usize = 16;
 
-/// What a status says besides what compile found.
+/// The inputs to a status, other than the compiler's conditions.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts<'a> {
-    /// `controllerName` of what is ours.
+    /// meshgate's `controllerName`.
     pub controller: &'a str,
     /// Now, in RFC 3339 and whole seconds.
     pub now: &'a str,
-    /// What peers say.
+    /// The peers' acknowledgements.
     pub programmed: &'a Programmed,
-    /// The addresses of the Gateway that the object shows, or why there is none. `None`: not decided.
+    /// The addresses of the object's Gateway, or why there is none; `None` if not yet determined.
     pub addresses: Option<&'a Result<Vec<Address>, Unreached>>,
-    /// The version of the Gateway API's CRDs there; `None`: not known.
+    /// The version of the installed Gateway API CRDs, if known.
     pub bundle: Option<&'a str>,
 }
 
-/// The newest minor version of the Gateway API (1.x) whose CRDs are known here.
+/// The newest supported minor version of the Gateway API (1.x).
 const NEWEST_MINOR: u32 = 7;
 
-/// Are these CRDs known? As GatewayClassConditionStatusSupportedVersion wants it, best effort is made with
-/// others, too.
+/// Whether this CRD version is supported. Others are served on a best-effort basis, as the specification of
+/// `GatewayClassConditionStatusSupportedVersion` allows.
 fn is_known(bundle: &str) -> bool {
     let minor = bundle.strip_prefix("v1.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
     minor.is_some_and(|minor| minor <= NEWEST_MINOR)
 }
 
-/// How a kind's status is built.
+/// The layout of a kind's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Shape {
     Class,
@@ -61,7 +61,7 @@ enum Shape {
     Ingress,
 }
 
-/// `None` for kinds without a status of ours.
+/// `None` for kinds whose status meshgate does not write.
 fn shape(kind: ObjectKind) -> Option<Shape> {
     Some(match kind.name() {
         "GatewayClass" | "XMesh" => Shape::Class,
@@ -75,14 +75,14 @@ fn shape(kind: ObjectKind) -> Option<Shape> {
     })
 }
 
-/// Was it said of this generation that it is live? `None`: the kind's status does not say such things.
+/// Whether the status already has `Programmed=True` for this generation; `None` for kinds without that condition.
 pub(super) fn told_live(kind: ObjectKind, present: &Value, generation: u64) -> Option<bool> {
     let says = matches!(shape(kind), Some(Shape::Gateway | Shape::ListenerSet));
     says.then(|| holds(present.get("conditions"), PROGRAMMED, generation))
 }
 
-/// What of the status `present` of an object must change; `None` if it is as it should be. Without a
-/// `status` the object is not ours, and what was said of it earlier is taken back.
+/// The patch for an object's `present` status, or `None` if it is up to date. If `status` is `None`, the object is not
+/// meshgate's, and its earlier entries are removed.
 pub fn patch(kind: ObjectKind, status: Option<&ObjectStatus>, present: &Value, facts: Facts<'_>) -> Option<Value> {
     let mut patch = Map::new();
     match (shape(kind)?, status) {
@@ -127,13 +127,13 @@ pub fn patch(kind: ObjectKind, status: Option<&ObjectStatus>, present: &Value, f
             let names = ("ancestors", "ancestorRef");
             put(&mut patch, present, "ancestors", entries(names, MAX_ANCESTORS, status, present, facts));
         }
-        // Whoever has it now writes over what is left.
+        // The controller that now owns the object overwrites what is left.
         (Shape::Class | Shape::Gateway | Shape::ListenerSet | Shape::Plain | Shape::Ingress, None) => {}
     }
     (!patch.is_empty()).then_some(Value::Object(patch))
 }
 
-/// What compile says of a scope.
+/// The compiler's conditions for a scope.
 fn compiled<'a>(status: &'a ObjectStatus, scope: &str) -> Vec<Wanted<'a>> {
     let of_scope = status.conditions.iter().filter(|condition| condition.scope == scope);
     let wanted = of_scope.map(|condition| Wanted {
@@ -152,7 +152,8 @@ fn wanted<'a>(kind: &'static str, status: bool, reason: &'static str, message: i
 fn class_conditions(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -> Value {
     let mut conditions = compiled(status, "");
     if let Some(bundle) = facts.bundle.filter(|bundle| !is_known(bundle)) {
-        let message = format!("the CRDs of the Gateway API are of {bundle}; known are those up to v1.{NEWEST_MINOR}");
+        let message =
+            format!("the installed Gateway API CRDs are {bundle}; meshgate supports versions up to v1.{NEWEST_MINOR}");
         conditions.retain(|condition| condition.kind != "SupportedVersion");
         conditions.push(wanted("SupportedVersion", false, "UnsupportedVersion", message));
     }
@@ -170,7 +171,7 @@ fn object_conditions(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -
     merge(present.get("conditions"), &conditions, stamp)
 }
 
-/// `AddressesAssigned` of a Gateway that says from where it is to be reached (GEP-5093).
+/// `AddressesAssigned` of a Gateway that specifies its routability (GEP-5093).
 fn assigned<'a>(status: &ObjectStatus, said: &[Wanted<'_>], facts: Facts<'a>) -> Option<Wanted<'a>> {
     status.asks.as_ref().filter(|asks| asks.reach != Reach::Default)?;
     if said.iter().any(|condition| condition.kind == ASSIGNED) {
@@ -182,7 +183,7 @@ fn assigned<'a>(status: &ObjectStatus, said: &[Wanted<'_>], facts: Facts<'a>) ->
     })
 }
 
-/// `Programmed` of a Gateway or ListenerSet of which compile left nothing out.
+/// `Programmed` of a Gateway or ListenerSet for which the compiler did not set it.
 fn whole<'a>(status: &ObjectStatus, facts: Facts<'a>) -> Wanted<'a> {
     let Programmed { pending, unbound, .. } = facts.programmed;
     if let Some(message) = pending {
@@ -220,13 +221,13 @@ fn listeners(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -> Value 
     status.listeners.iter().map(one).collect()
 }
 
-/// Is a listener of the snapshot (empty: all of the Gateway's) one of the object's own?
+/// Whether a snapshot listener belongs to this object. An empty name means all of the Gateway's listeners.
 fn concerns(status: &ObjectStatus, listener: &str) -> bool {
     let own = served_name(&status.object, "");
     listener.is_empty() || if own.is_empty() { !listener.contains('/') } else { listener.starts_with(&own) }
 }
 
-/// `Programmed` of a listener that compile left in the snapshot.
+/// `Programmed` of a listener that is in the snapshot.
 fn of_listener<'a>(name: &str, programmed: &'a Programmed) -> Wanted<'a> {
     if let Some(message) = &programmed.pending {
         return wanted(PROGRAMMED, false, "Pending", message.as_str());
@@ -254,7 +255,7 @@ fn ingress_addresses(addresses: &Result<Vec<Address>, Unreached>) -> Value {
     addresses.iter().flatten().map(one).collect()
 }
 
-/// `parents` of a route or `ancestors` of a policy: first those of others, as they are, then ours.
+/// A route's `parents` or a policy's `ancestors`: other controllers' entries unchanged, then meshgate's.
 fn entries(
     (list, reference): (&str, &str),
     most: usize,

@@ -1,4 +1,4 @@
-//! Is it live? What the expected peers acknowledged, as a status tells it.
+//! Derives the `Programmed` state of a resource from the acknowledgements of the expected peers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,50 +8,49 @@ use meshgate_core::snapshot::{Frontend, HeadId, Key};
 
 use crate::status_store::Changed;
 
-/// How long peers may take to acknowledge what was not live before, until its status says so.
+/// How long peers may take to acknowledge a change before the status reports it as pending.
 const SILENCE: Duration = Duration::from_millis(500);
 
-/// How long a new leader waits for peers that have not answered it yet.
+/// How long a new leader waits for each peer's first acknowledgement.
 pub(super) const ANSWERS: Duration = Duration::from_secs(5);
 
-/// Peers that one message names; it counts the others.
+/// Maximum peers named in one message. The rest are counted.
 const NAMED: usize = 5;
 
-/// What a peer acknowledged last.
+/// A peer's latest acknowledgement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Answer {
     /// The head in its table.
     pub applied: HeadId,
     /// The newest head that it serves.
     pub live: HeadId,
-    /// Resources whose previous version goes on serving there, and why.
+    /// Resources of which it still serves the previous version, with the reason.
     pub held: BTreeMap<Key, String>,
-    /// Listeners that it can't bind: Gateway, listener (empty: all), why.
+    /// Its bind failures: Gateway, listener (empty for all) and reason.
     pub unbound: Vec<(Key, String, String)>,
 }
 
-/// The expected peers by node; `None` did not answer this leader yet.
+/// The expected peers by node; `None` for one that has not reported to this leader yet.
 pub type PeersNow = BTreeMap<String, Option<Answer>>;
 
-/// Knows the peers on which a resource must be live: whoever follows this leader, and every gateway
-/// that gossip hears.
+/// The peers on which a resource must be live: this leader's followers, and every gateway that gossip considers alive.
 pub trait Peers: Send + Sync {
-    /// As they are now.
+    /// Their current acknowledgements.
     fn now(&self) -> PeersNow;
     /// Returns after the next change since [`Peers::now`] or the last call.
     fn changed(&mut self) -> BoxFuture<'_, ()>;
 }
 
-/// What peers say of a resource.
+/// The state of a resource across all expected peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Programmed {
     /// Why it is not live on every expected peer.
     pub pending: Option<String>,
-    /// They hold it back: an earlier version is served there.
+    /// Whether the new version is held back, so that an earlier one is served.
     pub refused: bool,
     /// Listeners that a peer can't bind, and why.
     pub unbound: BTreeMap<String, String>,
-    /// Nodes whose pods don't get what is said of routes on Services, and why.
+    /// The nodes where routes attached to Services have no effect, with the reasons.
     pub uncaptured: Option<String>,
 }
 
@@ -65,18 +64,18 @@ pub(super) fn uncaptured(peers: &PeersNow) -> Option<String> {
     (!nodes.is_empty()).then(|| list(&nodes, "; "))
 }
 
-/// What to do about a status.
+/// The decision whether to write a status now or wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Write this.
+    /// Write this state.
     Say(Programmed),
-    /// Peers are about to answer; look again when they have, or then.
+    /// Acknowledgements are expected soon. Check again when they arrive, or at this instant.
     Wait(Instant),
 }
 
-/// What a status is to say of the resource `key`, which changed last with `changed`. `told`: that it
-/// is live was said of this generation before, and silence is no reason to take that back. `led` is
-/// when this process began to lead.
+/// Decides what the status reports for the resource `key`, whose last change is `changed`. `told` means that this
+/// generation was already reported as live, which a missing acknowledgement does not revoke. `led` is the start of the
+/// term.
 pub(super) fn verdict(
     peers: &PeersNow,
     key: &Key,
@@ -108,7 +107,7 @@ pub(super) fn verdict(
         return Verdict::Say(said);
     }
     let settled = led + ANSWERS;
-    // Once they were waited for long enough, those that never answered are not expected any more.
+    // After the wait, peers that never reported are no longer expected.
     let missing = !late.is_empty() || (!silent.is_empty() && now < settled) || live == 0;
     if !missing || told {
         return Verdict::Say(said);
@@ -120,14 +119,14 @@ pub(super) fn verdict(
     }
     late.extend(silent);
     said.pending = Some(match late.is_empty() {
-        true => "no gateway is there to serve it".to_owned(),
+        true => "no gateway peer is available to serve it".to_owned(),
         false => format!("not acknowledged by {}", list(&late, ", ")),
     });
     Verdict::Say(said)
 }
 
-/// The verdict of a status without `Programmed`: it waits for peers, so that whoever reads that a
-/// route is accepted finds it served, but not for long, and says nothing of silence.
+/// Adapts a verdict for a status without `Programmed`. It waits briefly for peers, so that a route is normally served
+/// by the time it shows as accepted, but does not report missing acknowledgements.
 pub(super) fn brief(verdict: Verdict, changed: Changed, now: Instant) -> Verdict {
     let patience = changed.read_at + SILENCE;
     match verdict {
@@ -137,7 +136,7 @@ pub(super) fn brief(verdict: Verdict, changed: Changed, now: Instant) -> Verdict
     }
 }
 
-/// The first ones of a list, and how many there are besides.
+/// Joins the first [`NAMED`] items and counts the rest.
 fn list<T: AsRef<str>>(all: &[T], between: &str) -> String {
     let mut named: Vec<&str> = all.iter().take(NAMED).map(AsRef::as_ref).collect();
     let more = format!("and {} more", all.len().saturating_sub(NAMED));
@@ -164,7 +163,7 @@ mod tests {
         all.iter().map(|(node, answer)| ((*node).to_owned(), answer.clone())).collect()
     }
 
-    /// What is said so long after the change and after the takeover; `wait MS` after the change.
+    /// The verdict at the given times after the change and the takeover; in `wait MS`, the time counts from the change.
     fn said(peers: &PeersNow, told: bool, since: u64, led: u64) -> String {
         let now = Instant::now() + Duration::from_secs(100);
         let read_at = now.checked_sub(Duration::from_millis(since)).unwrap();
@@ -190,14 +189,14 @@ mod tests {
             (&later, false, 0, 60_000, "live"),
             (&behind, false, 100, 60_000, "wait 400"),
             (&behind, false, 500, 60_000, "not acknowledged by b"),
-            // Silence takes nothing back.
+            // A missing acknowledgement does not revoke a live status.
             (&behind, true, 500, 60_000, "live"),
-            // A new leader waits for every answer, but not for ever.
+            // A new leader waits for every peer, up to a timeout.
             (&silent, false, 600, 1_000, "wait 4000"),
             (&silent, true, 600, 1_000, "live"),
             (&silent, false, 600, 5_000, "live"),
             (&peers(&[]), false, 600, 1_000, "wait 4000"),
-            (&peers(&[]), false, 600, 5_000, "no gateway is there to serve it"),
+            (&peers(&[]), false, 600, 5_000, "no gateway peer is available to serve it"),
             (&peers(&[]), true, 600, 5_000, "live"),
             (&peers(&[("b", None)]), false, 600, 5_000, "not acknowledged by b"),
         ] {

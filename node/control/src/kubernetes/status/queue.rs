@@ -1,12 +1,12 @@
-//! Which statuses are to be looked at: now, later, or not before a write has ended.
+//! The work queue of the status writer, with deferred entries and at most one write in flight for each object.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use meshgate_core::intent::ObjectRef;
 
-/// Objects whose status may have to change. Each is in it once, so that news about one object are
-/// taken together; classes and Gateways come before routes.
+/// Objects whose status may need an update. Entries are deduplicated, so that changes to one object are combined.
+/// Classes and Gateways come before routes.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     ready: BTreeSet<ObjectRef>,
@@ -17,13 +17,13 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// To be looked at as soon as possible.
+    /// Queues an object for immediate processing.
     pub(super) fn push(&mut self, object: ObjectRef) {
         self.later.remove(&object);
         self.ready.insert(object);
     }
 
-    /// To be looked at then, if not before.
+    /// Queues an object for processing at `until`, unless it is due earlier.
     pub(super) fn defer(&mut self, object: ObjectRef, until: Instant) {
         if self.ready.contains(&object) {
             return;
@@ -33,7 +33,7 @@ impl Queue {
         self.next = self.next.into_iter().chain([*at]).min();
     }
 
-    /// The first one to look at, if none of its writes is under way.
+    /// Takes the first due object that has no write in flight.
     pub(super) fn take(&mut self, now: Instant) -> Option<ObjectRef> {
         if self.next.is_some_and(|next| next <= now) {
             let ready = &mut self.ready;
@@ -51,17 +51,17 @@ impl Queue {
         Some(object)
     }
 
-    /// A write of its status begins; until [`Queue::landed`] it is not taken again.
+    /// Marks a write as in flight. The object is not taken again until [`Queue::landed`].
     pub(super) fn fly(&mut self, object: ObjectRef) {
         self.flying.insert(object);
     }
 
-    /// The write ended.
+    /// Marks the write as finished.
     pub(super) fn landed(&mut self, object: &ObjectRef) {
         self.flying.remove(object);
     }
 
-    /// When to look again, if nothing happens until then.
+    /// When the next deferred entry may be due.
     pub(super) fn next(&self) -> Option<Instant> {
         self.next
     }

@@ -1,4 +1,4 @@
-//! One write of a status.
+//! Sends one status update.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,21 @@ use serde_json::{Value, json};
 
 use crate::kubernetes::kinds::KINDS;
 
-/// Who writes, as the API server notes it.
+/// The field manager of these writes.
 const MANAGER: &str = "meshgate-status";
 
 /// Why a status was not written.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The object changed since it was looked at.
+    /// The object changed after it was read.
     Conflict,
-    /// It is not there any more.
+    /// The object no longer exists.
     Gone,
-    /// In words.
+    /// Any other error.
     Other(String),
 }
 
-/// What matters of the answer.
+/// The part of the response that is needed.
 #[derive(Deserialize)]
 struct Answer {
     metadata: Metadata,
@@ -37,7 +37,7 @@ struct Metadata {
     resource_version: String,
 }
 
-/// A CRD of the Gateway API, and the annotation with the version of all of them.
+/// One Gateway API CRD, and its annotation with the version of the whole bundle.
 const CRD: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/gateways.gateway.networking.k8s.io";
 const BUNDLE: &str = "gateway.networking.k8s.io/bundle-version";
 
@@ -61,22 +61,23 @@ struct Annotations {
     annotations: Option<BTreeMap<String, String>>,
 }
 
-/// A status as it is to be.
+/// A status update.
 #[derive(Clone, Debug)]
 pub(super) struct Wish {
     /// The object's `metadata.uid`.
     pub uid: String,
-    /// What the status was made from: nobody's write in between is lost.
+    /// The version that the update is based on, so that a concurrent write is not lost.
     pub resource_version: String,
-    /// The status there.
+    /// The current status.
     pub present: Value,
     /// A merge patch (RFC 7396) of it.
     pub patch: Value,
 }
 
 impl Wish {
-    /// How to say it: method, content type, body. A whole status costs the API server half of what a patch does. It takes
-    /// nothing else of a custom resource; of its own kinds it takes the metadata, too, so that a patch must do there.
+    /// The method, content type and body of the request. A PUT costs the API server half as much as a PATCH, and
+    /// changes only the status of a custom resource. On built-in kinds it also replaces the metadata, so those need a
+    /// PATCH.
     fn said(self, object: &ObjectRef, version: &str) -> (Method, &'static str, Value) {
         let Wish { uid, resource_version, mut present, patch } = self;
         let mut metadata = json!({"uid": uid, "resourceVersion": resource_version});
@@ -128,7 +129,7 @@ pub(super) async fn write(client: &Client, object: &ObjectRef, wish: Wish) -> Re
         match client.request::<Answer>(request).await {
             Ok(answer) => return Ok(answer.metadata.resource_version),
             Err(Error::Api(status)) if status.code == 409 => return Err(Failure::Conflict),
-            // The object, or this version of its kind.
+            // Either the object or this API version does not exist.
             Err(Error::Api(status)) if status.code == 404 => {}
             Err(error) => return Err(Failure::Other(error.to_string())),
         }

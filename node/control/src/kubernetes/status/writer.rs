@@ -1,5 +1,6 @@
-//! Writes statuses to the API server while this process leads: several at once, each object's in one
-//! request, and nothing that is as it should be.
+//! Writes statuses to the API server while this process is the leader.
+//!
+//! Writes run concurrently, with one request for each object. Statuses that are up to date are not written.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -28,61 +29,61 @@ use crate::kubernetes::client::write_delay;
 use crate::kubernetes::view::{ObjectsView, Seen};
 use crate::{LeaderHandle, status_store};
 
-/// Writes under way at once.
+/// Maximum concurrent writes.
 const PARALLEL: usize = 8;
 
-/// The least time between two writes of one object's status: what happens in between goes together.
+/// Minimum time between two writes to one object. Changes in between are combined.
 const GAP: Duration = Duration::from_millis(100);
 
-/// How long changes of the view are collected before it is looked through.
+/// How long to collect changes of the view before scanning them.
 const COLLECT: Duration = Duration::from_millis(500);
 
-/// The first pause after a write that failed, or that somebody else undid; doubled with each.
+/// The first delay after a write that failed or was reverted by another writer. It doubles each time.
 const RETRY: Duration = Duration::from_millis(250);
 
-/// The longest pause.
+/// Maximum retry delay.
 const RETRY_MOST: Duration = Duration::from_secs(60);
 
-/// How long it may take until it is known where a Gateway is reached.
+/// How long a status waits for its Gateway's addresses to be determined.
 const ADDRESSES: Duration = Duration::from_secs(2);
 
-/// How often it is looked whether this process leads, and the term still holds.
+/// Interval of the leadership check.
 const LOOK_AROUND: Duration = Duration::from_millis(50);
 
 /// Writes the statuses of users' objects.
 pub struct Writer {
-    /// For requests.
+    /// The API server client.
     pub client: Client,
-    /// What the API server holds.
+    /// The current objects on the API server.
     pub view: ObjectsView,
-    /// What to say.
+    /// Gives the current term and the desired statuses.
     pub leader: LeaderHandle,
-    /// Where Gateways are reached.
+    /// The addresses of each Gateway.
     pub addresses: watch::Receiver<Arc<Addresses>>,
     /// `controllerName` of our GatewayClasses.
     pub controller: String,
 }
 
-/// What is remembered of an object.
+/// The write state of one object.
 #[derive(Debug, Default)]
 struct Record {
-    /// The `resourceVersion` that was right or was written last.
+    /// The last `resourceVersion` whose status was correct or was written here.
     right: String,
-    /// The one that the last write went out from.
+    /// The version that the last write was based on.
     from: String,
-    /// What the last write said, by address of its allocation.
+    /// The status last written, compared by pointer.
     said: Option<Arc<ObjectStatus>>,
     written_at: Option<Instant>,
     /// Failed writes in a row.
     failures: u32,
-    /// Writes that somebody else undid, not long ago.
+    /// Recent writes that another writer reverted.
     undone: u32,
 }
 
-/// What became of a write: the new `resourceVersion`.
+/// The outcome of a write, with the new `resourceVersion` on success.
 type Landed = (ObjectRef, Result<String, Failure>);
 
-/// One term.
+/// The writer's state during one term.
 struct Session<'a> {
     writer: &'a Writer,
     term: &'a Term,
@@ -91,18 +92,18 @@ struct Session<'a> {
     began: Instant,
     queue: Queue,
     records: HashMap<ObjectRef, Record>,
-    /// Statuses that wait for peers, or say that one has not answered yet.
+    /// Statuses that must be reconsidered when a peer acknowledges.
     waiting: BTreeSet<ObjectRef>,
     peers: PeersNow,
-    /// Resources that a peer can't serve as they are.
+    /// Resources that a peer holds back or cannot bind.
     troubled: BTreeSet<Key>,
-    /// Why pods don't get what is said of routes on Services.
+    /// Why routes attached to Services have no effect on some nodes.
     uncaptured: Option<String>,
     flights: FuturesUnordered<BoxFuture<'static, Landed>>,
 }
 
 impl Writer {
-    /// Writes in every term of this process, until it drains. `peers` are to acknowledge.
+    /// Writes in every term of this process, until it drains. `peers` supplies the acknowledgements.
     pub async fn run(self, mut peers: Box<dyn Peers>, drain: Drain) {
         while drain.phase() < Phase::Draining {
             if let Some(term) = self.leader.term() {
@@ -142,7 +143,7 @@ impl Writer {
                 session.look_through();
             }
         }
-        // Writes under way are let go: what they wanted to say is the next leader's to say.
+        // Writes in flight are dropped; the next leader writes those statuses.
     }
 }
 
@@ -165,7 +166,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Everything is looked at once: also what an earlier leader said of objects that are not ours any more.
+    /// Queues every object, including those that are no longer meshgate's but may have a status from an earlier leader.
     fn begin(&mut self, peers: PeersNow) {
         self.peers_moved(peers);
         self.writer.view.all().into_iter().for_each(|(object, _)| self.queue.push(object));
@@ -205,10 +206,10 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Looks at every object that changed, and that the API server shows otherwise than it was right or written.
+    /// Queues every object that changed on the API server since its status was last found correct or written.
     fn look_through(&mut self) {
         let book = self.writer.leader.book();
-        // While reading begins anew the book is empty; what enters it then is news of its own.
+        // The store is empty while the source is read from scratch. Refilling it queues the objects anyway.
         for object in self.writer.view.take_news().into_iter().filter(|object| book.status(object).is_some()) {
             let Some(seen) = self.writer.view.get(&object) else { continue };
             let known = self.records.get(&object);
@@ -232,13 +233,13 @@ impl<'a> Session<'a> {
     /// Decides what to do about an object's status now.
     fn consider(&mut self, object: &ObjectRef, now: Instant) -> Option<BoxFuture<'static, Landed>> {
         let Some(seen) = self.writer.view.get(object) else {
-            // It is not there any more, or not yet: then the view moves.
+            // The object is gone or not yet visible. A change of the view will queue it again.
             self.records.remove(object);
             return None;
         };
         let book = self.writer.leader.book();
         if !book.entered(self.term.epoch) {
-            // Reading began anew: what is not in the book yet is not gone.
+            // The source is being read from scratch, so a missing status does not mean that it was removed.
             self.queue.defer(object.clone(), now + LOOK_AROUND);
             return None;
         }
@@ -248,7 +249,7 @@ impl<'a> Session<'a> {
         }
         let record = self.records.entry(object.clone()).or_default();
         if record.from == seen.resource_version {
-            // The view does not show yet what was written.
+            // The view does not reflect the last write yet.
             self.queue.defer(object.clone(), now + RETRY);
             return None;
         }
@@ -268,7 +269,7 @@ impl<'a> Session<'a> {
                 return None;
             }
         };
-        // What is not live may become so with any answer.
+        // Any acknowledgement may make it live.
         if programmed == Programmed::default() {
             self.waiting.remove(object);
         } else {
@@ -286,9 +287,9 @@ impl<'a> Session<'a> {
         if let Some(why) = book.withheld(key) {
             return Verdict::Say(Programmed { refused: true, pending: Some(why), ..Programmed::default() });
         }
-        // What was read and can't be published is tried again.
+        // Publishing failed and will be retried.
         let Some(changed) = book.published(key) else { return Verdict::Wait(now + COLLECT) };
-        // A Gateway is not programmed before it is known where it is reached.
+        // A Gateway is not programmed until its addresses are determined.
         let addressed = |key| self.writer.addresses.borrow().contains_key(key);
         if !status.gateway.as_ref().is_none_or(addressed) && now < changed.read_at + ADDRESSES {
             return Verdict::Wait(now + COLLECT);
@@ -317,7 +318,7 @@ impl<'a> Session<'a> {
         patch(object.kind, status, present, facts)
     }
 
-    /// The write that is needed, unless somebody else undid the last one just now.
+    /// Builds the write, if one is needed. Backs off if another writer has just reverted the last one.
     fn compose(
         &mut self,
         object: &ObjectRef,
@@ -364,16 +365,18 @@ impl<'a> Session<'a> {
                 let took = record.written_at.map(|at| at.elapsed());
                 debug!(%object, ?took, "wrote the status");
                 if record.from == version {
-                    // Nothing came of it: the API server does not keep what was said.
+                    // The write changed nothing: the API server dropped the fields.
                     record.from.clear();
                 }
                 record.right = version;
                 record.failures = 0;
                 return;
             }
-            // The view tells when it went. While it shows it, a CRD may have been served anew.
-            Err(Failure::Gone) => debug!(%object, "it is not there; trying again while it is seen"),
-            Err(Failure::Conflict) => debug!(%object, "somebody else wrote it; trying again"),
+            // The view will show a deletion. While it still has the object, the CRD may just have been reinstalled.
+            Err(Failure::Gone) => {
+                debug!(%object, "status write found no object; retrying while the watch still has it")
+            }
+            Err(Failure::Conflict) => debug!(%object, "status write conflicted; retrying"),
             Err(Failure::Other(error)) => warn!("can't write the status of {object}: {error}"),
         }
         record.from.clear();
@@ -383,7 +386,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Is one of the object's parents a Service?
+/// Whether one of the object's parents is a Service.
 fn of_service(status: &ObjectStatus) -> bool {
     status.parents.iter().any(|parent| parent.reference.is_service())
 }

@@ -1,4 +1,4 @@
-//! Statuses as the API server holds them, before and after.
+//! Tests that apply status patches and check the result.
 
 use std::sync::LazyLock;
 
@@ -82,7 +82,7 @@ fn gateway() -> ObjectStatus {
 
 #[test]
 fn a_gateway_says_it_all_at_once() {
-    // As the API server makes it: of no generation, and long ago.
+    // The API server's default status has no generation and a timestamp long ago.
     let fresh = json!({"conditions": [
         {"type": "Accepted", "status": "Unknown", "reason": "Pending", "message": "Waiting for controller",
          "lastTransitionTime": "1970-01-01T00:00:00Z"},
@@ -147,7 +147,8 @@ fn a_gateway_that_says_from_where_it_is_reached_is_told_whether_it_is() {
     };
     let within = json!([{"type": "IPAddress", "value": "10.96.0.7", "routability": "Cluster"}]);
     assert_eq!(made(&Ok(vec![Address::Cluster([10, 96, 0, 7].into())])), (json!("True"), within));
-    let none = Err(Unreached { reason: "AddressNotAssigned", message: "its Service is not there yet".to_owned() });
+    let none =
+        Err(Unreached { reason: "AddressNotAssigned", message: "the Gateway's Service does not exist yet".to_owned() });
     assert_eq!(made(&none), (json!("False"), Value::Null));
 }
 
