@@ -1,31 +1,8 @@
 //! Object names as kubectl takes them: any case, plurals and short names, with or without a group.
 
-use crate::failure::Failure;
+use meshgate_core::intent::ObjectKind;
 
-/// Kind as in a manifest, other names, whether it lives in a namespace.
-const KINDS: [(&str, &[&str], bool); 21] = [
-    ("HTTPRoute", &["httproutes", "hr"], true),
-    ("GRPCRoute", &["grpcroutes"], true),
-    ("TLSRoute", &["tlsroutes"], true),
-    ("TCPRoute", &["tcproutes"], true),
-    ("UDPRoute", &["udproutes"], true),
-    ("ListenerSet", &["listenersets", "lset"], true),
-    ("BackendTLSPolicy", &["backendtlspolicies", "btlspolicy"], true),
-    ("Gateway", &["gateways", "gtw", "gw"], true),
-    ("GatewayClass", &["gatewayclasses", "gc"], false),
-    ("GatewayParameters", &[], true),
-    ("ReferenceGrant", &["referencegrants", "refgrant"], true),
-    ("Ingress", &["ingresses", "ing"], true),
-    ("IngressClass", &["ingressclasses"], false),
-    ("Service", &["services", "svc"], true),
-    ("EndpointSlice", &["endpointslices"], true),
-    ("Secret", &["secrets"], true),
-    ("Namespace", &["namespaces", "ns"], false),
-    ("Pod", &["pods", "po"], true),
-    ("XMesh", &["xmeshes", "mesh"], false),
-    ("NetworkPolicy", &["networkpolicies", "netpol"], true),
-    ("AuthorizationPolicy", &["authorizationpolicies"], true),
-];
+use crate::failure::Failure;
 
 /// An object of the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,12 +41,15 @@ impl Object {
     }
 }
 
-/// The manifest's kind for any of its names, and whether it lives in a namespace.
+/// Resolves a kind, plural or short name to the manifest's `kind` and whether it is namespaced.
 fn resolve(text: &str) -> Result<(&'static str, bool), Failure> {
-    let bare = text.split('.').next().unwrap_or(text).to_ascii_lowercase();
-    let found = KINDS.iter().find(|(kind, others, _)| kind.to_ascii_lowercase() == bare || others.contains(&&*bare));
-    found.map(|(kind, _, namespaced)| (*kind, *namespaced)).ok_or_else(|| {
-        let known: Vec<String> = KINDS.iter().map(|(kind, ..)| kind.to_ascii_lowercase()).collect();
+    // A ConfigMap cannot be named; wait for the object that refers to it.
+    let kinds = || ObjectKind::ALL.iter().filter(|&&kind| kind != ObjectKind::ConfigMap);
+    let bare = text.split('.').next().unwrap_or(text);
+    let matches = |name: &&str| name.eq_ignore_ascii_case(bare);
+    let found = kinds().find(|kind| [kind.name(), kind.plural()].iter().chain(kind.short_names()).any(matches));
+    found.map(|kind| (kind.name(), kind.is_namespaced())).ok_or_else(|| {
+        let known: Vec<String> = kinds().map(|kind| kind.name().to_ascii_lowercase()).collect();
         Failure::Usage(format!("`{text}` is no kind that meshgate reads; known: {}", known.join(", ")))
     })
 }

@@ -324,15 +324,7 @@ fn unattached(status: Option<&ObjectStatus>, object: &ObjectRef) -> bool {
     let accepted = |status: &ObjectStatus| {
         status.conditions.iter().any(|condition| condition.kind == "Accepted" && condition.status)
     };
-    let is_route = matches!(
-        object.kind,
-        ObjectKind::HttpRoute
-            | ObjectKind::GrpcRoute
-            | ObjectKind::TlsRoute
-            | ObjectKind::TcpRoute
-            | ObjectKind::UdpRoute
-    );
-    is_route && !status.is_some_and(accepted)
+    object.kind.is_route() && !status.is_some_and(accepted)
 }
 
 fn result(result: &str) -> pb::WaitResponse {
@@ -345,34 +337,8 @@ fn rejected(reasons: Vec<String>) -> pb::WaitResponse {
 
 /// The object that a wait is for; `None` for everything, or a kind that is not served.
 pub(super) fn object_ref(request: &pb::WaitRequest) -> Option<ObjectRef> {
-    const KINDS: &[ObjectKind] = &[
-        ObjectKind::GatewayClass,
-        ObjectKind::Gateway,
-        ObjectKind::HttpRoute,
-        ObjectKind::GrpcRoute,
-        ObjectKind::ListenerSet,
-        ObjectKind::BackendTlsPolicy,
-        ObjectKind::TlsRoute,
-        ObjectKind::TcpRoute,
-        ObjectKind::UdpRoute,
-        ObjectKind::ReferenceGrant,
-        ObjectKind::IngressClass,
-        ObjectKind::Ingress,
-        ObjectKind::Service,
-        ObjectKind::EndpointSlice,
-        ObjectKind::Secret,
-        ObjectKind::ConfigMap,
-        ObjectKind::Namespace,
-        ObjectKind::GatewayParameters,
-        ObjectKind::Pod,
-        ObjectKind::Mesh,
-        ObjectKind::NetworkPolicy,
-        ObjectKind::AuthorizationPolicy,
-    ];
-    let kind = KINDS.iter().find(|kind| kind.name().eq_ignore_ascii_case(&request.kind))?;
-    let cluster_scoped =
-        matches!(kind, ObjectKind::GatewayClass | ObjectKind::IngressClass | ObjectKind::Namespace | ObjectKind::Mesh);
-    let namespace = if cluster_scoped { "" } else { &request.namespace };
+    let kind = ObjectKind::ALL.iter().find(|kind| kind.name().eq_ignore_ascii_case(&request.kind))?;
+    let namespace = if kind.is_namespaced() { request.namespace.as_str() } else { "" };
     Some(ObjectRef::new(*kind, namespace, &request.name))
 }
 

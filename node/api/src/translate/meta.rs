@@ -8,40 +8,14 @@ use serde_json::Value;
 use super::check::{Checker, quote};
 use super::{code, pattern, unnamed};
 
-/// The kinds that meshgate reads, with the versions of their groups that decode alike.
-const KINDS: [(ObjectKind, &[&str]); 22] = [
-    (ObjectKind::GatewayClass, &["v1", "v1beta1"]),
-    (ObjectKind::Gateway, &["v1", "v1beta1"]),
-    (ObjectKind::HttpRoute, &["v1", "v1beta1"]),
-    (ObjectKind::GrpcRoute, &["v1"]),
-    (ObjectKind::ListenerSet, &["v1"]),
-    (ObjectKind::BackendTlsPolicy, &["v1", "v1alpha3"]),
-    (ObjectKind::TlsRoute, &["v1", "v1alpha3", "v1alpha2"]),
-    (ObjectKind::TcpRoute, &["v1", "v1alpha2"]),
-    (ObjectKind::UdpRoute, &["v1", "v1alpha2"]),
-    (ObjectKind::ReferenceGrant, &["v1", "v1beta1"]),
-    (ObjectKind::IngressClass, &["v1"]),
-    (ObjectKind::Ingress, &["v1"]),
-    (ObjectKind::Service, &["v1"]),
-    (ObjectKind::EndpointSlice, &["v1"]),
-    (ObjectKind::Secret, &["v1"]),
-    (ObjectKind::ConfigMap, &["v1"]),
-    (ObjectKind::Namespace, &["v1"]),
-    (ObjectKind::GatewayParameters, &["v1alpha1"]),
-    (ObjectKind::Pod, &["v1"]),
-    (ObjectKind::Mesh, &["v1alpha1"]),
-    (ObjectKind::NetworkPolicy, &["v1"]),
-    (ObjectKind::AuthorizationPolicy, &["v1alpha1"]),
-];
-
 /// The kinds that meshgate reads.
 pub fn kinds() -> impl Iterator<Item = ObjectKind> {
-    KINDS.iter().map(|(kind, _)| *kind)
+    ObjectKind::ALL.iter().copied()
 }
 
 /// The versions of a kind's group that decode alike, the best one first.
 pub fn versions(kind: ObjectKind) -> &'static [&'static str] {
-    KINDS.iter().find(|(known, _)| *known == kind).map_or(&[], |(_, versions)| versions)
+    kind.versions()
 }
 
 /// Why something is not an object that meshgate reads.
@@ -80,15 +54,9 @@ pub(super) fn kind_of(value: &Value) -> Result<ObjectKind, NotRead> {
     let text = |field: &str| value.get(field).and_then(Value::as_str).filter(|text| !text.is_empty());
     let (Some(api_version), Some(kind)) = (text("apiVersion"), text("kind")) else { return Err(NotRead::NotAnObject) };
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    let known = KINDS.iter().find(|(known, _)| known.name() == kind && known.group() == group);
-    match known {
-        Some((kind, versions)) if versions.contains(&version) => Ok(*kind),
-        _ => Err(NotRead::Unknown),
-    }
-}
-
-fn is_cluster_scoped(kind: ObjectKind) -> bool {
-    matches!(kind, ObjectKind::GatewayClass | ObjectKind::IngressClass | ObjectKind::Namespace | ObjectKind::Mesh)
+    kinds()
+        .find(|known| known.name() == kind && known.group() == group && known.versions().contains(&version))
+        .ok_or(NotRead::Unknown)
 }
 
 /// The metadata of an object of a known kind; `None` when it can't be named.
@@ -108,7 +76,7 @@ pub(super) fn read(value: &Value, kind: ObjectKind, check: &mut Checker) -> Opti
         if kind == ObjectKind::Namespace { &pattern::LABEL } else { &pattern::SUBDOMAIN },
     );
     let namespace = match text("namespace") {
-        _ if is_cluster_scoped(kind) => "",
+        _ if !kind.is_namespaced() => "",
         "" => "default",
         namespace => {
             check.text("metadata.namespace", namespace, &pattern::LABEL);

@@ -21,7 +21,7 @@ pub struct BackendTlsPolicy {
     pub spec: BackendTlsPolicySpec,
 }
 
-resource!(BackendTlsPolicy, "BackendTLSPolicy", "v1", "backendtlspolicies", NamespaceResourceScope);
+resource!(BackendTlsPolicy, "v1", NamespaceResourceScope);
 
 /// `spec` of a BackendTLSPolicy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

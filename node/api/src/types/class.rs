@@ -19,7 +19,7 @@ pub struct GatewayClass {
     pub spec: GatewayClassSpec,
 }
 
-resource!(GatewayClass, "GatewayClass", "v1", "gatewayclasses", ClusterResourceScope);
+resource!(GatewayClass, "v1", ClusterResourceScope);
 
 /// `spec` of a GatewayClass.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

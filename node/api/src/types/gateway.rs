@@ -21,7 +21,7 @@ pub struct Gateway {
     pub spec: GatewaySpec,
 }
 
-resource!(Gateway, "Gateway", "v1", "gateways", NamespaceResourceScope);
+resource!(Gateway, "v1", NamespaceResourceScope);
 
 /// `spec` of a Gateway.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

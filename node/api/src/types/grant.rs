@@ -19,7 +19,7 @@ pub struct ReferenceGrant {
     pub spec: ReferenceGrantSpec,
 }
 
-resource!(ReferenceGrant, "ReferenceGrant", "v1beta1", "referencegrants", NamespaceResourceScope);
+resource!(ReferenceGrant, "v1beta1", NamespaceResourceScope);
 
 /// `spec` of a ReferenceGrant.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ pub struct GrpcRoute {
     pub spec: GrpcRouteSpec,
 }
 
-resource!(GrpcRoute, "GRPCRoute", "v1", "grpcroutes", NamespaceResourceScope);
+resource!(GrpcRoute, "v1", NamespaceResourceScope);
 
 /// `spec` of a GRPCRoute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

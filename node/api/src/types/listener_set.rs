@@ -21,7 +21,7 @@ pub struct ListenerSet {
     pub spec: ListenerSetSpec,
 }
 
-resource!(ListenerSet, "ListenerSet", "v1", "listenersets", NamespaceResourceScope);
+resource!(ListenerSet, "v1", NamespaceResourceScope);
 
 /// `spec` of a ListenerSet.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -52,19 +52,19 @@ pub use stream::{StreamRouteSpec, StreamRule, TcpRoute, TlsRoute, UdpRoute};
 /// The API group of everything in this module.
 pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 
-/// Implements [`kube::Resource`] for a type with a `metadata` field.
+/// Implements [`kube::Resource`] for a type that has a `metadata` field and is named like its `ObjectKind` variant.
 macro_rules! resource {
-    ($type:ty, $kind:literal, $version:literal, $plural:literal, $scope:ty) => {
+    ($type:ident, $version:literal, $scope:ty) => {
         impl kube::Resource for $type {
             type DynamicType = ();
             type Scope = $scope;
 
             fn kind((): &()) -> std::borrow::Cow<'_, str> {
-                $kind.into()
+                meshgate_core::intent::ObjectKind::$type.name().into()
             }
 
             fn group((): &()) -> std::borrow::Cow<'_, str> {
-                crate::types::GATEWAY_GROUP.into()
+                meshgate_core::intent::ObjectKind::$type.group().into()
             }
 
             fn version((): &()) -> std::borrow::Cow<'_, str> {
@@ -72,7 +72,7 @@ macro_rules! resource {
             }
 
             fn plural((): &()) -> std::borrow::Cow<'_, str> {
-                $plural.into()
+                meshgate_core::intent::ObjectKind::$type.plural().into()
             }
 
             fn meta(&self) -> &k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta {

@@ -19,7 +19,7 @@ pub struct HttpRoute {
     pub spec: HttpRouteSpec,
 }
 
-resource!(HttpRoute, "HTTPRoute", "v1", "httproutes", NamespaceResourceScope);
+resource!(HttpRoute, "v1", NamespaceResourceScope);
 
 /// `spec` of an HTTPRoute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -43,9 +43,9 @@ pub struct UdpRoute {
     pub spec: StreamRouteSpec,
 }
 
-resource!(TlsRoute, "TLSRoute", "v1", "tlsroutes", NamespaceResourceScope);
-resource!(TcpRoute, "TCPRoute", "v1", "tcproutes", NamespaceResourceScope);
-resource!(UdpRoute, "UDPRoute", "v1", "udproutes", NamespaceResourceScope);
+resource!(TlsRoute, "v1", NamespaceResourceScope);
+resource!(TcpRoute, "v1", NamespaceResourceScope);
+resource!(UdpRoute, "v1", NamespaceResourceScope);
 
 /// `spec` of a TLSRoute, TCPRoute or UDPRoute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -1,80 +1,86 @@
-//! Which kinds are watched, and how the API server serves them.
+//! The watch policy for each kind, and discovery of the version that the API server serves.
 
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client};
-use meshgate_api::translate::versions;
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 
 use super::raw::Raw;
 
-/// What is kept of a kind's objects, besides what they are translated to.
+/// Controls which objects of a kind are watched, and what is cached besides their translation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Keep {
-    /// Nothing.
+    /// Watches all objects and caches nothing more.
     Nothing,
-    /// The status, for those who write it.
+    /// Also caches the status, for the status writer.
     Status,
-    /// All of those that this mesh made.
+    /// Also caches the whole object if this mesh created it.
     Own,
-    /// Only objects that others refer to are read at all, each by its name.
+    /// Watches only the objects that others refer to, each by name.
     Referenced,
-    /// Nothing; they are read only while pods matter ([`concerns_pods`](meshgate_core::intent::Object::concerns_pods)).
+    /// Watches only while some object needs pod data
+    /// ([`concerns_pods`](meshgate_core::intent::Object::concerns_pods)), and caches nothing more.
     Meshed,
 }
 
-/// A kind that is watched.
+/// A kind with its watch policy.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Watched {
     pub(super) kind: ObjectKind,
-    /// Its name in paths.
+    /// The resource name in API paths.
     pub(super) plural: &'static str,
     pub(super) keep: Keep,
 }
 
-const fn watched(kind: ObjectKind, plural: &'static str, keep: Keep) -> Watched {
-    Watched { kind, plural, keep }
-}
-
-/// The kinds that are watched; their versions are those that can be translated.
-pub(super) const KINDS: &[Watched] = &[
-    watched(ObjectKind::GatewayClass, "gatewayclasses", Keep::Status),
-    watched(ObjectKind::Gateway, "gateways", Keep::Status),
-    watched(ObjectKind::HttpRoute, "httproutes", Keep::Status),
-    watched(ObjectKind::GrpcRoute, "grpcroutes", Keep::Status),
-    watched(ObjectKind::TlsRoute, "tlsroutes", Keep::Status),
-    watched(ObjectKind::TcpRoute, "tcproutes", Keep::Status),
-    watched(ObjectKind::UdpRoute, "udproutes", Keep::Status),
-    watched(ObjectKind::ListenerSet, "listenersets", Keep::Status),
-    watched(ObjectKind::BackendTlsPolicy, "backendtlspolicies", Keep::Status),
-    watched(ObjectKind::ReferenceGrant, "referencegrants", Keep::Nothing),
-    watched(ObjectKind::IngressClass, "ingressclasses", Keep::Nothing),
-    watched(ObjectKind::Ingress, "ingresses", Keep::Status),
-    watched(ObjectKind::Service, "services", Keep::Own),
-    watched(ObjectKind::EndpointSlice, "endpointslices", Keep::Own),
-    watched(ObjectKind::Secret, "secrets", Keep::Referenced),
-    watched(ObjectKind::ConfigMap, "configmaps", Keep::Referenced),
-    watched(ObjectKind::Namespace, "namespaces", Keep::Nothing),
-    watched(ObjectKind::GatewayParameters, "gatewayparameters", Keep::Nothing),
-    watched(ObjectKind::Pod, "pods", Keep::Meshed),
-    watched(ObjectKind::Mesh, "xmeshes", Keep::Status),
-    watched(ObjectKind::NetworkPolicy, "networkpolicies", Keep::Meshed),
-    watched(ObjectKind::AuthorizationPolicy, "authorizationpolicies", Keep::Status),
-];
+/// Every kind in [`ObjectKind::ALL`], with its watch policy.
+pub(super) const KINDS: &[Watched] = &{
+    let mut all = [Watched::new(ObjectKind::ALL[0]); ObjectKind::ALL.len()];
+    let mut index = 1;
+    while index < all.len() {
+        all[index] = Watched::new(ObjectKind::ALL[index]);
+        index += 1;
+    }
+    all
+};
 
 impl Watched {
-    /// The kind in one version.
+    const fn new(kind: ObjectKind) -> Self {
+        // No wildcard: a new kind must not compile until it has a watch policy.
+        let keep = match kind {
+            ObjectKind::GatewayClass
+            | ObjectKind::Gateway
+            | ObjectKind::HttpRoute
+            | ObjectKind::GrpcRoute
+            | ObjectKind::TlsRoute
+            | ObjectKind::TcpRoute
+            | ObjectKind::UdpRoute
+            | ObjectKind::ListenerSet
+            | ObjectKind::BackendTlsPolicy
+            | ObjectKind::Ingress
+            | ObjectKind::Mesh
+            | ObjectKind::AuthorizationPolicy => Keep::Status,
+            ObjectKind::ReferenceGrant
+            | ObjectKind::IngressClass
+            | ObjectKind::Namespace
+            | ObjectKind::GatewayParameters => Keep::Nothing,
+            ObjectKind::Service | ObjectKind::EndpointSlice => Keep::Own,
+            ObjectKind::Secret | ObjectKind::ConfigMap => Keep::Referenced,
+            ObjectKind::Pod | ObjectKind::NetworkPolicy => Keep::Meshed,
+        };
+        Self { kind, plural: kind.plural(), keep }
+    }
+
+    /// The API resource of this kind at `version`.
     pub(super) fn resource(&self, version: &str) -> ApiResource {
         let kind = GroupVersionKind::gvk(self.kind.group(), version, self.kind.name());
         ApiResource::from_gvk_with_plural(&kind, self.plural)
     }
 
-    /// The first of the versions that can be translated which the API server serves; `None` when it
-    /// serves none, because the CRD is not installed.
+    /// Finds the first supported version that the API server serves. Returns `None` if the CRD is not installed.
     ///
     /// # Errors
-    /// The API server can't say.
+    /// A discovery request failed.
     pub(super) async fn served(&self, client: &Client) -> kube::Result<Option<ApiResource>> {
-        for version in versions(self.kind) {
+        for version in self.kind.versions() {
             let listed = match self.kind.group() {
                 "" => client.list_core_api_resources(version).await,
                 group => client.list_api_group_resources(&format!("{group}/{version}")).await,
@@ -91,10 +97,10 @@ impl Watched {
         Ok(None)
     }
 
-    /// `metadata.resourceVersion` of an object; `None` when it is not there.
+    /// Fetches the `metadata.resourceVersion` of an object. Returns `None` if the object does not exist.
     ///
     /// # Errors
-    /// The API server can't say.
+    /// A request to the API server failed.
     pub(super) async fn version_of(&self, client: &Client, object: &ObjectRef) -> kube::Result<Option<String>> {
         let Some(resource) = self.served(client).await?.filter(|_| is_name(&object.name)) else { return Ok(None) };
         let api: Api<Raw> = match &*object.namespace {
@@ -106,27 +112,12 @@ impl Watched {
     }
 }
 
-/// Is the kind read only while pods matter?
+/// Whether the kind is watched only while some object needs pod data.
 pub(super) fn is_meshed(kind: ObjectKind) -> bool {
     KINDS.iter().any(|watched| watched.kind == kind && watched.keep == Keep::Meshed)
 }
 
-/// May something be called so? What users write becomes part of a path.
+/// Whether `name` has only the characters of an object name. User input must pass this before it goes into a URL path.
 pub(super) fn is_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'.')
-}
-
-#[cfg(test)]
-mod tests {
-    use meshgate_api::translate::kinds;
-
-    use super::*;
-
-    #[test]
-    fn every_kind_that_is_translated_is_watched() {
-        for kind in kinds() {
-            let watched = KINDS.iter().filter(|watched| watched.kind == kind).count();
-            assert_eq!(watched, 1, "{}: name it in KINDS", kind.name());
-        }
-    }
 }
