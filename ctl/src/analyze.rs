@@ -1,4 +1,4 @@
-//! `meshctl analyze`: what is wrong with which object.
+//! `meshctl analyze`: lists the findings of a running mesh or of a directory of manifests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -20,21 +20,21 @@ use crate::table::{Cell, Tint, plain};
 /// Flags of `meshctl analyze`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Only findings of this namespace
+    /// Show only findings in this namespace
     #[arg(short = 'n', long)]
     namespace: Option<String>,
-    /// Findings of all namespaces, which is the default
+    /// Show findings in all namespaces (the default)
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
-    /// Check a directory of manifests offline, without asking any peer
+    /// Check a directory of manifests offline, without contacting a peer
     #[arg(short = 'f', long = "file", value_name = "DIR")]
     file: Option<PathBuf>,
-    /// With -f: check Ingresses of this class as if it was meshgate's
+    /// With -f: check the Ingresses of this class as if meshgate served it
     #[arg(long, value_name = "CLASS", requires = "file")]
     ingress_class: Option<String>,
 }
 
-/// Prints the findings, errors first; any is exit code 1.
+/// Prints the findings, errors first. Any finding results in exit code 1.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let namespace = args.namespace.unwrap_or_default();
     let mut findings = match &args.file {
@@ -47,7 +47,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     Ok(Outcome::finding_if(!found.findings.is_empty()))
 }
 
-/// What a leader would find in the directory: read, translated and compiled by the same code.
+/// Reads, translates and compiles the directory with the leader's code, and returns the findings.
 fn offline(directory: &Path, namespace: &str, ingress_class: Option<String>) -> Result<Vec<Finding>, Failure> {
     let Manifests { source, batch, compiled, .. } = Manifests::read_with(directory, ingress_class)?;
     let mut findings: Vec<_> = compiled.findings.into_iter().flat_map(|(_, findings)| findings).collect();
@@ -59,12 +59,12 @@ fn offline(directory: &Path, namespace: &str, ingress_class: Option<String>) -> 
     Ok(wanted.map(Finding::from).collect())
 }
 
-/// Manifests of a directory, compiled as a leader does.
+/// A directory of manifests, compiled as the leader would compile it.
 pub struct Manifests {
     source: Directory,
     batch: Batch,
     compiled: Compiled,
-    /// What peers would get.
+    /// Holds the resources that peers would receive.
     pub compiler: Compiler,
 }
 
@@ -74,7 +74,7 @@ impl Manifests {
         Manifests::read_with(directory, None)
     }
 
-    /// The same, with Ingresses of another class as if it was ours.
+    /// Like [`Self::read`], but also serves the Ingresses of `ingress_class`.
     fn read_with(directory: &Path, ingress_class: Option<String>) -> Result<Self, Failure> {
         let unreadable = |error: SourceError| Failure::Local(std::io::Error::other(error));
         let mut source = Directory::open(directory).map_err(unreadable)?;
@@ -92,7 +92,8 @@ impl Manifests {
     }
 }
 
-/// Says how many Ingresses are of a class, or of none and so perhaps of it: a report about nothing would look like a good one.
+/// Prints how many Ingresses have the class `name` or no class. Fails if there are none, because an empty report would
+/// look like a clean one.
 fn count_ingresses(objects: &[Change], directory: &Path, name: &str) -> Result<(), Failure> {
     let ingresses = objects.iter().filter_map(|(_, object)| match &object.as_ref()?.spec {
         Spec::Ingress(ingress) => Some(ingress.class.as_deref()),
@@ -103,8 +104,8 @@ fn count_ingresses(objects: &[Change], directory: &Path, name: &str) -> Result<(
         let directory = directory.display();
         let there: BTreeSet<&str> = others.into_iter().flatten().collect();
         let there = match there.is_empty() {
-            true => "and of no other".to_owned(),
-            false => format!("but of {}", there.into_iter().collect::<Vec<_>>().join(", ")),
+            true => "or of any other class".to_owned(),
+            false => format!("only of {}", there.into_iter().collect::<Vec<_>>().join(", ")),
         };
         return Err(Failure::Usage(format!("{directory} has no Ingress of class {name}, {there}")));
     }
@@ -113,7 +114,7 @@ fn count_ingresses(objects: &[Change], directory: &Path, name: &str) -> Result<(
     Ok(())
 }
 
-/// A class of others, and one of ours that serves it.
+/// Synthesizes the foreign IngressClass `name`, and a meshgate IngressClass that also serves it.
 fn adopted(settings: &Settings, name: String) -> [Change; 2] {
     let class = |name: &str, controller: &str, also| {
         let object = ObjectRef::new(ObjectKind::IngressClass, "", name);
@@ -125,7 +126,7 @@ fn adopted(settings: &Settings, name: String) -> [Change; 2] {
     [class(&name, "", Vec::new()), class("meshgate-would-serve", &settings.ingress_controller, vec![name.clone()])]
 }
 
-/// The findings that the leader knows of.
+/// Fetches the leader's findings.
 async fn live(mesh: &Mesh, namespace: String) -> Result<Vec<Finding>, Failure> {
     let request = ListFindingsRequest { namespace };
     let answer = mesh.call(ANSWER, async |mut peer| peer.list_findings(request.clone()).await).await?;

@@ -1,4 +1,4 @@
-//! The way to a peer on a cluster: a `kubectl port-forward` that lasts as long as the verb.
+//! Reaches a peer in a Kubernetes cluster through a `kubectl port-forward` that runs until the subcommand ends.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -9,16 +9,16 @@ use tokio::time::timeout;
 
 use crate::cli::Global;
 
-/// How long kubectl may take to answer, and to forward.
+/// Timeout for a kubectl command, and for a port forward to start.
 const KUBECTL: Duration = Duration::from_secs(10);
-/// Where peers listen on their own machine.
+/// The admin port of a peer.
 const PORT: u16 = 15000;
-/// What all peers' pods have.
+/// Label selector for the pods of all peers.
 const PODS: &str = "app.kubernetes.io/part-of=meshgate";
-/// Peers that are tried.
+/// Maximum number of pods to try.
 const TRIES: usize = 5;
 
-/// How to ask the cluster.
+/// The settings with which kubectl is run.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     context: Option<String>,
@@ -26,17 +26,17 @@ pub struct Cluster {
     namespace: String,
 }
 
-/// A forwarded port; ends when it is dropped.
+/// A running port forward. Dropping it stops kubectl.
 pub struct Forward {
-    /// Where it leads in from.
+    /// The local address to connect to.
     pub address: String,
     _kubectl: Child,
-    /// Kept open: kubectl writes a line for each connection, and ends when it can't.
+    /// Must stay open: kubectl prints a line for each connection and exits if that fails.
     _output: Lines<BufReader<ChildStdout>>,
 }
 
 impl Cluster {
-    /// As the flags say.
+    /// Takes the settings from the global flags.
     pub fn new(global: &Global) -> Self {
         let (context, kubeconfig) = (global.context.clone(), global.kubeconfig.clone());
         Cluster { context, kubeconfig, namespace: global.system_namespace.clone() }
@@ -53,10 +53,10 @@ impl Cluster {
         command
     }
 
-    /// Forwards a port to one of the peers, a ready one if there is one.
+    /// Forwards a local port to a peer, preferring one that is ready.
     ///
     /// # Errors
-    /// In words: kubectl is missing, does not reach the cluster, or finds no peer.
+    /// A message for the user if kubectl is missing, cannot reach the cluster, or finds no peer.
     pub async fn forward(&self) -> Result<Forward, String> {
         let pods = self.pods().await?;
         let mut last = format!("no running pod with label {PODS} in namespace {}", self.namespace);
@@ -77,7 +77,7 @@ impl Cluster {
         command.args(["get", "pods", "-l", PODS, "--field-selector=status.phase=Running", "-o"]);
         command.arg(format!("jsonpath={ready}"));
         let output = timeout(KUBECTL, command.output()).await;
-        let output = output.map_err(|_| format!("kubectl did not answer within {KUBECTL:?}"))?;
+        let output = output.map_err(|_| format!("kubectl did not respond within {KUBECTL:?}"))?;
         let output = output.map_err(|error| format!("cannot run kubectl: {error}"))?;
         if !output.status.success() {
             return Err(format!("kubectl get pods: {}", first_line(&output.stderr)));
@@ -94,22 +94,22 @@ impl Cluster {
 
     async fn forward_to(&self, pod: &str) -> Result<Forward, String> {
         let mut command = self.kubectl();
-        // Any free port of this machine: several meshctl may run at once.
+        // Let kubectl pick a free local port, because several meshctl processes may run at once.
         command.args(["port-forward", "--address=127.0.0.1", &format!("pod/{pod}"), &format!(":{PORT}")]);
         let mut kubectl = command.spawn().map_err(|error| format!("cannot run kubectl: {error}"))?;
         let lines = kubectl.stdout.take().map(|stdout| BufReader::new(stdout).lines());
-        let mut lines = lines.ok_or("kubectl has no output")?;
+        let mut lines = lines.ok_or("cannot read the output of kubectl")?;
         match timeout(KUBECTL, lines.next_line()).await {
             Ok(Ok(Some(line))) => match forwarded(&line) {
                 Some(address) => Ok(Forward { address, _kubectl: kubectl, _output: lines }),
-                None => Err(format!("kubectl port-forward said {line:?}")),
+                None => Err(format!("unexpected output from kubectl port-forward: {line:?}")),
             },
             Ok(_) => {
                 let output = timeout(KUBECTL, kubectl.wait_with_output()).await;
                 let stderr = output.ok().and_then(Result::ok).map(|output| output.stderr).unwrap_or_default();
                 Err(format!("kubectl port-forward: {}", first_line(&stderr)))
             }
-            Err(_) => Err(format!("kubectl did not forward within {KUBECTL:?}")),
+            Err(_) => Err(format!("kubectl port-forward did not start within {KUBECTL:?}")),
         }
     }
 }
@@ -122,7 +122,7 @@ fn forwarded(line: &str) -> Option<String> {
 
 fn first_line(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    crate::table::clean(text.lines().next_back().unwrap_or("it ended without a word"))
+    crate::table::clean(text.lines().next_back().unwrap_or("exited without an error message"))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The way to a peer: addresses, connecting, and asking one peer after another. Every call only
-//! reads, so asking another peer again is always safe.
+//! The admin API client: address parsing, connecting, and failover between peers. Every call is read-only, so retrying
+//! it on another peer is always safe.
 
 use std::cell::{Cell, OnceCell};
 use std::error::Error;
@@ -20,17 +20,17 @@ use crate::cli::Global;
 use crate::cluster::{Cluster, Forward};
 use crate::failure::{Attempt, Failure};
 
-/// Where a peer's admin socket is on its own machine.
+/// Default path of a peer's admin socket.
 const SOCKET: &str = "/run/meshgate/admin.sock";
-/// Where a cluster's peer listens in its own network, and the demo's peers.
+/// Default admin addresses: that of a peer on this node, then those of the demo's peers.
 const HERE: [&str; 4] = ["127.0.0.1:15000", "127.1.0.1:15000", "127.2.0.1:15000", "127.3.0.1:15000"];
-/// How long connecting to one peer may take, unless --timeout says otherwise.
+/// Default timeout for connecting to one peer; `--timeout` overrides it.
 const CONNECT: Duration = Duration::from_secs(3);
-/// How long one peer may take to answer before the next is asked.
+/// Timeout for one peer's response, after which the next peer is tried.
 pub const ANSWER: Duration = Duration::from_secs(5);
-/// An answer's limit: 100,000 routes fit.
+/// Maximum response size, enough for 100,000 routes.
 const MAX_ANSWER: usize = 64 << 20;
-/// The stream window: several thousand routes arrive without waiting for an update of it.
+/// The HTTP/2 flow-control window, large enough for several thousand routes without a window update.
 const WINDOW: u32 = 4 << 20;
 
 /// The address of a peer's admin API.
@@ -43,7 +43,7 @@ pub enum Server {
 }
 
 impl Server {
-    /// Reads `host:port`, `[v6]:port` or `unix:PATH`.
+    /// Parses `host:port`, `[v6]:port` or `unix:PATH`.
     pub fn parse(text: &str) -> Result<Self, Failure> {
         let wrong = || Failure::Usage(format!("--server `{text}` is neither host:port nor unix:PATH"));
         if let Some(path) = text.strip_prefix("unix:") {
@@ -67,7 +67,7 @@ impl Server {
                     let path = path.clone();
                     async move { Ok::<_, io::Error>(TokioIo::new(UnixStream::connect(path).await?)) }
                 });
-                // The authority is of no account on a socket, but HTTP/2 wants one.
+                // HTTP/2 requires an authority, although it means nothing on a Unix socket.
                 Ok(endpoint("http://localhost".to_owned())?.connect_with_connector(connector).await?)
             }
         }
@@ -87,19 +87,19 @@ fn endpoint(uri: String) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(uri)?.initial_stream_window_size(WINDOW).initial_connection_window_size(WINDOW))
 }
 
-/// The peers to ask.
+/// An admin API client that fails over between peers.
 pub struct Mesh {
     servers: Vec<Server>,
-    /// Where a peer is looked for when none of those answers.
+    /// The kubectl fallback, used when none of `servers` responds.
     cluster: Option<Cluster>,
     forward: Rc<OnceCell<Forward>>,
     connect: Duration,
-    /// Who answered last, and so is asked first.
+    /// Index of the server that responded last, which is tried first.
     first: Cell<usize>,
 }
 
 impl Mesh {
-    /// The peers that the flags name, or the usual ones.
+    /// Uses the servers given by the flags, or the default addresses.
     pub fn new(global: &Global) -> Result<Self, Failure> {
         let named = global.servers.iter().map(|text| text.trim()).filter(|text| !text.is_empty());
         let mut servers = named.map(Server::parse).collect::<Result<Vec<_>, _>>()?;
@@ -113,13 +113,13 @@ impl Mesh {
         Ok(Self { servers, cluster, forward: Rc::default(), connect, first: Cell::new(0) })
     }
 
-    /// The same peers, with the usual time to connect whatever --timeout says.
+    /// A copy that uses the default connect timeout, regardless of `--timeout`.
     pub fn with_usual_connect(&self) -> Self {
         let (servers, cluster, forward) = (self.servers.clone(), self.cluster.clone(), Rc::clone(&self.forward));
         Self { servers, cluster, forward, connect: CONNECT, first: self.first.clone() }
     }
 
-    /// Asks one peer after another until one answers within `limit`.
+    /// Tries the peers in turn, giving each one `limit` to respond.
     pub async fn call<T>(
         &self,
         limit: Duration,
@@ -127,7 +127,7 @@ impl Mesh {
     ) -> Result<T, Failure> {
         let mut attempts = Vec::new();
         let count = self.servers.len();
-        // A peer that kubectl has found is asked again without the others.
+        // Once kubectl has found a peer, skip the servers that have already failed.
         let known = if self.forward.get().is_some() { 0 } else { count };
         for index in (0..known).map(|n| (self.first.get() + n) % count) {
             match self.ask(&self.servers[index], limit, &ask).await {
@@ -156,7 +156,7 @@ impl Mesh {
         }
     }
 
-    /// Asks one peer.
+    /// Sends the request to one peer.
     async fn ask<T>(
         &self,
         server: &Server,
@@ -177,12 +177,12 @@ impl Mesh {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) if is_elsewhere_better(&status) => failed(describe(&status), false),
             Ok(Err(status)) => Err(refusal(server, &status)),
-            Err(_) => failed(format!("connected, but no answer within {limit:?}"), true),
+            Err(_) => failed(format!("connected, but no response within {limit:?}"), true),
         }
     }
 }
 
-/// The local peer if its socket exists, else the demo's.
+/// The default servers: the local admin socket if it exists, otherwise the default TCP addresses.
 fn usual(socket: &Path) -> Vec<Server> {
     if socket.exists() {
         return vec![Server::Unix(socket.to_owned())];
@@ -190,7 +190,7 @@ fn usual(socket: &Path) -> Vec<Server> {
     HERE.iter().map(|address| Server::Tcp((*address).to_owned())).collect()
 }
 
-/// Another peer may answer what this one could not: it is away, or no meshgate at all.
+/// Whether to try another peer, because this one is unavailable or is not meshgate at all.
 fn is_elsewhere_better(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Cancelled) || status.source().is_some()
 }
@@ -208,7 +208,7 @@ fn refusal(server: &Server, status: &Status) -> Failure {
     }
 }
 
-/// What a status says, in words.
+/// Formats a gRPC status for the user.
 fn describe(status: &Status) -> String {
     let message = match status.source() {
         Some(source) => root_cause(source),
@@ -222,7 +222,7 @@ fn describe(status: &Status) -> String {
     crate::table::clean(&text)
 }
 
-/// The innermost error, which is the one that says something.
+/// The innermost error, which has the most specific message.
 fn root_cause(error: &(dyn Error + 'static)) -> String {
     let mut error = error;
     while let Some(source) = error.source() {

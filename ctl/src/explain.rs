@@ -1,4 +1,4 @@
-//! `meshctl explain`: which route serves a request, and why no other.
+//! `meshctl explain`: shows which route would serve a request, and why the others would not.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,34 +21,34 @@ use crate::table::{Cell, Table, Tint, plain};
 /// Flags of `meshctl explain`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// What a client asks for: `https://shop.example/cart?x=1`; `http://` may be left out
+    /// Request URL, such as `https://shop.example/cart?x=1`; the scheme defaults to http
     url: String,
-    /// Method
+    /// Request method
     #[arg(short = 'X', long, default_value = "GET")]
     method: String,
-    /// A field of the request, as in curl
+    /// Request header, as in curl; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", value_parser = header)]
     headers: Vec<Header>,
-    /// Only this Gateway, NAMESPACE/NAME or NAME
+    /// Consider only this Gateway, given as NAMESPACE/NAME or NAME
     #[arg(long, default_value = "", hide_default_value = true)]
     gateway: String,
-    /// Ask a directory of manifests offline, not a peer
+    /// Use a directory of manifests offline, without contacting a peer
     #[arg(short = 'f', long = "file", value_name = "DIR")]
     file: Option<PathBuf>,
 }
 
 fn header(text: &str) -> Result<Header, String> {
-    let (name, value) = text.split_once(':').ok_or("write it as `name: value`")?;
+    let (name, value) = text.split_once(':').ok_or("expected `name: value`")?;
     Ok(Header { name: name.trim().to_owned(), value: value.trim().to_owned() })
 }
 
-/// Prints what each Gateway does with the request; that none has a route for it is exit code 1.
+/// Prints how each Gateway handles the request. The exit code is 1 if none has a route for it.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let url = if args.url.contains("://") { args.url } else { format!("http://{}", args.url) };
     let request = ExplainRequest { method: args.method, url, headers: args.headers, gateway: args.gateway };
     let answer = match &args.file {
         Some(directory) => answers::explain(&offline(directory)?, &request)
-            .map_err(|error| Failure::Usage(format!("this is no request: {error}")))?,
+            .map_err(|error| Failure::Usage(format!("invalid request: {error}")))?,
         None => mesh.call(ANSWER, async |mut peer| peer.explain(request.clone()).await).await?,
     };
     let explanation = Explanation::from(answer);
@@ -56,7 +56,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     Ok(Outcome::finding_if(!explanation.explained.iter().any(|told| told.status.is_none())))
 }
 
-/// The table that peers would make of the directory's manifests.
+/// Builds the routing table that peers would build from the directory's manifests.
 fn offline(directory: &std::path::Path) -> Result<Routing, Failure> {
     let manifests = Manifests::read(directory)?;
     let resources: Vec<(Key, Arc<Resource>)> = manifests
@@ -79,10 +79,10 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
         Format::Table | Format::Wide => {}
     }
     if let (Some(status), Some(reason)) = (explanation.refused, &explanation.reason) {
-        return screen.lines(&[vec![plain(asked), Cell::new(format!("is refused: {status} {reason}"), Tint::Bad)]]);
+        return screen.lines(&[vec![plain(asked), Cell::new(format!("is rejected: {status} {reason}"), Tint::Bad)]]);
     }
     if explanation.explained.is_empty() {
-        let none = "reaches no listener: none has this host, scheme and port";
+        let none = "reaches no listener: none matches this host, scheme and port";
         return screen.lines(&[vec![plain(asked), Cell::new(none, Tint::Bad)]]);
     }
     for (number, told) in explanation.explained.iter().enumerate() {
@@ -90,7 +90,7 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
             screen.lines(&[Vec::new()])?;
         }
         screen.lines(&[headline(told)])?;
-        // A host may have thousands of paths.
+        // Hide rules with another path by default, because a host may have thousands.
         let (shown, other_paths): (Vec<_>, Vec<_>) =
             told.tried.iter().partition(|tried| screen.is_wide() || tried.lacks.as_deref() != Some("path"));
         if !shown.is_empty() {
@@ -103,7 +103,7 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
         if !other_paths.is_empty() {
             let have = if other_paths.len() == 1 { "has" } else { "have" };
             eprintln!(
-                "{} of the host {have} another path; -o wide shows them.",
+                "{} for this host {have} a different path; use -o wide to show them.",
                 human::count(other_paths.len(), "other rule")
             );
         }
@@ -120,7 +120,7 @@ fn headline(told: &Explained) -> Vec<Cell> {
     let answer = match (taken(told), told.status, &told.reason) {
         (_, Some(status), Some(reason)) => Cell::new(format!("{status} {reason}"), Tint::Bad),
         (Some(tried), ..) => Cell::new(rule(tried), Tint::Good),
-        _ => plain("no answer"),
+        _ => plain("no result"),
     };
     vec![gateway, answer]
 }

@@ -1,17 +1,16 @@
-//! How a run ends: the exit codes, and errors that say whose fault it is, whether a retry is safe
-//! and what to check.
+//! Exit codes and errors. An error states the likely cause, whether a retry is safe, and what to check.
 
 use std::fmt;
 use std::process::ExitCode;
 
-/// A verb that ran to its end and printed its result.
+/// The result of a subcommand that completed and printed its output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing to complain about: exit 0.
+    /// Success: exit 0.
     Fine,
     /// The mesh or an object has a problem, which was printed: exit 1.
     Finding,
-    /// What was waited for didn't happen in time: exit 4.
+    /// The awaited condition was not met in time: exit 4.
     TimedOut,
 }
 
@@ -31,34 +30,34 @@ impl Outcome {
     }
 }
 
-/// One peer that was asked in vain.
+/// A failed attempt to query one peer.
 #[derive(Debug)]
 pub struct Attempt {
     /// Its address, as given.
     pub server: String,
-    /// Why it didn't answer.
+    /// The reason for the failure.
     pub problem: String,
-    /// It accepted the connection and then stayed silent.
+    /// The peer accepted the connection but did not respond in time.
     pub silent: bool,
-    /// Another peer may know better.
+    /// The request may succeed on another peer.
     pub elsewhere: bool,
 }
 
-/// A verb that could not run.
+/// An error that kept a subcommand from completing.
 #[derive(Debug)]
 pub enum Failure {
     /// The command line is wrong: exit 2.
     Usage(String),
-    /// No peer answered: exit 3, or 4 if one took the question and stayed silent.
+    /// No peer responded: exit 3, or 4 if one accepted the request and timed out.
     Unreachable(Vec<Attempt>),
-    /// A peer answered that it can't tell: exit 3.
+    /// A peer responded with an error: exit 3.
     Refused {
         /// The peer's address, as given.
         server: String,
-        /// What it said.
+        /// Its error message.
         problem: String,
     },
-    /// Nobody leads, so nobody can answer: exit 3.
+    /// The request needs a leader and there is none: exit 3.
     NoLeader,
     /// Something failed on this machine: exit 3.
     Local(std::io::Error),
@@ -78,41 +77,41 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::Usage(problem) => write!(f, "error: {problem}\nFor more, try 'meshctl --help'."),
+            Failure::Usage(problem) => write!(f, "error: {problem}\nFor more information, try 'meshctl --help'."),
             Failure::Unreachable(attempts) => {
-                writeln!(f, "error: no peer answered")?;
+                writeln!(f, "error: no peer responded")?;
                 for attempt in attempts {
                     writeln!(f, "  {}: {}", attempt.server, attempt.problem)?;
                 }
                 let whose = if attempts.iter().any(|attempt| attempt.silent) {
-                    "a peer took the question and stayed silent: stopped, overloaded, or no meshgate"
+                    "a peer accepted the request but did not respond; it may be stopped, overloaded, or not meshgate"
                 } else {
-                    "the way to the admin API, which is not the way of the traffic: routes may well be served"
+                    "the admin API is unreachable; traffic uses other ports and may be unaffected"
                 };
-                writeln!(f, "fault: {whose}")?;
-                writeln!(f, "retry: safe, meshctl only reads")?;
+                writeln!(f, "cause: {whose}")?;
+                writeln!(f, "retry: safe, meshctl is read-only")?;
                 write!(
                     f,
-                    "check: is the peer running? demo: `meshgate demo` in another terminal; \
-                     elsewhere: --server host:port or unix:PATH, or MESHCTL_SERVER"
+                    "check: is the peer running? For the demo, run `meshgate demo` in another terminal; \
+                     otherwise set --server or MESHCTL_SERVER to host:port or unix:PATH"
                 )
             }
             Failure::Refused { server, problem } => write!(
                 f,
-                "error: {server} can't answer: {problem}\n\
-                 fault: that peer, or a version of it that differs from this meshctl\n\
-                 retry: safe, meshctl only reads\n\
-                 check: `meshctl version`, the peer's log, or another peer by --server"
+                "error: {server} returned an error: {problem}\n\
+                 cause: a problem on that peer, or a version mismatch between it and meshctl\n\
+                 retry: safe, meshctl is read-only\n\
+                 check: `meshctl version`, the peer's log, or try another peer with --server"
             ),
             Failure::NoLeader => write!(
                 f,
-                "error: nobody leads\n\
-                 fault: the mesh: no reconciler is elected; peers go on serving what they have\n\
-                 retry: safe, and worth it: an election takes seconds\n\
+                "error: the mesh has no leader\n\
+                 cause: no reconciler is elected; peers keep serving their current configuration\n\
+                 retry: safe and likely to succeed; an election takes a few seconds\n\
                  check: `meshctl leader`, `meshctl peers -o wide` for a peer with role reconciler, and its log"
             ),
             Failure::Local(problem) => {
-                write!(f, "error: {problem}\nfault: this machine\nretry: safe, meshctl only reads")
+                write!(f, "error: {problem}\ncause: a local error on this machine\nretry: safe, meshctl is read-only")
             }
         }
     }

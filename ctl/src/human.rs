@@ -1,4 +1,4 @@
-//! Numbers and times as people read them.
+//! Human-readable formatting of numbers, digests and durations.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ fn one_decimal(number: f64) -> String {
     text.strip_suffix(".0").map_or_else(|| text.clone(), str::to_owned)
 }
 
-/// A span in its largest unit that keeps two digits or so, as kubectl's ages: `45s`, `90m`, `22h`, `12d`.
+/// Formats a duration like the AGE column of kubectl: `45s`, `90m`, `22h`, `12d`.
 pub fn age(span: Duration) -> String {
     match span.as_secs() {
         secs if secs < 120 => format!("{secs}s"),
@@ -40,12 +40,12 @@ pub fn age(span: Duration) -> String {
     }
 }
 
-/// How long ago `then` is; zero if it lies ahead.
+/// Time elapsed since `then`; zero if `then` is in the future.
 pub fn since(then: Timestamp, now: Timestamp) -> Duration {
     Duration::try_from(now.duration_since(then)).unwrap_or_default()
 }
 
-/// What a certificate has left.
+/// The remaining lifetime of a certificate.
 pub fn certificate(not_after: Option<Timestamp>, now: Timestamp) -> Cell {
     let Some(not_after) = not_after else { return Cell::new("", Tint::Plain) };
     if not_after <= now {
@@ -56,7 +56,7 @@ pub fn certificate(not_after: Option<Timestamp>, now: Timestamp) -> Cell {
     Cell::new(age(left), tint)
 }
 
-/// `n/m`, green if whole.
+/// `n/m`, green if complete.
 pub fn fraction(part: u32, whole: u32) -> Cell {
     let tint = if part >= whole && whole > 0 { Tint::Good } else { Tint::Warn };
     Cell::new(format!("{part}/{whole}"), tint)

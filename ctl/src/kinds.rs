@@ -1,24 +1,24 @@
-//! Object names as kubectl takes them: any case, plurals and short names, with or without a group.
+//! Parses object references as kubectl does: a kind in any case, a plural or a short name, with an optional group.
 
 use meshgate_core::intent::ObjectKind;
 
 use crate::failure::Failure;
 
-/// An object of the source.
+/// An object named on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
     /// `HTTPRoute`, `Gateway`, ...
     pub kind: &'static str,
-    /// Empty for kinds without one.
+    /// Empty for cluster-scoped kinds.
     pub namespace: String,
     /// Its name.
     pub name: String,
 }
 
 impl Object {
-    /// Reads `kind/name` or `kind/namespace/name`; `namespace` is that of -n.
+    /// Parses `kind/name` or `kind/namespace/name`. `namespace` is the value of `-n`.
     pub fn parse(text: &str, namespace: Option<&str>) -> Result<Self, Failure> {
-        let wrong = || Failure::Usage(format!("`{text}` is no object; try httproute/NAME or httproute/NAMESPACE/NAME"));
+        let wrong = || Failure::Usage(format!("`{text}` is not an object reference; try httproute/NAME or httproute/NAMESPACE/NAME"));
         let parts: Vec<&str> = text.split('/').collect();
         if parts.iter().any(|part| part.is_empty()) {
             return Err(wrong());
@@ -31,9 +31,9 @@ impl Object {
         let (kind, namespaced) = resolve(kind)?;
         let namespace = match (namespaced, inner, namespace) {
             (false, None, _) => "",
-            (false, Some(_), _) => return Err(Failure::Usage(format!("a {kind} has no namespace: `{text}`"))),
+            (false, Some(_), _) => return Err(Failure::Usage(format!("{kind} is cluster-scoped and takes no namespace: `{text}`"))),
             (true, Some(inner), Some(flag)) if inner != flag => {
-                return Err(Failure::Usage(format!("`{text}` and -n {flag} name two namespaces")));
+                return Err(Failure::Usage(format!("`{text}` and -n {flag} specify different namespaces")));
             }
             (true, inner, flag) => inner.or(flag).unwrap_or("default"),
         };
@@ -50,11 +50,11 @@ fn resolve(text: &str) -> Result<(&'static str, bool), Failure> {
     let found = kinds().find(|kind| [kind.name(), kind.plural()].iter().chain(kind.short_names()).any(matches));
     found.map(|kind| (kind.name(), kind.is_namespaced())).ok_or_else(|| {
         let known: Vec<String> = kinds().map(|kind| kind.name().to_ascii_lowercase()).collect();
-        Failure::Usage(format!("`{text}` is no kind that meshgate reads; known: {}", known.join(", ")))
+        Failure::Usage(format!("`{text}` is not a supported kind; supported kinds: {}", known.join(", ")))
     })
 }
 
-/// `httproute/shop/cart`, as `meshctl wait` takes it.
+/// Formats a reference such as `httproute/shop/cart`, which `meshctl wait` accepts.
 pub fn reference(kind: &str, namespace: &str, name: &str) -> String {
     let kind = kind.to_ascii_lowercase();
     if namespace.is_empty() { format!("{kind}/{name}") } else { format!("{kind}/{namespace}/{name}") }

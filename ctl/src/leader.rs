@@ -1,4 +1,4 @@
-//! `meshctl leader`: who leads, and since when.
+//! `meshctl leader`: shows the current leader and when it was elected.
 
 use jiff::Timestamp;
 use meshgate_proto::admin::GetLeaderRequest;
@@ -11,7 +11,7 @@ use crate::output::Leader;
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
 
-/// Prints the leader; that there is none is a finding.
+/// Prints the leader. The exit code is 1 if there is none.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     let answer = mesh.call(ANSWER, async |mut peer| peer.get_leader(GetLeaderRequest {}).await).await?;
     let leader = Leader::from(answer);
@@ -21,14 +21,14 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
         Format::Table | Format::Wide => screen.table(&table(&leader))?,
     }
     if leader.node.is_none() {
-        eprintln!("Nobody leads: peers serve what they have, changes wait for an election.");
+        eprintln!("There is no leader. Peers keep serving their current configuration; changes wait for an election.");
     }
     Ok(Outcome::finding_if(leader.node.is_none()))
 }
 
 fn table(leader: &Leader) -> Table {
     let mut table = Table::new(&["EPOCH", "LEADER", "SINCE", "AGE", "REV"]);
-    let node = leader.node.as_deref().map_or_else(|| Cell::new("nobody", Tint::Bad), plain);
+    let node = leader.node.as_deref().map_or_else(|| Cell::new("<none>", Tint::Bad), plain);
     let age = leader.since.map(|since| human::age(human::since(since, Timestamp::now())));
     table.push(vec![
         plain(leader.epoch.to_string()),

@@ -1,5 +1,5 @@
-//! meshctl: inspects a running mesh through any peer's admin API. It only reads, never asks the
-//! Kubernetes API server itself (kubectl may find it a peer), and each verb has a file of its own.
+//! `meshctl` inspects a running mesh through the admin API of any peer. It is read-only and contacts the Kubernetes API
+//! server only through kubectl, to find a peer. Each subcommand has its own file.
 
 mod analyze;
 mod cli;
@@ -33,8 +33,8 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version come this way too: they print to stdout and exit with 0. A closed
-            // stdout leaves nobody to tell.
+            // clap also reports --help and --version as errors; they print to stdout and exit with 0. If stdout is
+            // closed, there is nowhere to report that.
             let _ = error.print();
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
@@ -48,7 +48,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one verb to its end on a runtime of this thread.
+/// Runs the subcommand on a single-threaded runtime.
 fn run(cli: Cli) -> Result<Outcome, Failure> {
     let screen = Screen::new(&cli.global);
     let mesh = Mesh::new(&cli.global)?;

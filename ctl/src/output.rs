@@ -1,8 +1,8 @@
-//! The documents that `-o json` and `-o yaml` print, one type a verb. This is a stable schema:
-//! fields are added, never renamed, removed or given another meaning. All names are snake_case,
-//! absent values are `null`, times are RFC 3339, durations carry their unit in the name.
+//! The documents that `-o json` and `-o yaml` print, one type per subcommand. The schema is stable: fields are added,
+//! but never renamed, removed or given another meaning. Names are snake_case, absent values are `null`, times are RFC
+//! 3339, and durations carry their unit in the name.
 //!
-//! | verb | document |
+//! | subcommand | document |
 //! |---|---|
 //! | `routes` | [`Routes`] |
 //! | `explain` | [`Explanation`] |
@@ -28,12 +28,12 @@ pub use check::{Finding, Findings, Leader, ObjectRef, PeerDigest, Verification, 
 pub use explain::{Explained, Explanation, Tried};
 pub use status::{Bound, PeerVersion, Status, Version};
 
-/// Which state of the mesh: ordered by epoch, then by rev.
+/// Identifies a configuration snapshot. Snapshots are ordered by epoch, then by revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Head {
-    /// Moves with each change of the leader.
+    /// Increases with each change of leader.
     pub epoch: u64,
-    /// Moves with each change of the configuration.
+    /// Increases with each change of the configuration.
     pub rev: u64,
 }
 
@@ -49,26 +49,26 @@ impl From<proto::HeadId> for Head {
     }
 }
 
-/// `epoch/rev`, or nothing.
+/// Formats `epoch/rev`; empty for `None`.
 pub fn head_text(head: Option<Head>) -> String {
     head.map(|head| head.to_string()).unwrap_or_default()
 }
 
-/// A text, or `None` if it is empty.
+/// Maps an empty string to `None`.
 fn some(text: String) -> Option<String> {
     if text.is_empty() { None } else { Some(text) }
 }
 
-/// `routes`: what the answering peer serves, in its order of precedence.
+/// Output of `routes`: the queried peer's routes, in order of precedence.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Routes {
-    /// The state they come from.
+    /// The snapshot that the routes come from.
     pub head: Option<Head>,
-    /// Peers that serve this head.
+    /// Number of peers that serve this snapshot.
     pub live: u32,
-    /// Peers that should.
+    /// Number of peers that should serve it.
     pub expected: u32,
-    /// One entry a host, match and listener.
+    /// One entry per host, match and listener.
     pub routes: Vec<Route>,
 }
 
@@ -79,7 +79,7 @@ pub struct Route {
     pub host: String,
     /// `/cart/*`
     pub path: String,
-    /// Method, headers and query, as one text; `null` if all match.
+    /// The method, header and query matches as one string; `null` if there are none.
     pub matches: Option<String>,
     /// Kind of the user's object, as in its manifest.
     pub kind: String,
@@ -87,17 +87,17 @@ pub struct Route {
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// Which of its rules, from 0.
+    /// Index of the rule, from 0.
     pub rule: u32,
     /// That rule's name.
     pub rule_name: Option<String>,
-    /// Backends with their shares, as one text.
+    /// The backends and their shares of traffic, as one string.
     pub backends: Option<String>,
-    /// Filters and policies, as one text.
+    /// The filters and policies, as one string.
     pub policies: Option<String>,
     /// The object's generation.
     pub generation: u64,
-    /// The Gateway; or the Service whose callers within the cluster the route is for.
+    /// The parent: a Gateway, or a Service for a mesh route.
     pub gateway: ObjectName,
     /// Its listener.
     pub listener: String,
@@ -105,11 +105,11 @@ pub struct Route {
     pub port: u32,
     /// `HTTP`, `HTTPS`, ...
     pub protocol: String,
-    /// Where the answering peer listens, `ip:port` as bound.
+    /// The `ip:port` addresses that the queried peer has bound for the listener.
     pub addresses: Vec<String>,
-    /// `Gateway` or `Service`: which of them `gateway` is.
+    /// The kind of the parent: `Gateway` or `Service`.
     pub gateway_kind: String,
-    /// The namespace whose clients alone it is for; `null` for all.
+    /// If set, the route applies only to clients in this namespace.
     pub clients: Option<String>,
 }
 
@@ -158,65 +158,65 @@ impl From<proto::Route> for Route {
     }
 }
 
-/// `peers`: the answering peer first.
+/// Output of `peers`.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Peers {
-    /// All that it knows.
+    /// All known peers, starting with the queried one.
     pub peers: Vec<Peer>,
 }
 
-/// One peer, as the answering peer sees it.
+/// One peer, as the queried peer sees it.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Peer {
     /// The node's name.
     pub node: String,
-    /// This process of it.
+    /// Identifies the process, and changes on restart.
     pub instance: String,
-    /// Whether it is the answering peer.
+    /// Whether this is the queried peer.
     #[serde(rename = "self")]
     pub is_self: bool,
-    /// Whether it takes traffic.
+    /// Whether it accepts traffic.
     pub ready: bool,
     /// `serving`, `draining`, `unreachable`, `starting`
     pub state: String,
     /// Its version.
     pub version: String,
-    /// What it serves.
+    /// The snapshot that it serves.
     pub head: Option<Head>,
-    /// Digest of what it serves, in hex.
+    /// The digest of that snapshot, in hex.
     pub root: Option<String>,
-    /// Revisions behind the newest head that the answering peer knows.
+    /// Number of revisions behind the newest snapshot known to the queried peer.
     pub lag: u64,
-    /// Whether it leads.
+    /// Whether it is the leader.
     pub leader: bool,
     /// `gateway`, `reconciler`
     pub roles: Vec<String>,
-    /// How it is reached; `null` for the answering peer.
+    /// The tunnel to it; `null` for the queried peer.
     pub tunnel: Option<Tunnel>,
-    /// When its certificate expires.
+    /// Expiry time of its certificate.
     pub certificate_not_after: Option<Timestamp>,
     /// Its address.
     pub address: String,
-    /// Short digests of the mesh's authorities that it believes, the one that signs first.
+    /// Short digests of the mesh CAs that it trusts, starting with the signing CA.
     pub authorities: Vec<String>,
-    /// Whether nothing that it holds was signed by another one than the first.
+    /// Whether everything that it holds was signed by the first CA.
     pub settled: bool,
 }
 
-/// The way from the answering peer to another.
+/// The tunnel from the queried peer to another.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Tunnel {
     /// `quic`, `tcp` (the fallback), `none`
     pub transport: String,
-    /// Round trip.
+    /// Round-trip time.
     pub rtt_ms: f64,
-    /// Lost packets.
+    /// Packet loss.
     pub loss_percent: f64,
-    /// Largest packet; 0 if unknown.
+    /// Path MTU; 0 if unknown.
     pub mtu: u32,
-    /// Connections of this transport.
+    /// Number of connections over this transport.
     pub connections: u32,
-    /// Whether segmentation is offloaded.
+    /// Whether generic segmentation offload is in use.
     pub gso: bool,
 }
 

@@ -1,4 +1,4 @@
-//! `meshctl peers`: who is there, what each serves, and how it is reached.
+//! `meshctl peers`: lists the peers with their state, configuration revision and tunnel health.
 
 use jiff::Timestamp;
 use meshgate_proto::admin::ListPeersRequest;
@@ -15,7 +15,7 @@ const COLUMNS: [&str; 13] =
     ["NODE", "READY", "STATE", "VERSION", "HEAD", "ROOT", "LAG", "TUNNEL", "LOSS", "RTT", "MTU", "GSO", "CERT"];
 const MORE_COLUMNS: [&str; 5] = ["LEADER", "ROLES", "ADDRESS", "INSTANCE", "CA"];
 
-/// Prints the peers that the answering peer knows.
+/// Prints the peers known to the queried peer.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     let answer = mesh.call(ANSWER, async |mut peer| peer.list_peers(ListPeersRequest {}).await).await?;
     let peers = Peers::from(answer);
@@ -71,7 +71,7 @@ fn row(peer: &Peer, now: Timestamp) -> Vec<Cell> {
     cells
 }
 
-/// TUNNEL, LOSS, RTT, MTU and GSO; an exclamation mark where QUIC doesn't get through.
+/// The TUNNEL, LOSS, RTT, MTU and GSO columns. `!` marks a peer that is not reachable over QUIC.
 fn tunnel(tunnel: Option<&Tunnel>) -> [Cell; 5] {
     let Some(tunnel) = tunnel else { return std::array::from_fn(|_| plain("")) };
     let transport = match tunnel.transport.as_str() {
@@ -92,7 +92,7 @@ fn tunnel(tunnel: Option<&Tunnel>) -> [Cell; 5] {
     ]
 }
 
-/// The authorities that a peer believes; an exclamation mark while it holds what another than the first one signed.
+/// The CAs that a peer trusts. `!` means that it still holds something signed by a CA other than the first.
 fn authorities(peer: &Peer) -> Cell {
     let all = peer.authorities.join("+");
     match (peer.authorities.len(), peer.settled) {

@@ -1,4 +1,4 @@
-//! `meshctl routes`: what a peer serves, from its own table.
+//! `meshctl routes`: lists the routes in a peer's routing table.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -16,25 +16,25 @@ use crate::table::{Cell, Table, Tint, plain};
 
 const COLUMNS: [&str; 9] = ["HOST", "PORT", "PATH", "MATCH", "RULE", "BACKENDS", "POLICIES", "REV", "LIVE"];
 const MORE_COLUMNS: [&str; 5] = ["GATEWAY", "LISTENER", "PROTOCOL", "ADDRESSES", "GENERATION"];
-/// How often --watch asks.
+/// Poll interval of `--watch`.
 const WATCH: Duration = Duration::from_secs(1);
 
 /// Flags of `meshctl routes`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Only routes that serve this host
+    /// Show only routes that serve this host
     #[arg(long)]
     host: Option<String>,
-    /// Only routes of this namespace
+    /// Show only routes in this namespace
     #[arg(short = 'n', long)]
     namespace: Option<String>,
-    /// Routes of all namespaces, which is the default
+    /// Show routes in all namespaces (the default)
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
-    /// Only routes on this Gateway or Service, NAMESPACE/NAME or NAME
+    /// Show only routes attached to this Gateway or Service, given as NAMESPACE/NAME or NAME
     #[arg(long)]
     gateway: Option<String>,
-    /// Then print the routes that change, until interrupted
+    /// After listing the routes, print changes until interrupted
     #[arg(short = 'w', long)]
     watch: bool,
 }
@@ -53,7 +53,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         follow(mesh, screen, &request, routes).await?;
     } else if routes.routes.is_empty() && !is_document(screen) {
         let filtered = request != ListRoutesRequest::default();
-        eprintln!("No routes{}.", if filtered { " match; without --host, -n and --gateway there may be" } else { "" });
+        eprintln!("No routes{}.", if filtered { " match; try without --host, -n and --gateway" } else { "" });
     }
     Ok(Outcome::Fine)
 }
@@ -63,7 +63,7 @@ async fn fetch(mesh: &Mesh, request: &ListRoutesRequest) -> Result<Routes, Failu
     Ok(Routes::from(answer))
 }
 
-/// Prints what changes until the reader goes away. Peers may come and go meanwhile.
+/// Prints changes until stdout is closed. Keeps polling while no peer is reachable.
 async fn follow(mesh: &Mesh, screen: &Screen, request: &ListRoutesRequest, first: Routes) -> Result<(), Failure> {
     let screen = screen.without_headers();
     let mut before = first;
@@ -75,7 +75,7 @@ async fn follow(mesh: &Mesh, screen: &Screen, request: &ListRoutesRequest, first
             Err(failure @ Failure::Usage(_)) => return Err(failure),
             Err(failure) => {
                 if !away {
-                    eprintln!("{failure}\nwatching on until a peer answers");
+                    eprintln!("{failure}\nstill watching; retrying until a peer responds");
                 }
                 away = true;
                 continue;
@@ -139,7 +139,7 @@ fn print_changes(screen: &Screen, before: &Routes, now: &Routes) -> Result<(), F
     screen.table(&table)
 }
 
-/// What makes a route the same one though its backends changed.
+/// The identity of a route across changes to its backends.
 fn key(route: &Route) -> impl std::hash::Hash + Eq + '_ {
     let matched = (&route.host, &route.path, &route.matches);
     (matched, (&route.kind, &route.namespace, &route.name, route.rule), (&route.gateway, &route.listener, route.port))
@@ -177,19 +177,19 @@ fn row(route: &Route, rev: &str, live: &Cell, wide: bool) -> Vec<Cell> {
     cells
 }
 
-/// Whoever calls a Service names it as they like: shown is the Service.
+/// The HOST column. A route attached to a Service matches any host, so the Service is shown instead.
 fn host(route: &Route) -> String {
     if route.gateway_kind == "Gateway" { route.host.clone() } else { gateway(route) }
 }
 
-/// `infra/web`, `Service shop/cart`, `Service shop/cart for web`: for the clients of a namespace only.
+/// `infra/web`, `Service shop/cart`, or `Service shop/cart for web` if it applies only to clients in namespace `web`.
 fn gateway(route: &Route) -> String {
     let name = format!("{}/{}", route.gateway.namespace, route.gateway.name);
     let clients = route.clients.as_ref().map(|clients| format!(" for {clients}")).unwrap_or_default();
     if route.gateway_kind == "Gateway" { name } else { format!("{} {name}{clients}", route.gateway_kind) }
 }
 
-/// `shop/cart#2`; the kind is told unless it is HTTPRoute.
+/// `shop/cart#2`, prefixed with the kind unless that is HTTPRoute.
 fn rule(route: &Route) -> String {
     let object = match route.kind.as_str() {
         "HTTPRoute" => format!("{}/{}", route.namespace, route.name),

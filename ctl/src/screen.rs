@@ -1,4 +1,4 @@
-//! What reaches stdout: tables, lines and documents, coloured or not.
+//! Writes tables, lines and JSON or YAML documents to stdout.
 
 use std::cell::Cell as Flag;
 use std::io::{self, IsTerminal, Write};
@@ -9,9 +9,9 @@ use crate::cli::{Color, Format, Global};
 use crate::failure::Failure;
 use crate::table::{Cell, Table};
 
-/// Stdout and how to write on it.
+/// Stdout and its output settings.
 pub struct Screen {
-    /// The format asked for.
+    /// The format selected with `-o`.
     pub format: Format,
     headers: bool,
     color: bool,
@@ -19,7 +19,7 @@ pub struct Screen {
 }
 
 impl Screen {
-    /// The screen that the flags ask for.
+    /// Takes the settings from the flags and the environment.
     pub fn new(global: &Global) -> Self {
         let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
@@ -27,25 +27,25 @@ impl Screen {
         Self { format: global.format, headers: !global.no_headers, color, closed: Flag::new(false) }
     }
 
-    /// The same screen without headers, for what follows a first table.
+    /// A copy that omits headers, for rows that continue an earlier table.
     pub fn without_headers(&self) -> Self {
         Self { format: self.format, headers: false, color: self.color, closed: self.closed.clone() }
     }
 
-    /// Refuses `-o name` for a verb that lists no objects.
+    /// Rejects `-o name` for a subcommand that lists no objects.
     pub fn refuse_names(&self, verb: &str) -> Result<(), Failure> {
         if self.format == Format::Name {
-            return Err(Failure::Usage(format!("-o name is not for `{verb}`: it lists no objects")));
+            return Err(Failure::Usage(format!("`{verb}` does not support -o name, because it lists no objects")));
         }
         Ok(())
     }
 
-    /// Whether more columns are asked for.
+    /// Whether `-o wide` was given.
     pub fn is_wide(&self) -> bool {
         self.format == Format::Wide
     }
 
-    /// Whether the reader is gone.
+    /// Whether the reader has closed stdout.
     pub fn is_closed(&self) -> bool {
         self.closed.get()
     }
@@ -55,7 +55,7 @@ impl Screen {
         self.write(&table.render(self.headers, self.color))
     }
 
-    /// Prints lines of words.
+    /// Prints each list of cells as one line, separated by spaces.
     pub fn lines(&self, lines: &[Vec<Cell>]) -> Result<(), Failure> {
         let mut text = String::new();
         for line in lines {
@@ -79,7 +79,7 @@ impl Screen {
         self.write(&text)
     }
 
-    /// Prints a document as YAML if that is asked for, else as JSON.
+    /// Prints a document as YAML with `-o yaml`, otherwise as JSON.
     pub fn document(&self, value: &impl Serialize) -> Result<(), Failure> {
         let text = if self.format == Format::Yaml {
             serde_saphyr::to_string(value).map_err(io::Error::other)
@@ -89,12 +89,12 @@ impl Screen {
         self.write(&text.map_err(Failure::Local)?)
     }
 
-    /// Separates documents that follow one another.
+    /// Prints the separator between consecutive documents, if the format has one.
     pub fn separate(&self) -> Result<(), Failure> {
         if self.format == Format::Yaml { self.write("---\n") } else { Ok(()) }
     }
 
-    /// Writes at once. A reader that went away, as `head` does, is no error.
+    /// Writes and flushes. A broken pipe, as after `| head`, is not an error.
     fn write(&self, text: &str) -> Result<(), Failure> {
         let mut stdout = io::stdout().lock();
         match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
@@ -107,7 +107,7 @@ impl Screen {
     }
 }
 
-/// Whether to colour; `unwanted` is what the environment says about it, which a flag overrides.
+/// Whether to use colors. `unwanted` means that the environment disables them, which `--color always` overrides.
 fn is_coloured(choice: Color, terminal: bool, unwanted: bool) -> bool {
     match choice {
         Color::Always => true,

@@ -1,4 +1,4 @@
-//! `meshctl status`: one peer in short.
+//! `meshctl status`: shows a summary of one peer.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::output::{self, Bound, Status};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
 
-/// Prints the peer that answers; that it isn't ready is a finding.
+/// Prints the status of the queried peer. The exit code is 1 if it is not ready.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     screen.refuse_names("status")?;
     let answer = mesh.call(ANSWER, async |mut peer| peer.get_status(GetStatusRequest {}).await).await?;
@@ -29,9 +29,9 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     Ok(Outcome::finding_if(!status.ready))
 }
 
-/// One line a fact.
+/// A two-column table of names and values.
 fn summary(status: &Status) -> Table {
-    let leader = if status.is_leader { " (leads)" } else { "" };
+    let leader = if status.is_leader { " (leader)" } else { "" };
     let up = human::age(Duration::from_millis(status.uptime_ms));
     let ready = match (&status.not_ready_reason, status.ready) {
         (_, true) => Cell::new("yes", Tint::Good),
@@ -45,7 +45,7 @@ fn summary(status: &Status) -> Table {
         requests.total, requests.local, requests.tunnel, requests.failed
     );
     let tint = |problems: bool| if problems { Tint::Warn } else { Tint::Plain };
-    let leads = status.leader.as_deref().map_or_else(|| Cell::new("nobody", Tint::Warn), plain);
+    let leads = status.leader.as_deref().map_or_else(|| Cell::new("<none>", Tint::Warn), plain);
     let mut table = Table::new(&[]);
     for (fact, value) in [
         ("node", plain(format!("{}{leader}, version {}, up {up}", status.node, status.version))),

@@ -1,19 +1,19 @@
-//! Plain aligned columns, as kubectl prints them. Never truncated: what is copied is whole.
+//! Aligned columns in the style of kubectl. Cells are never truncated, so values can be copied from the output.
 
-/// How a text is meant, which decides its colour.
+/// The severity of a cell, which selects its color.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tint {
-    /// No colour.
+    /// No color.
     Plain,
-    /// As it should be: green.
+    /// Healthy: green.
     Good,
-    /// Worth a look: yellow.
+    /// Needs attention: yellow.
     Warn,
-    /// Wrong: red.
+    /// Failed: red.
     Bad,
 }
 
-/// A text with its meaning.
+/// A text and its color.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cell {
     text: String,
@@ -21,13 +21,13 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// A tinted text; control characters from afar are escaped, an empty one becomes `-`.
+    /// Escapes control characters, since the text may come from a peer. An empty text becomes `-`.
     pub fn new(text: impl AsRef<str>, tint: Tint) -> Self {
         let text = text.as_ref();
         Self { text: if text.is_empty() { "-".to_owned() } else { clean(text) }, tint }
     }
 
-    /// The text, with an escape sequence for its colour if `color`.
+    /// The text, wrapped in ANSI color codes if `color` is set.
     pub fn paint(&self, color: bool) -> String {
         let code = match self.tint {
             Tint::Good if color => 32,
@@ -39,12 +39,12 @@ impl Cell {
     }
 }
 
-/// A text without colour.
+/// A cell without color.
 pub fn plain(text: impl AsRef<str>) -> Cell {
     Cell::new(text, Tint::Plain)
 }
 
-/// Escapes control characters, so that a name or message can't steer the terminal.
+/// Escapes control characters, so that a name or message cannot inject terminal escape sequences.
 pub fn clean(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
@@ -53,7 +53,7 @@ pub fn clean(text: &str) -> String {
     out
 }
 
-/// Rows below headers.
+/// A table with optional headers.
 #[derive(Default)]
 pub struct Table {
     headers: Vec<&'static str>,
@@ -71,7 +71,7 @@ impl Table {
         self.rows.push(row);
     }
 
-    /// Every column as wide as its widest text and three spaces more; the last one isn't padded.
+    /// Pads every column but the last to its widest cell plus three spaces.
     pub fn render(&self, headers: bool, color: bool) -> String {
         let header: Vec<Cell> = if headers { self.headers.iter().map(plain).collect() } else { Vec::new() };
         let lines = || std::iter::once(&header).chain(&self.rows).filter(|line| !line.is_empty());

@@ -1,4 +1,4 @@
-//! `meshctl verify`: whether every peer serves the same state, and the leader signed it.
+//! `meshctl verify`: checks that every peer serves the same snapshot and that the leader signed it.
 
 use meshgate_proto::admin::{GetStatusRequest, VerifyRequest};
 
@@ -10,10 +10,10 @@ use crate::output::{self, PeerDigest, Verification};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
 
-/// Prints one line if all is well, and what differs otherwise.
+/// Prints a summary line, followed by the differences if there are any.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     screen.refuse_names("verify")?;
-    // Of one peer: its name tells whether the digests list it.
+    // Both calls must go to the same peer: its name is needed to tell whether the digests include it.
     let (answer, node) = mesh
         .call(ANSWER, async |mut peer| {
             let answer = peer.verify(VerifyRequest {}).await?.into_inner();
@@ -36,10 +36,10 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
 
 /// `3/3 nodes at epoch 7 rev 18233 root 9f3a…c1; signature ok (leader node-c); 0 divergent`
 fn summary(found: &Verification) -> Vec<Cell> {
-    let at = found.head.map_or("no head".to_owned(), |head| format!("epoch {} rev {}", head.epoch, head.rev));
+    let at = found.head.map_or("no snapshot".to_owned(), |head| format!("epoch {} rev {}", head.epoch, head.rev));
     let root = human::short_root(found.root.as_deref().unwrap_or("-"));
     let leader = found.signed_by.as_deref().unwrap_or("unknown");
-    let (signature, tint) = if found.signature_ok { ("ok", Tint::Good) } else { ("WRONG", Tint::Bad) };
+    let (signature, tint) = if found.signature_ok { ("ok", Tint::Good) } else { ("INVALID", Tint::Bad) };
     let divergent = found.peers.iter().filter(|peer| peer.verdict == "divergent").count();
     vec![
         human::fraction(found.same, found.expected),
@@ -50,13 +50,13 @@ fn summary(found: &Verification) -> Vec<Cell> {
     ]
 }
 
-/// What is wrong on the answering peer, and what others hold back.
+/// The queried peer's own problem, and the resources that any peer could not apply.
 fn problems(found: &Verification) -> Vec<Vec<Cell>> {
     let own =
         found.problem.iter().map(|problem| vec![Cell::new(format!("{}:", found.node), Tint::Bad), plain(problem)]);
     let held = found.peers.iter().flat_map(|peer| {
         let line = |key: &String| {
-            let text = format!("holds back {key}: it serves the previous version of it");
+            let text = format!("could not apply {key} and serves its previous version");
             vec![Cell::new(format!("{}:", peer.node), Tint::Warn), plain(text)]
         };
         peer.held.iter().map(line)
@@ -70,7 +70,7 @@ fn digests(found: &Verification) -> Table {
         table.push(vec![
             plain(&peer.node),
             plain(output::head_text(peer.head)),
-            // Whole: two digests that differ in the middle look alike when shortened.
+            // Print the full digest: two that differ only in the middle look alike when shortened.
             plain(peer.root.as_deref().unwrap_or_default()),
             verdict(peer),
             plain(peer.held.len().to_string()),

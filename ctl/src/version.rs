@@ -1,4 +1,4 @@
-//! `meshctl version`: of meshctl and of every peer.
+//! `meshctl version`: prints the versions of meshctl and of every peer.
 
 use meshgate_proto::admin::ListPeersRequest;
 
@@ -14,12 +14,12 @@ const OWN: &str = env!("CARGO_PKG_VERSION");
 /// Flags of `meshctl version`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Only meshctl's own; asks no peer
+    /// Print only the version of meshctl, without contacting a peer
     #[arg(long)]
     client: bool,
 }
 
-/// Prints the versions; the own one even if no peer answers.
+/// Prints the versions. The version of meshctl is printed even if no peer responds.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     screen.refuse_names("version")?;
     let asked = if args.client {

@@ -1,4 +1,4 @@
-//! `meshctl wait`: until an object, or everything that the source holds, is live on every peer.
+//! `meshctl wait`: blocks until an object, or the whole configuration, is live on every peer.
 
 use std::time::{Duration, Instant};
 
@@ -14,34 +14,34 @@ use crate::output::{self, ObjectRef, Waited};
 use crate::screen::Screen;
 use crate::table::{Cell, Tint, plain};
 
-/// How long to wait unless --timeout says otherwise.
+/// Default total wait; `--timeout` overrides it.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How long one peer is asked to wait, so that one that dies meanwhile costs no more than this.
+/// Maximum wait in one request, which bounds the time lost if the peer dies during it.
 const SLICE: Duration = Duration::from_secs(5);
-/// What the way there and back may take on top.
+/// Extra time allowed for the round trip.
 const SLACK: Duration = Duration::from_secs(2);
-/// Between two questions, while nobody leads or a peer is away.
+/// Delay between requests while there is no leader or no reachable peer.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Flags of `meshctl wait`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// KIND/NAMESPACE/NAME or KIND/NAME; everything that the source holds if left out
+    /// Object to wait for, as KIND/NAMESPACE/NAME or KIND/NAME; if omitted, the whole configuration
     object: Option<String>,
     /// Namespace of KIND/NAME [default: default]
     #[arg(short = 'n', long)]
     namespace: Option<String>,
-    /// What to wait for
+    /// Condition to wait for
     #[arg(long = "for", value_enum, default_value_t = Condition::Live)]
     condition: Condition,
 }
 
-/// What to wait for.
+/// The condition to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Condition {
-    /// Every peer serves it
+    /// Every peer serves the object
     Live,
-    /// No peer serves it any more
+    /// No peer serves the object any more
     #[value(alias = "delete")]
     Deleted,
 }
@@ -55,14 +55,14 @@ impl Condition {
     }
 }
 
-/// Waits, and prints how it ended.
+/// Waits and prints the result.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Duration>) -> Result<Outcome, Failure> {
     screen.refuse_names("wait")?;
     let patience = patience.unwrap_or(PATIENCE);
     let object = match &args.object {
         Some(text) => Some(Object::parse(text, args.namespace.as_deref())?),
         None if args.namespace.is_some() || args.condition == Condition::Deleted => {
-            return Err(Failure::Usage("-n and --for=deleted need an object, for instance httproute/cart".to_owned()));
+            return Err(Failure::Usage("-n and --for=deleted require an object, for example httproute/cart".to_owned()));
         }
         None => None,
     };
@@ -95,8 +95,8 @@ fn request(object: Option<&Object>, condition: Condition) -> WaitRequest {
     }
 }
 
-/// Asks in slices until there is an answer or patience ends. A leader that changes and a peer that
-/// dies meanwhile are waited out; that no peer answers at first is a failure at once.
+/// Repeats short wait requests until there is a final result or the timeout expires. Survives leader changes and peer
+/// failures, but fails at once if no peer responds to the first request.
 async fn until(mesh: &Mesh, request: WaitRequest, patience: Duration) -> Result<WaitResponse, Failure> {
     let start = Instant::now();
     let mut met = false;
@@ -120,7 +120,7 @@ async fn until(mesh: &Mesh, request: WaitRequest, patience: Duration) -> Result<
 }
 
 fn silence(limit: Duration) -> Failure {
-    let problem = format!("no answer within {limit:?}");
+    let problem = format!("no response within {limit:?}");
     Failure::Unreachable(vec![Attempt { server: "all peers".to_owned(), problem, silent: true, elsewhere: false }])
 }
 
@@ -152,8 +152,8 @@ fn report(waited: &Waited, patience: Duration) -> Vec<Vec<Cell>> {
             let missing = if waited.missing.is_empty() { "unknown".to_owned() } else { waited.missing.join(", ") };
             line.push(plain(format!("{nodes} after {patience:?}; missing: {missing}")));
         }
-        "not_found" if deleted => line.push(Cell::new("gone: the source doesn't hold it", Tint::Good)),
-        "not_found" => line.push(Cell::new("not found: the source doesn't hold it; right namespace?", Tint::Bad)),
+        "not_found" if deleted => line.push(Cell::new("gone: the object does not exist", Tint::Good)),
+        "not_found" => line.push(Cell::new("not found: the object does not exist; check the namespace", Tint::Bad)),
         other => line.push(Cell::new(other, Tint::Bad)),
     }
     let reasons = waited.reasons.iter().map(|reason| vec![plain(format!("  {reason}"))]);

@@ -1,4 +1,4 @@
-//! What holds for all verbs: servers, exit codes, colours, and the schema of documents.
+//! Behaviour shared by all subcommands: server selection, exit codes, colors and the output schema.
 
 mod fake;
 
@@ -28,7 +28,7 @@ fn unreachable() {
 fn what_is_no_peer_is_unreachable() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    // Serves until the test process ends: whoever connects is hung up on.
+    // Closes every connection at once, until the test process exits.
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let _ = (&stream).read(&mut [0; 16]);
@@ -51,7 +51,7 @@ fn a_silent_peer_costs_a_timeout() {
     let silent = Fake { silent: true, ..mesh::fake() }.serve();
     let run = silent.run("leader");
     assert_eq!(run.code, 4);
-    assert!(run.stderr.contains("connected, but no answer within 5s"), "{}", run.stderr);
+    assert!(run.stderr.contains("connected, but no response within 5s"), "{}", run.stderr);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_reader_that_goes_away_is_no_error() {
     assert_eq!((output.status.code(), String::from_utf8(output.stderr).unwrap().as_str()), (Some(0), ""));
 }
 
-/// The documents are a promise: a change here needs to be an addition. Set UPDATE_GOLDEN to write anew.
+/// The output schema is stable, so a change here must be an addition. Set UPDATE_GOLDEN to rewrite the files.
 #[test]
 fn the_schema_of_documents() {
     let mut fake = mesh::fake();
@@ -131,7 +131,7 @@ fn the_schema_of_documents() {
             .join("tests/golden")
             .join(verb.split(' ').next().unwrap())
             .with_extension("json");
-        // The release's own number is no part of the schema.
+        // The version number is not part of the schema.
         let own = format!("\"client\": \"{}\"", env!("CARGO_PKG_VERSION"));
         let text = json.stdout.replace(&own, "\"client\": \"VERSION\"");
         if std::env::var_os("UPDATE_GOLDEN").is_some() {

@@ -1,4 +1,4 @@
-//! What each verb prints, and its exit code for what it found.
+//! The output and exit code of each subcommand.
 
 mod fake;
 

@@ -1,4 +1,4 @@
-//! `meshctl wait`: what it asks, how it ends, what it survives.
+//! `meshctl wait`: its requests, results and recovery from failures.
 
 mod fake;
 
@@ -78,7 +78,7 @@ fn a_change_of_leader_is_waited_out() {
 
     let run = answering(vec![nobody]).serve().run("wait --timeout 300ms");
     assert_eq!(run.code, 3);
-    assert!(run.stderr.starts_with("error: nobody leads"), "{}", run.stderr);
+    assert!(run.stderr.starts_with("error: the mesh has no leader"), "{}", run.stderr);
 }
 
 #[test]

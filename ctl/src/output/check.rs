@@ -1,4 +1,4 @@
-//! What `verify`, `leader`, `wait` and `analyze` print.
+//! Output documents of `verify`, `leader`, `wait` and `analyze`.
 
 use jiff::Timestamp;
 use meshgate_core::intent;
@@ -7,45 +7,45 @@ use serde::Serialize;
 
 use super::{Head, some};
 
-/// `verify`: whether all peers serve the same, signed state.
+/// Output of `verify`: whether all peers serve the same signed snapshot.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Verification {
-    /// Whether nothing is wrong.
+    /// Whether all checks passed.
     pub ok: bool,
-    /// Who answered.
+    /// The queried peer.
     pub node: String,
-    /// What it serves.
+    /// The snapshot that it serves.
     pub head: Option<Head>,
-    /// Its digest, computed anew from the stored bytes, in hex.
+    /// The snapshot's digest, recomputed from the stored bytes, in hex.
     pub root: Option<String>,
     /// Whether the leader's signature covers it.
     pub signature_ok: bool,
     /// The leader that signed.
     pub signed_by: Option<String>,
-    /// What is wrong on the answering peer itself.
+    /// A problem on the queried peer itself.
     pub problem: Option<String>,
-    /// How many resources were hashed.
+    /// Number of resources hashed.
     pub resources: u32,
-    /// Peers that serve the same as the answering one, itself among them.
+    /// Number of peers that serve the same snapshot, including the queried one.
     pub same: u32,
-    /// All peers.
+    /// Total number of peers.
     pub expected: u32,
-    /// What the others say.
+    /// The digests that the peers report.
     pub peers: Vec<PeerDigest>,
 }
 
-/// What one peer says it serves.
+/// The snapshot that one peer reports.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct PeerDigest {
     /// The node's name.
     pub node: String,
-    /// Its head.
+    /// Its epoch and revision.
     pub head: Option<Head>,
     /// Its digest, in hex.
     pub root: Option<String>,
     /// `same`, `behind`, `ahead`, `divergent`, `unreachable`
     pub verdict: String,
-    /// Resources that it could not apply, of which it serves the previous version.
+    /// Resources that it could not apply. It serves their previous versions.
     pub held: Vec<String>,
 }
 
@@ -62,7 +62,7 @@ impl From<proto::PeerDigest> for PeerDigest {
 }
 
 impl Verification {
-    /// What `node` answered.
+    /// Builds the document from the response of `node`.
     pub fn new(node: String, answer: proto::VerifyResponse) -> Self {
         let peers: Vec<PeerDigest> = answer.peers.into_iter().map(PeerDigest::from).collect();
         let listed = peers.iter().any(|peer| peer.node == node);
@@ -86,16 +86,16 @@ impl Verification {
     }
 }
 
-/// `leader`: who leads, as far as the answering peer knows.
+/// Output of `leader`: the leader known to the queried peer.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Leader {
-    /// `null`: nobody.
+    /// The leader's node; `null` if there is no leader.
     pub node: Option<String>,
     /// Its epoch.
     pub epoch: u64,
-    /// Since when, as it told.
+    /// The start of its term, by its own clock.
     pub since: Option<Timestamp>,
-    /// The newest rev of it.
+    /// Its latest revision.
     pub rev: u64,
 }
 
@@ -106,40 +106,40 @@ impl From<proto::GetLeaderResponse> for Leader {
     }
 }
 
-/// `wait`: how it ended.
+/// Output of `wait`.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Waited {
-    /// What was waited for; `null`: everything.
+    /// The awaited object; `null` for the whole configuration.
     pub object: Option<ObjectRef>,
     /// `live` or `deleted`
     #[serde(rename = "for")]
     pub condition: &'static str,
     /// `live` (the condition holds), `timeout`, `not_found`, `rejected`, `no_leader`
     pub result: String,
-    /// The state that has it.
+    /// The snapshot that contains the change.
     pub head: Option<Head>,
-    /// The object's generation; 0 for everything.
+    /// The object's generation; 0 for the whole configuration.
     pub generation: u64,
-    /// Peers where the condition holds.
+    /// Number of peers that meet the condition.
     pub live: u32,
-    /// Peers where it should.
+    /// Number of peers that should meet it.
     pub expected: u32,
-    /// From the leader's reading of the change to the last acknowledgement.
+    /// Time from the leader reading the change to the last acknowledgement.
     pub took_ms: f64,
     /// The last peer to acknowledge.
     pub slowest: Option<Slowest>,
-    /// Peers where the condition doesn't hold yet.
+    /// Peers that do not meet the condition yet.
     pub missing: Vec<String>,
-    /// Why it is rejected, or what holds it back.
+    /// The reasons for a rejection or delay.
     pub reasons: Vec<String>,
 }
 
 /// An object by kind, namespace and name.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct ObjectRef {
-    /// As in its manifest.
+    /// The kind, as in a manifest.
     pub kind: String,
-    /// Empty for kinds without one.
+    /// Empty for cluster-scoped kinds.
     pub namespace: String,
     /// Its name.
     pub name: String,
@@ -150,12 +150,12 @@ pub struct ObjectRef {
 pub struct Slowest {
     /// The node's name.
     pub node: String,
-    /// How long it took.
+    /// Time until its acknowledgement.
     pub ms: f64,
 }
 
 impl Waited {
-    /// What the leader answered about `object`.
+    /// Builds the document from the leader's response about `object`.
     pub fn new(object: Option<ObjectRef>, condition: &'static str, answer: proto::WaitResponse) -> Self {
         let slowest = some(answer.slowest_node).map(|node| Slowest { node, ms: answer.slowest_ms });
         Self {
@@ -174,17 +174,17 @@ impl Waited {
     }
 }
 
-/// `analyze`: what is wrong with which object, errors first.
+/// Output of `analyze`.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Findings {
-    /// Empty if all is well.
+    /// The findings, errors first.
     pub findings: Vec<Finding>,
 }
 
 /// One problem of one object.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Finding {
-    /// `MGxxxx`; never given another meaning.
+    /// A stable code of the form `MGxxxx`.
     pub code: String,
     /// `warning`, `error`
     pub severity: String,
@@ -192,9 +192,9 @@ pub struct Finding {
     pub object: ObjectRef,
     /// The field, as a path.
     pub field: Option<String>,
-    /// The problem in words.
+    /// A description of the problem.
     pub message: String,
-    /// File and line, or wherever the object came from.
+    /// The source of the object, such as `file:line`.
     pub origin: Option<String>,
 }
 

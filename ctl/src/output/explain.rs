@@ -1,33 +1,33 @@
-//! What `explain` prints.
+//! Output document of `explain`.
 
 use meshgate_proto::admin as proto;
 use serde::Serialize;
 
 use super::{Head, ObjectName, Route, some};
 
-/// `explain`: what becomes of a request.
+/// Output of `explain`: how a request would be routed.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Explanation {
-    /// The state that was asked; `null` offline.
+    /// The snapshot used; `null` offline.
     pub head: Option<Head>,
-    /// The status with which every Gateway refuses the request before it looks at routes.
+    /// The HTTP status, if every Gateway rejects the request before routing it.
     pub refused: Option<u32>,
-    /// Why.
+    /// The reason for that rejection.
     pub reason: Option<String>,
-    /// One for each port of a Gateway that has a listener for the host.
+    /// One entry for each Gateway port that has a listener for the host.
     pub explained: Vec<Explained>,
 }
 
-/// What a Gateway does with the request.
+/// The routing decision of one Gateway port.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Explained {
     /// The Gateway.
     pub gateway: ObjectName,
-    /// The port that the request comes to.
+    /// The port on which the request arrives.
     pub port: u32,
-    /// The status of the Gateway's own answer, where no rule serves the request.
+    /// The status of the Gateway's local reply, if no rule serves the request.
     pub status: Option<u32>,
-    /// Why.
+    /// The reason for that local reply.
     pub reason: Option<String>,
     /// Matches of the host in the order in which they are tried.
     pub tried: Vec<Tried>,
@@ -35,18 +35,18 @@ pub struct Explained {
     pub endpoints: Vec<Endpoint>,
 }
 
-/// A match, and what it says to the request.
+/// The result of evaluating one match against the request.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Tried {
     /// The match.
     pub route: Route,
-    /// `taken`, `later` (it holds too, but another one comes first), `lacks`
+    /// `taken`, `later` (it also matches, but another takes precedence) or `lacks` (it does not match).
     pub verdict: String,
-    /// What the request lacks of it: `path`, `method GET`, `header x-a`, `query a`.
+    /// The condition that the request fails: `path`, `method GET`, `header x-a`, `query a`.
     pub lacks: Option<String>,
 }
 
-/// A pod that may get the request.
+/// An endpoint that may receive the request.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Endpoint {
     /// `name:port` of the backend's Service.
@@ -55,7 +55,7 @@ pub struct Endpoint {
     pub address: String,
     /// Its node, if known.
     pub node: Option<String>,
-    /// Its name, if known.
+    /// Its pod, if known.
     pub pod: Option<String>,
 }
 

@@ -1,53 +1,53 @@
-//! What `status` and `version` print.
+//! Output documents of `status` and `version`.
 
 use meshgate_proto::admin as proto;
 use serde::Serialize;
 
 use super::{Head, some};
 
-/// `status`: the answering peer in short.
+/// Output of `status`: a summary of the queried peer.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Status {
     /// The node's name.
     pub node: String,
     /// Its version.
     pub version: String,
-    /// How long it runs.
+    /// Time since the process started.
     pub uptime_ms: u64,
-    /// Whether it takes traffic.
+    /// Whether it accepts traffic.
     pub ready: bool,
-    /// Why not.
+    /// The reason why it is not ready.
     pub not_ready_reason: Option<String>,
-    /// What it serves.
+    /// The snapshot that it serves.
     pub head: Option<Head>,
-    /// The digest of that, in hex.
+    /// The digest of that snapshot, in hex.
     pub root: Option<String>,
-    /// Who leads, as far as it knows.
+    /// The leader's node, if known.
     pub leader: Option<String>,
-    /// Whether it leads itself.
+    /// Whether this peer is the leader.
     pub is_leader: bool,
-    /// Routes that it serves.
+    /// Number of routes that it serves.
     pub routes: u32,
-    /// Peers that it sees alive.
+    /// Number of peers that it considers alive.
     pub peers_alive: u32,
-    /// Findings that it knows of.
+    /// Number of findings known to it.
     pub findings: u32,
     /// Requests since its start.
     pub requests: Requests,
-    /// Where it listens.
+    /// Its listening sockets.
     pub bound: Vec<Bound>,
 }
 
 /// Requests since the peer's start.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Requests {
-    /// All.
+    /// All requests.
     pub total: u64,
-    /// Answered by a pod of this node.
+    /// Served by a pod on this node.
     pub local: u64,
-    /// Sent to another node's pod.
+    /// Sent through the tunnel to a pod on another node.
     pub tunnel: u64,
-    /// Not answered by any pod.
+    /// Not served by any pod.
     pub failed: u64,
 }
 
@@ -62,7 +62,7 @@ pub struct Bound {
     pub protocol: String,
     /// `ip:port` as bound.
     pub address: String,
-    /// Why it isn't bound.
+    /// The bind error, if any.
     pub error: Option<String>,
 }
 
@@ -104,12 +104,12 @@ impl From<proto::Bound> for Bound {
     }
 }
 
-/// `version`: of meshctl and of every peer.
+/// Output of `version`.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Version {
-    /// Of this meshctl.
+    /// The version of meshctl.
     pub client: &'static str,
-    /// `null` if no peer was asked or none answered.
+    /// The peers' versions; `null` with `--client` or if no peer responded.
     pub peers: Option<Vec<PeerVersion>>,
 }
 

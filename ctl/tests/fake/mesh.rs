@@ -1,4 +1,4 @@
-//! A mesh of three nodes with two routes, in which all is well.
+//! A healthy mesh of three nodes with two routes.
 
 use std::sync::{Arc, Mutex};
 
@@ -81,7 +81,7 @@ pub fn routes() -> ListRoutesResponse {
     ListRoutesResponse { head: head(), routes: vec![cart, all, split], live: 3, expected: 3 }
 }
 
-/// The second route serves; the first one wants another method.
+/// The second route matches; the first requires another method.
 pub fn explained() -> ExplainResponse {
     let mut tried = routes().routes.into_iter().map(Some);
     let mut one = |verdict: &str, lacks: &str| Tried {

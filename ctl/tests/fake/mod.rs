@@ -1,5 +1,5 @@
-//! A peer that answers with what a test puts into it, on loopback or on a Unix socket, and the real
-//! binary run against it. It tests how meshctl asks and prints, not what a mesh does.
+//! A fake peer with canned responses, on loopback or a Unix socket, and helpers to run the real binary against it.
+//! These tests cover the requests and output of meshctl, not the behaviour of a mesh.
 
 #![allow(dead_code, reason = "each test file uses its part of it")]
 #![allow(clippy::unwrap_used, reason = "only tests use it, though it holds none")]
@@ -18,7 +18,7 @@ use tokio::runtime::Runtime;
 use tokio_stream::wrappers::{TcpListenerStream, UnixListenerStream};
 use tonic::{Request, Response, Status};
 
-/// The answers of a peer, and what it was asked.
+/// A peer's canned responses, and the requests that it received.
 #[derive(Clone, Default)]
 pub struct Fake {
     pub routes: Arc<Mutex<ListRoutesResponse>>,
@@ -26,13 +26,13 @@ pub struct Fake {
     pub peers: ListPeersResponse,
     pub verify: VerifyResponse,
     pub leader: GetLeaderResponse,
-    /// Given one after another; the last one again and again.
+    /// Returned in order; the last one repeats.
     pub waits: Arc<Mutex<Vec<WaitResponse>>>,
     pub findings: ListFindingsResponse,
     pub status: GetStatusResponse,
-    /// Answers every question with this error instead.
+    /// If set, every request fails with this error.
     pub error: Option<Status>,
-    /// Takes questions and never answers.
+    /// Accepts requests and never responds.
     pub silent: bool,
     pub asked: Arc<Mutex<Vec<String>>>,
 }
@@ -88,7 +88,7 @@ impl Served {
     }
 }
 
-/// What meshctl did.
+/// The result of one meshctl run.
 pub struct Run {
     pub code: i32,
     pub stdout: String,
@@ -105,19 +105,19 @@ impl From<Output> for Run {
     }
 }
 
-/// The binary, cut off from the environment.
+/// The meshctl command, isolated from the environment.
 pub fn meshctl(args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_meshctl"));
     command.args(args.split_whitespace()).env_remove("MESHCTL_SERVER").env_remove("NO_COLOR");
     command
 }
 
-/// Runs meshctl to its end.
+/// Runs meshctl to completion.
 pub fn run(args: &str) -> Run {
     meshctl(args).output().unwrap().into()
 }
 
-/// A loopback port where nobody listens.
+/// A loopback port with no listener.
 pub fn nobody() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()

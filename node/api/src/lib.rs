@@ -1,8 +1,7 @@
-//! meshgate-api: from what users declare, as Kubernetes objects, to [`meshgate_core::intent`].
+//! Translates Kubernetes objects into [`meshgate_core::intent`].
 //!
-//! [`types`] are the Gateway API's, [`source`] reads a directory of manifests and watches it, and
-//! [`mod@translate`] applies defaults, checks every field and speaks of what is wrong. Kubernetes'
-//! types end here.
+//! [`types`] defines the Gateway API and meshgate resources, [`source`] reads and watches a directory of manifests, and
+//! [`mod@translate`] applies defaults and validates every field. Translation keeps Kubernetes types out of the core.
 
 pub mod source;
 pub mod translate;

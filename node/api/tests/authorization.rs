@@ -1,4 +1,4 @@
-//! NetworkPolicy and AuthorizationPolicy: what is declared, and what denies because it can't be enforced.
+//! Translation of NetworkPolicy and AuthorizationPolicy, including policies that fail closed.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::sync::Arc;

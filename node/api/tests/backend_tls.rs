@@ -1,4 +1,4 @@
-//! BackendTLSPolicy and ListenerSet: what is refused, and what is read.
+//! Validation and translation of BackendTLSPolicy and ListenerSet.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use meshgate_api::{Translated, translate};

@@ -136,7 +136,7 @@ fn an_emptied_file_keeps_its_last_good_objects() {
     let batch = directory.read().unwrap();
     assert!(batch.changes.is_empty());
     assert_eq!((one(&batch).code, one(&batch).origin.as_str()), ("MG0003", "x.yaml"));
-    // A comment is not nothing: someone meant it.
+    // A file with only a comment is not empty, so the deletion was intended.
     write(dir.path(), "x.yaml", "# gone\n");
     let batch = directory.read().unwrap();
     assert_eq!(services(&batch), [("a".to_owned(), None)]);
@@ -155,10 +155,10 @@ fn a_file_that_is_cut_off_keeps_its_last_good_objects() {
     let batch = directory.read().unwrap();
     assert!(batch.changes.is_empty(), "{:?}", batch.changes);
     assert_eq!((one(&batch).code, one(&batch).origin.as_str()), ("MG0003", "x.yaml:6"));
-    // With a line end it is meant so.
+    // A final newline marks the edit as intended.
     write(dir.path(), "x.yaml", &service("a", 80));
     assert_eq!(services(&directory.read().unwrap()), [set("a", 80)]);
-    // A missing line end alone is nothing.
+    // A missing final newline alone is not a truncation.
     write(dir.path(), "x.yaml", service("a", 81).trim_end());
     assert_eq!(services(&directory.read().unwrap()), [set("a", 81)]);
 }
@@ -174,7 +174,7 @@ fn a_directory_that_goes_away_loses_nothing() {
     fs::rename(&path, dir.path().join("elsewhere")).unwrap();
     assert!(matches!(directory.read(), Err(SourceError::Unreadable { .. })));
     assert!(matches!(directory.read_paths(&["a.yaml".into()]), Err(SourceError::Unreadable { .. })));
-    // An empty mount point in its place is no empty configuration.
+    // An empty mount point at the same path must not be read as an empty configuration.
     fs::create_dir(&path).unwrap();
     assert!(matches!(directory.read(), Err(SourceError::Replaced(_))));
     assert!(matches!(directory.read_paths(&["a.yaml".into()]), Err(SourceError::Replaced(_))));
@@ -182,7 +182,7 @@ fn a_directory_that_goes_away_loses_nothing() {
     fs::rename(dir.path().join("elsewhere"), &path).unwrap();
     let batch = directory.read().unwrap();
     assert!(batch.changes.is_empty() && batch.findings.is_empty(), "{batch:?}");
-    // Deleting every file in place is meant.
+    // Deleting every file from the same directory is intended.
     fs::remove_file(path.join("a.yaml")).unwrap();
     assert_eq!(services(&directory.read().unwrap()), [("a".to_owned(), None)]);
     assert!(matches!(Directory::open(dir.path().join("nowhere")), Err(SourceError::Unreadable { .. })));

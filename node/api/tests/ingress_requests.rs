@@ -1,4 +1,4 @@
-//! What requests meet where Ingresses were written for ingress-nginx: from objects to a table's decision.
+//! Routing decisions for Ingresses written for ingress-nginx, from the objects to the routing table.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may end at once")]
 
@@ -46,7 +46,7 @@ fn serve_at(place: Place, objects: impl IntoIterator<Item = Value>) -> Table {
     Table::at(place).update(HeadId::default(), &resources.collect::<Vec<_>>()).0
 }
 
-/// Which Ingress has a request for `host/path` without TLS, and what it does with it.
+/// The Ingress that matches a plain HTTP request for `host/path`, and its action.
 fn ask(table: &Table, address: &str) -> String {
     let (host, path) = address.split_at(address.find('/').unwrap());
     let (method, headers) = (&http::Method::GET, &http::HeaderMap::new());

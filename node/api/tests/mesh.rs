@@ -1,4 +1,4 @@
-//! From manifests to what serves a connection to a Service, as the official mesh suite has it.
+//! Routing of connections to Services, from the manifests on, following the official mesh conformance suite.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::fs;
@@ -53,7 +53,7 @@ spec: {nodeName: n2, serviceAccountName: buyer}
 status: {podIP: 10.244.1.1}
 ";
 
-/// A route that answers with a header of its own.
+/// A route that sets a header that identifies it.
 fn route(name: &str, namespace: &str, parent: &str) -> String {
     format!(
         "

@@ -1,4 +1,4 @@
-//! What filters, retries, TLS and the annotations of ingress-nginx become.
+//! Translation of filters, retries, TLS settings and ingress-nginx annotations.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may end at once")]
 
@@ -436,7 +436,7 @@ fn certificates_of_authorities() {
     };
     let other = map(json!({"app.conf": "x"}));
     assert!(other.name.is_none() && other.findings.is_empty(), "of no interest");
-    // Emptied: nobody is trusted any more, so the earlier version must not stay.
+    // An emptied bundle trusts no CA, so the earlier version must not stay in use.
     let emptied = map(json!({"ca.crt": ""}));
     assert!(emptied.name.is_none() && emptied.object.is_none(), "as good as none");
     for bad in [pem, "nonsense"] {

@@ -115,7 +115,7 @@ fn keys_change_with_their_secret_and_are_never_shown() {
     assert!(shown.contains("redacted") && !shown.contains(&body) && !shown.contains(bytes.trim_matches(['[', ']'])));
     assert!(directory.read().unwrap().keys.is_empty());
 
-    // A mismatch keeps the old pair, and says nothing of the key's text.
+    // A mismatch keeps the old pair, and the finding does not quote the key.
     let (_, other) = pair(&PKCS_ECDSA_P256_SHA256);
     write(&chain, &other.serialize_pem());
     let batch = directory.read().unwrap();

@@ -15,7 +15,7 @@ fn route(kind: &str, session: Value) -> Translated {
     translate(json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": kind, "metadata": meta, "spec": spec}), "")
 }
 
-/// The rule of a route that is taken without a finding.
+/// The rule of a route that is accepted without findings.
 #[track_caller]
 fn rule(kind: &str, session: Value) -> HttpRule {
     let translated = route(kind, session);

@@ -1,4 +1,4 @@
-//! What is refused, with which field; and what defaults make of the rest.
+//! Validation errors with their fields, and the defaults of valid objects.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::time::Duration;

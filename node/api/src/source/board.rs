@@ -1,4 +1,4 @@
-//! Which object counts under each name, over all files.
+//! The object index: tracks which files declare each object, picks the effective declaration, and computes changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,46 +14,46 @@ use crate::translate::code;
 /// The files of a directory, by path.
 pub(super) type Files = HashMap<Arc<str>, FileState>;
 
-/// What was handed out, and who declares what.
+/// Maps object names to the files that declare them and to the versions last published in a batch.
 #[derive(Default)]
 pub(super) struct Board {
-    /// Files that declare a name; the first one counts.
+    /// The files that declare each name. The first in path order wins.
     holders: HashMap<ObjectRef, BTreeSet<Arc<str>>>,
     /// Names that several files declare.
     duplicates: BTreeSet<ObjectRef>,
-    /// Objects handed out; never refused ones.
+    /// The last published version of each object. Never holds a rejected version.
     published: HashMap<ObjectRef, Arc<Entry>>,
-    /// How many published objects each namespace has.
+    /// Number of published objects in each namespace.
     namespaces: HashMap<Arc<str>, usize>,
-    /// Names that must be looked at.
+    /// Names to re-evaluate for the next batch.
     affected: BTreeSet<ObjectRef>,
-    /// Names that are declared elsewhere than when the last batch was made.
+    /// Names whose file or line has changed since the last batch.
     moved: BTreeSet<ObjectRef>,
-    /// Files that are not without fault, or were not when the last batch was made.
+    /// Files that have findings.
     at_fault: BTreeSet<Arc<str>>,
-    /// What is wrong may be something else now.
+    /// The findings may have changed and must be collected again.
     stale: bool,
 }
 
 impl Board {
-    /// How many objects are declared.
+    /// Number of declared objects.
     pub(super) fn len(&self) -> usize {
         self.holders.len()
     }
 
-    /// The file that counts for a name, and the line in it, from 1.
+    /// The file and 1-based line of an object's effective declaration.
     pub(super) fn place<'a>(&'a self, files: &Files, name: &ObjectRef) -> Option<(&'a str, usize)> {
         let path = self.holders.get(name)?.first()?;
         let (line, _) = files.get(path)?.names.get(name)?;
         Some((path, *line))
     }
 
-    /// Was an object of the name handed out?
+    /// Whether a version of the object is published.
     pub(super) fn has(&self, name: &ObjectRef) -> bool {
         self.published.contains_key(name)
     }
 
-    /// A file changed from one state to another.
+    /// Updates the index for a file that was added, changed or removed.
     pub(super) fn replace(&mut self, path: &Arc<str>, before: Option<&FileState>, after: Option<&FileState>) {
         let declared = |state: Option<&FileState>, name: &ObjectRef| {
             state.and_then(|state| state.names.get(name)).map(|(_, entry)| Arc::clone(entry))
@@ -67,7 +67,8 @@ impl Board {
         }
         let was_at_fault = self.at_fault.remove(path);
         let is_at_fault = after.is_some_and(|state| !state.is_faultless()) && self.at_fault.insert(Arc::clone(path));
-        // Thousands of files may have a warning that their edits leave as it is.
+        // Thousands of files may have a lasting warning. Do not collect all findings again if an edit leaves it
+        // unchanged.
         let same = || before.zip(after).is_some_and(|(before, after)| before.has_the_faults_of(after));
         self.stale |= (was_at_fault || is_at_fault) && !same();
         for name in before.into_iter().flat_map(|state| state.names.keys()) {
@@ -109,23 +110,24 @@ impl Board {
         self.moved.insert(name.clone());
     }
 
-    /// A file has a problem as a whole; what it declares is as before.
+    /// Records a file-level error. The file's objects stay as they were.
     pub(super) fn fault(&mut self, path: &Arc<str>) {
         self.at_fault.insert(Arc::clone(path));
         self.stale = true;
     }
 
-    /// What is wrong may be something else now: only then is it worth collecting again.
+    /// Returns whether the findings may have changed, and clears that flag.
     pub(super) fn take_stale(&mut self) -> bool {
         std::mem::take(&mut self.stale)
     }
 
-    /// The public name of the private key that goes with a Secret as it is in use.
+    /// The key hash of the published version of a Secret.
     pub(super) fn key_hash(&self, secret: &ObjectRef) -> Option<[u8; 32]> {
         self.published.get(secret)?.key_hash()
     }
 
-    /// Decides every affected name and puts what changed into the batch; private keys are left to whoever has them.
+    /// Re-evaluates the affected names and adds the changes to `batch`. Key changes are added without their keys, which
+    /// the caller fills in.
     pub(super) fn publish(&mut self, files: &Files, batch: &mut Batch) {
         let affected = std::mem::take(&mut self.affected);
         let (namespaces, others): (BTreeSet<_>, BTreeSet<_>) =
@@ -145,7 +147,7 @@ impl Board {
         batch.moved.append(&mut self.moved);
     }
 
-    /// What counts under a name now. A refused object leaves in place what was handed out before.
+    /// The effective entry for a name. If its declaration is rejected, this is the previously published version.
     fn declared(&self, files: &Files, name: &ObjectRef) -> Option<Arc<Entry>> {
         let path = self.holders.get(name)?.first()?;
         let (_, entry) = files.get(path)?.names.get(name)?;
@@ -155,7 +157,7 @@ impl Board {
         }
     }
 
-    /// A Namespace that objects are in and no file declares.
+    /// Synthesizes a Namespace that contains objects but that no file declares.
     fn made_up(&self, name: &ObjectRef) -> Option<Arc<Entry>> {
         self.namespaces.get(&name.name).filter(|count| **count > 0)?;
         let labels = [("kubernetes.io/metadata.name".to_owned(), name.name.to_string())].into();
@@ -164,7 +166,7 @@ impl Board {
         Some(Arc::new(Entry { name: name.clone(), object, findings: Vec::new() }))
     }
 
-    /// Hands out the difference; true when an object came or went.
+    /// Publishes `next` and adds any difference to `batch`. Returns whether the object was added or removed.
     fn settle(&mut self, name: &ObjectRef, next: Option<Arc<Entry>>, batch: &mut Batch) -> bool {
         let before = match &next {
             Some(entry) => self.published.insert(name.clone(), Arc::clone(entry)),
@@ -194,12 +196,12 @@ impl Board {
         true
     }
 
-    /// Everything that is wrong with files, and with names that are declared more than once, sorted.
+    /// All findings about files and duplicate declarations, sorted.
     pub(super) fn findings(&self, files: &Files) -> Vec<Finding> {
         self.findings_in(files, &self.at_fault)
     }
 
-    /// The same, looked for in these files.
+    /// Like [`Self::findings`], for the given files.
     fn findings_in<'a>(
         &self,
         files: &Files,
@@ -209,7 +211,7 @@ impl Board {
         let note = |entry: &Entry| match (&entry.object, self.has(&entry.name)) {
             (Some(_), _) => "",
             (None, true) => "; the previous version stays in use",
-            (None, false) => "; the object is left out",
+            (None, false) => "; the object is ignored",
         };
         let at_fault = paths.into_iter().filter_map(|path| Some((path, files.get(path)?)));
         for (path, file) in at_fault.clone() {
@@ -220,7 +222,7 @@ impl Board {
             severity: Severity::Warning,
             object: Some(name.clone()),
             field: String::new(),
-            message: format!("is declared in {first} and in {other}: the first counts, the other is ignored"),
+            message: format!("is declared in {first} and in {other}: the first is used and the second is ignored"),
             origin: other,
         };
         let place = |path: &Arc<str>, name: &ObjectRef| {
@@ -246,12 +248,12 @@ impl Board {
 
 #[cfg(test)]
 impl Board {
-    /// What [`Board::findings`] must be, looked for everywhere.
+    /// The expected result of [`Board::findings`], computed from all files.
     pub(super) fn findings_everywhere(&self, files: &Files) -> Vec<Finding> {
         self.findings_in(files, files.keys())
     }
 
-    /// Every name with its place.
+    /// Every name with its file and line.
     pub(super) fn places(&self, files: &Files) -> std::collections::BTreeMap<ObjectRef, (String, usize)> {
         let place = |name: &ObjectRef| self.place(files, name).map(|(path, line)| (path.to_owned(), line));
         self.holders.keys().filter_map(|name| Some((name.clone(), place(name)?))).collect()

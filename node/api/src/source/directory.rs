@@ -1,4 +1,4 @@
-//! Reads a directory of manifests, and reads again only what changed.
+//! Reads a directory of manifests, then re-reads only the files that change.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,16 +22,16 @@ pub struct Directory {
     identity: Identity,
     files: Files,
     board: Board,
-    /// Directories below that could not be listed.
+    /// Findings about subdirectories that could not be listed.
     unreadable: Vec<Finding>,
-    /// Those of them that are in `findings`.
+    /// The value of `unreadable` when `findings` was last collected.
     collected: Vec<Finding>,
-    /// Everything that is wrong, as it was collected last.
+    /// All findings, as last collected.
     findings: Arc<Vec<Finding>>,
     memory: Option<Memory>,
-    /// What was remembered, until the first read hands it out.
+    /// Objects restored by [`Self::recall`], held until the first read publishes them.
     recalled: Batch,
-    /// Private keys of what was read since a batch was made last.
+    /// Private keys parsed since the last batch.
     keys: Vec<PrivateKey>,
 }
 
@@ -55,13 +55,13 @@ impl Directory {
         })
     }
 
-    /// Recalls, from `folder`, what earlier readers of this directory found good, and keeps it there
-    /// from now on. A file that is broken at the first read then keeps its last good objects, and
-    /// an empty directory in the place of a full one is known for what it is. The folder holds
-    /// Secrets: keep it on tmpfs, and to its owner.
+    /// Restores the last known good manifests from `folder`, and stores them there from now on.
+    ///
+    /// A file that is broken at the first read then keeps its last good objects, and a directory that was replaced by
+    /// an empty one is detected. The folder holds Secrets, so it belongs on tmpfs, readable only by its owner.
     ///
     /// # Errors
-    /// The folder can't be made.
+    /// The folder cannot be created.
     pub fn recall(&mut self, folder: impl AsRef<Path>) -> std::io::Result<()> {
         let memory = Memory::open(folder.as_ref(), &self.root)?;
         for (path, text) in memory.texts() {
@@ -78,13 +78,13 @@ impl Directory {
         Ok(())
     }
 
-    /// Watches the directory for changes. Watch first and read then, so that nothing falls between.
+    /// Watches the directory for changes. Call this before the first read, so that no change is missed.
     pub fn watch(&self) -> Result<Watcher, SourceError> {
         Watcher::new(&self.root)
     }
 
-    /// Looks at every file and reads those that changed. On an error everything that was read stays
-    /// valid, and the next call tries again.
+    /// Checks every file and reads those that changed. After an error, previously read objects stay valid and the next
+    /// call tries again.
     pub fn read(&mut self) -> Result<Batch, SourceError> {
         let identity = identity(&self.root)?;
         let listing = listing::list(&self.root)?;
@@ -110,15 +110,15 @@ impl Directory {
             }
         }
         let problem = |(directory, error): (String, String)| {
-            let message = format!("the directory can't be read: {error}; its objects stay in use");
+            let message = format!("the directory cannot be read: {error}; its objects stay in use");
             unnamed(code::FILE, Severity::Error, message, &directory)
         };
         self.unreadable = listing.unreadable.into_iter().map(problem).collect();
         Ok(self.finish())
     }
 
-    /// Reads the given files only, whatever their stamps say; paths are within the directory, or
-    /// start with it.
+    /// Reads only the given files, even if their metadata is unchanged. Paths are relative to the directory or start
+    /// with it.
     pub fn read_paths(&mut self, paths: &[PathBuf]) -> Result<Batch, SourceError> {
         if identity(&self.root)? != self.identity {
             return self.read();
@@ -141,7 +141,7 @@ impl Directory {
         Ok(self.finish())
     }
 
-    /// Fills in where the objects of findings are declared, `file:line`.
+    /// Sets the origin of findings that have none to the `file:line` of their object.
     pub fn locate(&self, findings: &mut [Finding]) {
         for finding in findings.iter_mut().filter(|finding| finding.origin.is_empty()) {
             let place = finding.object.as_ref().and_then(|object| self.board.place(&self.files, object));
@@ -149,12 +149,12 @@ impl Directory {
         }
     }
 
-    /// Reads private keys of Secrets again, as far as there are any: none is kept here.
+    /// Re-reads the private keys of `secrets` from their files, because keys are not cached here.
     pub fn private_keys(&self, secrets: &BTreeSet<ObjectRef>) -> Vec<PrivateKeyChange> {
         self.keys_of(secrets, Vec::new())
     }
 
-    /// The private keys of Secrets, of those at hand or else from the files.
+    /// Finds the private keys of `secrets` in `at_hand`, or else reads them from their files.
     fn keys_of(&self, secrets: &BTreeSet<ObjectRef>, at_hand: Vec<PrivateKey>) -> Vec<PrivateKeyChange> {
         let mut known: HashMap<[u8; 32], PrivateKey> = at_hand.into_iter().map(|key| (key.key_hash, key)).collect();
         let mut read = BTreeSet::new();
@@ -171,7 +171,7 @@ impl Directory {
         secrets.iter().map(|secret| PrivateKeyChange { object: secret.clone(), key: key(secret) }).collect()
     }
 
-    /// The private keys in a file, as it is now and as it was when it was good last.
+    /// The private keys in the current and the last known good version of a file.
     fn keys_in(&self, path: &str) -> Vec<PrivateKey> {
         let Some(format) = listing::format(path) else { return Vec::new() };
         let now = listing::read(&self.root.join(path)).ok().map(|(_, text)| text);
@@ -188,7 +188,7 @@ impl Directory {
         }
     }
 
-    /// What changed, with the private keys of it.
+    /// Builds a batch of the pending changes, including their private keys.
     fn publish(&mut self) -> Batch {
         let mut batch = Batch { files: self.files.len(), ..Batch::default() };
         self.board.publish(&self.files, &mut batch);
@@ -223,13 +223,13 @@ impl Directory {
         }
     }
 
-    /// Takes what was read of one file. Whatever goes wrong, its last good objects stay.
+    /// Applies the result of reading one file. On any error, the file keeps its last good objects.
     fn load(&mut self, path: &Arc<str>, read: Result<(Stamp, String), ReadError>) {
         let Some(format) = listing::format(path) else { return };
         let (stamp, text) = match read {
             Ok(read) => read,
-            // The next look finds out whether it is really gone.
-            Err(ReadError::Gone) => return self.fail(path, None, "is not there, or is a link to nothing"),
+            // The next read determines whether the file was really deleted.
+            Err(ReadError::Gone) => return self.fail(path, None, "does not exist, or is a dangling symlink"),
             Err(ReadError::Failed(message)) => return self.fail(path, None, &message),
             Err(ReadError::Unfit(message)) => return self.fail(path, stamp(&self.root.join(&**path)), &message),
         };
@@ -239,7 +239,7 @@ impl Directory {
         self.keys.append(&mut after.keys);
         let others = self.board.len() - before.map_or(0, |before| before.names.len()).min(self.board.len());
         if others + after.names.len() > MAX_OBJECTS {
-            let message = format!("would make it more than {MAX_OBJECTS} objects");
+            let message = format!("would exceed the limit of {MAX_OBJECTS} objects");
             return self.fail_with(path, Some(stamp), code::LIMIT, &message);
         }
         self.board.replace(path, before, Some(&after));
@@ -284,7 +284,7 @@ mod tests {
 
     const FILES: [&str; 4] = ["a.yaml", "b.yaml", "c.yaml", "d/e.yaml"];
 
-    /// A manifest of these parts: good, refused, broken, cut off, twice, nothing.
+    /// Builds a manifest from parts that are valid, rejected, unparsable, truncated, duplicated or empty.
     fn manifest(parts: &[(u8, u8)]) -> String {
         let part = |&(what, name): &(u8, u8)| {
             let service = |port: &str| {

@@ -1,4 +1,4 @@
-//! One document of a file: parsed and translated once, reused while its text stays the same.
+//! One YAML or JSON document of a file. It is parsed and translated once, and reused while its text is unchanged.
 
 use std::io;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use crate::translate::{PrivateKey, Translated, code, refuse, translate};
 pub(super) struct Entry {
     /// Its name.
     pub(super) name: ObjectRef,
-    /// The object; `None` when it is refused.
+    /// The object; `None` if it was rejected.
     pub(super) object: Option<Object>,
-    /// What is wrong with it; the origin is left to whoever knows the file.
+    /// Its findings. Their origin is filled in later, when the file and line are known.
     pub(super) findings: Vec<Finding>,
 }
 
 impl Entry {
-    /// The public name of a Secret's private key, which is never kept here.
+    /// The hash that identifies a Secret's private key. The key itself is not stored here.
     pub(super) fn key_hash(&self) -> Option<[u8; 32]> {
         match &self.object.as_ref()?.spec {
             Spec::Certificate(certificate) => Some(certificate.key_hash),
@@ -29,27 +29,27 @@ impl Entry {
     }
 }
 
-/// Why a document's objects are unknown.
+/// The error that kept a document from being parsed.
 pub(super) struct Broken {
-    /// Lines from the document's start.
+    /// The 0-based line within the document.
     pub(super) line: usize,
     pub(super) code: &'static str,
     pub(super) message: String,
 }
 
-/// A document.
+/// A parsed and translated document.
 pub(super) struct Document {
     pub(super) hash: blake3::Hash,
-    /// Kept to tell a document that was cut off from one that was edited; zeros stand where private keys are. Empty
-    /// where it makes no sense.
+    /// The source text, used to tell truncation from an edit. Private keys are overwritten with zeros. Empty if the
+    /// document is broken or a key could not be redacted.
     text: Box<str>,
     pub(super) entries: Vec<Arc<Entry>>,
-    /// Findings about what can't be named.
+    /// Findings that belong to no named object.
     pub(super) notes: Vec<Finding>,
     pub(super) broken: Option<Broken>,
 }
 
-/// How a file is written.
+/// The syntax of a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     Yaml,
@@ -57,7 +57,7 @@ pub(super) enum Format {
 }
 
 impl Document {
-    /// Parses and translates. Private keys are added to `keys`, and stay nowhere else.
+    /// Parses and translates a document. Private keys are moved to `keys` and not retained.
     pub(super) fn parse(text: &str, hash: blake3::Hash, format: Format, keys: &mut Vec<PrivateKey>) -> Self {
         let mut document = Document { hash, text: "".into(), entries: Vec::new(), notes: Vec::new(), broken: None };
         match value(text, format) {
@@ -71,24 +71,24 @@ impl Document {
         document
     }
 
-    /// A document that ends in the middle of what it was before.
+    /// A placeholder for a document that was truncated.
     pub(super) fn cut_off(text: &str, hash: blake3::Hash) -> Self {
-        let message = "ends within what was a longer document, without a line end: it seems to be cut off. \
-                       If it is meant so, end the file with a line end"
+        let message = "appears to be truncated: it ends in the middle of a line of its previous version. \
+                       If this is intended, end the file with a newline"
             .to_owned();
         let line = text.lines().count().saturating_sub(1);
         let broken = Some(Broken { line, code: code::CUT_OFF, message });
         Document { hash, text: "".into(), entries: Vec::new(), notes: Vec::new(), broken }
     }
 
-    /// Is a text what this one was, but for an end that begins within a line?
+    /// Whether `cut` is a prefix of this document that ends in the middle of a line.
     pub(super) fn went_on_after(&self, cut: &str) -> bool {
         let rest = self.text.as_bytes().get(cut.len()..).unwrap_or_default();
         let same = |(was, is): (u8, u8)| was == is || was == 0;
         !matches!(rest, [] | [b'\n' | b'\r', ..]) && self.text.bytes().zip(cut.bytes()).all(same)
     }
 
-    /// Objects of a document: one, or those of a list.
+    /// Adds the document's object, or each item if it is a list.
     fn unpack(&mut self, mut value: Value, shown: &mut Shown, keys: &mut Vec<PrivateKey>) {
         let kind = value.get("kind").and_then(Value::as_str).unwrap_or_default();
         let Some(item_kind) = kind.strip_suffix("List").map(str::to_owned) else {
@@ -99,7 +99,7 @@ impl Document {
         };
         let api_version = value.get("apiVersion").cloned().unwrap_or_default();
         for mut item in items {
-            // Items of a typed list need not say what they are.
+            // Items of a typed list may omit `kind` and `apiVersion`.
             if let Some(fields) = item.as_object_mut().filter(|_| !item_kind.is_empty()) {
                 fields.entry("kind").or_insert_with(|| item_kind.clone().into());
                 fields.entry("apiVersion").or_insert_with(|| api_version.clone());
@@ -113,14 +113,14 @@ impl Document {
         secret.flat_map(str::split_whitespace).for_each(|word| shown.hide(word));
         let size = if shown.is_small { 0 } else { size(&value) };
         let Translated { name, object, key, findings, .. } = if size > MAX_OBJECT {
-            let message = format!("has {size} bytes; an object of at most {MAX_OBJECT} bytes is allowed");
+            let message = format!("is {size} bytes; an object may be at most {MAX_OBJECT} bytes");
             refuse(&value, code::LIMIT, message)
         } else {
             translate(value, "")
         };
         let Some(name) = name else { return self.notes.extend(findings) };
         let object = object.map(|mut object| {
-            // A file has no counter of its own; the snapshot counts by the spec's hash.
+            // Files have no generation counter; the snapshot derives one from the hash of the spec.
             object.meta.generation = 0;
             object
         });
@@ -129,17 +129,18 @@ impl Document {
     }
 }
 
-/// A text from which private keys are taken out.
+/// A document's text, from which private keys are being redacted.
 struct Shown {
     text: String,
-    /// What comes next is behind this, most likely: lists may be long.
+    /// The end of the last redaction. The next search starts here, which keeps long lists fast.
     at: usize,
-    /// None of its objects can be too large.
+    /// The text is too small for any of its objects to exceed the size limit.
     is_small: bool,
 }
 
 impl Shown {
-    /// Puts zeros in a word's place. What is written otherwise than it reads is not found: then nothing stays.
+    /// Overwrites `word` with zeros. If it does not occur literally, for example because of escapes, drops the whole
+    /// text.
     fn hide(&mut self, word: &str) {
         let behind = self.text.get(self.at..).and_then(|rest| rest.find(word)).map(|found| self.at + found);
         let Some(start) = behind.or_else(|| self.text.find(word)) else { return self.text.clear() };
@@ -148,7 +149,7 @@ impl Shown {
     }
 }
 
-/// Without aliases no byte of a text becomes as many as 32 of JSON.
+/// Whether the size check can be skipped: without aliases, one byte of YAML expands to fewer than 32 bytes of JSON.
 fn is_small(text: &str) -> bool {
     text.len() < MAX_OBJECT / 32 && !text.contains('&')
 }
@@ -185,13 +186,13 @@ fn value(text: &str, format: Format) -> Result<Value, Broken> {
     }
 }
 
-/// A parser's message without its place, which is counted from the document's start.
+/// Strips the position from a parser message, because it is relative to the document and not the file.
 fn without_place(message: &str) -> String {
     let first = message.lines().next().unwrap_or_default();
     first.rfind(" at line ").map_or(first, |end| &first[..end]).trim_start_matches("error: ").to_owned()
 }
 
-/// Splits a file into documents: (line from 0, text). Those without content are left out.
+/// Splits a file into documents, each with its 0-based first line. Skips empty documents.
 pub(super) fn split(text: &str, format: Format) -> Vec<(usize, &str)> {
     if format == Format::Json {
         return if text.trim().is_empty() { Vec::new() } else { vec![(0, text)] };
@@ -261,7 +262,7 @@ mod tests {
             assert!(!document.went_on_after(text.trim_end()), "a line end is all that is missing");
             assert!(!document.went_on_after(&text.replace("kubernetes.io/tls\n", "Opaque")));
         }
-        // The text of a key that is written in a way of its own can't be found.
+        // A key that is not written literally cannot be found in the text.
         let folded = format!("data: {{tls.key: \"{}\\\n  {}\"}}\n", &key[..20], &key[20..]);
         let document = Document::parse(&folded, blake3::hash(b""), Format::Yaml, &mut Vec::new());
         assert!(document.broken.is_none() && document.text.is_empty());

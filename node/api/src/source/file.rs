@@ -1,4 +1,4 @@
-//! What one file declares, and what it declared before it was broken.
+//! The state of one manifest file: its objects, and its last known good objects while it is broken.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use super::document::{Document, Entry, Format, split};
 use super::listing::Stamp;
 use crate::translate::{PrivateKey, code, unnamed};
 
-/// A document and where it starts.
+/// A document and its position in the file.
 #[derive(Clone)]
 struct Placed {
-    /// Line, from 0.
+    /// The 0-based first line.
     line: usize,
     document: Arc<Document>,
 }
@@ -20,33 +20,33 @@ struct Placed {
 /// A name that a file declares twice.
 pub(super) struct Twice {
     pub(super) name: ObjectRef,
-    /// Lines from 1: the one that counts, and the other.
+    /// The 1-based lines of the effective and the ignored declaration.
     pub(super) lines: (usize, usize),
 }
 
 /// The state of one file.
 #[derive(Default)]
 pub(super) struct FileState {
-    /// When it was read; `None` makes the next look read it again.
+    /// The file's metadata when it was read. `None` forces the next scan to read it again.
     pub(super) stamp: Option<Stamp>,
     documents: Vec<Placed>,
     /// Older documents whose objects stay in use because a newer one is broken.
     kept: Vec<Placed>,
-    /// What is wrong with the file as a whole.
+    /// A file-level error.
     problem: Option<Finding>,
-    /// What it declares: line from 1, and the object.
+    /// The declared objects, each with its 1-based line.
     pub(super) names: HashMap<ObjectRef, (usize, Arc<Entry>)>,
     pub(super) twice: Vec<Twice>,
-    /// Private keys in what was parsed for this state: to be taken at once.
+    /// Private keys from the documents that were just parsed. The caller must take them at once.
     pub(super) keys: Vec<PrivateKey>,
 }
 
 impl FileState {
-    /// The state that follows from a new text. Documents whose text is known are reused.
+    /// Computes the state for the file's new text, reusing unchanged documents.
     pub(super) fn next(&self, path: &str, stamp: Option<Stamp>, text: &str, format: Format) -> Self {
         let mut next = FileState { stamp, ..FileState::default() };
         if text.trim().is_empty() && !self.names.is_empty() {
-            let message = "became empty; its objects stay in use. Delete the file if that is meant";
+            let message = "became empty; its objects stay in use. Delete the file to remove them";
             next.documents.clone_from(&self.documents);
             next.kept.clone_from(&self.kept);
             next.problem = Some(unnamed(code::CUT_OFF, Severity::Error, message.to_owned(), path));
@@ -73,7 +73,7 @@ impl FileState {
         next
     }
 
-    /// Everything in it could be read, and nothing of it was refused.
+    /// Whether every document parsed and no object was rejected.
     pub(super) fn is_good(&self) -> bool {
         let good = |placed: &Placed| {
             placed.document.broken.is_none() && placed.document.entries.iter().all(|entry| entry.object.is_some())
@@ -81,7 +81,7 @@ impl FileState {
         self.problem.is_none() && self.documents.iter().all(good)
     }
 
-    /// Nothing is to be found about it, its documents and its objects.
+    /// Whether the file has no findings at all, not even warnings.
     pub(super) fn is_faultless(&self) -> bool {
         let silent = |placed: &Placed| {
             let document = &placed.document;
@@ -92,7 +92,7 @@ impl FileState {
         self.problem.is_none() && self.twice.is_empty() && self.documents.iter().all(silent)
     }
 
-    /// Surely the same is to be found about both.
+    /// Whether both states have the same findings. May return `false` for equal ones.
     pub(super) fn has_the_faults_of(&self, other: &FileState) -> bool {
         let found = |state: &FileState| {
             let mut found = Vec::new();
@@ -102,20 +102,20 @@ impl FileState {
         self.twice.is_empty() && other.twice.is_empty() && found(self) == found(other)
     }
 
-    /// The same objects, with a problem of the file as a whole.
+    /// Records a file-level error and keeps the objects.
     pub(super) fn with_problem(mut self, stamp: Option<Stamp>, problem: Finding) -> Self {
         self.stamp = stamp;
         self.problem = Some(problem);
         self
     }
 
-    /// Does a text end in the middle of a line of what was a document here?
+    /// Whether `chunk` is one of this file's earlier documents, truncated in the middle of a line.
     fn is_cut_off(&self, chunk: &str) -> bool {
         !chunk.ends_with('\n')
             && self.documents.iter().chain(&self.kept).any(|placed| placed.document.went_on_after(chunk))
     }
 
-    /// Keeps the earlier documents that declare something which is not declared any more.
+    /// Retains the earlier documents whose objects are missing from the new text.
     fn keep(&mut self, before: &FileState) {
         let named: HashSet<&ObjectRef> =
             self.documents.iter().flat_map(|placed| placed.document.entries.iter().map(|entry| &entry.name)).collect();
@@ -146,7 +146,8 @@ impl FileState {
         }
     }
 
-    /// Everything that is wrong here, with its place. `note` completes the words about an object.
+    /// Appends the file's findings, with their origins, to `out`. `note` gives a suffix for the messages about an
+    /// object.
     pub(super) fn findings(&self, path: &str, out: &mut Vec<Finding>, note: impl Fn(&Entry) -> &'static str) {
         out.extend(self.problem.clone());
         for Placed { line, document } in &self.documents {
@@ -160,7 +161,7 @@ impl FileState {
                 }));
             }
             if let Some(broken) = &document.broken {
-                let kept = if self.kept.is_empty() { "" } else { "; what the file said before stays in use" };
+                let kept = if self.kept.is_empty() { "" } else { "; the file's previous objects stay in use" };
                 let place = format!("{path}:{}", line + 1 + broken.line);
                 out.push(unnamed(broken.code, Severity::Error, format!("{}{kept}", broken.message), &place));
             }

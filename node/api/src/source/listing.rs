@@ -1,4 +1,4 @@
-//! Which manifests a directory holds, without reading them.
+//! Filesystem access: lists the manifest files of a directory, and reads one file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -10,10 +10,10 @@ use std::sync::Arc;
 use super::document::Format;
 use super::{MAX_FILE, MAX_FILES, SourceError};
 
-/// Tells a directory or file from another of the same name.
+/// Device and inode, which distinguish a file or directory from a replacement at the same path.
 pub(super) type Identity = (u64, u64);
 
-/// Tells whether a file may have changed. With ctime, because tools preserve mtime.
+/// File metadata for change detection. Includes ctime, because some tools preserve mtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stamp {
     identity: Identity,
@@ -38,16 +38,16 @@ pub(super) fn identity(meta: &Metadata) -> Identity {
     (meta.dev(), meta.ino())
 }
 
-/// The manifests of a directory and of those one level below.
+/// The manifests in a directory and its immediate subdirectories.
 #[derive(Default)]
 pub(super) struct Listing {
-    /// By path within the directory; `Err` for what is there but can't be looked at.
+    /// Keyed by relative path; `Err` for an entry that is not a readable regular file.
     pub(super) files: BTreeMap<Arc<str>, Result<Stamp, String>>,
-    /// Directories below that can't be listed, with a `/` at the end, and why.
+    /// Subdirectories that cannot be listed, each with a trailing `/` and its error.
     pub(super) unreadable: Vec<(String, String)>,
 }
 
-/// Is it a manifest by its name, and in which format?
+/// The format implied by a file name; `None` if the file is not a manifest.
 pub(super) fn format(name: &str) -> Option<Format> {
     let base = name.rsplit('/').next().unwrap_or(name);
     if base.starts_with('.') {
@@ -96,14 +96,14 @@ fn add(name: String, meta: io::Result<Metadata>, listing: &mut Listing) {
         let stamp = match meta {
             Ok(meta) if meta.is_file() => Ok(Stamp::of(&meta)),
             Ok(_) => Err("is neither a file nor a directory".to_owned()),
-            Err(error) => Err(format!("can't be read: {error}")),
+            Err(error) => Err(format!("cannot be read: {error}")),
         };
         listing.files.insert(name.into(), stamp);
     }
 }
 
-/// Names in a directory, without those that start with a dot: `..data` and its like are reached
-/// through the names that link to them.
+/// Lists a directory without its dotfiles. The `..data` entries of a mounted ConfigMap are reached through the symlinks
+/// that point into them.
 fn read_dir(path: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(path)? {
@@ -115,17 +115,17 @@ fn read_dir(path: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Why a file's text is not to be had.
+/// A failure to read a file.
 pub(super) enum ReadError {
-    /// It is not there (any more).
+    /// The file does not exist.
     Gone,
-    /// It could not be read this time, in words.
+    /// An I/O error, which may be transient.
     Failed(String),
-    /// What it holds is no text that is read, in words; only a change of the file helps.
+    /// The file is too large, not UTF-8 or not a regular file. Retrying is useless until it changes.
     Unfit(String),
 }
 
-/// Reads a file, with the stamp of what was read.
+/// Reads a file, and returns the metadata of the version that was read.
 pub(super) fn read(path: &Path) -> Result<(Stamp, String), ReadError> {
     let read = || -> io::Result<Result<(Stamp, Vec<u8>), String>> {
         let file = File::open(path)?;
@@ -147,6 +147,6 @@ pub(super) fn read(path: &Path) -> Result<(Stamp, String), ReadError> {
         },
         Ok(Err(message)) => Err(ReadError::Unfit(message)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(ReadError::Gone),
-        Err(error) => Err(ReadError::Failed(format!("can't be read: {error}"))),
+        Err(error) => Err(ReadError::Failed(format!("cannot be read: {error}"))),
     }
 }

@@ -1,5 +1,5 @@
-//! The last good text of every file, kept outside the source: whoever reads the directory next
-//! (another leader, a new process) can keep the objects of a file that is broken by then.
+//! Stores the last known good text of every manifest outside the source directory. The next reader, such as a new
+//! leader or a restarted process, can then keep serving the objects of a file that is broken by that time.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Seek as _, SeekFrom, Write as _};
@@ -11,20 +11,20 @@ use super::listing::Identity;
 
 const TEXTS: &str = "good";
 const IDENTITY: &str = "directory";
-/// Bytes that every kernel writes whole or not at all when the writer is killed.
+/// The largest write that the kernel applies entirely or not at all if the writer is killed.
 const PAGE: usize = 4096;
 
-/// A folder with the last good texts. It may hold private keys (of Secrets), so it belongs where
-/// those may be: on tmpfs, readable by its owner only.
+/// A folder of last known good manifests. It may hold the private keys of Secrets, so it belongs on tmpfs, readable
+/// only by its owner.
 #[derive(Debug)]
 pub(super) struct Memory {
     folder: PathBuf,
-    /// A failure was logged; what follows of the same kind is not news.
+    /// The last write failed and was logged, so further failures are not logged.
     failed: bool,
 }
 
 impl Memory {
-    /// Opens the memory of one directory below `folder`, and makes it if absent.
+    /// Opens or creates the store for the directory `root`, below `folder`.
     pub(super) fn open(folder: &Path, root: &Path) -> io::Result<Self> {
         let name = blake3::hash(root.as_os_str().as_encoded_bytes()).to_hex();
         let folder = folder.join(&name.as_str()[..16]);
@@ -32,7 +32,7 @@ impl Memory {
         Ok(Memory { folder, failed: false })
     }
 
-    /// Every remembered file: path within the directory, and text. What can't be read is left out.
+    /// The relative path and text of every stored file. Skips unreadable entries.
     pub(super) fn texts(&self) -> Vec<(String, String)> {
         let Ok(entries) = fs::read_dir(&self.folder) else { return Vec::new() };
         let remembered = entries.flatten().filter(|entry| {
@@ -47,35 +47,35 @@ impl Memory {
         texts
     }
 
-    /// A file's text, if it is remembered.
+    /// The stored text of a file.
     pub(super) fn text(&self, path: &str) -> Option<String> {
         let text = fs::read_to_string(self.place(path)).ok()?;
         text.split_once('\n').map(|(_, text)| text.to_owned())
     }
 
-    /// Which directory was read last.
+    /// The identity of the directory that was read last.
     pub(super) fn identity(&self) -> Option<Identity> {
         let text = fs::read_to_string(self.folder.join(IDENTITY)).ok()?;
         let (device, inode) = text.trim().split_once(' ')?;
         Some((device.parse().ok()?, inode.parse().ok()?))
     }
 
-    /// Remembers which directory was read.
+    /// Stores the identity of the directory.
     pub(super) fn identify(&mut self, identity: Identity) {
         let path = self.folder.join(IDENTITY);
         self.write(&path, &[&format!("{} {}\n", identity.0, identity.1)]);
     }
 
-    /// Remembers a file's text.
+    /// Stores a file's text.
     pub(super) fn keep(&mut self, path: &str, text: &str) {
         if !path.contains('\n') {
             self.write(&self.place(path), &[path, "\n", text]);
         }
     }
 
-    /// Forgets a file.
+    /// Removes a file's stored text.
     pub(super) fn forget(&self, path: &str) {
-        // It may never have been good; then there is nothing to forget.
+        // A file that was never valid has no entry.
         let _ = fs::remove_file(self.place(path));
     }
 
@@ -83,7 +83,7 @@ impl Memory {
         self.folder.join(format!("{}.{TEXTS}", blake3::hash(path.as_bytes()).to_hex()))
     }
 
-    /// A failure costs memory, never service.
+    /// Writes an entry. A failure is only logged, because it does not affect serving.
     fn write(&mut self, path: &Path, parts: &[&str]) {
         let text = parts.concat();
         let written = overwrite(path, &text).or_else(|_| replace(path, &text));
@@ -91,16 +91,16 @@ impl Memory {
             && !self.failed
         {
             let folder = self.folder.display();
-            tracing::warn!(%folder, %error, "last good manifests can't be kept; a later leader may miss broken files");
+            tracing::warn!(%folder, %error, "cannot store last known good manifests; the next leader may lose the objects of broken files");
         }
         self.failed = written.is_err();
     }
 }
 
-/// Writes over a small file in one step, for a third of what a new file costs.
+/// Overwrites a small file with a single write, at a third of the cost of replacing it.
 ///
 /// # Errors
-/// Also where there is none yet, or one of both texts is larger than a [`PAGE`].
+/// Besides I/O errors: the file does not exist, or the old or new text is larger than a [`PAGE`].
 fn overwrite(path: &Path, text: &str) -> io::Result<()> {
     let mut file = File::options().write(true).open(path)?;
     let before = usize::try_from(file.seek(SeekFrom::End(0))?).unwrap_or(usize::MAX);
@@ -110,12 +110,12 @@ fn overwrite(path: &Path, text: &str) -> io::Result<()> {
     if before <= text.len() {
         return file.write_all_at(text.as_bytes(), 0);
     }
-    // Whoever dies between these two leaves empty lines behind the text, and nothing of the last one.
+    // A crash between these two calls leaves only trailing blank lines, and none of the old text.
     file.write_all_at([text, &"\n".repeat(before - text.len())].concat().as_bytes(), 0)?;
     file.set_len(text.len() as u64)
 }
 
-/// Puts a new file in a file's place.
+/// Replaces a file atomically by renaming a temporary file over it.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_extension("new");
     File::options().create(true).truncate(true).write(true).mode(0o600).open(&temporary)?.write_all(text.as_bytes())?;

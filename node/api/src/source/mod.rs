@@ -1,8 +1,8 @@
-//! The directory source: manifests in files, read incrementally and watched.
+//! The directory source: watches a directory of manifests and reads it incrementally.
 //!
-//! Everything here is blocking and meant for a thread of its own. Order of use: [`Directory::open`],
-//! [`Directory::watch`] (so that no change falls between), [`Directory::read`], then
-//! [`Watcher::wait`] and [`Directory::read_changes`] for ever.
+//! All calls block, so run them on a dedicated thread. Call [`Directory::open`], then [`Directory::watch`], then
+//! [`Directory::read`]; watching first ensures that no change is missed. After that, loop over [`Watcher::wait`] and
+//! [`Directory::read_changes`].
 
 mod board;
 mod directory;
@@ -24,70 +24,70 @@ pub use self::directory::Directory;
 pub use self::watch::{Changes, Waker, Watcher};
 use crate::translate::PrivateKey;
 
-/// The largest file that is read.
+/// Maximum size of a manifest file, in bytes.
 pub const MAX_FILE: u64 = 16 << 20;
 
-/// The largest object, as compact JSON: what etcd takes too.
+/// Maximum size of an object as compact JSON, in bytes. etcd has a similar limit.
 pub const MAX_OBJECT: usize = 1 << 20;
 
-/// The most objects in a directory.
+/// Maximum number of objects in a directory.
 pub const MAX_OBJECTS: usize = 100_000;
 
-/// The most files in a directory.
+/// Maximum number of manifest files in a directory.
 pub const MAX_FILES: usize = 100_000;
 
-/// Why a directory can't be read now. What was read before stays valid: an unreadable directory is
-/// never an empty one.
+/// A failure to read the directory. Previously read objects stay valid: an unreadable directory is never treated as
+/// empty.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
-    /// The directory, or one below it, can't be listed.
-    #[error("can't read the directory {path}: {source}; what was read before stays in use", path = path.display())]
+    /// The directory or a subdirectory cannot be listed.
+    #[error("cannot read the directory {path}: {source}; the previous configuration stays in use", path = path.display())]
     Unreadable {
-        /// Which.
+        /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Another directory, and an empty one, has taken its place: a volume was unmounted.
-    #[error("the directory {path} was replaced by an empty one; what was read before stays in use", path = .0.display())]
+    /// A different, empty directory is now at the path, as after a volume is unmounted.
+    #[error("the directory {path} was replaced by an empty one; the previous configuration stays in use", path = .0.display())]
     Replaced(PathBuf),
     /// More files than [`MAX_FILES`].
     #[error("the directory {path} holds more than {MAX_FILES} manifests", path = .0.display())]
     TooManyFiles(PathBuf),
-    /// It can't be watched.
-    #[error("can't watch the directory {path}: {source}", path = path.display())]
+    /// The inotify watch failed.
+    #[error("cannot watch the directory {path}: {source}", path = path.display())]
     Watch {
-        /// Which.
+        /// The directory.
         path: PathBuf,
-        /// Why.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// What changed since the last read.
+/// The changes since the last read.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// Objects that are new or different, and `None` for those that are gone; sorted by name.
+    /// New and changed objects, with `None` for deleted ones; sorted by name.
     pub changes: Vec<(ObjectRef, Option<Object>)>,
-    /// Private keys that are new or different, and `None` for those that are gone.
+    /// New, changed and deleted private keys.
     pub keys: Vec<PrivateKeyChange>,
-    /// Everything that is wrong with the directory now, old and new; sorted. The same value as
-    /// before when nothing of it changed.
+    /// All current findings of the directory, sorted. The `Arc` is the same as in the previous batch if they have not
+    /// changed.
     pub findings: Arc<Vec<Finding>>,
-    /// Objects that are declared at another place than before, of those that were read.
+    /// Objects that were read and whose file or line has changed.
     pub moved: BTreeSet<ObjectRef>,
-    /// How many manifests the directory holds.
+    /// Number of manifest files in the directory.
     pub files: usize,
-    /// Objects that are declared and refused now, without a good version of them at hand: what an
-    /// earlier reader made of one is to be left as it is.
+    /// Objects that are currently rejected and of which this reader has no valid version. Whatever an earlier leader
+    /// compiled from them must stay in place.
     pub refused: BTreeSet<ObjectRef>,
-    /// Objects that are refused since the last read, or otherwise than before, and `None` for those that are
-    /// not any more. Only from a cluster, which has statuses to say it in.
+    /// New and changed rejections, with `None` for objects that are no longer rejected. Only the Kubernetes source
+    /// fills this in, because only there can a rejection be reported in a status.
     pub refusals: Vec<(ObjectRef, Option<Refusal>)>,
 }
 
 impl Batch {
-    /// Adds what went before; what this batch says of an object or a key counts.
+    /// Merges an earlier batch into this one. If both mention an object or a key, this batch wins.
     pub fn follow(&mut self, earlier: Batch) {
         let changed: BTreeSet<ObjectRef> = self.changes.iter().map(|(name, _)| name.clone()).collect();
         self.changes.extend(earlier.changes.into_iter().filter(|(name, _)| !changed.contains(name)));
@@ -105,11 +105,11 @@ impl Batch {
 pub struct PrivateKeyChange {
     /// The Secret.
     pub object: ObjectRef,
-    /// The key; `None` when it is gone.
+    /// The new key; `None` if it was removed.
     pub key: Option<PrivateKey>,
 }
 
-/// Reads a directory once, for work offline.
+/// Reads a directory once, for offline use.
 pub fn load_directory(path: impl AsRef<Path>) -> Result<(Vec<Object>, Vec<Finding>), SourceError> {
     let batch = Directory::open(path)?.read()?;
     let findings = Arc::unwrap_or_clone(batch.findings);

@@ -1,7 +1,7 @@
-//! Tells when a directory of manifests has changed, by inotify.
+//! Watches a directory of manifests with inotify.
 //!
-//! A file counts once whoever wrote it has closed it, renamed it into place or deleted it; a mere
-//! write never does. The `..data` swap of a mounted ConfigMap counts too.
+//! A file is reported when its writer closes it, renames it into place or deletes it, never after a mere write. The
+//! `..data` swap of a mounted ConfigMap is reported too.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsStr;
@@ -19,21 +19,21 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use super::SourceError;
 use super::listing::{self, Identity};
 
-/// A burst of events ends after this much quiet,
+/// A burst of events ends after this long without an event.
 const QUIET: Duration = Duration::from_millis(2);
 
-/// or after this long, whatever happens.
+/// Maximum time spent collecting one burst.
 const BURST: Duration = Duration::from_millis(50);
 
-/// How often it is looked whether the directory is back, or is another one: no event tells.
+/// Poll interval for detecting that the directory has reappeared or been replaced, which inotify does not report.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// What to read again.
+/// The files to read again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changes {
-    /// Look at every file.
+    /// Rescan the whole directory.
     Everything,
-    /// Only these, by path within the directory.
+    /// Only these files, by relative path.
     Files(BTreeSet<PathBuf>),
 }
 
@@ -49,7 +49,7 @@ impl Changes {
     }
 }
 
-/// Ends a [`Watcher::wait`] from another thread.
+/// Interrupts [`Watcher::wait`] from another thread.
 #[derive(Clone)]
 pub struct Waker(Arc<OwnedFd>);
 
@@ -61,18 +61,18 @@ impl Waker {
     }
 }
 
-/// Watches a directory and those one level below.
+/// Watches a directory and its immediate subdirectories.
 pub struct Watcher {
     root: PathBuf,
     inotify: Inotify,
-    /// Where events come from: the empty path is the directory itself.
+    /// The relative path of each watched directory; empty for the root.
     places: HashMap<WatchDescriptor, PathBuf>,
-    /// The directory that is watched; `None` while it is not there.
+    /// The identity of the watched directory; `None` while it does not exist.
     watched: Option<Identity>,
-    /// When it was looked at last.
+    /// The time of the last identity check.
     checked: Instant,
     changes: Changes,
-    /// Directories came or went: watch anew.
+    /// Subdirectories were added or removed, so the watches must be recreated.
     reshaped: bool,
     waker: Arc<OwnedFd>,
 }
@@ -96,20 +96,19 @@ impl Watcher {
         Ok(watcher)
     }
 
-    /// Something to end a wait with.
+    /// Returns a handle that interrupts [`Self::wait`].
     pub fn waker(&self) -> Waker {
         Waker(Arc::clone(&self.waker))
     }
 
-    /// What was seen since the last call; [`Directory::read_changes`](super::Directory::read_changes)
-    /// takes it.
+    /// Takes the changes seen since the last call, for [`Directory::read_changes`](super::Directory::read_changes).
     pub fn take(&mut self) -> Changes {
         std::mem::replace(&mut self.changes, Changes::Files(BTreeSet::new()))
     }
 
-    /// Waits until something happened and it is quiet again (2 ms, but 50 ms at most): `true`. After
-    /// the timeout, or when woken: `false`. A directory that goes away is reported once, and again
-    /// when it is back.
+    /// Waits for a change and returns `true` once events have paused for 2 ms, or after 50 ms of continuous events.
+    /// Returns `false` on timeout or when woken. A directory that disappears is reported once, and again when it
+    /// reappears.
     pub fn wait(&mut self, timeout: Duration) -> Result<bool, SourceError> {
         self.wait_io(timeout).map_err(|source| SourceError::Watch { path: self.root.clone(), source })
     }
@@ -117,7 +116,7 @@ impl Watcher {
     fn wait_io(&mut self, timeout: Duration) -> io::Result<bool> {
         let deadline = Instant::now() + timeout;
         loop {
-            // Also where events never cease.
+            // Check even if events never pause.
             if self.checked.elapsed() >= LOOK {
                 self.check_root()?;
             }
@@ -154,7 +153,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// (events are there, the waker was used)
+    /// Returns whether inotify events are ready, and whether the waker fired.
     fn poll(&self, timeout: Duration) -> io::Result<(bool, bool)> {
         let mut fds =
             [PollFd::from_borrowed_fd(self.inotify.as_fd(), PollFlags::IN), PollFd::new(&*self.waker, PollFlags::IN)];
@@ -166,7 +165,7 @@ impl Watcher {
         }
     }
 
-    /// Notes as many events as one read brings: the next poll tells whether there are more.
+    /// Handles the events of one read. The next poll shows whether there are more.
     fn read_events(&mut self) -> io::Result<()> {
         let mut buffer = [0; 2 << 10];
         match self.inotify.read_events(&mut buffer) {
@@ -195,12 +194,12 @@ impl Watcher {
         let path = place.join(name);
         let name = name.to_string_lossy();
         if name == "..data" {
-            // The files that link through it have all changed; the watch stays right.
+            // All files linked through `..data` have changed, but the watches stay valid.
             self.changes = Changes::Everything;
         } else if name.starts_with('.') {
-            // Editors' and volumes' own.
+            // Ignore the internal files of editors and mounted volumes.
         } else if listing::format(&name).is_some() && !event.mask.contains(EventMask::ISDIR) {
-            // A new file is complete when it is closed; links are never closed.
+            // A new file is complete once it is closed. A link is complete on creation and gets no close event.
             let whole =
                 || fs::symlink_metadata(self.root.join(&path)).is_ok_and(|meta| !meta.is_file() || meta.nlink() > 1);
             if !event.mask.contains(EventMask::CREATE) || whole() {
@@ -214,7 +213,7 @@ impl Watcher {
         }
     }
 
-    /// Notices that the directory went away, came back, or is another one now.
+    /// Detects that the directory has disappeared, reappeared or been replaced.
     fn check_root(&mut self) -> io::Result<()> {
         self.checked = Instant::now();
         let now = self.directory();
@@ -225,13 +224,13 @@ impl Watcher {
         Ok(())
     }
 
-    /// The directory that is there now. A file in its place is no directory.
+    /// The identity of the directory now at the root path; `None` if there is none, or a file.
     fn directory(&self) -> Option<Identity> {
         let meta = fs::metadata(&self.root).ok().filter(fs::Metadata::is_dir)?;
         Some(listing::identity(&meta))
     }
 
-    /// Watches anew. Whatever changes from here on is seen, so read everything afterwards.
+    /// Recreates the watches. Changes during this call may be missed, so rescan everything afterwards.
     fn rewatch(&mut self) -> io::Result<()> {
         let mask = WatchMask::CLOSE_WRITE
             | WatchMask::MOVED_TO
@@ -248,7 +247,7 @@ impl Watcher {
         self.watched = None;
         match self.inotify.watches().add(&self.root, mask) {
             Ok(place) => self.places.insert(place, PathBuf::new()),
-            // Not there now; `check_root` keeps looking.
+            // The directory is missing; `check_root` keeps polling for it.
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 return Ok(());
             }
@@ -263,7 +262,7 @@ impl Watcher {
                 Ok(place) => {
                     self.places.insert(place, name.into());
                 }
-                // It went away, or may not be read: the next read says so.
+                // The subdirectory is gone or unreadable, which the next read reports.
                 Err(error) if error.kind() != io::ErrorKind::StorageFull => {}
                 Err(error) => return Err(error),
             }

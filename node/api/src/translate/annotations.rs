@@ -1,4 +1,5 @@
-//! Annotations of an Ingress: those of ingress-nginx that are served, a word about each other one.
+//! Translates the annotations of an Ingress. Supported ingress-nginx annotations become options, and the others are
+//! reported as findings. `docs/guides/ingress-nginx.md` lists them all.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +22,7 @@ mod users;
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
 const OURS: &str = "meshgate.dev/";
 
-/// What ingress-nginx allows where `cors-allow-methods` and `cors-allow-headers` are not there.
+/// The ingress-nginx defaults of `cors-allow-methods` and `cors-allow-headers`.
 const CORS_METHODS: &str = "GET, PUT, POST, DELETE, PATCH, OPTIONS";
 const CORS_HEADERS: &str =
     "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization";
@@ -29,7 +30,7 @@ const CORS_MAX_AGE: u32 = 1_728_000;
 
 const ALIAS: &str = "server-alias";
 
-/// The annotations of one prefix; what is read is taken out.
+/// The annotations with one prefix. Reading an annotation removes it, so the unsupported ones remain at the end.
 struct Annotations {
     prefix: &'static str,
     left: BTreeMap<String, String>,
@@ -50,7 +51,7 @@ impl Annotations {
         Some(value.trim().to_owned()).filter(|value| !value.is_empty())
     }
 
-    /// A value, or a finding for one that can't be read.
+    /// Takes and parses an annotation. An invalid value is reported and ignored.
     fn parsed<T>(
         &mut self,
         name: &str,
@@ -61,7 +62,7 @@ impl Annotations {
         let text = self.text(name)?;
         let value = parse(&text);
         if value.is_none() {
-            let message = format!("{} is not allowed, so it is ignored: {allowed}", quote(&text));
+            let message = format!("{} is not allowed, so it is ignored: expected {allowed}", quote(&text));
             check.error(code::VALUE, &self.field(name), message);
         }
         value
@@ -72,7 +73,7 @@ impl Annotations {
     }
 }
 
-/// As ingress-nginx reads it (`strconv.ParseBool` of Go).
+/// Parses a boolean as ingress-nginx does (Go's `strconv.ParseBool`).
 fn boolean(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
@@ -81,7 +82,7 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// What the annotations ask for.
+/// Translates the annotations into options.
 pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> IngressOptions {
     let mut ours = Annotations::new(OURS, all);
     let mut nginx = Annotations::new(NGINX, all);
@@ -89,12 +90,12 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     nginx.text(ALIAS);
     let canary = canary::canary(&mut nginx, check);
     if canary.is_some() {
-        // All other annotations are those of the Ingress that it is a canary of.
+        // A canary inherits all other annotations from its main Ingress.
         return IngressOptions { canary, ..IngressOptions::default() };
     }
     let https = https(&mut ours, &mut nginx, check);
     let (regex, mut filters) = changes(&mut nginx, check);
-    // Few Ingresses ask for more than that.
+    // Fast path: few Ingresses have any further annotations.
     if nginx.left.is_empty() && ours.left.is_empty() {
         return IngressOptions { https, regex, filters, ..IngressOptions::default() };
     }
@@ -137,9 +138,9 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     }
 }
 
-/// Are paths expressions, and what is made of requests, or answered to them?
+/// Returns whether paths are regexes, and the redirect, rewrite and header filters.
 fn changes(nginx: &mut Annotations, check: &mut Checker) -> (bool, Vec<Filter>) {
-    // ingress-nginx rewrites with regular expressions only; paths are some also where the target can't be read.
+    // In ingress-nginx, `rewrite-target` turns paths into regexes, even if its value is invalid.
     let rewrites = nginx.left.get("rewrite-target").is_some_and(|text| !text.trim().is_empty());
     let rewrite_target = nginx.parsed("rewrite-target", "a path", check, rewrite_target);
     let regex = nginx.flag("use-regex", check).unwrap_or(false) || rewrites;
@@ -159,7 +160,7 @@ fn changes(nginx: &mut Annotations, check: &mut Checker) -> (bool, Vec<Filter>) 
     (regex, filters)
 }
 
-/// `server-alias`: further names of the hosts.
+/// Reads `server-alias`, the additional names of the hosts.
 pub(super) fn aliases(all: &BTreeMap<String, String>, check: &mut Checker) -> Vec<String> {
     let mut nginx = Annotations::new(NGINX, all);
     let text = nginx.text(ALIAS).unwrap_or_default().to_ascii_lowercase();
@@ -183,11 +184,11 @@ fn https(ours: &mut Annotations, nginx: &mut Annotations, check: &mut Checker) -
     }
 }
 
-/// A path with `$1` to `$9`, and no other variables.
+/// Accepts a path whose only variables are `$1` to `$9`.
 fn rewrite_target(text: &str) -> Option<String> {
     let variables = text.split('$').skip(1).all(|after| after.starts_with(|c| matches!(c, '1'..='9')));
     let visible = text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'?' && byte != b'#');
-    // Else every request would be refused, as if that were the client's fault.
+    // A target that fails path normalization would reject every request with a misleading client error.
     let fit = text.split('/').all(|segment| matches!(segment, "." | "..") || assembled(segment).is_some());
     (text.starts_with(['/', '$']) && variables && visible && fit).then(|| text.to_owned())
 }
@@ -205,7 +206,7 @@ fn redirect(nginx: &mut Annotations, check: &mut Checker) -> Option<Redirect> {
         let status = nginx.parsed(&format!("{name}-code"), allowed, check, |text| {
             text.parse().ok().filter(|status| [301, 302, 303, 307, 308].contains(status))
         });
-        let allowed = "an address that starts with http://, https:// or '/', without variables but $request_uri after \
+        let allowed = "a URL that starts with http://, https:// or '/', with no variable except $request_uri after \
                        the host";
         let to = nginx.parsed(name, allowed, check, location);
         found = found.or(to.map(|to| Redirect { status: status.unwrap_or(default), ..to }));
@@ -213,7 +214,7 @@ fn redirect(nginx: &mut Annotations, check: &mut Checker) -> Option<Redirect> {
     found
 }
 
-/// An address to redirect to, whole or with the request's path and query after the host.
+/// Parses a redirect target: a fixed URL or path, or an origin followed by `$request_uri`.
 fn location(text: &str) -> Option<Redirect> {
     if let Some(base) = text.strip_suffix("$request_uri") {
         let (scheme, authority) = base.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"))?;
@@ -234,7 +235,7 @@ fn location(text: &str) -> Option<Redirect> {
     (starts && visible).then(|| Redirect { location: Some(text.to_owned()), ..Redirect::default() })
 }
 
-/// `enable-cors`; the rest of them says nothing without it.
+/// Reads the `cors-*` annotations, which have no effect without `enable-cors`.
 fn cors(nginx: &mut Annotations, check: &mut Checker) -> Option<Cors> {
     let enabled = nginx.flag("enable-cors", check).unwrap_or(false);
     let words =
@@ -254,10 +255,10 @@ fn cors(nginx: &mut Annotations, check: &mut Checker) -> Option<Cors> {
         let message = format!("{} is not allowed, so it is ignored: {}", quote(&origin), pattern::ORIGIN.allowed);
         check.error(code::VALUE, &field, message);
     }
-    // Browsers take no credentials from an answer to every origin, which is what ingress-nginx gives.
+    // ingress-nginx responds with the origin `*` here, for which browsers do not allow credentials.
     let any = allowed.iter().any(|origin| origin == "*");
     if any && credentials == Some(true) {
-        let message = "is ignored: credentials need named origins in cors-allow-origin";
+        let message = "is ignored: credentials require explicit origins in cors-allow-origin";
         check.warn(code::CONFLICT, &nginx.field("cors-allow-credentials"), message);
     }
     Some(Cors {
@@ -274,10 +275,10 @@ fn cors(nginx: &mut Annotations, check: &mut Checker) -> Option<Cors> {
     })
 }
 
-/// The longer one of two timeouts between reads and between writes: a connection has one.
+/// The longer of the read and send timeouts, because meshgate has one idle timeout for both directions.
 fn idle(nginx: &mut Annotations, check: &mut Checker) -> Option<Duration> {
     let mut seconds = |name| {
-        nginx.parsed(name, "whole seconds, 1 and more", check, |text| text.parse::<u32>().ok().filter(|&s| s > 0))
+        nginx.parsed(name, "a whole number of seconds, at least 1", check, |text| text.parse::<u32>().ok().filter(|&s| s > 0))
     };
     let longest = seconds("proxy-read-timeout").max(seconds("proxy-send-timeout"));
     longest.map(|seconds| Duration::from_secs(seconds.into()))

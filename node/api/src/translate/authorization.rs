@@ -1,4 +1,5 @@
-//! AuthorizationPolicy, our own kind. One that can't be enforced as declared allows nothing.
+//! Translates meshgate's AuthorizationPolicy. A policy that cannot be enforced as written fails closed and allows
+//! nothing.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use crate::types::{
     GATEWAY_GROUP,
 };
 
-/// In place of a name: all of a namespace.
+/// The wildcard name, which matches every name in a namespace.
 const ALL: &str = "*";
 
 pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
@@ -36,7 +37,7 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     let broken = std::mem::take(&mut check.refused).then(|| {
         policy.rules.clear();
         let why = check.errors();
-        check.error(code::DENIES, "", "can't be enforced as it is, so it allows nothing to ask of what it is for");
+        check.error(code::DENIES, "", "cannot be enforced as written, so it allows no traffic to its targets");
         why
     });
     AuthorizationPolicy { policy, broken }
@@ -53,7 +54,7 @@ fn declared(own: &str, spec: types::AuthorizationPolicySpec, check: &mut Checker
     for (i, item) in spec.rules.into_iter().enumerate() {
         let at = format!("spec.rules[{i}]");
         if item.sources.is_some() && matches!(target, AuthorizationTarget::Gateways(_)) {
-            let message = "are of no use for a Gateway, whose clients have no identity: leave them out";
+            let message = "must be omitted for a Gateway target, because its clients have no mesh identity";
             check.refuse(code::CONFLICT, &format!("{at}.sources"), message);
         }
         rules.push(rule(own, &at, item, check));
@@ -61,7 +62,7 @@ fn declared(own: &str, spec: types::AuthorizationPolicySpec, check: &mut Checker
     snapshot::AuthorizationPolicy { target, rules }
 }
 
-/// Whose callers are judged; all pods where that can't be told.
+/// Translates `targetRefs`. If no target is usable, the policy applies to all pods in its namespace.
 fn target(refs: Vec<AuthorizationTargetReference>, check: &mut Checker) -> AuthorizationTarget {
     check.count("spec.targetRefs", refs.len(), 1, 16);
     let several = refs.len() > 1;
@@ -79,16 +80,16 @@ fn target(refs: Vec<AuthorizationTargetReference>, check: &mut Checker) -> Autho
         match (item.kind, item.name, item.selector) {
             (Some(AuthorizationTargetKind::Pod), None, Some(labels)) => {
                 if several {
-                    check.refuse(code::COUNT, "spec.targetRefs", "of kind Pod only one is allowed");
+                    check.refuse(code::COUNT, "spec.targetRefs", "a target of kind Pod must be the only target");
                 }
                 return AuthorizationTarget::Pods(selector(&format!("{at}.selector"), labels, check));
             }
             (Some(AuthorizationTargetKind::Gateway), Some(name), None) => gateways.push(name),
             (Some(AuthorizationTargetKind::Pod), ..) => {
-                check.refuse(code::CONFLICT, &at, "of kind Pod needs a selector, which may be empty, and no name");
+                check.refuse(code::CONFLICT, &at, "kind Pod requires a selector, which may be empty, and no name");
             }
             (Some(AuthorizationTargetKind::Gateway), ..) => {
-                check.refuse(code::CONFLICT, &at, "of kind Gateway needs a name, and no selector");
+                check.refuse(code::CONFLICT, &at, "kind Gateway requires a name and no selector");
             }
             (Some(AuthorizationTargetKind::Unsupported(other)), ..) => {
                 check.unknown_value(&format!("{at}.kind"), &other, AuthorizationTargetKind::KNOWN);
@@ -151,7 +152,7 @@ fn source(own: &str, at: &str, source: types::AuthorizationSource, check: &mut C
             return AuthorizationSource::Unknown;
         }
     };
-    check.refuse(code::CONFLICT, at, format!("needs {field} with this type, and no {other}"));
+    check.refuse(code::CONFLICT, at, format!("this type requires {field} and does not allow {other}"));
     AuthorizationSource::Unknown
 }
 

@@ -1,4 +1,4 @@
-//! Backend references of an HTTPRoute.
+//! Translates the `backendRefs` of an HTTPRoute or GRPCRoute rule, with their filters.
 
 use meshgate_core::intent::{BackendRef, PortRef};
 
@@ -8,7 +8,7 @@ use super::gateway::check_group_kind;
 use super::{code, pattern};
 use crate::types::BackendReference;
 
-/// Backends of a rule, with their filters.
+/// Translates the backends of the rule at `at`.
 pub(super) fn backends(
     at: &str,
     refs: Vec<BackendReference>,
@@ -33,7 +33,7 @@ fn backend(
     BackendRef { filters, ..reference(at, item, check) }
 }
 
-/// A backend by itself, without filters.
+/// Translates a backend reference, ignoring its filters.
 pub(super) fn reference(at: &str, item: BackendReference, check: &mut Checker) -> BackendRef {
     let kind = item.kind.unwrap_or_else(|| "Service".to_owned());
     check_group_kind(at, &item.group, &kind, check);
@@ -45,7 +45,7 @@ pub(super) fn reference(at: &str, item: BackendReference, check: &mut Checker) -
     }
     let weight = item.weight.unwrap_or(1);
     if !(0..=1_000_000).contains(&weight) {
-        let message = format!("{weight} is not allowed: 0 to 1000000");
+        let message = format!("{weight} is not allowed: must be 0 to 1000000");
         check.refuse(code::VALUE, &format!("{at}.weight"), message);
     }
     let weight = u32::try_from(weight).unwrap_or(0);

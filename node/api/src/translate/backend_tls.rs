@@ -1,4 +1,4 @@
-//! BackendTLSPolicy.
+//! Translates BackendTLSPolicy.
 
 use std::collections::HashSet;
 
@@ -36,7 +36,7 @@ pub(super) fn policy(policy: types::BackendTlsPolicy, check: &mut Checker) -> Ba
     }
 }
 
-/// References to one object tell its parts apart.
+/// Translates `targetRefs`. References to the same object must have distinct section names.
 fn targets(refs: Vec<PolicyTargetReference>, check: &mut Checker) -> Vec<PolicyTarget> {
     check.count("spec.targetRefs", refs.len(), 1, 16);
     let mut seen: HashSet<PolicyTarget> = HashSet::new();
@@ -50,7 +50,7 @@ fn targets(refs: Vec<PolicyTargetReference>, check: &mut Checker) -> Vec<PolicyT
         let whole = PolicyTarget { section: None, ..target.clone() };
         let others = seen.iter().any(|other| PolicyTarget { section: None, ..other.clone() } == whole);
         if others && (target.section.is_none() || seen.contains(&whole) || seen.contains(&target)) {
-            let message = "refers to the same object as another: sectionName must be there and differ";
+            let message = "refers to the same object as another entry: each must have a different sectionName";
             check.refuse(code::CONFLICT, &at, message);
         }
         seen.insert(target.clone());
@@ -80,7 +80,7 @@ fn name(at: &str, item: SubjectAltName, check: &mut Checker) -> Option<SubjectNa
         }
     };
     if other.is_some() {
-        check.refuse(code::CONFLICT, &format!("{at}.{unwanted}"), format!("is not allowed where {wanted} is meant"));
+        check.refuse(code::CONFLICT, &format!("{at}.{unwanted}"), format!("is not allowed with this type: use {wanted}"));
     }
     let Some(value) = value else {
         check.refuse(code::REQUIRED, &format!("{at}.{wanted}"), "is required with this type");
@@ -88,7 +88,7 @@ fn name(at: &str, item: SubjectAltName, check: &mut Checker) -> Option<SubjectNa
     };
     if wanted == "uri" {
         if value.len() > 253 || !value.contains(':') || !value.bytes().all(|byte| byte.is_ascii_graphic()) {
-            check.refuse(code::VALUE, &format!("{at}.uri"), "is no URI with a scheme, of at most 253 characters");
+            check.refuse(code::VALUE, &format!("{at}.uri"), "must be a URI with a scheme, of at most 253 characters");
         }
         return Some(SubjectName::Uri(value));
     }

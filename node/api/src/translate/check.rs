@@ -1,14 +1,14 @@
-//! Collects what is wrong with one object.
+//! Collects the findings about one object, and provides the validations that many fields share.
 
 use meshgate_core::intent::{Finding, ObjectRef, Severity};
 
 use super::{code, pattern};
 
-/// Findings about one object, and whether it has to be refused.
+/// The findings about one object, and whether it must be rejected.
 pub(super) struct Checker {
-    /// The object, once it has a name.
+    /// The object's name, once it is known.
     pub(super) object: Option<ObjectRef>,
-    /// An API server would refuse it.
+    /// An API server would reject the object.
     pub(super) refused: bool,
     origin: String,
     findings: Vec<Finding>,
@@ -23,7 +23,7 @@ impl Checker {
         self.findings
     }
 
-    /// What is wrong so far, in words.
+    /// The errors so far, as one message.
     pub(super) fn errors(&self) -> String {
         errors(&self.findings)
     }
@@ -34,23 +34,23 @@ impl Checker {
         self.findings.push(Finding { code, severity, object, field: field.to_owned(), message, origin });
     }
 
-    /// The object can't be accepted.
+    /// Reports an error that rejects the whole object.
     pub(super) fn refuse(&mut self, code: &'static str, field: &str, message: impl Into<String>) {
         self.refused = true;
         self.report(code, Severity::Error, field, message.into());
     }
 
-    /// A part of the object won't be served; the rest will.
+    /// Reports an error that disables part of the object. The rest is still served.
     pub(super) fn error(&mut self, code: &'static str, field: &str, message: impl Into<String>) {
         self.report(code, Severity::Error, field, message.into());
     }
 
-    /// Served, but probably not as meant.
+    /// Reports something that is served, but probably not as intended.
     pub(super) fn warn(&mut self, code: &'static str, field: &str, message: impl Into<String>) {
         self.report(code, Severity::Warning, field, message.into());
     }
 
-    /// A required text that must follow a pattern.
+    /// Validates a required string against a pattern.
     pub(super) fn text(&mut self, field: &str, value: &str, rule: &pattern::Rule) {
         if value.is_empty() {
             self.refuse(code::REQUIRED, field, format!("is required: {}", rule.allowed));
@@ -59,7 +59,7 @@ impl Checker {
         }
     }
 
-    /// A text that, where present, must follow a pattern.
+    /// Validates an optional string against a pattern.
     pub(super) fn optional(&mut self, field: &str, value: Option<&str>, rule: &pattern::Rule) {
         let Some(value) = value else { return };
         if value.chars().count() > rule.max {
@@ -69,7 +69,7 @@ impl Checker {
         }
     }
 
-    /// A list within its bounds.
+    /// Validates the length of a list.
     pub(super) fn count(&mut self, field: &str, count: usize, min: usize, max: usize) {
         if count < min || count > max {
             let range = if min == 0 { format!("at most {max}") } else { format!("{min} to {max}") };
@@ -77,7 +77,7 @@ impl Checker {
         }
     }
 
-    /// A port, 1 to 65535; 1 stands for what was refused.
+    /// Validates a port. Returns 1 as a placeholder for an invalid one.
     pub(super) fn port(&mut self, field: &str, value: i64) -> u16 {
         match u16::try_from(value) {
             Ok(port) if port > 0 => port,
@@ -88,7 +88,7 @@ impl Checker {
         }
     }
 
-    /// A required port: 0 is what a missing one decodes as.
+    /// Validates a required port. A missing port decodes as 0.
     pub(super) fn required_port(&mut self, field: &str, value: i64) -> u16 {
         if value == 0 {
             self.refuse(code::REQUIRED, field, "is required: 1 to 65535");
@@ -97,14 +97,14 @@ impl Checker {
         self.port(field, value)
     }
 
-    /// An enum value that this version does not know.
+    /// Rejects an unknown enum value.
     pub(super) fn unknown_value(&mut self, field: &str, value: &str, known: &[&str]) {
         let known = known.join(", ");
-        self.refuse(code::VALUE, field, format!("{} is not allowed: one of {known}", quote(value)));
+        self.refuse(code::VALUE, field, format!("{} is not allowed: must be one of {known}", quote(value)));
     }
 }
 
-/// What is wrong, in words.
+/// Joins the errors among `findings` into one message.
 pub(super) fn errors(findings: &[Finding]) -> String {
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error);
     let words = |finding: &Finding| match finding.field.as_str() {
@@ -114,7 +114,7 @@ pub(super) fn errors(findings: &[Finding]) -> String {
     errors.map(words).collect::<Vec<_>>().join("; ")
 }
 
-/// A value in quotes, short enough for a line.
+/// Quotes a value for a message, truncated to 80 characters.
 pub(super) fn quote(value: &str) -> String {
     if value.chars().count() <= 80 {
         return format!("{value:?}");

@@ -1,14 +1,15 @@
-//! The ConfigMap of ingress-nginx. Nothing here reads it; what it restricts for all Ingresses is missed when they move.
+//! Checks the ConfigMap of ingress-nginx. meshgate does not apply it, so its global access restrictions would be lost
+//! silently in a migration.
 
 use serde_json::Value;
 
 use super::check::Checker;
 use super::code;
 
-const SNIPPET: &str = "nothing is run as configuration; if it restricts who may send requests, say so at each Ingress";
-const FIREWALL: &str = "put a web application firewall before the gateway or into the application";
+const SNIPPET: &str = "snippets are never run; if this one restricts access, add the restriction to each Ingress";
+const FIREWALL: &str = "run a web application firewall in front of the gateway or in the application";
 
-/// Settings by which requests are refused, and what does the same. No other program has settings of these names.
+/// Settings that restrict access, each with its replacement. The names are specific enough to identify the ConfigMap.
 const RESTRICTIONS: [(&str, &str); 12] = [
     ("block-cidrs", "give each Ingress the annotation denylist-source-range"),
     ("block-referers", FIREWALL),
@@ -24,12 +25,12 @@ const RESTRICTIONS: [(&str, &str); 12] = [
     ("whitelist-source-range", "give each Ingress the annotation allowlist-source-range"),
 ];
 
-/// An error for each setting that restricts who may send requests.
+/// Reports an error for each setting that restricts access.
 pub(super) fn check(map: &Value, check: &mut Checker) {
     let text = |name: &str| map.get("data")?.get(name)?.as_str().map(str::trim);
     for (name, action) in RESTRICTIONS {
         if text(name).is_some_and(|value| !["", "false", "off"].contains(&value)) {
-            let message = format!("restricts all Ingresses of ingress-nginx, and none here: {action}");
+            let message = format!("restricts all Ingresses in ingress-nginx, but has no effect in meshgate: {action}");
             check.error(code::UNSUPPORTED, &format!("data[{name:?}]"), message);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The value of a duration, or `None` where the text is not one.
+/// Parses a duration. Returns `None` if the format is invalid.
 pub(super) fn parse(text: &str) -> Option<Duration> {
     let mut rest = text;
     let mut total = Duration::ZERO;

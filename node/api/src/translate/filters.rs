@@ -1,4 +1,4 @@
-//! Filters of rules and backends.
+//! Translates the filters of rules and backends.
 
 use std::collections::HashSet;
 
@@ -12,11 +12,11 @@ use crate::types::{
     RewriteFilter,
 };
 
-/// Fields that say how a message is framed or routed, which no modifier touches
-/// (`meshgate_core::filter::modify_headers`).
+/// Headers that control framing or routing. Header modifiers never change them (see
+/// `meshgate_core::filter::modify_headers`).
 const FRAMING: [&str; 7] = ["Connection", "Content-Length", "Host", "TE", "Trailer", "Transfer-Encoding", "Upgrade"];
 
-/// Where filters stand: their field path in the object, and in the rule.
+/// The field path of the rule or backend that owns a filter list, relative to the object and to the rule.
 pub(super) struct Place<'a> {
     /// `spec.rules[0]` or `spec.rules[0].backendRefs[1]`.
     pub(super) at: &'a str,
@@ -24,7 +24,7 @@ pub(super) struct Place<'a> {
     pub(super) within_rule: &'a str,
 }
 
-/// Translates filters in order; those that can't be served go to `unsupported`.
+/// Translates filters in order. Unsupported ones are added to `unsupported`.
 pub(super) fn filters(
     place: &Place<'_>,
     filters: Vec<HttpRouteFilter>,
@@ -109,7 +109,7 @@ fn check_combination(list: &str, filters: &[HttpRouteFilter], check: &mut Checke
     }
 }
 
-/// The field of the filter's type is there, and no other.
+/// Checks that the field for the filter's type is set, and no field of another type.
 fn check_members(at: &str, kind: &FilterType, item: &HttpRouteFilter, check: &mut Checker) {
     let members = [
         (FilterType::RequestHeaderModifier, "requestHeaderModifier", item.request_header_modifier.is_some()),
@@ -146,7 +146,7 @@ fn headers(at: &str, filter: HeaderFilter, check: &mut Checker) -> HeaderModifie
     for (field, name) in set.chain(add).chain(remove) {
         if FRAMING.iter().any(|framing| name.eq_ignore_ascii_case(framing)) {
             let message = format!(
-                "{} is ignored: the mesh sets this field itself (a host is changed by URLRewrite)",
+                "{} is ignored: meshgate manages this header (use URLRewrite to change the host)",
                 quote(name)
             );
             check.warn(code::UNSUPPORTED, &field, message);

@@ -11,7 +11,7 @@ use super::matches::METHODS;
 use super::{code, pattern};
 use crate::types::{CorsFilter, MirrorFilter};
 
-/// Filter number `index` of its list.
+/// Translates a RequestMirror filter. `index` is its position in the filter list.
 pub(super) fn mirror(at: &str, index: usize, filter: MirrorFilter, check: &mut Checker) -> intent::Filter {
     let backend = reference(&format!("{at}.backendRef"), filter.backend_ref, check);
     let (field, numerator, denominator) = match (filter.percent, filter.fraction) {
@@ -22,7 +22,7 @@ pub(super) fn mirror(at: &str, index: usize, filter: MirrorFilter, check: &mut C
         (Some(percent), None) => ("percent", percent, 100),
         (None, Some(fraction)) => {
             if fraction.numerator.is_none() {
-                check.refuse(code::REQUIRED, &format!("{at}.fraction.numerator"), "is required: 0 and more");
+                check.refuse(code::REQUIRED, &format!("{at}.fraction.numerator"), "is required: 0 or more");
             }
             ("fraction", fraction.numerator.unwrap_or(0), fraction.denominator.unwrap_or(100))
         }
@@ -31,8 +31,8 @@ pub(super) fn mirror(at: &str, index: usize, filter: MirrorFilter, check: &mut C
     let max = i64::from(i32::MAX);
     if !(1..=max).contains(&denominator) || !(0..=denominator).contains(&numerator) {
         let message = match field {
-            "percent" => format!("{numerator} is not allowed: 0 to 100"),
-            _ => format!("{numerator}/{denominator} is not allowed: at most all, and a denominator of 1 to {max}"),
+            "percent" => format!("{numerator} is not allowed: must be 0 to 100"),
+            _ => format!("{numerator}/{denominator} is not allowed: must be between 0 and 1, with a denominator of 1 to {max}"),
         };
         check.refuse(code::VALUE, &format!("{at}.{field}"), message);
     }
@@ -65,7 +65,7 @@ pub(super) fn cors(at: &str, filter: CorsFilter, check: &mut Checker) -> Cors {
     }
     let max_age = filter.max_age.unwrap_or(5);
     if !(1..=i64::from(i32::MAX)).contains(&max_age) {
-        check.refuse(code::VALUE, &format!("{at}.maxAge"), format!("{max_age} is not allowed: 1 second and more"));
+        check.refuse(code::VALUE, &format!("{at}.maxAge"), format!("{max_age} is not allowed: must be at least 1 second"));
     }
     Cors {
         allow_origins: filter.allow_origins.iter().map(|origin| origin.to_ascii_lowercase()).collect(),
@@ -77,14 +77,15 @@ pub(super) fn cors(at: &str, filter: CorsFilter, check: &mut Checker) -> Cors {
     }
 }
 
-/// A list of which `*` must be all. Not so exposed headers: browsers don't count `Authorization` among `*`.
+/// Checks that `*` is the only entry of a list that has it. Exposed headers are exempt, because browsers do not include
+/// `Authorization` in `*`.
 fn alone(field: &str, items: &[String], check: &mut Checker) {
     if items.len() > 1 && items.iter().any(|item| item == "*") {
-        check.refuse(code::CONFLICT, field, "\"*\" is allowed only by itself");
+        check.refuse(code::CONFLICT, field, "\"*\" cannot be combined with other entries");
     }
 }
 
-/// A set.
+/// Checks that a list has at most `max` entries and no duplicates.
 fn list(field: &str, items: &[String], max: usize, check: &mut Checker) {
     check.count(field, items.len(), 0, max);
     let mut seen = HashSet::new();

@@ -1,4 +1,4 @@
-//! GatewayClass, Gateway and ReferenceGrant.
+//! Translates GatewayClass, Gateway and ReferenceGrant.
 
 use std::collections::HashSet;
 
@@ -46,7 +46,7 @@ pub(super) fn grant(grant: types::ReferenceGrant, check: &mut Checker) -> Refere
     ReferenceGrant { from: spec.from.into_iter().map(from).collect(), to: spec.to.into_iter().map(to).collect() }
 }
 
-/// A group, which may be empty, and a kind.
+/// Validates the kind and the possibly empty group of a reference.
 pub(super) fn check_group_kind(at: &str, group: &str, kind: &str, check: &mut Checker) {
     if !group.is_empty() {
         check.text(&format!("{at}.group"), group, &pattern::SUBDOMAIN);
@@ -79,7 +79,7 @@ pub(super) fn gateway(gateway: types::Gateway, check: &mut Checker) -> Gateway {
     let listeners = spec.listeners.into_iter().enumerate();
     let listeners =
         listeners.map(|(i, item)| listener(&format!("spec.listeners[{i}]"), item, &frontend, check)).collect();
-    // Of the Gateway's own namespace, whatever is written.
+    // A Gateway's parameters are always in its own namespace, even if the reference names another.
     let parameters = parameters_ref.map(|reference| ObjectReference { namespace: None, ..parameters(reference) });
     let is_default = scope("spec.defaultScope", spec.default_scope.as_deref(), check);
     Gateway {
@@ -102,7 +102,7 @@ pub(super) fn check_unique(listeners: &[types::Listener], check: &mut Checker) {
         let at = format!("spec.listeners[{i}]");
         if !listener.name.is_empty() && !names.insert(&listener.name) {
             let message =
-                format!("{} is the name of another listener too: names must be unique", quote(&listener.name));
+                format!("{} is already used by another listener: names must be unique", quote(&listener.name));
             check.refuse(code::CONFLICT, &format!("{at}.name"), message);
         }
         if !places.insert((listener.port, &listener.protocol, &listener.hostname)) {
@@ -119,7 +119,7 @@ pub(super) fn listener(at: &str, listener: types::Listener, clients: &Frontend, 
     let port = check.required_port(&format!("{at}.port"), listener.port);
     let mut unsupported = Vec::new();
     if listener.filters.is_some() {
-        let message = "filters of a listener are not supported; remove them, or use those of routes";
+        let message = "listener filters are not supported; remove them, or use route filters";
         unsupported.push((".filters".to_owned(), message.to_owned()));
     }
     if listener.hostname.is_some() && matches!(listener.protocol.as_str(), "TCP" | "UDP") {
@@ -146,7 +146,7 @@ pub(super) fn listener(at: &str, listener: types::Listener, clients: &Frontend, 
     }
 }
 
-/// `tls` of a listener: does TLS end here, and with which certificates?
+/// Translates a listener's `tls`. Returns whether it terminates TLS, and its certificate references.
 fn tls(at: &str, protocol: &str, tls: Option<types::ListenerTls>, check: &mut Checker) -> (bool, Vec<ObjectReference>) {
     let Some(tls) = tls else {
         if protocol == "HTTPS" {
@@ -167,7 +167,7 @@ fn tls(at: &str, protocol: &str, tls: Option<types::ListenerTls>, check: &mut Ch
     let mode = tls.mode.unwrap_or_default();
     match &mode {
         TlsMode::Terminate if tls.certificate_refs.is_empty() && tls.options.is_empty() => {
-            let message = "is required where tls.mode is Terminate (the default)";
+            let message = "is required when tls.mode is Terminate (the default)";
             check.refuse(code::REQUIRED, &format!("{at}.tls.certificateRefs"), message);
         }
         TlsMode::Terminate => {}
@@ -200,7 +200,7 @@ fn allowed(at: &str, routes: types::AllowedRoutes, check: &mut Checker) -> (Allo
         FromNamespaces::Selector => match routes.namespaces.selector {
             Some(labels) => AllowedNamespaces::Selector(selector(&format!("{at}.selector"), labels, check)),
             None => {
-                // Accepted by the API server; without a selector there is nothing to select.
+                // The API server accepts this. Without a selector, no namespace is selected.
                 check.error(code::REQUIRED, &format!("{at}.selector"), "is required with from: Selector");
                 AllowedNamespaces::None
             }

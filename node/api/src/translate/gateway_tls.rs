@@ -1,4 +1,4 @@
-//! TLS of a Gateway: versions, and client certificates.
+//! Translates a Gateway's TLS settings: protocol versions and client certificate validation.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -10,10 +10,10 @@ use super::gateway::check_group_kind;
 use super::{code, pattern};
 use crate::types::{self, ValidationMode};
 
-/// The domain of TLS options that are ours.
+/// The prefix of meshgate's TLS options.
 const OURS: &str = "meshgate.dev/";
 
-/// `tls.options` of the listener `at`: ours are read, those of others are theirs.
+/// Reads the TLS versions from the `tls.options` of the listener at `at`. Ignores options of other implementations.
 pub(super) fn versions(
     at: &str,
     options: &BTreeMap<String, String>,
@@ -29,7 +29,7 @@ pub(super) fn versions(
             Some("min-tls-version") => &mut versions.min,
             Some("max-tls-version") => &mut versions.max,
             Some(_) => {
-                let message = "is ignored: meshgate.dev/min-tls-version and meshgate.dev/max-tls-version are known";
+                let message = "is ignored: the supported options are meshgate.dev/min-tls-version and meshgate.dev/max-tls-version";
                 check.warn(code::UNSUPPORTED, &format!("{at}{field}"), message);
                 continue;
             }
@@ -38,7 +38,7 @@ pub(super) fn versions(
         match value.as_str() {
             "1.2" => *slot = Some(TlsVersion::V12),
             "1.3" => *slot = Some(TlsVersion::V13),
-            // Not the default: it could be an older version than the one that was meant.
+            // Do not fall back to the default, which could allow an older version than was intended.
             other => unsupported.push((field, format!("{key} is {}; 1.2 and 1.3 are supported", quote(other)))),
         }
     }
@@ -49,7 +49,7 @@ pub(super) fn versions(
     versions
 }
 
-/// `spec.tls.frontend`: client certificates by port.
+/// Translates `spec.tls.frontend`, the client certificate validation for each port.
 pub(super) fn frontend(frontend: Option<types::FrontendTls>, check: &mut Checker) -> Frontend {
     let Some(frontend) = frontend else { return Frontend::default() };
     let at = "spec.tls.frontend";
@@ -93,7 +93,7 @@ fn validation(field: String, item: types::ClientValidation, check: &mut Checker)
     ClientValidation { field, refs, mode }
 }
 
-/// A reference to an object of `default` kind, where it names no other.
+/// Translates a reference whose kind defaults to `default`.
 pub(super) fn reference(
     at: &str,
     reference: types::SecretReference,

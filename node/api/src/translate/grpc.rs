@@ -1,4 +1,4 @@
-//! GRPCRoute.
+//! Translates GRPCRoute.
 
 use meshgate_core::intent::{HttpRoute, HttpRule};
 use meshgate_core::snapshot::{HttpMatch, PathMatch, RpcMatch, StringMatch, Timeouts};
@@ -55,7 +55,7 @@ fn check_filters(at: &str, filters: &[HttpRouteFilter], check: &mut Checker) {
     }
 }
 
-/// Matches of a rule; none is every call.
+/// Translates the matches of a rule. An empty list matches every call.
 fn matches(at: &str, matches: Vec<GrpcRouteMatch>, check: &mut Checker) -> Vec<HttpMatch> {
     check.count(&format!("{at}.matches"), matches.len(), 0, 64);
     if matches.is_empty() {

@@ -1,4 +1,4 @@
-//! Ingress and IngressClass.
+//! Translates Ingress and IngressClass.
 
 use k8s_openapi::api::networking::v1 as kube;
 use meshgate_core::intent::{
@@ -8,13 +8,13 @@ use meshgate_core::intent::{
 use super::check::{Checker, quote};
 use super::{annotations, code, pattern};
 
-/// Marks the IngressClass of Ingresses that name none.
+/// Marks the default IngressClass.
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 
-/// Names classes of others whose Ingresses a class of ours serves too, for as long as both are there.
+/// Lists other controllers' classes whose Ingresses a meshgate class also serves, as long as both classes exist.
 const ALSO_SERVES: &str = "meshgate.dev/also-serves";
 
-/// The class of an Ingress before there was a field for it.
+/// The legacy annotation that `spec.ingressClassName` replaced.
 const CLASS: &str = "kubernetes.io/ingress.class";
 
 pub(super) fn class(class: kube::IngressClass, check: &mut Checker) -> IngressClass {
@@ -53,7 +53,7 @@ pub(super) fn ingress(ingress: kube::Ingress, check: &mut Checker) -> Ingress {
     let aliases = annotations::aliases(&annotations, check);
     add_aliases(&aliases, &mut paths, &mut tls, check);
     if options.www {
-        // A certificate is often for both; where it is not, browsers say so, as they do without any.
+        // A certificate often covers both names. If it does not, browsers warn, just as they would without one.
         for entry in &mut tls {
             let named = || entry.hosts.iter().chain(&entry.aliases);
             let others = named().filter(|host| !host.starts_with("*."));
@@ -64,23 +64,23 @@ pub(super) fn ingress(ingress: kube::Ingress, check: &mut Checker) -> Ingress {
     }
     if options.canary.is_some() {
         if default_backend.is_some() {
-            let message = "gets no request: a canary takes a share of the paths of another Ingress; name them in rules";
+            let message = "is ignored: a canary only takes a share of another Ingress's paths; list them in rules";
             check.warn(code::UNSUPPORTED, "spec.defaultBackend", message);
         }
-        // The certificates are the other one's, too.
+        // A canary also uses the certificates of its main Ingress.
         return Ingress { class, default_backend: None, paths, tls: Vec::new(), options };
     }
     options.aliases = aliases;
     Ingress { class, default_backend, paths, tls, options }
 }
 
-/// A further name has all that the hosts have, but what it has itself; and their certificates.
+/// Gives each alias the certificates of the hosts, and all of their paths that it does not define itself.
 fn add_aliases(aliases: &[String], paths: &mut Vec<IngressPath>, tls: &mut [IngressTls], check: &mut Checker) {
     if aliases.is_empty() {
         return;
     }
     let Some(further) = IngressPath::aliased(paths, |_| aliases) else {
-        let message = format!("these names add more than {} paths; split the Ingress", IngressPath::MAX_ALIASED);
+        let message = format!("these aliases add more than {} paths; split the Ingress", IngressPath::MAX_ALIASED);
         return check.refuse(
             code::LIMIT,
             "metadata.annotations[\"nginx.ingress.kubernetes.io/server-alias\"]",
@@ -98,7 +98,7 @@ fn rule(at: &str, rule: kube::IngressRule, paths: &mut Vec<IngressPath>, check: 
     let host = rule.host.filter(|host| !host.is_empty());
     check.optional(&format!("{at}.host"), host.as_deref(), &pattern::HOSTNAME);
     if host.as_deref().is_some_and(|host| host.parse::<std::net::Ipv4Addr>().is_ok()) {
-        check.refuse(code::VALUE, &format!("{at}.host"), "must be a DNS name, not an address");
+        check.refuse(code::VALUE, &format!("{at}.host"), "must be a DNS name, not an IP address");
     }
     // Without `http` the host's requests go to the default backend.
     let Some(http) = rule.http else { return };
@@ -160,7 +160,7 @@ fn backend(at: &str, backend: kube::IngressBackend, check: &mut Checker) -> Back
             out.port = port(&format!("{at}.service.port"), service.port, check);
         }
         (None, Some(resource)) => {
-            let message = format!("backends of kind {} are not served: a Service is", quote(&resource.kind));
+            let message = format!("backends of kind {} are not supported: use a Service", quote(&resource.kind));
             check.error(code::UNSUPPORTED, &format!("{at}.resource"), message);
             // Not a Service, so it resolves to nothing and its requests get an error.
             out.group = resource.api_group.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The public key of a private key.
+//! Derives the public key from a private key.
 
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING, ECDSA_P521_SHA512_ASN1_SIGNING, EcdsaKeyPair,
@@ -7,8 +7,7 @@ use aws_lc_rs::signature::{
 use aws_lc_rs::{digest, rsa};
 use rustls_pki_types::PrivateKeyDer;
 
-/// The public key as it stands in a SubjectPublicKeyInfo's bit string; `None` for keys that can't be
-/// used.
+/// Returns the public key as encoded in the bit string of a SubjectPublicKeyInfo, or `None` for an unsupported key.
 pub(super) fn public_key(key: &PrivateKeyDer<'_>) -> Option<Vec<u8>> {
     let der = key.secret_der();
     match key {

@@ -1,4 +1,4 @@
-//! ListenerSet.
+//! Translates ListenerSet.
 
 use meshgate_core::intent::{Frontend, ListenerSet};
 

@@ -1,4 +1,4 @@
-//! Matches of an HTTPRoute's rule.
+//! Translates the matches of an HTTPRoute rule.
 
 use std::collections::HashSet;
 
@@ -10,7 +10,7 @@ use crate::types::{HttpPathMatch, HttpRouteMatch, MatchType, PathMatchType, Valu
 
 pub(super) const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
 
-/// Matches of a rule; none is the prefix `/`.
+/// Translates the matches of a rule. An empty list means the prefix `/`.
 pub(super) fn matches(at: &str, matches: Vec<HttpRouteMatch>, check: &mut Checker) -> Vec<HttpMatch> {
     check.count(&format!("{at}.matches"), matches.len(), 0, 64);
     if matches.is_empty() {
@@ -56,8 +56,8 @@ fn path(at: &str, path: HttpPathMatch, check: &mut Checker) -> PathMatch {
     }
 }
 
-/// Headers or query parameters. Of equal names only the first counts; a list with the very same
-/// name twice is refused, because the lists are maps by name.
+/// Translates header or query parameter matches. Of header names that differ only in case, the first wins. An exact
+/// duplicate is rejected, because the CRD declares these lists as maps keyed by name.
 pub(super) fn values(at: &str, items: Vec<ValueMatcher>, headers: bool, check: &mut Checker) -> Vec<ValueMatch> {
     check.count(at, items.len(), 0, 16);
     let (mut exact, mut seen) = (HashSet::new(), HashSet::new());

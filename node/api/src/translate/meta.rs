@@ -1,4 +1,4 @@
-//! What an object is, how it is called, and the rest of its metadata.
+//! Reads an object's kind, name and other metadata.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +13,21 @@ pub fn kinds() -> impl Iterator<Item = ObjectKind> {
     ObjectKind::ALL.iter().copied()
 }
 
-/// The versions of a kind's group that decode alike, the best one first.
+/// The accepted API versions of a kind, the preferred one first.
 pub fn versions(kind: ObjectKind) -> &'static [&'static str] {
     kind.versions()
 }
 
-/// Why something is not an object that meshgate reads.
+/// The reason why a document's kind is not recognized.
 pub(super) enum NotRead {
     /// No `apiVersion` or no `kind`.
     NotAnObject,
-    /// A kind, or a version of it, that is not known.
+    /// An unknown kind or API version.
     Unknown,
 }
 
 impl NotRead {
-    /// What to say about it.
+    /// Converts the error into findings.
     pub(super) fn into_finding(self, value: &Value, origin: &str) -> Vec<Finding> {
         let text = |field: &str| value.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
         match self {
@@ -38,7 +38,7 @@ impl NotRead {
             NotRead::Unknown => {
                 let name = value.pointer("/metadata/name").and_then(Value::as_str).unwrap_or("(unnamed)");
                 let message = format!(
-                    "{} {} of {} is ignored: its kind or version is not one that meshgate reads",
+                    "{} {} of {} is ignored: meshgate does not support this kind or API version",
                     text("kind"),
                     quote(name),
                     quote(&text("apiVersion"))
@@ -59,13 +59,13 @@ pub(super) fn kind_of(value: &Value) -> Result<ObjectKind, NotRead> {
         .ok_or(NotRead::Unknown)
 }
 
-/// The metadata of an object of a known kind; `None` when it can't be named.
+/// Reads the metadata of an object. Returns `None` if its name or namespace is invalid.
 pub(super) fn read(value: &Value, kind: ObjectKind, check: &mut Checker) -> Option<Meta> {
     let meta = value.get("metadata").unwrap_or(&Value::Null);
     let text = |field: &str| meta.get(field).and_then(Value::as_str).unwrap_or_default();
     for field in ["name", "namespace"] {
         if meta.get(field).is_some_and(|value| !value.is_string() && !value.is_null()) {
-            check.refuse(code::TYPE, &format!("metadata.{field}"), "must be a text: put it in quotes");
+            check.refuse(code::TYPE, &format!("metadata.{field}"), "must be a string: put it in quotes");
             return None;
         }
     }

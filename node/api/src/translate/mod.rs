@@ -1,7 +1,7 @@
-//! From objects as Kubernetes writes them to [`meshgate_core::intent`], with what is wrong in words.
+//! Validates Kubernetes objects and translates them into [`meshgate_core::intent`].
 //!
-//! The CRDs' defaults are applied and their rules checked here, for every source alike: an object
-//! that an API server with the CRDs would refuse is refused here, with the field and what is allowed.
+//! The defaults and validation rules of the CRDs are applied here, whatever the source. An object that an API server
+//! would reject is rejected here too, with a finding that names the field and the allowed values.
 
 mod annotations;
 mod authorization;
@@ -39,21 +39,21 @@ pub use self::meta::{kinds, versions};
 pub use self::secret::PrivateKey;
 use crate::types;
 
-/// Codes of the findings that this crate makes. Stable: users search for them.
+/// The finding codes of this crate. They are stable, because users search for them.
 pub mod code {
-    /// A file can't be read, or is too large.
+    /// A file cannot be read or is too large.
     pub const FILE: &str = "MG0001";
-    /// A document does not parse.
+    /// A document is not valid YAML or JSON.
     pub const SYNTAX: &str = "MG0002";
-    /// A file became empty or was cut off.
+    /// A file became empty or was truncated.
     pub const CUT_OFF: &str = "MG0003";
-    /// A kind that meshgate does not read.
+    /// meshgate does not read this kind or API version.
     pub const UNKNOWN_KIND: &str = "MG0004";
-    /// Not an object, or without a usable name.
+    /// A document is not a Kubernetes object, or has no usable name.
     pub const UNNAMED: &str = "MG0005";
-    /// An object over the size limit, or too many objects.
+    /// An object exceeds a size limit, or there are too many objects.
     pub const LIMIT: &str = "MG0006";
-    /// Two objects with one name.
+    /// An object is declared more than once.
     pub const DUPLICATE: &str = "MG0007";
     /// A field has the wrong type.
     pub const TYPE: &str = "MG0010";
@@ -61,15 +61,15 @@ pub mod code {
     pub const REQUIRED: &str = "MG0011";
     /// A field's value is not allowed.
     pub const VALUE: &str = "MG0012";
-    /// Fields that contradict each other.
+    /// Fields contradict each other.
     pub const CONFLICT: &str = "MG0013";
     /// A list is too short or too long.
     pub const COUNT: &str = "MG0014";
-    /// Declared, valid, and not served by this version.
+    /// A field or annotation is valid, but this version does not support it.
     pub const UNSUPPORTED: &str = "MG0015";
-    /// A policy can't be enforced as declared, so it allows nothing.
+    /// A policy cannot be enforced as written, so it denies all traffic that it applies to.
     pub const DENIES: &str = "MG0016";
-    /// A certificate or its key can't be used.
+    /// A certificate or its key cannot be used.
     pub const CERTIFICATE: &str = "MG0020";
     /// A private key does not belong to its certificate.
     pub const KEY_MISMATCH: &str = "MG0021";
@@ -77,22 +77,23 @@ pub mod code {
     pub const EXPIRED: &str = "MG0022";
 }
 
-/// What became of one object.
+/// The result of translating one object.
 #[derive(Debug, Default)]
 pub struct Translated {
-    /// Which object it is; `None` when meshgate does not read its kind, or it can't be named.
+    /// The object's name; `None` if meshgate does not read the object or it has no usable name.
     pub name: Option<ObjectRef>,
-    /// The object. `None` with a name: refused, so its previous version is to be kept.
+    /// The translated object. `None` while `name` is set means that it was rejected, and its previous version stays in
+    /// use.
     pub object: Option<Object>,
-    /// The private key, of a Secret.
+    /// The private key, for a TLS Secret.
     pub key: Option<PrivateKey>,
-    /// What is wrong or remarkable.
+    /// Errors and warnings about the object.
     pub findings: Vec<Finding>,
-    /// Why there is no object although there is a name.
+    /// The reason for a rejection.
     pub refusal: Option<Refusal>,
 }
 
-/// Translates one object. `origin` says in findings where it was read: `file:line`, or nothing.
+/// Translates one object. `origin` is copied into the findings; it is `file:line` or empty.
 pub fn translate(value: Value, origin: &str) -> Translated {
     let kind = match meta::kind_of(&value) {
         Ok(kind) => kind,
@@ -130,7 +131,7 @@ pub fn translate(value: Value, origin: &str) -> Translated {
     Translated { name: Some(name), object, key, findings, refusal: None }
 }
 
-/// What a status says of an object with these findings. Of a Secret nothing but words leaves here.
+/// Builds the rejection that is reported in the object's status. It never includes the contents of a Secret.
 fn refusal(generation: u64, draft: Option<Object>, findings: &[Finding]) -> Refusal {
     let message = check::errors(findings);
     let draft =
@@ -138,7 +139,7 @@ fn refusal(generation: u64, draft: Option<Object>, findings: &[Finding]) -> Refu
     Refusal { generation, message, draft: draft.map(Box::new) }
 }
 
-/// The part of an object that differs by kind.
+/// Translates the kind-specific part of an object.
 fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: &mut Option<PrivateKey>) -> Option<Spec> {
     Some(match kind {
         ObjectKind::GatewayClass => Spec::GatewayClass(gateway::class(decode(value, check)?, check)),
@@ -184,7 +185,7 @@ fn decode<T: DeserializeOwned>(value: Value, check: &mut Checker) -> Option<T> {
             let path = error.path().to_string();
             let secret = check.object.as_ref().is_some_and(|object| object.kind == ObjectKind::Secret);
             let message = match secret {
-                // The decoder's words may quote the value.
+                // The decoder's message might quote secret data.
                 true => "has the wrong type, or is not base64".to_owned(),
                 false => error.into_inner().to_string(),
             };
@@ -194,18 +195,18 @@ fn decode<T: DeserializeOwned>(value: Value, check: &mut Checker) -> Option<T> {
     }
 }
 
-/// The same for kinds that change all the time: to keep track of the path costs as much as the decoding, so that is done
-/// only for a second try.
+/// Like [`decode`], for kinds that change often. Tracking the field path doubles the cost of decoding, so it is done
+/// only in a second attempt after a failure.
 fn decode_often<T: DeserializeOwned>(value: Value, check: &mut Checker) -> Option<T> {
     T::deserialize(&value).ok().or_else(|| decode(value, check))
 }
 
-/// A finding about something that is not an object that meshgate can name.
+/// Creates a finding that belongs to no named object.
 pub(crate) fn unnamed(code: &'static str, severity: Severity, message: String, origin: &str) -> Finding {
     Finding { code, severity, object: None, field: String::new(), message, origin: origin.to_owned() }
 }
 
-/// Refuses an object for what it is as a whole (its size), under its name where it has one.
+/// Rejects an object as a whole, for example for its size. The finding names the object if it has a usable name.
 pub(crate) fn refuse(value: &Value, code: &'static str, message: String) -> Translated {
     let mut check = Checker::new("");
     if let Ok(kind) = meta::kind_of(value)

@@ -1,4 +1,4 @@
-//! Service and EndpointSlice.
+//! Translates Service and EndpointSlice.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use super::code;
 /// The label that ties an EndpointSlice to its Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
-/// Asks for headers of the PROXY protocol to the pods, on all ports of the Service.
+/// Enables the PROXY protocol towards the pods, on all ports of the Service.
 const PROXY_PROTOCOL: &str = "meshgate.dev/proxy-protocol";
 
 const PROTOCOLS: [&str; 3] = ["TCP", "UDP", "SCTP"];
@@ -30,7 +30,7 @@ pub(super) fn service(service: core::Service, check: &mut Checker) -> Service {
         let at = format!("spec.ports[{i}]");
         let name = item.name.unwrap_or_default();
         if several && name.is_empty() {
-            check.refuse(code::REQUIRED, &format!("{at}.name"), "is required where there are several ports");
+            check.refuse(code::REQUIRED, &format!("{at}.name"), "is required when the Service has more than one port");
         } else if !names.insert(name.clone()) {
             check.refuse(code::CONFLICT, &format!("{at}.name"), format!("{} occurs twice", quote(&name)));
         }
@@ -67,8 +67,8 @@ pub(super) fn service(service: core::Service, check: &mut Checker) -> Service {
         Some("PreferSameZone" | "PreferClose") => TrafficDistribution::PreferSameZone,
         Some("PreferSameNode") => TrafficDistribution::PreferSameNode,
         Some(other) => {
-            // An API server that knows it would take it, and it is only a wish.
-            let message = format!("{} is ignored: PreferSameZone and PreferSameNode are known", quote(other));
+            // A newer API server may accept this value, and the field is only a preference.
+            let message = format!("{} is ignored: the supported values are PreferSameZone and PreferSameNode", quote(other));
             check.warn(code::UNSUPPORTED, "spec.trafficDistribution", message);
             TrafficDistribution::Any
         }
@@ -90,21 +90,21 @@ pub(super) fn service(service: core::Service, check: &mut Checker) -> Service {
     Service { ports, external_name, affinity, distribution, internal_local, cluster_ips, headless, proxy_protocol }
 }
 
-/// Do the pods want headers of the PROXY protocol?
+/// Whether the pods expect a PROXY protocol header.
 fn proxy_protocol(annotations: Option<BTreeMap<String, String>>, check: &mut Checker) -> bool {
     let version = annotations.and_then(|mut annotations| annotations.remove(PROXY_PROTOCOL));
     match version.as_deref().map(str::trim) {
         None => false,
         Some("v2") => true,
         Some(other) => {
-            let message = format!("{} is ignored, and pods get no header: v2 is known", quote(other));
+            let message = format!("{} is ignored, and pods get no PROXY protocol header: only v2 is supported", quote(other));
             check.error(code::VALUE, &format!("metadata.annotations[\"{PROXY_PROTOCOL}\"]"), message);
             false
         }
     }
 }
 
-/// Addresses that two fields give: all of them, and the first one for those who know no other.
+/// Parses a pair of fields such as `clusterIP` and `clusterIPs`. The list is used unless it is empty.
 pub(super) fn addresses(
     fields: [&str; 2],
     first: Option<String>,
@@ -129,7 +129,7 @@ pub(super) fn addresses(
 fn affinity_timeout(declared: Option<i32>, check: &mut Checker) -> Duration {
     let seconds = declared.unwrap_or(10_800);
     if !(1..=86_400).contains(&seconds) {
-        let message = format!("{seconds} is not allowed: 1 to 86400");
+        let message = format!("{seconds} is not allowed: must be 1 to 86400");
         check.refuse(code::VALUE, "spec.sessionAffinityConfig.clientIP.timeoutSeconds", message);
     }
     Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
@@ -149,14 +149,14 @@ pub(super) fn endpoint_slice(slice: discovery::EndpointSlice, check: &mut Checke
     for (i, item) in slice.ports.unwrap_or_default().into_iter().enumerate() {
         let at = format!("ports[{i}]");
         let protocol = protocol(&format!("{at}.protocol"), item.protocol, check);
-        // A port without a number stands for all ports, which no Service's port joins.
+        // A port without a number means all ports, and matches no Service port.
         let Some(number) = item.port else { continue };
         ports.push((item.name.unwrap_or_default(), check.port(&format!("{at}.port"), number.into()), protocol));
     }
     let endpoints = match slice.address_type.as_str() {
         "IPv4" | "IPv6" => endpoints(&slice.address_type, slice.endpoints, check),
         "FQDN" => {
-            let message = "FQDN endpoints are not served: addresses of type IPv4 or IPv6 are";
+            let message = "FQDN endpoints are not supported: use the address type IPv4 or IPv6";
             check.error(code::UNSUPPORTED, "addressType", message);
             Vec::new()
         }

@@ -1,4 +1,5 @@
-//! NetworkPolicy. One that can't be enforced as declared allows nothing: to leave it out would allow everything.
+//! Translates NetworkPolicy. A policy that cannot be enforced as written allows nothing, because dropping it would
+//! allow everything.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use super::check::{Checker, quote};
 use super::gateway::selector;
 use super::{code, decode};
 
-/// Fields that are not known. They may narrow what their neighbours allow.
+/// Unknown fields. They cannot be ignored, because they might narrow what the known fields allow.
 pub(super) type Rest = BTreeMap<String, Value>;
 
 #[derive(Default, Deserialize)]
@@ -72,7 +73,7 @@ struct Port {
     rest: Rest,
 }
 
-/// Refuses what has fields that are not known.
+/// Reports an error for each unknown field.
 pub(super) fn whole(at: &str, rest: &Rest, check: &mut Checker) {
     for name in rest.keys() {
         check.refuse(code::UNSUPPORTED, &format!("{at}.{name}"), "is not known to this version of meshgate");
@@ -87,7 +88,7 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> NetworkPolicy {
     };
     if std::mem::take(&mut check.refused) {
         policy.ingress.iter_mut().chain(&mut policy.egress).for_each(Vec::clear);
-        check.error(code::DENIES, "", "can't be enforced as it is, so it allows nothing to the pods that it is for");
+        check.error(code::DENIES, "", "cannot be enforced as written, so it allows no traffic for the pods that it selects");
     }
     policy
 }
@@ -100,7 +101,7 @@ fn declared(spec: Spec, check: &mut Checker) -> NetworkPolicy {
         check.unknown_value(&format!("spec.policyTypes[{i}]"), other, &["Ingress", "Egress"]);
     }
     let egress = spec.egress.unwrap_or_default();
-    // Without types every policy is for ingress, and one with rules for egress is for that too.
+    // Without `policyTypes`, a policy applies to ingress, and also to egress if it has egress rules.
     let is_for = |name: &str, by_default: bool| match types.as_slice() {
         [] => by_default,
         types => types.iter().any(|known| known == name),
@@ -119,7 +120,7 @@ fn rules(at: &str, side: &str, rules: Vec<Rule>, check: &mut Checker) -> Vec<Net
         let (peers, others, other) =
             if side == "from" { (rule.from, rule.to, "to") } else { (rule.to, rule.from, "from") };
         if others.is_some() {
-            check.refuse(code::CONFLICT, &format!("{at}.{other}"), format!("is not allowed here: {side} is meant"));
+            check.refuse(code::CONFLICT, &format!("{at}.{other}"), format!("is not allowed here: use {side}"));
         }
         let peers = peers.unwrap_or_default().into_iter().enumerate();
         let ports = rule.ports.unwrap_or_default().into_iter().enumerate();
@@ -157,7 +158,7 @@ fn peer(at: &str, peer: Peer, check: &mut Checker) -> NetworkPeer {
             check.refuse(
                 code::CONFLICT,
                 at,
-                "needs either ipBlock, or podSelector and namespaceSelector or one of them",
+                "requires either ipBlock alone, or at least one of podSelector and namespaceSelector",
             );
             NetworkPeer::Unknown
         }
@@ -186,13 +187,13 @@ fn port(at: &str, port: Port, check: &mut Checker) -> NetworkPort {
             let first = check.port(&format!("{at}.port"), first.into());
             let last = last.map_or(first, |last| check.port(&format!("{at}.endPort"), last));
             if last < first {
-                let message = format!("{last} is below port, {first}");
+                let message = format!("{last} must not be less than port ({first})");
                 check.refuse(code::CONFLICT, &format!("{at}.endPort"), message);
             }
             NetworkPort::Numbers(transport, first, last)
         }
         (None | Some(IntOrString::String(_)), Some(last)) => {
-            let message = format!("{} needs a port that is a number", quote(&last.to_string()));
+            let message = format!("{} requires a numeric port", quote(&last.to_string()));
             check.refuse(code::CONFLICT, &format!("{at}.endPort"), message);
             NetworkPort::Unknown
         }

@@ -1,4 +1,4 @@
-//! GatewayParameters.
+//! Translates GatewayParameters.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::route::timeout;
 use super::{code, pattern};
 use crate::types::{self, GatewayServiceType, TrafficPolicy};
 
-/// Times that a connection may be kept: shorter ones would end it before a client can speak.
+/// The minimum client timeout. A shorter one could close a connection before the client sends anything.
 const SHORTEST: Duration = Duration::from_secs(1);
 
 pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) -> GatewayParameters {
@@ -41,7 +41,7 @@ fn service(service: types::ServiceParameters, check: &mut Checker) -> ServicePar
     let class = service.load_balancer_class;
     check.optional("spec.service.loadBalancerClass", class.as_deref(), &pattern::QUALIFIED_NAME);
     if class.is_some() && service_type == Some(ServiceType::ClusterIP) {
-        let message = "is not allowed with the type ClusterIP, which asks no load balancer";
+        let message = "is not allowed with the type ClusterIP, which has no load balancer";
         check.refuse(code::CONFLICT, "spec.service.loadBalancerClass", message);
     }
     let any_node = service.external_traffic_policy.map(|policy| match policy {

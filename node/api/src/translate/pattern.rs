@@ -1,19 +1,19 @@
-//! The CRDs' patterns, as functions (a regular expression engine would be the larger half of this).
+//! The validation patterns of the CRDs, written as functions to avoid depending on a regex engine.
 
-/// What a text may look like.
+/// The constraints on a string field.
 pub(super) struct Rule {
-    /// Does a non-empty text follow it?
+    /// Tests a non-empty value.
     pub(super) test: fn(&str) -> bool,
-    /// The most characters.
+    /// Maximum length in characters.
     pub(super) max: usize,
-    /// In words.
+    /// Describes the allowed values, for messages.
     pub(super) allowed: &'static str,
 }
 
 /// A DNS label.
 pub(super) const LABEL: Rule = Rule { test: label, max: 63, allowed: "lower-case letters, digits and '-' are allowed" };
 
-/// A DNS name of labels.
+/// A DNS subdomain.
 pub(super) const SUBDOMAIN: Rule =
     Rule { test: subdomain, max: 253, allowed: "lower-case letters, digits, '-' and '.' are allowed" };
 
@@ -21,7 +21,7 @@ pub(super) const SUBDOMAIN: Rule =
 pub(super) const HOSTNAME: Rule = Rule {
     test: |text| subdomain(text.strip_prefix("*.").unwrap_or(text)),
     max: 253,
-    allowed: "a lower-case DNS name is allowed, with or without '*.' before it",
+    allowed: "a lower-case DNS name is allowed, with an optional '*.' prefix",
 };
 
 /// A host without a wildcard.
@@ -38,39 +38,39 @@ pub(super) const KIND: Rule = Rule { test: kind, max: 63, allowed: "a kind of le
 pub(super) const CONTROLLER: Rule =
     Rule { test: controller, max: 253, allowed: "a domain and a path are allowed, such as example.com/controller" };
 
-/// A name, with or without a domain before it.
+/// A name with an optional domain prefix.
 pub(super) const QUALIFIED_NAME: Rule = Rule {
     test: |text| {
         let (domain, name) = text.split_once('/').map_or((None, text), |(domain, name)| (Some(domain), name));
         domain.is_none_or(subdomain) && subdomain(&name.to_ascii_lowercase())
     },
     max: 253,
-    allowed: "a name is allowed, with or without a domain before it, such as example.com/internal",
+    allowed: "a name is allowed, with an optional domain prefix, such as example.com/internal",
 };
 
 /// A listener's protocol.
 pub(super) const PROTOCOL: Rule =
-    Rule { test: protocol, max: 255, allowed: "HTTP, HTTPS, TLS, TCP, UDP, or a protocol with a domain before it" };
+    Rule { test: protocol, max: 255, allowed: "HTTP, HTTPS, TLS, TCP, UDP, or a domain-prefixed protocol" };
 
-/// An origin of CORS.
+/// A CORS origin.
 pub(super) const ORIGIN: Rule = Rule {
     test: origin,
     max: 253,
-    allowed: "*, or http:// or https:// with a host (*, or a name with or without '*.' before it) and at most a port",
+    allowed: "*, or http:// or https:// with a host (*, or a name with an optional '*.' prefix) and an optional port",
 };
 
 /// A header's (or query parameter's) name.
 pub(super) const HEADER_NAME: Rule =
     Rule { test: header_name, max: 256, allowed: "letters, digits and !#$%&'*+-.^_`|~ are allowed" };
 
-/// A service of gRPC, with its package.
+/// A gRPC service name, including its package.
 pub(super) const RPC_SERVICE: Rule = Rule {
     test: |text| text.strip_prefix('.').unwrap_or(text).split('.').all(identifier),
     max: 1024,
     allowed: "names of letters, digits and '_' with '.' between them are allowed",
 };
 
-/// A method of gRPC.
+/// A gRPC method name.
 pub(super) const RPC_METHOD: Rule =
     Rule { test: identifier, max: 1024, allowed: "letters, digits and '_' are allowed, no digit at the start" };
 
@@ -82,7 +82,7 @@ fn identifier(text: &str) -> bool {
 
 /// A header's value.
 pub(super) const HEADER_VALUE: Rule =
-    Rule { test: header_value, max: 4096, allowed: "control characters can't be sent" };
+    Rule { test: header_value, max: 4096, allowed: "control characters are not allowed" };
 
 /// A query parameter's value.
 pub(super) const QUERY_VALUE: Rule = Rule { test: |_| true, max: 1024, allowed: "1 to 1024 characters" };
@@ -149,11 +149,11 @@ fn header_name(text: &str) -> bool {
 }
 
 fn header_value(text: &str) -> bool {
-    // RFC 9110 5.5. The experimental channel takes less, which the API server then refuses itself.
+    // RFC 9110 5.5. The experimental channel is stricter, which the API server enforces itself.
     text.bytes().all(|byte| byte == b'\t' || !byte.is_ascii_control())
 }
 
-/// What is wrong with a path that is matched literally, if anything (HTTPPathMatch's rules).
+/// Checks an exact or prefix path against the rules of HTTPPathMatch, and describes the first violation.
 pub(super) fn path_problem(path: &str) -> Option<String> {
     if !path.starts_with('/') {
         return Some("must start with '/'".to_owned());
@@ -167,7 +167,7 @@ pub(super) fn path_problem(path: &str) -> Option<String> {
     None
 }
 
-/// Only characters that RFC 3986 allows in a path, and whole percent escapes.
+/// Whether a path has only the characters that RFC 3986 allows, and only complete percent escapes.
 pub(super) fn path_characters(path: &str) -> bool {
     let mut bytes = path.bytes();
     while let Some(byte) = bytes.next() {

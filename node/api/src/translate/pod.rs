@@ -1,4 +1,4 @@
-//! Pod: who it is, and from where it calls.
+//! Translates a Pod's identity, addresses and named ports.
 
 use meshgate_core::intent::Pod;
 use meshgate_core::snapshot::{NamedPort, Transport};
@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::check::Checker;
 use super::network::addresses;
 
-/// The few fields of a Pod that matter.
+/// The fields of a Pod that meshgate reads.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct PodObject {

@@ -1,4 +1,4 @@
-//! HTTPRoute.
+//! Translates HTTPRoute, and the fields that all route kinds share.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -37,11 +37,11 @@ pub(super) fn check_hostnames(hostnames: &[String], check: &mut Checker) {
     }
 }
 
-/// The matches of all rules together; a rule without any has one.
+/// Limits the total number of matches in a route. A rule without matches counts as one.
 pub(super) fn check_total(matches: impl Iterator<Item = usize>, check: &mut Checker) {
     let total: usize = matches.map(|matches| matches.max(1)).sum();
     if total > 128 {
-        check.refuse(code::COUNT, "spec.rules", format!("have {total} matches together; at most 128 are allowed"));
+        check.refuse(code::COUNT, "spec.rules", format!("have {total} matches in total; at most 128 are allowed"));
     }
 }
 
@@ -53,13 +53,13 @@ pub(super) fn check_rule_names<'a>(rules: impl Iterator<Item = Option<&'a String
         if let Some(name) = name
             && !names.insert(name)
         {
-            let message = format!("{} is the name of another rule too: names must be unique", quote(name));
+            let message = format!("{} is already used by another rule: names must be unique", quote(name));
             check.refuse(code::CONFLICT, &field, message);
         }
     }
 }
 
-/// All references to parents; `defaults` is `useDefaultGateways`.
+/// Translates `parentRefs`. `defaults` is the value of `useDefaultGateways`.
 pub(super) fn parents(refs: Vec<ParentReference>, defaults: Option<&str>, check: &mut Checker) -> Vec<ParentRef> {
     check.count("spec.parentRefs", refs.len(), 0, 32);
     let mut out: Vec<ParentRef> = Vec::with_capacity(refs.len());
@@ -77,7 +77,7 @@ pub(super) fn parents(refs: Vec<ParentReference>, defaults: Option<&str>, check:
     out
 }
 
-/// Is this scope of default Gateways `All`? There is no other but `None`.
+/// Validates a default Gateway scope, `All` or `None`, and returns whether it is `All`.
 pub(super) fn scope(field: &str, scope: Option<&str>, check: &mut Checker) -> bool {
     if let Some(other) = scope.filter(|scope| !matches!(*scope, "All" | "None")) {
         check.unknown_value(field, other, &["All", "None"]);
@@ -85,7 +85,7 @@ pub(super) fn scope(field: &str, scope: Option<&str>, check: &mut Checker) -> bo
     scope == Some("All")
 }
 
-/// One reference to a parent.
+/// Translates one parent reference.
 pub(super) fn parent(at: &str, item: ParentReference, check: &mut Checker) -> ParentRef {
     let group = item.group.unwrap_or_else(|| GATEWAY_GROUP.to_owned());
     let kind = item.kind.unwrap_or_else(|| "Gateway".to_owned());
@@ -98,7 +98,7 @@ pub(super) fn parent(at: &str, item: ParentReference, check: &mut Checker) -> Pa
     ParentRef { group, kind, namespace: item.namespace, name: item.name, section_name, port }
 }
 
-/// References to one parent tell listeners apart, all in the same way.
+/// Checks that references to the same parent set the same fields (`sectionName`, `port`) and differ in them.
 fn check_distinct(at: &str, parent: &ParentRef, others: &[ParentRef], check: &mut Checker) {
     let identity =
         |parent: &ParentRef| (parent.group.clone(), parent.kind.clone(), parent.namespace.clone(), parent.name.clone());
@@ -107,10 +107,10 @@ fn check_distinct(at: &str, parent: &ParentRef, others: &[ParentRef], check: &mu
         let alike = other.section_name.is_some() == parent.section_name.is_some()
             && other.port.is_some() == parent.port.is_some();
         if !alike {
-            let message = "another reference to the same parent has sectionName or port: both must, or neither";
+            let message = "references to the same parent must all set, or all omit, each of sectionName and port";
             check.refuse(code::CONFLICT, at, message);
         } else if other.section_name == parent.section_name && other.port == parent.port {
-            let message = "refers to the same parent as another: sectionName or port must differ";
+            let message = "refers to the same parent as another entry: sectionName or port must differ";
             check.refuse(code::CONFLICT, at, message);
         } else {
             continue;
@@ -127,7 +127,7 @@ fn rule(at: &str, rule: HttpRouteRule, check: &mut Checker) -> HttpRule {
     let backends = backends(at, rule.backend_refs, &mut unsupported, check);
     if !backends.is_empty() && filters.iter().any(|filter| matches!(filter, intent::Filter::Plain(Filter::Redirect(_))))
     {
-        let message = "RequestRedirect answers by itself: backendRefs are not allowed beside it";
+        let message = "backendRefs cannot be combined with a RequestRedirect filter";
         check.refuse(code::CONFLICT, &format!("{at}.backendRefs"), message);
     }
     check_prefixes(&format!("{at}.filters"), &filters, &matches, check);
@@ -139,7 +139,7 @@ fn rule(at: &str, rule: HttpRouteRule, check: &mut Checker) -> HttpRule {
     HttpRule { name: rule.name, matches, filters, backends, timeouts, retry, session, unsupported }
 }
 
-/// A prefix can only be replaced where exactly one match has one.
+/// Checks that a rule with `ReplacePrefixMatch` has exactly one match, and that it is a path prefix.
 fn check_prefixes(at: &str, filters: &[intent::Filter], matches: &[HttpMatch], check: &mut Checker) {
     let replaces = |filter: &intent::Filter| match filter {
         intent::Filter::Plain(Filter::Redirect(redirect)) => matches!(redirect.path, Some(PathRewrite::Prefix(_))),
@@ -175,18 +175,18 @@ fn retry(at: &str, policy: RetryPolicy, check: &mut Checker) -> Retry {
             Ok(status) if codes.contains(&status) => {
                 check.refuse(super::code::CONFLICT, &field, format!("{status} occurs twice"));
             }
-            _ => check.refuse(super::code::VALUE, &field, format!("{code} is not allowed: 400 to 599")),
+            _ => check.refuse(super::code::VALUE, &field, format!("{code} is not allowed: must be 400 to 599")),
         }
     }
     let attempts = policy.attempts.unwrap_or(1);
     if attempts < 0 {
-        check.refuse(code::VALUE, &format!("{at}.attempts"), format!("{attempts} is not allowed: 0 and more"));
+        check.refuse(code::VALUE, &format!("{at}.attempts"), format!("{attempts} is not allowed: must be 0 or more"));
     }
     let backoff = timeout(&format!("{at}.backoff"), policy.backoff.as_deref(), check);
     Retry { codes, attempts: u32::try_from(attempts).unwrap_or(u32::MAX), backoff }
 }
 
-/// A duration, where one is given.
+/// Validates and parses an optional duration field.
 pub(super) fn timeout(field: &str, text: Option<&str>, check: &mut Checker) -> Option<Duration> {
     let text = text?;
     let value = duration::parse(text);

@@ -1,4 +1,5 @@
-//! TLS Secrets: the public half becomes intent, the private key goes its own way.
+//! Translates Secrets and ConfigMaps: certificates, CA bundles and htpasswd files. A private key is returned separately
+//! and never becomes part of the intent.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,16 +17,16 @@ use super::{code, keypair};
 const CHAIN: &str = "data[\"tls.crt\"]";
 const KEY: &str = "data[\"tls.key\"]";
 
-/// The key of trust bundles.
+/// The data key of a CA bundle.
 const CA: &str = "ca.crt";
 
-/// The most certificates in a trust bundle.
+/// Maximum number of certificates in a CA bundle.
 const MAX_BUNDLE: usize = 500;
 
-/// The most certificates in a chain.
+/// Maximum number of certificates in a chain.
 const MAX_CHAIN: usize = 16;
 
-/// A private key, and the public name of it. Never shown, never written.
+/// A private key and the hash that identifies it. The key is never logged or persisted.
 #[derive(Clone)]
 pub struct PrivateKey {
     /// SHA-256 of the public key's SubjectPublicKeyInfo, which is how resources name it.
@@ -41,7 +42,7 @@ impl PartialEq for PrivateKey {
 }
 
 impl fmt::Debug for PrivateKey {
-    /// The public name only.
+    /// Prints only a prefix of the hash.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PrivateKey(")?;
         self.key_hash.iter().take(4).try_for_each(|byte| write!(f, "{byte:02x}"))?;
@@ -49,22 +50,22 @@ impl fmt::Debug for PrivateKey {
     }
 }
 
-/// Secrets of other types are nobody's business here.
+/// Whether a Secret has the type `kubernetes.io/tls`. Warns about a certificate in a Secret of another type.
 pub(super) fn is_tls(value: &Value, check: &mut Checker) -> bool {
     let kind = value.get("type").and_then(Value::as_str).unwrap_or_default();
     let looks_like_it =
         ["data", "stringData"].iter().any(|data| value.get(data).is_some_and(|data| data.get("tls.crt").is_some()));
     if kind != "kubernetes.io/tls" && looks_like_it {
-        let message = "has a certificate, but is not of the type kubernetes.io/tls: it is not read";
+        let message = "has a certificate, but its type is not kubernetes.io/tls: the certificate is ignored";
         check.warn(code::CERTIFICATE, "type", message);
     }
     kind == "kubernetes.io/tls"
 }
 
-/// Certificate and key of a Secret; `None` when they can't be used.
+/// Reads the certificate and key of a TLS Secret. Returns `None` if they cannot be used.
 pub(super) fn certificate(secret: Secret, check: &mut Checker) -> Option<(Certificate, PrivateKey)> {
     let mut data = secret.data.unwrap_or_default();
-    // What the API server does with the convenience for writers.
+    // Merge `stringData` into `data`, as the API server does.
     for (name, text) in secret.string_data.unwrap_or_default() {
         data.insert(name, k8s_openapi::ByteString(text.into_bytes()));
     }
@@ -78,13 +79,13 @@ pub(super) fn certificate(secret: Secret, check: &mut Checker) -> Option<(Certif
     let leaf = match X509Certificate::from_der(chain.first()?) {
         Ok((_, leaf)) => leaf,
         Err(error) => {
-            check.refuse(code::CERTIFICATE, CHAIN, format!("the first certificate can't be read: {error}"));
+            check.refuse(code::CERTIFICATE, CHAIN, format!("the first certificate cannot be parsed: {error}"));
             return None;
         }
     };
     let Some(public) = keypair::public_key(&key) else {
         let message =
-            "the key can't be used: RSA of 2048 bits and more, ECDSA P-256, P-384, P-521 and Ed25519 are allowed";
+            "the key is not supported: RSA of at least 2048 bits, ECDSA P-256, P-384, P-521 and Ed25519 are allowed";
         check.refuse(code::CERTIFICATE, KEY, message);
         return None;
     };
@@ -102,31 +103,31 @@ pub(super) fn certificate(secret: Secret, check: &mut Checker) -> Option<(Certif
     Some((certificate, PrivateKey { key_hash, der: Arc::new(key) }))
 }
 
-/// The certificates of authorities of a ConfigMap.
+/// Reads the CA bundle of a ConfigMap.
 pub(super) fn config_map(map: ConfigMap, check: &mut Checker) -> Option<TrustBundle> {
     let text = map.data.unwrap_or_default().remove(CA)?;
     Some(TrustBundle { certificates: bundle(&format!("data[{CA:?}]"), text.as_bytes(), check)? })
 }
 
-/// The certificates of authorities of a Secret that has no certificate of its own.
+/// Reads the CA bundle of a Secret that is not a TLS Secret.
 pub(super) fn trust_bundle(secret: Secret, check: &mut Checker) -> Option<TrustBundle> {
     let text = secret.string_data.unwrap_or_default().remove(CA).map(String::into_bytes);
     let bytes = text.or_else(|| secret.data.unwrap_or_default().remove(CA).map(|bytes| bytes.0))?;
     Some(TrustBundle { certificates: bundle(&format!("data[{CA:?}]"), &bytes, check)? })
 }
 
-/// Has an object the key of trust bundles?
+/// Whether a Secret or ConfigMap has a CA bundle.
 pub(super) fn has_bundle(value: &Value) -> bool {
-    // An empty one is as good as none.
+    // An empty value counts as missing.
     let is_there =
         |data: &Value| data.get(CA).is_some_and(|text| text.as_str().is_none_or(|text| !text.trim().is_empty()));
     ["data", "stringData"].iter().any(|data| value.get(data).is_some_and(is_there))
 }
 
-/// The key of htpasswd files (ingress-nginx's `auth-secret`).
+/// The data key of an htpasswd file (ingress-nginx's `auth-secret`).
 const AUTH: &str = "auth";
 
-/// Has a Secret an htpasswd file?
+/// Whether a Secret has an htpasswd file.
 pub(super) fn has_passwords(value: &Value) -> bool {
     ["data", "stringData"].iter().any(|data| value.get(data).is_some_and(|data| data.get(AUTH).is_some()))
 }
@@ -138,7 +139,7 @@ pub(super) fn passwords(secret: Secret) -> Passwords {
     Passwords::Plain(bytes.unwrap_or_default())
 }
 
-/// PEM certificates, each of which can be read.
+/// Parses a PEM bundle, in which every certificate must be valid DER.
 fn bundle(field: &str, pem: &[u8], check: &mut Checker) -> Option<Vec<Vec<u8>>> {
     let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let good = |der: &CertificateDer<'_>| X509Certificate::from_der(der).is_ok_and(|(rest, _)| rest.is_empty());
@@ -187,7 +188,7 @@ fn key(pem: Option<&[u8]>, check: &mut Checker) -> Option<PrivateKeyDer<'static>
     };
     let key = PrivateKeyDer::from_pem_slice(pem).ok();
     if key.is_none() {
-        // The parser's words might quote the key.
+        // Omit the parser's message, which might quote the key.
         let message = "is not a PEM private key: PKCS#8, PKCS#1 and SEC1 are allowed, without a passphrase";
         check.refuse(code::CERTIFICATE, KEY, message);
     }
@@ -201,7 +202,7 @@ fn check_validity(leaf: &X509Certificate<'_>, check: &mut Checker) {
         let message = format!("the certificate has expired: it was valid until {}", validity.not_after);
         check.warn(code::EXPIRED, CHAIN, message);
     } else if now < validity.not_before.timestamp() {
-        let message = format!("the certificate is not valid yet: it will be from {}", validity.not_before);
+        let message = format!("the certificate is not valid yet: it becomes valid at {}", validity.not_before);
         check.warn(code::EXPIRED, CHAIN, message);
     }
 }

@@ -1,4 +1,4 @@
-//! `sessionPersistence` of a rule.
+//! Translates the `sessionPersistence` of a rule.
 
 use meshgate_core::filter::modifiable;
 use meshgate_core::snapshot::{SessionCookie, SessionPersistence};
@@ -8,8 +8,8 @@ use super::route::timeout;
 use super::{code, pattern};
 use crate::types::{self, CookieLifetimeType, SessionPersistenceType};
 
-/// The session persistence of the rule at `at`. What the CRDs allow and no cookie or header can be is
-/// noted in `unsupported`.
+/// Translates the session persistence of the rule at `at`. Values that the CRD allows but that are not valid in a
+/// cookie or header are added to `unsupported`.
 pub(super) fn session(
     at: &str,
     item: types::SessionPersistence,
@@ -40,7 +40,7 @@ pub(super) fn session(
         }
     };
     if permanent && item.absolute_timeout.is_none() {
-        let message = "is required where the cookie's lifetimeType is Permanent";
+        let message = "is required when the cookie's lifetimeType is Permanent";
         check.refuse(code::REQUIRED, &format!("{at}.absoluteTimeout"), message);
     }
     let mut note = |field: &str, value: &str| {
@@ -57,7 +57,7 @@ pub(super) fn session(
         note(field, &name);
     }
     let path = cookie.path.unwrap_or_else(|| "/".to_owned());
-    // More than that would be other attributes.
+    // A `;` or a control character could inject further cookie attributes.
     if !path.starts_with('/') || path.bytes().any(|byte| byte == b';' || !(b' '..=b'~').contains(&byte)) {
         note("cookie.path", &path);
     }

@@ -1,4 +1,4 @@
-//! TLSRoute, TCPRoute and UDPRoute, in an HTTPRoute's terms: one rule, which matches everything.
+//! Translates TLSRoute, TCPRoute and UDPRoute. Each becomes an HTTP route with one rule that matches everything.
 
 use meshgate_core::intent::{HttpRoute, HttpRule};
 use meshgate_core::snapshot::Timeouts;
@@ -10,27 +10,27 @@ use super::route::parents;
 use super::{code, pattern};
 use crate::types::{StreamRouteSpec, StreamRule};
 
-/// A TLSRoute, which names its hosts; older versions need not, and have those of their listeners.
+/// Translates a TLSRoute. Older versions may omit `hostnames` and then inherit those of their listeners.
 pub(super) fn tls(spec: StreamRouteSpec, check: &mut Checker) -> HttpRoute {
     check.count("spec.hostnames", spec.hostnames.len(), 0, 1024);
     for (i, host) in spec.hostnames.iter().enumerate() {
         let field = format!("spec.hostnames[{i}]");
         check.text(&field, host, &pattern::HOSTNAME);
         if host.parse::<std::net::IpAddr>().is_ok() {
-            check.refuse(code::VALUE, &field, format!("{} is an address; a DNS name is allowed", quote(host)));
+            check.refuse(code::VALUE, &field, format!("{} is an IP address; a DNS name is required", quote(host)));
         }
     }
     route(spec, check)
 }
 
-/// A TCPRoute or UDPRoute, for everything that its listeners get.
+/// Translates a TCPRoute or UDPRoute, which receives all traffic of its listeners.
 pub(super) fn plain(mut spec: StreamRouteSpec, check: &mut Checker) -> HttpRoute {
     spec.hostnames.clear();
     route(spec, check)
 }
 
 fn route(spec: StreamRouteSpec, check: &mut Checker) -> HttpRoute {
-    // The rules of all versions: since rules have no matches, only one could ever serve.
+    // Enforced for all API versions: rules have no matches, so only one could ever be used.
     check.count("spec.rules", spec.rules.len(), 1, 1);
     let parents = parents(spec.parent_refs, spec.use_default_gateways.as_deref(), check);
     let rules = spec.rules.into_iter().enumerate();

@@ -1,4 +1,4 @@
-//! AuthorizationPolicy: our own kind, in the shape of GEP-3779, with requests' attributes beside it.
+//! meshgate's AuthorizationPolicy, modelled on GEP-3779 and extended with HTTP attributes.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use serde_json::Value;
 use super::lenient::{or_default, required_enum, text};
 use super::open_enum;
 
-/// Declares a type of which every field may be missing, and whose unknown fields are kept: they may narrow what
-/// the known ones allow.
+/// Declares a struct whose fields are all optional. Unknown fields are retained, because they might narrow what the
+/// known ones allow.
 macro_rules! part {
     ($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* }) => {
         $(#[$doc])*
@@ -18,7 +18,7 @@ macro_rules! part {
         #[serde(default, rename_all = "camelCase")]
         pub struct $name {
             $($(#[$field_doc])* pub $field: $type,)*
-            /// Fields that are not known.
+            /// Unknown fields.
             #[serde(flatten)]
             pub rest: BTreeMap<String, Value>,
         }
@@ -29,7 +29,7 @@ macro_rules! part {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuthorizationPolicy {
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: AuthorizationPolicySpec,
 }
@@ -37,13 +37,13 @@ pub struct AuthorizationPolicy {
 part! {
     /// `spec` of an AuthorizationPolicy.
     AuthorizationPolicySpec {
-        /// Whose callers it judges.
+        /// The pods or Gateways that the policy applies to.
         #[serde(deserialize_with = "or_default")]
         target_refs: Vec<AuthorizationTargetReference>,
-        /// What it does with what a rule matches.
+        /// The action for traffic that matches a rule.
         #[serde(deserialize_with = "or_default")]
         action: AuthorizationAction,
-        /// Any of these.
+        /// The rules, of which any one must match.
         #[serde(deserialize_with = "or_default")]
         rules: Vec<AuthorizationRule>,
     }
@@ -57,10 +57,10 @@ part! {
         /// Kind.
         #[serde(deserialize_with = "required_enum")]
         kind: Option<AuthorizationTargetKind>,
-        /// Name, of a Gateway.
+        /// The name, for kind `Gateway`.
         #[serde(deserialize_with = "text")]
         name: Option<String>,
-        /// Labels, of pods.
+        /// The label selector, for kind `Pod`.
         selector: Option<LabelSelector>,
     }
 }
@@ -68,11 +68,11 @@ part! {
 part! {
     /// `spec.rules[]`.
     AuthorizationRule {
-        /// Who asks: any of these; missing: anybody; empty: nobody.
+        /// The allowed clients. A missing list matches any client, and an empty list matches none.
         sources: Option<Vec<AuthorizationSource>>,
-        /// What is dialled.
+        /// Conditions on the connection.
         network_attributes: Option<AuthorizationNetworkAttributes>,
-        /// What is asked for.
+        /// Conditions on the HTTP request.
         http_attributes: Option<AuthorizationHttpAttributes>,
     }
 }
@@ -80,7 +80,7 @@ part! {
 part! {
     /// `sources[]`.
     AuthorizationSource {
-        /// Which of the fields is meant.
+        /// Selects which of the other fields is used.
         #[serde(rename = "type", deserialize_with = "required_enum")]
         kind: Option<AuthorizationSourceType>,
         /// A service account.
@@ -93,7 +93,7 @@ part! {
 part! {
     /// A service account or a Gateway.
     AuthorizationSourceName {
-        /// Its namespace; missing: the policy's.
+        /// The namespace; defaults to the policy's.
         #[serde(deserialize_with = "text")]
         namespace: Option<String>,
         /// Its name, or `*` for all.
@@ -105,7 +105,7 @@ part! {
 part! {
     /// `networkAttributes`.
     AuthorizationNetworkAttributes {
-        /// Any of these; none is all.
+        /// The allowed destination ports; empty allows all.
         #[serde(deserialize_with = "or_default")]
         ports: Vec<i64>,
     }
@@ -114,10 +114,10 @@ part! {
 part! {
     /// `httpAttributes`.
     AuthorizationHttpAttributes {
-        /// Any of these; none is all.
+        /// The allowed methods; empty allows all.
         #[serde(deserialize_with = "or_default")]
         methods: Vec<String>,
-        /// Any of these; none is all.
+        /// The allowed paths; empty allows all.
         #[serde(deserialize_with = "or_default")]
         paths: Vec<AuthorizationPath>,
     }
@@ -126,7 +126,7 @@ part! {
 part! {
     /// `paths[]`.
     AuthorizationPath {
-        /// How it is matched.
+        /// The match type.
         #[serde(rename = "type", deserialize_with = "or_default")]
         kind: AuthorizationPathType,
         /// The path.

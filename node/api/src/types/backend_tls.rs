@@ -13,10 +13,10 @@ use super::{open_enum, resource};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackendTlsPolicy {
-    /// Name, labels and so on.
+    /// Standard object metadata.
     #[serde(deserialize_with = "or_default")]
     pub metadata: ObjectMeta,
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: BackendTlsPolicySpec,
 }
@@ -27,13 +27,13 @@ resource!(BackendTlsPolicy, "v1", NamespaceResourceScope);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackendTlsPolicySpec {
-    /// What it is for.
+    /// The backends that the policy applies to.
     #[serde(deserialize_with = "or_default")]
     pub target_refs: Vec<PolicyTargetReference>,
-    /// What is asked of a backend's certificate.
+    /// The validation of the backend's certificate.
     #[serde(deserialize_with = "or_default")]
     pub validation: BackendTlsValidation,
-    /// Options of an implementation.
+    /// Implementation-specific options.
     #[serde(deserialize_with = "or_default")]
     pub options: BTreeMap<String, String>,
 }
@@ -56,20 +56,20 @@ pub struct PolicyTargetReference {
     pub section_name: Option<String>,
 }
 
-/// What is asked of a backend's certificate.
+/// The validation of a backend's certificate.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackendTlsValidation {
-    /// Objects of the policy's namespace that hold certificates of authorities.
+    /// Objects in the policy's namespace that hold CA certificates.
     #[serde(deserialize_with = "or_default")]
     pub ca_certificate_refs: Vec<LocalReference>,
-    /// A set of authorities by name.
+    /// A well-known set of CAs, such as `System`.
     #[serde(rename = "wellKnownCACertificates", deserialize_with = "text")]
     pub well_known_ca_certificates: Option<String>,
-    /// Server name, and the name in the certificate unless there are others.
+    /// The SNI name. The certificate must match it unless `subjectAltNames` is set.
     #[serde(deserialize_with = "or_default")]
     pub hostname: String,
-    /// One of them is in the certificate.
+    /// If set, the certificate must contain one of these names.
     #[serde(deserialize_with = "or_default")]
     pub subject_alt_names: Vec<SubjectAltName>,
 }
@@ -93,7 +93,7 @@ pub struct LocalReference {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SubjectAltName {
-    /// Which of both.
+    /// Selects `hostname` or `uri`.
     #[serde(rename = "type", deserialize_with = "required_enum")]
     pub kind: Option<SubjectAltNameType>,
     /// A DNS name.

@@ -11,10 +11,10 @@ use super::resource;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GatewayClass {
-    /// Name, labels and so on.
+    /// Standard object metadata.
     #[serde(deserialize_with = "or_default")]
     pub metadata: ObjectMeta,
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: GatewayClassSpec,
 }
@@ -25,10 +25,10 @@ resource!(GatewayClass, "v1", ClusterResourceScope);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GatewayClassSpec {
-    /// Who serves Gateways of the class.
+    /// The controller that serves Gateways of this class.
     #[serde(deserialize_with = "or_default")]
     pub controller_name: String,
-    /// Parameters of the implementation.
+    /// Implementation-specific parameters.
     pub parameters_ref: Option<ParametersReference>,
 }
 
@@ -45,6 +45,6 @@ pub struct ParametersReference {
     /// Name.
     #[serde(deserialize_with = "or_default")]
     pub name: String,
-    /// Namespace, of a GatewayClass's only.
+    /// Namespace; only used for a GatewayClass.
     pub namespace: Option<String>,
 }

@@ -13,10 +13,10 @@ use super::{ParametersReference, open_enum, resource};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Gateway {
-    /// Name, labels and so on.
+    /// Standard object metadata.
     #[serde(deserialize_with = "or_default")]
     pub metadata: ObjectMeta,
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: GatewaySpec,
 }
@@ -33,18 +33,18 @@ pub struct GatewaySpec {
     /// Listeners.
     #[serde(deserialize_with = "or_default")]
     pub listeners: Vec<Listener>,
-    /// For which routes it is a default Gateway (experimental).
+    /// The scope of routes for which this is a default Gateway (experimental).
     #[serde(deserialize_with = "text")]
     pub default_scope: Option<String>,
     /// Requested addresses.
     #[serde(deserialize_with = "or_default")]
     pub addresses: Vec<GatewayAddress>,
-    /// TLS of all listeners.
+    /// TLS settings for all listeners.
     pub tls: Option<GatewayTls>,
     /// ListenerSets that may attach.
     #[serde(deserialize_with = "or_default")]
     pub allowed_listeners: AllowedListeners,
-    /// What is made for it.
+    /// Settings for the resources that are created for the Gateway.
     #[serde(deserialize_with = "or_default")]
     pub infrastructure: Infrastructure,
 }
@@ -53,7 +53,7 @@ pub struct GatewaySpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Infrastructure {
-    /// Parameters of the implementation.
+    /// Implementation-specific parameters.
     pub parameters_ref: Option<ParametersReference>,
     /// Labels.
     #[serde(deserialize_with = "or_default")]
@@ -67,7 +67,7 @@ pub struct Infrastructure {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AllowedListeners {
-    /// From which namespaces.
+    /// The allowed namespaces.
     #[serde(deserialize_with = "or_default")]
     pub namespaces: ListenerNamespaces,
 }
@@ -76,7 +76,7 @@ pub struct AllowedListeners {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ListenerNamespaces {
-    /// Which; `None` is none of them.
+    /// The selection mode; by default no namespace is allowed.
     #[serde(deserialize_with = "required_enum")]
     pub from: Option<FromNamespaces>,
     /// Their labels, with `from: Selector`.
@@ -93,7 +93,7 @@ pub struct GatewayAddress {
     /// The address.
     #[serde(deserialize_with = "text")]
     pub value: Option<String>,
-    /// From where it is to be reached (experimental).
+    /// The scope from which the address should be reachable (experimental).
     #[serde(deserialize_with = "text")]
     pub routability: Option<String>,
 }
@@ -104,7 +104,7 @@ pub struct GatewayAddress {
 pub struct GatewayTls {
     /// Validation of client certificates.
     pub frontend: Option<FrontendTls>,
-    /// The certificate shown to backends.
+    /// TLS towards backends.
     pub backend: Option<BackendTls>,
 }
 
@@ -112,7 +112,7 @@ pub struct GatewayTls {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackendTls {
-    /// The certificate shown to backends that are spoken to over TLS.
+    /// The client certificate presented to TLS backends.
     pub client_certificate_ref: Option<SecretReference>,
 }
 
@@ -120,10 +120,10 @@ pub struct BackendTls {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct FrontendTls {
-    /// For every HTTPS listener ...
+    /// The settings for HTTPS listeners whose port is not in `per_port`.
     #[serde(deserialize_with = "or_default")]
     pub default: PortTlsConfig,
-    /// ... whose port is not here.
+    /// Overrides for individual ports.
     #[serde(deserialize_with = "or_default")]
     pub per_port: Vec<PortTls>,
 }
@@ -144,7 +144,7 @@ pub struct PortTls {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PortTlsConfig {
-    /// Client certificates; `None` asks for none.
+    /// Client certificate validation; with `None`, no certificate is requested.
     pub validation: Option<ClientValidation>,
 }
 
@@ -152,10 +152,10 @@ pub struct PortTlsConfig {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ClientValidation {
-    /// Where the certificates of authorities are.
+    /// The objects that hold the CA certificates.
     #[serde(deserialize_with = "or_default")]
     pub ca_certificate_refs: Vec<SecretReference>,
-    /// What becomes of clients without a valid certificate.
+    /// The handling of clients without a valid certificate.
     pub mode: ValidationMode,
 }
 
@@ -193,18 +193,18 @@ pub struct Listener {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ListenerTls {
-    /// Where TLS ends; `None` is `Terminate`.
+    /// The TLS mode; `None` is `Terminate`.
     pub mode: Option<TlsMode>,
     /// Certificates.
     #[serde(deserialize_with = "or_default")]
     pub certificate_refs: Vec<SecretReference>,
-    /// Options of an implementation.
+    /// Implementation-specific options.
     #[serde(deserialize_with = "or_default")]
     pub options: BTreeMap<String, String>,
 }
 
 open_enum! {
-    /// Where TLS ends.
+    /// Whether a listener terminates TLS or passes it through.
     TlsMode { Terminate, Passthrough }
 }
 
@@ -230,10 +230,10 @@ pub struct SecretReference {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AllowedRoutes {
-    /// From which namespaces.
+    /// The allowed namespaces.
     #[serde(deserialize_with = "or_default")]
     pub namespaces: RouteNamespaces,
-    /// Of which kinds.
+    /// The allowed route kinds.
     #[serde(deserialize_with = "or_default")]
     pub kinds: Vec<RouteGroupKind>,
 }
@@ -242,7 +242,7 @@ pub struct AllowedRoutes {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RouteNamespaces {
-    /// Which.
+    /// The selection mode.
     pub from: FromNamespaces,
     /// Their labels, with `from: Selector`.
     pub selector: Option<LabelSelector>,

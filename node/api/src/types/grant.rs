@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use super::lenient::{or_default, text};
 use super::resource;
 
-/// A ReferenceGrant. Watched as v1beta1, which is what the CRDs store and every version serves.
+/// A ReferenceGrant. Its typed client uses v1beta1, which the CRDs store and every release serves.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ReferenceGrant {
-    /// Name, labels and so on.
+    /// Standard object metadata.
     #[serde(deserialize_with = "or_default")]
     pub metadata: ObjectMeta,
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: ReferenceGrantSpec,
 }
@@ -25,15 +25,15 @@ resource!(ReferenceGrant, "v1beta1", NamespaceResourceScope);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ReferenceGrantSpec {
-    /// Who may refer.
+    /// The objects that may make references.
     #[serde(deserialize_with = "or_default")]
     pub from: Vec<ReferenceGrantFrom>,
-    /// To what.
+    /// The objects that may be referenced.
     #[serde(deserialize_with = "or_default")]
     pub to: Vec<ReferenceGrantTo>,
 }
 
-/// Who may refer.
+/// A kind and namespace from which references are allowed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ReferenceGrantFrom {
@@ -48,7 +48,7 @@ pub struct ReferenceGrantFrom {
     pub namespace: String,
 }
 
-/// To what.
+/// The objects to which references are allowed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ReferenceGrantTo {

@@ -1,4 +1,4 @@
-//! GRPCRoute. Its filters and backends are of an HTTPRoute's form.
+//! GRPCRoute. It shares its filter and backend types with HTTPRoute.
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -12,10 +12,10 @@ use super::{SessionPersistence, resource};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GrpcRoute {
-    /// Name, labels and so on.
+    /// Standard object metadata.
     #[serde(deserialize_with = "or_default")]
     pub metadata: ObjectMeta,
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: GrpcRouteSpec,
 }
@@ -26,16 +26,16 @@ resource!(GrpcRoute, "v1", NamespaceResourceScope);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GrpcRouteSpec {
-    /// What it attaches to.
+    /// The parents that the route attaches to.
     #[serde(deserialize_with = "or_default")]
     pub parent_refs: Vec<ParentReference>,
-    /// Hosts; empty is what the listener serves.
+    /// Hostnames; if empty, those of the listener.
     #[serde(deserialize_with = "or_default")]
     pub hostnames: Vec<String>,
     /// Rules.
     #[serde(deserialize_with = "or_default")]
     pub rules: Vec<GrpcRouteRule>,
-    /// The scope of default Gateways that it attaches to besides (experimental).
+    /// The scope of default Gateways that the route also attaches to (experimental).
     #[serde(deserialize_with = "text")]
     pub use_default_gateways: Option<String>,
 }
@@ -47,7 +47,7 @@ pub struct GrpcRouteRule {
     /// Name.
     #[serde(deserialize_with = "text")]
     pub name: Option<String>,
-    /// Any of these; empty is every call.
+    /// The matches, of which any one must apply; empty matches every call.
     #[serde(deserialize_with = "or_default")]
     pub matches: Vec<GrpcRouteMatch>,
     /// Filters.
@@ -60,7 +60,7 @@ pub struct GrpcRouteRule {
     pub session_persistence: Option<SessionPersistence>,
 }
 
-/// All parts of a match must hold.
+/// A match. A request must meet all of its conditions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GrpcRouteMatch {
@@ -71,11 +71,11 @@ pub struct GrpcRouteMatch {
     pub headers: Vec<ValueMatcher>,
 }
 
-/// Which calls are meant; one of both is required.
+/// A gRPC method match. At least one of `service` and `method` is required.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GrpcMethodMatch {
-    /// How.
+    /// The match type.
     #[serde(rename = "type")]
     pub kind: MatchType,
     /// Service with its package.

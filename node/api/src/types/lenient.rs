@@ -1,4 +1,4 @@
-//! Decoders for which missing, null and empty are the same.
+//! Deserializers that treat missing, null and empty values alike.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -16,7 +16,7 @@ pub(super) fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
     Ok(Option::<String>::deserialize(deserializer)?.filter(|text| !text.is_empty()))
 }
 
-/// A field of which only the presence matters, because this version can't serve what it says.
+/// A field that this version does not support, so only its presence is recorded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Present;
 
@@ -33,7 +33,7 @@ impl Serialize for Present {
     }
 }
 
-/// An enum without a default: missing, null and empty are not the first value but `None`.
+/// For an enum without a default: missing, null and empty decode as `None` and not as the first variant.
 pub(super) fn required_enum<'de, D: Deserializer<'de>, T: From<String>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {

@@ -13,10 +13,10 @@ use super::route::ParentReference;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ListenerSet {
-    /// Name, labels and so on.
+    /// Standard object metadata.
     #[serde(deserialize_with = "or_default")]
     pub metadata: ObjectMeta,
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: ListenerSetSpec,
 }

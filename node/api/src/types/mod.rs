@@ -1,9 +1,8 @@
-//! Lean types of the Gateway API (v1.7), ours because the published crate is behind.
+//! Minimal types for the Gateway API (v1.7) and meshgate's CRDs. The published Gateway API crate lags behind v1.7.
 //!
-//! They hold the fields that meshgate reads, leave the rest aside, and decode leniently: missing,
-//! null and empty are the same, and enum values that this version does not know are kept as
-//! `Unsupported`. So one strange object never stops a list or a watch; what is wrong with it is
-//! [`mod@crate::translate`]'s to say.
+//! The types have only the fields that meshgate reads, and they decode leniently: missing, null and empty values are
+//! equivalent, and unknown enum values are retained as `Unsupported`. One malformed object therefore never stops a list
+//! or a watch. Validation is left to [`mod@crate::translate`].
 
 mod authorization;
 mod backend_tls;
@@ -49,7 +48,7 @@ pub use route::{
 pub use session::{CookieLifetimeType, SessionCookie, SessionHeader, SessionPersistence, SessionPersistenceType};
 pub use stream::{StreamRouteSpec, StreamRule, TcpRoute, TlsRoute, UdpRoute};
 
-/// The API group of everything in this module.
+/// The API group of the Gateway API.
 pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 
 /// Implements [`kube::Resource`] for a type that has a `metadata` field and is named like its `ObjectKind` variant.
@@ -86,7 +85,7 @@ macro_rules! resource {
     };
 }
 
-/// A string enum that keeps what it does not know. The first variant is the default.
+/// Declares a string enum that retains unknown values. The first variant is the default.
 macro_rules! open_enum {
     ($(#[$doc:meta])* $name:ident { $first:ident, $($variant:ident),* $(,)? }) => {
         $(#[$doc])*

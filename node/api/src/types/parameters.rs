@@ -1,4 +1,4 @@
-//! GatewayParameters: our own kind, to which `parametersRef` refers.
+//! meshgate's GatewayParameters, the target of a `parametersRef`.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,12 +9,12 @@ use super::open_enum;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GatewayParametersSpec {
-    /// The Service that is made for a Gateway.
+    /// Settings for the Service that is created for a Gateway.
     #[serde(deserialize_with = "or_default")]
     pub service: ServiceParameters,
-    /// Ranges of proxies that are believed about their clients; `None` is as the operator has it.
+    /// CIDR ranges of proxies that are trusted to report client addresses; `None` uses the peer's configuration.
     pub trusted_proxies: Option<Vec<String>>,
-    /// Are requests written to the access log, where there is one?
+    /// Whether to write requests to the access log, if the peer has one.
     pub access_log: Option<bool>,
     /// Timeouts towards clients.
     #[serde(deserialize_with = "or_default")]
@@ -25,7 +25,7 @@ pub struct GatewayParametersSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GatewayParameters {
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: GatewayParametersSpec,
 }
@@ -37,10 +37,10 @@ pub struct ServiceParameters {
     /// Its type.
     #[serde(rename = "type")]
     pub kind: Option<GatewayServiceType>,
-    /// Which load balancer is asked.
+    /// The load balancer implementation to use.
     #[serde(deserialize_with = "text")]
     pub load_balancer_class: Option<String>,
-    /// Which nodes it sends to.
+    /// Selects the nodes to which the load balancer sends traffic.
     pub external_traffic_policy: Option<TrafficPolicy>,
 }
 
@@ -48,10 +48,10 @@ pub struct ServiceParameters {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ClientTimeouts {
-    /// From the first byte of a request's head to its last.
+    /// Maximum time from the first to the last byte of a request head.
     #[serde(deserialize_with = "text")]
     pub request_headers: Option<String>,
-    /// Of a connection between requests.
+    /// Maximum idle time of a connection between requests.
     #[serde(deserialize_with = "text")]
     pub idle: Option<String>,
 }

@@ -11,10 +11,10 @@ use super::{SessionPersistence, open_enum, resource};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HttpRoute {
-    /// Name, labels and so on.
+    /// Standard object metadata.
     #[serde(deserialize_with = "or_default")]
     pub metadata: ObjectMeta,
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: HttpRouteSpec,
 }
@@ -25,16 +25,16 @@ resource!(HttpRoute, "v1", NamespaceResourceScope);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HttpRouteSpec {
-    /// What it attaches to.
+    /// The parents that the route attaches to.
     #[serde(deserialize_with = "or_default")]
     pub parent_refs: Vec<ParentReference>,
-    /// Hosts; empty is what the listener serves.
+    /// Hostnames; if empty, those of the listener.
     #[serde(deserialize_with = "or_default")]
     pub hostnames: Vec<String>,
     /// Rules.
     #[serde(deserialize_with = "or_default")]
     pub rules: Vec<HttpRouteRule>,
-    /// The scope of default Gateways that it attaches to besides (experimental).
+    /// The scope of default Gateways that the route also attaches to (experimental).
     #[serde(deserialize_with = "text")]
     pub use_default_gateways: Option<String>,
 }
@@ -68,7 +68,7 @@ pub struct HttpRouteRule {
     /// Name.
     #[serde(deserialize_with = "text")]
     pub name: Option<String>,
-    /// Any of these; empty is the prefix `/`.
+    /// The matches, of which any one must apply; empty means the prefix `/`.
     #[serde(deserialize_with = "or_default")]
     pub matches: Vec<HttpRouteMatch>,
     /// Filters.
@@ -86,7 +86,7 @@ pub struct HttpRouteRule {
     pub session_persistence: Option<SessionPersistence>,
 }
 
-/// All parts of a match must hold.
+/// A match. A request must meet all of its conditions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HttpRouteMatch {
@@ -108,10 +108,10 @@ pub struct HttpRouteMatch {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HttpPathMatch {
-    /// How.
+    /// The match type.
     #[serde(rename = "type")]
     pub kind: PathMatchType,
-    /// What; `None` is `/`.
+    /// The path; `None` is `/`.
     #[serde(deserialize_with = "text")]
     pub value: Option<String>,
 }
@@ -125,7 +125,7 @@ open_enum! {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ValueMatcher {
-    /// How.
+    /// The match type.
     #[serde(rename = "type")]
     pub kind: MatchType,
     /// Name.
@@ -145,7 +145,7 @@ open_enum! {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HttpRouteFilter {
-    /// Which one; `None` where it is missing.
+    /// The filter type; `None` if it is missing.
     #[serde(rename = "type", deserialize_with = "required_enum")]
     pub kind: Option<FilterType>,
     /// For `RequestHeaderModifier`.
@@ -160,9 +160,9 @@ pub struct HttpRouteFilter {
     pub request_mirror: Option<MirrorFilter>,
     /// For `CORS`.
     pub cors: Option<CorsFilter>,
-    /// For `ExtensionRef` (not served).
+    /// For `ExtensionRef` (not supported).
     pub extension_ref: Option<Present>,
-    /// For `ExternalAuth` (not served).
+    /// For `ExternalAuth` (not supported).
     pub external_auth: Option<Present>,
 }
 
@@ -234,12 +234,12 @@ pub struct RewriteFilter {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct MirrorFilter {
-    /// Where copies go.
+    /// The backend that receives the copies.
     #[serde(deserialize_with = "or_default")]
     pub backend_ref: BackendReference,
-    /// How many of a hundred requests are copied; `None` is all.
+    /// The percentage of requests to mirror; `None` is all.
     pub percent: Option<i64>,
-    /// How many requests are copied, as a fraction; `None` is all.
+    /// The fraction of requests to mirror; `None` is all.
     pub fraction: Option<Fraction>,
 }
 
@@ -247,9 +247,9 @@ pub struct MirrorFilter {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Fraction {
-    /// So many ...
+    /// The numerator.
     pub numerator: Option<i64>,
-    /// ... of so many; `None` is 100.
+    /// The denominator; `None` is 100.
     pub denominator: Option<i64>,
 }
 
@@ -260,7 +260,7 @@ pub struct CorsFilter {
     /// Origins.
     #[serde(deserialize_with = "or_default")]
     pub allow_origins: Vec<String>,
-    /// May requests carry credentials?
+    /// Whether requests may carry credentials.
     #[serde(deserialize_with = "or_default")]
     pub allow_credentials: bool,
     /// Methods.
@@ -283,23 +283,23 @@ pub struct RetryPolicy {
     /// Statuses that count as failures.
     #[serde(deserialize_with = "or_default")]
     pub codes: Vec<i64>,
-    /// How often at most; `None` is 1.
+    /// Maximum number of retries; `None` is 1.
     pub attempts: Option<i64>,
-    /// The first pause, in the format of GEP-2257.
+    /// The initial backoff, in the format of GEP-2257.
     #[serde(deserialize_with = "text")]
     pub backoff: Option<String>,
 }
 
-/// How a path is changed.
+/// A path modification.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PathModifier {
-    /// How; required, so `None` is an error.
+    /// The modifier type. It is required, so `None` is an error.
     #[serde(rename = "type", deserialize_with = "required_enum")]
     pub kind: Option<PathModifierType>,
     /// The new path; empty is allowed.
     pub replace_full_path: Option<String>,
-    /// What takes the place of the matched prefix; empty is allowed.
+    /// The replacement for the matched prefix; empty is allowed.
     pub replace_prefix_match: Option<String>,
 }
 

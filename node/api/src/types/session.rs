@@ -1,24 +1,24 @@
-//! `sessionPersistence` of HTTPRoutes' and GRPCRoutes' rules (GEP-1619), in the forms of v1.7 and of older CRDs.
+//! The `sessionPersistence` of HTTPRoute and GRPCRoute rules (GEP-1619), in its v1.7 and older forms.
 
 use serde::{Deserialize, Serialize};
 
 use super::lenient::text;
 use super::open_enum;
 
-/// Clients come back to the endpoint that answered them first.
+/// Sticky sessions: a client returns to the endpoint that served its first request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SessionPersistence {
-    /// What carries the session's token.
+    /// Whether a cookie or a header carries the session token.
     #[serde(rename = "type")]
     pub kind: SessionPersistenceType,
     /// Name of the cookie or header; before v1.7.
     #[serde(deserialize_with = "text")]
     pub session_name: Option<String>,
-    /// How long a session lasts at most.
+    /// The maximum lifetime of a session.
     #[serde(deserialize_with = "text")]
     pub absolute_timeout: Option<String>,
-    /// How long it lasts without a request; before v1.6.
+    /// The idle timeout of a session; before v1.6.
     #[serde(deserialize_with = "text")]
     pub idle_timeout: Option<String>,
     /// For `Cookie`.
@@ -37,18 +37,18 @@ open_enum! {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SessionCookie {
-    /// Its name; `None`: one is made.
+    /// The cookie name; generated if `None`.
     #[serde(deserialize_with = "text")]
     pub name: Option<String>,
     /// Its `Path`; `None` is `/`.
     #[serde(deserialize_with = "text")]
     pub path: Option<String>,
-    /// How long browsers keep it.
+    /// The cookie's lifetime type.
     pub lifetime_type: CookieLifetimeType,
 }
 
 open_enum! {
-    /// How long browsers keep a cookie: until they end, or until it expires.
+    /// Whether a cookie lasts for the browser session or until it expires.
     CookieLifetimeType { Session, Permanent }
 }
 

@@ -1,4 +1,4 @@
-//! TLSRoute, TCPRoute and UDPRoute; what all served versions have in common.
+//! TLSRoute, TCPRoute and UDPRoute, with the fields that all supported versions share.
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -11,10 +11,10 @@ use super::{BackendReference, ParentReference, resource};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TlsRoute {
-    /// Name, labels and so on.
+    /// Standard object metadata.
     #[serde(deserialize_with = "or_default")]
     pub metadata: ObjectMeta,
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: StreamRouteSpec,
 }
@@ -23,10 +23,10 @@ pub struct TlsRoute {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TcpRoute {
-    /// Name, labels and so on.
+    /// Standard object metadata.
     #[serde(deserialize_with = "or_default")]
     pub metadata: ObjectMeta,
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: StreamRouteSpec,
 }
@@ -35,10 +35,10 @@ pub struct TcpRoute {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct UdpRoute {
-    /// Name, labels and so on.
+    /// Standard object metadata.
     #[serde(deserialize_with = "or_default")]
     pub metadata: ObjectMeta,
-    /// What it says.
+    /// The specification.
     #[serde(deserialize_with = "or_default")]
     pub spec: StreamRouteSpec,
 }
@@ -51,7 +51,7 @@ resource!(UdpRoute, "v1", NamespaceResourceScope);
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct StreamRouteSpec {
-    /// What it attaches to.
+    /// The parents that the route attaches to.
     #[serde(deserialize_with = "or_default")]
     pub parent_refs: Vec<ParentReference>,
     /// Server names; only a TLSRoute has them.
@@ -60,7 +60,7 @@ pub struct StreamRouteSpec {
     /// The rule.
     #[serde(deserialize_with = "or_default")]
     pub rules: Vec<StreamRule>,
-    /// The scope of default Gateways that it attaches to besides (experimental).
+    /// The scope of default Gateways that the route also attaches to (experimental).
     #[serde(deserialize_with = "text")]
     pub use_default_gateways: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Who may send requests, and how large.
+//! Access annotations: source ranges, rate and connection limits, and the maximum body size.
 
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{ClientLimits, ClientRanges, Filter};
@@ -7,18 +7,18 @@ use super::Annotations;
 use crate::translate::check::{Checker, quote};
 use crate::translate::code;
 
-/// What requests must be like. `None`: a restriction can't be read, and without it everybody could send them.
+/// Builds the access filters. Returns `None` if a source range is invalid, because ignoring it could admit any client.
 pub(super) fn guards(nginx: &mut Annotations, check: &mut Checker) -> Option<Vec<Filter>> {
     let limits = limits(nginx, check);
     let clients = clients(nginx, check);
     let size = nginx.parsed("proxy-body-size", "bytes, or a number with k, m or g", check, size);
     // 0 is no limit.
     let size = size.filter(|size| *size > 0).map(Filter::BodySize);
-    // Who is over a limit costs as little as possible.
+    // Limits come first, so that rejecting a client that is over its limit is as cheap as possible.
     Some(limits.into_iter().chain(clients?).chain(size).collect())
 }
 
-/// How much one client may ask for.
+/// Reads the per-client rate and connection limits.
 fn limits(nginx: &mut Annotations, check: &mut Checker) -> Option<Filter> {
     let mut number = |name| nginx.parsed(name, "a whole number", check, |text| text.parse::<u32>().ok());
     let limits = ClientLimits {
@@ -26,9 +26,9 @@ fn limits(nginx: &mut Annotations, check: &mut Checker) -> Option<Filter> {
         per_minute: number("limit-rpm").unwrap_or(0),
         concurrent: number("limit-connections").unwrap_or(0),
         burst: number("limit-burst-multiplier").filter(|times| *times > 0).unwrap_or(5),
-        // Without one that can't be read, limits hold for more clients, not for fewer.
+        // Ignoring an invalid list is safe: the limits then apply to more clients, not fewer.
         exempt: nginx
-            .parsed("limit-whitelist", "ranges of addresses like 10.0.0.0/8", check, |text| {
+            .parsed("limit-whitelist", "CIDR ranges like 10.0.0.0/8", check, |text| {
                 text.split(',').map(|item| item.trim().parse().ok()).collect()
             })
             .unwrap_or_default(),
@@ -38,7 +38,7 @@ fn limits(nginx: &mut Annotations, check: &mut Checker) -> Option<Filter> {
 }
 
 fn clients(nginx: &mut Annotations, check: &mut Checker) -> Option<Option<Filter>> {
-    // The second one is the first one's old name.
+    // `whitelist-source-range` is the old name of `allowlist-source-range`.
     let allow = ["allowlist-source-range", "whitelist-source-range"].map(|name| ranges(nginx, name, check));
     let deny = ranges(nginx, "denylist-source-range", check);
     let [allow, old] = allow;
@@ -47,15 +47,15 @@ fn clients(nginx: &mut Annotations, check: &mut Checker) -> Option<Option<Filter
     Some((clients != ClientRanges::default()).then_some(Filter::Clients(clients)))
 }
 
-/// Ranges of addresses with commas between them; `None` if one of them is none.
+/// Parses comma-separated CIDR ranges. Returns `None` if any is invalid.
 fn ranges(nginx: &mut Annotations, name: &str, check: &mut Checker) -> Option<Vec<Cidr>> {
     let text = nginx.text(name).unwrap_or_default();
     let mut ranges = Vec::new();
     for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
         let Ok(range) = item.parse() else {
             let message = format!(
-                "{} is no range of addresses like 10.0.0.0/8, and without it the wrong ones could send requests: the \
-                 Ingress answers 500",
+                "{} is not a CIDR range like 10.0.0.0/8, and ignoring it could admit the wrong clients: the \
+                 Ingress responds with 500",
                 quote(item)
             );
             check.error(code::VALUE, &nginx.field(name), message);
@@ -66,7 +66,7 @@ fn ranges(nginx: &mut Annotations, name: &str, check: &mut Checker) -> Option<Ve
     Some(ranges)
 }
 
-/// A size as nginx reads it.
+/// Parses a size in nginx syntax.
 fn size(text: &str) -> Option<u64> {
     let number = text.trim_end_matches(|unit: char| unit.is_ascii_alphabetic());
     let unit = match text.get(number.len()..)?.to_ascii_lowercase().as_str() {

@@ -1,4 +1,4 @@
-//! `affinity: cookie` and what belongs to it.
+//! Sticky sessions: `affinity: cookie` and the `session-cookie-*` annotations.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::Annotations;
 use crate::translate::check::Checker;
 use crate::translate::pattern;
 
-/// The cookie's name where none is given.
+/// The default cookie name.
 const NAME: &str = "INGRESSCOOKIE";
 
 pub(super) fn session(nginx: &mut Annotations, check: &mut Checker) -> Option<SessionPersistence> {
@@ -32,12 +32,12 @@ pub(super) fn session(nginx: &mut Annotations, check: &mut Checker) -> Option<Se
     });
     let secure = nginx.flag("session-cookie-secure", check);
     let mut seconds = |name| {
-        nginx.parsed(name, "whole seconds, 1 and more", check, |text| text.parse::<u32>().ok().filter(|&s| s > 0))
+        nginx.parsed(name, "a whole number of seconds, at least 1", check, |text| text.parse::<u32>().ok().filter(|&s| s > 0))
     };
-    // Two ways to say the same to browsers; the first one is the newer one.
+    // Both set the cookie's lifetime. `Max-Age` is the newer attribute and takes precedence.
     let (age, expires) = (seconds("session-cookie-max-age"), seconds("session-cookie-expires"));
     let life = age.or(expires).map(|seconds| Duration::from_secs(seconds.into()));
-    // Who has a session keeps it as long as its pod answers, canaries' pods too: both ways to say so are that one.
+    // A session always stays on its pod, canary or not, while that pod responds. So these two are only validated.
     nginx.parsed("affinity-mode", "persistent or balanced", check, |text| {
         ["persistent", "balanced"].contains(&text).then_some(())
     });

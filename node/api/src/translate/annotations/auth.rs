@@ -1,4 +1,4 @@
-//! `auth-url` and what belongs to it: somebody else says whether a request may go on.
+//! External authorization: `auth-url` and its related annotations.
 
 use meshgate_core::filter::{VARIABLES, modifiable};
 use meshgate_core::intent::{AuthFrom, BackendRef, PortRef};
@@ -8,7 +8,8 @@ use super::Annotations;
 use crate::translate::check::{Checker, quote};
 use crate::translate::{code, pattern};
 
-/// Who is asked. `None`: what is asked for is not served, and without it everybody would be let in.
+/// Reads the external authorization settings. The outer `None` means that they are unsupported and the Ingress must
+/// fail closed.
 pub(super) fn external(nginx: &mut Annotations, check: &mut Checker) -> Option<Option<Box<AuthFrom>>> {
     let url = nginx.text("auth-url");
     let method = nginx.parsed("auth-method", "a method in upper case", check, |text| {
@@ -16,19 +17,19 @@ pub(super) fn external(nginx: &mut Annotations, check: &mut Checker) -> Option<O
     });
     let headers = nginx.text("auth-response-headers").unwrap_or_default();
     let parameter = nginx.text("auth-signin-redirect-param").unwrap_or_else(|| "rd".to_owned());
-    let allowed = "an address that starts with http:// or https://, with variables like $host and $escaped_request_uri";
+    let allowed = "a URL that starts with http:// or https://, with variables like $host and $escaped_request_uri";
     let sign_in = nginx.parsed("auth-signin", allowed, check, |text| sign_in(text, &parameter));
     let Some(url) = url else { return Some(None) };
     if nginx.text("auth-proxy-set-headers").is_some() {
-        let message = "is not served, and without these headers the service of auth-url may let everybody in, or clients \
-                       could send them: the Ingress answers 500; let the service know by its path or its host";
+        let message = "is not supported, and without these headers the auth-url service might admit everyone, or clients \
+                       could forge them: the Ingress responds with 500; pass the information in the path or host of auth-url";
         check.error(code::UNSUPPORTED, &nginx.field("auth-proxy-set-headers"), message);
         return None;
     }
     let Some((service, host, path)) = asked(&url) else {
         let message = format!(
-            "{} is not served: http://SERVICE.NAMESPACE.svc.cluster.local:PORT/PATH is, and https://$host/PATH; without \
-             it everybody could send requests: the Ingress answers 500",
+            "{} is not supported: use http://SERVICE.NAMESPACE.svc.cluster.local:PORT/PATH or https://$host/PATH; ignoring \
+             it would admit any client, so the Ingress responds with 500",
             quote(&url)
         );
         check.error(code::UNSUPPORTED, &nginx.field("auth-url"), message);
@@ -38,8 +39,8 @@ pub(super) fn external(nginx: &mut Annotations, check: &mut Checker) -> Option<O
     let names = names.map(|name| modifiable(name).map(|name| name.as_str().to_owned()));
     let Some(headers) = names.collect::<Option<Vec<_>>>() else {
         let message = format!(
-            "{} are no names of headers that a route may write, and without them clients could say of themselves what \
-             only the service of auth-url may: the Ingress answers 500",
+            "{} is not a list of headers that a route may set, and ignoring it would let clients forge what \
+             only the auth-url service may set: the Ingress responds with 500",
             quote(&headers)
         );
         check.error(code::VALUE, &nginx.field("auth-response-headers"), message);
@@ -49,7 +50,7 @@ pub(super) fn external(nginx: &mut Annotations, check: &mut Checker) -> Option<O
     Some(Some(Box::new(AuthFrom { service, filter })))
 }
 
-/// The Service that an address names, its host, and its path with the query. No Service: the request's own host.
+/// Splits `auth-url` into Service, host, and path with query. A missing Service stands for the request's own host.
 fn asked(url: &str) -> Option<(Option<BackendRef>, String, String)> {
     let (scheme, rest) = url.split_once("://")?;
     let default = match scheme {
@@ -85,7 +86,7 @@ fn asked(url: &str) -> Option<(Option<BackendRef>, String, String)> {
     Some((Some(service), authority.to_ascii_lowercase(), path.to_owned()))
 }
 
-/// Where clients sign in. They are told where to come back to, as ingress-nginx does it.
+/// Builds the sign-in URL. As in ingress-nginx, the original URL is added as a query parameter.
 fn sign_in(text: &str, parameter: &str) -> Option<String> {
     let starts = ["http://", "https://"].iter().any(|start| text.starts_with(start));
     let known = |after: &str| VARIABLES.iter().any(|name| name.get(1..).is_some_and(|name| after.starts_with(name)));

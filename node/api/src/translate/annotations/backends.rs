@@ -1,4 +1,4 @@
-//! `backend-protocol` and `proxy-ssl-*`: what pods speak.
+//! The upstream protocol and TLS: `backend-protocol` and `proxy-ssl-*`.
 
 use meshgate_core::intent::{ObjectReference, PodTls};
 use meshgate_core::snapshot::AppProtocol;
@@ -7,7 +7,7 @@ use super::Annotations;
 use crate::translate::check::Checker;
 use crate::translate::{code, pattern};
 
-/// What pods speak, and how over TLS, if so.
+/// Reads the upstream protocol, and the TLS settings if it uses TLS.
 pub(super) fn speak(nginx: &mut Annotations, check: &mut Checker) -> (Option<AppProtocol>, Option<PodTls>) {
     let protocol = nginx.parsed("backend-protocol", "HTTP, HTTPS, GRPC or GRPCS", check, |text| {
         match text.to_ascii_uppercase().as_str() {
@@ -33,12 +33,12 @@ pub(super) fn speak(nginx: &mut Annotations, check: &mut Checker) -> (Option<App
         return (Some(app), None);
     }
     if verify && secret.is_none() {
-        let message = "needs proxy-ssl-secret, which says whose certificates to believe (ca.crt): without it nobody is \
+        let message = "requires proxy-ssl-secret with the CA certificates (ca.crt): without it no backend is \
                        trusted, and requests get 500";
         check.error(code::REQUIRED, &nginx.field("proxy-ssl-verify"), message);
     } else if !verify && secret.is_some() {
-        let message = "is not used: its ca.crt says whose certificates to believe with proxy-ssl-verify \"on\" only, and \
-                       its own certificate is not shown to pods";
+        let message = "is not used: its ca.crt applies only with proxy-ssl-verify \"on\", and \
+                       its client certificate is not presented to backends";
         check.warn(code::UNSUPPORTED, &nginx.field("proxy-ssl-secret"), message);
     }
     let authorities = verify.then(|| secret_reference(&secret.unwrap_or_default()));

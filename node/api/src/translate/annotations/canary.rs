@@ -1,4 +1,4 @@
-//! `canary` and what belongs to it.
+//! Canary Ingresses: `canary` and the `canary-*` annotations.
 
 use meshgate_core::intent::Canary;
 use meshgate_core::snapshot::StringMatch;
@@ -7,7 +7,7 @@ use super::Annotations;
 use crate::translate::check::Checker;
 use crate::translate::pattern;
 
-/// Which requests of another Ingress go to this one; `None` if it is one by itself.
+/// Reads which requests of the main Ingress go to this one. Returns `None` if this is not a canary.
 pub(super) fn canary(nginx: &mut Annotations, check: &mut Checker) -> Option<Canary> {
     let on = nginx.flag("canary", check) == Some(true);
     let mut number = |name| nginx.parsed(name, "a whole number", check, |text| text.parse::<u32>().ok());
@@ -17,9 +17,9 @@ pub(super) fn canary(nginx: &mut Annotations, check: &mut Checker) -> Option<Can
     };
     let (header, cookie) = (name("canary-by-header", "a header's name"), name("canary-by-cookie", "a cookie's name"));
     let value = nginx.text("canary-by-header-value").map(StringMatch::Exact);
-    // ingress-nginx looks at the pattern only where there is no value.
+    // As in ingress-nginx, the pattern is used only if there is no exact value.
     let value = value.or(nginx.text("canary-by-header-pattern").map(StringMatch::Regex));
-    // It knows no total below 100.
+    // ingress-nginx raises a total below 100 to 100.
     let total = total.unwrap_or(100).max(100);
     let header = header.map(|name| (name.to_ascii_lowercase(), value));
     on.then(|| Canary { header, cookie, weight: weight.unwrap_or(0).min(total), total })

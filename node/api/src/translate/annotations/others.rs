@@ -1,10 +1,11 @@
-//! Annotations of ingress-nginx that are not served: what to do about each of them.
+//! Reports unsupported ingress-nginx annotations, with advice for each.
 
 use super::{Annotations, OURS, boolean};
 use crate::translate::check::Checker;
 use crate::translate::code;
 
-/// They tune what nginx does by itself, and say nothing here: nothing is buffered, written to disk nor logged twice.
+/// Annotations that tune nginx internals. They are ignored silently: meshgate does not buffer, spool to disk or log
+/// twice.
 const TUNING: [&str; 23] = [
     "auth-keepalive",
     "auth-keepalive-requests",
@@ -31,55 +32,55 @@ const TUNING: [&str; 23] = [
     "ssl-prefer-server-ciphers",
 ];
 
-/// Restrict who may send requests: without them the rules answer 500, or they would be open to all.
+/// Annotations that restrict access. The Ingress responds with 500, because ignoring them would admit any client.
 const RESTRICTIONS: [(&str, &str); 4] = [
     ("auth-tls-match-cn", CLIENT_CERTIFICATES),
     ("auth-tls-secret", CLIENT_CERTIFICATES),
     ("auth-tls-verify-client", CLIENT_CERTIFICATES),
-    ("enable-modsecurity", "put a web application firewall before the gateway or into the application, and remove it"),
+    ("enable-modsecurity", "run a web application firewall in front of the gateway or in the application, and remove the annotation"),
 ];
 
 const CLIENT_CERTIFICATES: &str =
-    "clients' certificates are checked by a Gateway (spec.tls.frontend): move the host there, and remove it";
+    "to verify client certificates, move the host to a Gateway with spec.tls.frontend and remove the annotation";
 
-const OF_HTTP_ROUTES: &str = "an HTTPRoute for the same host and path has a filter for that";
+const OF_HTTP_ROUTES: &str = "use an HTTPRoute filter for the same host and path";
 const OF_PODS: &str =
-    "pods' headers go on as they are: X-Forwarded-Host, -Proto and -Prefix tell them the public address";
-const OF_CLIENT_CERTIFICATES: &str = "it belongs to auth-tls-secret, which is not served";
+    "response headers are not rewritten; pods get the public address in X-Forwarded-Host, -Proto and -Prefix";
+const OF_CLIENT_CERTIFICATES: &str = "it belongs to auth-tls-secret, which is not supported";
 const OF_RETRIES: &str =
-    "what no pod has taken is sent to another one anyway; a retry of an HTTPRoute says more than that";
+    "a request that no pod accepted is always retried on another; for more, use the retry of an HTTPRoute";
 
-/// What is said of the others: what happens instead, or what does the same.
+/// Annotations that are ignored with a warning, each with what happens instead or what replaces it.
 const WITHOUT: [(&str, &str); 44] = [
-    ("auth-always-set-cookie", "cookies of the service that is asked go on with answers of pods"),
-    ("auth-cache-duration", "every request is asked about"),
-    ("auth-cache-key", "every request is asked about"),
-    ("auth-proxy-set-headers", "it belongs to auth-url, which is not there"),
-    ("auth-request-redirect", "X-Auth-Request-Redirect is the path and query that the client asks for"),
+    ("auth-always-set-cookie", "cookies set by the auth-url service are added to backend responses"),
+    ("auth-cache-duration", "authorization results are not cached"),
+    ("auth-cache-key", "authorization results are not cached"),
+    ("auth-proxy-set-headers", "it belongs to auth-url, which is not set"),
+    ("auth-request-redirect", "X-Auth-Request-Redirect is always the path and query of the request"),
     ("auth-tls-error-page", OF_CLIENT_CERTIFICATES),
     ("auth-tls-pass-certificate-to-upstream", OF_CLIENT_CERTIFICATES),
     ("auth-tls-verify-depth", OF_CLIENT_CERTIFICATES),
     ("custom-headers", OF_HTTP_ROUTES),
-    ("custom-http-errors", "errors of pods go on as they are; let the application write its error pages"),
-    ("default-backend", "without a ready pod the answer is 503; errors of pods go on as they are"),
-    ("enable-access-log", "GatewayParameters turn the access log on and off for a Gateway"),
-    ("enable-global-auth", "there is no auth-url for all Ingresses; each names its own"),
-    ("enable-opentelemetry", "traces are set up once for a peer (traces in its configuration)"),
-    ("enable-owasp-core-rules", "it belongs to enable-modsecurity, which is not served"),
-    ("global-rate-limit", "limit-rps and limit-rpm hold at each peer"),
+    ("custom-http-errors", "backend errors are passed through unchanged; serve error pages from the application"),
+    ("default-backend", "without a ready pod the response is 503; backend errors are passed through unchanged"),
+    ("enable-access-log", "use GatewayParameters to turn the access log on or off for a Gateway"),
+    ("enable-global-auth", "there is no global auth-url; set one on each Ingress"),
+    ("enable-opentelemetry", "tracing is configured per peer, under traces in its configuration"),
+    ("enable-owasp-core-rules", "it belongs to enable-modsecurity, which is not supported"),
+    ("global-rate-limit", "use limit-rps and limit-rpm, which each peer enforces separately"),
     ("global-rate-limit-ignored-cidrs", "limit-whitelist does the same for limit-rps and limit-rpm"),
-    ("global-rate-limit-key", "limits are by the client's address"),
-    ("global-rate-limit-window", "limit-rps and limit-rpm hold at each peer"),
-    ("limit-rate", "answers are as fast as the client takes them; limit-rps and limit-connections are served"),
-    ("limit-rate-after", "answers are as fast as the client takes them; limit-rps and limit-connections are served"),
-    ("load-balance", "requests go to pods that have few and answer fast"),
+    ("global-rate-limit-key", "limits are always keyed by client address"),
+    ("global-rate-limit-window", "use limit-rps and limit-rpm, which each peer enforces separately"),
+    ("limit-rate", "response bandwidth is not limited; limit-rps and limit-connections are supported"),
+    ("limit-rate-after", "response bandwidth is not limited; limit-rps and limit-connections are supported"),
+    ("load-balance", "load balancing always prefers pods with few active requests and low latency"),
     ("mirror-host", OF_HTTP_ROUTES),
     ("mirror-request-body", OF_HTTP_ROUTES),
     ("mirror-target", OF_HTTP_ROUTES),
-    ("modsecurity-transaction-id", "it belongs to enable-modsecurity, which is not served"),
-    ("opentelemetry-operation-name", "traces are set up once for a peer (traces in its configuration)"),
-    ("opentelemetry-trust-incoming-span", "traces that clients begin go on"),
-    ("preserve-trailing-slash", "a path is never given or robbed of a trailing slash"),
+    ("modsecurity-transaction-id", "it belongs to enable-modsecurity, which is not supported"),
+    ("opentelemetry-operation-name", "tracing is configured per peer, under traces in its configuration"),
+    ("opentelemetry-trust-incoming-span", "incoming trace context is always continued"),
+    ("preserve-trailing-slash", "a trailing slash is never added or removed"),
     ("proxy-cookie-domain", OF_PODS),
     ("proxy-cookie-path", OF_PODS),
     ("proxy-next-upstream", OF_RETRIES),
@@ -90,31 +91,31 @@ const WITHOUT: [(&str, &str); 44] = [
     ("satisfy", "a request must meet all restrictions, not any of them"),
     (
         "session-cookie-conditional-samesite-none",
-        "the cookie is the same for all browsers; session-cookie-samesite says how",
+        "the cookie is the same for all browsers; set SameSite with session-cookie-samesite",
     ),
-    ("ssl-ciphers", "TLS 1.2 and 1.3 are spoken with the ciphers that are thought safe today"),
-    ("ssl-passthrough", "TLS ends here; a TLSRoute on a listener with mode Passthrough leads it to the pods"),
+    ("ssl-ciphers", "TLS 1.2 and 1.3 use a fixed set of modern cipher suites"),
+    ("ssl-passthrough", "TLS is terminated at the gateway; to pass it through, use a TLSRoute on a listener with mode Passthrough"),
     (
         "upstream-hash-by",
-        "affinity: cookie, or sessionAffinity: ClientIP of the Service, lead clients back to their pod",
+        "for sticky sessions, use affinity: cookie, or sessionAffinity: ClientIP on the Service",
     ),
-    ("upstream-hash-by-subset", "it belongs to upstream-hash-by, which is not served"),
-    ("upstream-hash-by-subset-size", "it belongs to upstream-hash-by, which is not served"),
+    ("upstream-hash-by-subset", "it belongs to upstream-hash-by, which is not supported"),
+    ("upstream-hash-by-subset-size", "it belongs to upstream-hash-by, which is not supported"),
     ("x-forwarded-port", "X-Forwarded-Port is the listener's port"),
 ];
 
-/// Is it as if the annotation was not there? `all` is what `satisfy` is by itself.
+/// Whether a value is equivalent to omitting the annotation. `all` is the default of `satisfy`.
 fn is_off(value: &str) -> bool {
     matches!(value.trim(), "" | "off" | "all") || boolean(value.trim()) == Some(false)
 }
 
-/// Those that restrict a whole host, whichever Ingress a request is for.
+/// Whether an annotation restricts a whole host, across all of its Ingresses.
 fn is_for_hosts(name: &str) -> bool {
     name.starts_with("auth-tls-") || name == "server-snippet"
 }
 
-/// A finding for each annotation that was not read. Was there one that must not be ignored, and one such that holds for whole
-/// hosts?
+/// Reports the annotations that are still unread. Returns whether the Ingress must fail closed, and whether all of its
+/// hosts must.
 pub(super) fn rest(annotations: Annotations, check: &mut Checker) -> (bool, bool) {
     let (mut broken, mut closes_hosts) = (false, false);
     let of = |list: &[(&'static str, &'static str)], name: &str| {
@@ -128,18 +129,18 @@ pub(super) fn rest(annotations: Annotations, check: &mut Checker) -> (bool, bool
         if !ours && name.ends_with("-snippet") {
             broken = true;
             closes_hosts |= is_for_hosts(name);
-            let message = "is not served: nothing that a tenant writes is run as configuration, and it may restrict who \
-                           may send requests: the Ingress answers 500; remove it, or use filters of an HTTPRoute";
+            let message = "is not supported: snippets are never run, and ignoring this one could remove an access \
+                           restriction: the Ingress responds with 500; remove it, or use HTTPRoute filters";
             check.error(code::UNSUPPORTED, &field, message);
         } else if let Some(action) = of(&RESTRICTIONS, name).filter(|_| !ours) {
             broken = true;
             closes_hosts |= is_for_hosts(name);
             let message = format!(
-                "is not served, and without it everybody could send requests: the Ingress answers 500; {action}"
+                "is not supported, and ignoring it would admit any client: the Ingress responds with 500; {action}"
             );
             check.error(code::UNSUPPORTED, &field, message);
         } else {
-            let action = of(&WITHOUT, name).filter(|_| !ours).unwrap_or("this version does not know it");
+            let action = of(&WITHOUT, name).filter(|_| !ours).unwrap_or("this version of meshgate does not recognize it");
             check.warn(code::UNSUPPORTED, &field, format!("is ignored: {action}"));
         }
     }

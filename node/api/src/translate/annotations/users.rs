@@ -1,4 +1,4 @@
-//! `auth-type: basic`: clients say who they are.
+//! HTTP basic authentication: `auth-type: basic` and its related annotations.
 
 use meshgate_core::intent::PasswordsFrom;
 
@@ -7,7 +7,8 @@ use super::backends::secret_reference;
 use crate::translate::check::{Checker, quote};
 use crate::translate::{code, pattern};
 
-/// Whose passwords let clients in. `None`: what is asked for is not served, and without it everybody would be let in.
+/// Reads the basic authentication settings. The outer `None` means that they are unsupported and the Ingress must fail
+/// closed.
 pub(super) fn passwords(nginx: &mut Annotations, check: &mut Checker) -> Option<Option<PasswordsFrom>> {
     let kind = nginx.text("auth-type");
     let (secret, form) = (nginx.text("auth-secret"), nginx.text("auth-secret-type"));
@@ -16,20 +17,20 @@ pub(super) fn passwords(nginx: &mut Annotations, check: &mut Checker) -> Option<
     });
     let Some(kind) = kind else {
         if secret.is_some() {
-            let message = "says nothing without auth-type: nobody is asked for a password, as with ingress-nginx";
+            let message = "has no effect without auth-type: no password is required, as in ingress-nginx";
             check.warn(code::CONFLICT, &nginx.field("auth-secret"), message);
         }
         return Some(None);
     };
     let mut refuse = |name: &str, message: String| {
-        check.error(code::UNSUPPORTED, &nginx.field(name), format!("{message}: the Ingress answers 500"));
+        check.error(code::UNSUPPORTED, &nginx.field(name), format!("{message}: the Ingress responds with 500"));
         None
     };
     if kind != "basic" {
-        return refuse("auth-type", format!("{} is not served, basic is", quote(&kind)));
+        return refuse("auth-type", format!("{} is not supported; only basic is", quote(&kind)));
     }
     if form.as_deref().is_some_and(|form| form != "auth-file") {
-        let message = "only auth-file is served; write the users into one htpasswd file under the key auth";
+        let message = "only auth-file is supported; put the users into one htpasswd file under the key auth";
         return refuse("auth-secret-type", message.to_owned());
     }
     let Some(secret) = secret else {
