@@ -8,9 +8,9 @@ use meshgate_core::compile::{Allocations, Change, Compiled, Compiler, Settings};
 use meshgate_core::intent::{IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
 use meshgate_proto::admin::ListFindingsRequest;
 
-use crate::cli::Format;
 use crate::connect::{ANSWER, Mesh};
 use crate::failure::{Failure, Outcome};
+use crate::flags::Format;
 use crate::human;
 use crate::kinds;
 use crate::output::{Finding, Findings};

@@ -1,8 +1,8 @@
 //! The command line and its subcommands. Each subcommand defines its own flags in its own file.
 
-use std::time::Duration;
+use clap::{Parser, Subcommand};
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use crate::flags::Global;
 
 const AFTER_HELP: &str = "\
 Exit codes:
@@ -31,35 +31,6 @@ pub struct Cli {
     pub verb: Verb,
 }
 
-/// Flags that every subcommand accepts.
-#[derive(Args)]
-pub struct Global {
-    /// Admin address of a peer, as host:port or unix:PATH; several are tried in turn until one responds
-    #[arg(long = "server", value_name = "ADDR", env = "MESHCTL_SERVER", value_delimiter = ',', global = true)]
-    pub servers: Vec<String>,
-    /// Kubeconfig context to use for `kubectl port-forward`
-    #[arg(long, value_name = "NAME", global = true, conflicts_with = "servers")]
-    pub context: Option<String>,
-    /// Kubeconfig file to use for `kubectl port-forward`
-    #[arg(long, value_name = "FILE", global = true, conflicts_with = "servers")]
-    pub kubeconfig: Option<String>,
-    /// Namespace that meshgate runs in
-    #[arg(long, value_name = "NAMESPACE", default_value = "meshgate-system", global = true)]
-    pub system_namespace: String,
-    /// Timeout for connecting to a peer [default: 3s]; for `wait`, the total time to wait [default: 30s]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, global = true)]
-    pub timeout: Option<Duration>,
-    /// Output format
-    #[arg(short = 'o', long = "output", value_enum, default_value_t = Format::Table, global = true)]
-    pub format: Format,
-    /// Do not print table headers
-    #[arg(long, global = true)]
-    pub no_headers: bool,
-    /// When to use colors
-    #[arg(long, value_enum, default_value_t = Color::Auto, global = true)]
-    pub color: Color,
-}
-
 /// The subcommands.
 #[derive(Subcommand)]
 pub enum Verb {
@@ -84,39 +55,6 @@ pub enum Verb {
     Version(crate::version::Args),
 }
 
-/// Output formats, as in kubectl.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Format {
-    /// Aligned columns
-    Table,
-    /// Aligned columns, with additional detail
-    Wide,
-    /// One JSON document; fields are added, never renamed or removed
-    Json,
-    /// The same document as YAML
-    Yaml,
-    /// Object names only, as kind/namespace/name, one per line
-    Name,
-}
-
-/// When to use colors.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Color {
-    /// On a terminal, unless NO_COLOR is set
-    Auto,
-    /// Always
-    Always,
-    /// Never
-    Never,
-}
-
-/// Parses durations such as `30s`, `1m30s` and `500ms`.
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let help = || format!("`{text}` is not a duration; try 30s, 500ms or 1m30s");
-    let duration: jiff::SignedDuration = text.parse().map_err(|_| help())?;
-    Duration::try_from(duration).map_err(|_| help())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -130,14 +68,5 @@ mod tests {
     #[test]
     fn check_is_analyze() {
         assert!(matches!(Cli::parse_from(["meshctl", "check"]).verb, Verb::Analyze(_)));
-    }
-
-    #[test]
-    fn durations() {
-        assert_eq!(parse_duration("30s"), Ok(Duration::from_secs(30)));
-        assert_eq!(parse_duration("1m30s"), Ok(Duration::from_secs(90)));
-        assert_eq!(parse_duration("500ms"), Ok(Duration::from_millis(500)));
-        assert!(parse_duration("-1s").is_err());
-        assert!(parse_duration("soon").is_err());
     }
 }

@@ -16,9 +16,9 @@ use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
-use crate::cli::Global;
-use crate::cluster::{Cluster, Forward};
 use crate::failure::{Attempt, Failure};
+use crate::flags::Global;
+use crate::port_forward::{Cluster, Forward};
 
 /// Default path of a peer's admin socket.
 const SOCKET: &str = "/run/meshgate/admin.sock";

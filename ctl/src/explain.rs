@@ -9,9 +9,9 @@ use meshgate_proto::admin::{ExplainRequest, Header};
 use meshgate_wire::answers;
 
 use crate::analyze::Manifests;
-use crate::cli::Format;
 use crate::connect::{ANSWER, Mesh};
 use crate::failure::{Failure, Outcome};
+use crate::flags::Format;
 use crate::human;
 use crate::kinds;
 use crate::output::{Explained, Explanation, ObjectName, Tried};

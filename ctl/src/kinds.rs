@@ -18,7 +18,11 @@ pub struct Object {
 impl Object {
     /// Parses `kind/name` or `kind/namespace/name`. `namespace` is the value of `-n`.
     pub fn parse(text: &str, namespace: Option<&str>) -> Result<Self, Failure> {
-        let wrong = || Failure::Usage(format!("`{text}` is not an object reference; try httproute/NAME or httproute/NAMESPACE/NAME"));
+        let wrong = || {
+            Failure::Usage(format!(
+                "`{text}` is not an object reference; try httproute/NAME or httproute/NAMESPACE/NAME"
+            ))
+        };
         let parts: Vec<&str> = text.split('/').collect();
         if parts.iter().any(|part| part.is_empty()) {
             return Err(wrong());
@@ -31,7 +35,9 @@ impl Object {
         let (kind, namespaced) = resolve(kind)?;
         let namespace = match (namespaced, inner, namespace) {
             (false, None, _) => "",
-            (false, Some(_), _) => return Err(Failure::Usage(format!("{kind} is cluster-scoped and takes no namespace: `{text}`"))),
+            (false, Some(_), _) => {
+                return Err(Failure::Usage(format!("{kind} is cluster-scoped and takes no namespace: `{text}`")));
+            }
             (true, Some(inner), Some(flag)) if inner != flag => {
                 return Err(Failure::Usage(format!("`{text}` and -n {flag} specify different namespaces")));
             }

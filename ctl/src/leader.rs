@@ -3,9 +3,9 @@
 use jiff::Timestamp;
 use meshgate_proto::admin::GetLeaderRequest;
 
-use crate::cli::Format;
 use crate::connect::{ANSWER, Mesh};
 use crate::failure::{Failure, Outcome};
+use crate::flags::Format;
 use crate::human;
 use crate::output::Leader;
 use crate::screen::Screen;

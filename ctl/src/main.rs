@@ -3,15 +3,16 @@
 
 mod analyze;
 mod cli;
-mod cluster;
 mod connect;
 mod explain;
 mod failure;
+mod flags;
 mod human;
 mod kinds;
 mod leader;
 mod output;
 mod peers;
+mod port_forward;
 mod routes;
 mod screen;
 mod status;

@@ -3,9 +3,9 @@
 use jiff::Timestamp;
 use meshgate_proto::admin::ListPeersRequest;
 
-use crate::cli::Format;
 use crate::connect::{ANSWER, Mesh};
 use crate::failure::{Failure, Outcome};
+use crate::flags::Format;
 use crate::human;
 use crate::output::{self, Peer, Peers, Tunnel};
 use crate::screen::Screen;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use meshgate_proto::admin::ListRoutesRequest;
 
-use crate::cli::Format;
 use crate::connect::{ANSWER, Mesh};
 use crate::failure::{Failure, Outcome};
+use crate::flags::Format;
 use crate::human;
 use crate::kinds;
 use crate::output::{self, Route, Routes};

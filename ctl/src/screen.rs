@@ -5,8 +5,8 @@ use std::io::{self, IsTerminal, Write};
 
 use serde::Serialize;
 
-use crate::cli::{Color, Format, Global};
 use crate::failure::Failure;
+use crate::flags::{Color, Format, Global};
 use crate::table::{Cell, Table};
 
 /// Stdout and its output settings.

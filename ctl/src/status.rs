@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use meshgate_proto::admin::GetStatusRequest;
 
-use crate::cli::Format;
 use crate::connect::{ANSWER, Mesh};
 use crate::failure::{Failure, Outcome};
+use crate::flags::Format;
 use crate::human;
 use crate::output::{self, Bound, Status};
 use crate::screen::Screen;

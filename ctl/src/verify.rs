@@ -2,9 +2,9 @@
 
 use meshgate_proto::admin::{GetStatusRequest, VerifyRequest};
 
-use crate::cli::Format;
 use crate::connect::{ANSWER, Mesh};
 use crate::failure::{Failure, Outcome};
+use crate::flags::Format;
 use crate::human;
 use crate::output::{self, PeerDigest, Verification};
 use crate::screen::Screen;

@@ -2,9 +2,9 @@
 
 use meshgate_proto::admin::ListPeersRequest;
 
-use crate::cli::Format;
 use crate::connect::{ANSWER, Mesh};
 use crate::failure::{Failure, Outcome};
+use crate::flags::Format;
 use crate::output::{PeerVersion, Version};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use meshgate_proto::admin::{WaitRequest, WaitResponse};
 
-use crate::cli::Format;
 use crate::connect::Mesh;
 use crate::failure::{Attempt, Failure, Outcome};
+use crate::flags::Format;
 use crate::human;
 use crate::kinds::{self, Object};
 use crate::output::{self, ObjectRef, Waited};
@@ -62,7 +62,9 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Dura
     let object = match &args.object {
         Some(text) => Some(Object::parse(text, args.namespace.as_deref())?),
         None if args.namespace.is_some() || args.condition == Condition::Deleted => {
-            return Err(Failure::Usage("-n and --for=deleted require an object, for example httproute/cart".to_owned()));
+            return Err(Failure::Usage(
+                "-n and --for=deleted require an object, for example httproute/cart".to_owned(),
+            ));
         }
         None => None,
     };

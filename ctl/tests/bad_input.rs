@@ -161,5 +161,5 @@ spec: {ingressClassName: nginx, defaultBackend: {service: {name: web, port: {num
     let (code, said) = analyze("nginx");
     assert!(code == Some(1) && said.contains("1 Ingress of class nginx."), "{code:?} {said}");
     let (code, said) = analyze("traefik");
-    assert!(code == Some(2) && said.contains("no Ingress of class traefik, but of nginx"), "{code:?} {said}");
+    assert!(code == Some(2) && said.contains("no Ingress of class traefik, only of nginx"), "{code:?} {said}");
 }

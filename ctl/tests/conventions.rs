@@ -18,7 +18,7 @@ fn unreachable() {
     assert_eq!((run.code, run.stdout.as_str()), (3, ""));
     assert!(run.stderr.contains(&format!("{one}: Connection refused")), "{}", run.stderr);
     assert!(run.stderr.contains(&format!("{two}: Connection refused")), "{}", run.stderr);
-    for part in ["fault: ", "retry: safe", "check: is the peer running? demo: "] {
+    for part in ["cause: ", "retry: safe", "check: is the peer running? For the demo"] {
         assert!(run.stderr.contains(part), "{part}: {}", run.stderr);
     }
     assert_eq!(fake::run("wait --server unix:/nonexistent/admin.sock").code, 3);
@@ -58,7 +58,7 @@ fn a_silent_peer_costs_a_timeout() {
 fn errors_of_a_peer() {
     let refusing = |status| Fake { error: Some(status), ..mesh::fake() }.serve().run("routes");
     let run = refusing(Status::unimplemented("what?"));
-    assert!(run.stderr.contains("can't answer: what? (Unimplemented)"), "{}", run.stderr);
+    assert!(run.stderr.contains("returned an error: what? (Unimplemented)"), "{}", run.stderr);
     assert_eq!(run.code, 3);
     assert_eq!(refusing(Status::deadline_exceeded("leader is slow")).code, 4);
     let run = refusing(Status::invalid_argument("gateway: two slashes"));

@@ -57,7 +57,7 @@ fn explain() {
         "shop:80   10.0.0.7:8080   node-b   shop-0",
     ]);
     assert_eq!((run.code, run.stdout), (0, expected));
-    assert_eq!(run.stderr, "1 other rule of the host has another path; -o wide shows them.\n");
+    assert_eq!(run.stderr, "1 other rule for this host has a different path; use -o wide to show them.\n");
     assert_eq!(peer.run("explain shop.example -o name").stdout, "ingress/shop/all\n");
     let question = asked.lock().unwrap().first().unwrap().clone();
     assert!(question.contains(r#"method: "POST", url: "https://shop.example/cart""#), "{question}");
@@ -73,8 +73,8 @@ fn explain_offline() {
     assert!(said("taken") && said("later"), "{}", run.stdout);
     assert_eq!(ask("http://shop.example/checkout/1 -o name").stdout, "httproute/shop/checkout-canary\n");
     for (question, code, text) in [
-        ("http://shop.example/../x", 1, "is refused: 400 path_above_root"),
-        ("ftp://shop.example/", 1, "is refused: 400"),
+        ("http://shop.example/../x", 1, "is rejected: 400 path_above_root"),
+        ("ftp://shop.example/", 1, "is rejected: 400"),
         ("http://shop.example:9/", 1, "reaches no listener"),
         ("-X A@B http://shop.example/", 2, ""),
         ("-H nothing http://shop.example/", 2, ""),
@@ -176,7 +176,7 @@ fn verify_finds() {
     let root = mesh::ROOT;
     let expected = lines(&[
         "2/3 nodes at epoch 2 rev 18233 root 9f3a…c1; signature ok (leader node-c); 1 divergent",
-        "node-c: holds back HTTPRoute/shop/cart: it serves the previous version of it",
+        "node-c: could not apply HTTPRoute/shop/cart and serves its previous version",
         &format!("NODE     HEAD      ROOT{:63}VERDICT     HELD", ""),
         &format!("node-b   2/18233   {root}   divergent   0"),
         &format!("node-c   2/18233   {root}   same        1"),
@@ -188,7 +188,7 @@ fn verify_finds() {
     fake.verify.problem = "no certificate for epoch 2".into();
     let run = fake.serve().run("verify");
     assert_eq!(run.code, 1);
-    assert!(run.stdout.contains("2/3 nodes") && run.stdout.contains("signature WRONG"), "{}", run.stdout);
+    assert!(run.stdout.contains("2/3 nodes") && run.stdout.contains("signature INVALID"), "{}", run.stdout);
     assert!(run.stdout.contains("node-a: no certificate for epoch 2"), "{}", run.stdout);
 }
 
@@ -200,7 +200,7 @@ fn leader() {
     assert_eq!((run.code, words[4]), (0, "18233"));
 
     let run = Fake::default().serve().run("leader");
-    assert!(run.stdout.contains("nobody") && run.stderr.contains("Nobody leads"));
+    assert!(run.stdout.contains("<none>") && run.stderr.contains("There is no leader"));
     assert_eq!(run.code, 1);
 }
 

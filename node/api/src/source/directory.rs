@@ -8,10 +8,10 @@ use std::sync::Arc;
 use meshgate_core::collections::HashMap;
 use meshgate_core::intent::{Finding, ObjectRef, Severity};
 
-use super::board::{Board, Files};
 use super::file::FileState;
+use super::index::{Board, Files};
+use super::last_good::Memory;
 use super::listing::{self, Identity, ReadError, Stamp};
-use super::memory::Memory;
 use super::watch::{Changes, Watcher};
 use super::{Batch, MAX_OBJECTS, PrivateKeyChange, SourceError};
 use crate::translate::{PrivateKey, code, unnamed};

@@ -4,12 +4,12 @@
 //! [`Directory::read`]; watching first ensures that no change is missed. After that, loop over [`Watcher::wait`] and
 //! [`Directory::read_changes`].
 
-mod board;
 mod directory;
 mod document;
 mod file;
+mod index;
+mod last_good;
 mod listing;
-mod memory;
 mod watch;
 mod yaml;
 

@@ -13,11 +13,11 @@ use super::{code, pattern};
 
 mod access;
 mod affinity;
-mod auth;
 mod backends;
+mod basic_auth;
 mod canary;
-mod others;
-mod users;
+mod external_auth;
+mod unsupported;
 
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
 const OURS: &str = "meshgate.dev/";
@@ -107,16 +107,16 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     let guards = access::guards(&mut nginx, check);
     let unreadable = guards.is_none();
     filters.extend(guards.into_iter().flatten());
-    let passwords = users::passwords(&mut nginx, check);
-    let auth = auth::external(&mut nginx, check);
+    let passwords = basic_auth::passwords(&mut nginx, check);
+    let auth = external_auth::external(&mut nginx, check);
     let unreadable = unreadable || passwords.is_none() || auth.is_none();
     let (passwords, auth) = (passwords.flatten(), auth.flatten());
     let timeouts = Timeouts { idle: idle(&mut nginx, check), ..Timeouts::default() };
     let session = affinity::session(&mut nginx, check);
     let www = nginx.flag("from-to-www-redirect", check).unwrap_or(false);
-    let (closed, closes_hosts) = others::rest(nginx, check);
+    let (closed, closes_hosts) = unsupported::rest(nginx, check);
     let broken = closed || unreadable;
-    others::rest(ours, check);
+    unsupported::rest(ours, check);
     IngressOptions {
         recalled: None,
         https,
@@ -278,7 +278,9 @@ fn cors(nginx: &mut Annotations, check: &mut Checker) -> Option<Cors> {
 /// The longer of the read and send timeouts, because meshgate has one idle timeout for both directions.
 fn idle(nginx: &mut Annotations, check: &mut Checker) -> Option<Duration> {
     let mut seconds = |name| {
-        nginx.parsed(name, "a whole number of seconds, at least 1", check, |text| text.parse::<u32>().ok().filter(|&s| s > 0))
+        nginx.parsed(name, "a whole number of seconds, at least 1", check, |text| {
+            text.parse::<u32>().ok().filter(|&s| s > 0)
+        })
     };
     let longest = seconds("proxy-read-timeout").max(seconds("proxy-send-timeout"));
     longest.map(|seconds| Duration::from_secs(seconds.into()))

@@ -5,8 +5,7 @@ use std::collections::HashSet;
 use meshgate_core::intent::{BackendTlsPolicy, ObjectReference, PolicyTarget};
 use meshgate_core::snapshot::SubjectName;
 
-use super::check::Checker;
-use super::gateway::check_group_kind;
+use super::check::{Checker, check_group_kind};
 use super::{code, pattern};
 use crate::types::{
     self, BackendTlsValidation, LocalReference, PolicyTargetReference, SubjectAltName, SubjectAltNameType,
@@ -80,7 +79,11 @@ fn name(at: &str, item: SubjectAltName, check: &mut Checker) -> Option<SubjectNa
         }
     };
     if other.is_some() {
-        check.refuse(code::CONFLICT, &format!("{at}.{unwanted}"), format!("is not allowed with this type: use {wanted}"));
+        check.refuse(
+            code::CONFLICT,
+            &format!("{at}.{unwanted}"),
+            format!("is not allowed with this type: use {wanted}"),
+        );
     }
     let Some(value) = value else {
         check.refuse(code::REQUIRED, &format!("{at}.{wanted}"), "is required with this type");

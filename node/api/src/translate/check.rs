@@ -122,3 +122,11 @@ pub(super) fn quote(value: &str) -> String {
     let start: String = value.chars().take(77).collect();
     format!("{:?}", start + "...")
 }
+
+/// Validates the kind and the possibly empty group of a reference.
+pub(super) fn check_group_kind(at: &str, group: &str, kind: &str, check: &mut Checker) {
+    if !group.is_empty() {
+        check.text(&format!("{at}.group"), group, &pattern::SUBDOMAIN);
+    }
+    check.text(&format!("{at}.kind"), kind, &pattern::KIND);
+}

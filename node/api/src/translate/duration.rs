@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use super::check::{Checker, quote};
+use super::code;
+
 /// Parses a duration. Returns `None` if the format is invalid.
-pub(super) fn parse(text: &str) -> Option<Duration> {
+fn parse(text: &str) -> Option<Duration> {
     let mut rest = text;
     let mut total = Duration::ZERO;
     for _ in 0..4 {
@@ -28,6 +31,17 @@ pub(super) fn parse(text: &str) -> Option<Duration> {
         }
     }
     None
+}
+
+/// Validates and parses an optional duration field.
+pub(super) fn timeout(field: &str, text: Option<&str>, check: &mut Checker) -> Option<Duration> {
+    let text = text?;
+    let value = parse(text);
+    if value.is_none() {
+        let allowed = "one to four numbers of at most five digits, each with a unit h, m, s or ms, such as 1m30s";
+        check.refuse(code::VALUE, field, format!("{} is not a duration: {allowed}", quote(text)));
+    }
+    value
 }
 
 #[cfg(test)]

@@ -6,7 +6,9 @@ use meshgate_core::intent;
 use meshgate_core::snapshot::{Filter, HeaderModifier, PathRewrite, Redirect, Rewrite};
 
 use super::check::{Checker, quote};
-use super::{code, filters_extra as extra, pattern};
+use super::cors::cors;
+use super::mirror::mirror;
+use super::{code, pattern};
 use crate::types::{
     FilterType, HeaderFilter, HttpHeader, HttpRouteFilter, PathModifier, PathModifierType, RedirectFilter,
     RewriteFilter,
@@ -77,11 +79,11 @@ pub(super) fn filters(
             }
             FilterType::RequestMirror => {
                 let filter = item.request_mirror.unwrap_or_default();
-                out.push(extra::mirror(&format!("{at}.requestMirror"), i, filter, check));
+                out.push(mirror(&format!("{at}.requestMirror"), i, filter, check));
             }
             FilterType::CORS => {
                 let filter = item.cors.unwrap_or_default();
-                out.push(intent::Filter::Plain(Filter::Cors(extra::cors(&format!("{at}.cors"), filter, check))));
+                out.push(intent::Filter::Plain(Filter::Cors(cors(&format!("{at}.cors"), filter, check))));
             }
             other => {
                 unsupported.push((format!("{}filters[{i}].type", place.within_rule), other.as_str().to_owned()));
@@ -145,10 +147,8 @@ fn headers(at: &str, filter: HeaderFilter, check: &mut Checker) -> HeaderModifie
     let remove = filter.remove.iter().enumerate().map(|(i, name)| (format!("{at}.remove[{i}]"), name));
     for (field, name) in set.chain(add).chain(remove) {
         if FRAMING.iter().any(|framing| name.eq_ignore_ascii_case(framing)) {
-            let message = format!(
-                "{} is ignored: meshgate manages this header (use URLRewrite to change the host)",
-                quote(name)
-            );
+            let message =
+                format!("{} is ignored: meshgate manages this header (use URLRewrite to change the host)", quote(name));
             check.warn(code::UNSUPPORTED, &field, message);
         }
     }

@@ -8,7 +8,7 @@ use meshgate_core::intent::{
     LabelSelector, Listener, ObjectReference, ReferenceGrant, RequestedAddress,
 };
 
-use super::check::{Checker, quote};
+use super::check::{Checker, check_group_kind, quote};
 use super::gateway_tls::{frontend, reference, versions};
 use super::route::scope;
 use super::{code, pattern};
@@ -44,14 +44,6 @@ pub(super) fn grant(grant: types::ReferenceGrant, check: &mut Checker) -> Refere
         |from: types::ReferenceGrantFrom| GrantFrom { group: from.group, kind: from.kind, namespace: from.namespace };
     let to = |to: types::ReferenceGrantTo| GrantTo { group: to.group, kind: to.kind, name: to.name };
     ReferenceGrant { from: spec.from.into_iter().map(from).collect(), to: spec.to.into_iter().map(to).collect() }
-}
-
-/// Validates the kind and the possibly empty group of a reference.
-pub(super) fn check_group_kind(at: &str, group: &str, kind: &str, check: &mut Checker) {
-    if !group.is_empty() {
-        check.text(&format!("{at}.group"), group, &pattern::SUBDOMAIN);
-    }
-    check.text(&format!("{at}.kind"), kind, &pattern::KIND);
 }
 
 pub(super) fn gateway(gateway: types::Gateway, check: &mut Checker) -> Gateway {

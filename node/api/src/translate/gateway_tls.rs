@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use meshgate_core::intent::{ClientValidation, Frontend, ObjectReference};
 use meshgate_core::snapshot::{ClientValidationMode, TlsVersion, TlsVersions};
 
-use super::check::{Checker, quote};
-use super::gateway::check_group_kind;
+use super::check::{Checker, check_group_kind, quote};
 use super::{code, pattern};
 use crate::types::{self, ValidationMode};
 

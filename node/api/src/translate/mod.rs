@@ -6,12 +6,12 @@
 mod annotations;
 mod authorization;
 mod backend;
+mod backend_ref;
 mod backend_tls;
 mod check;
-mod controller;
+mod cors;
 mod duration;
 mod filters;
-mod filters_extra;
 mod gateway;
 mod gateway_tls;
 mod grpc;
@@ -20,8 +20,10 @@ mod keypair;
 mod listener_set;
 mod matches;
 mod meta;
+mod mirror;
 mod network;
 mod network_policy;
+mod nginx_config_map;
 mod parameters;
 mod pattern;
 mod pod;
@@ -110,7 +112,7 @@ pub fn translate(value: Value, origin: &str) -> Translated {
             secret::is_tls(&value, &mut check) || secret::has_bundle(&value) || secret::has_passwords(&value)
         }
         ObjectKind::ConfigMap => {
-            controller::check(&value, &mut check);
+            nginx_config_map::check(&value, &mut check);
             secret::has_bundle(&value)
         }
         _ => true,

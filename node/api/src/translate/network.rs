@@ -68,7 +68,8 @@ pub(super) fn service(service: core::Service, check: &mut Checker) -> Service {
         Some("PreferSameNode") => TrafficDistribution::PreferSameNode,
         Some(other) => {
             // A newer API server may accept this value, and the field is only a preference.
-            let message = format!("{} is ignored: the supported values are PreferSameZone and PreferSameNode", quote(other));
+            let message =
+                format!("{} is ignored: the supported values are PreferSameZone and PreferSameNode", quote(other));
             check.warn(code::UNSUPPORTED, "spec.trafficDistribution", message);
             TrafficDistribution::Any
         }
@@ -97,7 +98,8 @@ fn proxy_protocol(annotations: Option<BTreeMap<String, String>>, check: &mut Che
         None => false,
         Some("v2") => true,
         Some(other) => {
-            let message = format!("{} is ignored, and pods get no PROXY protocol header: only v2 is supported", quote(other));
+            let message =
+                format!("{} is ignored, and pods get no PROXY protocol header: only v2 is supported", quote(other));
             check.error(code::VALUE, &format!("metadata.annotations[\"{PROXY_PROTOCOL}\"]"), message);
             false
         }

@@ -88,7 +88,11 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> NetworkPolicy {
     };
     if std::mem::take(&mut check.refused) {
         policy.ingress.iter_mut().chain(&mut policy.egress).for_each(Vec::clear);
-        check.error(code::DENIES, "", "cannot be enforced as written, so it allows no traffic for the pods that it selects");
+        check.error(
+            code::DENIES,
+            "",
+            "cannot be enforced as written, so it allows no traffic for the pods that it selects",
+        );
     }
     policy
 }

@@ -7,7 +7,7 @@ use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::Parameters;
 
 use super::check::Checker;
-use super::route::timeout;
+use super::duration::timeout;
 use super::{code, pattern};
 use crate::types::{self, GatewayServiceType, TrafficPolicy};
 

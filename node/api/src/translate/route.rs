@@ -1,18 +1,17 @@
 //! Translates HTTPRoute, and the fields that all route kinds share.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
 use meshgate_core::intent::{self, DEFAULT_GATEWAYS, HttpRoute, HttpRule, ParentRef};
 use meshgate_core::snapshot::{Filter, HttpMatch, PathMatch, PathRewrite, Retry, Timeouts};
 
 use super::backend::backends;
-use super::check::{Checker, quote};
+use super::check::{Checker, check_group_kind, quote};
+use super::duration::timeout;
 use super::filters::{Place, filters};
-use super::gateway::check_group_kind;
 use super::matches::matches;
 use super::session::session;
-use super::{code, duration, pattern};
+use super::{code, pattern};
 use crate::types::{self, GATEWAY_GROUP, HttpRouteRule, HttpTimeouts, ParentReference, RetryPolicy};
 
 pub(super) fn route(route: types::HttpRoute, check: &mut Checker) -> HttpRoute {
@@ -184,15 +183,4 @@ fn retry(at: &str, policy: RetryPolicy, check: &mut Checker) -> Retry {
     }
     let backoff = timeout(&format!("{at}.backoff"), policy.backoff.as_deref(), check);
     Retry { codes, attempts: u32::try_from(attempts).unwrap_or(u32::MAX), backoff }
-}
-
-/// Validates and parses an optional duration field.
-pub(super) fn timeout(field: &str, text: Option<&str>, check: &mut Checker) -> Option<Duration> {
-    let text = text?;
-    let value = duration::parse(text);
-    if value.is_none() {
-        let allowed = "one to four numbers of at most five digits, each with a unit h, m, s or ms, such as 1m30s";
-        check.refuse(code::VALUE, field, format!("{} is not a duration: {allowed}", quote(text)));
-    }
-    value
 }

@@ -4,7 +4,7 @@ use meshgate_core::filter::modifiable;
 use meshgate_core::snapshot::{SessionCookie, SessionPersistence};
 
 use super::check::{Checker, quote};
-use super::route::timeout;
+use super::duration::timeout;
 use super::{code, pattern};
 use crate::types::{self, CookieLifetimeType, SessionPersistenceType};
 

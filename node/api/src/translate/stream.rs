@@ -3,7 +3,7 @@
 use meshgate_core::intent::{HttpRoute, HttpRule};
 use meshgate_core::snapshot::Timeouts;
 
-use super::backend;
+use super::backend_ref;
 use super::check::{Checker, quote};
 use super::matches::matches;
 use super::route::parents;
@@ -42,7 +42,8 @@ fn rule(at: &str, rule: StreamRule, check: &mut Checker) -> HttpRule {
     check.optional(&format!("{at}.name"), rule.name.as_deref(), &pattern::SUBDOMAIN);
     check.count(&format!("{at}.backendRefs"), rule.backend_refs.len(), 1, 16);
     let refs = rule.backend_refs.into_iter().enumerate();
-    let backends = refs.map(|(i, item)| backend::reference(&format!("{at}.backendRefs[{i}]"), item, check)).collect();
+    let backends =
+        refs.map(|(i, item)| backend_ref::reference(&format!("{at}.backendRefs[{i}]"), item, check)).collect();
     HttpRule {
         name: rule.name,
         matches: matches(at, Vec::new(), check),

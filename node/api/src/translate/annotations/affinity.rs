@@ -32,7 +32,9 @@ pub(super) fn session(nginx: &mut Annotations, check: &mut Checker) -> Option<Se
     });
     let secure = nginx.flag("session-cookie-secure", check);
     let mut seconds = |name| {
-        nginx.parsed(name, "a whole number of seconds, at least 1", check, |text| text.parse::<u32>().ok().filter(|&s| s > 0))
+        nginx.parsed(name, "a whole number of seconds, at least 1", check, |text| {
+            text.parse::<u32>().ok().filter(|&s| s > 0)
+        })
     };
     // Both set the cookie's lifetime. `Max-Age` is the newer attribute and takes precedence.
     let (age, expires) = (seconds("session-cookie-max-age"), seconds("session-cookie-expires"));

@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::timeout;
 
-use crate::cli::Global;
+use crate::flags::Global;
 
 /// Timeout for a kubectl command, and for a port forward to start.
 const KUBECTL: Duration = Duration::from_secs(10);

@@ -211,7 +211,7 @@ impl Board {
         let note = |entry: &Entry| match (&entry.object, self.has(&entry.name)) {
             (Some(_), _) => "",
             (None, true) => "; the previous version stays in use",
-            (None, false) => "; the object is ignored",
+            (None, false) => "; the object is left out",
         };
         let at_fault = paths.into_iter().filter_map(|path| Some((path, files.get(path)?)));
         for (path, file) in at_fault.clone() {

@@ -37,7 +37,10 @@ const RESTRICTIONS: [(&str, &str); 4] = [
     ("auth-tls-match-cn", CLIENT_CERTIFICATES),
     ("auth-tls-secret", CLIENT_CERTIFICATES),
     ("auth-tls-verify-client", CLIENT_CERTIFICATES),
-    ("enable-modsecurity", "run a web application firewall in front of the gateway or in the application, and remove the annotation"),
+    (
+        "enable-modsecurity",
+        "run a web application firewall in front of the gateway or in the application, and remove the annotation",
+    ),
 ];
 
 const CLIENT_CERTIFICATES: &str =
@@ -94,11 +97,11 @@ const WITHOUT: [(&str, &str); 44] = [
         "the cookie is the same for all browsers; set SameSite with session-cookie-samesite",
     ),
     ("ssl-ciphers", "TLS 1.2 and 1.3 use a fixed set of modern cipher suites"),
-    ("ssl-passthrough", "TLS is terminated at the gateway; to pass it through, use a TLSRoute on a listener with mode Passthrough"),
     (
-        "upstream-hash-by",
-        "for sticky sessions, use affinity: cookie, or sessionAffinity: ClientIP on the Service",
+        "ssl-passthrough",
+        "TLS is terminated at the gateway; to pass it through, use a TLSRoute on a listener with mode Passthrough",
     ),
+    ("upstream-hash-by", "for sticky sessions, use affinity: cookie, or sessionAffinity: ClientIP on the Service"),
     ("upstream-hash-by-subset", "it belongs to upstream-hash-by, which is not supported"),
     ("upstream-hash-by-subset-size", "it belongs to upstream-hash-by, which is not supported"),
     ("x-forwarded-port", "X-Forwarded-Port is the listener's port"),
@@ -140,7 +143,8 @@ pub(super) fn rest(annotations: Annotations, check: &mut Checker) -> (bool, bool
             );
             check.error(code::UNSUPPORTED, &field, message);
         } else {
-            let action = of(&WITHOUT, name).filter(|_| !ours).unwrap_or("this version of meshgate does not recognize it");
+            let action =
+                of(&WITHOUT, name).filter(|_| !ours).unwrap_or("this version of meshgate does not recognize it");
             check.warn(code::UNSUPPORTED, &field, format!("is ignored: {action}"));
         }
     }
