@@ -22,7 +22,7 @@ class StallRuntime(Fault):
         self.fleet.env = {"MESHGATE_STALL": "tunnel"}
         peer.start()
         self.fleet.env = {}
-        self.wait("it stands still", lambda: peer.said("stands still on purpose"), 10)
+        self.wait("it stands still", lambda: peer.said("is stalling on purpose"), 10)
         stalled = time.monotonic()
         self.wait("the process ends", lambda: not peer.alive(), 10)
         took = time.monotonic() - stalled

@@ -60,7 +60,7 @@ fn a_runtime_that_stands_still_ends_the_process() {
     for (runtime, thread) in runtimes.into_iter().zip(threads) {
         let (code, last, took) = thread.join().unwrap();
         assert_eq!(code, Some(EXIT_STALLED), "{runtime}: {last}");
-        assert!(last.contains(&format!("the runtime {runtime} has stood still")), "{last}");
+        assert!(last.contains(&format!("runtime {runtime} has stalled")), "{last}");
         assert!(took <= BOUND, "{runtime}: {took:?}");
     }
 }
@@ -80,7 +80,7 @@ fn a_process_that_was_stopped_goes_on() {
     assert_eq!(child.try_wait().unwrap(), None);
     kill_process(pid, Signal::TERM).unwrap();
     for line in log {
-        assert!(!line.as_ref().unwrap().contains("stood still"), "{line:?}");
+        assert!(!line.as_ref().unwrap().contains("has stalled"), "{line:?}");
     }
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }

@@ -1,5 +1,5 @@
-//! Request bodies that can be sent again: what was read is kept, up to a limit, until the request
-//! has arrived for good.
+//! Request bodies that can be sent again. Data is buffered as it is read, up to a limit, until the request is known to
+//! have been delivered.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use parking_lot::Mutex;
 use super::BodyError;
 use crate::relay::Interim;
 
-/// Bytes kept of one body.
+/// Maximum bytes buffered for one body.
 pub const RETAIN_BODY: usize = 64 * 1024;
 
-/// Bytes kept of all bodies of the process.
+/// Maximum bytes buffered for all bodies in the process.
 pub const RETAIN_TOTAL: usize = 64 * 1024 * 1024;
 
-/// What a piece of a body costs besides its bytes, so that clients who send single bytes get no more than others.
+/// Overhead charged per buffered frame, so that a client cannot use more memory by sending single bytes.
 pub const PIECE: usize = 64;
 
 /// A request body that each attempt reads from its start. Cheap to clone.
@@ -30,41 +30,41 @@ pub struct Replay(Option<Arc<Mutex<State>>>);
 
 struct State {
     body: super::Body,
-    /// What was read, from the start.
+    /// The frames buffered so far, in order.
     kept: Vec<Bytes>,
     kept_bytes: usize,
-    /// Bytes ever read.
+    /// Total bytes read from the client.
     read: u64,
     trailers: Option<HeaderMap>,
     ended: bool,
-    /// More was asked for, and has not come: it is the sender that is waited for.
+    /// The last poll of the body was pending, so the request is waiting for the client.
     awaited: bool,
-    /// Nothing more is kept: the request has arrived, or the limit was reached.
+    /// Buffering has stopped, because the request was delivered or a limit was reached.
     forgotten: bool,
-    /// The body itself broke off.
+    /// The client's body failed.
     broke: bool,
-    /// Bytes that it may have.
+    /// The maximum body size in bytes.
     most: u64,
-    /// Which attempt may read.
+    /// The number of the only attempt that may read.
     turn: u64,
     budget: Arc<AtomicUsize>,
-    /// The client sends it when it is asked to, which is not before the request has arrived.
+    /// The client expects `100 Continue`, so the body is not read before the request is delivered.
     waits: bool,
 }
 
-/// One attempt's reading of the body.
+/// The request body as one attempt reads it.
 pub struct Attempt {
     state: Option<Arc<Mutex<State>>>,
     turn: u64,
     next: usize,
-    /// The end, trailers included, was returned.
+    /// The end of the body, including any trailers, has been returned.
     done: bool,
-    /// Where what comes before the answer is put.
+    /// The queue for this attempt's interim responses.
     interim: Option<Interim>,
 }
 
 impl Replay {
-    /// A replay of `body`; `budget` counts what all of them keep.
+    /// Wraps `body`. `budget` counts the bytes buffered by all replayable bodies.
     pub fn new<B>(body: B, budget: &Arc<AtomicUsize>) -> Self
     where
         B: Body<Data = Bytes> + Send + 'static,
@@ -91,8 +91,8 @@ impl Replay {
         }))))
     }
 
-    /// Whether the client waits for a 100 before it sends the body (RFC 9110 10.1.1): then nothing of
-    /// it is read before the request has arrived.
+    /// Sets whether the client waits for a 100 before it sends the body (RFC 9110 10.1.1). If so, the body is not read
+    /// before the request is delivered.
     #[must_use]
     pub fn asked_for(self, waits: bool) -> Self {
         if waits && let Some(shared) = &self.0 {
@@ -101,7 +101,7 @@ impl Replay {
         self
     }
 
-    /// How many bytes the body may have; with the first one more it breaks off.
+    /// Sets the maximum body size. The body fails as soon as it exceeds it.
     #[must_use]
     pub fn at_most(self, bytes: Option<u64>) -> Self {
         if let (Some(most), Some(shared)) = (bytes, &self.0) {
@@ -110,7 +110,8 @@ impl Replay {
         self
     }
 
-    /// The body from its start; an earlier attempt can't read on. `None`: its start is gone.
+    /// Starts a new attempt from the beginning of the body, and invalidates earlier ones. Returns `None` if the
+    /// beginning is no longer buffered.
     pub fn attempt(&self) -> Option<Attempt> {
         let Some(shared) = &self.0 else { return Some(Attempt::empty()) };
         let mut state = shared.lock();
@@ -121,34 +122,34 @@ impl Replay {
         Some(Attempt { turn: state.turn, state: Some(Arc::clone(shared)), next: 0, done: false, interim: None })
     }
 
-    /// The request has arrived: nothing is kept any more.
+    /// Stops buffering, because the request has been delivered.
     pub fn forget(&self) {
         if let Some(shared) = &self.0 {
             shared.lock().forgotten = true;
         }
     }
 
-    /// Another attempt could read it from its start.
+    /// Returns whether another attempt could read the body from its start.
     pub fn returns(&self) -> bool {
         self.0.as_ref().is_none_or(|shared| !shared.lock().forgotten)
     }
 
-    /// Bytes that were ever read of the body.
+    /// Returns the total bytes read from the client.
     pub fn read(&self) -> u64 {
         self.0.as_ref().map_or(0, |shared| shared.lock().read)
     }
 
-    /// The body is empty.
+    /// Returns whether the request has no body.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Whoever sends the body is waited for; false where nobody reads what has come.
+    /// Returns whether the body is waiting for the client. False if data is available but nobody reads it.
     pub fn awaited(&self) -> bool {
         self.0.as_ref().is_some_and(|shared| shared.lock().awaited)
     }
 
-    /// It broke off because it had more bytes than it may have.
+    /// Returns whether the body failed because it exceeded its maximum size.
     pub fn is_too_large(&self) -> bool {
         self.0.as_ref().is_some_and(|shared| {
             let state = shared.lock();
@@ -156,37 +157,37 @@ impl Replay {
         })
     }
 
-    /// The body broke off: whoever sent it is to blame for what failed.
+    /// Returns whether the client's body failed, in which case the backend is not at fault.
     pub fn broke(&self) -> bool {
         self.0.as_ref().is_some_and(|shared| shared.lock().broke)
     }
 }
 
 impl Attempt {
-    /// An attempt at a request without a body.
+    /// Returns an attempt for a request without a body.
     pub fn empty() -> Self {
         Attempt { state: None, turn: 0, next: 0, done: true, interim: None }
     }
 
-    /// Where interim responses go; without a place the host is not asked for them.
+    /// Sets the queue for interim responses. Without one, the receiving peer is not asked to forward them.
     #[must_use]
     pub fn interim(mut self, interim: Option<&Interim>) -> Self {
         self.interim = interim.cloned();
         self
     }
 
-    /// Takes that place.
+    /// Takes the queue for interim responses.
     pub fn take_interim(&mut self) -> Option<Interim> {
         self.interim.take()
     }
 
-    /// The request has no body.
+    /// Returns whether the request has no body.
     pub fn is_empty(&self) -> bool {
         self.state.is_none()
     }
 
-    /// Whether another frame may be read without losing the way back. Who waits for `accepted`
-    /// stops reading when this says no.
+    /// Returns whether another frame can be read while the body stays replayable. A sender that is still waiting for
+    /// the tunnel's `accepted` stops reading when this is false.
     pub fn has_room(&self) -> bool {
         let Some(shared) = &self.state else { return true };
         let state = shared.lock();
@@ -207,7 +208,7 @@ impl State {
         if self.forgotten {
             return;
         }
-        // The piece that crosses the limit is still kept: who stops reading there can go back.
+        // The frame that crosses the limit is still buffered, so a reader that stops there can replay.
         if !self.has_room() {
             self.forgotten = true;
             self.release(self.kept.len());
@@ -218,8 +219,8 @@ impl State {
         self.kept.push(data.clone());
     }
 
-    /// The attempt has read this many pieces; once there is no way back, they are let go. Returns
-    /// the place of the next one.
+    /// Records that the attempt has read `next` buffered frames, and releases them if buffering has stopped. Returns
+    /// the index of the next frame.
     fn read_to(&mut self, next: usize) -> usize {
         if !self.forgotten {
             return next;
@@ -228,7 +229,7 @@ impl State {
         0
     }
 
-    /// Gives the first pieces back to the budget. The attempt that reads is past them.
+    /// Drops the first `pieces` frames and returns their cost to the budget. The current attempt has already read them.
     fn release(&mut self, pieces: usize) {
         let bytes = self.kept.drain(..pieces.min(self.kept.len())).map(|data| cost(&data)).sum::<usize>();
         self.budget.fetch_sub(bytes, Ordering::Relaxed);
@@ -254,7 +255,7 @@ impl State {
                 }
             }
             Poll::Ready(None) => self.ended = true,
-            // A body that broke off can't be sent again.
+            // A failed body cannot be sent again.
             Poll::Ready(Some(Err(_))) => (self.forgotten, self.broke) = (true, true),
             Poll::Pending => {}
         }
@@ -277,7 +278,7 @@ impl Body for Attempt {
         let Some(shared) = &this.state else { return Poll::Ready(None) };
         let mut state = shared.lock();
         if state.turn != this.turn {
-            return Poll::Ready(Some(Err("another attempt took over".into())));
+            return Poll::Ready(Some(Err("a later attempt has taken over the request body".into())));
         }
         if let Some(data) = state.kept.get(this.next).cloned() {
             this.next = state.read_to(this.next + 1);
@@ -311,7 +312,7 @@ impl Body for Attempt {
         let rest = state.body.size_hint();
         let mut hint = SizeHint::new();
         hint.set_lower(rest.lower() + unread);
-        // An exact size would say that nothing follows: trailers need a body that ends by itself.
+        // An exact size would select `Content-Length` framing, which cannot carry trailers.
         if let Some(upper) = rest.upper().filter(|_| state.trailers.is_none()) {
             hint.set_upper(upper + unread);
         }
@@ -319,7 +320,7 @@ impl Body for Attempt {
     }
 }
 
-/// A body of nothing.
+/// Returns an empty body.
 pub fn empty() -> super::Body {
     http_body_util::Empty::new().map_err(|never: std::convert::Infallible| match never {}).boxed_unsync()
 }

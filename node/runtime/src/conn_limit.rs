@@ -1,28 +1,28 @@
-//! How many connections an address may have open at once: whoever opens them without end leaves room for others.
+//! Caps concurrent connections per source IP, so that one client cannot exhaust a listener.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The connections of each address, counted.
+/// Counts the open connections of each source IP.
 #[derive(Debug)]
 pub struct Seats {
     each: usize,
-    /// Each connection holds a share of its address's entry.
+    /// Each permit holds a clone of its address's `Arc`, so the reference count is the connection count plus one.
     taken: HashMap<IpAddr, Arc<()>>,
 }
 
-/// Keeps a connection counted until it is dropped.
+/// Counts a connection against its source IP until dropped.
 #[derive(Debug)]
-pub struct Seat(#[expect(dead_code, reason = "it is counted")] Arc<()>);
+pub struct Seat(#[expect(dead_code, reason = "held for its reference count")] Arc<()>);
 
 impl Seats {
-    /// So many for each address.
+    /// Allows `each` concurrent connections per source IP.
     pub fn new(each: usize) -> Self {
         Seats { each, taken: HashMap::new() }
     }
 
-    /// One for a connection from there; `None`: the address has all that it may have.
+    /// Returns `None` if `from` is at its limit. Dropping the permit frees the slot.
     pub fn take(&mut self, from: IpAddr) -> Option<Seat> {
         self.taken.retain(|_, connections| Arc::strong_count(connections) > 1);
         let connections = self.taken.entry(from).or_default();

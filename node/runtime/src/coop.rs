@@ -1,23 +1,23 @@
-//! Lets the other tasks of a thread that are ready go first.
+//! Yields to the other tasks that are ready on this thread.
 //!
-//! A request does so when its rule is found, and its answer before it is written to the client. A busy thread so
-//! decides all requests that came together, and then writes them all: the code of each step stays in the processor's
-//! caches, the rules come from memory meanwhile, and who reads at the other end is woken once, not for each. That saves
-//! about a fifth of a request's CPU time (bench/README.md). With nobody else ready it costs one more poll.
+//! A request yields once its rule is found, and again before its response is written to the client. A busy thread
+//! therefore routes all requests that arrived together, and then writes them all. The code of each step stays in the
+//! CPU caches, and the reader at the other end is woken once per batch. That saves about a fifth of a request's CPU
+//! time. If no other task is ready, it costs one extra poll.
 //!
-//! Not `tokio::task::yield_now`, which waits until the runtime has asked the kernel for events.
+//! `tokio::task::yield_now` does not fit, because it waits until the runtime has polled the kernel for events.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
 
-/// A place at the end of the thread's queue.
+/// Moves the current task to the back of the thread's run queue, once.
 #[derive(Debug, Default)]
 pub struct Turn {
     queued: bool,
 }
 
 impl Turn {
-    /// Pending the first time, and ready ever after.
+    /// Returns `Pending` the first time and `Ready` afterwards.
     pub fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
         if std::mem::replace(&mut self.queued, true) {
             return Poll::Ready(());
@@ -27,7 +27,7 @@ impl Turn {
     }
 }
 
-/// Returns when the tasks that are ready now have run.
+/// Resolves after the tasks that are ready now have run.
 pub fn wait() -> impl Future<Output = ()> {
     let mut turn = Turn::default();
     poll_fn(move |cx| turn.poll(cx))
@@ -37,7 +37,7 @@ pub fn wait() -> impl Future<Output = ()> {
 mod tests {
     use std::sync::{Arc, Mutex};
 
-    /// It rests on how tokio queues a task that wakes itself, which tokio does not promise.
+    /// This depends on how tokio queues a task that wakes itself, which tokio does not guarantee.
     #[tokio::test]
     async fn all_take_their_first_step_before_any_takes_its_second() {
         let steps = Arc::new(Mutex::new(String::new()));

@@ -1,23 +1,23 @@
-//! The phases of a peer's end: SIGTERM turns readiness off, gives load balancers time, stops
-//! accepting, lets what runs finish, and cuts at the end.
+//! The phases of a graceful shutdown. After SIGTERM a peer reports not ready, gives load balancers time to notice,
+//! stops accepting, lets requests in flight finish, and finally closes the remaining connections.
 
 use tokio::sync::watch;
 
-/// Where a process is between start and end. Ordered; it never goes back.
+/// The shutdown phase of a process. Phases are ordered and only advance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Phase {
     /// Serving.
     #[default]
     Serving,
-    /// Not ready any more, still accepting.
+    /// No longer ready, but still accepting.
     Lead,
-    /// Not accepting; what runs may finish (`Connection: close`, GOAWAY).
+    /// No longer accepting. Requests in flight may finish (`Connection: close`, GOAWAY).
     Draining,
-    /// Whatever is left is cut.
+    /// The remaining connections are closed.
     Cut,
 }
 
-/// Advances the phase. The one writer is `app`.
+/// Advances the phase. Only `app` holds one.
 #[derive(Debug)]
 pub struct DrainControl(watch::Sender<Phase>);
 
@@ -25,14 +25,14 @@ pub struct DrainControl(watch::Sender<Phase>);
 #[derive(Clone, Debug)]
 pub struct Drain(watch::Receiver<Phase>);
 
-/// A new pair, serving.
+/// Creates a control and an observer, in [`Phase::Serving`].
 pub fn channel() -> (DrainControl, Drain) {
     let (sender, receiver) = watch::channel(Phase::Serving);
     (DrainControl(sender), Drain(receiver))
 }
 
 impl DrainControl {
-    /// Moves on to `phase`; never back.
+    /// Advances to `phase`. An earlier phase is ignored.
     pub fn advance(&self, phase: Phase) {
         self.0.send_if_modified(|now| {
             let later = phase > *now;
@@ -45,12 +45,12 @@ impl DrainControl {
 }
 
 impl Drain {
-    /// The phase now.
+    /// Returns the current phase.
     pub fn phase(&self) -> Phase {
         *self.0.borrow()
     }
 
-    /// Returns once `phase` or a later one is reached, or the process's composition root is gone.
+    /// Returns once `phase` or a later one is reached, or the [`DrainControl`] is dropped.
     pub async fn reached(&self, phase: Phase) {
         let mut receiver = self.0.clone();
         // An error means that the control was dropped: the process is ending.

@@ -1,4 +1,5 @@
-//! Logs and the metrics registry. Each part registers its own metrics; this encodes them.
+//! Sets up logging and holds the metrics registry. Each component registers its own metrics, and this module encodes
+//! them.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -44,16 +45,15 @@ impl Telemetry {
         Telemetry { registry: Arc::new(Mutex::new(registry)) }
     }
 
-    /// Lets a part register its metrics.
+    /// Lets a component register its metrics.
     pub fn register<T>(&self, with: impl FnOnce(&mut Registry) -> T) -> T {
-        // A panic while registering leaves a registry that can still be read.
         with(&mut self.registry.lock())
     }
 
-    /// Everything in the OpenMetrics text format. Reads atomics; never holds up the data path.
+    /// Encodes all metrics in the OpenMetrics text format. It reads atomics and never blocks the data path.
     ///
     /// # Errors
-    /// A metric could not be written, which is a bug of whoever registered it.
+    /// A metric could not be encoded, which is a bug in the component that registered it.
     pub fn openmetrics(&self) -> Result<String, std::fmt::Error> {
         let mut text = String::with_capacity(16 * 1024);
         let registry = self.registry.lock();
@@ -61,7 +61,7 @@ impl Telemetry {
         Ok(text)
     }
 
-    /// Everything in Prometheus' older text format, for scrapers that do not ask for OpenMetrics.
+    /// Encodes all metrics in Prometheus' older text format, for scrapers that do not ask for OpenMetrics.
     ///
     /// # Errors
     /// As [`Telemetry::openmetrics`].
@@ -70,8 +70,8 @@ impl Telemetry {
     }
 }
 
-/// OpenMetrics names a counter's family without `_total` and knows `info`; the older format wants
-/// the family named as its samples are.
+/// Converts OpenMetrics to the older format. That has no `info` type, and names a family like its samples, so a
+/// counter's family ends in `_total`.
 fn downgrade(openmetrics: &str) -> String {
     let mut families: Vec<(&str, &str, &str)> = Vec::new();
     let mut text = String::with_capacity(openmetrics.len());

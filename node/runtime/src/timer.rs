@@ -1,6 +1,7 @@
-//! Coarse timers: one tick for all of a thread's deadlines instead of a kernel-driven timer for
-//! each. Most deadlines (header, request, response head) never fire; they must cost little. Where nobody waits, the
-//! ticks rest, so that an idle process sleeps.
+//! Coarse timers: one periodic tick serves all of a thread's deadlines, in place of a runtime timer for each.
+//!
+//! Most deadlines (header, request, response head) never fire, so they must be cheap to set. Ticking pauses while there
+//! is no deadline, so that an idle process sleeps.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -13,11 +14,11 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::{Interval, MissedTickBehavior, interval_at, timeout};
 
-/// How late a deadline may fire.
+/// The timer's resolution: a deadline fires up to about this much late.
 pub const TICK: Duration = Duration::from_millis(50);
 
-/// Ticks at whole multiples of the period since the process began, so that all that ticks on a runtime wakes it at the
-/// same moments. What was missed is left out.
+/// Returns an interval that ticks at multiples of `period` from a process-wide origin, so that a runtime's periodic
+/// tasks wake together. Missed ticks are skipped.
 pub fn every(period: Duration) -> Interval {
     static ORIGIN: OnceLock<Instant> = OnceLock::new();
     let origin = *ORIGIN.get_or_init(Instant::now);
@@ -28,7 +29,8 @@ pub fn every(period: Duration) -> Interval {
     ticks
 }
 
-/// The output of `future`, or nothing if it takes longer than `limit`. What is ready at once, as most is, costs no timer.
+/// Returns the output of `future`, or `None` after `limit`. A future that is ready at once, as most are, needs no
+/// timer.
 pub async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
     let mut future = pin!(future);
     match poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
@@ -37,7 +39,7 @@ pub async fn within<F: Future>(limit: Duration, future: F) -> Option<F::Output> 
     }
 }
 
-/// The timers of one thread. Someone must call [`CoarseTimer::tick`] whenever [`CoarseTimer::due`] says so.
+/// The timers of one thread. The owner must call [`CoarseTimer::tick`] each time [`CoarseTimer::due`] returns.
 #[derive(Clone, Debug)]
 pub struct CoarseTimer(Arc<Wheel>);
 
@@ -47,7 +49,7 @@ struct Wheel {
     /// Milliseconds since `origin` at the last tick.
     now: AtomicU64,
     slots: Mutex<Slots>,
-    /// The first deadline after a rest was made.
+    /// Notified when a new deadline ends a pause.
     begun: Notify,
 }
 
@@ -55,7 +57,7 @@ struct Wheel {
 struct Slots {
     all: Vec<Slot>,
     free: Vec<usize>,
-    /// Nobody waits, nor does anybody tick: `now` is old.
+    /// Ticking is paused because there is no deadline, so `now` is stale.
     resting: bool,
 }
 
@@ -65,14 +67,14 @@ struct Slot {
     waker: Option<Waker>,
 }
 
-/// Resolves at a tick not before its deadline.
+/// A future that resolves at the first tick after its deadline.
 #[derive(Debug)]
 pub struct Deadline {
     wheel: Arc<Wheel>,
     slot: usize,
     at: u64,
-    /// What the wheel was told: whom to wake and when. A deadline that moves away needs not tell
-    /// it again before that time, so that a connection's many deadlines cost one entry.
+    /// The wake-up time and waker registered with the wheel. A deadline that is postponed need not register again until
+    /// that time, so a connection's successive deadlines cost one registration.
     told: Option<(u64, Waker)>,
 }
 
@@ -88,12 +90,12 @@ impl Default for CoarseTimer {
 }
 
 impl CoarseTimer {
-    /// A deadline at `instant`.
+    /// Creates a deadline at `instant`.
     pub fn at(&self, instant: Instant) -> Deadline {
         self.deadline(|wheel| wheel.millis(instant))
     }
 
-    /// A deadline in `duration`, counted from the next tick: no clock is asked.
+    /// Creates a deadline `duration` after the next tick, which avoids reading the clock.
     pub fn after(&self, duration: Duration) -> Deadline {
         self.deadline(|wheel| wheel.later(duration))
     }
@@ -109,15 +111,15 @@ impl CoarseTimer {
         Deadline { wheel: Arc::clone(&self.0), slot, at, told: None }
     }
 
-    /// Wakes what is due.
+    /// Wakes the tasks whose deadlines have passed.
     pub fn tick(&self) {
         let now = self.0.look();
         let due = self.0.lock().due(now);
         due.into_iter().for_each(Waker::wake);
     }
 
-    /// Returns when the next tick is due: after [`TICK`], or where there is no deadline after `idle`, or as soon as one
-    /// is made.
+    /// Returns when the next tick is due, normally [`TICK`] after the last. If there is no deadline, returns after
+    /// `idle` or as soon as one is created.
     pub async fn due(&self, idle: Duration) {
         if !self.0.lock().rest() {
             let last = self.0.origin + Duration::from_millis(self.0.now.load(Ordering::Relaxed));
@@ -128,7 +130,7 @@ impl CoarseTimer {
 }
 
 impl Wheel {
-    /// Asks the clock.
+    /// Reads the clock and updates `now`.
     fn look(&self) -> u64 {
         let now = u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.now.store(now, Ordering::Relaxed);
@@ -165,7 +167,7 @@ impl Slots {
         self.all.len() - 1
     }
 
-    /// Rests if there is no deadline; whether it does.
+    /// Pauses ticking if there is no deadline. Returns whether it is paused.
     fn rest(&mut self) -> bool {
         self.resting = self.all.len() == self.free.len();
         self.resting
@@ -177,18 +179,18 @@ impl Slots {
 }
 
 impl Deadline {
-    /// Its time is over. Costs a load.
+    /// Returns whether the deadline has passed. Costs one atomic load.
     pub fn is_over(&self) -> bool {
         self.wheel.now.load(Ordering::Relaxed) >= self.at
     }
 
-    /// Moves the deadline. Poll it, to be woken by the new one.
+    /// Moves the deadline. Poll it afterwards to be woken at the new time.
     pub fn reset(&mut self, instant: Instant) {
         self.at = self.wheel.millis(instant);
     }
 
-    /// Moves the deadline to `duration` after the next tick; costs next to nothing. Poll it, to be
-    /// woken by the new one.
+    /// Moves the deadline to `duration` after the next tick, without a lock or a clock read. Poll it afterwards to be
+    /// woken at the new time.
     pub fn push(&mut self, duration: Duration) {
         self.at = self.wheel.later(duration);
     }
@@ -255,7 +257,7 @@ mod tests {
         let timer = CoarseTimer::default();
         let mut deadline = timer.after(Duration::from_secs(60));
         assert!(Pin::new(&mut deadline).poll(&mut cx).is_pending());
-        // Nearer: it must be told. Farther: the wake-up that is due stays, and is told on.
+        // An earlier deadline must register again. A later one keeps the registered wake-up, and registers then.
         deadline.push(Duration::ZERO);
         assert!(Pin::new(&mut deadline).poll(&mut cx).is_pending());
         deadline.push(Duration::from_millis(1));
@@ -272,7 +274,7 @@ mod tests {
         assert!(start.elapsed() >= Duration::from_millis(1));
     }
 
-    /// A waker that counts.
+    /// Returns a waker and the count of its wake-ups.
     fn counting_waker() -> (Waker, Arc<AtomicU64>) {
         struct Count(Arc<AtomicU64>);
         impl std::task::Wake for Count {
@@ -289,7 +291,7 @@ mod tests {
         let (timer, idle) = (CoarseTimer::default(), Duration::from_secs(3600));
         let mut due = std::pin::pin!(timer.due(idle));
         assert!((&mut due).now_or_never().is_none());
-        // An hour would be too long for any test.
+        // The test would hang if the new deadline did not end the pause.
         let deadline = timer.after(idle);
         due.await;
         timer.due(idle).await;

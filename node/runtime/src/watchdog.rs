@@ -1,8 +1,8 @@
-//! Ends a process one of whose runtimes stands still: it starts again from disk, which is quicker than anybody
-//! could find out what went wrong.
+//! Exits the process when one of its runtimes stalls. Restarting from the state on disk is faster than any diagnosis.
 //!
-//! Every runtime beats from a task of its own, and one thread looks at all of them at fixed intervals. Looks are
-//! counted, not time: a process that was stopped (SIGSTOP, a paused machine) has not looked either, and goes on.
+//! Every runtime sends heartbeats from one of its tasks, and one thread checks them all at a fixed interval. The
+//! watchdog counts missed heartbeats, not elapsed time, so it does not kill a process that resumes after SIGSTOP or a
+//! paused VM.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,36 +12,36 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Interval;
 
-/// How often a runtime beats, and how often the watchdog looks.
+/// Interval between a runtime's heartbeats, and between the watchdog's checks.
 pub const LOOK: Duration = Duration::from_millis(250);
-/// Looks without a beat after which a runtime has stalled: 5 s.
+/// Consecutive checks without a heartbeat after which a runtime counts as stalled: 5 s.
 const STALLED_LOOKS: u32 = 20;
-/// Exit code of a process that was ended for it: EX_SOFTWARE of sysexits.h.
+/// Exit code after a stall: EX_SOFTWARE of sysexits.h.
 pub const EXIT_STALLED: i32 = 70;
-/// How long the last words may take: who has stalled may hold what logging needs.
+/// Time allowed for the last log line. The stalled thread may hold a lock that logging needs.
 const LAST_WORDS: Duration = Duration::from_millis(200);
-/// In debug builds: the runtime of this name shall stall, for tests.
+/// In debug builds, this environment variable names a runtime that stalls on purpose, for tests.
 #[cfg(debug_assertions)]
 const STALL: &str = "MESHGATE_STALL";
-/// When: after so many beats, so that the process has started.
+/// That runtime stalls after this many heartbeats, so that the process has finished starting.
 #[cfg(debug_assertions)]
 const STALL_AT: u64 = 4;
 
 type Runtimes = Mutex<Vec<Arc<Runtime>>>;
 
-/// Where runtimes are announced. Cheap to clone; by default nobody watches.
+/// Registers runtimes to be watched. Cheap to clone. The default value is not connected to a [`Watch`].
 #[derive(Clone, Debug, Default)]
 pub struct Watchdog(Arc<Runtimes>);
 
-/// The watching side.
+/// The loop that checks the registered runtimes.
 #[derive(Debug)]
 pub struct Watch(Weak<Runtimes>);
 
-/// A runtime's sign of life. It is no longer watched once this is dropped.
+/// Sends a runtime's heartbeats. Dropping it ends the watch on that runtime.
 #[derive(Debug)]
 pub struct Pulse(Arc<Runtime>);
 
-/// Tells whether runtimes run, to who must not wait until the process is ended.
+/// Checks that a set of runtimes is running, for callers that must react sooner than the watchdog does.
 #[derive(Debug, Default)]
 pub struct Vitals(Vec<(Arc<Runtime>, u64)>);
 
@@ -55,7 +55,7 @@ struct Runtime {
 }
 
 impl Watchdog {
-    /// Nothing happens until the other half runs, on a thread of its own.
+    /// Creates a watchdog. Nothing is checked until the returned [`Watch`] runs on its own thread.
     pub fn new() -> (Watchdog, Watch) {
         let watchdog = Watchdog::default();
         let watch = Watch(Arc::downgrade(&watchdog.0));
@@ -77,18 +77,18 @@ impl Watchdog {
 }
 
 impl Pulse {
-    /// The runtime runs. To be called every [`LOOK`] or more often.
+    /// Sends a heartbeat. Call it at least every [`LOOK`].
     pub fn beat(&self) {
         let beats = self.0.beats.fetch_add(1, Ordering::Relaxed);
         #[cfg(debug_assertions)]
         if self.0.stalls && beats >= STALL_AT {
-            tracing::warn!("{} stands still on purpose", self.0.name);
+            tracing::warn!("{} is stalling on purpose", self.0.name);
             std::thread::sleep(Duration::from_secs(60));
         }
         let _ = beats;
     }
 
-    /// Beats for as long as it is polled; `ticks` come every [`LOOK`].
+    /// Sends heartbeats for as long as it is polled. `ticks` must have the period [`LOOK`].
     pub async fn keep(self, mut ticks: Interval) -> Infallible {
         loop {
             self.beat();
@@ -98,12 +98,13 @@ impl Pulse {
 }
 
 impl Vitals {
-    /// One more.
+    /// Adds a runtime to the set.
     pub fn add(&mut self, pulse: &Pulse) {
         self.0.push((Arc::clone(&pulse.0), 0));
     }
 
-    /// Each of them ran since the last look. To be asked every two [`LOOK`]s or more seldom.
+    /// Returns whether every runtime has sent a heartbeat since the last call. Leave at least twice [`LOOK`] between
+    /// calls.
     pub fn ran(&mut self) -> bool {
         let mut all = true;
         for (runtime, seen) in &mut self.0 {
@@ -121,7 +122,7 @@ impl Drop for Pulse {
 }
 
 impl Watch {
-    /// Looks until no [`Watchdog`] is left, or ends the process.
+    /// Checks until every [`Watchdog`] is dropped. Exits the process if a runtime stalls.
     pub fn run(self) {
         let mut seen = Vec::new();
         loop {
@@ -134,15 +135,15 @@ impl Watch {
     }
 }
 
-/// What was seen of a runtime.
+/// The watchdog's record of one runtime.
 struct Seen {
     runtime: Arc<Runtime>,
     beats: u64,
-    /// Looks since the last new beat.
+    /// Checks since the last new heartbeat.
     without: u32,
 }
 
-/// Looks once; the name of a runtime that has stalled.
+/// Checks all runtimes once. Returns the name of one that has stalled.
 fn look(runtimes: &Runtimes, seen: &mut Vec<Seen>) -> Option<String> {
     let new = std::mem::take(&mut *runtimes.lock());
     seen.extend(new.into_iter().map(|runtime| Seen { runtime, beats: 0, without: 0 }));
@@ -155,13 +156,13 @@ fn look(runtimes: &Runtimes, seen: &mut Vec<Seen>) -> Option<String> {
     seen.iter().find(|seen| seen.without >= STALLED_LOOKS).map(|seen| seen.runtime.name.clone())
 }
 
-/// Says why and ends the process, without waiting for anything that may hang: no destructors, no core dump.
+/// Logs the stall and exits, without anything that could hang: no destructors and no core dump.
 fn end(name: &str) -> ! {
     let words = format!(
-        "the runtime {name} has stood still for {} s: the process ends and starts again from disk",
+        "runtime {name} has stalled for {} s; exiting to restart from the state on disk",
         (LOOK * STALLED_LOOKS).as_secs()
     );
-    // Never joined.
+    // Log from another thread, which is never joined, because logging may block.
     let _ = std::thread::Builder::new().spawn(move || tracing::error!("{words}"));
     std::thread::sleep(LAST_WORDS);
     std::process::exit(EXIT_STALLED)
@@ -177,7 +178,7 @@ mod tests {
         let (well, stalls) = (watchdog.watch("well"), watchdog.watch("stalls"));
         let mut seen = Vec::new();
         for _ in 0..3 {
-            // One late beat is enough to go on.
+            // One late heartbeat resets the count.
             stalls.beat();
             for _ in 0..STALLED_LOOKS {
                 well.beat();

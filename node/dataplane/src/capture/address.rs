@@ -1,5 +1,4 @@
-//! Puts the addresses that captured connections are led to on `lo`, and takes them away: one message of
-//! rtnetlink(7) each.
+//! Adds and removes the `lo` addresses that captured connections are redirected to, with one rtnetlink(7) message each.
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -17,29 +16,29 @@ const PUT: (u16, u16) = (20, 0x505);
 /// `RTM_DELADDR` with `NLM_F_REQUEST` and `NLM_F_ACK`.
 const TAKE: (u16, u16) = (21, 0x005);
 
-/// `RT_SCOPE_HOST`: the node never speaks from it to others.
+/// `RT_SCOPE_HOST`: the node never uses the address as the source of traffic to other hosts.
 const HOST: u8 = 254;
 
-/// Puts an address on `lo`; one that is there stays.
+/// Adds an address to `lo`. Succeeds if it is already there.
 ///
 /// # Errors
-/// What is missing, or what the kernel says.
+/// The process lacks `NET_ADMIN`, or the kernel returned another error.
 pub fn put(address: IpAddr) -> Result<(), String> {
     ask(PUT, address).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => NOT_PERMITTED.to_owned(),
-        _ => format!("{address} can't be put on lo: {error}"),
+        _ => format!("cannot add {address} to lo: {error}"),
     })
 }
 
-/// Takes an address from `lo`.
+/// Removes an address from `lo`.
 ///
 /// # Errors
-/// What the kernel says; also that there is none.
+/// The kernel returned an error, for example because the address is not there.
 pub fn take(address: IpAddr) -> io::Result<()> {
     ask(TAKE, address)
 }
 
-/// Sends a request; the kernel has answered it when this returns.
+/// Sends a request and reads the kernel's acknowledgement, which is ready as soon as the send returns.
 fn ask(what: (u16, u16), address: IpAddr) -> io::Result<()> {
     // Without a protocol it is NETLINK_ROUTE.
     let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
@@ -55,7 +54,7 @@ fn ask(what: (u16, u16), address: IpAddr) -> io::Result<()> {
     }
 }
 
-/// `nlmsghdr`, `ifaddrmsg`, and the address as `IFA_LOCAL` and `IFA_ADDRESS`.
+/// Encodes `nlmsghdr`, `ifaddrmsg`, and the address as `IFA_LOCAL` and `IFA_ADDRESS`.
 fn message((kind, flags): (u16, u16), address: IpAddr) -> Vec<u8> {
     let (family, octets) = match address {
         IpAddr::V4(address) => (AddressFamily::INET, address.octets().to_vec()),
@@ -71,7 +70,7 @@ fn message((kind, flags): (u16, u16), address: IpAddr) -> Vec<u8> {
     let mut message = (16 + body.len() as u32).to_ne_bytes().to_vec();
     message.extend(kind.to_ne_bytes());
     message.extend(flags.to_ne_bytes());
-    // Sequence number and port: there is one request a socket.
+    // Sequence number and port ID can be zero, because each socket carries one request.
     message.extend([0; 8]);
     message.extend(body);
     message

@@ -1,8 +1,8 @@
-//! Capture: leads connections that pods of this node open to Services with routes to this peer, in the
-//! node's own network, by nftables.
+//! Capture: redirects connections from this node's pods to this peer when they are addressed to a Service that has
+//! routes. It uses nftables rules in the node's network namespace.
 //!
-//! Way in: [`Capture::open`] binds the sockets, which the edge accepts from; [`Capture::run`] keeps the rules
-//! ([`rules`]) as the table wants them, for as long as the edge's threads show that they serve.
+//! [`Capture::open`] binds the sockets that the edge accepts from. [`Capture::run`] keeps the rules ([`rules`]) in sync
+//! with the table, for as long as the edge's threads send heartbeats.
 
 mod address;
 mod bypass;
@@ -31,44 +31,44 @@ use tracing::{info, warn};
 pub use report::{Report, Reported};
 use rules::Rules;
 
-/// How often the rules are told to hold on: four times as long as they do.
+/// Interval between renewals of the rules: a quarter of the time after which they expire.
 const BEAT: Duration = Duration::from_millis(500);
 
-/// How long what failed rests before it is tried again.
+/// Delay before a failed update is retried.
 const REST: Duration = Duration::from_secs(5);
 
-/// Connections that wait in the kernel for `accept`.
+/// Length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
 
-/// Keeps the rules.
+/// Installs and renews the capture rules.
 pub struct Capture {
     rules: Rules,
-    /// What the rules capture; `None`: not known, or not ours.
+    /// The addresses that the installed rules capture. `None` if unknown, or if this process did not install them.
     applied: Option<Captured>,
-    /// The edge's threads ran since the last look.
+    /// Whether all edge threads have run since the last check.
     serves: bool,
-    /// After a failure.
+    /// After a failure, the earliest time for the next attempt.
     rests_until: Option<Instant>,
     report: Reported,
 }
 
-/// What it follows.
+/// The inputs of [`Capture::run`].
 pub struct Follows {
-    /// Says that the table was swapped.
+    /// Signals that the table was replaced.
     pub changed: watch::Receiver<HeadId>,
-    /// The table.
+    /// The current table.
     pub table: Arc<ArcSwap<Table>>,
-    /// How many connections have been led here.
+    /// Number of connections captured so far.
     pub came: Arc<AtomicU64>,
-    /// The threads that serve.
+    /// Liveness of the edge's threads.
     pub serving: Vitals,
-    /// When to stop.
+    /// The shutdown phase.
     pub drain: Drain,
 }
 
 impl Capture {
-    /// Binds the sockets that captured connections are led to. A family that the node does not have is left
-    /// out; where none can be bound, nothing will be captured.
+    /// Binds the sockets that captured connections are redirected to. An address family that the node lacks is skipped.
+    /// If no socket can be bound, nothing is captured.
     pub fn open(config: &meshgate_config::Capture) -> (Capture, Vec<TcpListener>) {
         let (mut entrances, mut listeners, mut problem) = (Vec::new(), Vec::new(), None);
         for entrance in config.entrances() {
@@ -78,8 +78,8 @@ impl Capture {
                     listeners.push(listener);
                 }
                 Err(error) => {
-                    info!(%entrance, "connections of this family are not captured: {error}");
-                    problem = Some(format!("can't listen on {entrance}: {error}"));
+                    info!(%entrance, "cannot capture connections of this address family: {error}");
+                    problem = Some(format!("cannot listen on {entrance}: {error}"));
                 }
             }
         }
@@ -91,13 +91,13 @@ impl Capture {
         (Capture { rules, applied: None, serves: false, rests_until: None, report }, listeners)
     }
 
-    /// What others may know of it.
+    /// Returns a handle to the capture status.
     pub fn report(&self) -> Reported {
         self.report.clone()
     }
 
-    /// Keeps the rules until the drain, and then removes them. `released` is dropped once no more connections
-    /// are led here.
+    /// Maintains the rules until the drain, then removes them. `released` is dropped once no more connections are
+    /// redirected here.
     pub async fn run(mut self, mut follows: Follows, released: DropGuard) {
         if self.rules.entrances.is_empty() {
             return;
@@ -115,7 +115,7 @@ impl Capture {
             }
             let table = follows.table.load_full();
             let wanted = table.captured();
-            // An empty table is none yet: what a fail-closed peer left stays until it is known what is wanted.
+            // No snapshot has arrived while the table is empty. Rules left by a fail-closed peer stay until one does.
             let known = table.head() != HeadId::default();
             if known && self.rests_until.is_none_or(|until| until <= Instant::now()) {
                 let done = self.follow(wanted, due).await;
@@ -131,12 +131,12 @@ impl Capture {
         drop(released);
         follows.drain.reached(Phase::Cut).await;
         for entrance in &self.rules.entrances {
-            // Err: somebody else took it away.
+            // An error means that the address is already gone.
             let _ = address::take(entrance.ip());
         }
     }
 
-    /// Brings the rules to what is wanted, and renews them if that is due.
+    /// Updates the rules to capture `wanted`, and renews them if `due`.
     async fn follow(&mut self, wanted: &Captured, due: bool) -> Result<(), String> {
         let same = self.applied.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, wanted));
         if wanted.is_empty() {
@@ -149,33 +149,33 @@ impl Capture {
         if !self.serves || same && !due {
             return Ok(());
         }
-        // Each time, in case somebody took it away: connections would be led nowhere.
+        // Add the address every time: if it has been removed, redirected connections go nowhere.
         for entrance in self.rules.entrances.iter().filter(|to| wanted.iter().any(|of| of.is_ipv4() == to.is_ipv4())) {
             address::put(entrance.ip())?;
         }
-        // Where it fails, somebody has removed our table: `nft flush ruleset` is usual when a firewall starts anew.
+        // A renewal fails if our nftables table was deleted. Firewalls often run `nft flush ruleset` on restart.
         if same && nft::run(&self.rules.beat()).await.is_ok() {
             return Ok(());
         }
         self.applied = None;
         nft::run(&self.rules.whole(wanted)).await?;
         self.applied = Some(Arc::clone(wanted));
-        info!(services = wanted.len(), "connections to Services with routes are captured");
+        info!(services = wanted.len(), "capturing connections to Services that have routes");
         Ok(())
     }
 
-    /// New connections go elsewhere from now on; where the operator wants it so, nowhere.
+    /// Stops capturing. New connections bypass the mesh, or are dropped in fail-closed mode.
     async fn release(&mut self) {
         let text = if self.rules.fail_closed { Rules::stop() } else { rules::remove() };
         let captures = self.applied.take().is_some_and(|applied| !applied.is_empty());
         match nft::run(&text).await {
-            Err(error) if captures => warn!("captured connections are refused until the rules time out: {error}"),
+            Err(error) if captures => warn!("cannot remove the capture rules; connections are refused until they expire: {error}"),
             _ => {}
         }
     }
 }
 
-/// Binds an address that need not be there yet.
+/// Binds an address that may not be assigned to an interface yet.
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;

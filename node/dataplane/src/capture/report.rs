@@ -1,4 +1,4 @@
-//! What operators see of it.
+//! The capture status, as operators see it in logs, metrics and the admin API.
 
 use std::sync::Arc;
 
@@ -7,16 +7,16 @@ use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-/// How it stands.
+/// The capture status at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Captured ports of Services, each address counted.
+    /// Number of captured Service address and port pairs.
     pub services: usize,
-    /// Why nothing is captured.
+    /// The reason why nothing is captured, if capture is failing.
     pub problem: Option<String>,
 }
 
-/// A [`Report`] that is kept current; clones are the same one.
+/// A shared handle to the current [`Report`].
 #[derive(Clone, Debug, Default)]
 pub struct Reported {
     now: Arc<watch::Sender<Report>>,
@@ -25,25 +25,25 @@ pub struct Reported {
 }
 
 impl Reported {
-    /// How it stands now.
+    /// Returns the current status.
     pub fn now(&self) -> Report {
         self.now.borrow().clone()
     }
 
-    /// Follows it.
+    /// Subscribes to status changes.
     pub fn follow(&self) -> watch::Receiver<Report> {
         self.now.subscribe()
     }
 
-    /// Exports it.
+    /// Registers the capture metrics.
     pub fn register(&self, registry: &mut Registry) {
-        let help = "Ports of Services whose connections are captured on this node";
+        let help = "Service ports whose connections are captured on this node";
         registry.register("meshgate_captured_services", help, self.services.clone());
-        let help = "1 while connections can't be captured; the log says why";
+        let help = "1 while capture is failing; the log gives the reason";
         registry.register("meshgate_capture_broken", help, self.broken.clone());
     }
 
-    /// It captures so many, or can't. What is wrong is logged once.
+    /// Publishes the number of captured ports, or a failure. A repeated failure is logged only once.
     pub(super) fn tell(&self, done: Result<usize, String>) {
         let (services, problem) = match done {
             Ok(services) => (services, None),
@@ -53,9 +53,9 @@ impl Reported {
         self.broken.set(i64::from(problem.is_some()));
         match (&self.now().problem, &problem) {
             (before, Some(problem)) if before.as_ref() != Some(problem) => {
-                warn!("connections to Services are not captured, routes of the mesh do nothing here: {problem}");
+                warn!("capture is failing, so mesh routes have no effect on this node: {problem}");
             }
-            (Some(_), None) => info!("connections to Services can be captured again"),
+            (Some(_), None) => info!("capture has recovered"),
             _ => {}
         }
         let report = Report { services, problem };

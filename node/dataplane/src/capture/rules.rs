@@ -1,38 +1,38 @@
-//! The rules, as text for `nft -f -`. Pure. Each text is one transaction.
+//! Renders the capture rules as input for `nft -f -`, without I/O. Each text is one transaction.
 //!
-//! The rules lead here only while the set `alive` has the family's element, which times out: whatever becomes of
-//! this process, connections soon go on as without a mesh. To add an element again does not renew its timeout,
-//! so the set is flushed in the same transaction. Running connections keep the translation that their first
-//! packet got. Why not TPROXY: ARCHITECTURE.md, "Capture".
+//! The rules redirect only while the set `alive` contains the address family, and that element has a timeout. If this
+//! process dies or stalls, new connections therefore soon flow as they would without a mesh. Adding an element again
+//! does not renew its timeout, so the set is flushed in the same transaction. Established connections keep the
+//! translation that their first packet got. The design page on capture explains why TPROXY is not used.
 
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 
-/// The one table that is ours. The same for every version, so that what a crash left is replaced.
+/// The only nftables table that meshgate owns. Every version uses this name, so leftovers of a crash are replaced.
 const TABLE: &str = "inet meshgate";
 
-/// Before kube-proxy, which refuses connections to Services without endpoints at -110 and translates at -100.
+/// Runs before kube-proxy, which rejects connections to Services without endpoints at -110 and translates at -100.
 const PRIORITY: i32 = -150;
 
-/// How long the rules hold without a heartbeat, in seconds.
+/// Lifetime of the rules without a heartbeat, in seconds.
 const HOLDS: u32 = 2;
 
-/// Where captured connections are led to, and how.
+/// The settings that the rules are rendered from.
 #[derive(Clone, Debug)]
 pub struct Rules {
-    /// One a family.
+    /// The redirect targets, one per address family.
     pub entrances: Vec<SocketAddr>,
-    /// Clients in the node's own network, too.
+    /// Also capture clients in the node's own network namespace.
     pub host_network: bool,
-    /// Without a heartbeat connections are dropped.
+    /// Drop new connections when the heartbeat stops.
     pub fail_closed: bool,
 }
 
-/// The words of an address family.
+/// The nftables keywords and names for an address family.
 struct Family {
-    /// Of `nfproto`.
+    /// The `nfproto` value.
     name: &'static str,
-    /// The header's, and that of `dnat`.
+    /// The keyword for header matches and for `dnat`.
     header: &'static str,
     set: &'static str,
     kind: &'static str,
@@ -46,7 +46,7 @@ fn family(address: IpAddr) -> &'static Family {
 }
 
 impl Rules {
-    /// The whole table in place of whatever is there, with a heartbeat.
+    /// Renders a transaction that replaces the whole table and sends a heartbeat.
     pub fn whole(&self, services: &[SocketAddr]) -> String {
         let mut text = format!("{}table {TABLE} {{\n", remove());
         for entrance in &self.entrances {
@@ -75,25 +75,25 @@ impl Rules {
         let captured = format!("{header} daddr . tcp dport @{set}");
         let _ = writeln!(text, "meta nfproto @alive {captured} dnat {header} to {entrance}");
         if self.fail_closed {
-            // Only first packets come through a chain of this type: running connections go on.
+            // Only the first packet of a connection traverses a NAT chain, so established connections survive.
             let _ = writeln!(text, "{captured} drop");
         }
     }
 
-    /// The rules hold for another while.
+    /// Renders a heartbeat, which keeps the rules active for another [`HOLDS`] seconds.
     pub fn beat(&self) -> String {
         let alive = self.entrances.iter().map(|entrance| format!("{} timeout {HOLDS}s", family(entrance.ip()).name));
         let alive = alive.collect::<Vec<_>>().join(", ");
         format!("{}add element {TABLE} alive {{ {alive} }}\n", Rules::stop())
     }
 
-    /// They don't hold any more.
+    /// Renders a transaction that ends redirection at once.
     pub fn stop() -> String {
         format!("flush set {TABLE} alive\n")
     }
 }
 
-/// No table, whether there was one or not.
+/// Renders a transaction that deletes the table. It also succeeds if there is none.
 pub fn remove() -> String {
     format!("add table {TABLE}\ndelete table {TABLE}\n")
 }

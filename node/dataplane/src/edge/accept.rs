@@ -1,4 +1,4 @@
-//! Accepts connections of one listening socket and hands them to the least loaded worker.
+//! Accepts connections on a listening socket and hands each to the least loaded worker.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -16,34 +16,34 @@ use super::stats::{Open, count};
 use super::udp::Datagrams;
 use super::worker::{Shared, Work, WorkerHandle};
 
-/// How long accepting rests when file descriptors run out.
+/// Pause in accepting after file descriptors run out.
 const REST: Duration = Duration::from_millis(100);
 
-/// Connections accepted in a row before others get their turn.
+/// Connections accepted in a row before yielding to other tasks.
 const BATCH: usize = 64;
 
-/// Batches accepted from a socket that is to be closed: as many as its queue holds.
+/// Batches accepted from a socket that is closing: enough to empty its accept queue.
 const LAST_BATCHES: usize = 16;
 
-/// A listening socket, as its connections see it.
+/// The properties of a listening socket that its connections need.
 #[derive(Debug)]
 pub struct Bound {
-    /// The Gateway.
+    /// The Gateway that owns the socket.
     pub gateway: Key,
-    /// The logical port.
+    /// The port as the Gateway declares it.
     pub port: u16,
-    /// What is spoken.
+    /// The listener's protocol.
     pub protocol: Protocol,
-    /// The real address.
+    /// The address that is actually bound.
     pub address: SocketAddr,
-    /// Its connections were meant for others: who serves one is asked of each.
+    /// The socket receives captured connections. The frontend of each is looked up by its original destination.
     pub captures: bool,
-    /// No more connections; those that are may finish.
+    /// Signals that the socket accepts no more connections. Open ones may finish.
     pub closing: Closing,
 }
 
 impl Bound {
-    /// What its clients dial, with the logical port.
+    /// Returns the address that clients dial, with the declared port.
     pub fn dialled(&self) -> SocketAddr {
         SocketAddr::new(self.address.ip(), self.port)
     }
@@ -53,11 +53,11 @@ impl Bound {
 pub struct Accepted {
     /// The socket.
     pub stream: TcpStream,
-    /// The client.
+    /// The client's address.
     pub client: SocketAddr,
-    /// What it came in on.
+    /// The listening socket that accepted it.
     pub bound: Arc<Bound>,
-    /// Counts it.
+    /// Counts the connection as open until dropped.
     pub open: Open,
 }
 
@@ -68,13 +68,13 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// A dispatcher over the workers. When it is dropped, they end with their last connection.
+    /// Creates a dispatcher. Once it is dropped, each worker exits when its last connection ends.
     pub fn new(shared: Shared, workers: Vec<WorkerHandle>) -> Self {
         Dispatcher { shared, workers }
     }
 
-    /// Accepts until the socket is to be closed, and then what waits already: closing a socket
-    /// resets the connections in its queue.
+    /// Accepts until the socket is told to close. It then empties the accept queue, because closing a socket resets the
+    /// connections that are queued on it.
     pub async fn accept(self: Arc<Self>, listener: TcpListener, bound: Arc<Bound>) -> io::Result<()> {
         let listener = watched(listener)?;
         loop {
@@ -96,7 +96,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Accepts a batch. The error that ended it is returned.
+    /// Accepts one batch. Returns the error that cut the batch short, if any.
     fn drain_queue(&self, listener: &TcpListener, bound: &Arc<Bound>) -> io::Result<()> {
         for _ in 0..BATCH {
             match listener.accept() {
@@ -108,20 +108,19 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Gives a UDP socket to the worker with the fewest connections, and waits until it is done with it.
+    /// Hands a UDP socket to the least loaded worker, and waits until the worker has closed it.
     pub async fn serve_datagrams(self: Arc<Self>, socket: UdpSocket, bound: Arc<Bound>) -> io::Result<()> {
         let Some(worker) = self.least_loaded() else { return Ok(()) };
         let (ended, end) = oneshot::channel();
         let datagrams = Datagrams { socket, bound, drain: self.shared.drain.clone(), ended };
         if worker.queue.send(Work::Datagrams(datagrams)).await.is_ok() {
-            // It is dropped, never sent.
+            // The sender is only ever dropped.
             let _ = end.await;
         }
         Ok(())
     }
 
-    /// Gives a UDP socket on which HTTP/3 is spoken to such a worker, and waits until it takes no more
-    /// connections.
+    /// Hands an HTTP/3 socket to the least loaded worker, and waits until the worker stops accepting on it.
     pub async fn serve_http3(self: Arc<Self>, socket: UdpSocket, bound: Arc<Bound>) -> io::Result<()> {
         let Some(worker) = self.least_loaded() else { return Ok(()) };
         let (ended, end) = oneshot::channel();
@@ -132,7 +131,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// The worker with the fewest connections, of those whose thread runs.
+    /// Returns the running worker with the fewest connections.
     fn least_loaded(&self) -> Option<&WorkerHandle> {
         let running = self.workers.iter().filter(|worker| !worker.queue.is_closed());
         running.min_by_key(|worker| worker.load.load(Ordering::Relaxed))
@@ -140,12 +139,11 @@ impl Dispatcher {
 
     async fn rest(&self, error: &io::Error, bound: &Bound) {
         count(&self.shared.stats.no_descriptors);
-        tracing::warn!(address = %bound.address, %error, "connections can't be accepted; check the limit of open files");
+        tracing::warn!(address = %bound.address, %error, "cannot accept connections; check the open file limit");
         tokio::time::sleep(REST).await;
     }
 
-    /// Gives a connection to the worker with the fewest, of those whose thread runs. Dropping it
-    /// closes it.
+    /// Hands a connection to the least loaded worker, or closes it if a limit is reached.
     fn hand_over(&self, stream: TcpStream, client: SocketAddr, bound: &Arc<Bound>) {
         let stats = &self.shared.stats;
         count(&stats.accepted);
@@ -162,14 +160,14 @@ impl Dispatcher {
     }
 }
 
-/// Tells when connections wait. Not tokio's listener, which would enter and leave each connection
-/// in this thread's poll.
+/// Watches a listener for readiness. tokio's listener would register every accepted connection with this thread's
+/// poller, only for it to be deregistered again.
 #[expect(deprecated, reason = "the successor is unsafe; a listener of std owns its descriptor, as it demands")]
 fn watched(listener: TcpListener) -> io::Result<AsyncFd<TcpListener>> {
     AsyncFd::new(listener)
 }
 
-/// The connection is to blame, not the socket.
+/// Returns whether the error concerns one connection and not the listening socket.
 fn transient(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset | ErrorKind::Interrupted)
 }

@@ -1,5 +1,5 @@
-//! Connections of pods to Services that were captured on their way. Where one was meant to go says who
-//! serves it, and each is then served as if it had come in there.
+//! Serves captured connections from pods to Services. The original destination selects a frontend, and the connection
+//! is then served as if that frontend had accepted it.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -21,40 +21,40 @@ use super::worker::Worker;
 use super::{layer4, serve};
 use crate::proxy::INTRODUCTION;
 
-/// Clients that are remembered as nobody's pod: they are not waited for again.
+/// Maximum number of client addresses remembered as belonging to no pod.
 const MAX_STRANGERS: usize = 1024;
 
-/// Where captured connections come in.
+/// The sockets that captured connections are redirected to.
 #[derive(Debug, Default)]
 pub struct Entrance {
-    /// The sockets, which listen already.
+    /// The sockets, already listening.
     pub listeners: Vec<TcpListener>,
-    /// Cancelled once nothing is led here any more: until then they are not closed, or connections that are
-    /// led here would be refused.
+    /// Cancelled once the capture rules no longer redirect here. The sockets stay open until then, because redirected
+    /// connections would otherwise be refused.
     pub released: CancellationToken,
 }
 
-/// The frontends that have connections. Theirs end when other routes hold for their clients.
+/// The frontends that have connections. A connection is closed when a different frontend applies to its client.
 #[derive(Debug, Default)]
 pub struct Frontends(Mutex<Open>);
 
 #[derive(Debug, Default)]
 struct Open {
     by_way: HashMap<Way, Arc<Bound>>,
-    /// Clients that were waited for in vain.
+    /// Clients whose pod did not appear in the table in time. Their later connections do not wait again.
     strangers: HashSet<IpAddr>,
-    /// The edge ends.
+    /// The edge is shutting down.
     ended: bool,
 }
 
-/// Where a connection was meant to go, and the namespace of the client, if it is a pod.
+/// A connection's original destination, and the client's namespace if the client is a pod.
 type Way = (SocketAddr, Option<Arc<str>>);
 
 impl Frontends {
-    /// What serves a connection by the table of now; `None` if no routes hold for it.
+    /// Returns the frontend for a connection according to the current table, or `None` if no routes apply to it.
     fn find(&self, worker: &Worker, to: SocketAddr, client: IpAddr) -> Option<Arc<Bound>> {
         let mut open = self.lock();
-        // Loaded behind the lock: what `follow` has looked at since is no newer.
+        // Load the table under the lock, so that it is at least as new as the last one that `follow` saw.
         let table = worker.local.context().table.load();
         let clients = table.workload(client).map(|(pod, _)| Arc::clone(&pod.namespace));
         let bind = table.frontend_of(to, clients.as_deref())?;
@@ -80,7 +80,7 @@ impl Frontends {
         Some(bound)
     }
 
-    /// Lets connections end for whose clients other routes hold now, or none.
+    /// Gracefully closes connections whose clients now get a different frontend, or none.
     pub fn follow(&self, table: &Table) {
         self.lock().by_way.retain(|(to, clients), bound| {
             let bind = table.frontend_of(*to, clients.as_deref());
@@ -88,26 +88,26 @@ impl Frontends {
             if !same {
                 bound.closing.close();
             }
-            // Without a connection it is not worth a look at each change.
+            // Forget frontends without connections, so that they are not checked on every table change.
             same && Arc::strong_count(bound) > 1
         });
     }
 
-    /// Lets all connections end, and those that still come after what they ask first.
+    /// Gracefully closes all connections. Those that arrive later are closed after their first request.
     pub fn close(&self) {
         let mut open = self.lock();
         open.ended = true;
         open.by_way.drain().for_each(|(_, bound)| bound.closing.close());
     }
 
-    /// Waits until it is known whose pod a client is: routes, policies and other peers ask for it.
+    /// Waits briefly for the client's pod to appear in the table. Routes, policies and other peers need its identity.
     async fn introduce(&self, worker: &Worker, client: IpAddr) {
         let table = &worker.local.context().table;
         if worker.config.node_addresses.contains(&client) {
             return;
         }
         if table.load().workload(client).is_some() {
-            // Who comes with the same address later is another one.
+            // The address may later be reused by a new pod, which must be waited for again.
             self.lock().strangers.remove(&client);
             return;
         }
@@ -130,10 +130,10 @@ impl Frontends {
     }
 }
 
-/// Serves a captured connection to its end.
+/// Serves a captured connection until it ends.
 pub async fn serve_captured(worker: Arc<Worker>, accepted: Accepted) {
     let Some(to) = meant_for(&accepted.stream, accepted.bound.address) else {
-        // Somebody dials the entrance itself, behind which is nothing.
+        // The client dialled the capture socket directly, and no Service is behind that address.
         return refuse(&worker, accepted);
     };
     count(&worker.stats.captured);
@@ -148,7 +148,7 @@ pub async fn serve_captured(worker: Arc<Worker>, accepted: Accepted) {
     }
 }
 
-/// A connection for whose client no routes hold: as without a mesh, so nothing is read before the pod may speak.
+/// Relays a connection to which no routes apply. As without a mesh, nothing is read first, so the pod may speak first.
 async fn unrouted(worker: &Arc<Worker>, accepted: Accepted, service: (Key, u16), to: SocketAddr) {
     let Accepted { stream, client, open, .. } = accepted;
     let ended = match serve::prepare(stream) {
@@ -156,19 +156,19 @@ async fn unrouted(worker: &Arc<Worker>, accepted: Accepted, service: (Key, u16),
         Err(error) => Err(error),
     };
     if let Err(error) = ended {
-        tracing::debug!(%client, %error, "a captured connection ended");
+        tracing::debug!(%client, %error, "captured connection failed");
     }
     drop(open);
 }
 
 fn refuse(worker: &Worker, accepted: Accepted) {
     count(&worker.stats.not_captured);
-    tracing::debug!(client = %accepted.client, "a connection to the mesh's entrance was meant for no Service");
-    // A reset, as of a port where nobody listens.
+    tracing::debug!(client = %accepted.client, "connection to the capture port is not for a Service");
+    // Reset the connection, as a closed port would.
     let _ = SockRef::from(&accepted.stream).set_linger(Some(Duration::ZERO));
 }
 
-/// What the client dialled, as the kernel's connection tracking remembers it.
+/// Returns the address that the client dialled, from the kernel's connection tracking.
 fn meant_for(stream: &TcpStream, entrance: SocketAddr) -> Option<SocketAddr> {
     let to: io::Result<SocketAddr> = match entrance {
         SocketAddr::V4(_) => ip_original_dst(stream).map(Into::into).map_err(Into::into),
@@ -178,7 +178,7 @@ fn meant_for(stream: &TcpStream, entrance: SocketAddr) -> Option<SocketAddr> {
     (to != entrance).then_some(to)
 }
 
-/// What the entrance itself is known as, before anybody knows who serves a connection.
+/// Describes a capture socket. It stands in until a connection's frontend has been looked up.
 pub fn entrance(address: SocketAddr) -> Bound {
     Bound {
         gateway: Frontend::all(),

@@ -1,8 +1,8 @@
-//! The UDP flows of a socket: which go on, and which make room for others.
+//! Tracks the UDP flows of a socket, and expires or evicts them.
 //!
-//! As with the kernel's connection tracking: who still gets answers some time after the beginning
-//! is in a conversation, which only silence ends. All others (a question to a DNS server) go earlier, and
-//! at once where others need their place, those first that have been silent for longest.
+//! As in the kernel's connection tracking, a flow that still gets replies some time after it began is established, and
+//! only an idle timeout ends it. Other flows, such as a DNS query, have a shorter timeout. They are also evicted when
+//! the flow limit is reached, longest idle first.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -16,25 +16,25 @@ use tokio::sync::mpsc;
 
 use super::EdgeStats;
 
-/// Flows that a listener may have where others have taken all.
+/// Flows that a listener may have even when other listeners have used up the process's limit.
 const OWN_FLOWS: usize = 64;
 
-/// A flow that is still answered so long after its beginning is a conversation.
+/// A flow that gets a reply this long after it began is established.
 const CONVERSATION: Duration = Duration::from_secs(2);
 
-/// How long a conversation may be silent.
+/// Idle timeout of an established flow.
 const CONVERSATION_IDLE: Duration = Duration::from_secs(120);
 
-/// How long any other flow may be.
+/// Idle timeout of any other flow.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// So many of a socket's flows make room at once: one in this number.
+/// One eviction removes one in this many of a socket's evictable flows.
 const PART: usize = 8;
 
-/// How long nothing is looked for where there was no room to make.
+/// Pause after an eviction that did not free enough.
 const REST: Duration = Duration::from_millis(100);
 
-/// When a flow's sides said something; in nanoseconds of the proxy's clock.
+/// When a flow began and when each side last sent, in nanoseconds of the proxy's clock.
 #[derive(Debug)]
 pub struct Talk {
     began: u64,
@@ -42,13 +42,13 @@ pub struct Talk {
     answered: AtomicU64,
 }
 
-/// The flows of a socket, by client.
+/// The flows of a socket, by client address.
 pub struct Flows {
     open: HashMap<SocketAddr, Flow>,
     stats: Arc<EdgeStats>,
-    /// How many all listeners may have.
+    /// The flow limit, shared by all listeners.
     max: usize,
-    /// When there was no room to make.
+    /// When an eviction last failed to free enough.
     full: Option<u64>,
 }
 
@@ -59,12 +59,12 @@ struct Flow {
 }
 
 impl Talk {
-    /// The client has begun.
+    /// Records the client's first datagram.
     pub fn begin(now: u64) -> Arc<Talk> {
         Arc::new(Talk { began: now, asked: AtomicU64::new(now), answered: AtomicU64::new(0) })
     }
 
-    /// The pod has said something.
+    /// Records a reply from the pod.
     pub fn answered(&self, now: u64) {
         self.answered.store(now, Ordering::Relaxed);
     }
@@ -84,25 +84,25 @@ impl Talk {
 }
 
 impl Flows {
-    /// None yet; all listeners may have `max`.
+    /// Creates an empty set. `max` limits the flows of all listeners together.
     pub fn new(stats: Arc<EdgeStats>, max: usize) -> Self {
         Flows { open: HashMap::new(), stats, max, full: None }
     }
 
-    /// The queue of a client's flow, if it has one.
+    /// Returns the queue of a client's flow, if it has one, and records the client's activity.
     pub fn of(&self, client: SocketAddr, now: u64) -> Option<&mpsc::Sender<Bytes>> {
         let flow = self.open.get(&client).filter(|flow| !flow.queue.is_closed())?;
         flow.talk.asked.store(now, Ordering::Relaxed);
         Some(&flow.queue)
     }
 
-    /// A new flow. Without its queue it ends.
+    /// Adds a flow. The flow's task ends when its queue is dropped.
     pub fn add(&mut self, client: SocketAddr, queue: mpsc::Sender<Bytes>, talk: Arc<Talk>) -> &mpsc::Sender<Bytes> {
         let flow = Flow { queue, talk, _counted: Counted::new(Arc::clone(&self.stats)) };
         &self.open.entry(client).insert_entry(flow).into_mut().queue
     }
 
-    /// Is there room for one more? Makes some.
+    /// Returns whether another flow fits, after evicting flows if necessary.
     pub fn have_room(&mut self, now: u64) -> bool {
         if !self.is_full() {
             return true;
@@ -114,7 +114,7 @@ impl Flows {
         self.full.is_none()
     }
 
-    /// Forgets those that have ended, and ends those that were silent for too long.
+    /// Removes flows that have ended or reached their idle timeout.
     pub fn sweep(&mut self, now: u64) {
         self.open.retain(|_, flow| !flow.queue.is_closed() && !flow.talk.is_over(now));
     }
@@ -144,7 +144,7 @@ fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Counts a flow while it is known.
+/// Counts a flow in [`EdgeStats::flows`] until dropped.
 struct Counted(Arc<EdgeStats>);
 
 impl Counted {
@@ -183,7 +183,7 @@ mod tests {
             Socket { flows: Flows::new(Arc::clone(stats), MAX), queues: Vec::new() }
         }
 
-        /// A datagram of a client. False: it had no place.
+        /// Simulates a datagram from client `n`. Returns false if there was no room for its flow.
         fn ask(&mut self, n: usize, now: u64) -> bool {
             if self.flows.of(client(n), now).is_some() {
                 return true;

@@ -1,6 +1,5 @@
-//! Ends HTTP/2 connections whose clients send more about the connection than on it: floods of
-//! PING, SETTINGS, PRIORITY and frames of unknown types, each of which costs work and is answered by
-//! none. What carries requests, and what the codec limits itself, is not counted.
+//! Closes HTTP/2 connections that are flooded with PING, SETTINGS, PRIORITY or unknown frames. Each such frame costs
+//! work but belongs to no request. Frames that carry requests, and those that the codec limits itself, are not counted.
 
 use std::io;
 use std::pin::Pin;
@@ -12,14 +11,14 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::stats::{EdgeStats, count};
 
-/// Frames in a row that are read without a look at the clock.
+/// Control frames allowed per [`WINDOW`]. The clock is read only when they are used up.
 const LIMIT: u32 = 1_000;
 
-/// How long so many frames must take.
+/// A client that sends [`LIMIT`] control frames in less than this time is flooding.
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// Bytes sent to a client that earn it a frame more: who measures its connection sends a PING now
-/// and then while it is sent much.
+/// Bytes sent to a client that earn it one more control frame. Clients that estimate bandwidth send PINGs regularly
+/// during a large download.
 const EARNS: usize = 1024;
 
 /// Bytes before the first frame (RFC 9113 3.4).
@@ -28,7 +27,7 @@ const PREFACE: usize = 24;
 /// Bytes of a frame's header (RFC 9113 4.1).
 const HEADER: usize = 9;
 
-/// A stream on which frames are counted.
+/// Wraps a client's stream, and fails reads once the client floods it with control frames.
 pub struct Guard<S> {
     inner: S,
     frames: Frames,
@@ -39,7 +38,7 @@ struct Frames {
     /// Bytes until the next frame's header.
     skip: usize,
     header: [u8; HEADER],
-    /// Bytes of the header that were read.
+    /// Bytes of the header read so far.
     have: usize,
     left: u32,
     since: Instant,
@@ -48,7 +47,7 @@ struct Frames {
 }
 
 impl<S> Guard<S> {
-    /// Of a stream that begins with the preface; a flood is counted in `stats`.
+    /// Wraps a stream that begins with the HTTP/2 preface. A flood is counted in `stats`.
     pub fn new(inner: S, stats: Arc<EdgeStats>) -> Self {
         let frames = Frames {
             skip: PREFACE,
@@ -114,7 +113,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guard<S> {
         self.frames.read(buf.filled().get(before..).unwrap_or_default());
         if self.frames.flooded {
             count(&self.stats.floods);
-            return Poll::Ready(Err(io::Error::other("a flood of control frames")));
+            return Poll::Ready(Err(io::Error::other("too many HTTP/2 control frames")));
         }
         read
     }

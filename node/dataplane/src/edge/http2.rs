@@ -1,4 +1,4 @@
-//! A client's connection of HTTP/2. Each request has a task of its own.
+//! Serves a client's HTTP/2 connection. Each request runs in its own task.
 
 use std::future::poll_fn;
 use std::io;
@@ -25,19 +25,19 @@ use super::streams::{Busy, MAX_STREAMS, Streams, WINDOWS, flooded, idle};
 use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo, WEBSOCKET};
 
-/// Bytes of answers that wait on a stream.
+/// Response bytes buffered per stream.
 const SEND_BUFFER: usize = 64 * 1024;
 
-/// Streams that a client's errors may make us reset before the connection is closed.
+/// Streams that may be reset because of a client's errors before the connection is closed.
 const MAX_ERROR_RESETS: usize = 32;
 
-/// Streams that a client may reset before they were looked at.
+/// Streams that a client may reset before they have been accepted.
 const MAX_PENDING_RESETS: usize = 20;
 
-/// How often a client is asked whether it is alive, and how long it may take to answer.
+/// Interval between keep-alive PINGs, and the timeout for their acknowledgement.
 const PING: Duration = Duration::from_secs(30);
 
-/// Serves a connection, from its preface to its end.
+/// Serves a connection from its preface until it ends.
 pub async fn serve<S>(worker: &Arc<Worker>, closing: &Closing, info: ConnectionInfo, stream: S) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -55,7 +55,7 @@ where
         .handshake(Guard::new(stream, Arc::clone(&worker.stats)));
     let mut connection = tokio::select! {
         biased;
-        // Boxed: it would take as much memory again, for as long as the connection lasts.
+        // Boxed, or the handshake's state would occupy memory for the whole life of the connection.
         connection = Box::pin(handshake) => connection.map_err(io::Error::other)?,
         () = timer.after(info.header_timeout) => return Err(io::ErrorKind::TimedOut.into()),
     };
@@ -79,12 +79,12 @@ where
     tokio::select! {
         ended = accept(&mut connection, worker, &info, &streams) => ended,
         failed = failed => failed,
-        // All answers were given; a client that does not take the last of them has had its time.
+        // All responses have been queued. Do not wait forever for a client that does not read the last one.
         () = timer.after(info.idle_timeout), if idled => Ok(()),
     }
 }
 
-/// Keeps a connection going until it ends, and starts its requests.
+/// Drives a connection until it ends, and spawns a task for each request.
 async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<S, Bytes>,
     worker: &Arc<Worker>,
@@ -97,14 +97,14 @@ async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         let (head, info, busy) = (Box::new(head), Arc::clone(info), Busy::new(streams, worker));
         tokio::spawn(async move {
             if let Err(error) = exchange(head, (respond, stream), info, busy).await {
-                tracing::debug!(%error, "a request over HTTP/2 broke off");
+                tracing::debug!(%error, "HTTP/2 request aborted");
             }
         });
     }
     Ok(())
 }
 
-/// One request, from its head to the end of its answer.
+/// Serves one request, from its head to the end of its response.
 async fn exchange(
     mut head: Box<request::Parts>,
     (mut respond, stream): (SendResponse<Bytes>, RecvStream),
@@ -113,7 +113,7 @@ async fn exchange(
 ) -> Result<(), BodyError> {
     let received = Received::new(stream, &head.headers);
     let (body, websocket) = if opens_websocket(&head) {
-        // Inside it is an upgrade like any other; its `Protocol` stays in the extensions.
+        // The proxy treats it like any other upgrade. Its `Protocol` stays in the extensions.
         head.method = Method::GET;
         (ClientBody::Other(Default::default()), Some(received))
     } else {
@@ -151,7 +151,7 @@ async fn exchange(
     outgoing.send(body, Some((timer, patience))).await.inspect_err(|error| outgoing.fail(error))
 }
 
-/// Is it the extended CONNECT of a WebSocket (RFC 8441)? The proxy refuses every other CONNECT.
+/// Returns whether this is the extended CONNECT of a WebSocket (RFC 8441). The proxy rejects every other CONNECT.
 fn opens_websocket(head: &request::Parts) -> bool {
     head.method == Method::CONNECT
         && head.extensions.get::<Protocol>().is_some_and(|protocol| protocol.as_str().eq_ignore_ascii_case(WEBSOCKET))

@@ -1,5 +1,7 @@
-//! HTTP/3, on the UDP port beside an HTTPS port. One thread serves a port; each request has a task of its own,
-//! so that a panic of the young codec (hyperium/h3#330 is one) costs one request and nothing else.
+//! Serves HTTP/3 on the UDP port with the same number as an HTTPS port.
+//!
+//! One thread serves each port. Each request runs in its own task, so that a panic in the still immature h3 crate (such
+//! as hyperium/h3#330) fails only that request.
 
 mod body;
 
@@ -33,28 +35,27 @@ use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo};
 use body::{Answer, Received};
 
-/// What is spoken, by ALPN (RFC 9114 3.1).
+/// The ALPN protocol ID (RFC 9114 3.1).
 const ALPN: &[u8] = b"h3";
 
-/// Streams of one direction that a client may open: its control stream, two for QPACK, and some that are
-/// ignored.
+/// Unidirectional streams that a client may open: its control stream, two for QPACK, and a few that are ignored.
 const MAX_CONTROL_STREAMS: u32 = 8;
 
-/// How long nothing may come before a connection counts as lost, and how often it is asked whether it lives.
+/// The QUIC idle timeout and the keep-alive interval.
 const SILENCE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(10));
 
-/// What goes wrong with a connection or a request.
+/// An error on a connection or a request.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// A socket for a worker.
+/// An HTTP/3 socket that is handed to a worker.
 pub struct Quic {
-    /// Bound, without a runtime.
+    /// Bound, but not yet registered with a runtime.
     pub socket: std::net::UdpSocket,
-    /// What it is.
+    /// The listener that the socket belongs to.
     pub bound: Arc<Bound>,
-    /// The worker's open connections.
+    /// The worker's count of open connections.
     pub load: Arc<AtomicUsize>,
-    /// Dropped when no more connections are taken.
+    /// Dropped when the socket stops accepting connections.
     pub ended: oneshot::Sender<()>,
 }
 
@@ -63,11 +64,11 @@ pub async fn serve(worker: Arc<Worker>, quic: Quic, running: TaskTracker) {
     let Quic { socket, bound, load, ended } = quic;
     let endpoint = match config(&worker, &bound) {
         Ok(config) => Endpoint::new(EndpointConfig::default(), Some(config), socket, Arc::new(TokioRuntime)),
-        Err(error) => return tracing::error!(address = %bound.address, %error, "HTTP/3 can't be configured"),
+        Err(error) => return tracing::error!(address = %bound.address, %error, "cannot configure HTTP/3"),
     };
     let endpoint = match endpoint {
         Ok(endpoint) => endpoint,
-        Err(error) => return tracing::error!(address = %bound.address, %error, "HTTP/3 can't be served"),
+        Err(error) => return tracing::error!(address = %bound.address, %error, "cannot serve HTTP/3"),
     };
     loop {
         let incoming = tokio::select! {
@@ -81,7 +82,7 @@ pub async fn serve(worker: Arc<Worker>, quic: Quic, running: TaskTracker) {
             count(&stats.over_limit);
             incoming.refuse();
         } else if worker.handshakes.available_permits() == 0 && incoming.may_retry() {
-            // Who answers has the address that it claims; nothing is kept for the others.
+            // Under load, make the client prove its address with a Retry packet, which needs no state here.
             let _ = incoming.retry();
         } else {
             let open = Open::new(stats, &load, &worker.local.context().metrics.connections);
@@ -116,7 +117,7 @@ fn config(worker: &Arc<Worker>, bound: &Arc<Bound>) -> Result<ServerConfig, Fail
     Ok(config)
 }
 
-/// Chooses certificates as over TCP: the name chooses the listener. One that must not be spoken to so has none.
+/// Selects a certificate as over TCP: the SNI selects the listener. A listener that does not allow HTTP/3 yields none.
 struct ByName {
     worker: Arc<Worker>,
     bound: Arc<Bound>,
@@ -144,11 +145,11 @@ async fn connection(worker: Arc<Worker>, bound: Arc<Bound>, incoming: Incoming, 
         Ok(connection) => connection,
         Err(error) => {
             let error = failed(&worker, "http3", std::io::Error::other(error));
-            return tracing::debug!(%client, %error, "no HTTP/3 connection");
+            return tracing::debug!(%client, %error, "HTTP/3 handshake failed");
         }
     };
     if let Err(error) = requests(&worker, &bound, &connection).await {
-        tracing::debug!(%client, %error, "an HTTP/3 connection ended");
+        tracing::debug!(%client, %error, "HTTP/3 connection ended");
     }
     drop(open);
 }
@@ -169,7 +170,7 @@ fn info(worker: &Worker, bound: &Bound, connection: &quinn::Connection) -> Arc<C
     })
 }
 
-/// Answers a connection's requests until it ends, or has had none for as long as it may, or its listener closes.
+/// Serves a connection's requests until it ends, reaches its idle timeout, or its listener closes.
 async fn requests(worker: &Arc<Worker>, bound: &Bound, connection: &quinn::Connection) -> Result<(), Failure> {
     let streams = Streams::new(worker.local.context().clock.now());
     let mut codec = h3::server::builder();
@@ -183,7 +184,7 @@ async fn requests(worker: &Arc<Worker>, bound: &Bound, connection: &quinn::Conne
         tokio::select! {
             accepted = http.accept() => {
                 let Some(request) = accepted? else { break };
-                // Clients may move to another address.
+                // A QUIC client may migrate to another address.
                 if connection.remote_address() != known.client {
                     known = info(worker, bound, connection);
                 }
@@ -192,8 +193,8 @@ async fn requests(worker: &Arc<Worker>, bound: &Bound, connection: &quinn::Conne
             }
             Some(ended) = tasks.join_next() => match ended {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::debug!(client = %known.client, %error, "a request over HTTP/3 broke off"),
-                Err(error) => tracing::error!(client = %known.client, %error, "a request over HTTP/3 had panicked"),
+                Ok(Err(error)) => tracing::debug!(client = %known.client, %error, "HTTP/3 request aborted"),
+                Err(error) => tracing::error!(client = %known.client, %error, "HTTP/3 request task panicked"),
             },
             () = streams.abused.cancelled() => return flooded(worker).map_err(Into::into),
             _ = ends, if !leaves => {
@@ -202,12 +203,12 @@ async fn requests(worker: &Arc<Worker>, bound: &Bound, connection: &quinn::Conne
             }
         }
     }
-    // The last answer may still be on its way: the end of the connection would discard it.
+    // The last response may still be in flight, and closing the connection would discard it.
     let _ = timeout(worker.config.last_words, connection.closed()).await;
     Ok(())
 }
 
-/// One request, from its head to the end of its answer.
+/// Serves one request, from its head to the end of its response.
 async fn exchange(
     request: RequestResolver<h3_quinn::Connection, Bytes>,
     worker: Arc<Worker>,

@@ -1,5 +1,5 @@
-//! Connections that are not HTTP: of TCP listeners, and of ports on which a server name chooses
-//! between HTTPS, TLS that ends here, and TLS that ends at the pod.
+//! Serves connections on TCP listeners, and on ports where the SNI selects between HTTPS, TLS termination and TLS
+//! passthrough.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use super::tls::{failed, shake_hands_behind};
 use super::worker::Worker;
 use crate::proxy::{Arrived, ConnectionInfo, Session};
 
-/// A connection whose bytes go to the route of its listener.
+/// Relays a connection to a backend of its listener's route.
 pub async fn tcp(
     worker: &Arc<Worker>,
     bound: &Bound,
@@ -37,7 +37,7 @@ pub async fn tcp(
     Ok(())
 }
 
-/// A captured connection that no route decides: it goes to the Service that it was meant for.
+/// Relays a captured connection that has no route to the Service that the client dialled.
 pub async fn unrouted(
     worker: &Arc<Worker>,
     (service, port): (Key, u16),
@@ -53,7 +53,7 @@ pub async fn unrouted(
     Ok(())
 }
 
-/// A connection to a port where the client's server name says what is spoken.
+/// Serves a connection on a port where the SNI selects the listener, and with it the protocol.
 pub async fn tls(worker: &Arc<Worker>, bound: &Bound, mut info: ConnectionInfo, stream: TcpStream) -> io::Result<()> {
     let mut stream = stream;
     let limit = worker.config.handshake_timeout;
@@ -75,7 +75,7 @@ pub async fn tls(worker: &Arc<Worker>, bound: &Bound, mut info: ConnectionInfo, 
         return serve::tls(worker, &bound.closing, info, stream).await;
     }
     let arrived = arrived(bound, (info.client, info.dialled), protocol, Some(name.clone()));
-    // Before the handshake: whose backend can't be had is told by a connection that ends.
+    // Pick the backend before the handshake, so that the client sees a closed connection if there is none.
     let Some(mut session) = Session::begin(&worker.local, arrived) else { return unknown(worker, &name) };
     let mut stream = Prefixed { prefix, inner: Abrupt::new(stream) };
     if protocol == Protocol::TlsPassthrough {
@@ -98,8 +98,8 @@ pub async fn tls(worker: &Arc<Worker>, bound: &Bound, mut info: ConnectionInfo, 
     Ok(())
 }
 
-/// The connection is closed without an alert: clients that look for a route take an end of the
-/// connection for the refusal that it is.
+/// Counts an SNI that has no route. The connection is closed without a TLS alert, because clients that probe for a
+/// route recognize a closed connection as a rejection.
 fn unknown(worker: &Worker, name: &str) -> io::Result<()> {
     count(&worker.stats.handshakes_failed);
     worker.local.context().metrics.handshake_failed("unknown_sni");
@@ -111,16 +111,16 @@ fn arrived(bound: &Bound, ends: (SocketAddr, SocketAddr), protocol: Protocol, sn
     Arrived { gateway: bound.gateway.clone(), port: bound.port, protocol, client, dialled, sni, tls_version: None }
 }
 
-/// Reads until the client has said which name it asks for. Returns it, and all that was read.
+/// Reads the ClientHello as far as the SNI. Returns the name and all bytes read.
 async fn hello<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<(String, BytesMut)> {
     let mut bytes = BytesMut::new();
     loop {
         match read(&bytes) {
             Hello::Name(name) => return Ok((name, bytes)),
-            Hello::Not => return Err(io::Error::other("no TLS, or too long until the server name")),
+            Hello::Not => return Err(io::Error::other("not a TLS ClientHello, or too large before the server name")),
             Hello::More(need) => {
                 while bytes.len() < need {
-                    // Not far beyond what is needed: what follows is copied once more.
+                    // Read little more than needed, because everything in this buffer is copied once more.
                     let room = (need - bytes.len()).max(MAX_HELLO / 8);
                     bytes.reserve(room);
                     if stream.read_buf(&mut bytes).await? == 0 {

@@ -1,4 +1,4 @@
-//! Binds what the table wants, closes what it does not want any more, and reports what is live.
+//! Opens and closes listening sockets to match the table, and reports which ones are live.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -17,10 +17,10 @@ use super::accept::{Bound, Dispatcher};
 use super::worker::Shared;
 use super::{BindError, BoundListener, Entrance, LiveReport, SocketStore, captured};
 
-/// First port that anyone may bind.
+/// The lowest port that needs no privilege to bind.
 const UNPRIVILEGED: u16 = 1024;
 
-/// How often what failed is tried again.
+/// Retry interval after a failed bind or a missing key.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Owns the listening sockets.
@@ -31,21 +31,21 @@ pub struct Listeners {
     dispatcher: Arc<Dispatcher>,
     open: BTreeMap<Place, Open>,
     report: watch::Sender<LiveReport>,
-    /// What was wanted when nothing was missing last.
+    /// The table's listener configuration, if it was last applied without errors.
     served: Option<Arc<Listening>>,
 }
 
-/// A socket that is wanted: what for, what carries it, and its logical address. HTTPS over UDP is HTTP/3.
+/// Identifies a socket by its bind, transport and configured address. HTTPS over UDP is HTTP/3.
 type Place = (Bind, Transport, SocketAddr);
 
-/// A socket that listens.
+/// A listening socket and the task that accepts on it.
 struct Open {
     bound: Arc<Bound>,
     accepting: JoinHandle<io::Result<()>>,
 }
 
 impl Listeners {
-    /// No sockets yet.
+    /// Creates the owner with no sockets open.
     pub fn new(
         shared: Shared,
         sockets: SocketStore,
@@ -57,8 +57,7 @@ impl Listeners {
         Listeners { shared, sockets, entrance, dispatcher, open, report, served: None }
     }
 
-    /// Follows the table until the drain, then closes everything. When it returns, no more
-    /// connections come.
+    /// Applies each new table until the drain, then closes all sockets. No connection is accepted after it returns.
     pub async fn run(mut self, mut changed: watch::Receiver<HeadId>) {
         let (drain, abandoned) = (self.shared.drain.clone(), self.shared.abandoned.clone());
         let entrances = self.open_entrances();
@@ -86,7 +85,7 @@ impl Listeners {
         self.shared.frontends.close();
     }
 
-    /// Accepts captured connections.
+    /// Starts accepting captured connections.
     fn open_entrances(&mut self) -> Vec<Open> {
         let accept = |listener: TcpListener| {
             let bound = Arc::new(captured::entrance(listener.local_addr()?));
@@ -96,7 +95,7 @@ impl Listeners {
         std::mem::take(&mut self.entrance.listeners).into_iter().filter_map(|listener| accept(listener).ok()).collect()
     }
 
-    /// Brings the sockets to the table of now. False if something is missing.
+    /// Applies the current table. Returns false if a socket or a private key is missing.
     async fn follow(&mut self) -> bool {
         let table = self.shared.proxy.table.load_full();
         self.shared.frontends.follow(&table);
@@ -148,7 +147,7 @@ impl Listeners {
         wanted
     }
 
-    /// HTTP/3 is to be spoken on the same UDP port, which no listener has.
+    /// Returns whether to serve HTTP/3 for an HTTPS bind: it is enabled, and no UDP listener uses the same port.
     fn http3_beside(&self, bind: &Bind, binds: &[Bind]) -> bool {
         let taken = |other: &Bind| {
             other.protocol == Protocol::Udp && (&other.gateway, other.port) == (&bind.gateway, bind.port)
@@ -156,7 +155,7 @@ impl Listeners {
         self.shared.config.http3 && bind.protocol == Protocol::Https && !binds.iter().any(taken)
     }
 
-    /// Where a Gateway's port is bound on this node.
+    /// Returns the addresses at which a Gateway's port is bound on this node.
     fn addresses(&self, table: &Table, bind: &Bind, transport: Transport) -> Vec<SocketAddr> {
         let config = &self.shared.config;
         let Some(address) = table.gateway_address(&bind.gateway) else { return Vec::new() };
@@ -181,7 +180,7 @@ impl Listeners {
             Arc::new(Bound { gateway, port, protocol, address, captures: false, closing: Closing::default() })
         };
         let dispatcher = Arc::clone(&self.dispatcher);
-        // Owned by this map: `close` waits for its end.
+        // The task is owned by `self.open`, and `close` waits for it.
         let (bound, accepting) = match transport {
             Transport::Tcp => {
                 let listener = self.socket(*address, |address| self.sockets.take_or_bind(address))?;
@@ -202,7 +201,7 @@ impl Listeners {
         Ok(())
     }
 
-    /// The socket of an address; of another port where a low one is not for us.
+    /// Binds an address. If a privileged port is denied, binds the port plus the configured offset.
     fn socket<T>(&self, address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
         let offset = self.shared.config.port_offset_below_1024;
         match bind(address) {
@@ -215,7 +214,7 @@ impl Listeners {
         }
     }
 
-    /// Closes the sockets that `gone` names. Their connections finish what runs.
+    /// Closes the sockets for which `gone` is true. Their connections finish the requests in flight.
     async fn close(&mut self, gone: impl Fn(&Place) -> bool) {
         for (_, open) in self.open.extract_if(.., |place, _| gone(place)).collect::<Vec<_>>() {
             open.close().await;
@@ -229,26 +228,26 @@ impl Listeners {
             protocol: open.bound.protocol,
             address: open.bound.address,
         };
-        // HTTP/3 is no listener of its own.
+        // An HTTP/3 socket is not reported as a separate listener.
         let own = self.open.iter().filter(|((bind, transport, _), _)| bind.protocol.transport() == *transport);
         own.map(|(_, open)| bound(open)).collect()
     }
 }
 
 impl Open {
-    /// Takes what waits in its queue and closes it.
+    /// Accepts the connections that are already queued, then closes the socket.
     async fn close(self) {
         self.bound.closing.close();
         let address = self.bound.address;
         match self.accepting.await {
-            Ok(Ok(())) => tracing::info!(%address, "not listening any more"),
-            Ok(Err(error)) => tracing::warn!(%address, %error, "accepting had failed"),
-            Err(error) => tracing::error!(%address, %error, "accepting had panicked"),
+            Ok(Ok(())) => tracing::info!(%address, "stopped listening"),
+            Ok(Err(error)) => tracing::warn!(%address, %error, "accept loop failed"),
+            Err(error) => tracing::error!(%address, %error, "accept loop panicked"),
         }
     }
 }
 
-/// The next change; never, once nobody makes any more.
+/// Waits for the next table change. Never returns once the sender is gone.
 async fn next(changed: &mut watch::Receiver<HeadId>) {
     if changed.changed().await.is_err() {
         std::future::pending::<()>().await;
@@ -258,15 +257,15 @@ async fn next(changed: &mut watch::Receiver<HeadId>) {
 fn bind_error(place: &Place, error: &io::Error) -> BindError {
     let (bind, _, address) = place;
     let hint = match error.kind() {
-        ErrorKind::AddrInUse => "something else listens there",
+        ErrorKind::AddrInUse => "another socket is already listening on it",
         ErrorKind::AddrNotAvailable => {
-            "this node has no such address; one of a pool needs a local route (`ip route add local RANGE dev lo`)"
+            "this node has no such address; a pool address needs a local route (`ip route add local RANGE dev lo`)"
         }
         ErrorKind::PermissionDenied if address.port() < UNPRIVILEGED => {
             "ports below 1024 need the capability NET_BIND_SERVICE"
         }
         _ => "see the error",
     };
-    let message = format!("can't listen on {address}: {error}; {hint}");
+    let message = format!("cannot listen on {address}: {error}; {hint}");
     BindError { gateway: bind.gateway.clone(), port: bind.port, address: Some(*address), message }
 }

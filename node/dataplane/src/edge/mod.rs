@@ -1,9 +1,8 @@
-//! The edge: where traffic from outside ends. Accepts, speaks TLS and HTTP, and hands every
-//! request to the proxy.
+//! The edge: accepts client connections, terminates TLS and HTTP, and hands every request to the proxy.
 //!
-//! Way in: [`Edge::start`]. One acceptor thread owns the listening sockets ([`listen`]) and hands
-//! connections to the least loaded of the worker threads ([`worker`]), each of which has a
-//! runtime, timers and upstream connections of its own.
+//! [`Edge::start`] is the entry point. One acceptor thread owns the listening sockets ([`listen`]) and hands each
+//! connection to the least loaded worker thread ([`worker`]). Every worker has its own runtime, timers and upstream
+//! connections.
 
 mod accept;
 mod captured;
@@ -52,59 +51,59 @@ pub use captured::Entrance;
 pub use sockets::SocketStore;
 pub use stats::EdgeStats;
 
-/// Connections a process accepts at the same time; what comes beyond is closed at once.
+/// Default limit of concurrent connections per process. Further connections are closed at once.
 pub const MAX_CONNECTIONS: usize = 16_384;
 
-/// UDP flows of a process at the same time: each takes a socket.
+/// Default limit of concurrent UDP flows per process. Each flow uses a socket.
 pub const MAX_FLOWS: usize = 8_192;
 
-/// What the edge must know at its start.
+/// The edge's settings, fixed at startup.
 #[derive(Clone, Debug)]
 pub struct EdgeConfig {
-    /// n of the loopback mode: Gateway g listens on 127.n.g.1. `None`: no loopback Gateways here.
+    /// The node's number n in loopback mode, where Gateway g listens on 127.n.g.1. `None` disables loopback Gateways.
     pub node_number: Option<u8>,
-    /// The node's own addresses, for Gateways that have ports of it.
+    /// The node's own addresses, for Gateways that listen on node ports.
     pub node_addresses: Vec<IpAddr>,
-    /// Worker threads; 0 is one a core.
+    /// Number of worker threads; 0 means one per core.
     pub threads: usize,
-    /// Where a port below 1024 may not be bound, it is bound at port + this; 0: report an error.
+    /// Added to a port below 1024 if binding it is denied; 0 reports an error instead.
     pub port_offset_below_1024: u16,
-    /// Connections at the same time.
+    /// Maximum concurrent connections.
     pub max_connections: usize,
-    /// UDP flows at the same time. Where there are more, questions make room for others.
+    /// Maximum concurrent UDP flows. At the limit, flows that are not established are evicted.
     pub max_flows: usize,
-    /// From the first byte of a request's head to its last.
+    /// Timeout from the first byte of a request head to its last.
     pub header_timeout: Duration,
     /// How long a connection may be idle between requests.
     pub idle_timeout: Duration,
-    /// From accept to the end of the TLS handshake.
+    /// Timeout from accept to the end of the TLS handshake.
     pub handshake_timeout: Duration,
-    /// How long a connection whose listener closes may take to begin its first request: it was
-    /// taken from the listener's queue, or its client has only just connected.
+    /// Grace period for a connection to begin its first request after its listener closed. Such a connection came from
+    /// the accept queue, or its client has only just connected.
     pub last_words: Duration,
-    /// How long an HTTP/1 client that has closed its side is served without a byte going out.
+    /// How long an HTTP/1 client that has half-closed its connection is served while nothing is written to it.
     pub half_closed: Duration,
-    /// HTTP/3 is spoken on the UDP port beside each HTTPS port. A UDP listener has the port for itself.
+    /// Serve HTTP/3 on the same UDP port as each HTTPS port, unless a UDP listener uses that port.
     pub http3: bool,
-    /// Proxies in front of this one, whose forwarded headers are believed and continued.
+    /// Proxies in front of this one, whose forwarding headers are trusted and appended to.
     pub trusted_proxies: Arc<[Cidr]>,
-    /// Load balancers that begin every connection with a header of the PROXY protocol.
+    /// Load balancers that begin every connection with a PROXY protocol header.
     pub proxy_protocol_from: Arc<[Cidr]>,
 }
 
 impl EdgeConfig {
-    /// The ranges of trusted hops, if the client is one; `ranges` are those of its Gateway.
+    /// Returns the trusted proxy ranges if the client is in one. The Gateway's `ranges` override the global ones.
     fn trusts(&self, ranges: Option<&Arc<[Cidr]>>, client: IpAddr) -> Option<Arc<[Cidr]>> {
         let ranges = ranges.unwrap_or(&self.trusted_proxies);
         ranges.iter().any(|range| range.contains(client)).then(|| Arc::clone(ranges))
     }
 
-    /// What clients of an HTTPS port are told of HTTP/3 (RFC 7838).
+    /// Returns the `Alt-Svc` value that advertises HTTP/3 to clients of an HTTPS port (RFC 7838).
     fn alternative(&self, bound: &accept::Bound) -> Option<HeaderValue> {
         if !self.http3 || bound.protocol != Protocol::Https {
             return None;
         }
-        // Where a low port could not be had, clients come to the one in its place.
+        // If a privileged port was bound at an offset, clients connect to the offset port.
         let moved = bound.port.checked_add(self.port_offset_below_1024) == Some(bound.address.port());
         let port = if moved { bound.address.port() } else { bound.port };
         HeaderValue::try_from(format!("h3=\":{port}\"; ma=86400")).ok()
@@ -132,83 +131,83 @@ impl Default for EdgeConfig {
     }
 }
 
-/// The thread that owns the listening sockets.
+/// Name of the thread that owns the listening sockets.
 const ACCEPTOR: &str = "edge-accept";
 
-/// What the edge works with.
+/// The edge's dependencies.
 pub struct EdgeDeps {
-    /// Says that the proxy's table was swapped.
+    /// Signals that the proxy's table was replaced.
     pub table_changed: watch::Receiver<HeadId>,
     /// Private keys of listeners.
     pub keys: Arc<KeyStore>,
-    /// What requests are handed to; holds the table.
+    /// The proxy, which handles requests and holds the table.
     pub proxy: Arc<ProxyContext>,
     /// Listening sockets that were opened before the start.
     pub sockets: SocketStore,
-    /// Where connections to Services are led to, on their way from pods of this node.
+    /// The sockets that receive captured connections from this node's pods.
     pub entrance: Entrance,
-    /// When to stop.
+    /// The shutdown phase.
     pub drain: Drain,
-    /// Every thread's runtime is announced to it.
+    /// Watches the runtime of every edge thread.
     pub watchdog: Watchdog,
 }
 
-/// What is live on this peer, for the acknowledgement to the leader.
+/// The state of this peer's listeners, which it acknowledges to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LiveReport {
-    /// The head whose sockets these are.
+    /// The snapshot that this report is about.
     pub head: HeadId,
-    /// Sockets that listen.
+    /// The sockets that are listening.
     pub bound: Vec<BoundListener>,
-    /// What the table wants and this node can't give.
+    /// The sockets that the table requires but this node could not bind.
     pub errors: Vec<BindError>,
-    /// Certificates whose private key is not here: their listeners show what they showed before.
+    /// Certificates whose private key has not arrived. Their listeners keep serving the previous certificate.
     pub missing_keys: Vec<Key>,
 }
 
-/// A socket that listens.
+/// A listening socket.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BoundListener {
     /// The Gateway.
     pub gateway: Key,
-    /// The logical port.
+    /// The port as the Gateway declares it.
     pub port: u16,
-    /// What is spoken.
+    /// The listener's protocol.
     pub protocol: Protocol,
-    /// The real address.
+    /// The address that is actually bound.
     pub address: SocketAddr,
 }
 
-/// A socket that can't be had.
+/// A socket that could not be bound.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BindError {
     /// The Gateway.
     pub gateway: Key,
-    /// The logical port.
+    /// The port as the Gateway declares it.
     pub port: u16,
-    /// Where it should have been; `None` where the Gateway has no address on this node.
+    /// The address that failed; `None` if the Gateway has no address on this node.
     pub address: Option<SocketAddr>,
-    /// What is wrong and what to check.
+    /// The error, with a hint for the operator.
     pub message: String,
 }
 
 /// A running edge.
 pub struct Edge {
-    /// What is live; changes after every table change.
+    /// The state of the listeners, updated after every table change.
     pub live: watch::Receiver<LiveReport>,
-    /// Counters of connections.
+    /// Connection counters.
     pub stats: Arc<EdgeStats>,
-    /// Whether its threads run.
+    /// Liveness of the edge's threads.
     pub vitals: Vitals,
-    /// Ends when the edge has ended (drained, or cut). Dropping it cuts at once.
+    /// Resolves when the edge has shut down. Dropping it closes all connections at once.
     pub run: BoxFuture<'static, ()>,
 }
 
 impl Edge {
-    /// Starts the threads. Sockets are bound from the first table on.
+    /// Starts the threads. Sockets are bound as soon as a table requires them.
     ///
     /// # Errors
-    /// A thread or a runtime can't be made.
+    /// A thread or a runtime cannot be created.
     pub fn start(config: EdgeConfig, deps: EdgeDeps) -> io::Result<Edge> {
         let threads = match config.threads {
             0 => std::thread::available_parallelism().map_or(1, NonZeroUsize::get),
@@ -225,7 +224,7 @@ impl Edge {
             watchdog: deps.watchdog,
             abandoned: CancellationToken::new(),
         };
-        // Cancels where a thread can't be started, and when `run` is dropped.
+        // Stops the threads if one of them fails to start, or when `run` is dropped.
         let guard = shared.abandoned.clone().drop_guard();
         let (alive, ended) = mpsc::channel(1);
         let (mut workers, mut joins, mut vitals) = (Vec::new(), Vec::new(), Vitals::default());
@@ -245,7 +244,7 @@ impl Edge {
     }
 }
 
-/// The thread that owns the listening sockets.
+/// Starts the thread that owns the listening sockets.
 fn start_acceptor(
     listeners: Listeners,
     changed: watch::Receiver<HeadId>,
@@ -265,14 +264,14 @@ fn start_acceptor(
     })
 }
 
-/// Waits for the threads' ends.
+/// Waits for all threads to exit.
 async fn end(guard: DropGuard, mut ended: mpsc::Receiver<()>, joins: Vec<JoinHandle<()>>) {
-    // Nothing is sent: it ends when the last thread drops its sender.
+    // Nothing is ever sent. This returns when the last thread drops its sender.
     let _ = ended.recv().await;
     for join in joins {
         let name = join.thread().name().unwrap_or("edge").to_owned();
         if join.join().is_err() {
-            tracing::error!(thread = name, "a thread of the edge had panicked");
+            tracing::error!(thread = name, "edge thread panicked");
         }
     }
     drop(guard);

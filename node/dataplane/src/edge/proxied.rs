@@ -1,4 +1,4 @@
-//! The PROXY protocol in front of a connection: a load balancer says whose it is.
+//! Reads the PROXY protocol header in which a load balancer gives a connection's original addresses.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,17 +7,17 @@ use proxy_header::{Error, ParseConfig, Protocol, ProxiedAddress, ProxyHeader};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-/// Bytes of a header with all that it says besides the addresses; an eighth of what version 2 could have.
+/// Maximum size of a header including its TLVs: an eighth of what version 2 allows.
 const MAX_HEADER: usize = 8 * 1024;
 
-/// Bytes looked at together.
+/// Bytes peeked at a time.
 const PIECE: usize = 256;
 
-/// Reads the header that a connection begins with, and no byte more. Returns the client and what it
-/// dialled; `None`: the connection is the balancer's own, for instance a check.
+/// Consumes exactly the header at the start of a connection. Returns the client's address and the address that it
+/// dialled, or `None` for the load balancer's own connection, such as a health check.
 ///
 /// # Errors
-/// There is none, or it makes no sense.
+/// The header is missing or malformed.
 pub async fn read(stream: &mut TcpStream) -> io::Result<Option<(SocketAddr, SocketAddr)>> {
     let config = ParseConfig { include_tlvs: false, ..ParseConfig::default() };
     let mut header = Vec::new();
@@ -33,9 +33,9 @@ pub async fn read(stream: &mut TcpStream) -> io::Result<Option<(SocketAddr, Sock
         let parsed = match ProxyHeader::parse(&header, config) {
             Ok((parsed, length)) => Some((parsed.proxied_address().cloned(), length)),
             Err(Error::BufferTooShort) if header.len() < MAX_HEADER => None,
-            Err(_) => return Err(io::Error::other("no PROXY protocol header, which this address must send")),
+            Err(_) => return Err(io::Error::other("missing or invalid PROXY protocol header from a load balancer")),
         };
-        // What was looked at is taken; of the last piece, what belongs to the header.
+        // Consume the peeked bytes, but none beyond the end of the header.
         let length = parsed.as_ref().map_or(header.len(), |(_, length)| *length);
         let taken = header.get_mut(known..length).ok_or(io::ErrorKind::InvalidData)?;
         stream.read_exact(taken).await?;

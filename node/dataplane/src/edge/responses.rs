@@ -1,4 +1,4 @@
-//! The responses to one request of HTTP/2 or HTTP/3, in their order: interim ones (RFC 9110 15.2), then the final one.
+//! Yields the responses to one HTTP/2 or HTTP/3 request in order: interim ones (RFC 9110 15.2), then the final one.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -19,19 +19,19 @@ use tokio::sync::oneshot;
 use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo, ResponseBody, handle};
 
-/// What is to be sent next.
+/// The next response to send.
 pub enum Next {
-    /// More will follow.
+    /// An interim response; more will follow.
     Interim(Response<()>),
-    /// With a date, and without the fields of HTTP/1.
+    /// The final response, with a `Date` and without HTTP/1 connection headers.
     Final(Response<ResponseBody>),
 }
 
-/// A request that is being answered. Dropping it drops whatever was asked of a backend.
+/// A request in progress. Dropping it cancels the request to the backend.
 pub struct Responses<'a, F: Future> {
     answer: MaybeDone<F>,
     interim: &'a Interim,
-    /// Where the client waits for a 100: says that its body is asked for.
+    /// For a client that expects `100 Continue`: fires when the proxy starts waiting for the body.
     asked: Option<oneshot::Receiver<()>>,
 }
 
@@ -44,21 +44,21 @@ pub fn to<'a>(
     interim: &'a Interim,
 ) -> Responses<'a, impl Future<Output = Response<ResponseBody>> + Unpin + use<'a>> {
     let mut asked = None;
-    // Other expectations than a 100 are refused before anybody asks for the body.
+    // The proxy rejects any expectation other than `100-continue` before it polls the body.
     if head.headers.contains_key(EXPECT) && !body.is_end_stream() {
         let (tell, told) = oneshot::channel();
         (body, asked) = (ClientBody::Other(Expected { body, tell: Some(tell) }.boxed_unsync()), Some(told));
     }
-    // Boxed: it is large, and would be moved with its task.
+    // Boxed, because the future is large and would be copied when its task moves.
     let answer = Box::pin(handle(Arc::clone(&worker.local), info, head, body, interim));
     Responses { answer: maybe_done(answer), interim, asked }
 }
 
 impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
-    /// The next response; not to be asked for behind the final one.
+    /// Returns the next response. Must not be called after the final one.
     pub fn next(&mut self) -> impl Future<Output = Next> {
         poll_fn(|cx| {
-            // It keeps its output until all that came before it has gone.
+            // `MaybeDone` holds the final response until all interim ones have been returned.
             let _ = self.answer.poll_unpin(cx);
             if let Some(Poll::Ready(asked)) = self.asked.as_mut().map(|asked| asked.poll_unpin(cx)) {
                 self.asked = None;
@@ -83,7 +83,7 @@ fn interim(status: StatusCode, headers: HeaderMap) -> Next {
     Next::Interim(response)
 }
 
-/// The body of a client that waits for a 100. It tells when it is first waited for, which may be by another task.
+/// The body of a request that expects `100 Continue`. It signals if its first poll, in whichever task, has to wait.
 struct Expected {
     body: ClientBody,
     tell: Option<oneshot::Sender<()>>,

@@ -1,4 +1,4 @@
-//! One connection of a client: TLS if its listener wants it, then HTTP until it ends.
+//! Serves one client connection: the PROXY protocol header and TLS where configured, then the listener's protocol.
 
 use std::future::Future;
 use std::io;
@@ -22,17 +22,17 @@ use super::worker::Worker;
 use super::{http2, layer4, proxied};
 use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, refuse};
 
-/// Serves a connection to its end.
+/// Serves a connection until it ends.
 pub async fn serve(worker: Arc<Worker>, accepted: Accepted) {
     let Accepted { stream, client, bound, open } = accepted;
     let Ok(mut stream) = prepare(stream) else { return };
     let (client, dialled) = match ends(&worker, &bound, client, &mut stream).await {
         Ok(ends) => ends,
-        Err(error) => return tracing::debug!(%client, %error, "a load balancer's connection ended"),
+        Err(error) => return tracing::debug!(%client, %error, "cannot read the PROXY protocol header"),
     };
     let mut info = met(&worker, &bound, (client, dialled));
     let ended = match bound.protocol {
-        // Boxed, each for itself: an open connection takes no more memory than what it is in needs.
+        // Each branch is boxed, so that a connection holds only the memory that its protocol needs.
         Protocol::Http => Box::pin(plain(&worker, &bound.closing, info, stream)).await,
         Protocol::Https => match Box::pin(shake_hands(&worker, &mut info, stream)).await {
             Ok(stream) => Box::pin(tls(&worker, &bound.closing, info, stream)).await,
@@ -40,16 +40,16 @@ pub async fn serve(worker: Arc<Worker>, accepted: Accepted) {
         },
         Protocol::Tls | Protocol::TlsPassthrough => Box::pin(layer4::tls(&worker, &bound, info, stream)).await,
         Protocol::Tcp => Box::pin(layer4::tcp(&worker, &bound, (client, dialled), stream)).await,
-        // Has no connections.
+        // UDP listeners have no connections.
         Protocol::Udp => Ok(()),
     };
     if let Err(error) = ended {
-        tracing::debug!(%client, %error, "a client's connection ended");
+        tracing::debug!(%client, %error, "client connection ended");
     }
     drop(open);
 }
 
-/// The client and what it dialled, as the connection or a load balancer's header says.
+/// Returns the client's address and the address that it dialled, from the socket or the PROXY protocol header.
 async fn ends(
     worker: &Worker,
     bound: &Bound,
@@ -57,7 +57,7 @@ async fn ends(
     stream: &mut TcpStream,
 ) -> io::Result<(SocketAddr, SocketAddr)> {
     let own = (client, bound.dialled());
-    // What is captured comes from pods.
+    // Captured connections come from pods, never from a load balancer.
     let captured = bound.gateway.kind == Kind::Frontend;
     if captured || !worker.config.proxy_protocol_from.iter().any(|range| range.contains(client.ip())) {
         return Ok(own);
@@ -70,7 +70,7 @@ async fn ends(
     }
 }
 
-/// An accepted connection in this thread's runtime.
+/// Registers an accepted connection with this thread's runtime.
 pub(super) fn prepare(stream: std::net::TcpStream) -> io::Result<TcpStream> {
     stream.set_nonblocking(true)?;
     let stream = TcpStream::from_std(stream)?;
@@ -78,7 +78,7 @@ pub(super) fn prepare(stream: std::net::TcpStream) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// What is known of a client when it comes. What its Gateway says of connections then holds to the end of this one.
+/// Describes a new connection. The Gateway's current connection parameters apply for the connection's whole life.
 pub(super) fn met(worker: &Worker, bound: &Bound, (client, dialled): (SocketAddr, SocketAddr)) -> ConnectionInfo {
     let table = worker.local.table();
     let none = Parameters::default();
@@ -128,13 +128,13 @@ async fn plain(worker: &Arc<Worker>, closing: &Closing, info: ConnectionInfo, st
     }
 }
 
-/// Ends some time after the listener began to close.
+/// Resolves when the grace period after the listener's closing is over.
 async fn last_words(worker: &Worker, closing: &Closing) {
     closing.closed().await;
     worker.local.timer.at(Instant::now() + worker.config.last_words).await;
 }
 
-/// HTTP of a connection whose TLS handshake is done.
+/// Serves HTTP on a connection whose TLS handshake is complete.
 pub(super) async fn tls<S>(
     worker: &Arc<Worker>,
     closing: &Closing,
@@ -176,7 +176,7 @@ where
     h1::serve(stream, input, settings, &client).await
 }
 
-/// What answers a client's requests over HTTP/1.
+/// Passes a client's HTTP/1 requests to the proxy.
 struct Client {
     worker: Arc<Worker>,
     info: Arc<ConnectionInfo>,

@@ -1,4 +1,4 @@
-//! Tells HTTP/2 by prior knowledge from HTTP/1 by a connection's first bytes.
+//! Distinguishes HTTP/2 with prior knowledge from HTTP/1 by a connection's first bytes.
 
 use std::io;
 
@@ -6,16 +6,16 @@ use bytes::BytesMut;
 use meshgate_http::h1::Prefixed;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// What an HTTP/2 client sends first.
+/// The HTTP/2 client connection preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Bytes read at once: most heads fit, so the sniff costs no read of its own.
+/// Size of the read buffer. Most request heads fit, so detection costs no extra read.
 const READ: usize = 4096;
 
-/// Reads until it is clear what is spoken. `true`: HTTP/2. The stream begins with what was read.
+/// Reads until the protocol is known. Returns `true` for HTTP/2, and a stream that replays the bytes read.
 ///
 /// # Errors
-/// The connection broke, or ended before a byte.
+/// The connection failed, or ended before the protocol was known.
 pub async fn sniff<T: AsyncRead + Unpin>(mut inner: T) -> io::Result<(bool, Prefixed<T>)> {
     let mut prefix = BytesMut::with_capacity(READ);
     loop {

@@ -1,4 +1,4 @@
-//! The store of listening sockets: filled before start by whoever kept them, else empty.
+//! Listening sockets that were opened before the edge started. The edge uses these before it binds new ones.
 
 use std::collections::HashMap;
 use std::io;
@@ -8,15 +8,15 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Connections that wait in the kernel for `accept`.
+/// Length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
 
-/// Listening sockets by address. Cheap to clone; all clones are one store.
+/// Listening sockets by address. Clones share one store.
 #[derive(Clone, Debug, Default)]
 pub struct SocketStore(Arc<Mutex<HashMap<SocketAddr, TcpListener>>>);
 
 impl SocketStore {
-    /// Puts a socket that listens already into the store.
+    /// Adds a socket that is already listening.
     ///
     /// # Errors
     /// The socket has no local address.
@@ -26,7 +26,7 @@ impl SocketStore {
         Ok(())
     }
 
-    /// The stored socket of an address, or a new one. Non-blocking either way.
+    /// Takes the stored socket for an address, or binds a new one. Either is non-blocking.
     ///
     /// # Errors
     /// The address can't be bound.
@@ -45,7 +45,7 @@ impl SocketStore {
     }
 }
 
-/// Binds without `SO_REUSEPORT`: two owners of one address must not go unseen.
+/// Binds without `SO_REUSEPORT`, so that a second owner of an address causes an error.
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;

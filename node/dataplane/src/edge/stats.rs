@@ -1,4 +1,4 @@
-//! Counters of connections, shared by all threads of the edge.
+//! Connection counters, shared by all threads of the edge.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -10,42 +10,41 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Counters of connections. Each is monotonic but `active` and `flows`.
+/// Connection counters. All are monotonic except `active`, `flows` and `datagrams`.
 #[derive(Debug, Default)]
 pub struct EdgeStats {
-    /// Open now.
+    /// Connections currently open.
     pub active: AtomicUsize,
-    /// UDP flows now.
+    /// UDP flows currently tracked.
     pub flows: AtomicUsize,
-    /// Clients' datagrams that wait for their pods.
+    /// Bytes of client datagrams that are queued for pods.
     pub datagrams: Arc<Waiting>,
-    /// Accepted.
+    /// Connections accepted.
     pub accepted: AtomicU64,
-    /// Closed at once: the process has its limit of connections.
+    /// Connections closed at once because the process was at its connection limit.
     pub over_limit: AtomicU64,
-    /// Closed at once: the worker's queue was full.
+    /// Connections closed at once because the worker's queue was full.
     pub queue_full: AtomicU64,
-    /// `accept` failed for want of file descriptors or memory.
+    /// Calls to `accept` that failed for lack of file descriptors or memory.
     pub no_descriptors: AtomicU64,
-    /// Led here on their way to a Service.
+    /// Connections captured on their way to a Service.
     pub captured: Arc<AtomicU64>,
-    /// Reset at once: it came to where captured connections come in, and was not captured.
+    /// Connections to a capture socket that were reset because they were not addressed to a Service.
     pub not_captured: AtomicU64,
-    /// TLS handshakes that failed or took too long.
+    /// TLS handshakes that failed or timed out.
     pub handshakes_failed: AtomicU64,
-    /// HTTP/2 connections that were closed for a flood: of control frames, or of requests that broke off
-    /// before they were answered.
+    /// HTTP/2 and HTTP/3 connections closed for a flood of control frames or of aborted requests.
     pub floods: AtomicU64,
 }
 
 impl EdgeStats {
-    /// Exports the counters.
+    /// Registers the counters as metrics.
     pub fn register(self: &Arc<Self>, registry: &mut Registry) {
         registry.register_collector(Box::new(Exported(Arc::clone(self))));
     }
 }
 
-/// The counters as metrics, read when scraped.
+/// Reads the counters when metrics are scraped.
 #[derive(Debug)]
 struct Exported(Arc<EdgeStats>);
 
@@ -53,15 +52,15 @@ impl Collector for Exported {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let read = |counter: &AtomicU64| ConstCounter::new(counter.load(Ordering::Relaxed));
         let accepted = read(&self.0.accepted);
-        let help = "Connections of clients that were accepted";
+        let help = "Client connections accepted";
         let descriptor = encoder.encode_descriptor("meshgate_connections_accepted", help, None, accepted.metric_type());
         accepted.encode(descriptor?)?;
         let captured = read(&self.0.captured);
-        let help = "Connections to Services that were led here";
+        let help = "Connections to Services captured by this peer";
         let descriptor = encoder.encode_descriptor("meshgate_connections_captured", help, None, captured.metric_type());
         captured.encode(descriptor?)?;
         let failed = read(&self.0.handshakes_failed);
-        let help = "TLS handshakes of clients that failed or took too long";
+        let help = "Client TLS handshakes that failed or timed out";
         let descriptor = encoder.encode_descriptor("meshgate_tls_handshakes_failed", help, None, failed.metric_type());
         failed.encode(descriptor?)?;
         let refused = [
@@ -70,7 +69,7 @@ impl Collector for Exported {
             ("no_descriptors", &self.0.no_descriptors),
             ("not_captured", &self.0.not_captured),
         ];
-        let help = "Connections of clients that were closed at once, or could not be accepted";
+        let help = "Client connections that were closed immediately or could not be accepted";
         let kind = accepted.metric_type();
         let mut family = encoder.encode_descriptor("meshgate_connections_refused", help, None, kind)?;
         for (reason, counter) in refused {
@@ -80,12 +79,12 @@ impl Collector for Exported {
     }
 }
 
-/// Adds one.
+/// Increments a counter.
 pub(super) fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-/// One open connection: counts for as long as it lives.
+/// Counts one connection as open until dropped.
 #[derive(Debug)]
 pub(super) struct Open {
     stats: Arc<EdgeStats>,
@@ -94,7 +93,7 @@ pub(super) struct Open {
 }
 
 impl Open {
-    /// One more connection of the process and of the worker whose load is given.
+    /// Counts a new connection for the process and in one worker's `load`.
     pub(super) fn new(stats: &Arc<EdgeStats>, load: &Arc<AtomicUsize>, gauge: &Gauge) -> Self {
         stats.active.fetch_add(1, Ordering::Relaxed);
         load.fetch_add(1, Ordering::Relaxed);

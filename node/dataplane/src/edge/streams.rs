@@ -1,4 +1,5 @@
-//! The streams of one connection of HTTP/2 or HTTP/3: how many are in use, and how many were asked for in vain.
+//! Tracks the streams of one HTTP/2 or HTTP/3 connection, for the idle timeout and to detect floods of aborted
+//! requests.
 
 use std::io;
 use std::sync::Arc;
@@ -10,31 +11,32 @@ use tokio_util::sync::CancellationToken;
 use super::stats::count;
 use super::worker::Worker;
 
-/// Streams at the same time on a connection.
+/// Maximum concurrent streams on a connection.
 pub(super) const MAX_STREAMS: u32 = 100;
 
-/// Windows, in bytes: of a stream, of a connection.
+/// Flow-control windows in bytes: per stream, and per connection.
 pub(super) const WINDOWS: (u32, u32) = (64 * 1024, 1024 * 1024);
 
-/// Requests that may break off before they were answered, beyond those that were. Who is reset by
-/// an error of its own making (MadeYouReset, CVE-2025-8671) has its request dropped as well, so that
-/// nothing but the number of requests begun tells it from a client.
+/// Requests that may be aborted before their response. Each request that gets a response earns one back.
+///
+/// A client can also provoke the server into resetting a stream (MadeYouReset, CVE-2025-8671), which drops the request
+/// just the same. So all aborted requests are counted, whichever side reset them.
 const IN_VAIN: i64 = 256;
 
 /// A connection's streams.
 pub struct Streams {
-    /// In use: a request is answered, or its answer's body is sent.
+    /// Streams whose request is being handled or whose response body is being sent.
     pub open: AtomicUsize,
-    /// When one was last in use, in nanoseconds of the context's clock.
+    /// When a stream last ended, in nanoseconds of the context's clock.
     pub last: AtomicU64,
-    /// Requests that may still break off.
+    /// The remaining budget of aborted requests.
     patience: AtomicI64,
-    /// Too many have.
+    /// Cancelled when that budget is used up.
     pub abused: CancellationToken,
 }
 
 impl Streams {
-    /// Of a connection that begins now.
+    /// Creates the state for a new connection.
     pub fn new(now: u64) -> Arc<Self> {
         Arc::new(Streams {
             open: AtomicUsize::new(0),
@@ -55,7 +57,7 @@ impl Streams {
     }
 }
 
-/// A stream in use.
+/// Counts a stream as open until dropped.
 pub struct Busy {
     streams: Arc<Streams>,
     pub(super) worker: Arc<Worker>,
@@ -63,13 +65,13 @@ pub struct Busy {
 }
 
 impl Busy {
-    /// One more.
+    /// Counts a new stream.
     pub fn new(streams: &Arc<Streams>, worker: &Arc<Worker>) -> Self {
         streams.open.fetch_add(1, Ordering::Relaxed);
         Busy { streams: Arc::clone(streams), worker: Arc::clone(worker), answered: false }
     }
 
-    /// It has its answer.
+    /// Records that the request has its response, so it does not count as aborted.
     pub fn answered(mut self) -> Self {
         self.answered = true;
         self
@@ -84,13 +86,13 @@ impl Drop for Busy {
     }
 }
 
-/// Counts a connection that is [`Streams::abused`]; how it ends.
+/// Counts a connection that is [`Streams::abused`], and returns the error that ends it.
 pub(super) fn flooded(worker: &Worker) -> io::Result<()> {
     count(&worker.stats.floods);
-    Err(io::Error::other("too many requests broke off before they were answered"))
+    Err(io::Error::other("too many requests were aborted before their response"))
 }
 
-/// Ends once a connection has had no stream for as long as a connection may be idle.
+/// Resolves once a connection has had no open stream for `timeout`.
 pub(super) async fn idle(worker: &Worker, streams: &Streams, timeout: Duration) {
     let limit = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX);
     loop {

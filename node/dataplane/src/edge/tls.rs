@@ -1,9 +1,8 @@
-//! TLS of listeners: what a client that names a host is shown, and what it is asked for.
+//! TLS for listeners: selects the server certificate and the client authentication for an SNI.
 //!
-//! Own resolution instead of rustls': the table decides by the listener's hostname, and the
-//! conformance certificates have names that rustls' own resolver would refuse. One configuration
-//! a listener ([`offer`]), made anew when a certificate, a key or a bundle of authorities changes;
-//! connections keep the one they began with.
+//! rustls' own SNI resolver is not used. The table selects by listener hostname, and the conformance suite's
+//! certificates have names that rustls' resolver would reject. Each listener has one configuration ([`offer`]), which
+//! is rebuilt when a certificate, a key or a CA bundle changes. Open connections keep the one that they began with.
 
 mod clients;
 mod handshake;
@@ -23,43 +22,43 @@ use offer::{Made, Offer, Pair, Print};
 
 pub use handshake::{failed, shake_hands, shake_hands_behind};
 
-/// What the listeners show to TLS clients.
+/// The TLS configurations of all listeners.
 pub struct Certificates {
     keys: Arc<KeyStore>,
     provider: Arc<CryptoProvider>,
-    /// Read once a handshake, and written for as long as the listeners take that changed.
+    /// Read-locked once per handshake, and write-locked only while changed listeners are rebuilt.
     served: RwLock<Served>,
 }
 
-/// Why a client's handshake is refused before it began.
+/// The reason for rejecting a ClientHello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// No listener of the port serves the name.
     UnknownName,
-    /// The listener has no certificate with its key, or nobody to trust for its clients'.
+    /// The listener has no certificate with a private key, or no CA to verify clients with.
     NoCertificate,
 }
 
-/// What one table shows.
+/// The TLS state derived from one table.
 #[derive(Default)]
 struct Served {
     head: HeadId,
-    /// What the listeners of that table want; the same value in another says that nothing changed.
+    /// That table's listener configuration. If another table has the same `Arc`, nothing has changed.
     wanted: Arc<Listening>,
     offers: HashMap<Name, (Arc<Listener>, Offer)>,
     /// The listeners that refer to each certificate and bundle.
     users: HashMap<Key, HashSet<Name>>,
-    /// What is served for each certificate's resource.
+    /// The key pair served for each certificate resource.
     pairs: HashMap<Key, Pair>,
-    /// Certificates whose key is not here.
+    /// Certificates whose private key has not arrived.
     missing: BTreeSet<Key>,
 }
 
-/// Of a listener: its Gateway's, and its own.
+/// Identifies a listener by its Gateway and its name.
 type Name = (Key, String);
 
 impl Served {
-    /// Takes a listener's offer out.
+    /// Removes and returns a listener's TLS state.
     fn take(&mut self, name: &Name) -> Option<Offer> {
         let (listener, offer) = self.offers.remove(name)?;
         for key in listener.references() {
@@ -79,22 +78,22 @@ impl Served {
 }
 
 impl Certificates {
-    /// No certificates yet.
+    /// Creates an empty set.
     pub fn new(keys: Arc<KeyStore>) -> Self {
         Certificates { keys, provider: Arc::new(aws_lc_rs::default_provider()), served: RwLock::default() }
     }
 
-    /// Brings what is served to a table, at the cost of what differs from the last one. A certificate whose key is not
-    /// here keeps the pair that was served for it before. Returns those certificates. What the table names no more is
-    /// dropped, with its private keys.
+    /// Applies a table, in time proportional to its difference from the last one. Returns the certificates whose
+    /// private key has not arrived; for those, the previous key pair stays in use. Certificates that the table no
+    /// longer names are dropped, with their private keys.
     pub fn refresh(&self, table: &Table) -> Vec<Key> {
         let served = &mut *self.served.write().unwrap_or_else(PoisonError::into_inner);
         if self.served.is_poisoned() {
-            // Half of a change is in it.
+            // A panic left an update half applied, so start from scratch.
             self.served.clear_poison();
             *served = Served::default();
         }
-        // Not back to an older table, which a thread may still have in its hands.
+        // Never go back to an older table, which another thread may still hold.
         if table.head() >= served.head {
             served.head = table.head();
             self.follow(served, table);
@@ -127,7 +126,7 @@ impl Certificates {
         }
     }
 
-    /// Brings the pair of a resource to what its certificate is now.
+    /// Updates the key pair of a resource to its current certificate.
     fn renew(&self, served: &mut Served, key: &Key, certificate: Option<&Certificate>) {
         served.missing.remove(key);
         let Some(certificate) = certificate else { return drop(served.pairs.remove(key)) };
@@ -140,10 +139,10 @@ impl Certificates {
         }
     }
 
-    /// What a client that names `sni` meets.
+    /// Returns the TLS configuration for a client that sends `sni`.
     ///
     /// # Errors
-    /// Why it meets nothing.
+    /// No listener matches, or the listener has no usable configuration.
     pub fn select(&self, table: &Table, gateway: &Key, port: u16, sni: Option<&str>) -> Result<Arc<Made>, Refusal> {
         let listener = table.listener(gateway, port, sni).ok_or(Refusal::UnknownName)?;
         let name = (gateway.clone(), listener.name.clone());

@@ -1,5 +1,5 @@
-//! UDP listeners. A flow is what one client address and port sends to one listener; each goes to an
-//! endpoint of its own choice, and its answers leave from the listener's address.
+//! Serves UDP listeners. A flow is the traffic from one client address and port to one listener. An endpoint is picked
+//! for each flow, and replies are sent from the listener's address.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
@@ -19,16 +19,16 @@ use super::flows::{Flows, Talk};
 use super::worker::Worker;
 use crate::proxy::{Arrived, Session};
 
-/// Datagrams of a flow that wait; more are lost, as datagrams may be.
+/// Datagrams queued per flow. Further ones are dropped.
 const QUEUE: usize = 64;
 
-/// Bytes of datagrams that wait, of all flows of the process.
+/// Bytes of datagrams queued in all flows of the process.
 const MAX_WAITING: usize = 64 * 1024 * 1024;
 
-/// Datagrams taken in a row before others get their turn.
+/// Datagrams read in a row before yielding to other tasks.
 const BATCH: usize = 64;
 
-/// How often flows that have ended are forgotten, and silent ones ended.
+/// Interval at which ended and idle flows are removed.
 const SWEEP: Duration = Duration::from_secs(5);
 
 /// The largest UDP datagram.
@@ -38,15 +38,15 @@ thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; MAX_DATAGRAM].into_boxed_slice());
 }
 
-/// A socket for a worker.
+/// A UDP listener's socket that is handed to a worker.
 pub struct Datagrams {
-    /// Bound, without a runtime.
+    /// Bound, but not yet registered with a runtime.
     pub socket: std::net::UdpSocket,
-    /// What it is.
+    /// The listener that the socket belongs to.
     pub bound: Arc<Bound>,
-    /// When to stop.
+    /// The shutdown phase.
     pub drain: Drain,
-    /// Dropped with the socket.
+    /// Dropped when the socket is closed.
     pub ended: oneshot::Sender<()>,
 }
 
@@ -59,12 +59,12 @@ struct Listener {
     flows: Flows,
 }
 
-/// Serves a socket until its listener closes. What runs at a drain may end for a moment longer.
+/// Serves a socket until its listener closes. During a drain, flows get a short grace period for their replies.
 pub async fn serve(worker: Arc<Worker>, datagrams: Datagrams, running: TaskTracker) {
     let Datagrams { socket, bound, drain, ended } = datagrams;
     let socket = match socket.set_nonblocking(true).and_then(|()| UdpSocket::from_std(socket)) {
         Ok(socket) => Arc::new(socket),
-        Err(error) => return tracing::error!(address = %bound.address, %error, "datagrams can't be read"),
+        Err(error) => return tracing::error!(address = %bound.address, %error, "cannot serve the UDP socket"),
     };
     let flows = Flows::new(Arc::clone(&worker.stats), worker.config.max_flows);
     let mut listener = Listener { worker, bound, socket, running, flows };
@@ -75,7 +75,7 @@ pub async fn serve(worker: Arc<Worker>, datagrams: Datagrams, running: TaskTrack
             () = bound.closing.closed() => break,
             ready = listener.socket.readable() => {
                 if let Err(error) = ready.and_then(|()| listener.take()) {
-                    tracing::debug!(address = %bound.address, %error, "a datagram could not be read");
+                    tracing::debug!(address = %bound.address, %error, "cannot read a datagram");
                 }
                 tokio::task::yield_now().await;
             }
@@ -85,7 +85,7 @@ pub async fn serve(worker: Arc<Worker>, datagrams: Datagrams, running: TaskTrack
     if drain.phase() >= Phase::Draining {
         tokio::time::sleep(listener.worker.config.last_words).await;
     }
-    // Flows hold the socket for their answers: they end, then it is free.
+    // Flows hold the socket to send replies, so it closes only when they have all ended.
     let socket = Arc::clone(&listener.socket);
     drop(listener);
     while Arc::strong_count(&socket) > 1 {
@@ -96,7 +96,7 @@ pub async fn serve(worker: Arc<Worker>, datagrams: Datagrams, running: TaskTrack
 }
 
 impl Listener {
-    /// Takes what waits, up to a batch.
+    /// Reads up to one batch of datagrams.
     fn take(&mut self) -> io::Result<()> {
         SCRATCH.with(|scratch| {
             let Ok(mut scratch) = scratch.try_borrow_mut() else { return Ok(()) };
@@ -104,7 +104,7 @@ impl Listener {
                 match self.socket.try_recv_from(&mut scratch) {
                     Ok((length, client)) => self.arrived(client, scratch.get(..length).unwrap_or_default()),
                     Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                    // Of an answer that did not reach its client.
+                    // An ICMP error for a reply that did not reach its client.
                     Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
                     Err(error) => return Err(error),
                 }
@@ -123,7 +123,7 @@ impl Listener {
         }
     }
 
-    /// Hands a datagram to its flow, if there is a place for both.
+    /// Queues a datagram on its flow. Returns `None` if the datagram is dropped.
     fn pass_on(&mut self, client: SocketAddr, datagram: &[u8]) -> Option<()> {
         let datagram = self.worker.stats.datagrams.keep(MAX_WAITING, datagram.to_vec())?;
         let now = self.now();
@@ -133,7 +133,7 @@ impl Listener {
         self.begin(client, now)?.try_send(datagram).ok()
     }
 
-    /// A new flow, if there is a route and room.
+    /// Starts a flow, if there is a route and the flow limit allows it.
     fn begin(&mut self, client: SocketAddr, now: u64) -> Option<&mpsc::Sender<Bytes>> {
         if !self.flows.have_room(now) {
             return None;
@@ -154,7 +154,7 @@ impl Listener {
         self.running.spawn(async move {
             let back = |datagram: &[u8]| {
                 told.answered(local.context().clock.now());
-                // A full socket loses the answer, as UDP does.
+                // If the socket's buffer is full the reply is dropped, which UDP allows.
                 let _ = socket.try_send_to(datagram, client);
             };
             session.flow(incoming, back).await;

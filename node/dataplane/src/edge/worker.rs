@@ -1,4 +1,4 @@
-//! A worker: one thread with a runtime, timers and upstream connections of its own.
+//! The state that connections share: per process ([`Shared`]) and per worker thread ([`Worker`]).
 
 use std::io;
 use std::sync::Arc;
@@ -22,79 +22,78 @@ use super::tls::Certificates;
 use super::udp::{self, Datagrams};
 use crate::proxy::{Local, ProxyContext};
 
-/// Connections that wait for a worker.
+/// Connections that may be queued for a worker.
 const QUEUE: usize = 1024;
 
-/// TLS handshakes at the same time on a worker.
+/// Maximum concurrent TLS handshakes on a worker.
 const HANDSHAKES: usize = 256;
 
-/// What all threads of the edge share.
+/// The state shared by all threads of the edge.
 #[derive(Clone)]
 pub struct Shared {
-    /// Limits and times.
+    /// Limits and timeouts.
     pub config: Arc<EdgeConfig>,
-    /// What requests are handed to.
+    /// The proxy, which handles requests.
     pub proxy: Arc<ProxyContext>,
-    /// What TLS clients are shown.
+    /// The listeners' TLS configurations.
     pub certificates: Arc<Certificates>,
     /// Counters.
     pub stats: Arc<EdgeStats>,
-    /// Who serves captured connections.
+    /// The frontends of captured connections.
     pub frontends: Arc<Frontends>,
-    /// Says that the proxy's table was swapped.
+    /// Signals that the proxy's table was replaced.
     pub table_changed: watch::Receiver<HeadId>,
-    /// When to stop.
+    /// The shutdown phase.
     pub drain: Drain,
-    /// The owner is gone.
+    /// Cancelled when the edge's owner drops it, which stops all threads.
     pub abandoned: CancellationToken,
-    /// To be told of every runtime.
+    /// Watches the runtime of every edge thread.
     pub watchdog: Watchdog,
 }
 
-/// What the connections of one thread share.
+/// The state shared by the connections of one worker thread.
 pub struct Worker {
-    /// Limits and times.
+    /// Limits and timeouts.
     pub config: Arc<EdgeConfig>,
-    /// This thread's share of the proxy.
+    /// This thread's proxy state.
     pub local: Arc<Local>,
-    /// What TLS clients are shown.
+    /// The listeners' TLS configurations.
     pub certificates: Arc<Certificates>,
     /// Counters.
     pub stats: Arc<EdgeStats>,
-    /// Who serves captured connections.
+    /// The frontends of captured connections.
     pub frontends: Arc<Frontends>,
-    /// Says that the proxy's table was swapped.
+    /// Signals that the proxy's table was replaced.
     pub table_changed: watch::Receiver<HeadId>,
-    /// Places for handshakes.
+    /// Limits concurrent TLS handshakes.
     pub handshakes: Semaphore,
-    /// The process is about to end: clients shall take their next request elsewhere.
+    /// Shutdown has begun, so clients should send their next request elsewhere.
     pub leaving: AtomicBool,
 }
 
-/// What a worker is given.
+/// An item in a worker's queue.
 pub enum Work {
     /// A connection.
     Connection(Accepted),
-    /// A socket whose datagrams it reads from now on.
+    /// The socket of a UDP listener.
     Datagrams(Datagrams),
-    /// A socket on which it speaks HTTP/3 from now on.
+    /// An HTTP/3 socket.
     Http3(Quic),
 }
 
-/// How the acceptor sees a worker.
+/// The acceptor's handle to a worker.
 pub struct WorkerHandle {
-    /// Takes work. Dropped: no more will come.
+    /// The worker's queue. Dropping it tells the worker that no more work will come.
     pub queue: mpsc::Sender<Work>,
-    /// Its open connections.
+    /// The worker's count of open connections.
     pub load: Arc<AtomicUsize>,
 }
 
-/// Starts a worker's thread. It ends when no more connections can come and all have ended, or at
-/// the cut. `alive` is dropped at its end; `vitals` tell
-/// whether it runs.
+/// Starts a worker thread and adds it to `vitals`. The thread exits when its queue is closed and all connections have
+/// ended, or at [`Phase::Cut`]. It then drops `alive`.
 ///
 /// # Errors
-/// No thread, or no runtime.
+/// The thread or its runtime cannot be created.
 pub fn start(
     index: usize,
     shared: Shared,
@@ -152,7 +151,7 @@ async fn run(shared: Shared, mut incoming: mpsc::Receiver<Work>, pulse: Pulse) {
     }
 }
 
-/// Notes that the process is about to end; never returns.
+/// Sets [`Worker::leaving`] when shutdown begins. Never returns.
 async fn leave(drain: &Drain, worker: &Worker) {
     drain.reached(Phase::Lead).await;
     worker.leaving.store(true, Ordering::Relaxed);

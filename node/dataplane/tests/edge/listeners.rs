@@ -48,7 +48,7 @@ async fn a_port_in_use_is_reported_and_taken_once_it_is_free() {
         let live = mesh.live.borrow();
         assert_eq!(live.bound.len(), 1);
         assert_eq!(live.errors[0].address, Some(taken));
-        assert!(live.errors[0].message.contains("something else listens"), "{:?}", live.errors);
+        assert!(live.errors[0].message.contains("already listening"), "{:?}", live.errors);
     }
     assert_eq!(get(address, "http://s/x").await.status, 200);
     drop(other);

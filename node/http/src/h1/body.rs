@@ -1,4 +1,4 @@
-//! Bodies at the client's end of a connection.
+//! The request and response bodies of the HTTP/1 server.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -9,34 +9,34 @@ use http_body::{Frame, SizeHint};
 
 use super::BodyError;
 
-/// What an answer's body is to whoever writes it.
+/// A response body that the server can write.
 pub trait AnswerBody: http_body::Body<Data = Bytes, Error = BodyError> + Unpin {
-    /// Goes on with sending the request, where the answer came before its end. Called where the
-    /// client takes no more of the answer for now, and the body is not asked for more.
+    /// Continues sending the request to the backend if the response began before the request ended. The server calls
+    /// this while the client is not reading and the body is therefore not polled.
     fn poll_upload(&mut self, cx: &mut Context<'_>);
 }
 
 /// A connection that a request's body is read from.
 pub(super) trait Source: Send + Sync {
-    /// The next piece of the request number `turn`.
+    /// Polls the next frame of the body of request number `turn`.
     fn poll_frame(&self, turn: u64, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
-    /// What is known of what is still to come.
+    /// Returns the bounds on the remaining length.
     fn size_hint(&self, turn: u64) -> SizeHint;
 
-    /// Nobody will read any more of it.
+    /// Records that nobody will read the rest of the body.
     fn abandon(&self, turn: u64);
 
-    /// Nothing more comes.
+    /// Returns whether the body has been read to its end.
     fn is_end(&self, turn: u64) -> bool;
 }
 
-/// The body of a client's request. Reads from the client's connection when it is asked, and not
-/// before; a client that waits for `100 Continue` gets it then.
+/// The body of a client's request. It reads from the connection only when polled, and a client that waits for `100
+/// Continue` gets it then.
 pub struct Body(Option<(Arc<dyn Source>, u64)>);
 
 impl Body {
-    /// No body.
+    /// Returns an empty body.
     pub fn empty() -> Self {
         Body(None)
     }

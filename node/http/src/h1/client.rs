@@ -1,5 +1,5 @@
-//! A connection to a pod, for one request after the other. Whoever waits for the answer drives
-//! it: there is no task of its own. Dropped before the answer's end, it is closed.
+//! An HTTP/1.1 connection to a pod, used for one request at a time. It has no task of its own: the task that awaits the
+//! response drives it. Dropping it before the response ends closes it.
 
 use std::future::poll_fn;
 use std::io;
@@ -22,30 +22,30 @@ use super::spare;
 use super::{BodyError, Interim, MAX_HEAD, Upgraded};
 use crate::relay::MAX_INTERIM_READ;
 
-/// Bytes of a read: the head and the body of most answers.
+/// Initial read size, enough for the head and body of most responses.
 const READ: usize = 16 * 1024;
 
-/// Bytes of a read once an answer has proved to be long.
+/// Read size once a response has filled a whole read.
 const READ_LONG: usize = 64 * 1024;
 
-/// A connection that no request uses.
+/// An idle connection.
 #[derive(Debug)]
 pub struct Connection<S> {
     stream: S,
 }
 
-/// A request that got no answer.
+/// A request that got no response.
 #[derive(Debug)]
 pub struct SendFailure {
-    /// Bytes of it were written.
+    /// Some of the request was written.
     pub written: bool,
-    /// Bytes of an answer came.
+    /// Some bytes of a response were received.
     pub heard: bool,
-    /// What happened.
+    /// The cause.
     pub error: BodyError,
 }
 
-/// A request on its way.
+/// A request that is waiting for its response head.
 struct Exchange<'a, S, B> {
     stream: S,
     upload: Upload<B>,
@@ -54,11 +54,11 @@ struct Exchange<'a, S, B> {
     scan: Scan,
     heard: bool,
     skipped: usize,
-    /// Why the request could not be written; the pod may have answered nevertheless.
+    /// The error that stopped the request from being written. The pod may still have responded.
     broken: Option<io::Error>,
 }
 
-/// A request's body on its way.
+/// A request body that is being sent.
 struct Upload<B> {
     body: B,
     encoder: Encoder,
@@ -66,37 +66,37 @@ struct Upload<B> {
     ended: bool,
 }
 
-/// An answer's body; holds its connection.
+/// A response body. It owns the connection.
 pub struct Incoming<S, B> {
     connection: Option<(S, BytesMut)>,
-    /// The rest of the request, where the answer came before it was sent.
+    /// The rest of the request, if the response began before it was fully sent.
     upload: Option<Box<Upload<B>>>,
-    /// Why that broke off, until the answer is read on.
+    /// The error of the request body, held until the response body is next polled.
     failed: Option<BodyError>,
     decoder: Decoder,
-    /// The connection may be used again.
+    /// The connection may be reused.
     keep: bool,
     read: usize,
 }
 
 impl<S> Connection<S> {
-    /// Its stream, to be looked at; what is read from it is lost.
+    /// Returns the stream for inspection. Bytes read from it are lost.
     pub fn stream(&mut self) -> &mut S {
         &mut self.stream
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
-    /// A connection over a stream.
+    /// Wraps a connected stream.
     pub fn new(stream: S) -> Self {
         Connection { stream }
     }
 
-    /// Sends a request in origin form; returns the answer's head and body, or a 101 with
-    /// [`Upgraded`] in its extensions. Interim responses go to `interim`.
+    /// Sends a request in origin form. Returns the response, which for a 101 has [`Upgraded`] in its extensions.
+    /// Interim responses go to `interim`.
     ///
     /// # Errors
-    /// There was no answer, or none that is valid. The connection is closed.
+    /// No valid response was received. The connection is closed.
     pub async fn send<B>(
         self,
         head: &request::Parts,
@@ -162,7 +162,7 @@ where
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
                 Poll::Pending => {
                     if self.input.is_empty() {
-                        // Not kept while the pod thinks: one buffer serves many connections.
+                        // Release the buffer while waiting for the pod, so that one buffer serves many connections.
                         spare::give(&mut self.input);
                     }
                     return Poll::Pending;
@@ -172,13 +172,13 @@ where
     }
 
     fn take_head(&mut self) -> Result<Option<response::Parts>, BodyError> {
-        let end = self.scan.end(&self.input).map_err(|_| "the answer's head has a line that ends with LF alone")?;
+        let end = self.scan.end(&self.input).map_err(|_| "response head has a line that ends with a bare LF")?;
         if end.unwrap_or(self.input.len()) > MAX_HEAD {
-            return Err("the answer's head is too large".into());
+            return Err("response head is too large".into());
         }
         let Some(end) = end else { return Ok(None) };
         self.scan = Scan::default();
-        let parts = head::response(self.input.split_to(end).freeze()).ok_or("the answer's head is not valid")?;
+        let parts = head::response(self.input.split_to(end).freeze()).ok_or("response head is malformed")?;
         Ok(Some(parts))
     }
 
@@ -204,11 +204,11 @@ where
     }
 }
 
-/// Why a request could not be sent.
+/// The reason why a request could not be sent.
 enum UploadFailed {
-    /// The pod takes no more.
+    /// Writing to the pod failed.
     Write(io::Error),
-    /// The client gives no more.
+    /// Reading the client's body failed.
     Body(BodyError),
 }
 
@@ -217,7 +217,7 @@ impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Upload<B> {
         self.ended && self.out.is_empty()
     }
 
-    /// Sends what is there.
+    /// Sends as much of the body as is available.
     fn poll<S>(&mut self, stream: &mut S, cx: &mut Context<'_>) -> Poll<Result<(), UploadFailed>>
     where
         S: AsyncWrite + Unpin,
@@ -236,7 +236,7 @@ impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Upload<B> {
         }
     }
 
-    /// Queues what the body gives. Returns whether it must be waited for.
+    /// Queues the available frames. Returns whether the body is pending.
     fn collect(&mut self, cx: &mut Context<'_>) -> Result<bool, BodyError> {
         while !self.ended && self.out.has_room() {
             if self.encoder.is_full() {
@@ -261,8 +261,8 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     B: Body<Data = Bytes, Error = BodyError> + Unpin,
 {
-    /// The whole body, where all of it came with the head and the request was sent to its end; else nothing,
-    /// and the body is to be read.
+    /// Returns the whole body if it arrived with the head and the request has been fully sent. Otherwise returns no
+    /// bytes, and the body must be polled.
     pub fn whole(&mut self) -> Bytes {
         let left = self.decoder.size_hint().exact().filter(|_| self.upload.is_none()).unwrap_or(u64::MAX);
         match &mut self.connection {
@@ -274,7 +274,7 @@ where
         }
     }
 
-    /// The connection, once the answer was read to its end, if another request may be sent on it.
+    /// Returns the connection if the response has been fully read and the connection can be reused.
     pub fn into_idle(&mut self) -> Option<Connection<S>> {
         if !self.decoder.is_done() {
             return None;
@@ -286,16 +286,16 @@ where
         idle.then_some(Connection { stream })
     }
 
-    /// Goes on with sending the request, where the answer came before its end. If the request's body breaks off, so does
-    /// the answer's.
+    /// Continues sending the request if the response began before the request ended. If the request body fails, so does
+    /// the response body.
     pub fn poll_upload(&mut self, cx: &mut Context<'_>) {
         let (Some(upload), Some((stream, _))) = (&mut self.upload, &mut self.connection) else { return };
         match upload.poll(stream, cx) {
             Poll::Pending => return,
             Poll::Ready(Ok(())) => {}
-            // The pod has what it wants; its answer counts.
+            // The pod stopped reading, but its response is still valid.
             Poll::Ready(Err(UploadFailed::Write(_))) => self.keep = false,
-            // Asked again, the body might end as if it were whole.
+            // Do not poll the failed body again: it might then end as if it were complete.
             Poll::Ready(Err(UploadFailed::Body(error))) => (self.keep, self.failed) = (false, Some(error)),
         }
         self.upload = None;

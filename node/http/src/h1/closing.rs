@@ -1,11 +1,11 @@
-//! What connections of a listener watch, to end with it.
+//! The signal that tells a listener's connections to close gracefully.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 
-/// Says that what runs is to be finished, and nothing new begun. To look costs no lock: every
-/// request does, on every thread.
+/// Tells connections to finish the requests in flight and start no new ones. Checking it takes no lock, because every
+/// request on every thread does so.
 #[derive(Debug, Default)]
 pub struct Closing {
     closed: AtomicBool,
@@ -13,18 +13,18 @@ pub struct Closing {
 }
 
 impl Closing {
-    /// Says so, for good.
+    /// Sets the signal permanently.
     pub fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.token.cancel();
     }
 
-    /// Whether it was said.
+    /// Returns whether the signal is set.
     pub fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
     }
 
-    /// Ends once it was said.
+    /// Resolves once the signal is set.
     pub fn closed(&self) -> WaitForCancellationFuture<'_> {
         self.token.cancelled()
     }

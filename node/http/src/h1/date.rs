@@ -1,4 +1,4 @@
-//! The `Date` field (RFC 9110 6.6.1), formatted once a second and thread.
+//! The `Date` header (RFC 9110 6.6.1), formatted once per second on each thread.
 
 use std::cell::RefCell;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,12 +9,12 @@ thread_local! {
     static LAST: RefCell<(u64, HeaderValue)> = const { RefCell::new((0, HeaderValue::from_static(""))) };
 }
 
-/// Appends the date of now.
+/// Appends the current date.
 pub(super) fn append(into: &mut Vec<u8>) {
     with(|date| into.extend_from_slice(date.as_bytes()));
 }
 
-/// The date of now.
+/// Returns the current date.
 pub fn date() -> HeaderValue {
     with(HeaderValue::clone)
 }

@@ -1,4 +1,4 @@
-//! Reads a body off the input: a number of bytes, chunks (RFC 9112 7.1), or all that comes.
+//! Decodes a body that is framed by a length, by chunks (RFC 9112 7.1), or by the end of the connection.
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::HeaderMap;
@@ -8,13 +8,13 @@ use super::framing::Framing;
 use super::head::{self, Scan};
 use super::{MAX_EXTENSIONS, MAX_TRAILERS};
 
-/// Digits of a chunk's size.
+/// Maximum digits in a chunk size.
 const MAX_DIGITS: usize = 16;
 
-/// A body that is not valid.
+/// A malformed or truncated body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum BadBody {
-    #[error("a chunk's size is not hexadecimal digits and CRLF")]
+    #[error("chunk size is not hexadecimal digits followed by CRLF")]
     Size,
     #[error("the chunk extensions are too long or have control characters")]
     Extension,
@@ -22,11 +22,11 @@ pub(super) enum BadBody {
     ChunkEnd,
     #[error("the trailers are too long or not valid")]
     Trailers,
-    #[error("the body broke off")]
+    #[error("the body is truncated")]
     Short,
 }
 
-/// What the input held.
+/// The result of one decoding step.
 #[derive(Debug)]
 pub(super) enum Decoded {
     Frame(Frame<Bytes>),
@@ -36,7 +36,7 @@ pub(super) enum Decoded {
     More,
 }
 
-/// Reads one body.
+/// Decodes one body.
 #[derive(Debug)]
 pub(super) struct Decoder {
     state: State,
@@ -56,7 +56,7 @@ enum State {
 }
 
 impl Decoder {
-    /// A decoder of a body with this framing.
+    /// Creates a decoder for a body with this framing.
     pub(super) fn new(framing: Framing) -> Self {
         let state = match framing {
             Framing::None | Framing::Unknown | Framing::Length(0) => State::Done,
@@ -67,12 +67,12 @@ impl Decoder {
         Decoder { state, extensions: 0 }
     }
 
-    /// The body was read to its end.
+    /// Returns whether the body has been read to its end.
     pub(super) fn is_done(&self) -> bool {
         matches!(self.state, State::Done)
     }
 
-    /// What is known of what is still to come.
+    /// Returns the bounds on the remaining length.
     pub(super) fn size_hint(&self) -> SizeHint {
         match self.state {
             State::Length(left) => SizeHint::with_exact(left),
@@ -81,10 +81,10 @@ impl Decoder {
         }
     }
 
-    /// The next piece of the body.
+    /// Takes the next frame of the body from the input.
     ///
     /// # Errors
-    /// The body is not valid; it stays so.
+    /// The body is malformed. Every later call returns the same error.
     pub(super) fn decode(&mut self, input: &mut BytesMut) -> Result<Decoded, BadBody> {
         let decoded = self.step(input);
         if let Err(error) = &decoded {
@@ -93,10 +93,10 @@ impl Decoder {
         decoded
     }
 
-    /// The other end says no more.
+    /// Records that the sender has closed the connection.
     ///
     /// # Errors
-    /// It should have.
+    /// The body is incomplete or malformed.
     pub(super) fn end_of_input(&mut self) -> Result<(), BadBody> {
         match self.state {
             State::Done | State::UntilClose => {
@@ -164,14 +164,14 @@ fn data(bytes: BytesMut) -> Decoded {
     Decoded::Frame(Frame::data(bytes.freeze()))
 }
 
-/// At most `left` bytes of the input.
+/// Takes at most `left` bytes from the input.
 fn piece(input: &mut BytesMut, left: &mut u64) -> BytesMut {
     let length = usize::try_from(*left).map_or(input.len(), |left| left.min(input.len()));
     *left -= length as u64;
     if length == input.len() { input.split() } else { input.split_to(length) }
 }
 
-/// The size of the next chunk, whose line is taken off the input.
+/// Takes a chunk-size line from the input and returns the size, or `None` if the line is incomplete.
 fn size(input: &mut BytesMut, extensions: &mut usize) -> Result<Option<u64>, BadBody> {
     let end = memchr::memchr(b'\n', input);
     let line = input.get(..end.unwrap_or(input.len())).unwrap_or_default();
@@ -198,7 +198,7 @@ fn size(input: &mut BytesMut, extensions: &mut usize) -> Result<Option<u64>, Bad
     Ok(Some(size))
 }
 
-/// The trailers, which are taken off the input.
+/// Takes the trailer section from the input, or returns `None` if it is incomplete.
 fn trailers(scan: &mut Scan, input: &mut BytesMut) -> Result<Option<HeaderMap>, BadBody> {
     let end = scan.end(input).map_err(|_| BadBody::Trailers)?;
     if end.unwrap_or(input.len()) > MAX_TRAILERS {

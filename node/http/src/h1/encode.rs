@@ -1,6 +1,5 @@
-//! Writes heads and bodies into the queue. What frames a message is written here and nowhere
-//! else: of the fields in a map, `Content-Length` is obeyed, and `Connection` and
-//! `Transfer-Encoding` are left out.
+//! Encodes heads and bodies into the write buffer. Only this module decides a message's framing: it obeys a
+//! `Content-Length` in the header map, and omits the map's `Connection` and `Transfer-Encoding`.
 
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -11,28 +10,28 @@ use super::framing::{self, Framing, Said};
 use super::out::Out;
 use super::{BodyError, date};
 
-/// The message's sender wants to speak what `Upgrade` names.
+/// The header line that must accompany `Upgrade`.
 const UPGRADES: &[u8] = b"connection: upgrade\r\n";
 
-/// Writes one body.
+/// Encodes one body.
 #[derive(Debug)]
 pub(super) struct Encoder(Framing);
 
 impl Encoder {
-    /// No more is wanted: there is no body, or its length is reached.
+    /// Returns whether the body is complete: the message has none, or its length has been reached.
     pub(super) fn is_full(&self) -> bool {
         matches!(self.0, Framing::None | Framing::Unknown | Framing::Length(0))
     }
 
-    /// The body ends with the connection.
+    /// Returns whether the body is delimited by closing the connection.
     pub(super) fn is_until_close(&self) -> bool {
         self.0 == Framing::UntilClose
     }
 
-    /// Appends a piece. Returns whether it was the last one.
+    /// Appends a frame. Returns whether it was the last one.
     ///
     /// # Errors
-    /// There is more than the head said.
+    /// The body is longer than the head declared.
     pub(super) fn frame(&mut self, frame: Frame<Bytes>, out: &mut Out) -> Result<bool, BodyError> {
         let data = match frame.into_data() {
             Ok(data) => data,
@@ -45,14 +44,14 @@ impl Encoder {
             }
         };
         match &mut self.0 {
-            Framing::None | Framing::Unknown => return Err("a body where there is none".into()),
+            Framing::None | Framing::Unknown => return Err("body data in a message that has no body".into()),
             Framing::Length(left) => {
-                *left = left.checked_sub(data.len() as u64).ok_or("more bytes than the head said")?;
+                *left = left.checked_sub(data.len() as u64).ok_or("body is longer than its Content-Length")?;
                 out.data(data);
                 return Ok(*left == 0);
             }
             Framing::UntilClose => out.data(data),
-            // A chunk of no bytes would be the last one.
+            // An empty chunk would end the body.
             Framing::Chunked if data.is_empty() => {}
             Framing::Chunked => {
                 number::<16>(data.len() as u64, out.buffer());
@@ -64,13 +63,13 @@ impl Encoder {
         Ok(false)
     }
 
-    /// The body has ended.
+    /// Ends the body.
     ///
     /// # Errors
-    /// There is less than the head said.
+    /// The body is shorter than the head declared.
     pub(super) fn end(&self, out: &mut Out) -> Result<(), BodyError> {
         match self.0 {
-            Framing::Length(1..) => return Err("fewer bytes than the head said".into()),
+            Framing::Length(1..) => return Err("body is shorter than its Content-Length".into()),
             Framing::Chunked => last_chunk(&HeaderMap::new(), out),
             _ => {}
         }
@@ -85,7 +84,7 @@ fn last_chunk(trailers: &HeaderMap, out: &mut Out) {
     buffer.extend_from_slice(b"\r\n");
 }
 
-/// Writes a request's head in origin form. Returns how its body is to be written.
+/// Writes a request head in origin form. Returns the encoder for its body.
 pub(super) fn request(head: &request::Parts, empty: bool, exact: Option<u64>, out: &mut Out) -> Encoder {
     let buffer = out.buffer();
     buffer.extend_from_slice(head.method.as_str().as_bytes());
@@ -111,19 +110,19 @@ pub(super) fn request(head: &request::Parts, empty: bool, exact: Option<u64>, ou
     Encoder(framing)
 }
 
-/// What an answer's writer must know of the request and of the connection.
+/// The properties of the request and the connection that affect how a response is encoded.
 #[derive(Debug)]
 pub(super) struct Wire {
     /// The request's method.
     pub(super) method: Method,
-    /// The client's version.
+    /// The client's HTTP version.
     pub(super) version: Version,
-    /// The connection lives on.
+    /// The connection stays open after the response.
     pub(super) keep: bool,
 }
 
-/// Writes a response's head. Returns how its body is to be written; where the body ends with the
-/// connection, `wire` says so.
+/// Writes a response head. Returns the encoder for its body. Clears `wire.keep` if the body is delimited by closing the
+/// connection.
 pub(super) fn response(
     head: &response::Parts,
     empty: bool,
@@ -133,7 +132,7 @@ pub(super) fn response(
 ) -> Encoder {
     let buffer = out.buffer();
     status_line(head.status, buffer);
-    // RFC 9110 8.6: not here, whatever a pod says.
+    // RFC 9110 8.6: a 204 has no `Content-Length`, even if the pod sent one.
     let without_length = (head.status == StatusCode::NO_CONTENT).then(|| {
         let mut headers = head.headers.clone();
         headers.remove(CONTENT_LENGTH);
@@ -186,7 +185,7 @@ fn status_line(status: StatusCode, buffer: &mut Vec<u8>) {
     buffer.extend_from_slice(b"\r\n");
 }
 
-/// Writes fields, and says what they say.
+/// Writes header fields, and returns their summary.
 fn fields<'a>(headers: &'a HeaderMap, buffer: &mut Vec<u8>) -> Said<'a> {
     let mut said = Said::default();
     for (name, value) in headers {

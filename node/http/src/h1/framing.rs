@@ -1,29 +1,29 @@
-//! Where bodies end (RFC 9112 6), and whether a connection lives on (RFC 9112 9.3).
+//! Determines where a body ends (RFC 9112 6) and whether the connection persists (RFC 9112 9.3).
 
 use http::header::{CONNECTION, CONTENT_LENGTH, DATE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 
-/// How a message says where its body ends.
+/// The way in which a body is delimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Framing {
-    /// There is none.
+    /// There is no body.
     None,
-    /// After so many bytes.
+    /// The body has this many bytes.
     Length(u64),
-    /// After the last chunk.
+    /// The body ends with its last chunk.
     Chunked,
-    /// With the connection.
+    /// The body ends when the connection closes.
     UntilClose,
-    /// Nobody can tell: nothing behind the head is read. `sanitize` refuses such a message.
+    /// The framing is ambiguous, so nothing after the head is read. `sanitize` rejects such a message.
     Unknown,
 }
 
-/// What a head says of its body's end and of its connection. One look at all fields costs less than to search for
+/// A summary of the headers that affect framing and persistence. One pass over all headers is cheaper than a lookup for
 /// each of these.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Said<'a> {
     length: Option<&'a HeaderValue>,
-    /// Lines of `Content-Length` that don't agree.
+    /// There are `Content-Length` lines with different values.
     lengths_differ: bool,
     coding: Option<&'a HeaderValue>,
     several_codings: bool,
@@ -36,14 +36,14 @@ pub(super) struct Said<'a> {
 }
 
 impl<'a> Said<'a> {
-    /// What these fields say.
+    /// Summarizes a header map.
     pub(super) fn by(headers: &'a HeaderMap) -> Self {
         let mut said = Said::default();
         headers.iter().for_each(|(name, value)| said.note(name, value));
         said
     }
 
-    /// One more field.
+    /// Adds one header to the summary.
     pub(super) fn note(&mut self, name: &HeaderName, value: &'a HeaderValue) {
         if *name == CONTENT_LENGTH {
             self.lengths_differ |= self.length.is_some_and(|first| first != value);
@@ -53,7 +53,7 @@ impl<'a> Said<'a> {
             self.coding = Some(value);
         } else if *name == CONNECTION {
             match value.as_bytes() {
-                // Nearly always.
+                // Fast path for the usual value.
                 b"keep-alive" => self.keep_alive = true,
                 _ => {
                     self.close |= names([value], b"close");
@@ -66,7 +66,7 @@ impl<'a> Said<'a> {
         }
     }
 
-    /// The one length; lines that agree are one (RFC 9110 8.6).
+    /// Returns the `Content-Length`. Repeated lines with the same value count as one (RFC 9110 8.6).
     pub(super) fn length(&self) -> Result<Option<u64>, ()> {
         let Some(length) = self.length else { return Ok(None) };
         if self.lengths_differ || !length.as_bytes().iter().all(u8::is_ascii_digit) {
@@ -101,7 +101,7 @@ impl<'a> Said<'a> {
         }
     }
 
-    /// Whether the sender of this head wants to go on with the connection.
+    /// Returns whether the sender wants to keep the connection open.
     pub(super) fn keeps_alive(&self, version: Version) -> bool {
         !self.close && (version == Version::HTTP_11 || self.keep_alive)
     }
@@ -113,13 +113,13 @@ pub(super) fn has_body(method: &Method, status: StatusCode) -> bool {
     !none && *method != Method::HEAD
 }
 
-/// Whether a list has a token.
+/// Returns whether any of these comma-separated lists contains the token.
 fn names<'a>(values: impl IntoIterator<Item = &'a HeaderValue>, token: &[u8]) -> bool {
     let mut tokens = values.into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     tokens.any(|one| one.trim_ascii().eq_ignore_ascii_case(token))
 }
 
-/// Whether a field's lines hold a token.
+/// Returns whether any line of a header contains the token.
 pub(super) fn has_token(headers: &HeaderMap, name: HeaderName, token: &[u8]) -> bool {
     names(headers.get_all(name), token)
 }

@@ -1,5 +1,5 @@
-//! Finds the end of a head and parses it. Strict where two readers could disagree: every line
-//! ends with CRLF, no folded lines, no white space before a colon, no control characters.
+//! Finds the end of a head and parses it. Anything that two parsers could read differently is rejected: line endings
+//! other than CRLF, folded lines, white space before a colon, and control characters.
 
 use std::mem::MaybeUninit;
 
@@ -11,10 +11,10 @@ use http::{
 use super::refused::{self, Refused};
 use super::{MAX_FIELDS, MAX_HEAD, MAX_TARGET, spare};
 
-/// Bytes of a method and what stands around a target, which don't count as the target.
+/// Allowance in the request line for the method, the version and the spaces around the target.
 const AROUND_TARGET: usize = 64;
 
-/// Looks for the end of a head, each byte once, however slowly they come.
+/// Searches for the end of a head. Each byte is examined once, however slowly the bytes arrive.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
     seen: usize,
@@ -25,7 +25,7 @@ pub(super) struct Scan {
 pub(super) struct BareLf;
 
 impl Scan {
-    /// The length of the head that `bytes` begins with, once its end is there.
+    /// Returns the length of the head at the start of `bytes`, or `None` if it is incomplete.
     ///
     /// # Errors
     /// A line ends with LF alone.
@@ -46,7 +46,7 @@ impl Scan {
     }
 }
 
-/// Takes a request's head off the input, once it is complete.
+/// Takes a request head from the input, once it is complete.
 ///
 /// # Errors
 /// The input does not begin with a request.
@@ -67,7 +67,7 @@ pub(super) fn take_request(scan: &mut Scan, input: &mut BytesMut) -> Result<Opti
     request(input.split_to(end).freeze()).map(Some)
 }
 
-/// Refuses what can't become a request, before its end is there.
+/// Rejects an incomplete head that can no longer become a valid request.
 fn too_long(input: &[u8]) -> Result<(), Refused> {
     let first = input.first().is_none_or(|byte| byte.is_ascii_graphic() || *byte == b'\r');
     if !first {
@@ -81,10 +81,10 @@ fn too_long(input: &[u8]) -> Result<(), Refused> {
     if input.len() >= MAX_HEAD { Err(refused::HEAD_TOO_LARGE) } else { Ok(()) }
 }
 
-/// Parses a request's head. Boxed: it goes through many hands, and each would copy it.
+/// Parses a request head. It is boxed because it passes through many functions, each of which would copy it.
 ///
 /// # Errors
-/// It is not one.
+/// The head is malformed or exceeds a limit.
 pub(super) fn request(head: Bytes) -> Result<Box<request::Parts>, Refused> {
     let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
     let mut parsed = httparse::Request::new(&mut []);
@@ -98,7 +98,7 @@ pub(super) fn request(head: Bytes) -> Result<Box<request::Parts>, Refused> {
     if path.len() > MAX_TARGET {
         return Err(refused::TARGET_TOO_LONG);
     }
-    // `Uri` would drop a fragment, and what is matched would not be what was sent.
+    // `Uri` would drop a fragment, so routes would match something other than what the client sent.
     if memchr::memchr(b'#', path.as_bytes()).is_some() {
         return Err(refused::TARGET);
     }
@@ -120,7 +120,7 @@ fn flaw(error: httparse::Error, head: &[u8]) -> Refused {
     }
 }
 
-/// The first line is a request of a version that is not spoken here.
+/// Returns whether the first line is a request with an unsupported HTTP version.
 fn other_version(head: &[u8]) -> bool {
     let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii_end();
     let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
@@ -133,7 +133,7 @@ fn other_version(head: &[u8]) -> bool {
     }
 }
 
-/// Parses a response's head. `None`: it is not one.
+/// Parses a response head. Returns `None` if it is malformed.
 pub(super) fn response(head: Bytes) -> Option<response::Parts> {
     let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
     let mut parsed = httparse::Response::new(&mut []);
@@ -158,7 +158,7 @@ pub(super) fn trailers(section: Bytes) -> Option<HeaderMap> {
     }
 }
 
-/// Values share the head's memory.
+/// Builds a header map whose values share the head's memory.
 fn map(head: &Bytes, fields: &[httparse::Header<'_>]) -> Option<HeaderMap> {
     let mut headers = spare::headers();
     for field in fields {

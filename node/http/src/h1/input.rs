@@ -10,14 +10,13 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::spare;
 
-/// Least room for a read.
+/// Minimum free space for a read.
 const LEAST: usize = 1024;
 
-/// Reads once, into at least [`LEAST`] bytes of room; `size` are made where there is less. Returns
-/// the number of bytes read, zero at the other end's end.
+/// Reads once. If `input` has less than [`LEAST`] bytes free, first reserves `size`. Returns the number of bytes read,
+/// which is zero at end of stream.
 ///
-/// tokio asks the kernel only where it does not know that nothing is there, and a read that does
-/// not fill the room tells it so.
+/// A read that does not fill the free space tells tokio that the socket is drained, which saves the next system call.
 pub(super) fn poll_fill<S>(
     stream: &mut S,
     input: &mut BytesMut,

@@ -1,14 +1,13 @@
-//! HTTP/1.1 (RFC 9112), both ends of it, as the hot path needs it: strict, bounded, and without a
-//! task, a channel or a lock that is waited for. The task of a client's connection polls
-//! everything: its own socket, the one to the pod, and the bodies between them.
+//! An HTTP/1.1 server and client (RFC 9112) for the hot path. They are strict and bounded, and need no extra task,
+//! channel or contended lock. The task of a client's connection polls everything: its own socket, the socket to the
+//! pod, and the bodies between them.
 //!
-//! Ways in: [`serve()`] answers the requests of a client's connection through a [`Service`];
-//! [`Connection`] sends requests to a pod. What both share: [`head`] finds and parses heads,
-//! [`framing`] says where bodies end, [`decode`] reads them, [`encode`] writes heads and bodies
-//! into the queue of [`out`].
+//! [`serve()`] passes the requests of a client's connection to a [`Service`], and [`Connection`] sends requests to a
+//! pod. Both use the same parts: [`head`] finds and parses heads, [`framing`] determines where bodies end, [`decode`]
+//! reads them, and [`encode`] writes heads and bodies into the buffer of [`out`].
 //!
-//! What a client does wrong is answered ([`Refused`]), and ends its connection; what a pod does
-//! wrong fails the request and closes the connection to it.
+//! A protocol error by a client gets an error response ([`Refused`]) and closes its connection. A protocol error by a
+//! pod fails the request and closes the connection to the pod.
 
 mod body;
 mod client;
@@ -44,17 +43,17 @@ pub use crate::relay::{Interim, Upgraded};
 /// Why a body broke off.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Bytes of a request's target; more is answered with 414.
+/// Maximum bytes in a request target. A longer one gets 414.
 pub const MAX_TARGET: usize = 8 * 1024;
 
-/// Bytes of a head; more is answered with 431.
+/// Maximum bytes in a head. A larger request head gets 431.
 pub const MAX_HEAD: usize = 64 * 1024;
 
-/// Fields of a head; more are answered with 431.
+/// Maximum header fields in a head. A request with more gets 431.
 pub const MAX_FIELDS: usize = 100;
 
-/// Bytes of all chunk extensions of a body.
+/// Maximum bytes in all chunk extensions of a body.
 pub const MAX_EXTENSIONS: usize = 16 * 1024;
 
-/// Bytes of a body's trailers.
+/// Maximum bytes in a body's trailers.
 pub const MAX_TRAILERS: usize = 8 * 1024;

@@ -1,4 +1,4 @@
-//! What waits to be written: small pieces are joined, large ones are not copied.
+//! The write buffer of a connection. Small pieces are coalesced, and large ones are written without a copy.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -7,31 +7,30 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use tokio::io::AsyncWrite;
 
-/// Bytes up to which a piece is copied behind what waits: cheaper than a second piece in the
-/// system call.
+/// Pieces up to this size are copied into the buffer, which is cheaper than another slice in the system call.
 const COPIED: usize = 2 * 1024;
 
-/// Bytes that may wait before no more are taken.
+/// Buffered bytes at which no more frames are accepted.
 const ROOM: usize = 16 * 1024;
 
-/// First size of what is joined: most heads fit.
+/// Initial capacity of the buffer. Most heads fit.
 const FIRST: usize = 1024;
 
-/// Bytes to write, in order: what was joined, a large piece, what was joined behind it.
+/// Bytes to write, in order: coalesced bytes, at most one large piece, and the bytes coalesced after it.
 #[derive(Debug, Default)]
 pub(super) struct Out {
     joined: Vec<u8>,
     written: usize,
     large: Bytes,
     behind: Vec<u8>,
-    /// Written, but perhaps still in a layer below (TLS).
+    /// Written bytes may still be buffered in a lower layer (TLS).
     unflushed: bool,
-    /// Bytes that were written, ever.
+    /// Total bytes written.
     pub(super) total: u64,
 }
 
 impl Out {
-    /// Where small pieces are appended.
+    /// Returns the buffer to append small pieces to.
     pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
         if !self.large.is_empty() {
             return &mut self.behind;
@@ -42,7 +41,7 @@ impl Out {
         &mut self.joined
     }
 
-    /// Appends a piece of a body. Ask [`Out::has_room`] first.
+    /// Appends a piece of a body. Check [`Out::has_room`] first.
     pub(super) fn data(&mut self, data: Bytes) {
         if data.len() <= COPIED || !self.large.is_empty() {
             self.buffer().extend_from_slice(&data);
@@ -56,7 +55,7 @@ impl Out {
         self.large.is_empty() && self.joined.len() < ROOM
     }
 
-    /// Nothing waits, here or in a layer below.
+    /// Returns whether everything has been written and flushed.
     pub(super) fn is_empty(&self) -> bool {
         self.is_written() && !self.unflushed
     }
@@ -65,7 +64,7 @@ impl Out {
         self.joined.is_empty() && self.large.is_empty()
     }
 
-    /// Writes all that waits.
+    /// Writes and flushes everything that is buffered.
     pub(super) fn poll_write<S>(&mut self, stream: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<()>>
     where
         S: AsyncWrite + Unpin,
@@ -101,7 +100,7 @@ impl Out {
         if self.written < self.joined.len() || !self.large.is_empty() {
             return;
         }
-        // What was behind the large piece is first now.
+        // The bytes after the large piece move to the front.
         self.joined.clear();
         std::mem::swap(&mut self.joined, &mut self.behind);
         self.written = written - joined - large;
@@ -111,7 +110,7 @@ impl Out {
         }
     }
 
-    /// Gives memory back where nothing waits.
+    /// Frees the buffers if they are empty.
     pub(super) fn release(&mut self) {
         if self.is_empty() {
             (self.joined, self.behind) = (Vec::new(), Vec::new());

@@ -1,4 +1,4 @@
-//! A stream of which something was read already.
+//! A stream that replays bytes which were already read from it.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -7,12 +7,12 @@ use std::task::{Context, Poll};
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Gives the bytes of `prefix` before those of `inner`.
+/// Yields the bytes of `prefix` before those of `inner`.
 #[derive(Debug)]
 pub struct Prefixed<T> {
-    /// What was read.
+    /// The bytes already read.
     pub prefix: BytesMut,
-    /// Where it was read from.
+    /// The stream that they were read from.
     pub inner: T,
 }
 

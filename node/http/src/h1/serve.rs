@@ -1,4 +1,4 @@
-//! Serves a client's connection: head, answer, head, answer, until one side ends it.
+//! The HTTP/1 server: reads a request and writes its response, until either side closes the connection.
 
 mod answer;
 mod wait;
@@ -22,71 +22,70 @@ use super::framing::{self, Framing, Said};
 use super::shared::{Inner, READ_HEAD, Shared};
 use super::{AnswerBody, Body, Closing, Interim, Refused, Socket};
 
-/// Bytes that a client may send ahead while it is answered.
+/// Pipelined bytes that are read ahead while a request is being handled.
 const AHEAD: usize = 16 * 1024;
 
-/// What answers requests.
+/// Handles the requests of a connection.
 pub trait Service: Sync {
-    /// The bodies of answers.
+    /// The type of response bodies.
     type Body: AnswerBody;
 
-    /// Answers a request. Dropped, if the client has gone.
+    /// Handles a request. The future is dropped if the client disconnects.
     fn call(&self, head: Box<request::Parts>, body: Body) -> impl Future<Output = Response<Self::Body>> + Send;
 
-    /// Answers what is no request.
+    /// Builds the response to a rejected request head.
     fn refuse(&self, refused: Refused) -> Response<Self::Body>;
 
-    /// The connection shall end with the answer whose head is being written.
+    /// Returns whether to close the connection after the response that is about to be written.
     fn leaves(&self) -> bool;
 }
 
-/// Times of a connection, and what it works with.
+/// The timeouts and shared state of a connection.
 #[derive(Clone, Debug)]
 pub struct Settings<'a> {
     /// The thread's timers.
     pub timer: &'a CoarseTimer,
-    /// From the first byte of a request's head to its last; also for the first request's, from the
-    /// connection's start on.
+    /// Timeout from the first byte of a request head to its last. For the first request it runs from the start of the
+    /// connection.
     pub header_timeout: Duration,
-    /// How long a connection may be idle between requests, and how long a client may take nothing
-    /// of what is written to it.
+    /// How long a connection may be idle between requests, and how long a write to the client may stall.
     pub idle_timeout: Duration,
-    /// How long a connection may take to begin its first request once `closing` was cancelled.
+    /// Grace period for a connection to begin its first request once `closing` is set.
     pub last_words: Duration,
-    /// How long a client that has closed its side is served without a byte going out: it may have
-    /// closed the other side as well, which can't be seen.
+    /// How long a half-closed client is served while nothing is written to it. Without a write, a half-close cannot be
+    /// told from a full close.
     pub half_closed: Duration,
-    /// What runs is finished, nothing new is begun.
+    /// Tells the connection to finish the current request and close.
     pub closing: &'a Closing,
-    /// Where interim responses for this connection's request are put.
+    /// The queue of interim responses for the current request.
     pub interim: &'a Interim,
 }
 
-/// A connection that is served.
+/// The state of a connection that is being served.
 struct Server<'a, S, V> {
     shared: Arc<Shared<S>>,
     service: &'a V,
     settings: Settings<'a>,
-    /// The connection's one deadline; means something else in each phase.
+    /// The connection's only deadline. Each phase sets it for its own timeout.
     deadline: Deadline,
-    /// Requests were served.
+    /// At least one request has been served.
     served: bool,
-    /// The end of the listener wakes this connection's task.
+    /// The task's waker is registered with `closing`.
     watches: bool,
 }
 
-/// What came instead of a head.
+/// The result of waiting for a request head.
 enum Head {
     Request(Box<request::Parts>),
     Refused(Refused),
-    /// The connection has ended, or shall end without a word.
+    /// The connection has ended, or is to be closed without a response.
     End,
 }
 
-/// Serves a connection to its end. `input` was read from it already.
+/// Serves a connection until it ends. `input` holds bytes that were already read from it.
 ///
 /// # Errors
-/// The connection broke.
+/// The connection failed.
 pub async fn serve<S, V>(stream: S, input: BytesMut, settings: Settings<'_>, service: &V) -> io::Result<()>
 where
     S: Socket,
@@ -122,7 +121,7 @@ where
     S: Socket,
     V: Service,
 {
-    /// Asks the service, while the client is watched. `None`: the client has gone.
+    /// Calls the service while watching the client. Returns `None` if the client disconnects.
     async fn respond(&mut self, parts: Box<request::Parts>, framing: Framing) -> io::Result<Option<Response<V::Body>>> {
         let (body, version) = (self.begin(&parts, framing), parts.version);
         let mut answer = pin!(self.service.call(parts, body));
@@ -133,7 +132,7 @@ where
         poll_fn(|cx| {
             let answered = answer.as_mut().poll(cx);
             let mut inner = shared.lock();
-            // In order: those that came with the answer are queued before it.
+            // Interim responses that arrived together with the final one must be queued before it.
             while let Some((status, headers)) = settings.interim.take() {
                 if version == Version::HTTP_11 {
                     super::encode::interim(status, &headers, &mut inner.out);
@@ -152,7 +151,7 @@ where
         .await
     }
 
-    /// Makes the connection read the request's body when it is asked for.
+    /// Starts a request, and returns a body that reads from the connection on demand.
     fn begin(&mut self, parts: &request::Parts, framing: Framing) -> Body {
         self.settings.interim.begin();
         let mut inner = self.shared.lock();
@@ -171,11 +170,11 @@ where
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Inner<S> {
-    /// Watches a client that waits for its answer; ready once it has gone. A client that has only
-    /// closed its side is waited for as long as `half_closed`.
+    /// Resolves when a client that is waiting for its response disconnects. A client that has only half-closed is given
+    /// `half_closed` more.
     fn poll_gone(&mut self, deadline: &mut Deadline, half_closed: Duration, cx: &mut Context<'_>) -> Poll<()> {
         if !self.body.is_done() && !self.abandoned {
-            // Whoever reads the body sees the client's end.
+            // The reader of the body will notice a disconnect.
             if !self.waiting.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
                 self.waiting = Some(cx.waker().clone());
             }

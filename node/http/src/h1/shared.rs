@@ -1,6 +1,5 @@
-//! A client's connection, as the task that serves it and the body of its request see it. The body
-//! may be read by another task (of an HTTP/2 connection, of a tunnel); the lock is for that, and
-//! nobody holds it across a wait.
+//! The state of a client's connection that its task shares with the request body. It is locked because another task,
+//! such as that of an HTTP/2 connection or a tunnel, may read the body. The lock is never held across an await.
 
 use std::io;
 use std::task::{Context, Poll, Waker, ready};
@@ -17,34 +16,34 @@ use super::framing::Framing;
 use super::input::poll_fill;
 use super::out::Out;
 
-/// Bytes of a read while a head is waited for.
+/// Read size while waiting for a head.
 pub(super) const READ_HEAD: usize = 8 * 1024;
 
-/// Bytes of a read while a body is waited for.
+/// Read size while waiting for a body.
 const READ_BODY: usize = 32 * 1024;
 
-/// What a client that waits before it sends a body is told (RFC 9110 10.1.1).
+/// The interim response for a client that expects `100-continue` (RFC 9110 10.1.1).
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
 /// A client's connection.
 pub(super) struct Shared<S>(Mutex<Inner<S>>);
 
-/// What the lock is around.
+/// The state behind the lock.
 pub(super) struct Inner<S> {
     pub(super) stream: S,
     pub(super) input: BytesMut,
     pub(super) out: Out,
-    /// Reads the body of the request that is served.
+    /// Decodes the current request's body.
     pub(super) body: Decoder,
-    /// Which request that is: a body of an earlier one reads nothing.
+    /// The current request's number. The body of an earlier request can no longer read.
     pub(super) turn: u64,
     /// The client waits for a 100 before it sends the body.
     pub(super) expects: bool,
-    /// The client has said its last byte.
+    /// The client has closed its sending side.
     pub(super) ended: bool,
-    /// Nobody will read the body any more.
+    /// The body was dropped before its end.
     pub(super) abandoned: bool,
-    /// The connection's task, to be woken once the body was read and it must watch the client.
+    /// The connection's task. It is woken when the body is done, to take over watching the client.
     pub(super) waiting: Option<Waker>,
 }
 
@@ -73,19 +72,19 @@ impl<S> Shared<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Inner<S> {
-    /// Reads once into the input; an end is noted.
+    /// Reads once into `input`, and records the end of the stream.
     pub(super) fn poll_fill(&mut self, size: usize, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let read = ready!(poll_fill(&mut self.stream, &mut self.input, size, cx));
         self.ended |= matches!(read, Ok(0));
         Poll::Ready(read)
     }
 
-    /// Writes all that waits.
+    /// Writes everything that is buffered.
     pub(super) fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.out.poll_write(&mut self.stream, cx)
     }
 
-    /// The next piece of the request's body.
+    /// Polls the next frame of the request body.
     pub(super) fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         loop {
             match self.body.decode(&mut self.input) {
@@ -96,7 +95,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Inner<S> {
             }
             if std::mem::take(&mut self.expects) {
                 self.out.buffer().extend_from_slice(CONTINUE);
-                // Only the connection's task writes: a socket knows one task that waits to write.
+                // Only the connection's task writes, because a socket remembers only one waker for writing.
                 if let Some(waiting) = self.waiting.take() {
                     waiting.wake();
                 }
@@ -118,7 +117,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Source for Shared<S> {
     fn poll_frame(&self, turn: u64, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let mut inner = self.lock();
         if inner.turn != turn {
-            return Poll::Ready(Some(Err("the request has been answered".into())));
+            return Poll::Ready(Some(Err("the request body is unavailable after the response was sent".into())));
         }
         let polled = inner.poll_body(cx);
         if inner.body.is_done()

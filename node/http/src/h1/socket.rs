@@ -1,4 +1,4 @@
-//! The socket of a client's connection, whatever lies on it.
+//! The trait for a client's socket, with or without layers such as TLS.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use super::Prefixed;
 
 /// A client's connection.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    /// Whether it is reset when it is dropped, in place of an ordinary end. A body whose end is that of the
-    /// connection must not look whole where it was cut off.
+    /// Sets whether dropping the socket resets the connection. A truncated body that is delimited by the end of the
+    /// connection must not look complete.
     fn reset_on_drop(&self, reset: bool);
 }
 

@@ -1,5 +1,5 @@
-//! Unit tests of the codec: tables of what is accepted and what is not, and that it does not
-//! matter how bytes are split into reads.
+//! Unit tests of the codec: tables of accepted and rejected input, and checks that the result does not depend on how
+//! bytes are split into reads.
 
 mod client;
 mod upgrade;
@@ -16,7 +16,7 @@ use super::head::{self, Scan};
 use super::out::Out;
 use super::{MAX_EXTENSIONS, MAX_FIELDS, MAX_HEAD, MAX_TARGET, MAX_TRAILERS};
 
-/// The status that a head is refused with, or what it says.
+/// Parses a head, or returns its rejection.
 fn parsed(bytes: &[u8]) -> Result<Option<String>, (u16, &'static str)> {
     match head::take_request(&mut Scan::default(), &mut BytesMut::from(bytes)) {
         Ok(parts) => Ok(parts.map(|parts| format!("{} {} {:?}", parts.method, parts.uri, parts.version))),
@@ -159,10 +159,10 @@ fn connections_live_as_long_as_the_head_says() {
     assert!(!keeps(Version::HTTP_10, &[("connection", "keep-alive, close")]));
 }
 
-/// The data, the trailers, what is left.
+/// The data, the trailers and the remaining input.
 type Body = (Vec<u8>, Option<HeaderMap>, Vec<u8>);
 
-/// Decodes what comes in pieces.
+/// Decodes input that arrives in pieces.
 fn decoded(framing: Framing, pieces: &[&[u8]]) -> Result<Body, BadBody> {
     let mut decoder = Decoder::new(framing);
     let (mut input, mut data, mut trailers) = (BytesMut::new(), Vec::new(), None);
@@ -232,7 +232,7 @@ fn bodies_that_could_be_read_two_ways_are_refused() {
     assert_eq!(decoded(Framing::Length(5), &[b"hell"]).map(|_| ()), Err(BadBody::Short));
 }
 
-/// All that waits, as one string.
+/// Returns everything that is buffered as one string.
 fn written(out: &mut Out) -> String {
     use futures_util::FutureExt;
     let mut bytes = Vec::new();
@@ -322,7 +322,7 @@ fn requests_say_what_frames_them() {
     assert_eq!(request(Method::GET, false, None), "GET /a?b HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n");
 }
 
-/// Splits bytes at places.
+/// Splits bytes at the given offsets.
 fn split<'a>(bytes: &'a [u8], places: &[usize]) -> Vec<&'a [u8]> {
     let mut places: Vec<usize> = places.iter().map(|place| place % (bytes.len() + 1)).collect();
     places.extend([0, bytes.len()]);
@@ -346,7 +346,7 @@ fn head_in_pieces(pieces: &[&[u8]]) -> Result<Option<(String, HeaderMap, Vec<u8>
     Ok(None)
 }
 
-/// Pieces of heads and of bodies, so that what is put together is nearly valid.
+/// Fragments of heads and bodies, so that generated input is nearly valid.
 fn text() -> impl Strategy<Value = Vec<u8>> {
     const TOKENS: &[&str] = &[
         "GET ",
@@ -396,7 +396,7 @@ proptest! {
         }
         bytes.extend_from_slice(&text);
         let (whole, pieces) = (decoded(Framing::Chunked, &[&bytes]), decoded(Framing::Chunked, &split(&bytes, &places)));
-        // What is wrong is noticed as soon as it is there, so that two flaws may change places.
+        // An error is reported as soon as it is visible, so the split decides which of two errors comes first.
         prop_assert_eq!(whole.clone().ok(), pieces.clone().ok(), "{:?} {:?}", whole, pieces);
     }
 }

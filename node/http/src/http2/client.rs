@@ -1,4 +1,4 @@
-//! Requests to a pod, over a connection that many share.
+//! Sends requests to a pod over a shared HTTP/2 connection.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -20,29 +20,29 @@ use tokio::sync::{Mutex, oneshot};
 use super::{BodyError, Outgoing, Received, strip_connection_fields};
 use crate::relay::{Interim, MAX_INTERIM_READ};
 
-/// Behind its whole answer a request's body may stand still for so long; it ends between one and two times later.
+/// How long a request body may stall after its response is complete. It is cancelled after one to two such periods.
 const LINGER: Duration = Duration::from_secs(3);
 
-/// What opens streams on a connection. Clones are the same.
+/// A handle that opens streams on a connection. Clones share the connection.
 #[derive(Clone, Debug)]
 pub struct Client(Arc<Handles>);
 
 #[derive(Debug)]
 struct Handles {
-    /// Once the pod has all streams that it allows, requests wait for this lock and not in the codec, which would
-    /// keep those whose clients have left, and send them later.
+    /// At the pod's stream limit, requests wait for this lock. If they waited in the codec, it would keep those whose
+    /// clients have disconnected, and send them later.
     opener: Mutex<SendRequest<Bytes>>,
-    /// Only asked.
+    /// Used only to query the connection's state.
     state: SendRequest<Bytes>,
     streams: AtomicUsize,
 }
 
-/// Counts in a connection's [`Client::streams`] while it lives.
+/// Counts in a connection's [`Client::streams`] until dropped.
 #[derive(Debug)]
 pub struct Stream(Client);
 
 impl Stream {
-    /// Whose it is.
+    /// Returns the connection that the stream belongs to.
     pub fn client(&self) -> &Client {
         &self.0
     }
@@ -54,12 +54,12 @@ impl Drop for Stream {
     }
 }
 
-/// A request that got no answer.
+/// A request that got no response.
 #[derive(Debug)]
 pub struct Failure {
-    /// It was not sent, or the pod says that it did not look at it (RFC 9113 6.8 and 8.7): a retry is safe.
+    /// The request was not sent, or the pod reports that it was not processed (RFC 9113 6.8 and 8.7). A retry is safe.
     pub unsent: bool,
-    /// What happened.
+    /// The cause.
     pub error: BodyError,
 }
 
@@ -72,36 +72,36 @@ impl From<h2::Error> for Failure {
 }
 
 impl Client {
-    /// Of a connection that somebody else keeps going.
+    /// Wraps the sender of a connection that another task drives.
     pub fn new(sender: SendRequest<Bytes>) -> Self {
         Client(Arc::new(Handles { opener: Mutex::new(sender.clone()), state: sender, streams: AtomicUsize::new(0) }))
     }
 
-    /// Takes a place for a request, to be held until the end of its answer.
+    /// Counts a request. Hold the result until the response ends.
     pub fn stream(&self) -> Stream {
         self.0.streams.fetch_add(1, Ordering::Relaxed);
         Stream(self.clone())
     }
 
-    /// How many places are taken, also by requests that go on behind their answers.
+    /// Returns the number of streams in use, including uploads that continue after their response.
     pub fn streams(&self) -> usize {
         self.0.streams.load(Ordering::Relaxed)
     }
 
-    /// The connection has ended, or takes no new streams.
+    /// Returns whether the connection has ended or accepts no new streams.
     pub fn is_closed(&self) -> bool {
         matches!(self.0.state.clone().poll_ready(&mut Context::from_waker(Waker::noop())), Poll::Ready(Err(_)))
     }
 
-    /// How many streams the pod allows at a time, as it said last.
+    /// Returns the pod's current limit of concurrent streams.
     pub fn max_streams(&self) -> usize {
         self.0.state.current_max_send_streams()
     }
 
-    /// Sends a request; its body goes on behind an early answer. Dropped before the answer, the stream is reset.
+    /// Sends a request. Its body continues after an early response. Dropping the future resets the stream.
     ///
     /// # Errors
-    /// There was no answer.
+    /// No response was received.
     pub async fn send<B>(
         &self,
         mut head: Request<()>,
@@ -127,8 +127,8 @@ impl Client {
         Ok(response)
     }
 
-    /// Sends a request's body, until nobody wants the answer, or that is whole and the body stands still. An early end
-    /// resets the stream, which whoever reads the answer sees.
+    /// Sends a request body. Stops early if the response is dropped, or if the response is complete and the body
+    /// stalls. Stopping early resets the stream, which the reader of the response sees.
     async fn upload<B>(self, mut outgoing: Outgoing, body: B, answered: oneshot::Receiver<()>)
     where
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
@@ -142,22 +142,22 @@ impl Client {
             _ = &mut sending => return,
         };
         if is_whole {
-            // A pod need not reset it (RFC 9113 8.1), and counts it against those that it allows.
+            // The pod need not reset the stream (RFC 9113 8.1), and still counts it against its limit.
             let _stream = self.stream();
             while within(LINGER, &mut sending).await.is_none() && moved.swap(false, Ordering::Relaxed) {}
         }
     }
 
-    /// Sends a CONNECT; returns the answer, and the half of the stream that stays open.
+    /// Sends a CONNECT. Returns the response and the sending half of the stream.
     ///
     /// # Errors
-    /// There was no answer.
+    /// No response was received.
     pub async fn connect(&self, head: Request<()>) -> Result<(Response<Received>, Outgoing), Failure> {
         let (response, outgoing) = self.open(head, false).await?;
         Ok((answer(response, None).await?, outgoing))
     }
 
-    /// Waits while the pod has all streams that it allows.
+    /// Opens a stream, waiting while the pod's stream limit is reached.
     async fn open(&self, mut head: Request<()>, ends: bool) -> Result<(ResponseFuture, Outgoing), Failure> {
         strip_connection_fields(head.headers_mut());
         let unsent = |error: h2::Error| Failure { unsent: true, error: error.into() };
@@ -165,9 +165,9 @@ impl Client {
         poll_fn(|cx| opener.poll_ready(cx)).await.map_err(unsent)?;
         let (response, stream) = opener.send_request(head, ends).map_err(unsent)?;
         let mut outgoing = Outgoing::new(stream);
-        // An error here is about further streams: what becomes of this one, its answer says.
+        // An error here concerns later streams. This stream's outcome comes with its response.
         if poll_fn(|cx| opener.poll_ready(cx)).await.is_err() {
-            // The handle would hold on to the stream, which then nobody could cancel.
+            // Replace the handle, which would otherwise hold the stream and prevent its cancellation.
             *opener = self.0.state.clone();
         }
         outgoing.ended = ends;
@@ -175,7 +175,7 @@ impl Client {
     }
 }
 
-/// The final answer; those before it go to `interim`.
+/// Waits for the final response. Interim responses go to `interim`.
 async fn answer(mut response: ResponseFuture, interim: Option<&Interim>) -> Result<Response<Received>, Failure> {
     for _ in 0..=MAX_INTERIM_READ {
         let Some(early) = poll_fn(|cx| response.poll_informational(cx)).await else {

@@ -1,4 +1,4 @@
-//! A stream that carries bytes both ways, as one does behind a CONNECT (RFC 9113 8.5).
+//! An HTTP/2 stream used as a byte stream in both directions, as after a CONNECT (RFC 9113 8.5).
 
 use std::future::poll_fn;
 use std::io;
@@ -14,21 +14,21 @@ use tokio::time::timeout;
 
 use super::{Outgoing, Received};
 
-/// How long a reset waits. It discards what is not on the wire yet, which may say why: a WebSocket's Close.
+/// Delay before a reset. A reset discards unsent data, which may explain the closure, such as a WebSocket Close frame.
 const LAST_WORDS: Duration = Duration::from_millis(250);
 
-/// Both halves of a stream. END_STREAM is the end of one way; a reset is an error, and is what the other side gets when
-/// this is dropped before its shutdown.
+/// Both halves of a stream. END_STREAM closes one direction, and a reset is an error. Dropping this before its shutdown
+/// resets the stream.
 #[derive(Debug)]
 pub struct Duplex {
-    /// Until its end was sent.
+    /// `None` once END_STREAM has been sent.
     outgoing: Option<Outgoing>,
     received: Received,
     unread: Bytes,
 }
 
 impl Duplex {
-    /// Of a stream whose heads were exchanged.
+    /// Wraps a stream whose heads have been exchanged.
     pub fn new(outgoing: Outgoing, received: Received) -> Self {
         Duplex { outgoing: Some(outgoing), received, unread: Bytes::new() }
     }
@@ -42,7 +42,8 @@ impl Drop for Duplex {
     }
 }
 
-/// Who has said all may ask not to be sent more (RFC 9113 8.1). That is no error: it would cost what was said.
+/// Ignores a write error after a NO_ERROR reset, with which a side that has finished sending declines further data (RFC
+/// 9113 8.1). Failing would discard the data that it sent.
 fn forgiven(sent: Result<(), h2::Error>, outgoing: &mut Outgoing, cx: &mut Context<'_>) -> io::Result<()> {
     sent.or_else(|error| match outgoing.poll_reset(cx) {
         Poll::Ready(reset) if reset.reason() == Some(Reason::NO_ERROR) => Ok(()),

@@ -1,8 +1,9 @@
-//! Messages over the streams of HTTP/2 (RFC 9113), for both ends. Frames, flow control and their limits are the h2
-//! crate's. hyper, which would stand here, neither sends nor shows interim responses, and takes some resets for an end.
+//! Messages over HTTP/2 streams (RFC 9113), for both server and client. The h2 crate handles frames, flow control and
+//! their limits. hyper is not used, because it neither sends nor exposes interim responses, and treats some resets as a
+//! normal end.
 //!
-//! [`Received`] is a body that comes, [`Outgoing`] the half of a stream that sends, [`Duplex`] both as bytes;
-//! [`Client`] sends requests to a pod. Clients are served by `edge::http2`.
+//! [`Received`] is an incoming body, [`Outgoing`] is the sending half of a stream, and [`Duplex`] joins both into a
+//! byte stream. [`Client`] sends requests to a pod. The server is `edge::http2` in the data plane.
 
 mod client;
 mod duplex;
@@ -24,7 +25,8 @@ use tokio::time::{sleep, timeout};
 /// Why a body broke off.
 type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Removes the fields that only HTTP/1 has, and that would make a message malformed (RFC 9113 8.2.2, RFC 9114 4.2).
+/// Removes the HTTP/1 connection headers, which make an HTTP/2 or HTTP/3 message malformed (RFC 9113 8.2.2, RFC 9114
+/// 4.2).
 pub fn strip_connection_fields(headers: &mut HeaderMap) {
     let is_forbidden = |(name, value): &(&HeaderName, &HeaderValue)| match **name {
         CONNECTION | TRANSFER_ENCODING | UPGRADE => true,
@@ -36,7 +38,7 @@ pub fn strip_connection_fields(headers: &mut HeaderMap) {
     }
 }
 
-/// Sends a PING `every` so often; ends when one is not answered `within` that time.
+/// Sends a PING at the interval `every`. Resolves when one is not acknowledged `within` the timeout.
 pub async fn lost(pings: Option<PingPong>, every: Duration, within: Duration) {
     let Some(mut pings) = pings else { return std::future::pending().await };
     loop {

@@ -1,4 +1,4 @@
-//! The half of a stream that sends.
+//! The sending half of an HTTP/2 stream.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use meshgate_runtime::timer::CoarseTimer;
 
 use super::BodyError;
 
-/// The half of a stream that sends, behind its head. Dropped before its end, it resets the stream with CANCEL.
+/// Sends the body that follows a head. Dropping it before the body ends resets the stream with CANCEL.
 #[derive(Debug)]
 pub struct Outgoing {
     stream: SendStream<Bytes>,
@@ -20,15 +20,15 @@ pub struct Outgoing {
 }
 
 impl Outgoing {
-    /// Of a stream whose head was sent.
+    /// Wraps a stream whose head has been sent.
     pub fn new(stream: SendStream<Bytes>) -> Self {
         Outgoing { stream, ended: false }
     }
 
-    /// Sends a body to its end. One piece at a time waits for the other side's window.
+    /// Sends a whole body. At most one frame at a time waits for the receiver's window.
     ///
     /// # Errors
-    /// The body broke off, the other side reset the stream, or it took nothing for as long as `patience` says.
+    /// The body failed, the receiver reset the stream, or its window stayed closed for the timeout in `patience`.
     pub async fn send<B>(&mut self, mut body: B, patience: Option<(&CoarseTimer, Duration)>) -> Result<(), BodyError>
     where
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
@@ -54,16 +54,16 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Sends nothing more. What the other side sends can still be read.
+    /// Ends the stream in this direction. The other direction can still be read.
     pub fn end(mut self) {
         let _ = self.data(Bytes::new(), true);
     }
 
-    /// Resets the stream because of an error: with the reason of the stream that the error is from, if it is from one.
+    /// Resets the stream because of an error. If the error is another stream's reset, its reason is passed on.
     pub fn fail(mut self, error: &BodyError) {
         self.ended = true;
         self.stream.send_reset(match error.downcast_ref::<h2::Error>().and_then(h2::Error::reason) {
-            // The one says that all was sent, the other that the request may be sent again.
+            // NO_ERROR would claim that the body is complete, and REFUSED_STREAM that a retry is safe.
             Some(Reason::NO_ERROR | Reason::REFUSED_STREAM) => Reason::CANCEL,
             reason => reason.unwrap_or(Reason::INTERNAL_ERROR),
         });
@@ -81,8 +81,8 @@ impl Outgoing {
         .await
     }
 
-    /// Ready when the window has room beyond all that was given to the codec. To be asked only with bytes in hand: what
-    /// a stream reserves, the others of its connection lack.
+    /// Ready when the window has capacity beyond the data already queued. Call it only with data to send, because
+    /// capacity that one stream reserves is unavailable to the connection's other streams.
     pub(super) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         self.stream.reserve_capacity(1);
         if self.stream.capacity() > 0 {
@@ -92,13 +92,13 @@ impl Outgoing {
         Poll::Ready(granted.unwrap_or_else(|| Err(Reason::STREAM_CLOSED.into())).map(drop))
     }
 
-    /// Gives bytes to the codec.
+    /// Queues data in the codec.
     pub(super) fn data(&mut self, data: Bytes, last: bool) -> Result<(), h2::Error> {
         self.ended |= last;
         self.stream.send_data(data, last)
     }
 
-    /// Ready when the stream, or its connection, is gone.
+    /// Ready when the stream is reset or its connection is closed.
     pub(super) fn poll_reset(&mut self, cx: &mut Context<'_>) -> Poll<h2::Error> {
         self.stream.poll_reset(cx).map(|reset| reset.map_or_else(|error| error, Into::into))
     }

@@ -1,4 +1,4 @@
-//! A body that comes over a stream.
+//! A body received on an HTTP/2 stream.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -12,28 +12,28 @@ use tokio::sync::oneshot;
 
 use super::BodyError;
 
-/// A body that comes. The other side may send more as it is read. Every reset before its end is an error, also one
-/// with NO_ERROR: what is cut off must not look whole.
+/// An incoming body. Reading it releases flow-control capacity. Every reset before its end is an error, even one with
+/// NO_ERROR, because a truncated body must not look complete.
 #[derive(Debug)]
 pub struct Received {
     stream: RecvStream,
-    /// Bytes that are still to come, where that is known. The codec refuses more or fewer.
+    /// Bytes still expected, if known. The codec rejects a body of any other length.
     left: Option<u64>,
-    /// Of an answer: tells what still sends its request that it was read whole.
+    /// For a response: tells the task that uploads the request that the response was read completely.
     pub(super) whole: Option<oneshot::Sender<()>>,
 }
 
 impl Received {
-    /// The body behind a head with these fields.
+    /// Creates the body that follows a head with these headers.
     pub fn new(stream: RecvStream, headers: &HeaderMap) -> Self {
         let said = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         Received { left: said.or_else(|| stream.is_end_stream().then_some(0)), stream, whole: None }
     }
 
-    /// The next bytes; `None` behind the last ones.
+    /// Polls the next data. Returns `None` after the last.
     pub(super) fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, h2::Error>> {
         let Some(data) = ready!(self.stream.poll_data(cx)?) else { return Poll::Ready(Ok(None)) };
-        // Fails only for a stream that is over, and needs no window any more.
+        // This fails only for a closed stream, which needs no more capacity.
         let _ = self.stream.flow_control().release_capacity(data.len());
         self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
         Poll::Ready(Ok(Some(data)))
@@ -41,10 +41,10 @@ impl Received {
 }
 
 impl Drop for Received {
-    /// A request goes on behind its whole answer, and ends with one that nobody wants any more.
+    /// The request's upload continues after a complete response, and is cancelled with an abandoned one.
     fn drop(&mut self) {
         if let Some(whole) = self.whole.take().filter(|_| self.left == Some(0) || self.stream.is_end_stream()) {
-            // The request may be over already.
+            // The upload may have finished already.
             let _ = whole.send(());
         }
     }

@@ -1,4 +1,4 @@
-//! Copies between a client and a pod, both ways.
+//! Copies bytes between a client and a pod in both directions.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -12,17 +12,17 @@ use meshgate_runtime::timer::CoarseTimer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Bytes read at once. One buffer a thread: a connection that waits holds none.
+/// Read size. There is one buffer per thread, so an idle connection holds none.
 const BUFFER: usize = 32 * 1024;
 
-/// Reads in a row before others get their turn.
+/// Reads in a row before yielding to other tasks.
 const TURNS: usize = 16;
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER].into_boxed_slice());
 }
 
-/// Bytes that went each way.
+/// Bytes copied in each direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Moved {
     /// From the client to the pod.
@@ -31,40 +31,40 @@ pub struct Moved {
     pub received: u64,
 }
 
-/// Why copying broke off.
+/// The reason why copying stopped early.
 #[derive(Debug)]
 pub enum Broken {
-    /// The client's side broke.
+    /// The client's connection failed.
     Client(io::Error),
-    /// The pod's side broke.
+    /// The pod's connection failed.
     Pod(io::Error),
-    /// Neither said anything for as long as it may.
+    /// The idle timeout expired.
     Idle,
 }
 
-/// One way.
+/// The state of one direction.
 #[derive(Default)]
 struct Way {
-    /// Read, and not written for now.
+    /// Bytes that were read but not yet written.
     kept: BytesMut,
-    /// Nothing more will be read.
+    /// The reader reached end of stream.
     ended: bool,
-    /// The end was passed on.
+    /// The writer has been shut down.
     done: bool,
     bytes: u64,
 }
 
-/// On which side of a way something broke.
+/// An error in one direction, by the side on which it occurred.
 enum Fault {
     Reading(io::Error),
     Writing(io::Error),
 }
 
-/// Copies until both ways have ended; an end on one side is passed on to the other, whose own way stays
-/// open. `moved` is right however it ends.
+/// Copies until both directions have ended. A half-close is passed on, and the other direction stays open. `moved` is
+/// accurate however the copy ends.
 ///
 /// # Errors
-/// A side broke off, or nothing was copied for as long as `idle` says.
+/// A connection failed, or nothing was copied for the timeout in `idle`.
 pub async fn both_ways<C, P>(
     client: &mut C,
     pod: &mut P,
@@ -115,7 +115,7 @@ impl Way {
                 let written = ready!(write(cx, to, &self.kept)).map_err(Fault::Writing)?;
                 self.kept.advance(written);
             }
-            // Nothing is held while nothing comes.
+            // Free the buffer, so that an idle connection holds no memory.
             self.kept = BytesMut::new();
             if self.ended {
                 ready!(Pin::new(&mut *to).poll_shutdown(cx)).map_err(Fault::Writing)?;
@@ -134,14 +134,14 @@ impl Way {
         Poll::Pending
     }
 
-    /// Reads once, and writes of it what can be written now.
+    /// Reads once, writes as much as possible, and buffers the rest.
     fn turn<F, T>(&mut self, cx: &mut Context<'_>, from: &mut F, to: &mut T) -> Poll<Result<(), Fault>>
     where
         F: AsyncRead + Unpin,
         T: AsyncWrite + Unpin,
     {
         SCRATCH.with(|scratch| {
-            // Taken by nobody else: nothing polls within a poll here.
+            // The borrow always succeeds, because these polls are never nested.
             let Ok(mut scratch) = scratch.try_borrow_mut() else { return Poll::Pending };
             let mut buffer = ReadBuf::new(&mut scratch);
             ready!(Pin::new(from).poll_read(cx, &mut buffer)).map_err(Fault::Reading)?;
@@ -170,8 +170,7 @@ fn write<T: AsyncWrite + Unpin>(cx: &mut Context<'_>, to: &mut T, bytes: &[u8]) 
     }
 }
 
-/// A TCP connection that is reset when it is dropped, unless it came to its end: what is cut off must
-/// not look whole.
+/// A TCP connection that is reset when dropped, unless it ended normally. A truncated stream must not look complete.
 #[derive(Debug)]
 pub struct Abrupt {
     stream: TcpStream,
@@ -179,12 +178,12 @@ pub struct Abrupt {
 }
 
 impl Abrupt {
-    /// Of an open connection.
+    /// Wraps an open connection.
     pub fn new(stream: TcpStream) -> Self {
         Abrupt { stream, whole: false }
     }
 
-    /// It came to its end, both ways.
+    /// Records that both directions ended normally, so that dropping does not reset the connection.
     pub fn ended(&mut self) {
         self.whole = true;
     }

@@ -1,4 +1,4 @@
-//! Datagrams between a client and a pod that another peer hosts.
+//! Building blocks for relaying UDP datagrams between a client and a pod, which may be behind another peer.
 
 use std::io;
 use std::sync::Arc;
@@ -9,23 +9,23 @@ use futures_util::future::BoxFuture;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// Waits until a connected socket has a datagram, or an error of its own: what is unreachable (ICMP) is
-/// told by an error without anything to read.
+/// Waits until a connected socket has a datagram or an error. An ICMP unreachable message arrives as an error, without
+/// making the socket readable.
 ///
 /// # Errors
-/// The socket's own.
+/// The socket's pending error.
 pub async fn datagrams(socket: &UdpSocket) -> io::Result<()> {
     let ready = socket.ready(Interest::READABLE | Interest::ERROR).await?;
     if ready.is_error() {
         let error = socket.take_error()?;
-        // It was seen; else the socket would be ready for ever.
+        // Clear the error readiness, or the socket would stay ready forever.
         let _ = socket.try_io(Interest::ERROR, || Err::<(), _>(io::ErrorKind::WouldBlock.into()));
         return error.map_or(Ok(()), Err);
     }
     Ok(())
 }
 
-/// Counts the bytes of datagrams that wait somewhere.
+/// Counts the bytes of queued datagrams.
 #[derive(Debug, Default)]
 pub struct Waiting(AtomicUsize);
 
@@ -35,7 +35,7 @@ struct Kept<T: AsRef<[u8]>> {
 }
 
 impl Waiting {
-    /// Counts a datagram for as long as it is kept. `None`: with it, more than `limit` would wait.
+    /// Counts a datagram until the returned bytes are dropped. Returns `None` if the total would exceed `limit`.
     pub fn keep(self: &Arc<Self>, limit: usize, datagram: impl AsRef<[u8]> + Send + 'static) -> Option<Bytes> {
         let length = datagram.as_ref().len();
         let before = self.0.fetch_add(length, Ordering::Relaxed);
@@ -56,18 +56,18 @@ impl<T: AsRef<[u8]>> Drop for Kept<T> {
     }
 }
 
-/// One client's datagrams on their way through something that is no socket. Dropped, it ends.
+/// One client's UDP flow over a transport other than a socket, such as the tunnel. Dropping it ends the flow.
 pub trait Flow: Send {
-    /// Sends a datagram, or drops it where there is no room, as UDP does.
+    /// Sends a datagram, or drops it if the queue is full, as UDP does.
     ///
     /// # Errors
-    /// The flow is over.
+    /// The flow has ended.
     fn send(&mut self, datagram: Bytes) -> BoxFuture<'_, io::Result<()>>;
 
-    /// The next datagram from the pod. May be cancelled.
+    /// Receives the next datagram from the pod. Cancel-safe.
     ///
     /// # Errors
-    /// The flow is over.
+    /// The flow has ended.
     fn receive(&mut self) -> BoxFuture<'_, io::Result<Bytes>>;
 }
 

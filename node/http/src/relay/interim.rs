@@ -10,8 +10,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::MAX_INTERIM;
 
-/// The place for the interim responses of a request. Whoever waits for its answer puts them in, from the task that
-/// writes them to the client, which so needs no waking. Clones are the same place.
+/// The queue of a request's interim responses. The task that fills it also writes them to the client, so no waker is
+/// needed. Clones share the queue.
 #[derive(Clone, Debug, Default)]
 pub struct Interim(Arc<Slot>);
 
@@ -24,18 +24,18 @@ struct Slot {
 #[derive(Debug, Default)]
 struct State {
     queue: VecDeque<(StatusCode, HeaderMap)>,
-    /// Of this request, those written included.
+    /// Interim responses of this request so far, including those already written.
     count: usize,
 }
 
 impl Interim {
-    /// Passes an interim response on; what is beyond [`MAX_INTERIM`] of one request is dropped, as
-    /// is what only concerns the connection it came on (100) or ends it (101).
+    /// Queues an interim response. Those beyond [`MAX_INTERIM`] per request are dropped, as are 100 and 101, which
+    /// concern only the connection that they arrived on.
     pub fn put(&self, status: StatusCode, mut headers: HeaderMap) {
         if !status.is_informational() || matches!(status, StatusCode::CONTINUE | StatusCode::SWITCHING_PROTOCOLS) {
             return;
         }
-        // Neither framing nor what hops say to each other has a place in them.
+        // Remove hop-by-hop and framing headers.
         sanitize::interim(&mut headers);
         sanitize::trailers(&mut headers);
         let mut state = self.lock();
@@ -46,7 +46,7 @@ impl Interim {
         }
     }
 
-    /// A new request begins.
+    /// Resets the queue for a new request.
     pub fn begin(&self) {
         let mut state = self.lock();
         state.count = 0;
@@ -54,7 +54,7 @@ impl Interim {
         self.0.waiting.store(0, Ordering::Relaxed);
     }
 
-    /// The next one to pass on.
+    /// Takes the next interim response.
     pub fn take(&self) -> Option<(StatusCode, HeaderMap)> {
         if self.0.waiting.load(Ordering::Relaxed) == 0 {
             return None;

@@ -1,5 +1,5 @@
-//! What passes between a client and a pod beside requests and answers, whatever carries it:
-//! interim responses, and streams that stopped speaking HTTP or never did.
+//! Relays everything other than requests and final responses between a client and a pod, over any transport: interim
+//! responses, upgraded connections, TCP streams and UDP flows.
 
 mod both;
 mod flow;
@@ -13,8 +13,8 @@ pub use interim::Interim;
 pub use upgrade::{Copied, IDLE, Io, Stream, Upgraded, copy};
 pub use wire::Wire;
 
-/// Interim responses of one request that are passed on.
+/// Maximum interim responses forwarded per request.
 pub const MAX_INTERIM: usize = 16;
 
-/// Interim responses before an answer; a pod that sends more is broken.
+/// Maximum interim responses read before the final one. The request fails if a pod sends more.
 pub const MAX_INTERIM_READ: usize = 64;

@@ -1,4 +1,4 @@
-//! Connections that stop speaking HTTP (RFC 9110 7.8).
+//! Connections that were upgraded from HTTP to another protocol (RFC 9110 7.8).
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -12,20 +12,20 @@ use meshgate_runtime::timer::CoarseTimer;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// How long nothing may come from either side. Far longer than between requests: who switches
-/// protocols means to stay, and has means of its own to find out whether the other side lives.
+/// Idle timeout of an upgraded connection. It is far longer than the one between requests, because such connections are
+/// meant to be long-lived and their protocols have their own liveness checks.
 pub const IDLE: Duration = Duration::from_secs(60 * 60);
 
-/// Any stream.
+/// Any bidirectional byte stream.
 pub trait Io: AsyncRead + AsyncWrite + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
 
-/// A stream, whatever carries it.
+/// A type-erased byte stream.
 pub type Stream = Pin<Box<dyn Io>>;
 
-/// The stream that a 101 leaves, in the extensions of the response. It is taken out once; what was
-/// read behind the head comes first. Not taken, it is closed with the response.
+/// The backend's stream after a 101, carried in the response's extensions. It can be taken once, and starts with any
+/// bytes read past the head. If it is not taken, it closes when the response is dropped.
 #[derive(Clone)]
 pub struct Upgraded {
     stream: Arc<Mutex<Option<Stream>>>,
@@ -42,18 +42,18 @@ pub struct Copied {
 }
 
 impl Upgraded {
-    /// A stream; anything else than a socket will do as well, for instance a stream of a tunnel.
+    /// Wraps a socket or any other stream, such as one of the tunnel.
     pub fn new(stream: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
         let stream: Stream = Box::pin(stream);
         Upgraded { stream: Arc::new(Mutex::new(Some(stream))), copied: Arc::default() }
     }
 
-    /// The stream, for whoever comes first.
+    /// Takes the stream. Only the first call returns it.
     pub fn take(&self) -> Option<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
         self.stream.lock().take()
     }
 
-    /// The same stream, which breaks off once `over` has ended.
+    /// Makes reads from the stream fail once `over` resolves.
     #[must_use]
     pub fn until(self, over: impl Future<Output = ()> + Send + 'static) -> Self {
         let mut stream = self.stream.lock();
@@ -62,7 +62,7 @@ impl Upgraded {
         self
     }
 
-    /// Bytes copied, up to now.
+    /// Returns the counters of bytes copied so far.
     pub fn copied(&self) -> &Arc<Copied> {
         &self.copied
     }
@@ -74,11 +74,10 @@ impl std::fmt::Debug for Upgraded {
     }
 }
 
-/// Copies both ways until both ends are closed; an end on one side is passed on to the other, whose
-/// own way stays open.
+/// Copies until both directions have ended. A half-close is passed on, and the other direction stays open.
 ///
 /// # Errors
-/// A side broke off, or nothing was copied for `idle`.
+/// A connection failed, or nothing was copied for `idle`.
 pub async fn copy<S>(client: S, upgraded: &Upgraded, timer: &CoarseTimer, idle: Duration) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -104,7 +103,7 @@ where
     .await
 }
 
-/// A stream that breaks off.
+/// A stream whose reads fail once a future resolves.
 struct Cut {
     stream: Stream,
     over: Pin<Box<dyn Future<Output = ()> + Send>>,
@@ -133,7 +132,7 @@ impl AsyncWrite for Cut {
     }
 }
 
-/// Counts what is read.
+/// Counts the bytes read from a stream.
 struct Counting<'a, T> {
     inner: T,
     read: &'a AtomicU64,

@@ -1,4 +1,4 @@
-//! What is spoken on with a pod: its socket, or TLS on it.
+//! A connection to a pod, with or without TLS.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -14,13 +14,13 @@ use super::Abrupt;
 pub enum Wire<S = TcpStream> {
     /// Without TLS.
     Plain(S),
-    /// With it.
+    /// With TLS.
     Tls(Box<TlsStream<S>>),
 }
 
 impl Wire {
-    /// Whether it is still open, and silent as it should be. Asks the kernel only where something
-    /// has happened on the socket. What it reads is lost: who is not idle is closed.
+    /// Returns whether the connection is still open and has no unexpected data. It makes a system call only if the
+    /// socket has signalled readiness. Data that it reads is lost, so close the connection if this returns false.
     pub fn is_idle(&mut self) -> bool {
         let silent = |stream: &TcpStream| {
             stream.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
@@ -37,7 +37,7 @@ impl Wire {
 }
 
 impl Wire<Abrupt> {
-    /// It came to its end, both ways.
+    /// Records that both directions ended normally, so that dropping does not reset the connection.
     pub fn ended(&mut self) {
         match self {
             Wire::Plain(stream) => stream.ended(),
@@ -46,7 +46,7 @@ impl Wire<Abrupt> {
     }
 }
 
-/// Hands a call on to the stream.
+/// Delegates a call to the inner stream.
 macro_rules! within {
     ($wire:expr, $stream:ident => $call:expr) => {
         match $wire.get_mut() {

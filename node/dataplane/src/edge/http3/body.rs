@@ -1,4 +1,4 @@
-//! Bodies over HTTP/3.
+//! Reads request bodies from HTTP/3 streams and writes responses to them.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -21,9 +21,9 @@ use crate::proxy::ResponseBody;
 /// A request's body.
 pub struct Received {
     stream: RequestStream<h3_quinn::RecvStream, Bytes>,
-    /// What was read before it was asked for.
+    /// Data that was read ahead to find out whether there is a body.
     first: Option<Bytes>,
-    /// Bytes that must still come, where the head says how many.
+    /// Bytes still expected, if the request has a `Content-Length`.
     left: Option<u64>,
     phase: Phase,
 }
@@ -36,11 +36,11 @@ enum Phase {
 }
 
 impl Received {
-    /// The body behind a head. HTTP/3 does not say with the head whether there is one: where the head does not
-    /// either, it is looked for.
+    /// Creates the body of a request. HTTP/3 has no end-of-stream flag on a head, so this reads ahead unless
+    /// `Content-Length` announces a body.
     ///
     /// # Errors
-    /// The client broke off.
+    /// The client aborted the stream.
     pub async fn of(
         request: &Request<()>,
         stream: RequestStream<h3_quinn::RecvStream, Bytes>,
@@ -52,11 +52,11 @@ impl Received {
             return Ok(body);
         }
         let read = poll_fn(|cx| body.poll_data(cx));
-        // Whoever sends a stream may wait for the answer's head before its first byte.
+        // Do not wait if the request may be streaming: its client may want the response head before it sends data.
         let first = if bare || length.is_some() { Some(read.await?) } else { read.now_or_never().transpose()? };
         let Some(first) = first else { return Ok(body) };
         if first.is_none() {
-            // Trailers behind nothing are nothing, too.
+            // Trailers after an empty body are ignored.
             body.phase = Phase::Ended;
         }
         body.first = first;
@@ -66,11 +66,11 @@ impl Received {
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Failure>> {
         let Some(mut data) = ready!(self.stream.poll_recv_data(cx))? else {
             let whole = self.left.is_none_or(|left| left == 0);
-            return Poll::Ready(if whole { Ok(None) } else { Err("fewer bytes than the head said".into()) });
+            return Poll::Ready(if whole { Ok(None) } else { Err("body is shorter than its Content-Length".into()) });
         };
         let data = data.copy_to_bytes(data.remaining());
         if let Some(left) = &mut self.left {
-            *left = left.checked_sub(data.len() as u64).ok_or("more bytes than the head said")?;
+            *left = left.checked_sub(data.len() as u64).ok_or("body is longer than its Content-Length")?;
         }
         Poll::Ready(Ok(Some(data)))
     }
@@ -108,18 +108,18 @@ impl Body for Received {
     }
 }
 
-/// An answer on its way. Dropped before its end it is reset: QUIC would make an ordinary end of it.
+/// Writes a response. Dropping it early resets the stream, because QUIC would otherwise end the stream normally.
 pub struct Answer {
     stream: RequestStream<h3_quinn::SendStream<Bytes>, Bytes>,
-    /// For a request with `HEAD`.
+    /// The request's method is `HEAD`, so no body is sent.
     bare: bool,
-    /// How long the client may take nothing.
+    /// Timeout for each write to the client.
     patience: Duration,
     whole: bool,
 }
 
 impl Answer {
-    /// Nothing is written yet.
+    /// Wraps a stream on which nothing has been written yet.
     pub fn new(
         stream: RequestStream<h3_quinn::SendStream<Bytes>, Bytes>,
         method: &Method,
@@ -128,18 +128,18 @@ impl Answer {
         Answer { stream, bare: *method == Method::HEAD, patience, whole: false }
     }
 
-    /// Writes a head.
+    /// Writes an interim or final response head.
     ///
     /// # Errors
-    /// The client takes no more.
+    /// The client reset the stream or stopped reading.
     pub async fn head(&mut self, head: Response<()>) -> Result<(), Failure> {
         Ok(timeout(self.patience, self.stream.send_response(head)).await??)
     }
 
-    /// Writes all of the final response.
+    /// Writes the final response, including its body.
     ///
     /// # Errors
-    /// The client takes no more, or the backend broke off.
+    /// The client reset the stream or stopped reading, or the backend's body failed.
     pub async fn write(&mut self, response: Response<ResponseBody>) -> Result<(), Failure> {
         let (parts, mut body) = response.into_parts();
         let bare = self.bare || matches!(parts.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);

@@ -1,4 +1,4 @@
-//! Certificates of clients, where a listener asks for them (GEP-91).
+//! Verifies client certificates on listeners that request them (GEP-91).
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, UnixTime};
 
-/// Names of authorities that a client is told; where there are more it is told none, which means
-/// that any may be tried (RFC 8446 4.2.4).
+/// Maximum number of CA names sent to a client. With more CAs none are sent, which lets the client try any certificate
+/// (RFC 8446 4.2.4).
 const MAX_HINTS: usize = 64;
 
 /// How a listener checks its clients' certificates.
@@ -24,17 +24,17 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// From the bundles that are here. `None`: they hold nobody to trust.
+    /// Builds the verifier from the table's CA bundles. Returns `None` if they contain no usable CA.
     pub fn new(provider: &Arc<CryptoProvider>, table: &Table, validation: &ClientValidation) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         for key in &validation.trust {
             let Some(bundle) = table.trust_bundle(key) else {
-                tracing::warn!(bundle = %key, "not here: clients with its certificates are refused");
+                tracing::warn!(bundle = %key, "CA bundle not found; client certificates that it issued are rejected");
                 continue;
             };
             for der in &bundle.certificates {
                 if let Err(error) = roots.add(CertificateDer::from(der.as_slice())) {
-                    tracing::warn!(bundle = %key, %error, "holds a certificate that can't be used");
+                    tracing::warn!(bundle = %key, %error, "CA bundle contains an unusable certificate");
                 }
             }
         }
@@ -44,11 +44,11 @@ impl Clients {
             builder = builder.clear_root_hint_subjects();
         }
         let checks = builder.build();
-        let checks = checks.inspect_err(|error| tracing::warn!(%error, "client certificates can't be checked")).ok()?;
+        let checks = checks.inspect_err(|error| tracing::warn!(%error, "cannot verify client certificates")).ok()?;
         Some(Clients { checks, mode: validation.mode, trust: validation.trust.as_slice().into() })
     }
 
-    /// For the handshake.
+    /// Returns the verifier for the handshake.
     pub fn verifier(&self) -> Arc<dyn ClientCertVerifier> {
         match self.mode {
             ClientValidationMode::AllowValidOnly => Arc::clone(&self.checks),
@@ -56,8 +56,8 @@ impl Clients {
         }
     }
 
-    /// What the client's certificate says after the handshake; `None` if there is none, or it was
-    /// let through although it is not valid.
+    /// Returns the client's certificate after the handshake. Returns `None` if the client sent none, or was admitted
+    /// with an invalid one.
     pub fn verified(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<ClientCertificate> {
         let (leaf, others) = chain?.split_first()?;
         if self.mode == ClientValidationMode::AllowInsecureFallback {
@@ -67,13 +67,13 @@ impl Clients {
     }
 }
 
-/// Asks for a certificate and lets everybody in.
+/// Requests a certificate, but also admits clients without a valid one.
 #[derive(Debug)]
 struct Lenient(Arc<dyn ClientCertVerifier>);
 
 impl Lenient {
-    /// A wrong signature under a certificate that can be read is a lie: it could be valid, and
-    /// would then speak for somebody else.
+    /// Enforces the handshake signature for any certificate that parses. Such a certificate may be valid, and a client
+    /// without its key could otherwise impersonate its owner.
     fn let_in(
         &self,
         certificate: &CertificateDer<'_>,

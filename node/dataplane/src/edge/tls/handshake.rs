@@ -1,4 +1,4 @@
-//! The TLS handshake of one connection, and why it fails.
+//! Performs the TLS handshake of one connection, and counts failures by reason.
 
 use std::io;
 use std::pin::pin;
@@ -15,33 +15,33 @@ use crate::edge::stats::count;
 use crate::edge::worker::Worker;
 use crate::proxy::ConnectionInfo;
 
-/// First byte of every TLS connection: a record of the handshake (RFC 8446 5.1).
+/// The first byte of every TLS connection: the record type `handshake` (RFC 8446 5.1).
 const HANDSHAKE: u8 = 22;
 
-/// For who speaks HTTP without TLS.
+/// The response to a client that sends plain HTTP to a TLS port.
 const PLAIN_HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\ncontent-length: 48\r\n\
     connection: close\r\n\r\nclient sent plain HTTP to a port that wants TLS\n";
 
 /// Bytes read from such a client before the connection is closed.
 const MAX_PLAIN: u64 = 64 * 1024;
 
-/// How long a handshake keeps its place. What costs is done at once; a client that then says nothing
-/// may go on without, for as long as the whole handshake may take.
+/// How long a handshake keeps its permit. The expensive work is done at the start, so a client that then stalls
+/// continues without a permit until the handshake timeout.
 const HELD: Duration = Duration::from_secs(2);
 
-/// Why a handshake failed.
+/// A failed handshake.
 #[derive(Debug)]
 struct Failure {
-    /// Label of the metric.
+    /// The metric's `reason` label.
     reason: &'static str,
     error: io::Error,
 }
 
 impl Refusal {
-    /// Label, alert (RFC 8446 6.2: `unrecognized_name`, `internal_error`) and words.
+    /// Returns the metric label, the alert (RFC 8446 6.2: `unrecognized_name`, `internal_error`) and the message.
     fn told(self) -> (&'static str, u8, &'static str) {
         match self {
-            Refusal::UnknownName => ("unknown_sni", 112, "no listener for the name that the client asked for"),
+            Refusal::UnknownName => ("unknown_sni", 112, "no listener matches the client's server name"),
             Refusal::NoCertificate => ("no_certificate", 80, "the listener has no usable certificate"),
         }
     }
@@ -60,11 +60,11 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// The handshake, within its time and with few others at the same time. Notes in `info` what is
-/// learnt of the client.
+/// Performs the handshake within the timeout and the worker's concurrency limit. Records the SNI, the TLS version and
+/// the client certificate in `info`.
 ///
 /// # Errors
-/// It failed, and was counted.
+/// The handshake failed. The failure has been counted.
 pub async fn shake_hands(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
@@ -80,10 +80,10 @@ pub async fn shake_hands(
     in_time(worker, handshake).await
 }
 
-/// The same for a stream that is known to begin with a handshake.
+/// Like [`shake_hands`], for a stream that is known to begin with a ClientHello.
 ///
 /// # Errors
-/// It failed, and was counted.
+/// The handshake failed. The failure has been counted.
 pub async fn shake_hands_behind<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
@@ -101,7 +101,7 @@ async fn in_time<T>(worker: &Worker, handshake: impl Future<Output = Result<T, F
     handshake.await.unwrap_or_else(timeout).map_err(|Failure { reason, error }| failed(worker, reason, error))
 }
 
-/// Counts a handshake that failed.
+/// Counts a failed handshake and returns its error.
 pub fn failed(worker: &Worker, reason: &'static str, error: io::Error) -> io::Error {
     count(&worker.stats.handshakes_failed);
     worker.local.context().metrics.handshake_failed(reason);
@@ -113,12 +113,12 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
-    // Only now: who says nothing takes no place.
+    // Take the permit only after the ClientHello, so that silent clients hold none.
     let place = worker.handshakes.acquire().await.map_err(io::Error::other)?;
     let name = start.client_hello().server_name().unwrap_or_default().to_ascii_lowercase();
     let table = worker.local.table();
     let selected = worker.certificates.select(&table, &info.gateway, info.port, Some(&name));
-    // Also without a name: such a client is on the listener for every host, and on no other.
+    // Also record an empty SNI: it confines the client to the listener that has no hostname.
     info.sni = Some(name);
     match selected {
         Ok(made) => {
@@ -156,12 +156,12 @@ fn version_name(version: rustls::ProtocolVersion) -> &'static str {
     }
 }
 
-/// Tells a client that it forgot TLS.
+/// Responds with 400 to a client that sent plain HTTP.
 async fn plain_http(worker: &Worker, mut stream: TcpStream) -> Failure {
     let told = async {
         stream.write_all(PLAIN_HTTP).await?;
         stream.shutdown().await?;
-        // Closed with bytes unread, the connection would be reset and the answer lost.
+        // Closing with unread bytes would reset the connection, and the response would be lost.
         tokio::io::copy(&mut (&mut stream).take(MAX_PLAIN), &mut tokio::io::sink()).await
     };
     let _ = tokio::time::timeout(worker.config.last_words, told).await;

@@ -1,5 +1,4 @@
-//! One listener's TLS: its certificates, versions, session tickets, and demand for client
-//! certificates.
+//! Builds one listener's TLS configuration: certificates, versions, session tickets and client authentication.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,12 +15,12 @@ use rustls::{ServerConfig, SignatureAlgorithm, SupportedProtocolVersion, version
 
 use super::clients::Clients;
 
-/// A digest of what something is made of.
+/// A content hash, used to detect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Print([u8; 32]);
 
 impl Print {
-    /// Key and chain of a certificate.
+    /// Hashes a certificate's key and chain.
     pub fn of_certificate(certificate: &Certificate) -> Self {
         Print::of(std::iter::once(certificate.key_hash.as_slice()).chain(certificate.chain.iter().map(Vec::as_slice)))
     }
@@ -39,7 +38,7 @@ impl Print {
 /// A certificate with its private key.
 #[derive(Clone, Debug)]
 pub struct Pair {
-    /// Of the certificate that it was made from.
+    /// The fingerprint of the certificate that it was built from.
     pub print: Print,
     /// Chain and key.
     pub certified: Arc<CertifiedKey>,
@@ -47,35 +46,35 @@ pub struct Pair {
     pub names: Arc<[String]>,
 }
 
-/// What a listener has for its clients.
+/// A listener's TLS configuration, with the inputs that it was built from.
 pub struct Offer {
     policy: Policy,
     pairs: Vec<Print>,
-    /// Keys that would make it better, and are not here.
+    /// Private keys that the listener needs and that have not arrived.
     pub awaited: Vec<KeyHash>,
-    /// `None`: there is no usable certificate, or nobody to trust for clients' certificates.
+    /// `None` if there is no usable certificate, or no CA to verify clients with.
     pub made: Option<Arc<Made>>,
 }
 
-/// The configuration of a listener.
+/// The configuration that a listener's handshakes use.
 pub struct Made {
-    /// For the handshake.
+    /// The rustls configuration.
     pub config: Arc<ServerConfig>,
-    /// How clients' certificates are checked, where they are asked for.
+    /// The verifier of client certificates, if the listener requests them.
     pub clients: Option<Clients>,
     tickets: Option<Arc<dyn ProducesTickets>>,
     http3: bool,
 }
 
 impl Made {
-    /// May its clients speak HTTP/3? That has TLS 1.3 only, and here asks nobody for a certificate.
+    /// Returns whether clients may use HTTP/3. It requires TLS 1.3, and is served without client certificates.
     pub fn http3(&self) -> bool {
         self.http3
     }
 }
 
-/// What a session that is resumed must have been made under. Not the listener's certificate:
-/// tickets outlive its renewal.
+/// The settings that must be unchanged for a session to be resumed. The listener's certificate is not among them, so
+/// tickets survive its renewal.
 #[derive(PartialEq)]
 struct Policy {
     protocol: Protocol,
@@ -103,8 +102,8 @@ impl Policy {
 }
 
 impl Offer {
-    /// The offer of a listener. `known` is its earlier one: what did not change is kept, and so
-    /// are the keys of its session tickets while its policy stays.
+    /// Builds a listener's TLS state. `known` is its previous state, which is reused if nothing changed. The session
+    /// ticket keys are reused for as long as the [`Policy`] is the same.
     pub fn new(
         provider: &Arc<CryptoProvider>,
         table: &Table,
@@ -143,13 +142,13 @@ fn make(
     tickets: Option<Arc<dyn ProducesTickets>>,
 ) -> Option<Made> {
     let clients = match &listener.clients {
-        // Fails closed: without anybody to trust there is no handshake.
+        // Fail closed: without a CA to verify clients with, there is no handshake.
         Some(validation) => Some(Clients::new(provider, table, validation)?),
         None => None,
     };
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_protocol_versions(&versions(listener.versions))
-        .inspect_err(|error| tracing::error!(listener = listener.name, %error, "TLS can't be configured"))
+        .inspect_err(|error| tracing::error!(listener = listener.name, %error, "cannot configure TLS"))
         .ok()?;
     let builder = match &clients {
         Some(clients) => builder.with_client_cert_verifier(clients.verifier()),
@@ -161,7 +160,7 @@ fn make(
     }
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    // A resumed session would show no certificate, and outlive the trust in the one it showed.
+    // A resumed session presents no client certificate, and could outlive the trust in the original one.
     let tickets = if clients.is_some() { None } else { tickets.or_else(ticketer) };
     if let Some(tickets) = &tickets {
         config.ticketer = Arc::clone(tickets);
@@ -172,14 +171,14 @@ fn make(
     Some(Made { config: Arc::new(config), clients, tickets, http3 })
 }
 
-/// Keys for session tickets of one listener: a ticket of another does not open it.
+/// Creates session ticket keys for one listener, so that another listener's tickets are not valid on it.
 fn ticketer() -> Option<Arc<dyn ProducesTickets>> {
     aws_lc_rs::Ticketer::new()
-        .inspect_err(|error| tracing::warn!(%error, "no session tickets: clients can't resume TLS sessions"))
+        .inspect_err(|error| tracing::warn!(%error, "cannot create ticket keys; TLS resumption is disabled"))
         .ok()
 }
 
-/// TLS 1.2 has only suites with forward secrecy and AEAD here; older versions don't exist.
+/// Returns the enabled versions. TLS 1.2 has only forward-secret AEAD suites here, and older versions are unsupported.
 fn versions(wanted: TlsVersions) -> Vec<&'static SupportedProtocolVersion> {
     let all = [(TlsVersion::V13, &version::TLS13), (TlsVersion::V12, &version::TLS12)];
     let spoken = |version: TlsVersion| {
@@ -193,8 +192,8 @@ fn versions(wanted: TlsVersions) -> Vec<&'static SupportedProtocolVersion> {
 struct Resolver(Vec<Pair>);
 
 impl ResolvesServerCert for Resolver {
-    /// One that the client can check before one that it can't; of those one that covers the name;
-    /// of those ECDSA before RSA, which costs ten times as much to sign with.
+    /// Prefers a certificate that the client can verify, then one that covers the name, then ECDSA over RSA, whose
+    /// signatures cost ten times as much.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = server_name(hello.server_name().unwrap_or_default());
         let best = self.0.iter().min_by_key(|pair| {

@@ -1,4 +1,4 @@
-//! Writes answers.
+//! Writes responses to the client, and decides whether the connection persists.
 
 use std::future::poll_fn;
 use std::io;
@@ -18,28 +18,28 @@ use crate::h1::prefixed::Prefixed;
 use crate::h1::{AnswerBody, BodyError, Refused, Socket, Upgraded, framing, give_headers};
 use crate::relay;
 
-/// An answer on its way.
+/// A response that is being written.
 struct Writing<B> {
     body: B,
     encoder: Encoder,
     ended: bool,
-    /// Why the body broke off: what was queued before is written, and nothing behind it.
+    /// The body's error. Data queued before it is still written.
     broken: Option<BodyError>,
-    /// Before the first write.
+    /// Yields to other tasks before the first write.
     turn: Turn,
 }
 
-/// How far an answer has come.
+/// The reason why queueing of the body stopped.
 enum Step {
-    /// All that is there was queued; the body gives no more for now.
+    /// The body is pending.
     Waits,
-    /// There is no more room.
+    /// The write buffer is full.
     Full,
-    /// That was all.
+    /// The body has ended.
     Ended,
 }
 
-/// The stream that an answer switches to.
+/// Returns the upgraded stream of a 101 response.
 pub(super) fn upgraded<B>(response: &Response<B>) -> Option<Upgraded> {
     let switches = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     response.extensions().get::<Upgraded>().filter(|_| switches).cloned()
@@ -50,7 +50,7 @@ where
     S: Socket,
     V: Service,
 {
-    /// Answers what is no request, and ends the connection.
+    /// Responds to a rejected request head and closes the connection.
     pub(super) async fn refuse(&mut self, refused: Refused) -> io::Result<()> {
         let response = self.service.refuse(refused);
         let mut wire = Wire { method: Method::GET, version: Version::HTTP_11, keep: false };
@@ -58,7 +58,7 @@ where
         self.end(true).await
     }
 
-    /// Writes an answer. Returns whether the connection lives on; if not, it has ended.
+    /// Writes a response. Returns true if the connection persists, and otherwise closes it.
     pub(super) async fn answer(&mut self, response: Response<V::Body>, mut wire: Wire) -> io::Result<bool> {
         let asked_to_close = !wire.keep;
         wire.keep = wire.keep
@@ -71,7 +71,7 @@ where
             let mut inner = self.shared.lock();
             let read = inner.body.is_done();
             if !read {
-                // A body that somebody still holds reads no more.
+                // Invalidate the request body, in case something still holds it.
                 inner.turn += 1;
             }
             (read, inner.input.is_empty())
@@ -83,19 +83,19 @@ where
         Ok(false)
     }
 
-    /// Whether another request can follow, as far as the rest of this one is known.
+    /// Returns whether the unread rest of this request allows another one to follow.
     fn may_keep(&self) -> bool {
         let inner = self.shared.lock();
         if inner.body.is_done() {
             return !inner.ended || !inner.input.is_empty();
         }
-        // Nobody will read it any more: only a short rest is worth the wait.
+        // If the body was dropped, draining it is worthwhile only when little is left.
         let dropped = Arc::strong_count(&self.shared) == 1;
         let long = inner.body.size_hint().exact().is_some_and(|left| left > DRAINED);
         !(inner.expects || dropped && long)
     }
 
-    /// Writes an answer's head and body.
+    /// Writes a response's head and body.
     async fn write(&mut self, response: Response<V::Body>, wire: &mut Wire) -> io::Result<()> {
         let (parts, body) = response.into_parts();
         let (empty, exact) = (body.is_end_stream(), body.size_hint().exact());
@@ -106,7 +106,8 @@ where
             encode::response(&parts, empty, exact, wire, &mut inner.out)
         };
         give_headers(parts.headers);
-        // Whatever breaks off, also this task: the end would be taken for the body's.
+        // Reset the connection on any failure, even if this task is dropped. A normal close would look like the end of
+        // the body.
         let until_close = encoder.is_until_close();
         if until_close {
             self.shared.lock().stream.reset_on_drop(true);
@@ -122,7 +123,7 @@ where
 
     fn poll_writing(&mut self, writing: &mut Writing<V::Body>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            // The lock is not held while the body is asked: it may read this connection's request.
+            // The lock is not held while the body is polled, because it may read this connection's request.
             let step = self.queue(writing, cx).unwrap_or_else(|error| {
                 (writing.broken, writing.ended) = (Some(error), true);
                 Step::Ended
@@ -153,13 +154,13 @@ where
         }
     }
 
-    /// The body gives nothing for now: the client is watched.
+    /// Watches for a disconnect while the body is pending.
     fn poll_client(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let gone = self.shared.lock().poll_gone(&mut self.deadline, self.settings.half_closed, cx);
         gone.map(|()| Err(io::ErrorKind::ConnectionAborted.into()))
     }
 
-    /// Queues what the body gives, as far as there is room.
+    /// Queues the body's available frames until the write buffer is full.
     fn queue(&self, writing: &mut Writing<V::Body>, cx: &mut Context<'_>) -> Result<Step, BodyError> {
         loop {
             if writing.ended {
@@ -196,7 +197,7 @@ where
         let inner = shared.into_inner();
         let client = Prefixed { prefix: inner.input, inner: inner.stream };
         let copied = relay::copy(client, &upgraded, self.settings.timer, relay::IDLE).await;
-        // The exchange lasts as long as the streams do.
+        // The body holds the request's accounting, which must last as long as the upgraded connection.
         drop(body);
         copied
     }

@@ -1,4 +1,4 @@
-//! Waits for a request's head, and for a client to be done.
+//! Waits for a request head, drains unread request bodies, and closes the connection.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -15,13 +15,13 @@ use crate::h1::refused;
 use crate::h1::shared::READ_HEAD;
 use crate::h1::spare;
 
-/// Bytes of a request's body that are read and dropped to save the connection.
+/// Maximum bytes of an unread request body that are discarded to keep the connection reusable.
 pub(super) const DRAINED: u64 = 64 * 1024;
 
-/// How long that may take, and how long a client may be silent behind the last answer.
+/// Timeout for discarding them, and the idle timeout of a lingering close.
 const DRAIN: Duration = Duration::from_secs(1);
 
-/// How long it is read and dropped there, to save the answer: large uploads are often read to their end by nobody.
+/// Maximum duration of a lingering close. It is long because backends often respond before a large upload ends.
 const LINGER: Duration = Duration::from_secs(30);
 
 impl<S, V> Server<'_, S, V>
@@ -29,7 +29,7 @@ where
     S: Socket,
     V: Service,
 {
-    /// The next head.
+    /// Waits for the next request head.
     pub(super) async fn head(&mut self, mut closing: Pin<&mut WaitForCancellationFuture<'_>>) -> io::Result<Head> {
         let mut scan = Scan::default();
         let mut phase = Phase::Idle;
@@ -64,13 +64,13 @@ where
         }
         let idle = inner.input.is_empty();
         if idle {
-            // Not kept while the client thinks: one buffer serves many connections.
+            // Release the buffers while the client is idle, so that one buffer serves many connections.
             spare::give(&mut inner.input);
             inner.out.release();
         }
         drop(inner);
         if !idle && *phase != Phase::Begun {
-            // The first head's time began with the connection.
+            // The first head's timeout has been running since the connection began.
             if self.served || *phase == Phase::Closing {
                 self.deadline.push(self.settings.header_timeout);
             }
@@ -89,7 +89,7 @@ where
         })
     }
 
-    /// Whether the listener has closed. Its end wakes this task from the first look on.
+    /// Returns whether the listener has closed. The first call registers this task to be woken when it does.
     fn closes(&mut self, closing: Pin<&mut WaitForCancellationFuture<'_>>, cx: &mut Context<'_>) -> bool {
         if self.settings.closing.is_closed() {
             return true;
@@ -97,7 +97,7 @@ where
         !std::mem::replace(&mut self.watches, true) && closing.poll(cx).is_ready()
     }
 
-    /// Reads what is left of a request's body and drops it. Returns whether that was all of it.
+    /// Discards the rest of a request body. Returns whether its end was reached.
     pub(super) async fn drain(&mut self) -> bool {
         self.deadline.push(DRAIN);
         let mut left = DRAINED;
@@ -123,8 +123,8 @@ where
         .await
     }
 
-    /// Ends the connection. What the client still sends is read for a while: to close a socket
-    /// with unread bytes resets it, and a reset destroys an answer on its way (RFC 9112 9.6).
+    /// Closes the connection. With `linger`, input is discarded for a while first: closing a socket with unread bytes
+    /// resets it, and a reset destroys a response in flight (RFC 9112 9.6).
     pub(super) async fn end(&mut self, linger: bool) -> io::Result<()> {
         self.deadline.push(DRAIN);
         let shut = poll_fn(|cx| {
@@ -159,13 +159,13 @@ where
     }
 }
 
-/// What a connection waits for.
+/// The progress of the wait for a request head.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// For a head's first byte.
+    /// No byte of the head has arrived.
     Idle,
-    /// For the first head's first byte, although its listener has closed.
+    /// The listener has closed, and the first request has a grace period to begin.
     Closing,
-    /// For a head's end.
+    /// Part of the head has arrived.
     Begun,
 }

@@ -1,4 +1,4 @@
-//! The connection to a pod, against a pod made of bytes.
+//! Tests of the client against a fake pod that sends fixed bytes.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
 use crate::h1::{BodyError, Connection, Interim, SendFailure};
 
-/// No test waits longer.
+/// Timeout for every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 type NoBody = http_body_util::combinators::UnsyncBoxBody<Bytes, BodyError>;
@@ -25,7 +25,7 @@ fn head(method: Method) -> request::Parts {
     parts
 }
 
-/// A pod that reads a request's head, says something, and closes or not.
+/// A pod that reads a request head, sends fixed bytes, and optionally closes.
 fn pod(says: &'static [u8], closes: bool) -> (Connection<DuplexStream>, tokio::task::JoinHandle<Vec<u8>>) {
     let (near, mut far) = duplex(1 << 20);
     let task = tokio::spawn(async move {
@@ -41,7 +41,7 @@ fn pod(says: &'static [u8], closes: bool) -> (Connection<DuplexStream>, tokio::t
     (Connection::new(near), task)
 }
 
-/// The answer's status and body, and whether the connection may be used again.
+/// Returns the response's status and body, and whether the connection is reusable.
 async fn asked(
     method: Method,
     says: &'static [u8],
@@ -98,7 +98,7 @@ async fn answers_are_read_and_connections_kept_where_that_is_safe() {
             (200, "ok", true),
         ),
         (Method::GET, b"HTTP/1.1 200 OK\r\n\r\nok", true, (200, "ok", false)),
-        // More than was asked for: never used again.
+        // Extra bytes after the response make the connection unusable.
         (
             Method::GET,
             b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nokHTTP/1.1 200 OK\r\n\r\n",
@@ -216,7 +216,7 @@ async fn a_body_that_breaks_off_behind_an_early_answer_is_never_ended() {
     let mut answer = connection.send(&head(Method::POST), body, None).await.unwrap().into_body();
     pieces.try_send(Err("too large".into())).unwrap();
     drop(pieces);
-    // As while a slow client takes nothing of the answer.
+    // As the server does while a slow client is not reading the response.
     for _ in 0..3 {
         answer.poll_upload(&mut std::task::Context::from_waker(std::task::Waker::noop()));
     }
