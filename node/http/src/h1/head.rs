@@ -9,10 +9,13 @@ use http::{
 };
 
 use super::refused::{self, Refused};
-use super::{MAX_FIELDS, MAX_HEAD, MAX_TARGET, spare};
+use super::{MAX_FIELDS, MAX_HEAD, MAX_TARGET};
 
 /// Allowance in the request line for the method, the version and the spaces around the target.
 const AROUND_TARGET: usize = 64;
+
+/// Spare capacity in a parsed header map, so that it does not grow when the proxy adds its own headers.
+const ADDED_FIELDS: usize = 8;
 
 /// Searches for the end of a head. Each byte is examined once, however slowly the bytes arrive.
 #[derive(Debug, Default)]
@@ -160,7 +163,7 @@ pub(super) fn trailers(section: Bytes) -> Option<HeaderMap> {
 
 /// Builds a header map whose values share the head's memory.
 fn map(head: &Bytes, fields: &[httparse::Header<'_>]) -> Option<HeaderMap> {
-    let mut headers = spare::headers();
+    let mut headers = HeaderMap::with_capacity(fields.len() + ADDED_FIELDS);
     for field in fields {
         let name = HeaderName::from_bytes(field.name.as_bytes()).ok()?;
         let value = HeaderValue::from_maybe_shared(head.slice_ref(field.value)).ok()?;

@@ -36,7 +36,6 @@ pub use prefixed::Prefixed;
 pub use refused::Refused;
 pub use serve::{Service, Settings, serve};
 pub use socket::Socket;
-pub use spare::give_headers;
 
 pub use crate::relay::{Interim, Upgraded};
 

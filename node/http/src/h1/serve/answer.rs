@@ -15,7 +15,7 @@ use super::wait::DRAINED;
 use super::{Server, Service};
 use crate::h1::encode::{self, Encoder, Wire};
 use crate::h1::prefixed::Prefixed;
-use crate::h1::{AnswerBody, BodyError, Refused, Socket, Upgraded, framing, give_headers};
+use crate::h1::{AnswerBody, BodyError, Refused, Socket, Upgraded, framing};
 use crate::relay;
 
 /// A response that is being written.
@@ -105,7 +105,8 @@ where
             inner.expects = false;
             encode::response(&parts, empty, exact, wire, &mut inner.out)
         };
-        give_headers(parts.headers);
+        // Free the headers now, because the body may stream for a long time.
+        drop(parts.headers);
         // Reset the connection on any failure, even if this task is dropped. A normal close would look like the end of
         // the body.
         let until_close = encoder.is_until_close();
