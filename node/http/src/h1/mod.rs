@@ -37,10 +37,8 @@ pub use refused::Refused;
 pub use serve::{Service, Settings, serve};
 pub use socket::Socket;
 
+pub use crate::BodyError;
 pub use crate::relay::{Interim, Upgraded};
-
-/// Why a body broke off.
-pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Maximum bytes in a request target. A longer one gets 414.
 pub const MAX_TARGET: usize = 8 * 1024;

@@ -22,8 +22,7 @@ use http::header::{CONNECTION, TE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::{sleep, timeout};
 
-/// Why a body broke off.
-type BodyError = Box<dyn std::error::Error + Send + Sync>;
+use crate::BodyError;
 
 /// Removes the HTTP/1 connection headers, which make an HTTP/2 or HTTP/3 message malformed (RFC 9113 8.2.2, RFC 9114
 /// 4.2).
