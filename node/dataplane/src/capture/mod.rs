@@ -169,7 +169,9 @@ impl Capture {
         let text = if self.rules.fail_closed { Rules::stop() } else { rules::remove() };
         let captures = self.applied.take().is_some_and(|applied| !applied.is_empty());
         match nft::run(&text).await {
-            Err(error) if captures => warn!("cannot remove the capture rules; connections are refused until they expire: {error}"),
+            Err(error) if captures => {
+                warn!("cannot remove the capture rules; connections are refused until they expire: {error}")
+            }
             _ => {}
         }
     }

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use meshgate_core::snapshot::{Key, Protocol};
-use meshgate_http::h1::Closing;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 
+use super::bound::{Accepted, Bound};
 use super::http3::Quic;
 use super::stats::{Open, count};
 use super::udp::Datagrams;
-use super::worker::{Shared, Work, WorkerHandle};
+use super::worker::Shared;
+use super::worker_thread::{Work, WorkerHandle};
 
 /// Pause in accepting after file descriptors run out.
 const REST: Duration = Duration::from_millis(100);
@@ -24,42 +24,6 @@ const BATCH: usize = 64;
 
 /// Batches accepted from a socket that is closing: enough to empty its accept queue.
 const LAST_BATCHES: usize = 16;
-
-/// The properties of a listening socket that its connections need.
-#[derive(Debug)]
-pub struct Bound {
-    /// The Gateway that owns the socket.
-    pub gateway: Key,
-    /// The port as the Gateway declares it.
-    pub port: u16,
-    /// The listener's protocol.
-    pub protocol: Protocol,
-    /// The address that is actually bound.
-    pub address: SocketAddr,
-    /// The socket receives captured connections. The frontend of each is looked up by its original destination.
-    pub captures: bool,
-    /// Signals that the socket accepts no more connections. Open ones may finish.
-    pub closing: Closing,
-}
-
-impl Bound {
-    /// Returns the address that clients dial, with the declared port.
-    pub fn dialled(&self) -> SocketAddr {
-        SocketAddr::new(self.address.ip(), self.port)
-    }
-}
-
-/// An accepted connection.
-pub struct Accepted {
-    /// The socket.
-    pub stream: TcpStream,
-    /// The client's address.
-    pub client: SocketAddr,
-    /// The listening socket that accepted it.
-    pub bound: Arc<Bound>,
-    /// Counts the connection as open until dropped.
-    pub open: Open,
-}
 
 /// Hands connections to workers.
 pub struct Dispatcher {

@@ -19,7 +19,7 @@ use meshgate_http::http2::{Duplex, Outgoing, Received, lost};
 use meshgate_http::relay::{self, Interim, Upgraded};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::guard::Guard;
+use super::flood_limit::Guard;
 use super::responses::{self, Next};
 use super::streams::{Busy, MAX_STREAMS, Streams, WINDOWS, flooded, idle};
 use super::worker::Worker;

@@ -25,12 +25,12 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use super::accept::Bound;
+use super::bound::Bound;
+use super::handshake::failed;
 use super::responses::{self, Next};
 use super::serve::met;
 use super::stats::{Open, count};
 use super::streams::{Busy, MAX_STREAMS, Streams, WINDOWS, flooded, idle};
-use super::tls::failed;
 use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo};
 use body::{Answer, Received};

@@ -13,10 +13,10 @@ use meshgate_http::relay::Abrupt;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 
-use super::accept::Bound;
+use super::bound::Bound;
+use super::handshake::{failed, shake_hands_behind};
 use super::serve;
 use super::stats::count;
-use super::tls::{failed, shake_hands_behind};
 use super::worker::Worker;
 use crate::proxy::{Arrived, ConnectionInfo, Session};
 

@@ -13,7 +13,8 @@ use meshgate_runtime::drain::Phase;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::accept::{Bound, Dispatcher};
+use super::accept::Dispatcher;
+use super::bound::Bound;
 use super::worker::Shared;
 use super::{BindError, BoundListener, Entrance, LiveReport, SocketStore, captured};
 

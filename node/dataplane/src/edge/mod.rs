@@ -1,18 +1,23 @@
 //! The edge: accepts client connections, terminates TLS and HTTP, and hands every request to the proxy.
 //!
 //! [`Edge::start`] is the entry point. One acceptor thread owns the listening sockets ([`listen`]) and hands each
-//! connection to the least loaded worker thread ([`worker`]). Every worker has its own runtime, timers and upstream
-//! connections.
+//! connection to the least loaded worker thread ([`worker_thread`]). Every worker has its own runtime, timers and
+//! upstream connections.
 
 mod accept;
+mod bound;
 mod captured;
+mod config;
+mod flood_limit;
 mod flows;
-mod guard;
+mod frontends;
+mod handshake;
 mod http2;
 mod http3;
 mod layer4;
 mod listen;
-mod proxied;
+mod proxy_protocol;
+mod report;
 mod responses;
 mod serve;
 mod sniff;
@@ -22,18 +27,15 @@ mod streams;
 mod tls;
 mod udp;
 mod worker;
+mod worker_thread;
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use http::HeaderValue;
-use meshgate_core::sanitize::Cidr;
-use meshgate_core::snapshot::{HeadId, Key, Protocol};
+use meshgate_core::snapshot::HeadId;
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::Drain;
 use meshgate_runtime::timer;
@@ -48,88 +50,10 @@ use tls::Certificates;
 use worker::Shared;
 
 pub use captured::Entrance;
+pub use config::{EdgeConfig, MAX_CONNECTIONS, MAX_FLOWS};
+pub use report::{BindError, BoundListener, LiveReport};
 pub use sockets::SocketStore;
 pub use stats::EdgeStats;
-
-/// Default limit of concurrent connections per process. Further connections are closed at once.
-pub const MAX_CONNECTIONS: usize = 16_384;
-
-/// Default limit of concurrent UDP flows per process. Each flow uses a socket.
-pub const MAX_FLOWS: usize = 8_192;
-
-/// The edge's settings, fixed at startup.
-#[derive(Clone, Debug)]
-pub struct EdgeConfig {
-    /// The node's number n in loopback mode, where Gateway g listens on 127.n.g.1. `None` disables loopback Gateways.
-    pub node_number: Option<u8>,
-    /// The node's own addresses, for Gateways that listen on node ports.
-    pub node_addresses: Vec<IpAddr>,
-    /// Number of worker threads; 0 means one per core.
-    pub threads: usize,
-    /// Added to a port below 1024 if binding it is denied; 0 reports an error instead.
-    pub port_offset_below_1024: u16,
-    /// Maximum concurrent connections.
-    pub max_connections: usize,
-    /// Maximum concurrent UDP flows. At the limit, flows that are not established are evicted.
-    pub max_flows: usize,
-    /// Timeout from the first byte of a request head to its last.
-    pub header_timeout: Duration,
-    /// How long a connection may be idle between requests.
-    pub idle_timeout: Duration,
-    /// Timeout from accept to the end of the TLS handshake.
-    pub handshake_timeout: Duration,
-    /// Grace period for a connection to begin its first request after its listener closed. Such a connection came from
-    /// the accept queue, or its client has only just connected.
-    pub last_words: Duration,
-    /// How long an HTTP/1 client that has half-closed its connection is served while nothing is written to it.
-    pub half_closed: Duration,
-    /// Serve HTTP/3 on the same UDP port as each HTTPS port, unless a UDP listener uses that port.
-    pub http3: bool,
-    /// Proxies in front of this one, whose forwarding headers are trusted and appended to.
-    pub trusted_proxies: Arc<[Cidr]>,
-    /// Load balancers that begin every connection with a PROXY protocol header.
-    pub proxy_protocol_from: Arc<[Cidr]>,
-}
-
-impl EdgeConfig {
-    /// Returns the trusted proxy ranges if the client is in one. The Gateway's `ranges` override the global ones.
-    fn trusts(&self, ranges: Option<&Arc<[Cidr]>>, client: IpAddr) -> Option<Arc<[Cidr]>> {
-        let ranges = ranges.unwrap_or(&self.trusted_proxies);
-        ranges.iter().any(|range| range.contains(client)).then(|| Arc::clone(ranges))
-    }
-
-    /// Returns the `Alt-Svc` value that advertises HTTP/3 to clients of an HTTPS port (RFC 7838).
-    fn alternative(&self, bound: &accept::Bound) -> Option<HeaderValue> {
-        if !self.http3 || bound.protocol != Protocol::Https {
-            return None;
-        }
-        // If a privileged port was bound at an offset, clients connect to the offset port.
-        let moved = bound.port.checked_add(self.port_offset_below_1024) == Some(bound.address.port());
-        let port = if moved { bound.address.port() } else { bound.port };
-        HeaderValue::try_from(format!("h3=\":{port}\"; ma=86400")).ok()
-    }
-}
-
-impl Default for EdgeConfig {
-    fn default() -> Self {
-        EdgeConfig {
-            node_number: None,
-            node_addresses: Vec::new(),
-            threads: 0,
-            port_offset_below_1024: 0,
-            max_connections: MAX_CONNECTIONS,
-            max_flows: MAX_FLOWS,
-            header_timeout: Duration::from_secs(10),
-            idle_timeout: Duration::from_secs(75),
-            handshake_timeout: Duration::from_secs(10),
-            last_words: Duration::from_secs(1),
-            half_closed: Duration::from_secs(5),
-            http3: false,
-            trusted_proxies: Arc::default(),
-            proxy_protocol_from: Arc::default(),
-        }
-    }
-}
 
 /// Name of the thread that owns the listening sockets.
 const ACCEPTOR: &str = "edge-accept";
@@ -150,45 +74,6 @@ pub struct EdgeDeps {
     pub drain: Drain,
     /// Watches the runtime of every edge thread.
     pub watchdog: Watchdog,
-}
-
-/// The state of this peer's listeners, which it acknowledges to the leader.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LiveReport {
-    /// The snapshot that this report is about.
-    pub head: HeadId,
-    /// The sockets that are listening.
-    pub bound: Vec<BoundListener>,
-    /// The sockets that the table requires but this node could not bind.
-    pub errors: Vec<BindError>,
-    /// Certificates whose private key has not arrived. Their listeners keep serving the previous certificate.
-    pub missing_keys: Vec<Key>,
-}
-
-/// A listening socket.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BoundListener {
-    /// The Gateway.
-    pub gateway: Key,
-    /// The port as the Gateway declares it.
-    pub port: u16,
-    /// The listener's protocol.
-    pub protocol: Protocol,
-    /// The address that is actually bound.
-    pub address: SocketAddr,
-}
-
-/// A socket that could not be bound.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct BindError {
-    /// The Gateway.
-    pub gateway: Key,
-    /// The port as the Gateway declares it.
-    pub port: u16,
-    /// The address that failed; `None` if the Gateway has no address on this node.
-    pub address: Option<SocketAddr>,
-    /// The error, with a hint for the operator.
-    pub message: String,
 }
 
 /// A running edge.
@@ -229,7 +114,7 @@ impl Edge {
         let (alive, ended) = mpsc::channel(1);
         let (mut workers, mut joins, mut vitals) = (Vec::new(), Vec::new(), Vitals::default());
         for index in 0..threads {
-            let (worker, join) = worker::start(index, shared.clone(), alive.clone(), &mut vitals)?;
+            let (worker, join) = worker_thread::start(index, shared.clone(), alive.clone(), &mut vitals)?;
             workers.push(worker);
             joins.push(join);
         }

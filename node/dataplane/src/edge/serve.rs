@@ -15,11 +15,11 @@ use meshgate_http::h1::{self, Closing, Interim, Socket};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-use super::accept::{Accepted, Bound};
+use super::bound::{Accepted, Bound};
+use super::handshake::shake_hands;
 use super::sniff::sniff;
-use super::tls::shake_hands;
 use super::worker::Worker;
-use super::{http2, layer4, proxied};
+use super::{http2, layer4, proxy_protocol};
 use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, refuse};
 
 /// Serves a connection until it ends.
@@ -65,7 +65,7 @@ async fn ends(
     let limit = worker.local.timer.at(Instant::now() + worker.config.header_timeout);
     tokio::select! {
         biased;
-        said = proxied::read(stream) => Ok(said?.unwrap_or(own)),
+        said = proxy_protocol::read(stream) => Ok(said?.unwrap_or(own)),
         () = limit => Err(io::ErrorKind::TimedOut.into()),
     }
 }

@@ -1,12 +1,11 @@
 //! TLS for listeners: selects the server certificate and the client authentication for an SNI.
 //!
 //! rustls' own SNI resolver is not used. The table selects by listener hostname, and the conformance suite's
-//! certificates have names that rustls' resolver would reject. Each listener has one configuration ([`offer`]), which
-//! is rebuilt when a certificate, a key or a CA bundle changes. Open connections keep the one that they began with.
+//! certificates have names that rustls' resolver would reject. Each listener has one configuration ([`listener`]),
+//! which is rebuilt when a certificate, a key or a CA bundle changes. Open connections keep the one they began with.
 
-mod clients;
-mod handshake;
-mod offer;
+mod client_auth;
+mod listener;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -18,9 +17,7 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
-use offer::{Made, Offer, Pair, Print};
-
-pub use handshake::{failed, shake_hands, shake_hands_behind};
+use listener::{Made, Offer, Pair, Print};
 
 /// The TLS configurations of all listeners.
 pub struct Certificates {

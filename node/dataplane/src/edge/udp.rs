@@ -14,7 +14,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
-use super::accept::Bound;
+use super::bound::Bound;
 use super::flows::{Flows, Talk};
 use super::worker::Worker;
 use crate::proxy::{Arrived, Session};

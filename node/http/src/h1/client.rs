@@ -16,10 +16,9 @@ use super::encode::{self, Encoder};
 use super::framing::{Framing, Said};
 use super::head::{self, Scan};
 use super::input::poll_fill;
-use super::out::Out;
 use super::prefixed::Prefixed;
-use super::spare;
-use super::{BodyError, Interim, MAX_HEAD, Upgraded};
+use super::write_buffer::Out;
+use super::{BodyError, Interim, MAX_HEAD, Upgraded, buffer_pool};
 use crate::relay::MAX_INTERIM_READ;
 
 /// Initial read size, enough for the head and body of most responses.
@@ -163,7 +162,7 @@ where
                 Poll::Pending => {
                     if self.input.is_empty() {
                         // Release the buffer while waiting for the pod, so that one buffer serves many connections.
-                        spare::give(&mut self.input);
+                        buffer_pool::give(&mut self.input);
                     }
                     return Poll::Pending;
                 }
@@ -282,7 +281,7 @@ where
         let sent = self.upload.take().is_none();
         let (stream, mut input) = self.connection.take()?;
         let idle = self.keep && sent && input.is_empty();
-        spare::give(&mut input);
+        buffer_pool::give(&mut input);
         idle.then_some(Connection { stream })
     }
 

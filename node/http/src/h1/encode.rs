@@ -7,7 +7,7 @@ use http::{HeaderMap, Method, StatusCode, Version, request, response};
 use http_body::Frame;
 
 use super::framing::{self, Framing, Said};
-use super::out::Out;
+use super::write_buffer::Out;
 use super::{BodyError, date};
 
 /// The header line that must accompany `Upgrade`.

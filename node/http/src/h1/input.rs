@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::spare;
+use super::buffer_pool;
 
 /// Minimum free space for a read.
 const LEAST: usize = 1024;
@@ -26,8 +26,8 @@ pub(super) fn poll_fill<S>(
 where
     S: AsyncRead + Unpin,
 {
-    if input.capacity() == 0 && size <= spare::SIZE {
-        *input = spare::take();
+    if input.capacity() == 0 && size <= buffer_pool::SIZE {
+        *input = buffer_pool::take();
     } else if input.capacity() - input.len() < LEAST {
         input.reserve(size);
     }

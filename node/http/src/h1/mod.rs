@@ -4,12 +4,13 @@
 //!
 //! [`serve()`] passes the requests of a client's connection to a [`Service`], and [`Connection`] sends requests to a
 //! pod. Both use the same parts: [`head`] finds and parses heads, [`framing`] determines where bodies end, [`decode`]
-//! reads them, and [`encode`] writes heads and bodies into the buffer of [`out`].
+//! reads them, and [`encode`] writes heads and bodies into the [`write_buffer`].
 //!
 //! A protocol error by a client gets an error response ([`Refused`]) and closes its connection. A protocol error by a
 //! pod fails the request and closes the connection to the pod.
 
 mod body;
+mod buffer_pool;
 mod client;
 mod closing;
 mod date;
@@ -18,15 +19,14 @@ mod encode;
 mod framing;
 mod head;
 mod input;
-mod out;
 mod prefixed;
 mod refused;
 mod serve;
 mod shared;
 mod socket;
-mod spare;
 #[cfg(test)]
 mod tests;
+mod write_buffer;
 
 pub use body::{AnswerBody, Body};
 pub use client::{Connection, Incoming, SendFailure};

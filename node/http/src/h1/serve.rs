@@ -1,6 +1,6 @@
 //! The HTTP/1 server: reads a request and writes its response, until either side closes the connection.
 
-mod answer;
+mod response;
 mod wait;
 
 use std::future::{Future, poll_fn};
@@ -106,7 +106,7 @@ where
         let keep = framing != Framing::Unknown && said.keeps_alive(parts.version);
         let wire = Wire { method: parts.method.clone(), version: parts.version, keep };
         let Some(response) = server.respond(parts, framing).await? else { return Ok(()) };
-        if let Some(upgraded) = answer::upgraded(&response) {
+        if let Some(upgraded) = response::upgraded(&response) {
             return server.upgrade(response, wire, upgraded).await;
         }
         if !server.answer(response, wire).await? {

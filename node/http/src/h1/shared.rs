@@ -14,7 +14,7 @@ use super::body::Source;
 use super::decode::{Decoded, Decoder};
 use super::framing::Framing;
 use super::input::poll_fill;
-use super::out::Out;
+use super::write_buffer::Out;
 
 /// Read size while waiting for a head.
 pub(super) const READ_HEAD: usize = 8 * 1024;

@@ -13,7 +13,7 @@ use super::decode::{BadBody, Decoded, Decoder};
 use super::encode::{self, Wire};
 use super::framing::{Framing, Said};
 use super::head::{self, Scan};
-use super::out::Out;
+use super::write_buffer::Out;
 use super::{MAX_EXTENSIONS, MAX_FIELDS, MAX_HEAD, MAX_TARGET, MAX_TRAILERS};
 
 /// Parses a head, or returns its rejection.

@@ -1,17 +1,17 @@
 //! Relays everything other than requests and final responses between a client and a pod, over any transport: interim
 //! responses, upgraded connections, TCP streams and UDP flows.
 
-mod both;
+mod bidirectional;
 mod flow;
 mod interim;
+mod pod_stream;
 mod upgrade;
-mod wire;
 
-pub use both::{Abrupt, Broken, Moved, both_ways};
+pub use bidirectional::{Abrupt, Broken, Moved, both_ways};
 pub use flow::{Flow, Waiting, datagrams};
 pub use interim::Interim;
+pub use pod_stream::Wire;
 pub use upgrade::{Copied, IDLE, Io, Stream, Upgraded, copy};
-pub use wire::Wire;
 
 /// Maximum interim responses forwarded per request.
 pub const MAX_INTERIM: usize = 16;

@@ -9,11 +9,9 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::WaitForCancellationFuture;
 
 use super::{Head, Server, Service};
-use crate::h1::Socket;
 use crate::h1::head::{self, Scan};
-use crate::h1::refused;
 use crate::h1::shared::READ_HEAD;
-use crate::h1::spare;
+use crate::h1::{Socket, buffer_pool, refused};
 
 /// Maximum bytes of an unread request body that are discarded to keep the connection reusable.
 pub(super) const DRAINED: u64 = 64 * 1024;
@@ -65,7 +63,7 @@ where
         let idle = inner.input.is_empty();
         if idle {
             // Release the buffers while the client is idle, so that one buffer serves many connections.
-            spare::give(&mut inner.input);
+            buffer_pool::give(&mut inner.input);
             inner.out.release();
         }
         drop(inner);

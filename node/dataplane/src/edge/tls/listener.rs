@@ -13,7 +13,7 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ProducesTickets, Resol
 use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, SignatureAlgorithm, SupportedProtocolVersion, version};
 
-use super::clients::Clients;
+use super::client_auth::Clients;
 
 /// A content hash, used to detect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::Refusal;
 use crate::edge::stats::count;
+use crate::edge::tls::Refusal;
 use crate::edge::worker::Worker;
 use crate::proxy::ConnectionInfo;
 

@@ -1,0 +1,45 @@
+//! A bound socket and an accepted connection, as the acceptor describes them to the workers.
+
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+
+use meshgate_core::snapshot::{Key, Protocol};
+use meshgate_http::h1::Closing;
+
+use super::stats::Open;
+
+/// The properties of a listening socket that its connections need.
+#[derive(Debug)]
+pub struct Bound {
+    /// The Gateway that owns the socket.
+    pub gateway: Key,
+    /// The port as the Gateway declares it.
+    pub port: u16,
+    /// The listener's protocol.
+    pub protocol: Protocol,
+    /// The address that is actually bound.
+    pub address: SocketAddr,
+    /// The socket receives captured connections. The frontend of each is looked up by its original destination.
+    pub captures: bool,
+    /// Signals that the socket accepts no more connections. Open ones may finish.
+    pub closing: Closing,
+}
+
+impl Bound {
+    /// Returns the address that clients dial, with the declared port.
+    pub fn dialled(&self) -> SocketAddr {
+        SocketAddr::new(self.address.ip(), self.port)
+    }
+}
+
+/// An accepted connection.
+pub struct Accepted {
+    /// The socket.
+    pub stream: TcpStream,
+    /// The client's address.
+    pub client: SocketAddr,
+    /// The listening socket that accepted it.
+    pub bound: Arc<Bound>,
+    /// Counts the connection as open until dropped.
+    pub open: Open,
+}

@@ -1,0 +1,110 @@
+//! Maps captured connections to the frontends that serve them, and closes those whose frontend changes.
+
+use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use meshgate_core::snapshot::HeadId;
+use meshgate_core::table::Table;
+use meshgate_http::h1::Closing;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
+
+use super::bound::Bound;
+use crate::proxy::INTRODUCTION;
+
+/// Maximum number of client addresses remembered as belonging to no pod.
+const MAX_STRANGERS: usize = 1024;
+
+/// The frontends that have connections. A connection is closed when a different frontend applies to its client.
+#[derive(Debug, Default)]
+pub struct Frontends(Mutex<Open>);
+
+#[derive(Debug, Default)]
+struct Open {
+    by_way: HashMap<Way, Arc<Bound>>,
+    /// Clients whose pod did not appear in the table in time. Their later connections do not wait again.
+    strangers: HashSet<IpAddr>,
+    /// The edge is shutting down.
+    ended: bool,
+}
+
+/// A connection's original destination, and the client's namespace if the client is a pod.
+type Way = (SocketAddr, Option<Arc<str>>);
+
+impl Frontends {
+    /// Returns the frontend for a connection according to the current table, or `None` if no routes apply to it.
+    pub fn find(&self, table: &ArcSwap<Table>, to: SocketAddr, client: IpAddr) -> Option<Arc<Bound>> {
+        let mut open = self.lock();
+        // Load the table under the lock, so that it is at least as new as the last one that `follow` saw.
+        let table = table.load();
+        let clients = table.workload(client).map(|(pod, _)| Arc::clone(&pod.namespace));
+        let bind = table.frontend_of(to, clients.as_deref())?;
+        let way = (to, clients);
+        if let Some(bound) = open.by_way.get(&way).filter(|bound| bound.gateway == bind.gateway) {
+            return Some(Arc::clone(bound));
+        }
+        let bound = Bound {
+            gateway: bind.gateway,
+            port: bind.port,
+            protocol: bind.protocol,
+            address: to,
+            captures: false,
+            closing: Closing::default(),
+        };
+        let bound = Arc::new(bound);
+        if open.ended {
+            bound.closing.close();
+        }
+        if let Some(before) = open.by_way.insert(way, Arc::clone(&bound)) {
+            before.closing.close();
+        }
+        Some(bound)
+    }
+
+    /// Gracefully closes connections whose clients now get a different frontend, or none.
+    pub fn follow(&self, table: &Table) {
+        self.lock().by_way.retain(|(to, clients), bound| {
+            let bind = table.frontend_of(*to, clients.as_deref());
+            let same = bind.is_some_and(|bind| bind.gateway == bound.gateway);
+            if !same {
+                bound.closing.close();
+            }
+            // Forget frontends without connections, so that they are not checked on every table change.
+            same && Arc::strong_count(bound) > 1
+        });
+    }
+
+    /// Gracefully closes all connections. Those that arrive later are closed after their first request.
+    pub fn close(&self) {
+        let mut open = self.lock();
+        open.ended = true;
+        open.by_way.drain().for_each(|(_, bound)| bound.closing.close());
+    }
+
+    /// Waits briefly for the client's pod to appear in the table. Routes, policies and other peers need its identity.
+    pub async fn introduce(&self, table: &ArcSwap<Table>, changed: &watch::Receiver<HeadId>, client: IpAddr) {
+        if table.load().workload(client).is_some() {
+            // The address may later be reused by a new pod, which must be waited for again.
+            self.lock().strangers.remove(&client);
+            return;
+        }
+        if self.lock().strangers.contains(&client) {
+            return;
+        }
+        let mut changed = changed.clone();
+        let known = changed.wait_for(|_| table.load().workload(client).is_some());
+        if tokio::time::timeout(INTRODUCTION, known).await.is_err() {
+            let mut open = self.lock();
+            if open.strangers.len() >= MAX_STRANGERS {
+                open.strangers.clear();
+            }
+            open.strangers.insert(client);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Open> {
+        self.0.lock()
+    }
+}

@@ -1,0 +1,121 @@
+//! Runs a worker: a thread with its own runtime, timers and upstream connections, which serves what the acceptor
+//! puts in its queue.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread::JoinHandle;
+
+use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::watchdog::{LOOK, Pulse, Vitals};
+use tokio::sync::{Semaphore, mpsc};
+use tokio_util::task::TaskTracker;
+
+use super::bound::Accepted;
+use super::captured::serve_captured;
+use super::http3::{self, Quic};
+use super::serve::serve;
+use super::udp::{self, Datagrams};
+use super::worker::{Shared, Worker};
+use crate::proxy::Local;
+
+/// Connections that may be queued for a worker.
+const QUEUE: usize = 1024;
+
+/// Maximum concurrent TLS handshakes on a worker.
+const HANDSHAKES: usize = 256;
+
+/// An item in a worker's queue.
+pub enum Work {
+    /// A connection.
+    Connection(Accepted),
+    /// The socket of a UDP listener.
+    Datagrams(Datagrams),
+    /// An HTTP/3 socket.
+    Http3(Quic),
+}
+
+/// The acceptor's handle to a worker.
+pub struct WorkerHandle {
+    /// The worker's queue. Dropping it tells the worker that no more work will come.
+    pub queue: mpsc::Sender<Work>,
+    /// The worker's count of open connections.
+    pub load: Arc<AtomicUsize>,
+}
+
+/// Starts a worker thread and adds it to `vitals`. The thread exits when its queue is closed and all connections have
+/// ended, or at [`Phase::Cut`]. It then drops `alive`.
+///
+/// # Errors
+/// The thread or its runtime cannot be created.
+pub fn start(
+    index: usize,
+    shared: Shared,
+    alive: mpsc::Sender<()>,
+    vitals: &mut Vitals,
+) -> io::Result<(WorkerHandle, JoinHandle<()>)> {
+    let (queue, incoming) = mpsc::channel(QUEUE);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let name = format!("edge-{index}");
+    let pulse = shared.watchdog.watch(&name);
+    vitals.add(&pulse);
+    let thread = std::thread::Builder::new().name(name).spawn(move || {
+        runtime.block_on(run(shared, incoming, pulse));
+        drop(runtime);
+        drop(alive);
+    })?;
+    Ok((WorkerHandle { queue, load: Arc::default() }, thread))
+}
+
+async fn run(shared: Shared, mut incoming: mpsc::Receiver<Work>, pulse: Pulse) {
+    let worker = Arc::new(Worker {
+        local: Arc::new(Local::new(Arc::clone(&shared.proxy))),
+        config: shared.config,
+        certificates: shared.certificates,
+        stats: shared.stats,
+        frontends: shared.frontends,
+        table_changed: shared.table_changed,
+        handshakes: Semaphore::new(HANDSHAKES),
+        leaving: AtomicBool::new(false),
+    });
+    let connections = TaskTracker::new();
+    let serve_all = async {
+        while let Some(work) = incoming.recv().await {
+            let worker = Arc::clone(&worker);
+            match work {
+                Work::Connection(accepted) if accepted.bound.captures => {
+                    drop(connections.spawn(serve_captured(worker, accepted)));
+                }
+                Work::Connection(accepted) => drop(connections.spawn(serve(worker, accepted))),
+                Work::Datagrams(socket) => {
+                    drop(connections.spawn(udp::serve(worker, socket, connections.clone())));
+                }
+                Work::Http3(quic) => drop(connections.spawn(http3::serve(worker, quic, connections.clone()))),
+            }
+        }
+        connections.close();
+        connections.wait().await;
+    };
+    tokio::select! {
+        () = serve_all => {}
+        () = tick(&worker.local, &pulse) => {}
+        () = leave(&shared.drain, &worker) => {}
+        () = shared.drain.reached(Phase::Cut) => {}
+        () = shared.abandoned.cancelled() => {}
+    }
+}
+
+/// Sets [`Worker::leaving`] when shutdown begins. Never returns.
+async fn leave(drain: &Drain, worker: &Worker) {
+    drain.reached(Phase::Lead).await;
+    worker.leaving.store(true, Ordering::Relaxed);
+    std::future::pending::<()>().await;
+}
+
+async fn tick(local: &Local, pulse: &Pulse) {
+    loop {
+        local.tick();
+        pulse.beat();
+        local.timer.due(LOOK).await;
+    }
+}
