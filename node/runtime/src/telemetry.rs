@@ -1,6 +1,8 @@
 //! Sets up logging and holds the metrics registry. Each component registers its own metrics, and this module encodes
 //! them.
 
+mod log_targets;
+
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -18,14 +20,20 @@ pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; char
 /// Content type of [`Telemetry::text`].
 pub const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Sets up logs on stderr: `MESHGATE_LOG` filters (default `info`), `MESHGATE_LOG_FORMAT=json`
-/// for machines. Does nothing when a subscriber is already there (tests).
+/// Sets up logging to stderr. Does nothing if a subscriber is already installed, as in tests.
+///
+/// `MESHGATE_LOG` is an [`EnvFilter`] (default `info`), and `MESHGATE_LOG_FORMAT=json` selects JSON lines. Targets are
+/// module paths and match by prefix, so `MESHGATE_LOG=meshgate=debug` selects all of meshgate's crates.
+/// `meshgate_node` selects the crates of a peer, and a path such as `meshgate_node::tunnel` selects that component in
+/// whichever crate it lives.
 pub fn init_logs() {
-    // What fails there is said by whoever asked, without what was in the answer (which may be a Secret).
-    let filter = EnvFilter::try_from_env("MESHGATE_LOG").unwrap_or_else(|_| EnvFilter::new("info,kube_client=off"));
+    let configured = std::env::var("MESHGATE_LOG").ok();
+    let filter = configured.and_then(|filter| EnvFilter::builder().parse(log_targets::translate(&filter)).ok());
+    // kube_client's logs can include a response body, which may be a Secret. Its callers log the failures without it.
+    let filter = filter.unwrap_or_else(|| EnvFilter::new("info,kube_client=off"));
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let json = std::env::var("MESHGATE_LOG_FORMAT").is_ok_and(|format| format == "json");
-    // An error means that somebody else set one up first, which is then as good.
+    // An error means that a subscriber is already installed.
     let _ = if json { builder.json().try_init() } else { builder.with_ansi(false).try_init() };
 }
 
