@@ -1,7 +1,7 @@
 # kubectl apply -k manifests
 #
-# The CRDs of the Gateway API are not part of this: a cluster has them once, whoever brings them; crds/ does.
-# Parts that are not always wanted are below components/.
+# This does not install the Gateway API CRDs, which are shared by the whole cluster. If yours has none, apply crds/.
+# Optional features are in components/.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

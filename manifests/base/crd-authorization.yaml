@@ -1,4 +1,4 @@
-# Who may ask pods and Gateways for what. After GEP-3779 of the Gateway API, until that has a kind of its own.
+# Access control for pods and Gateways. It follows GEP-3779 until the Gateway API has its own kind for this.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -27,9 +27,9 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Allows requests to pods or Gateways of its namespace. Whoever is the target of any such policy answers what a
-          rule of one of them allows, and nothing else. It holds for what passes meshgate: requests through Gateways, and
-          connections of pods to Services that have routes.
+          Allows requests to pods or Gateways in the policy's namespace. Once any policy targets a pod or Gateway, it
+          accepts only requests that a rule of one of those policies allows. Policies apply only to traffic that passes
+          through meshgate: requests through Gateways, and connections from pods to Services that have routes.
         type: object
         required: [spec]
         properties:
@@ -41,7 +41,7 @@ spec:
             required: [targetRefs]
             properties:
               targetRefs:
-                description: Whom others ask. Either pods, by one selector, or Gateways, by their names.
+                description: The targets to protect. Either pods, by one selector, or Gateways, by name.
                 type: array
                 minItems: 1
                 maxItems: 16
@@ -50,7 +50,7 @@ spec:
                   required: [kind]
                   properties:
                     group:
-                      description: Empty for pods, gateway.networking.k8s.io for Gateways; that is also the default.
+                      description: Empty for pods, gateway.networking.k8s.io for Gateways. Defaults to the group of the kind.
                       type: string
                       maxLength: 253
                     kind: {type: string, enum: [Pod, Gateway]}
@@ -60,7 +60,7 @@ spec:
                       minLength: 1
                       maxLength: 253
                     selector:
-                      description: Labels of the pods. An empty one selects all pods of the namespace.
+                      description: Selects pods by label. An empty selector selects all pods in the namespace.
                       type: object
                       x-kubernetes-map-type: atomic
                       properties:
@@ -80,17 +80,17 @@ spec:
                                 items: {type: string}
                   x-kubernetes-validations:
                   - rule: "self.kind == 'Pod' ? has(self.selector) && !has(self.name) : has(self.name) && !has(self.selector)"
-                    message: pods need a selector and no name, Gateways a name and no selector
+                    message: a target of kind Pod needs a selector and no name; one of kind Gateway needs a name and no selector
                 x-kubernetes-validations:
                 - rule: "self.size() == 1 || self.all(target, target.kind == 'Gateway')"
-                  message: of kind Pod only one is allowed
+                  message: a target of kind Pod must be the only entry of targetRefs
               action:
-                description: What happens to what a rule matches.
+                description: The action for requests that match a rule.
                 type: string
                 enum: [ALLOW]
                 default: ALLOW
               rules:
-                description: Any of these allows a request; without any, nothing is allowed.
+                description: A request is allowed if it matches any rule. Without rules, nothing is allowed.
                 type: array
                 maxItems: 64
                 items:
@@ -98,8 +98,8 @@ spec:
                   properties:
                     sources:
                       description: >-
-                        Who asks. Left out, anybody; an empty list, nobody. Clients of a Gateway have no identity, so that
-                        it has to be left out there.
+                        The allowed clients. If omitted, any client matches; an empty list matches none. Must be omitted
+                        if the policy targets Gateways, because their clients have no identity.
                       type: array
                       maxItems: 64
                       items:
@@ -112,12 +112,12 @@ spec:
                             required: [name]
                             properties:
                               namespace:
-                                description: Left out, the policy's own.
+                                description: Namespace of the service account. Defaults to the policy's namespace.
                                 type: string
                                 minLength: 1
                                 maxLength: 63
                               name:
-                                description: A name, or * for all of the namespace.
+                                description: Name of the service account, or * for all in the namespace.
                                 type: string
                                 minLength: 1
                                 maxLength: 253
@@ -126,30 +126,30 @@ spec:
                             required: [name]
                             properties:
                               namespace:
-                                description: Left out, the policy's own.
+                                description: Namespace of the Gateway. Defaults to the policy's namespace.
                                 type: string
                                 minLength: 1
                                 maxLength: 63
                               name:
-                                description: A name, or * for all of the namespace.
+                                description: Name of the Gateway, or * for all in the namespace.
                                 type: string
                                 minLength: 1
                                 maxLength: 253
                         x-kubernetes-validations:
                         - rule: "self.type == 'Gateway' ? has(self.gateway) && !has(self.serviceAccount) : has(self.serviceAccount) && !has(self.gateway)"
-                          message: the field that type names is needed, and no other
+                          message: a source must set the field that its type names (serviceAccount or gateway), and not the other
                     networkAttributes:
                       type: object
                       properties:
                         ports:
-                          description: Ports of the pod, not of its Service; of a Gateway, those of its listeners.
+                          description: Destination ports. For pods, the pod's ports, not the Service's. For Gateways, listener ports.
                           type: array
                           maxItems: 64
                           items: {type: integer, format: int32, minimum: 1, maximum: 65535}
                     httpAttributes:
                       description: >-
-                        What is asked for. With it the rule allows HTTP requests only, gRPC calls among them (method POST,
-                        path /package.Service/Method).
+                        Conditions on the HTTP request. If set, the rule allows only HTTP requests, including gRPC calls
+                        (method POST, path /package.Service/Method).
                       type: object
                       properties:
                         methods:
@@ -157,7 +157,7 @@ spec:
                           maxItems: 9
                           items: {type: string, enum: [GET, HEAD, POST, PUT, DELETE, CONNECT, OPTIONS, TRACE, PATCH]}
                         paths:
-                          description: Paths as the pod gets them; of a Gateway, as its clients ask for them.
+                          description: Request paths. For pods, as the pod receives them. For Gateways, as the client sends them.
                           type: array
                           maxItems: 64
                           items:
@@ -168,7 +168,7 @@ spec:
                               value: {type: string, minLength: 1, maxLength: 1024, pattern: "^/"}
             x-kubernetes-validations:
             - rule: "!has(self.rules) || self.targetRefs.all(target, target.kind == 'Pod') || self.rules.all(rule, !has(rule.sources))"
-              message: rules for Gateways have no sources, for their clients have no identity
+              message: rules for Gateways must not set sources, because their clients have no identity
           status:
             type: object
             properties:

@@ -1,4 +1,4 @@
-# What a parametersRef of a GatewayClass or Gateway of ours refers to.
+# The target of a parametersRef in a GatewayClass or Gateway that meshgate manages.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -19,9 +19,9 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Parameters of Gateways. A Gateway refers to them in spec.infrastructure.parametersRef, for itself; a
-          GatewayClass in spec.parametersRef, for all Gateways of the class. What both say, the Gateway's say; what
-          neither says is as the operator configured meshgate.
+          Settings for Gateways. A Gateway refers to them in spec.infrastructure.parametersRef. A GatewayClass refers to
+          them in spec.parametersRef, which applies them to all its Gateways. If both set a field, the Gateway's value
+          wins. If neither does, meshgate's configuration applies.
         type: object
         properties:
           apiVersion: {type: string}
@@ -32,24 +32,24 @@ spec:
             properties:
               service:
                 description: >-
-                  The Service that is made for a Gateway, where Gateways have a Service that leads to ports of the nodes.
+                  The Service that meshgate creates for the Gateway. Applies only if gatewayAddresses uses the mode service.
                 type: object
                 properties:
                   type:
-                    description: LoadBalancer, or ClusterIP for a Gateway that is reached within the cluster only.
+                    description: LoadBalancer, or ClusterIP for a Gateway that is reachable only inside the cluster.
                     type: string
                     enum: [LoadBalancer, ClusterIP]
                   loadBalancerClass:
                     description: >-
-                      Which load balancer implementation is asked. A Service keeps its class for life, so a change
-                      makes the Service anew, and its address may be another one.
+                      The load balancer implementation to use. This field of a Service is immutable, so a change
+                      recreates the Service, which may get a different address.
                     type: string
                     maxLength: 253
                     pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?$
                   externalTrafficPolicy:
                     description: >-
-                      Local, the default, sends to nodes that serve the Gateway and keeps clients' addresses. Cluster is
-                      for load balancers that can't tell nodes apart; clients' addresses are lost.
+                      Local, the default, sends traffic to the nodes that serve the Gateway and preserves client addresses.
+                      Use Cluster for load balancers that cannot select nodes; client addresses are then lost.
                     type: string
                     enum: [Local, Cluster]
                 x-kubernetes-validations:
@@ -57,23 +57,24 @@ spec:
                   message: loadBalancerClass is not allowed with the type ClusterIP
               trustedProxies:
                 description: >-
-                  Ranges of the proxies in front of the Gateway: their X-Forwarded headers are believed and continued,
-                  everybody else's are removed. An empty list believes nobody. Holds for new connections.
+                  Address ranges of the proxies in front of the Gateway. Their X-Forwarded headers are trusted and
+                  appended to; those of all other clients are removed. An empty list trusts no one. A change applies to
+                  new connections.
                 type: array
                 maxItems: 64
                 items: {type: string, maxLength: 49}
               accessLog:
-                description: Whether requests are written to the access log, where meshgate has one.
+                description: Whether the Gateway's requests are logged, if meshgate is configured with an access log.
                 type: boolean
               timeouts:
-                description: Timeouts towards clients, 1s or more. They hold for new connections.
+                description: Timeouts for client connections, each at least 1s. A change applies to new connections.
                 type: object
                 properties:
                   requestHeaders:
-                    description: From the first byte of a request's head to its last.
+                    description: Maximum time from the first byte of a request to the end of its headers.
                     type: string
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                   idle:
-                    description: How long a connection is kept between requests.
+                    description: How long an idle connection stays open between requests.
                     type: string
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$

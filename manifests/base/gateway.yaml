@@ -20,19 +20,19 @@ spec:
       serviceAccountName: meshgate-gateway
       automountServiceAccountToken: false
       priorityClassName: meshgate
-      # The node's own addresses and ports: clients' addresses stay what they are, and the tunnel
-      # between nodes has no other network below it.
+      # The host network preserves client addresses, and keeps the tunnel between nodes off any
+      # overlay network.
       hostNetwork: true
       dnsPolicy: Default
       nodeSelector:
         kubernetes.io/os: linux
       tolerations:
       - operator: Exists
-      # Lead, running requests, and the end: drainLeadSeconds + drainSeconds + 7. SIGTERM does it all,
-      # so there is no preStop hook.
+      # drainLeadSeconds + drainSeconds + 7 s for the final shutdown. SIGTERM starts the whole
+      # drain, so no preStop hook is needed.
       terminationGracePeriodSeconds: 40
       initContainers:
-      # The kubelet makes hostPath folders for root; this gives them to the user that serves.
+      # The kubelet creates hostPath folders as root. This hands them to the gateway's user.
       - name: own
         image: meshgate
         args: [own, --user=65532, /run/meshgate, /var/lib/meshgate]
@@ -43,11 +43,11 @@ spec:
           capabilities:
             drop: [ALL]
             add:
-            # To give the two folders to another user,
+            # To change the owner of the two folders.
             - CHOWN
-            # to change the mode of what is that user's already,
+            # To change the mode of files that the gateway's user already owns.
             - FOWNER
-            # and to look into them, once they are its alone.
+            # To read the folders once only that user has access.
             - DAC_READ_SEARCH
         volumeMounts:
         - {name: run, mountPath: /run/meshgate}
@@ -60,7 +60,7 @@ spec:
         - name: MESHGATE_NODE
           valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
         - name: MESHGATE_ADDRESS
-          # Of both families, where the cluster has two.
+          # Both address families on a dual-stack cluster.
           valueFrom: {fieldRef: {fieldPath: status.hostIPs}}
         ports:
         # Tunnel and gossip, between nodes and with the reconcilers.
@@ -69,8 +69,8 @@ spec:
         - {name: sync, containerPort: 15444}
         - {name: admin, containerPort: 15000}
         - {name: metrics, containerPort: 15020}
-        # There is no liveness probe: a process that breaks ends by itself, and to kill one that is
-        # slow makes an overload worse.
+        # There is no liveness probe: a broken process exits by itself, and killing a slow one
+        # makes an overload worse.
         readinessProbe:
           httpGet: {path: /readyz, port: metrics}
           periodSeconds: 2
@@ -81,8 +81,8 @@ spec:
           runAsGroup: 65532
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true
-          # Gateways' ports are bound above 1023 (their Services translate), so none is needed.
-          # Components add what they need: low-ports for the modes `pool` and `host`, and mesh.
+          # Listeners bind ports above 1023 (their Services map the ports), so no capability is needed.
+          # The components low-ports (for the modes `pool` and `host`) and mesh add what they need.
           capabilities:
             drop: [ALL]
             add: []
@@ -103,20 +103,20 @@ spec:
       - name: trust
         configMap:
           name: meshgate-trust
-          # The first reconciler makes it; until then the gateway says that it waits.
+          # The first reconciler creates it. Until then the gateway logs that it is waiting.
           optional: true
       - name: token
         projected:
           sources:
           - serviceAccountToken:
-              # Good for one thing: to show a reconciler which node this is.
+              # This token only proves the node's identity to a reconciler.
               audience: meshgate
               expirationSeconds: 3600
               path: token
-      # The node's certificate and the keys of listeners: on tmpfs, so that they survive a restart of the
-      # process and not one of the node.
+      # The node certificate and the listeners' private keys. On tmpfs, so that they survive a process
+      # restart but not a reboot.
       - name: run
         hostPath: {path: /run/meshgate, type: DirectoryOrCreate}
-      # What is served, so that a restart needs nobody.
+      # The persisted routing state, so that a restarted gateway can serve without any other peer.
       - name: state
         hostPath: {path: /var/lib/meshgate, type: DirectoryOrCreate}

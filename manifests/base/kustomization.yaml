@@ -14,7 +14,7 @@ resources:
 - service.yaml
 - gateway.yaml
 - reconciler.yaml
-# With a hash in its name: a changed configuration rolls the processes that read it.
+# The generated names contain a hash, so a configuration change rolls the pods that use it.
 configMapGenerator:
 - name: meshgate-config
   files:

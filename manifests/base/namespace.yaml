@@ -3,5 +3,5 @@ kind: Namespace
 metadata:
   name: meshgate-system
   labels:
-    # Gateways use the node's network and two of its folders.
+    # Gateways use the host network and two hostPath volumes.
     pod-security.kubernetes.io/enforce: privileged

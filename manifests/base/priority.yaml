@@ -1,4 +1,4 @@
-# A node without its gateway serves nobody, so pods of users make room for it, not the other way round.
+# A node cannot serve traffic without its gateway, so the gateway may preempt application pods.
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata:

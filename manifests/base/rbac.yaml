@@ -1,4 +1,4 @@
-# Gateways: nothing. Their service account is only a name that the reconcilers' token review sees.
+# Gateways have no permissions. Their service account only identifies them in the reconcilers' TokenReview.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -15,7 +15,7 @@ kind: ClusterRole
 metadata:
   name: meshgate-reconciler
 rules:
-# What users declare.
+# The objects that users declare.
 - apiGroups: [gateway.networking.k8s.io]
   resources:
   - backendtlspolicies
@@ -38,19 +38,19 @@ rules:
 - apiGroups: [networking.k8s.io]
   resources: [ingresses, ingressclasses, networkpolicies]
   verbs: [get, list, watch]
-# Where it leads to. Of nodes: which there are; of pods: addresses, service accounts, labels.
+# Backends. meshgate uses the list of nodes, and the addresses, service accounts and labels of pods.
 - apiGroups: [""]
   resources: [namespaces, nodes, pods, services]
   verbs: [get, list, watch]
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch]
-# Listeners' certificates and trust bundles: only those that objects refer to are read, by name; which
-# those are is up to users, so the right can't be narrower.
+# Listener certificates and trust bundles. meshgate reads only those that other objects refer to, by name.
+# Users choose the names, so the rule cannot be narrower.
 - apiGroups: [""]
   resources: [configmaps, secrets]
   verbs: [get, list, watch]
-# What users read.
+# Status updates.
 - apiGroups: [gateway.networking.k8s.io]
   resources:
   - backendtlspolicies/status
@@ -72,13 +72,13 @@ rules:
 - apiGroups: [networking.k8s.io]
   resources: [ingresses/status]
   verbs: [patch, update]
-# The version of the Gateway API's CRDs, for the condition SupportedVersion of GatewayClasses.
+# The version of the Gateway API CRDs, for the SupportedVersion condition of GatewayClasses.
 - apiGroups: [apiextensions.k8s.io]
   resources: [customresourcedefinitions]
   resourceNames: [gateways.gateway.networking.k8s.io]
   verbs: [get]
-# Gateways' addresses: a Service and its EndpointSlices in the Gateway's namespace. The restricted
-# verb is for endpoints that no selector chose, which are nodes here.
+# Gateway addresses: a Service and its EndpointSlices in the Gateway's namespace. The restricted
+# verb is needed for endpoints that no selector chose, which here are nodes.
 - apiGroups: [""]
   resources: [services]
   verbs: [create, delete, patch, update]
@@ -88,11 +88,11 @@ rules:
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices/restricted]
   verbs: [create]
-# Ownership: what it makes for a Gateway goes with it (needed where OwnerReferencesPermissionEnforcement is on).
+# Owner references from generated objects to their Gateway (needed with OwnerReferencesPermissionEnforcement).
 - apiGroups: [gateway.networking.k8s.io]
   resources: [gateways/finalizers]
   verbs: [update]
-# Tokens of nodes that join.
+# To verify the tokens of joining nodes.
 - apiGroups: [authentication.k8s.io]
   resources: [tokenreviews]
   verbs: [create]
@@ -110,7 +110,7 @@ subjects:
   name: meshgate-reconciler
   namespace: meshgate-system
 ---
-# Its own objects: Lease, epoch, CA, trust.
+# meshgate's own objects: the Lease, the epoch, the CA and the trust bundle.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -130,7 +130,7 @@ rules:
   resources: [configmaps]
   resourceNames: [meshgate-epoch, meshgate-trust]
   verbs: [get, patch, update]
-# Another CA than the first.
+# CA rotation.
 - apiGroups: [""]
   resources: [secrets]
   resourceNames: [meshgate-ca-rotation]

@@ -5,7 +5,7 @@ metadata:
   labels:
     app.kubernetes.io/name: meshgate-reconciler
 spec:
-  # One leads, the other has all that it has and takes over.
+  # One leader, and one standby that holds the same state and can take over.
   replicas: 2
   selector:
     matchLabels:
@@ -74,7 +74,7 @@ spec:
       volumes:
       - name: config
         configMap: {name: meshgate-config}
-      # Keys of listeners: never on a disk.
+      # The listeners' private keys are never written to disk.
       - name: run
         emptyDir: {medium: Memory, sizeLimit: 64Mi}
       - name: state

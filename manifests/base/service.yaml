@@ -1,5 +1,5 @@
-# Where nodes join. Whoever leads writes its address into the ConfigMap meshgate-trust, which gateways
-# mount, so that no join needs DNS.
+# The Service through which nodes join the mesh. The leader writes its address into the ConfigMap meshgate-trust,
+# which gateways mount, so joining does not depend on DNS.
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,8 +9,8 @@ metadata:
 spec:
   selector:
     app.kubernetes.io/name: meshgate-reconciler
-  # A new mesh's first reconciler is ready when it leads, and needs no gateway for that; a gateway that
-  # joins needs a reconciler that runs, not one that is ready.
+  # The first reconciler of a new mesh becomes ready once it leads, which needs no gateway. A joining
+  # gateway needs a running reconciler, not a ready one.
   publishNotReadyAddresses: true
   ports:
   - name: join

@@ -1,4 +1,4 @@
-# The pods of `cart` answer GET requests of the service account `web`, and whatever comes through the Gateway `web`.
+# The pods of `cart` accept GET requests from the service account `web`, and any request through the Gateway `web`.
 apiVersion: meshgate.dev/v1alpha1
 kind: AuthorizationPolicy
 metadata:
@@ -17,7 +17,7 @@ spec:
     - type: Gateway
       gateway: {name: web}
 ---
-# Through the Gateway `web` only what is below /shop and /static is asked for.
+# The Gateway `web` accepts only requests for paths below /shop and /static.
 apiVersion: meshgate.dev/v1alpha1
 kind: AuthorizationPolicy
 metadata:

@@ -1,5 +1,5 @@
 # A Gateway with a route to a small echo service. Its address is that of the Service which meshgate
-# makes for it:
+# creates for it:
 #   kubectl -n meshgate-example get gateway web
 #   curl -H 'Host: echo.example' http://ADDRESS/
 apiVersion: v1

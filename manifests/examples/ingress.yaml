@@ -1,4 +1,4 @@
-# The same service by an Ingress (apply gateway.yaml first: the service is there):
+# An Ingress for the same echo service (apply gateway.yaml first, which defines it):
 #   kubectl -n meshgate-example get ingress echo
 #   curl -H 'Host: ingress.example' http://ADDRESS/
 apiVersion: networking.k8s.io/v1

@@ -1,4 +1,4 @@
-# A Gateway for clients within the company: behind its load balancer, patient, and without an access log.
+# A Gateway for internal clients: behind the company's load balancer, with longer timeouts and no access log.
 apiVersion: meshgate.dev/v1alpha1
 kind: GatewayParameters
 metadata:

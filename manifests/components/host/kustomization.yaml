@@ -1,5 +1,5 @@
-# Gateways are reached at the nodes' own addresses and at their own ports. Of two that want the same port the
-# older one has it.
+# Serves each Gateway on the nodes' own addresses, at the ports of its listeners. If two Gateways want the same
+# port, the older one gets it.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 components:

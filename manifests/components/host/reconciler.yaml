@@ -5,6 +5,6 @@ kubernetes:
     mode: host
 run: /run/meshgate
 state: /var/lib/meshgate
-# As in base/config/reconciler.yaml.
+# Same as in base/config/reconciler.yaml.
 drainLeadSeconds: 6
 drainSeconds: 1

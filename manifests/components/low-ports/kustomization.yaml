@@ -1,5 +1,5 @@
 # Lets gateways listen on ports below 1024, which the modes `pool` and `host` of gatewayAddresses need.
-# In a pod the kernel gives a capability to programs of root only: so they run as root, with this one and no other.
+# In a pod, only root processes receive added capabilities, so gateways run as root with just this one.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
@@ -21,7 +21,7 @@ patches:
               runAsNonRoot: false
               runAsUser: 0
               runAsGroup: 0
-# Added to those of other components.
+# Appended, so that the capabilities of other components are kept.
 - target: {kind: DaemonSet, name: meshgate-gateway}
   patch: |-
     - {op: add, path: /spec/template/spec/containers/0/securityContext/capabilities/add/-, value: NET_BIND_SERVICE}

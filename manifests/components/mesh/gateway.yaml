@@ -12,10 +12,10 @@ spec:
       containers:
       - name: meshgate
         env:
-        # As `capture: {}` in the configuration, where its options are.
+        # Same as `capture: {}` in the configuration file, which also takes the capture options.
         - {name: MESHGATE_CAPTURE, value: "true"}
         securityContext:
-          # Rules of the node's network need one capability, and Kubernetes gives capabilities to root only.
+          # Writing nftables rules needs NET_ADMIN, and Kubernetes grants capabilities only to root.
           runAsNonRoot: false
           runAsUser: 0
           runAsGroup: 0

@@ -1,5 +1,5 @@
-# Each Gateway has an address of its own out of a range, on every node. Copy this folder and write your range here
-# and into reconciler.yaml; what brings the range to the nodes (a static route, BGP) is yours.
+# Gives each Gateway its own address from a range, served on every node. Copy this folder and set your range here
+# and in reconciler.yaml. You must route the range to the nodes yourself (a static route, BGP).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 components:
@@ -21,8 +21,8 @@ patches:
       template:
         spec:
           initContainers:
-          # Makes the range this node's own, so that its addresses can be listened on. The route stays until
-          # the node starts anew; without a listener nobody answers there.
+          # Adds a local route for the range, so that gateways can bind its addresses. The route stays until
+          # the node reboots, but nothing responds on an address without a listener.
           - name: route
             image: meshgate
             command: [ip, route, replace, local, 10.97.1.0/24, dev, lo]
@@ -33,7 +33,7 @@ patches:
               capabilities:
                 drop: [ALL]
                 add: [NET_ADMIN]
-# The image is the gateway's, whatever it is called by now.
+# Use the gateway's image, even if an overlay has renamed it.
 replacements:
 - source:
     kind: DaemonSet

@@ -1,4 +1,4 @@
-# Metrics for the Prometheus operator, where its CRDs are:
+# A ServiceMonitor for the Prometheus operator. Needs the operator's CRDs.
 #   components: [components/service-monitor]
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component

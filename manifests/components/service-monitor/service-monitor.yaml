@@ -7,7 +7,7 @@ metadata:
     app.kubernetes.io/name: meshgate-metrics
 spec:
   clusterIP: None
-  # Whoever is not ready is who one wants to see.
+  # Scrape unready peers too: their metrics matter most.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/part-of: meshgate

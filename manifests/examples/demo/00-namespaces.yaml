@@ -1,4 +1,4 @@
-# Who lives here. The labels decide which routes may attach to which Gateway (see 10-gateways.yaml).
+# The demo's namespaces. Their labels decide which routes may attach to which Gateway (see 10-gateways.yaml).
 apiVersion: v1
 kind: Namespace
 metadata:

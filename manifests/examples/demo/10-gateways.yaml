@@ -1,4 +1,4 @@
-# Where requests come in. Each Gateway has an address of its own, so both can use port 8080.
+# The demo's Gateways. Each has its own address, so both can use port 8080.
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata:
@@ -6,7 +6,7 @@ metadata:
 spec:
   controllerName: meshgate.dev/gateway-controller
 ---
-# The shop's front door: plain HTTP and HTTPS for one host.
+# The shop's Gateway: HTTP and HTTPS for one host.
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata:

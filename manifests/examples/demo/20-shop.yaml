@@ -1,6 +1,6 @@
 # The shop's routes. All attach to both listeners of edge/web, unless they name one.
 
-# Everything that no other route wants.
+# The fallback for requests that match no other route.
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
@@ -19,7 +19,7 @@ spec:
         - name: storefront
           port: 80
 ---
-# The cart runs on node-b only: from other nodes, its requests go through the tunnel.
+# The cart runs only on node-b, so requests from other nodes go through the tunnel.
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
@@ -53,7 +53,7 @@ spec:
         - name: cart
           port: 80
 ---
-# A new checkout gets a fifth of the requests, and all of those that ask for it.
+# A canary of the checkout gets a fifth of the requests, and every request that opts in.
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
@@ -85,7 +85,7 @@ spec:
           port: 80
           weight: 20
 ---
-# Paths by regular expression, by query parameter and by method.
+# Matches by regular expression, query parameter and method.
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
@@ -120,7 +120,7 @@ spec:
         - name: checkout-canary
           port: 80
 ---
-# Paths that moved: one is rewritten on its way, the other answered with a redirect.
+# Paths that moved: one is rewritten, the other is redirected.
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
@@ -155,7 +155,7 @@ spec:
               type: ReplacePrefixMatch
               replacePrefixMatch: /
 ---
-# Accounts are for HTTPS only: what comes in plain is sent there.
+# Accounts need HTTPS, so plain HTTP requests are redirected.
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:

@@ -1,4 +1,4 @@
-# The same gateway for those who still have Ingresses.
+# meshgate also serves Ingresses.
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata:
@@ -13,7 +13,7 @@ metadata:
   namespace: legacy
 spec:
   ingressClassName: meshgate
-  defaultBackend: # what no rule matches
+  defaultBackend: # for requests that match no rule
     service:
       name: intranet
       port:

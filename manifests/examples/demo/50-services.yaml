@@ -1,7 +1,7 @@
-# Services and where their pods run. On a cluster Kubernetes writes the EndpointSlices; in the demo
-# the pods are small echo servers: the pods of node n have addresses 127.n.0.X.
+# Services and where their pods run. On a cluster, Kubernetes writes the EndpointSlices. In the demo,
+# the pods are small echo servers, and those of node n have the addresses 127.n.0.X.
 #
-#   storefront        node-a, node-b    same node or across, whichever peer is asked
+#   storefront        node-a, node-b    local or through the tunnel, depending on the peer
 #   cart              node-b
 #   checkout          node-c
 #   checkout-canary   node-a

@@ -1,5 +1,5 @@
-# FOR THE DEMO ONLY. The private key below is public: anyone can read it here. Self-signed for
-# shop.example; `meshgate demo` puts a fresh pair into its temporary copy of this file.
+# FOR THE DEMO ONLY. The private key below is public: anyone can read it here. The certificate is self-signed
+# for shop.example. `meshgate demo` puts a fresh pair into its temporary copy of this file.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -1,5 +1,5 @@
-# Connections and datagrams that are not looked into: a database by TLS that ends at its pods, the same by
-# TLS that ends at the Gateway, a queue by TCP, and DNS by TCP and UDP.
+# Layer 4 routes: a database by TLS passthrough, the same database with TLS terminated at the
+# Gateway, a queue over TCP, and DNS over TCP and UDP.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -20,7 +20,7 @@ metadata:
 spec:
   gatewayClassName: meshgate
   listeners:
-    # One port: the client's server name chooses the listener, the most specific hostname first.
+    # These share a port. The client's SNI selects the listener with the most specific hostname.
     - name: through
       port: 5433
       protocol: TLS
@@ -34,7 +34,7 @@ spec:
         mode: Terminate
         certificateRefs: [{name: reports}]
     - {name: queue, port: 5672, protocol: TCP}
-    # TCP and UDP have ports of their own.
+    # TCP and UDP ports are independent, so both can use 53.
     - {name: dns-tcp, port: 53, protocol: TCP}
     - {name: dns, port: 53, protocol: UDP}
 ---
@@ -54,7 +54,7 @@ spec:
   parentRefs: [{name: streams, sectionName: ends}]
   hostnames: [reports.db.example.com]
   rules:
-    # Of the connections, nine in ten.
+    # Weights apply to connections: nine in ten go to the first backend.
     - backendRefs:
         - {name: reports, port: 5432, weight: 90}
         - {name: reports-next, port: 5432, weight: 10}

@@ -31,11 +31,11 @@ async fn policies_are_read_and_what_they_may_not_say_is_refused_at_once() {
     objects.put(&path, object("good", json!({"targetRefs": pods, "rules": [rule]}))).await;
     for (spec, field) in [
         (json!({"rules": []}), "spec.targetRefs"),
-        (json!({"targetRefs": [{"kind": "Pod"}]}), "pods need a selector"),
-        (json!({"targetRefs": [pods[0], gateway[0]]}), "of kind Pod only one"),
-        (json!({"targetRefs": gateway, "rules": [rule]}), "rules for Gateways have no sources"),
+        (json!({"targetRefs": [{"kind": "Pod"}]}), "kind Pod needs a selector"),
+        (json!({"targetRefs": [pods[0], gateway[0]]}), "must be the only entry"),
+        (json!({"targetRefs": gateway, "rules": [rule]}), "must not set sources"),
         (json!({"targetRefs": pods, "action": "DENY"}), "spec.action"),
-        (json!({"targetRefs": pods, "rules": [{"sources": [{"type": "Gateway"}]}]}), "the field that type names"),
+        (json!({"targetRefs": pods, "rules": [{"sources": [{"type": "Gateway"}]}]}), "that its type names"),
         (json!({"targetRefs": pods, "rules": [{"httpAttributes": {"paths": [{"value": "a"}]}}]}), "paths[0].value"),
     ] {
         let refused = objects.send("POST", &path, object("bad", spec.clone())).await;
