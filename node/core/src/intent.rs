@@ -1,8 +1,7 @@
-//! What users declared, free of Kubernetes' types.
+//! Intent: the configuration that users declared, independent of the Kubernetes types.
 //!
-//! One [`Object`] a user's object, defaulted and checked field by field by whoever made it (the
-//! `api` crate), but with its references to other objects still unresolved: that is the work of
-//! [`crate::compile`].
+//! Each Kubernetes object becomes one [`Object`]. The `api` crate applies defaults and validates each field. References
+//! to other objects are still unresolved; [`crate::compile`] resolves them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -39,7 +38,7 @@ pub use secret::{Certificate, TrustBundle};
 
 pub use crate::snapshot::{LabelRequirement, LabelSelector, Passwords};
 
-/// Names one user's object. Cluster-scoped kinds have an empty namespace.
+/// Identifies an object. Cluster-scoped kinds have an empty namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ObjectRef {
     /// The kind.
@@ -67,12 +66,12 @@ impl fmt::Display for ObjectRef {
     }
 }
 
-/// What every object carries.
+/// The metadata of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Meta {
-    /// Its name.
+    /// Its kind, namespace and name.
     pub object: ObjectRef,
-    /// `metadata.generation`; 0 where the source has none (directory mode counts in the snapshot).
+    /// `metadata.generation`, or 0 if the source has none. In directory mode, the snapshot counts generations.
     pub generation: u64,
     /// `metadata.creationTimestamp` in seconds since the epoch; `None` means "equal age".
     pub created: Option<i64>,
@@ -85,7 +84,7 @@ pub struct Meta {
 pub struct Object {
     /// Name, generation, age.
     pub meta: Meta,
-    /// What it says.
+    /// The kind-specific content.
     pub spec: Spec,
 }
 
@@ -98,17 +97,17 @@ pub enum Spec {
     Gateway(Gateway),
     /// An HTTPRoute.
     HttpRoute(HttpRoute),
-    /// A GRPCRoute, in an HTTPRoute's terms: its matches are of paths of gRPC calls.
+    /// A GRPCRoute, represented as an HTTPRoute that matches the paths of gRPC calls.
     GrpcRoute(HttpRoute),
     /// A BackendTLSPolicy.
     BackendTlsPolicy(BackendTlsPolicy),
     /// A ListenerSet.
     ListenerSet(ListenerSet),
-    /// A TLSRoute, in an HTTPRoute's terms: one rule, which matches everything.
+    /// A TLSRoute, represented as an HTTPRoute with one rule that matches everything.
     TlsRoute(HttpRoute),
-    /// A TCPRoute, in an HTTPRoute's terms; it has no hostnames.
+    /// A TCPRoute, represented as an HTTPRoute without hostnames.
     TcpRoute(HttpRoute),
-    /// A UDPRoute, in an HTTPRoute's terms; it has no hostnames.
+    /// A UDPRoute, represented as an HTTPRoute without hostnames.
     UdpRoute(HttpRoute),
     /// A ReferenceGrant.
     ReferenceGrant(ReferenceGrant),
@@ -122,17 +121,17 @@ pub enum Spec {
     EndpointSlice(EndpointSlice),
     /// A TLS Secret; the private key is not here, only its public half.
     Certificate(Certificate),
-    /// A ConfigMap with certificates of authorities, or a Secret that has nothing else.
+    /// A ConfigMap with CA certificates, or a Secret that holds only those.
     TrustBundle(TrustBundle),
     /// A Secret with an htpasswd file.
     Passwords(Passwords),
-    /// A Namespace; all that matters are its labels.
+    /// A Namespace. Only its labels are used.
     Namespace,
     /// A GatewayParameters.
     GatewayParameters(GatewayParameters),
     /// A Pod.
     Pod(Pod),
-    /// An XMesh, which says what a GatewayClass says, of a mesh.
+    /// An XMesh, which has the same fields as a GatewayClass.
     Mesh(GatewayClass),
     /// A NetworkPolicy, as peers evaluate it.
     NetworkPolicy(snapshot::NetworkPolicy),
@@ -140,7 +139,7 @@ pub enum Spec {
     AuthorizationPolicy(AuthorizationPolicy),
 }
 
-/// GatewayClass: is it ours?
+/// A GatewayClass as declared.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GatewayClass {
     /// `spec.controllerName`.
@@ -149,16 +148,16 @@ pub struct GatewayClass {
     pub parameters: Option<ObjectReference>,
 }
 
-/// IngressClass: is it ours, and is it the default one?
+/// An IngressClass as declared.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IngressClass {
     /// `spec.controller`.
     pub controller: String,
     /// Annotation `ingressclass.kubernetes.io/is-default-class: "true"`.
     pub is_default: bool,
-    /// Annotation `meshgate.dev/also-serves`: classes of others whose Ingresses it serves too.
+    /// Annotation `meshgate.dev/also-serves`: other classes whose Ingresses this class also serves.
     pub also: Vec<String>,
-    /// `spec.parameters`: the surroundings of the Gateway that its Ingresses share.
+    /// `spec.parameters`: the parameters of the implicit Gateway that its Ingresses share.
     pub parameters: Option<ObjectReference>,
 }
 
@@ -169,15 +168,15 @@ pub struct Gateway {
     pub class: String,
     /// `spec.listeners`, in order.
     pub listeners: Vec<Listener>,
-    /// `spec.tls.frontend`: client certificates by port; the listeners have what is theirs.
+    /// `spec.tls.frontend`: client certificate validation by port. Each listener has a copy for its own port.
     pub frontend: Frontend,
-    /// `spec.allowedListeners.namespaces`: whose ListenerSets may attach.
+    /// `spec.allowedListeners.namespaces`: the namespaces whose ListenerSets may attach.
     pub allowed_listeners: AllowedNamespaces,
-    /// `spec.tls.backend.clientCertificateRef`: shown to backends that are spoken to over TLS.
+    /// `spec.tls.backend.clientCertificateRef`: the client certificate for upstream TLS.
     pub client_certificate: Option<ObjectReference>,
     /// `spec.infrastructure.parametersRef`.
     pub parameters: Option<ObjectReference>,
-    /// `spec.defaultScope` is `All`: routes that ask for default Gateways are its own.
+    /// `spec.defaultScope` is `All`: the Gateway accepts routes with `useDefaultGateways`.
     pub is_default: bool,
     /// `spec.addresses`, in order.
     pub addresses: Vec<RequestedAddress>,
@@ -203,14 +202,14 @@ pub struct Listener {
     pub certificates: Vec<ObjectReference>,
     /// TLS versions, from `tls.options`.
     pub versions: TlsVersions,
-    /// Client certificates: of `spec.tls.frontend`, what holds for its port.
+    /// The client certificate validation from `spec.tls.frontend` that applies to its port.
     pub clients: Option<ClientValidation>,
     /// `allowedRoutes.namespaces`.
     pub allowed_namespaces: AllowedNamespaces,
     /// `allowedRoutes.kinds` by (group, kind); empty means "what the protocol implies".
     pub allowed_kinds: Vec<(String, String)>,
-    /// What of it can't be served, by field path within the listener (`.filters`), in words. A listener
-    /// with any is refused, because it would let in what it was to keep out.
+    /// Unsupported settings, as a field path within the listener (`.filters`) and a message. A listener with any is
+    /// rejected, because ignoring them could admit traffic that they were meant to block.
     pub unsupported: Vec<(String, String)>,
 }
 
@@ -227,7 +226,7 @@ pub enum AllowedNamespaces {
     Selector(LabelSelector),
 }
 
-/// A reference to a Secret, a ConfigMap or parameters, or to something else that compile reports.
+/// A reference to a Secret, a ConfigMap or parameters. The compiler reports other kinds as unsupported.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ObjectReference {
     /// API group; empty is core.
@@ -245,13 +244,13 @@ pub struct ObjectReference {
 pub struct HttpRoute {
     /// `spec.parentRefs`.
     pub parents: Vec<ParentRef>,
-    /// `spec.hostnames`, lower case; empty means "what the listener says".
+    /// `spec.hostnames`, lower case. If empty, the route inherits the listener's hostname.
     pub hostnames: Vec<String>,
     /// `spec.rules`, in order.
     pub rules: Vec<HttpRule>,
 }
 
-/// In place of a parent's name, which it can't be: all default Gateways (`useDefaultGateways: All`).
+/// The parent name that stands for all default Gateways (`useDefaultGateways: All`). No real object can have it.
 pub const DEFAULT_GATEWAYS: &str = "";
 
 /// A parent of a route.
@@ -276,37 +275,37 @@ pub struct ParentRef {
 pub struct HttpRule {
     /// `name`.
     pub name: Option<String>,
-    /// Any of these matches.
+    /// The rule applies if any of these matches.
     pub matches: Vec<HttpMatch>,
     /// Filters of the rule, in order.
     pub filters: Vec<Filter>,
-    /// Where the requests go.
+    /// `backendRefs`.
     pub backends: Vec<BackendRef>,
     /// `timeouts`.
     pub timeouts: Timeouts,
     /// `retry`.
     pub retry: Option<Retry>,
-    /// `sessionPersistence`; compile names a session that has no name.
+    /// `sessionPersistence`. The compiler gives an unnamed session a default name.
     pub session: Option<SessionPersistence>,
-    /// What of this rule isn't supported, by field path (`filters[0].type: "ExtensionRef"`).
-    /// A rule with any answers 500 (an ignored filter would fail open).
+    /// Unsupported settings, as field path and value (`filters[0].type: "ExtensionRef"`). A rule with any responds with
+    /// 500, because an ignored filter would fail open.
     pub unsupported: Vec<(String, String)>,
 }
 
 /// A filter as declared.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Filter {
-    /// One that refers to nothing.
+    /// A filter without references to other objects.
     Plain(snapshot::Filter),
     /// `RequestMirror`.
     Mirror {
         /// Position in its list, for findings.
         index: usize,
-        /// Where copies go; its weight and filters mean nothing.
+        /// The backend that gets the copies. Its weight and filters are ignored.
         backend: BackendRef,
-        /// Of so many requests ...
+        /// The denominator of the fraction of requests to mirror.
         denominator: u32,
-        /// ... so many are copied.
+        /// The numerator of that fraction.
         numerator: u32,
     },
 }
@@ -344,7 +343,7 @@ pub enum PortRef {
 pub struct Service {
     /// `spec.ports`.
     pub ports: Vec<ServicePort>,
-    /// `type: ExternalName` has no endpoints; compile refuses it as a backend.
+    /// The name of an `ExternalName` Service. It has no endpoints, so the compiler rejects it as a backend.
     pub external_name: Option<String>,
     /// `sessionAffinity`.
     pub affinity: SessionAffinity,
@@ -352,11 +351,11 @@ pub struct Service {
     pub distribution: TrafficDistribution,
     /// `internalTrafficPolicy` is `Local`.
     pub internal_local: bool,
-    /// `clusterIPs`. None where the source does not give any (a manifest that was never applied).
+    /// `clusterIPs`. Empty if the source has none, as in a manifest that was never applied.
     pub cluster_ips: Vec<IpAddr>,
-    /// `clusterIP: None`: clients are told its pods' addresses.
+    /// `clusterIP: None`: clients connect to pod addresses directly.
     pub headless: bool,
-    /// Annotation `meshgate.dev/proxy-protocol: v2`: pods get the client's address by a header.
+    /// Annotation `meshgate.dev/proxy-protocol: v2`: pods get the client's address in a PROXY protocol header.
     pub proxy_protocol: bool,
 }
 

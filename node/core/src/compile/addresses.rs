@@ -1,8 +1,8 @@
-//! Which Gateway has which address, and which port of a node stands for which port of a Gateway.
+//! Allocates addresses to Gateways, and node ports to their listener ports.
 //!
-//! What a Gateway had before it keeps, so nothing moves when the leader changes. What is new is
-//! looked for from a place that the Gateway's name gives: what one Gateway has left is rarely the
-//! next one's at once, when some clients and load balancers still hold it for the old one's.
+//! A Gateway keeps its previous allocation, so nothing moves when the leader changes. The search for a new one starts
+//! at a hash of the Gateway's name. A freed address is therefore rarely reused at once, while clients and load
+//! balancers may still associate it with the old Gateway.
 
 mod pool;
 mod ports;
@@ -17,44 +17,44 @@ use crate::snapshot::{GatewayAddress, Key, Protocol, Transport};
 /// The highest g of 127.n.g.1.
 const LAST: u8 = 254;
 
-/// A Gateway that wants an address.
+/// A Gateway that needs an address.
 #[derive(Debug)]
 pub(crate) struct Wanted<'a> {
-    /// Whose.
+    /// The Gateway's key.
     pub(crate) key: Key,
     /// When it was created.
     pub(crate) created: Option<i64>,
-    /// Which addresses it asks for; none leaves it to us.
+    /// The addresses in `spec.addresses`. If there are none, the allocator chooses.
     pub(crate) requested: &'a [RequestedAddress],
     /// The ports that its listeners declare.
     pub(crate) ports: BTreeSet<(u16, Transport)>,
 }
 
-/// What a Gateway got.
+/// The result of allocation for one Gateway.
 #[derive(Debug, Default)]
 pub(crate) struct Allotment {
-    /// Its address; `None` where it can't be served.
+    /// The address, or `None` if the Gateway cannot be served.
     pub(crate) address: Option<GatewayAddress>,
-    /// What is wrong with what it asked for.
+    /// Problems with the requested addresses.
     pub(crate) troubles: Vec<Trouble>,
-    /// The ports that it did not get, and why.
+    /// The ports that could not be allocated, each with a message.
     pub(crate) lost: BTreeMap<(u16, Transport), String>,
 }
 
-/// Something that is wrong with the addresses of a Gateway.
+/// A problem with the addresses of a Gateway.
 #[derive(Debug)]
 pub(crate) struct Trouble {
-    /// Its kind.
+    /// The finding code.
     pub(crate) code: codes::Code,
     /// The field.
     pub(crate) field: String,
-    /// What follows for its conditions.
+    /// The effect on the Gateway's conditions.
     pub(crate) effect: Effect,
-    /// In words.
+    /// The message for the user.
     pub(crate) message: String,
 }
 
-/// Which condition of a Gateway tells a trouble with its addresses. The worse comes first.
+/// How an address problem shows in a Gateway's conditions, ordered from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Effect {
     /// Not accepted: `UnsupportedAddress`.
@@ -65,27 +65,27 @@ pub(crate) enum Effect {
     NotUsable,
     /// Not programmed: `AddressNotAssigned`.
     NotAssigned,
-    /// None.
+    /// No condition changes.
     Nothing,
 }
 
-/// What a Gateway asks for, read.
+/// A Gateway's `spec.addresses`, parsed.
 #[derive(Debug, Default)]
 struct Request {
-    /// These addresses, each with its place in the list.
+    /// Specific addresses, each with its index in the list.
     fixed: Vec<(usize, IpAddr)>,
-    /// So many more, whichever they are.
+    /// The number of entries without a value, which accept any address.
     any: usize,
-    /// One within the cluster (GEP-5093).
+    /// Whether a cluster-internal address is requested (GEP-5093).
     cluster: bool,
     troubles: Vec<Trouble>,
 }
 
-/// What may be asked of `routability`.
+/// The only supported value of `routability`.
 pub(crate) const CLUSTER: &str = "Cluster";
 
 impl Request {
-    /// `services`: the Gateway's Service has an address within the cluster that is the Gateway's.
+    /// `services` is true if each Gateway has a Service, and so a cluster-internal address.
     fn read(requested: &[RequestedAddress], services: bool) -> Self {
         let mut request = Request::default();
         for (index, address) in requested.iter().enumerate() {
@@ -98,13 +98,13 @@ impl Request {
                 ("IPAddress", Some(value)) => match value.parse() {
                     Ok(ip) if request.fixed.iter().any(|(_, other)| *other == ip) => {}
                     Ok(ip) => request.fixed.push((index, ip)),
-                    Err(_) => request.unusable(index, format!("{value:?} is no IP address")),
+                    Err(_) => request.unusable(index, format!("{value:?} is not an IP address")),
                 },
                 ("Hostname", _) => {
-                    request.unusable(index, "a hostname can't be given to a Gateway; ask for an IPAddress".to_owned());
+                    request.unusable(index, "a Gateway cannot be assigned a Hostname; use IPAddress".to_owned());
                 }
                 (other, _) => {
-                    let message = format!("addresses of type {other} are not supported; IPAddress is");
+                    let message = format!("address type {other} is not supported; use IPAddress");
                     let field = format!("spec.addresses[{index}].type");
                     let code = codes::ADDRESS_UNSUPPORTED;
                     request.troubles.push(Trouble { code, field, effect: Effect::Unsupported, message });
@@ -114,19 +114,18 @@ impl Request {
         request
     }
 
-    /// Nothing is given in place of what was asked for: it could be reached by too many.
+    /// Handles an entry with `routability`. There is no fallback address, because it could expose the Gateway more
+    /// widely than requested.
     fn routable(&mut self, index: usize, address: &RequestedAddress, routability: &str, services: bool) {
         let message = match (routability, address.kind.as_str(), &address.value) {
             (CLUSTER, "IPAddress", None) if services && !self.cluster => {
                 self.cluster = true;
                 return;
             }
-            (CLUSTER, "IPAddress", None) if services => "a Gateway has one address within the cluster".to_owned(),
-            (CLUSTER, ..) if services => "an address within the cluster can't be chosen; ask for any".to_owned(),
-            (CLUSTER, ..) => {
-                "only with gatewayAddresses of mode service, addresses within the cluster are given".to_owned()
-            }
-            (other, ..) => format!("the routability {other} is not known; {CLUSTER} is"),
+            (CLUSTER, "IPAddress", None) if services => "a Gateway can have only one Cluster address".to_owned(),
+            (CLUSTER, ..) if services => "a Cluster address must be an IPAddress without a value".to_owned(),
+            (CLUSTER, ..) => "Cluster addresses require gatewayAddresses mode service".to_owned(),
+            (other, ..) => format!("routability {other} is not supported; use {CLUSTER}"),
         };
         let (code, field) = (codes::ADDRESS_ROUTABILITY, format!("spec.addresses[{index}].routability"));
         self.troubles.push(Trouble { code, field, effect: Effect::Unroutable, message });
@@ -146,7 +145,7 @@ fn not_usable(index: usize, message: String) -> Trouble {
     Trouble { code, field, effect: Effect::NotUsable, message }
 }
 
-/// The ports that listeners declare, with protocols that there are, and those that HTTP/3 has beside HTTPS.
+/// Returns the ports of listeners with a supported protocol, including the UDP port that HTTP/3 adds to HTTPS.
 pub(crate) fn declared_ports<'a>(
     listeners: impl Iterator<Item = &'a Listener>,
     http3: bool,
@@ -162,7 +161,7 @@ pub(crate) fn declared_ports<'a>(
     listeners.flat_map(|one| transports(&one.protocol).iter().map(move |transport| (one.port, *transport))).collect()
 }
 
-/// What carries a listener's traffic.
+/// Returns the transports that a listener of this protocol binds.
 pub(crate) fn carriers(protocol: Protocol, http3: bool) -> &'static [Transport] {
     match protocol.transport() {
         Transport::Tcp if http3 && protocol == Protocol::Https => &[Transport::Tcp, Transport::Udp],
@@ -171,7 +170,7 @@ pub(crate) fn carriers(protocol: Protocol, http3: bool) -> &'static [Transport] 
     }
 }
 
-/// Gives every wanted Gateway an address, as far as there are any.
+/// Allocates an address to each Gateway, while addresses last.
 pub(crate) fn allocate(
     mode: &AddressMode,
     mut wanted: Vec<Wanted<'_>>,
@@ -187,8 +186,7 @@ pub(crate) fn allocate(
     }
 }
 
-/// Its earlier number for each, else the lowest free one. Gateways that are not wanted any more
-/// free theirs; who finds none gets none.
+/// Mode `loopback`: a Gateway keeps its previous number or gets the lowest free one. Removed Gateways free theirs.
 fn loopback(wanted: &[Wanted<'_>], earlier: &Allocations) -> BTreeMap<Key, Allotment> {
     let mut numbers: BTreeMap<u8, &Key> = BTreeMap::new();
     for key in wanted.iter().map(|wanted| &wanted.key) {
@@ -207,7 +205,7 @@ fn loopback(wanted: &[Wanted<'_>], earlier: &Allocations) -> BTreeMap<Key, Allot
             ..Allotment::default()
         };
         if !wanted.requested.is_empty() {
-            let message = "are ignored: with a directory as source, a Gateway's address is chosen for it".to_owned();
+            let message = "is ignored: in directory mode, Gateway addresses are assigned automatically".to_owned();
             let (code, field) = (codes::ADDRESSES_IGNORED, "spec.addresses".to_owned());
             allotment.troubles.push(Trouble { code, field, effect: Effect::Nothing, message });
         }
@@ -224,7 +222,7 @@ fn exhausted(message: String) -> Trouble {
     Trouble { code: codes::ADDRESSES_EXHAUSTED, field: String::new(), effect: Effect::NotAssigned, message }
 }
 
-/// FNV-1a: where in a range the search for a Gateway begins.
+/// Hashes a Gateway's name (FNV-1a) to the position in a range where the search starts.
 fn place(key: &Key, more: &[u8]) -> u64 {
     let bytes = key.namespace.bytes().chain([b'/']).chain(key.name.bytes()).chain(more.iter().copied());
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))

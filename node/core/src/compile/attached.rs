@@ -1,30 +1,30 @@
-//! How many routes each listener accepted. Kept up with every route that changes, so that a change of
-//! one route costs no look at the others.
+//! Counts the routes attached to each listener (`attachedRoutes`). The counts are updated incrementally, so a change to
+//! one route does not visit the others.
 
 use std::collections::{BTreeSet, HashMap};
 
 use super::ObjectStatus;
 use crate::intent::ObjectRef;
 
-/// A listener: whose, and its name.
+/// A listener: the Gateway or ListenerSet that declares it, and its name.
 pub(crate) type ListenerRef = (ObjectRef, String);
 
-/// Routes by listener.
+/// Route counts by listener.
 #[derive(Debug, Default)]
 pub(crate) struct Attached {
     counts: HashMap<ObjectRef, HashMap<String, u32>>,
-    /// Owners of listeners whose counts are other than their statuses say.
+    /// Gateways and ListenerSets whose statuses have outdated counts.
     stale: BTreeSet<ObjectRef>,
 }
 
 impl Attached {
-    /// Forgets all.
+    /// Resets all counts.
     pub(crate) fn clear(&mut self) {
         self.counts.clear();
         self.stale.clear();
     }
 
-    /// A route was at the places of `old`, each named once, and is at those of `new` now.
+    /// Moves a route from the listeners `old` to the listeners `new`. Neither list has duplicates.
     pub(crate) fn change(&mut self, old: &[ListenerRef], new: &[ListenerRef]) {
         for (owner, listener) in old.iter().filter(|place| !new.contains(place)) {
             if let Some(count) = self.counts.get_mut(owner).and_then(|listeners| listeners.get_mut(listener)) {
@@ -38,7 +38,7 @@ impl Attached {
         }
     }
 
-    /// Whose counts changed since the last call.
+    /// Returns the objects whose counts changed since the last call.
     pub(crate) fn stale(&mut self) -> BTreeSet<ObjectRef> {
         std::mem::take(&mut self.stale)
     }

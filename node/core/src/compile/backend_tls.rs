@@ -1,9 +1,8 @@
-//! BackendTLSPolicies: which ports of which Services are spoken to over TLS, and how. Where there is none, what
-//! Ingresses say of their backends (`backend-protocol`).
+//! Decides which Service ports use upstream TLS, and with which settings. A BackendTLSPolicy decides first; without
+//! one, the `backend-protocol` annotation of Ingresses does.
 //!
-//! Of several policies for one port the oldest counts; one that names the port comes before one
-//! for the whole Service. A policy that counts and can't be used leaves nobody to trust: requests
-//! fail, and never go out without TLS.
+//! The oldest policy for a port wins, and a policy that names the port overrides one for the whole Service. If the
+//! winning policy is unusable, it trusts no CA: requests fail and are never sent in plaintext.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,31 +19,31 @@ use crate::collections::Counts;
 use crate::intent::{BackendRef, BackendTlsPolicy, Meta, ObjectKind, ParentRef, PolicyTarget, PortRef, ServicePort};
 use crate::snapshot::{AppProtocol, Authorities, BackendTls, Key, Kind};
 
-/// Policies by Service.
+/// Upstream TLS and protocol settings by Service.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Policies {
     services: BTreeMap<Key, Ports>,
     judged: Vec<Judged>,
-    /// Which of them are for a Service.
+    /// Indexes into `judged`, by target Service.
     of_service: BTreeMap<Key, Vec<usize>>,
-    /// What each Ingress says.
+    /// The backend settings that each Ingress declares.
     heard: BTreeMap<Key, Vec<Said>>,
-    /// Everything that policies and Ingresses trust.
+    /// Reference counts of the CA bundles that policies and Ingresses trust.
     pub(crate) bundles: Counts<Key>,
-    /// What is wrong with policies.
+    /// Findings about the policies.
     pub(crate) findings: Vec<Finding>,
 }
 
-/// What holds for a Service's ports.
+/// The settings for the ports of one Service.
 #[derive(Debug, Default, PartialEq)]
 struct Ports {
-    /// Of policies: by name, and for all others.
+    /// Settings from policies, by port name. The key `None` covers all other ports.
     sections: BTreeMap<Option<String>, BackendTls>,
-    /// Of Ingresses, by how they name the port; the first counts.
+    /// Settings from Ingresses, by port reference. The first in rank wins.
     said: BTreeMap<PortRef, BTreeMap<Rank, Spoken>>,
 }
 
-/// What an Ingress says of a port.
+/// The settings that an Ingress declares for one backend port.
 #[derive(Clone, Debug, PartialEq)]
 struct Said {
     by: Entrant,
@@ -53,7 +52,8 @@ struct Said {
     spoken: Spoken,
 }
 
-/// Those that look at certificates come first, for nobody else must be able to turn that off; then the oldest.
+/// Ingresses that verify certificates rank first, so that no other Ingress can turn verification off. Then the oldest
+/// wins.
 type Rank = (bool, Entrant);
 
 impl Said {
@@ -66,12 +66,12 @@ impl Said {
     }
 }
 
-/// The ways to name a port.
+/// Returns both ways to refer to a port.
 fn names(port: &ServicePort) -> [PortRef; 2] {
     [PortRef::Number(port.port), PortRef::Name(port.name.clone())]
 }
 
-/// What an Ingress says that pods speak.
+/// The protocol and TLS settings of a backend, according to an Ingress.
 #[derive(Clone, Debug, PartialEq)]
 struct Spoken {
     app: AppProtocol,
@@ -89,7 +89,7 @@ impl Ports {
     }
 }
 
-/// What is said about a policy, whatever the Gateway.
+/// The outcome of validating a policy. It is the same for every ancestor Gateway.
 #[derive(Debug, PartialEq)]
 struct Judged {
     meta: Meta,
@@ -98,11 +98,11 @@ struct Judged {
     resolved: Verdict,
 }
 
-/// Reason and words of a condition that does not hold.
+/// The reason and message of a condition that is False, or `None` if it is True.
 type Verdict = Option<(&'static str, String)>;
 
 impl Policies {
-    /// Resolves all policies, and what Ingresses of a controller say.
+    /// Resolves all policies, and the annotations of this controller's Ingresses.
     pub(crate) fn compile(objects: &Objects, controller: &str) -> Self {
         let mut all: Vec<(&Meta, &BackendTlsPolicy)> = objects.backend_tls_policies().collect();
         all.sort_by_key(|(meta, _)| (meta.created.unwrap_or(0), &meta.object.namespace, &meta.object.name));
@@ -116,20 +116,20 @@ impl Policies {
         policies
     }
 
-    /// One policy, as if there were no other.
+    /// Resolves one policy in isolation.
     pub(crate) fn of_one(objects: &Objects, meta: &Meta, policy: &BackendTlsPolicy) -> Self {
         let mut policies = Policies::default();
         policies.add(objects, meta, policy);
         policies
     }
 
-    /// How a port of a Service is spoken to.
+    /// Returns the TLS settings of a Service port, or `None` for plaintext.
     pub(crate) fn of(&self, service: &Key, port: &ServicePort) -> Option<&BackendTls> {
         let ports = self.services.get(service)?;
         ports.section(port).or_else(|| ports.said(port)?.tls.as_ref())
     }
 
-    /// What its pods speak: what the port itself says comes first.
+    /// Returns the protocol of a Service port. Its own `appProtocol` overrides Ingress annotations.
     pub(crate) fn app(&self, service: &Key, port: &ServicePort) -> AppProtocol {
         let said = || Some(self.services.get(service)?.said(port)?.app);
         match port.app_protocol.as_deref() {
@@ -138,7 +138,7 @@ impl Policies {
         }
     }
 
-    /// Says an Ingress something else of how a port is spoken to over TLS than what holds of all that Ingresses say?
+    /// Returns whether another Ingress overrides the TLS settings that the Ingress `by` declares for a port.
     pub(crate) fn is_overruled(&self, by: &Key, service: &Key, port: &ServicePort) -> bool {
         let Some(ports) = self.services.get(service).filter(|ports| ports.section(port).is_none()) else {
             return false;
@@ -148,18 +148,18 @@ impl Policies {
         own.any(|said| Some(&said.spoken.tls) != holds && names(port).contains(&said.port))
     }
 
-    /// Services for which something else holds than before.
+    /// Returns the Services whose settings differ from those in `before`.
     pub(crate) fn differing<'a>(&'a self, before: &'a Policies) -> impl Iterator<Item = &'a Key> {
         let all: BTreeSet<&Key> = self.services.keys().chain(before.services.keys()).collect();
         all.into_iter().filter(|service| self.services.get(service) != before.services.get(service))
     }
 
-    /// The conditions of every policy, for each Gateway whose routes lead to one of its Services.
+    /// Returns every policy's status, with conditions for each Gateway that routes to one of its Services.
     pub(crate) fn statuses(&self, users: &Users) -> impl Iterator<Item = ObjectStatus> {
         self.judged.iter().map(|judged| judged.status(users))
     }
 
-    /// The same, of those that are for one of these Services.
+    /// Like [`Self::statuses`], for the policies that target one of `services`.
     pub(crate) fn statuses_of(&self, services: &BTreeSet<Key>, users: &Users) -> impl Iterator<Item = ObjectStatus> {
         let which: BTreeSet<usize> =
             services.iter().filter_map(|service| self.of_service.get(service)).flatten().copied().collect();
@@ -171,8 +171,8 @@ impl Policies {
         let mut accepted = None;
         if authorities.as_ref().is_none_or(|known| *known == Authorities::Bundles(Vec::new())) {
             accepted = Some(match authorities {
-                None => ("Invalid", "the set of well-known authorities is not known; System is".to_owned()),
-                Some(_) => ("NoValidCACertificate", "no certificate of an authority can be used".to_owned()),
+                None => ("Invalid", "wellKnownCACertificates has an unsupported value; use System".to_owned()),
+                Some(_) => ("NoValidCACertificate", "caCertificateRefs has no usable CA certificate".to_owned()),
             });
         }
         let tls = BackendTls {
@@ -184,7 +184,7 @@ impl Policies {
         for (index, target) in policy.targets.iter().enumerate() {
             let field = format!("spec.targetRefs[{index}]");
             let Some(service) = self.target(meta, target, &field) else { continue };
-            // It holds all the same, from the moment that the port is there.
+            // The policy is still recorded, so that it applies as soon as the port exists.
             if let Some((part, message)) = not_found(objects, &service, target) {
                 missing += 1;
                 self.findings.push(codes::POLICY_TARGET_NOT_FOUND.at(
@@ -197,7 +197,7 @@ impl Policies {
             let sections = &mut self.services.entry(service.clone()).or_default().sections;
             if sections.contains_key(&target.section) {
                 lost += 1;
-                let message = "an older policy is for the same; change the target of one of them";
+                let message = "an older policy has the same target; change the target of one of them";
                 self.findings.push(codes::POLICY_CONFLICT.at(&meta.object, field, message));
             } else {
                 sections.insert(target.section.clone(), tls.clone());
@@ -206,10 +206,10 @@ impl Policies {
             services.push(service);
         }
         if lost > 0 && lost == services.len() {
-            accepted = Some(("Conflicted", "older policies are for all that this one is for".to_owned()));
+            accepted = Some(("Conflicted", "every target of this policy already has an older policy".to_owned()));
         }
         if missing > 0 && missing == services.len() {
-            accepted = Some(("TargetNotFound", "nothing that this policy is for exists".to_owned()));
+            accepted = Some(("TargetNotFound", "no target of this policy exists".to_owned()));
         }
         for service in &services {
             self.of_service.entry(service.clone()).or_default().push(self.judged.len());
@@ -217,8 +217,10 @@ impl Policies {
         self.judged.push(Judged { meta: meta.clone(), services, accepted, resolved });
     }
 
-    /// An Ingress is `now`; `None` where it is gone, or not ours. Returns the Services whose ports are spoken to in
-    /// another way for it, and the bundles that it trusted or trusts, but not both.
+    /// Updates the settings from one Ingress. `now` is `None` if it was deleted or belongs to another controller.
+    ///
+    /// Returns the Services whose effective settings changed, and the bundles that the Ingress started or stopped
+    /// trusting.
     pub(crate) fn hear_again(
         &mut self,
         objects: &Objects,
@@ -240,13 +242,13 @@ impl Policies {
         (services.into_keys().collect(), trusted)
     }
 
-    /// What holds of all that Ingresses say, for each port of a Service.
+    /// Returns the winning Ingress settings for each port of a Service.
     fn holds(&self, objects: &Objects, service: &Key) -> Vec<Option<Spoken>> {
         let ports = objects.service(&service.namespace, &service.name).into_iter().flat_map(|(_, found)| &found.ports);
         ports.map(|port| self.services.get(service)?.said(port).cloned()).collect()
     }
 
-    /// An Ingress says this, and no more what it said before.
+    /// Replaces the settings that an Ingress declares.
     fn hear(&mut self, ingress: &Key, now: Vec<Said>) {
         for said in self.heard.remove(ingress).unwrap_or_default() {
             self.bundles.remove(said.bundles());
@@ -270,18 +272,17 @@ impl Policies {
         }
     }
 
-    /// The Service that a target is.
+    /// Returns the key of a target Service. Other kinds of target get a finding.
     fn target(&mut self, meta: &Meta, target: &PolicyTarget, field: &str) -> Option<Key> {
         if !target.group.is_empty() || target.kind != ObjectKind::Service.name() {
-            let message = format!("a policy for a {} is not supported; name a Service", target.kind);
+            let message = format!("a target of kind {} is not supported; name a Service", target.kind);
             self.findings.push(codes::POLICY_TARGET.at(&meta.object, format!("{field}.kind"), message));
             return None;
         }
         Some(Key::new(Kind::Service, &meta.object.namespace, &target.name))
     }
 
-    /// Whom a policy trusts, and the first reference that does not resolve. `None`: a set that is not
-    /// known.
+    /// Returns the CAs that a policy trusts (`None` for an unknown well-known set), and the first unresolved reference.
     fn authorities(
         &mut self,
         objects: &Objects,
@@ -291,7 +292,7 @@ impl Policies {
         match policy.well_known.as_deref() {
             Some("System") => return (Some(Authorities::System), None),
             Some(other) => {
-                let message = format!("{other:?} is not known; System is");
+                let message = format!("{other:?} is not supported; use System");
                 let field = "spec.validation.wellKnownCACertificates";
                 self.findings.push(codes::POLICY_AUTHORITIES.at(&meta.object, field, message));
                 return (None, None);
@@ -323,7 +324,7 @@ fn bundles(tls: &BackendTls) -> &[Key] {
     }
 }
 
-/// Whose certificates an Ingress accepts of its pods, and what is wrong with that.
+/// Returns the CAs that an Ingress trusts for its backends, and a finding if the reference does not resolve.
 pub(crate) fn trusted_by(objects: &Objects, (meta, ingress): Member<'_>) -> (Authorities, Option<Finding>) {
     let reference = ingress.options.pods.as_ref().and_then(|tls| tls.authorities.as_ref());
     match reference.map(|reference| bundle(objects, &meta.object, reference)) {
@@ -337,7 +338,7 @@ pub(crate) fn trusted_by(objects: &Objects, (meta, ingress): Member<'_>) -> (Aut
     }
 }
 
-/// What an Ingress says of its backends.
+/// Returns the settings that an Ingress declares for its backends.
 fn says(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Said> {
     if !ingress.options.speaks() {
         return Vec::new();
@@ -345,7 +346,7 @@ fn says(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Said> {
     let (authorities, _) = trusted_by(objects, (meta, ingress));
     let of = |backend: &BackendRef| {
         let service = Key::new(Kind::Service, &meta.object.namespace, &backend.name);
-        // Whose certificate is checked must have a name.
+        // Verifying a certificate requires a server name.
         let name = || match authorities {
             Authorities::Anybody => String::new(),
             _ => format!("{}.{}.svc", service.name, service.namespace),
@@ -361,18 +362,17 @@ fn says(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Said> {
     ingress.paths.iter().map(|path| &path.backend).chain(&ingress.default_backend).filter_map(of).collect()
 }
 
-/// What there is not of a target: the field, and in words.
+/// Returns the field and message if a target's Service or port does not exist.
 fn not_found(objects: &Objects, service: &Key, target: &PolicyTarget) -> Option<(&'static str, String)> {
     let Some((_, found)) = objects.service(&service.namespace, &service.name) else {
         return Some((".name", format!("{service} does not exist")));
     };
     let section = target.section.as_ref().filter(|name| found.ports.iter().all(|port| port.name != **name))?;
-    let message =
-        format!("{service} has no port with the name {section:?}: no port is spoken to over TLS by this target");
+    let message = format!("{service} has no port named {section:?}, so this target enables TLS for no port");
     Some((".sectionName", message))
 }
 
-/// A Gateway as policies name it in their status.
+/// Returns a Gateway as an ancestor in a policy's status.
 fn ancestor(gateway: &Key) -> ParentStatus {
     let reference = ParentRef {
         group: ObjectKind::Gateway.group().to_owned(),
@@ -388,7 +388,7 @@ fn ancestor(gateway: &Key) -> ParentStatus {
 impl Judged {
     fn status(&self, users: &Users) -> ObjectStatus {
         let ancestors = self.services.iter().flat_map(|service| users.of(service));
-        // Classes of Ingresses have no namespace, and are no Gateways that a status could name.
+        // The Gateway of an IngressClass has no namespace and is not an object that a status could name.
         let ancestors: BTreeSet<&Key> = ancestors.filter(|gateway| !gateway.namespace.is_empty()).collect();
         let parents: Vec<ParentStatus> = ancestors.into_iter().map(ancestor).collect();
         let conditions = parents.iter().flat_map(|parent| self.conditions(&parent.scope)).collect();

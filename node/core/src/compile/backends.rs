@@ -1,4 +1,4 @@
-//! References to backends: what they resolve to, or why they do not.
+//! Resolves backend references to Service ports.
 
 use super::codes::{self, Code};
 use super::endpoints;
@@ -7,13 +7,13 @@ use super::world::World;
 use crate::intent::{BackendRef, ObjectKind, PortRef, Service, ServicePort};
 use crate::snapshot::{BackendTarget, Key, Kind};
 
-/// How the fields of a backend are called.
+/// The kind of backend reference, which decides its field paths and cross-namespace rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Style {
     /// As in an HTTPRoute: `.name`, `.port`.
     Route,
-    /// The same where all parents are Services. Whoever calls them reaches other Services without a route,
-    /// too, so no ReferenceGrant is needed (GEP-1294, "Namespace boundaries").
+    /// As in a route whose parents are all Services. Its clients can reach other Services directly anyway, so no
+    /// ReferenceGrant is needed (GEP-1294, "Namespace boundaries").
     Mesh,
     /// As in an Ingress: `.service.name`, `.service.port.number`.
     Ingress,
@@ -22,17 +22,17 @@ pub(crate) enum Style {
 /// Why a backend does not resolve.
 #[derive(Debug)]
 pub(crate) struct Problem {
-    /// Kind of finding.
+    /// The finding code.
     pub(crate) code: Code,
-    /// Field below the reference, with its dot.
+    /// The field path within the reference, with its leading dot.
     pub(crate) field: &'static str,
     /// Reason for the condition and the snapshot.
     pub(crate) reason: &'static str,
-    /// In words.
+    /// The message for the user.
     pub(crate) message: String,
 }
 
-/// What a backend of an object of kind `from.0` in namespace `from.1` refers to.
+/// Resolves a backend reference. `from` is the kind and namespace of the referring object.
 pub(crate) fn resolve(
     world: &World,
     from: (ObjectKind, &str),
@@ -47,10 +47,10 @@ pub(crate) fn resolve(
         return Err(fail(codes::BACKEND_KIND, fields.kind, "InvalidKind", message));
     }
     if style == Style::Ingress && namespace != from.1 {
-        let message = format!("Service {namespace}/{name} is in another namespace, where an Ingress can't reach");
+        let message = format!("Service {namespace}/{name} is in another namespace, which an Ingress cannot refer to");
         return Err(fail(codes::BACKEND_NOT_PERMITTED, fields.namespace, "RefNotPermitted", message));
     }
-    // Before anything is said about the other namespace, whether it may be looked at.
+    // Check permission first, so that findings reveal nothing about the other namespace.
     if style != Style::Mesh && !permitted(&world.objects, from, (ObjectKind::Service, namespace, name)) {
         let message = format!(
             "Service {namespace}/{name} is in another namespace; a ReferenceGrant in {namespace} must allow \
@@ -86,7 +86,7 @@ pub(crate) fn resolve(
     Ok(BackendTarget::Service { service, port: port.port })
 }
 
-/// The port that a route of a kind means: of UDP for UDPRoutes, of TCP for all others.
+/// Finds the referenced port: a UDP port for a UDPRoute, a TCP port otherwise.
 fn port<'a>(service: &'a Service, of: ObjectKind, wanted: Option<&PortRef>) -> Result<&'a ServicePort, String> {
     let protocol = if of == ObjectKind::UdpRoute { "UDP" } else { "TCP" };
     let ports = || service.ports.iter().filter(|port| port.protocol == protocol);
@@ -99,7 +99,7 @@ fn port<'a>(service: &'a Service, of: ObjectKind, wanted: Option<&PortRef>) -> R
         let wanted = match wanted {
             Some(PortRef::Number(number)) => format!("has no {protocol} port {number}"),
             Some(PortRef::Name(name)) => format!("has no {protocol} port named {name}"),
-            None => "is named without a port".to_owned(),
+            None => "is referenced without a port".to_owned(),
         };
         let has: Vec<String> =
             ports()
@@ -108,7 +108,7 @@ fn port<'a>(service: &'a Service, of: ObjectKind, wanted: Option<&PortRef>) -> R
                 })
                 .collect();
         if has.is_empty() {
-            format!("{wanted}; it has none of {protocol} at all")
+            format!("{wanted}; it has no {protocol} ports")
         } else {
             format!("{wanted}; use {}", has.join(" or "))
         }

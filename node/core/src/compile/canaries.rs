@@ -1,5 +1,5 @@
-//! Canaries: Ingresses that take a share of the requests for another one's paths. The other one's resource has
-//! the rules of both; a canary has none.
+//! Canary Ingresses, which take a share of the requests for the paths of a main Ingress. A canary has no resource of
+//! its own: its rules go into the main Ingress's resource.
 
 use super::backends::{self, Style};
 use super::ingress::host;
@@ -13,7 +13,8 @@ use crate::expression::Place;
 use crate::intent::{Canary, Ingress, IngressPath, Meta, ObjectKind};
 use crate::snapshot::{Backend, BackendTarget, HostPattern, Key, Rule, StringMatch, ValueMatch};
 
-/// The canary of a path of an Ingress, and where its requests go. One whose backend does not resolve gets none.
+/// Returns the canary of a main Ingress's path, and its backend. A canary whose backend does not resolve gets no
+/// requests.
 pub(crate) fn of<'a>(
     world: &'a World,
     class: &Class,
@@ -30,13 +31,13 @@ pub(crate) fn of<'a>(
     Some((ingress.options.canary.as_ref()?, target))
 }
 
-/// The canaries on a host that are of an Ingress's namespace: those of others would take its requests away.
+/// Returns the canaries on a host from the Ingress's own namespace. Other namespaces must not divert its requests.
 fn on<'a>(world: &'a World, class: &Class, meta: &Meta, host: &HostPattern) -> Vec<Member<'a>> {
     let here = class.canaries(host).filter(|key| key.namespace == meta.object.namespace);
     here.filter_map(|key| member(&world.objects, &key)).collect()
 }
 
-/// The rules that a path's rule becomes. Those that ask for a header come before others of the same path.
+/// Expands a path's rule with its canary. The header matches give the added rules precedence over the original.
 pub(crate) fn share(mut rule: Rule, canary: &Canary, target: BackendTarget, regexes: &mut Regexes) -> Vec<Rule> {
     let only = vec![Backend { target: target.clone(), weight: 1, filters: Vec::new() }];
     let mut rules = Vec::new();
@@ -76,7 +77,7 @@ fn problem(value: &StringMatch, regexes: &mut Regexes) -> Option<String> {
     }
 }
 
-/// What is to be said of a canary.
+/// Returns the findings and status of a canary.
 pub(crate) fn judge(
     world: &World,
     class: &Class,
@@ -101,7 +102,7 @@ pub(crate) fn judge(
         && let Some(problem) = problem(value, regexes)
     {
         let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/canary-by-header-pattern\"]";
-        let message = format!("the regular expression can't be used: {problem}; no header chooses the canary");
+        let message = format!("the regular expression is invalid: {problem}; no header selects the canary");
         unit.findings.push(codes::REGEX_INVALID.at(&meta.object, field, message));
     }
     let resolved = match unresolved {
@@ -114,20 +115,20 @@ pub(crate) fn judge(
     unit
 }
 
-/// Why a path of a canary gets no request, if so.
+/// Returns a message if a canary's path gets no requests.
 fn unused(world: &World, class: &Class, meta: &Meta, path: &IngressPath) -> Option<String> {
     let host = host(path);
     let canaries = on(world, class, meta, &host);
     let first = canaries.iter().find(|(_, other)| other.paths.iter().any(|other| other.is_same(path)));
     if let Some((other, _)) = first.filter(|(other, _)| other.object != meta.object) {
-        return Some(format!("{} is an older canary of the same host and path, and there can be one", other.object));
+        return Some(format!("{} is an older canary for the same host and path; only one is used", other.object));
     }
     let mains = class.mains(&host).filter(|key| key.namespace == meta.object.namespace);
     let mut mains = mains.filter_map(|key| member(&world.objects, &key));
     let found = mains.any(|(_, main)| main.paths.iter().any(|other| other.is_same(path)));
     (!found).then(|| {
-        let message = "no other Ingress of this namespace and class has the same host, path and pathType: a canary \
-                       takes a share of another one's requests, and gets none here";
+        let message = "no other Ingress in this namespace and class has the same host, path and pathType, so this \
+            canary gets no requests";
         message.to_owned()
     })
 }

@@ -1,5 +1,8 @@
-//! Every finding that compile can make, in one table. Codes are stable: users search for them
-//! and silence them by name, so a code is never given another meaning.
+//! Every finding code that the compiler can report. Codes are stable: users search for them, so a code never changes
+//! its meaning.
+//!
+//! The doc comment of each code is written for users. It says what the finding means and what to do, in plain text
+//! without Rust links, and becomes the code's [`Code::summary`].
 //!
 //! `MG01xx` references, `MG02xx` Gateways, `MG03xx` routes, `MG04xx` Ingresses.
 
@@ -10,14 +13,14 @@ use crate::intent::{Finding, ObjectRef, Severity};
 pub struct Code {
     /// `MG0101` and so on.
     pub id: &'static str,
-    /// How much it hurts.
+    /// The severity of its findings.
     pub severity: Severity,
-    /// What it means, in a line.
+    /// What it means and what to do about it, without line breaks.
     pub summary: &'static str,
 }
 
 impl Code {
-    /// A finding of this kind about a field of an object.
+    /// Creates a finding with this code for a field of an object.
     pub(crate) fn at(&self, object: &ObjectRef, field: impl Into<String>, message: impl Into<String>) -> Finding {
         Finding {
             code: self.id,
@@ -31,136 +34,185 @@ impl Code {
 }
 
 macro_rules! codes {
-    ($(#[doc = $doc:literal] $name:ident = $id:literal, $severity:ident;)+) => {
+    ($($(#[doc = $doc:literal])+ $name:ident = $id:literal, $severity:ident;)+) => {
         $(
-            #[doc = $doc]
-            pub const $name: Code = Code { id: $id, severity: Severity::$severity, summary: $doc.trim_ascii_start() };
+            $(#[doc = $doc])+
+            pub const $name: Code =
+                Code { id: $id, severity: Severity::$severity, summary: concat!($($doc),+).trim_ascii_start() };
         )+
-        /// All of them, by code.
+        /// All codes, sorted by ID.
         pub const ALL: &[Code] = &[$($name),+];
     };
 }
 
 codes! {
-    /// A route names a Gateway that does not exist.
+    /// A route names a parent Gateway, ListenerSet or Service that does not exist. Create the parent or correct
+    /// `parentRefs`.
     PARENT_NOT_FOUND = "MG0101", Warning;
-    /// A Gateway or Ingress names a class that does not exist.
+    /// A Gateway or Ingress names a class that does not exist, so nothing serves it. Create the class or correct the
+    /// name.
     CLASS_NOT_FOUND = "MG0102", Warning;
-    /// A certificate's Secret does not exist or holds no valid certificate and key.
+    /// A certificate's Secret does not exist or has no valid certificate and key. Create a Secret of type
+    /// `kubernetes.io/tls` with matching `tls.crt` and `tls.key`. If the Secret was valid before, its last valid
+    /// version stays in use.
     CERTIFICATE_NOT_FOUND = "MG0103", Error;
-    /// A certificate reference is of a kind other than Secret.
+    /// A certificate reference names a kind other than Secret. Refer to a Secret of type `kubernetes.io/tls`.
     CERTIFICATE_KIND = "MG0104", Error;
-    /// A Secret of another namespace is used without a ReferenceGrant.
+    /// A certificate's Secret is in another namespace and no ReferenceGrant allows its use. Create a ReferenceGrant in
+    /// the Secret's namespace, or move the Secret.
     CERTIFICATE_NOT_PERMITTED = "MG0105", Error;
-    /// A backend's Service does not exist.
+    /// A backend's Service does not exist. Create the Service or correct the name.
     BACKEND_NOT_FOUND = "MG0106", Error;
-    /// A backend's Service does not have the port, or no port is given.
+    /// A backend reference has no port, or names a port that the Service does not have. Use one of the ports that the
+    /// message lists.
     BACKEND_PORT = "MG0107", Error;
-    /// A Service of another namespace is used without a ReferenceGrant.
+    /// A backend's Service is in another namespace and no ReferenceGrant allows its use. Create a ReferenceGrant in the
+    /// Service's namespace. The backends of an Ingress must be in its own namespace.
     BACKEND_NOT_PERMITTED = "MG0108", Error;
-    /// A backend is of a kind other than Service.
+    /// A backend reference names a kind other than Service. Refer to a Service.
     BACKEND_KIND = "MG0109", Error;
-    /// A backend is a Service of type ExternalName.
+    /// A backend is a Service of type ExternalName, which is not supported because it could point anywhere. Use a
+    /// Service with endpoints.
     BACKEND_EXTERNAL_NAME = "MG0110", Error;
-    /// A backend's port speaks a protocol in which it can't be asked (`appProtocol`).
+    /// The `appProtocol` of a backend's port is unknown or does not suit the route. Use a supported value, such as
+    /// `http` or `kubernetes.io/h2c`. For `https` and `kubernetes.io/wss`, add a BackendTLSPolicy.
     BACKEND_APP_PROTOCOL = "MG0111", Error;
-    /// A listener's protocol is not served.
+    /// A listener's protocol is not supported, or an HTTPS listener has `tls.mode: Passthrough`. Use HTTP, HTTPS, TLS,
+    /// TCP or UDP. For passthrough, use TLS.
     PROTOCOL_UNSUPPORTED = "MG0201", Error;
-    /// Two listeners of a Gateway have the same name.
+    /// Two listeners of a Gateway or ListenerSet have the same name, so the later one is ignored. Rename it.
     LISTENER_NAME_DUPLICATE = "MG0202", Error;
-    /// Two listeners of a Gateway have the same port, protocol and hostname.
+    /// Two listeners of a Gateway have the same port and hostname. Within one object neither is served; otherwise the
+    /// Gateway or the older ListenerSet wins. Change the port or hostname of one of them.
     LISTENER_CONFLICT = "MG0203", Error;
-    /// Two listeners of a Gateway want different protocols on one port.
+    /// Two listeners of a Gateway use protocols that cannot share their port. Move one of them to another port.
     PROTOCOL_CONFLICT = "MG0204", Error;
-    /// An HTTPS listener has no certificate reference.
+    /// A listener terminates TLS but names no certificate. Add a Secret of type `kubernetes.io/tls` to
+    /// `tls.certificateRefs`.
     CERTIFICATE_MISSING = "MG0205", Error;
-    /// A listener allows a kind of route that it can't serve.
+    /// A listener allows a route kind that its protocol cannot serve. Remove the kind from `allowedRoutes.kinds` or
+    /// change the protocol.
     ROUTE_KIND_UNSUPPORTED = "MG0206", Error;
-    /// No address is left for a Gateway.
+    /// No free address is left for a Gateway. Remove an unused Gateway or, in mode `pool`, add a range.
     ADDRESSES_EXHAUSTED = "MG0207", Error;
-    /// Certificates of authorities can't be found.
+    /// A ConfigMap or Secret with CA certificates does not exist or is invalid. Create it with PEM certificates under
+    /// the key `ca.crt`. If it was valid before, its last valid version stays in use.
     AUTHORITY_NOT_FOUND = "MG0208", Error;
-    /// Certificates of authorities come from something else than a ConfigMap or Secret.
+    /// A CA certificate reference names an unsupported kind. Refer to a ConfigMap or Secret.
     AUTHORITY_KIND = "MG0209", Error;
-    /// Certificates of authorities of another namespace are used without a ReferenceGrant.
+    /// A ConfigMap or Secret with CA certificates is in another namespace and no ReferenceGrant allows its use. Create
+    /// a ReferenceGrant in that namespace.
     AUTHORITY_NOT_PERMITTED = "MG0210", Error;
-    /// A Gateway, GatewayClass or IngressClass refers to parameters that there are not.
+    /// A Gateway, GatewayClass or IngressClass refers to parameters that are missing, invalid or of an unsupported
+    /// kind. Refer to a valid GatewayParameters object. Until then such a Gateway is not served, and such a class is
+    /// served without the parameters.
     PARAMETERS_UNKNOWN = "MG0211", Error;
-    /// A listener asks for something that is not supported, so it is not served.
+    /// A listener uses an unsupported field or value, so it is not served. Remove or change the setting that the
+    /// message names.
     LISTENER_UNSUPPORTED = "MG0212", Error;
-    /// A Gateway asks for an address of a type that is not supported.
+    /// A Gateway requests an address of an unsupported type, so it is not served. Use the type `IPAddress`.
     ADDRESS_UNSUPPORTED = "MG0220", Error;
-    /// A Gateway asks for an address that it can't have.
+    /// A Gateway requests a hostname, a malformed IP address, or an address that is taken or outside the pool. Request
+    /// another IP address, or omit `value` to get any.
     ADDRESS_NOT_USABLE = "MG0221", Error;
-    /// No port of the nodes is left for a listener's port.
+    /// No node port is available for a listener, so it is not served. In mode `host` an older Gateway has the port:
+    /// choose another. In mode `service` the port range is full: enlarge it or remove unused listeners.
     PORT_UNAVAILABLE = "MG0222", Error;
-    /// A Gateway's address is not known to reach the nodes.
+    /// A Gateway has an address from a pool that is not marked `announced`, so it is not reported as programmed. Route
+    /// the pool's ranges to the nodes, then set `announced` in `gatewayAddresses`.
     ADDRESS_NOT_ANNOUNCED = "MG0223", Warning;
-    /// A Gateway asks for an address where addresses are chosen for it.
+    /// A Gateway requests addresses in directory mode, where loopback addresses are assigned automatically. The request
+    /// is ignored; remove `spec.addresses` to clear the warning.
     ADDRESSES_IGNORED = "MG0224", Warning;
-    /// A Gateway asks for an address that is reached from where none can be given.
+    /// A Gateway requests a `routability` that cannot be provided, so it gets no address. Only `Cluster` is supported,
+    /// in mode `service`, for one `IPAddress` without a value. Change or remove the entry.
     ADDRESS_ROUTABILITY = "MG0225", Error;
-    /// A Gateway does not allow a ListenerSet.
+    /// A Gateway does not allow ListenerSets from this namespace. Change the Gateway's `allowedListeners`.
     LISTENER_SET_NOT_ALLOWED = "MG0251", Error;
-    /// A ListenerSet names a Gateway that does not exist.
+    /// A ListenerSet names a Gateway that does not exist. Create the Gateway or correct `parentRef`.
     LISTENER_SET_WITHOUT_GATEWAY = "MG0252", Warning;
-    /// A parent has no listener of the name and port that a route asks for.
+    /// A route's parent has no usable listener or Service port that matches the reference. Set `sectionName` or `port`
+    /// to one that the message lists.
     NO_MATCHING_LISTENER = "MG0301", Error;
-    /// The listeners of a parent do not allow a route.
+    /// The listeners of a parent do not allow the route's kind or namespace. Change their `allowedRoutes`.
     NOT_ALLOWED_BY_LISTENERS = "MG0302", Error;
-    /// A route and the listeners of a parent have no hostname in common.
+    /// None of a route's hostnames matches a listener of its parent. Change the route's `hostnames` or the listener's
+    /// `hostname`.
     NO_MATCHING_HOSTNAME = "MG0303", Error;
-    /// A regular expression does not compile.
+    /// A regular expression is invalid or unsupported; the message says what happens to its requests. Correct the
+    /// expression. Look-around and backreferences are not supported.
     REGEX_INVALID = "MG0304", Error;
-    /// A rule asks for something that is not supported, so it answers 500.
+    /// A rule uses an unsupported field or value, so its requests get 500. Remove the setting that the message names.
     RULE_UNSUPPORTED = "MG0305", Error;
-    /// A match never sees a request, because an older route has the same one.
+    /// A match never gets a request, because another route has the same match on the same host and takes precedence by
+    /// age, then name. Change or remove one of the two.
     MATCH_SHADOWED = "MG0306", Warning;
-    /// A route has no parent, so it serves nothing.
+    /// A route has no parent, so it serves nothing. Add a Gateway or Service to `parentRefs`.
     NO_PARENT = "MG0307", Warning;
-    /// A rule has neither a backend nor a redirect, so it answers 500.
+    /// A rule has neither a backend nor a redirect, so its requests get 500. Add `backendRefs`, and check the spelling
+    /// of that field.
     RULE_WITHOUT_BACKEND = "MG0308", Warning;
-    /// A route of the other kind has a hostname on a listener already.
+    /// An HTTPRoute and a GRPCRoute claim the same hostname on a listener, or the same port of a Service. The older
+    /// route wins on a listener, and the GRPCRoute wins on a Service. Give the routes different hostnames or ports.
     ROUTE_KIND_CONFLICT = "MG0309", Error;
-    /// A Service can't be the parent of a route.
+    /// A Service cannot be the parent of this route. Use an HTTPRoute or GRPCRoute, and a Service that is neither
+    /// headless nor of type ExternalName.
     SERVICE_PARENT = "MG0320", Error;
-    /// Another policy for the same Service is older.
+    /// An older BackendTLSPolicy has the same target and takes precedence. Change the target of one policy, or merge
+    /// the two.
     POLICY_CONFLICT = "MG0351", Error;
-    /// A policy is for something else than a Service.
+    /// A BackendTLSPolicy targets a kind other than Service, so the target is ignored. Target a Service.
     POLICY_TARGET = "MG0352", Error;
-    /// A policy trusts a set of authorities that is not known.
+    /// A BackendTLSPolicy has an unsupported value in `wellKnownCACertificates`, so requests to its targets fail. Use
+    /// `System`, or use `caCertificateRefs`.
     POLICY_AUTHORITIES = "MG0353", Error;
-    /// Pods reach each other without a look at a policy for them.
+    /// An AuthorizationPolicy for pods applies only to traffic through Gateways, because no Service has routes. To
+    /// check calls from other pods as well, attach an HTTPRoute or GRPCRoute to the Service that they call.
     POLICY_UNSEEN = "MG0354", Warning;
-    /// A policy is for a Service, or a port of it, that does not exist.
+    /// A BackendTLSPolicy targets a Service or port name that does not exist. Create it or correct `targetRefs`.
     POLICY_TARGET_NOT_FOUND = "MG0359", Error;
-    /// An Ingress names no class and no class is the default.
+    /// An Ingress names no class and there is no default IngressClass, so nothing serves it. Set `ingressClassName`, or
+    /// mark a class as the default.
     NO_INGRESS_CLASS = "MG0401", Warning;
-    /// A host and path of an Ingress never see a request, because an older object has the same.
+    /// A path of an Ingress never gets a request, because another Ingress has the same host and path and takes
+    /// precedence by age, then name. Change or remove one of the two.
     PATH_SHADOWED = "MG0402", Warning;
-    /// Ingresses name different Secrets for one host.
+    /// Ingresses name different Secrets for one TLS host. The oldest Ingress owns the host, and only its namespace can
+    /// add certificates. Name the same Secret in all of them, or keep only one TLS entry.
     TLS_HOST_TAKEN = "MG0403", Warning;
-    /// A TLS entry of an Ingress names no Secret.
+    /// A TLS entry of an Ingress names no Secret, so it provides no certificate. Set `secretName` to a Secret of type
+    /// `kubernetes.io/tls`.
     TLS_WITHOUT_SECRET = "MG0404", Warning;
-    /// An Ingress expects another protocol of a backend than its Service's port names.
+    /// The `backend-protocol` annotation of an Ingress is overridden by the Service port's `appProtocol` or by another
+    /// Ingress. Make them agree.
     BACKEND_PROTOCOL = "MG0405", Error;
-    /// A path is matched otherwise than ingress-nginx would match it.
+    /// A path is matched differently than in ingress-nginx, which treats every path of a host as a regular expression
+    /// if one Ingress enables them. For a path that is a regular expression, set `use-regex` on its own Ingress and use
+    /// `pathType: ImplementationSpecific`.
     REGEX_DIFFERS = "MG0406", Warning;
-    /// A TLS host is under the wildcard of an older Ingress in another namespace.
+    /// A TLS host is also covered by the wildcard of an older Ingress in another namespace. Clients get this Ingress's
+    /// certificate for the host. If that is not intended, remove the host from `spec.tls`.
     TLS_HOST_UNDER_WILDCARD = "MG0407", Warning;
-    /// A canary gets no request for a host and path.
+    /// A canary Ingress gets no requests for a path, because there is no main Ingress or an older canary exists. Give
+    /// it the namespace, class, host, path and `pathType` of the main Ingress, and keep one canary for each path.
     CANARY_UNUSED = "MG0408", Warning;
-    /// An Ingress asks for passwords that there are not, so it answers 500.
+    /// The Secret in an Ingress's `auth-secret` annotation is missing or unusable, so its requests get 500. Create it
+    /// with an htpasswd file under the key `auth`. A Secret in another namespace needs a ReferenceGrant.
     PASSWORDS_NOT_FOUND = "MG0409", Error;
-    /// A user's password is hashed in a way that is not served, so the user is not let in.
+    /// A password in an htpasswd file has an unsupported hash or a bcrypt cost above 14, so that user is denied. Set
+    /// the password again with `htpasswd -B`.
     PASSWORD_UNKNOWN = "MG0410", Warning;
-    /// A further name of an Ingress's host is a host of another Ingress.
+    /// A `server-alias` is a host in the rules of another Ingress, which keeps it. Remove the alias.
     ALIAS_TAKEN = "MG0411", Warning;
-    /// Ingresses say different things of how a backend is spoken to over TLS.
+    /// Ingresses declare different upstream TLS settings for one Service port. One that verifies certificates wins,
+    /// otherwise the oldest. Give all of them the same `backend-protocol` and `proxy-ssl-*` annotations.
     BACKEND_TLS_DIFFERS = "MG0412", Warning;
-    /// Another Ingress restricts a whole host in a way that is not served.
+    /// Another Ingress restricts a whole host with `auth-tls-*` or `server-snippet`, which are not supported. Ingresses
+    /// in its namespace respond with 500 on that host, and those in other namespaces stay unrestricted. Replace the
+    /// annotation with a supported restriction.
     HOST_CLOSED = "MG0413", Error;
-    /// Further names that others give its hosts would multiply the paths of an Ingress beyond the limit.
+    /// The `server-alias` annotations of other Ingresses would add more than 4,096 paths to an Ingress, so it is not
+    /// served under those aliases. Split the Ingress or use fewer aliases.
     TOO_MANY_ALIASES = "MG0414", Error;
 }
 

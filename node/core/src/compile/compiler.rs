@@ -1,4 +1,4 @@
-//! Keeps all objects and what they compile to, and compiles no more than a change demands.
+//! The [`Compiler`]: stores all objects and their compiled resources, and recompiles only what a change affects.
 
 mod ingresses;
 mod whole;
@@ -23,26 +23,26 @@ use crate::collections::{Counts, HashMap};
 use crate::intent::{Finding, Object, ObjectKind, ObjectRef, ServicePort, Spec};
 use crate::snapshot::{Key, Kind, Resource, Route};
 
-/// Holds all objects and what they compile to.
+/// Compiles objects into resources, findings and statuses, incrementally.
 #[derive(Debug)]
 pub struct Compiler {
     settings: Settings,
     allocations: Allocations,
     world: World,
     resources: HashMap<Key, Resource>,
-    /// Certificates and bundles, as often as Gateways and TLS hosts refer to them.
+    /// Reference counts of the certificates and CA bundles that Gateways and TLS hosts use.
     referred: Counts<Key>,
-    /// Of routes and Ingresses.
+    /// The side results of compiling each route and Ingress.
     units: HashMap<Key, Unit>,
-    /// By their [`Unit::hosts`].
+    /// Ingresses, indexed by their [`Unit::hosts`].
     ingresses_by_host: HostSets<Key>,
-    /// Of Gateways, classes and policies, by object.
+    /// Findings about Gateways, classes and policies.
     findings: HashMap<ObjectRef, Vec<Finding>>,
-    /// Between routes.
+    /// Tracks identical matches across routes.
     shadows: Shadows,
     users: Users,
     frontends: Frontends,
-    /// Why pods matter.
+    /// The features in use that need pod information.
     matters: Matters,
     verdicts: Verdicts,
     attached: Attached,
@@ -52,24 +52,24 @@ pub struct Compiler {
     effort: usize,
 }
 
-/// What changed.
+/// The changes that one call of [`Compiler::apply_all`] has made so far.
 #[derive(Debug, Default)]
 struct Delta {
     resources: BTreeMap<Key, Option<Resource>>,
-    /// As they were before any of it: what is touched twice may be so again.
+    /// The original value of each touched resource, so that a change that is undone again is not reported.
     before: BTreeMap<Key, Option<Resource>>,
-    /// Routes about which something else may be found now.
+    /// Routes whose findings may have changed.
     affected: BTreeSet<Key>,
 }
 
-/// Kinds that are of use only while something makes them matter.
+/// The kinds that are compiled last, because their resources or statuses depend on [`Matters`].
 const OF_MESH: [ObjectKind; 4] =
     [ObjectKind::Pod, ObjectKind::Namespace, ObjectKind::NetworkPolicy, ObjectKind::AuthorizationPolicy];
 
-/// What makes it matter which pods there are, what their labels are, and those of their namespaces.
+/// The features in use that need information about pods, their labels and their namespaces' labels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Matters {
-    /// Connections to Services with routes are captured, so that NetworkPolicies are evaluated here.
+    /// Connections to Services with routes are captured, so peers must evaluate NetworkPolicies.
     captures: bool,
     /// There are AuthorizationPolicies.
     authorizes: bool,
@@ -81,11 +81,11 @@ impl Matters {
     }
 }
 
-/// What a route or an Ingress is now.
+/// A compiled route or Ingress.
 type Made = (Option<Resource>, Unit);
 
 impl Compiler {
-    /// A compiler without objects. `allocations` come from the last snapshot.
+    /// Creates an empty compiler. `allocations` come from the last snapshot.
     pub fn new(settings: Settings, allocations: Allocations) -> Self {
         let mut world = World::default();
         world.objects.mesh = settings.mesh;
@@ -110,19 +110,20 @@ impl Compiler {
         }
     }
 
-    /// Whether some peer knows no TLS hosts as resources. True: that is news, and the next apply acts on it.
+    /// Sets whether any peer is too old to understand TLS host resources. Returns true if this is a change, which takes
+    /// effect at the next [`Self::apply`].
     pub fn serve_older_peers(&mut self, any: bool) -> bool {
         self.older_peers = any;
         self.world.older_peers != any
     }
 
-    /// Applies changes and returns what they change.
+    /// Applies object changes and returns the resulting differences.
     pub fn apply(&mut self, changes: Vec<Change>) -> Compiled {
         self.apply_all(changes, Vec::new())
     }
 
-    /// The same, with objects that are refused. What they were before stays in use; their statuses, and
-    /// those of objects that refer to them, say what is wrong.
+    /// Like [`Self::apply`], and also records rejected objects. The last known good version of a rejected object stays
+    /// in use. Its status, and those of objects that refer to it, report the error.
     pub fn apply_all(&mut self, changes: Vec<Change>, refused: Vec<Refused>) -> Compiled {
         let all = std::mem::replace(&mut self.world.older_peers, self.older_peers) != self.older_peers;
         let mut dirty = Dirty { all, ..Dirty::default() };
@@ -143,7 +144,7 @@ impl Compiler {
         let mut delta = Delta::default();
         self.hear_ingresses(&mut dirty, &mut delta);
         dirty.spread(&self.world);
-        // Whether pods matter is known only after the routes.
+        // Whether pod information is needed is known only after the routes are compiled.
         let (last, alone): (BTreeSet<ObjectRef>, BTreeSet<_>) =
             std::mem::take(&mut dirty.alone).into_iter().partition(|name| OF_MESH.contains(&name.kind));
         for name in &alone {
@@ -178,7 +179,7 @@ impl Compiler {
         }
     }
 
-    /// Policies that were refused from the start: their statuses name Gateways, too.
+    /// Updates the statuses of BackendTLSPolicies that never had a valid version. These also list ancestor Gateways.
     fn judge_drafts(&mut self) {
         let objects = &self.world.objects;
         let never_good = |name: &&ObjectRef| {
@@ -188,24 +189,24 @@ impl Compiler {
         drafts.iter().for_each(|name| self.set_status(name, None));
     }
 
-    /// How many objects and matches were looked at since the beginning. For tests: a change of one
-    /// object must not look at all others.
+    /// Returns the total number of objects and matches visited so far. Tests use it to check that a change to one
+    /// object does not visit all the others.
     pub fn effort(&self) -> usize {
         self.effort
     }
 
-    /// Everything compiled, in no order.
+    /// Returns all compiled resources.
     pub fn resources(&self) -> &HashMap<Key, Resource> {
         &self.resources
     }
 
-    /// The addresses that Gateways have now; what the next compiler is to be given.
+    /// Returns the current Gateway addresses, to be passed to the next compiler.
     pub fn allocations(&self) -> &Allocations {
         &self.allocations
     }
 
-    /// Services that have routes now, or other ones; and `changed` pods and policies, or all of them where it is
-    /// another matter than before whether they are of use.
+    /// Compiles the Service frontends that changed, and the `changed` pods, namespaces and policies. If the need for
+    /// one of these kinds has changed, all of its objects are compiled.
     fn compile_mesh(&mut self, mut changed: BTreeSet<ObjectRef>, delta: &mut Delta) {
         for (key, resource) in self.frontends.news() {
             self.put(delta, key, resource);
@@ -227,7 +228,7 @@ impl Compiler {
         }
     }
 
-    /// An object that is a resource by itself, or what is in use of a Secret or ConfigMap.
+    /// Compiles an object that maps directly to a resource, or refreshes the published parts of a Secret or ConfigMap.
     fn compile_alone(&mut self, name: &ObjectRef, delta: &mut Delta) {
         if matches!(name.kind, ObjectKind::Secret | ObjectKind::ConfigMap) {
             for key in listener_refs::keys(name) {
@@ -263,7 +264,7 @@ impl Compiler {
         self.put(delta, key, resource);
     }
 
-    /// A route or an Ingress, and the routes whose fortune it changes.
+    /// Compiles a route or Ingress, and any route that wins or loses a hostname conflict as a result.
     fn compile_unit(&mut self, name: &ObjectRef, delta: &mut Delta) {
         let key = routes::key(name);
         let mut made = self.make(name);
@@ -284,7 +285,7 @@ impl Compiler {
         self.replace(name, &key, made, delta);
     }
 
-    /// `None` if it is gone.
+    /// Compiles a route or Ingress without storing the result. Returns `None` if it was deleted.
     fn make(&mut self, name: &ObjectRef) -> Option<Made> {
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name)?;
         Some(make(&self.world, &mut self.regexes, object))
@@ -308,7 +309,7 @@ impl Compiler {
         self.put(delta, key.clone(), resource);
     }
 
-    /// What is said of an object as it is in use; of a refused one, that it is.
+    /// Records an object's status. If the object's current version is rejected, the status reports that.
     fn set_status(&mut self, object: &ObjectRef, status: Option<ObjectStatus>) {
         let status = match self.world.objects.refusals.get(object) {
             None => status,
@@ -325,7 +326,7 @@ impl Compiler {
         self.verdicts.set_status(object, status);
     }
 
-    /// Puts or removes a resource; only what differs is a change.
+    /// Inserts or removes a resource, and records it in `delta` if it differs.
     fn put(&mut self, delta: &mut Delta, key: Key, resource: Option<Resource>) {
         self.effort += 1;
         if self.resources.get(&key) == resource.as_ref() {
@@ -347,7 +348,7 @@ impl Compiler {
         };
     }
 
-    /// Notes all that is wrong with what a route or an Ingress was made from.
+    /// Records all findings of a route or Ingress, including its shadowed matches.
     fn judge(&mut self, key: &Key) {
         self.effort += 1;
         let Some(object) = made_from(key) else { return };
@@ -359,14 +360,14 @@ impl Compiler {
         self.verdicts.find(&object, findings);
     }
 
-    /// The objects as they are now, and those that are refused: what a new compiler is to be given.
+    /// Returns the current objects and rejections, to be passed to a new compiler.
     pub fn into_objects(self) -> (Vec<Change>, Vec<Refused>) {
         let (objects, refusals) = self.world.objects.into_all();
         let objects = objects.map(|object| (object.meta.object.clone(), Some(object)));
         (objects.collect(), refusals.into_iter().map(|(name, refusal)| (name, Some(refusal))).collect())
     }
 
-    /// Notes what is to be said of an AuthorizationPolicy.
+    /// Records the status and findings of an AuthorizationPolicy.
     fn judge_policy(&mut self, name: &ObjectRef) {
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
         let said = object.and_then(|object| authorization::said(object, !self.frontends.is_empty()));
@@ -378,7 +379,7 @@ impl Compiler {
         self.set_status(name, status);
     }
 
-    /// Brings the counts of routes in the statuses of Gateways up to date.
+    /// Updates `attachedRoutes` in the statuses of Gateways and ListenerSets.
     fn count_routes(&mut self) {
         for owner in self.attached.stale() {
             let Some(mut status) = self.verdicts.status(&owner).cloned() else { continue };
@@ -404,7 +405,7 @@ fn route(resource: &Resource) -> Option<&Route> {
     }
 }
 
-/// The object that a route's resource was made from.
+/// Returns the object that a route resource was compiled from.
 fn made_from(key: &Key) -> Option<ObjectRef> {
     let kind = match key.kind {
         Kind::HttpRoute => ObjectKind::HttpRoute,

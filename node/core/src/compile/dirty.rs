@@ -1,9 +1,9 @@
-//! What has to be compiled again after a change.
+//! Decides what must be recompiled after a change.
 //!
-//! A Service or EndpointSlice is a resource by itself. A route or an Ingress depends on others, but
-//! none on it, except for its rivals (`rivals.rs`) and for Ingresses on its hosts or with its Services
-//! (`compiler/ingresses.rs`). What others refer to concerns those who do.
-//! Everything else may change what any of them means.
+//! - A Service or EndpointSlice maps directly to a resource.
+//! - A route or Ingress affects only conflicting routes, and Ingresses that share its hosts or Services.
+//! - A referenced object affects the objects that refer to it.
+//! - Any other change triggers a full compilation.
 
 use std::collections::BTreeSet;
 
@@ -15,19 +15,19 @@ use super::world::World;
 use crate::intent::{Object, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::Key;
 
-/// What has to be compiled again.
+/// The objects that must be recompiled.
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
-    /// Resources by themselves.
+    /// Objects that map directly to a resource.
     pub(crate) alone: BTreeSet<ObjectRef>,
     /// Routes and Ingresses.
     pub(crate) units: BTreeSet<ObjectRef>,
-    /// All but Services and EndpointSlices.
+    /// Whether a full compilation is needed.
     pub(crate) all: bool,
 }
 
 impl Dirty {
-    /// An object was `old`; `world` has it as it is now.
+    /// Records that an object changed from `old`. `world` already holds the new version.
     pub(crate) fn note(&mut self, world: &mut World, name: ObjectRef, old: Option<&Object>) {
         let objects = &world.objects;
         let new = objects.get(name.kind, &name.namespace, &name.name);
@@ -53,7 +53,7 @@ impl Dirty {
             }
             ObjectKind::ReferenceGrant => self.concern(objects.referrers.outsiders(&name.namespace)),
             ObjectKind::Namespace => {
-                // Its labels say which listeners take its routes, and which Gateways its listeners.
+                // Its labels decide which listeners allow its routes, and which Gateways allow its ListenerSets.
                 let in_it = |kind| objects.in_namespace(kind, &name.name).map(|object| &object.meta.object);
                 routes::KINDS.into_iter().for_each(|kind| self.concern(in_it(kind)));
                 self.concern(in_it(ObjectKind::ListenerSet));
@@ -61,9 +61,9 @@ impl Dirty {
             }
             ObjectKind::Ingress => self.ingress(objects, &mut world.classes, name, (old, new)),
             kind if routes::KINDS.contains(&kind) => {
-                // From the first GRPCRoute to the last, HTTPRoutes have rivals.
+                // Hostname conflicts are tracked only while a GRPCRoute exists.
                 self.all |= objects.of(ObjectKind::GrpcRoute).next().is_some() != world.rivals.is_some();
-                // And they take ports of Services from HTTPRoutes.
+                // A GRPCRoute also takes Service ports away from HTTPRoutes.
                 let for_mesh = old.into_iter().chain(new).any(Object::is_for_mesh);
                 self.all |= kind == ObjectKind::GrpcRoute && for_mesh;
                 self.units.insert(name);
@@ -72,7 +72,7 @@ impl Dirty {
         }
     }
 
-    /// Adds what depends on the Ingresses that are compiled again: those whose requests they share.
+    /// Adds the canaries of dirty Ingresses, and the main Ingresses of dirty canaries.
     pub(crate) fn spread(&mut self, World { objects, classes, .. }: &World) {
         let ingresses = self.units.iter().filter(|name| name.kind == ObjectKind::Ingress);
         let company = ingresses.filter_map(|name| {
@@ -84,7 +84,7 @@ impl Dirty {
         self.units.extend(company.into_iter().map(ingress_name));
     }
 
-    /// An object is refused now, otherwise than before, or not any more.
+    /// Records that an object's rejection was added, changed or removed.
     pub(crate) fn refuse(&mut self, objects: &Objects, name: &ObjectRef) {
         match name.kind {
             ObjectKind::Secret | ObjectKind::ConfigMap => self.concern(objects.referrers.of(name)),
@@ -102,7 +102,8 @@ impl Dirty {
         }
     }
 
-    /// Who has a rule for everything on a host takes it from others' default backends.
+    /// Records a changed Ingress, and the others that it affects. For example, a catch-all rule takes its host away
+    /// from the default backends of other Ingresses.
     fn ingress(
         &mut self,
         objects: &Objects,
@@ -126,12 +127,12 @@ impl Dirty {
         let Some(class) = class.and_then(|key| classes.get_mut(&key)) else { return };
         let unused = class.is_unused();
         self.units.extend(class.replace(old, new).into_iter().map(ingress_name));
-        // Perhaps it has no address without any (modes `service` and `host`).
+        // In modes `service` and `host`, a class without Ingresses has no address.
         self.all |= class.is_unused() != unused;
     }
 }
 
-/// Is it a route or an Ingress?
+/// Returns whether the object is a route or an Ingress.
 pub(crate) fn is_unit(object: &ObjectRef) -> bool {
     object.kind == ObjectKind::Ingress || routes::KINDS.contains(&object.kind)
 }
@@ -140,7 +141,7 @@ fn ingress_name(Key { namespace, name, .. }: Key) -> ObjectRef {
     ObjectRef { kind: ObjectKind::Ingress, namespace, name }
 }
 
-/// Is it still there, and looks it the same to those who refer to it?
+/// Returns whether both versions of a Service exist and resolve references in the same way.
 fn same_shape(old: Option<&Object>, new: Option<&Object>) -> bool {
     match (old.map(|object| &object.spec), new.map(|object| &object.spec)) {
         (Some(Spec::Service(old)), Some(Spec::Service(new))) => endpoints::same_shape(old, new),
@@ -148,7 +149,8 @@ fn same_shape(old: Option<&Object>, new: Option<&Object>) -> bool {
     }
 }
 
-/// Can it still be used for what it was used for? Then only its content is another.
+/// Returns whether both versions of a Secret or ConfigMap satisfy the same references, so that only the content
+/// differs.
 fn same_use(old: Option<&Object>, new: Option<&Object>) -> bool {
     match (old.map(|object| &object.spec), new.map(|object| &object.spec)) {
         (Some(Spec::Certificate(old)), Some(Spec::Certificate(new))) => {

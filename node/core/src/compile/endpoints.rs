@@ -1,9 +1,9 @@
-//! Objects that become a resource by themselves: Services, EndpointSlices, Pods, Certificates.
+//! Converts the objects that map directly to a resource: Services, EndpointSlices, Pods and certificates.
 
 use crate::intent::{Certificate, EndpointSlice, Meta, ObjectKind, Pod, Service, ServicePort};
 use crate::snapshot::{self, AppProtocol, BackendTls, Key, Kind, Resource};
 
-/// A Service with its ports; `spoken` says what pods speak behind one of TCP.
+/// Converts a Service. `spoken` returns the protocol and TLS settings of a TCP port.
 pub(crate) fn service(
     declared: &Service,
     spoken: impl Fn(&ServicePort) -> (AppProtocol, Option<BackendTls>),
@@ -30,7 +30,7 @@ pub(crate) fn service(
     })
 }
 
-/// What the pods behind a port speak.
+/// Maps a port's `appProtocol` to the HTTP version used upstream.
 pub(crate) fn app_protocol(name: Option<&str>) -> AppProtocol {
     match name {
         Some("kubernetes.io/h2c" | "grpc") => AppProtocol::H2c,
@@ -38,17 +38,17 @@ pub(crate) fn app_protocol(name: Option<&str>) -> AppProtocol {
     }
 }
 
-/// Is a port known to speak HTTP, of whatever version, without TLS?
+/// Returns whether an `appProtocol` is plaintext HTTP of any version.
 pub(crate) fn speaks_http(name: Option<&str>) -> bool {
     app_protocol(name) == AppProtocol::H2c || matches!(name, Some("http" | "HTTP" | "http2" | "kubernetes.io/ws"))
 }
 
-/// Is a port known to speak TLS?
+/// Returns whether an `appProtocol` implies TLS.
 pub(crate) fn speaks_tls(name: Option<&str>) -> bool {
     matches!(name, Some("https" | "HTTPS" | "tls" | "TLS" | "kubernetes.io/wss"))
 }
 
-/// A pod that runs. One in its node's network has no address: that is its node's.
+/// Converts a running pod. A host-network pod gets no addresses, because they belong to its node.
 pub(crate) fn workload(meta: &Meta, pod: &Pod) -> Option<Resource> {
     let counts = !pod.ended && (pod.host_network || !pod.addresses.is_empty());
     counts.then(|| {
@@ -63,33 +63,33 @@ pub(crate) fn workload(meta: &Meta, pod: &Pod) -> Option<Resource> {
     })
 }
 
-/// Why requests of a kind of route can't be sent to a port with this `appProtocol` (KEP-3726, and the names
-/// of IANA); `None` if they can. `over_tls`: a BackendTLSPolicy is for the port.
+/// Returns the reason, if any, why a route kind cannot use a port with this `appProtocol` (KEP-3726 and the IANA
+/// names). `over_tls` is true if upstream TLS is configured for the port.
 pub(crate) fn unspoken(from: ObjectKind, app: &str, over_tls: bool) -> Option<&'static str> {
     if matches!(from, ObjectKind::TlsRoute | ObjectKind::TcpRoute | ObjectKind::UdpRoute) {
         return None;
     }
     match app.to_ascii_lowercase().as_str() {
         "https" | "kubernetes.io/wss" if !over_tls => {
-            Some("which is TLS: a BackendTLSPolicy for the Service must say whom to trust there")
+            Some("which requires TLS; add a BackendTLSPolicy for the Service")
         }
         "kubernetes.io/ws" | "kubernetes.io/wss" if from == ObjectKind::GrpcRoute => {
             Some("which is for WebSockets; gRPC needs kubernetes.io/h2c")
         }
         "kubernetes.io/h2c" | "kubernetes.io/ws" | "kubernetes.io/wss" => None,
         other if other.contains('/') => {
-            Some("which is not known; kubernetes.io/h2c, kubernetes.io/ws, kubernetes.io/wss, http and https are")
+            Some("which is not supported; use kubernetes.io/h2c, kubernetes.io/ws, kubernetes.io/wss, http or https")
         }
         _ => None,
     }
 }
 
-/// Do two versions of a Service look the same to those who refer to it?
+/// Returns whether two versions of a Service resolve references in the same way.
 pub(crate) fn same_shape(a: &Service, b: &Service) -> bool {
     a.external_name.is_some() == b.external_name.is_some() && a.ports == b.ports && a.headless == b.headless
 }
 
-/// A slice; `None` if it belongs to no Service. Whether that Service exists does not matter.
+/// Converts an EndpointSlice, or returns `None` if it names no Service. The Service need not exist.
 pub(crate) fn slice(meta: &Meta, declared: &EndpointSlice) -> Option<Resource> {
     let service = declared.service.as_deref()?;
     let ports = |protocol: &str| {
@@ -104,12 +104,12 @@ pub(crate) fn slice(meta: &Meta, declared: &EndpointSlice) -> Option<Resource> {
     }))
 }
 
-/// Certificates of authorities.
+/// Converts CA certificates.
 pub(crate) fn trust_bundle(certificates: &[Vec<u8>]) -> Resource {
     Resource::TrustBundle(snapshot::TrustBundle { certificates: certificates.to_vec() })
 }
 
-/// The public half of a Secret.
+/// Converts the public half of a TLS Secret.
 pub(crate) fn certificate(declared: &Certificate) -> Resource {
     Resource::Certificate(snapshot::Certificate {
         chain: declared.chain.clone(),

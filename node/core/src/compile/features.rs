@@ -1,7 +1,7 @@
-//! What a GatewayClass of ours says it supports.
+//! The Gateway API features that meshgate reports as supported.
 
-/// Names of features of the Gateway API (`status.supportedFeatures`), in alphabetical order; at most
-/// 64 (GEP-2162). What is not complete is not here.
+/// The `status.supportedFeatures` of a GatewayClass: sorted, and at most 64 (GEP-2162). Partly implemented features are
+/// not listed.
 pub const SUPPORTED: &[&str] = &[
     "BackendTLSPolicy",
     "BackendTLSPolicySANValidation",
@@ -57,7 +57,7 @@ pub const SUPPORTED: &[&str] = &[
     "UDPRoute",
 ];
 
-/// The same of an XMesh of ours: a GatewayClass must not have them (GEP-3949).
+/// The supported features of an XMesh. A GatewayClass must not list these (GEP-3949).
 pub const MESH: &[&str] = &[
     "Mesh",
     "MeshClusterIPMatching",

@@ -1,5 +1,5 @@
-//! Services that have routes, as resources. Kept up with every route that changes, so that a change of one
-//! route costs no look at the others.
+//! Builds a frontend resource for each Service that has routes. The ports are counted incrementally, so a change to one
+//! route does not visit the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,21 +7,21 @@ use crate::snapshot::{
     Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Protocol, Resource, Route, TlsVersions,
 };
 
-/// How many routes each port of each has.
+/// Route counts by frontend and port.
 #[derive(Debug, Default)]
 pub(crate) struct Frontends {
     ports: BTreeMap<Key, BTreeMap<u16, u32>>,
-    /// Those whose ports came or went.
+    /// Frontends that gained or lost a port.
     stale: BTreeSet<Key>,
 }
 
 impl Frontends {
-    /// There are none.
+    /// Returns whether no Service has routes.
     pub(crate) fn is_empty(&self) -> bool {
         self.ports.is_empty()
     }
 
-    /// A route was `old` and is `new` now.
+    /// Records that a route changed from `old` to `new`.
     pub(crate) fn change(&mut self, old: Option<&Route>, new: Option<&Route>) {
         let (old, new) = (places(old), places(new));
         for (key, port) in old.difference(&new) {
@@ -45,7 +45,7 @@ impl Frontends {
         }
     }
 
-    /// Those that are other than at the last call.
+    /// Returns the frontends that changed since the last call.
     pub(crate) fn news(&mut self) -> Vec<(Key, Option<Resource>)> {
         let now = |key: Key| {
             let resource = self.ports.get(&key).map(resource);
@@ -55,7 +55,7 @@ impl Frontends {
     }
 }
 
-/// Where a route is attached to Services.
+/// Returns the frontends and ports that a route is attached to.
 fn places(route: Option<&Route>) -> BTreeSet<(&Key, u16)> {
     let attachments = route.into_iter().flat_map(|route| &route.attachments);
     let here = attachments.filter(|attachment| attachment.gateway.kind == Kind::Frontend);
@@ -73,7 +73,7 @@ fn resource(ports: &BTreeMap<u16, u32>) -> Resource {
         clients: None,
     };
     let listeners = ports.keys().map(listener).collect();
-    // No object's: the snapshot counts it.
+    // No object provides a generation, so the snapshot counts one.
     let generation = 0;
     let (client_certificate, parameters) = Default::default();
     Resource::Gateway(Gateway {

@@ -1,4 +1,4 @@
-//! Gateways of our classes: listeners, address, conditions.
+//! Compiles the Gateways of meshgate's GatewayClasses: their listeners, addresses and conditions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,37 +18,37 @@ use super::{
 use crate::intent::{self, GatewayParameters, Meta, ObjectKind, ObjectRef, ParentRef, ServiceParameters, Spec};
 use crate::snapshot::{self, ClientValidationMode, Gateway, Key, Kind, Resource};
 
-/// The Gateways that are ours, by namespace and name.
+/// The Gateways and ListenerSets that routes can attach to.
 #[derive(Debug, Default)]
 pub(crate) struct Gateways {
     gateways: Parents,
-    /// The ListenerSets that name them.
+    /// The ListenerSets that name one of these Gateways.
     sets: Parents,
-    /// Those that take routes which ask for default Gateways.
+    /// The default Gateways, for routes with `useDefaultGateways`.
     defaults: Vec<ObjectRef>,
 }
 
 /// By namespace and name.
 type Parents = BTreeMap<Arc<str>, BTreeMap<Arc<str>, Parent>>;
 
-/// A Gateway as routes see it.
+/// A Gateway or ListenerSet as a parent of routes.
 #[derive(Debug)]
 pub(crate) struct Parent {
-    /// Its key.
+    /// The Gateway's key.
     pub(crate) key: Key,
-    /// The object with the listeners.
+    /// The object that declares the listeners.
     pub(crate) object: ObjectRef,
     /// Its listeners, in declared order.
     pub(crate) sections: Vec<Section>,
 }
 
 impl Gateways {
-    /// One that is ours.
+    /// Returns a Gateway, if this controller manages it.
     pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&Parent> {
         self.gateways.get(namespace)?.get(name)
     }
 
-    /// References to the default ones.
+    /// Returns parent references to the default Gateways.
     pub(crate) fn defaults(&self) -> impl Iterator<Item = ParentRef> {
         self.defaults.iter().map(|gateway| ParentRef {
             group: gateway.kind.group().to_owned(),
@@ -60,22 +60,22 @@ impl Gateways {
         })
     }
 
-    /// A ListenerSet of one that is ours.
+    /// Returns a ListenerSet, if this controller manages its Gateway.
     pub(crate) fn set(&self, namespace: &str, name: &str) -> Option<&Parent> {
         self.sets.get(namespace)?.get(name)
     }
 }
 
-/// Everything that was made from Gateways.
+/// The result of compiling all Gateways.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
-    /// For routes.
+    /// The parents for routes.
     pub(crate) gateways: Gateways,
-    /// For the snapshot.
+    /// The resources for the snapshot.
     pub(crate) resources: Vec<(Key, Resource)>,
-    /// What is wrong.
+    /// Findings about classes, Gateways and ListenerSets.
     pub(crate) findings: Vec<Finding>,
-    /// Their conditions.
+    /// Their statuses.
     pub(crate) statuses: Vec<ObjectStatus>,
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn key(meta: &Meta) -> Key {
     Key { kind: Kind::Gateway, namespace: meta.object.namespace.clone(), name: meta.object.name.clone() }
 }
 
-/// Our GatewayClasses.
+/// Returns this controller's GatewayClasses.
 fn our_classes<'a>(
     objects: &'a Objects,
     controller: &str,
@@ -95,17 +95,17 @@ fn our_classes<'a>(
     })
 }
 
-/// Their names.
+/// Returns the names of this controller's GatewayClasses.
 fn classes<'a>(objects: &'a Objects, controller: &str) -> BTreeSet<&'a str> {
     our_classes(objects, controller).map(|(meta, _)| &*meta.object.name).collect()
 }
 
-/// The statuses of XMeshes of ours.
+/// Returns the statuses of meshgate's XMeshes.
 fn meshes(objects: &Objects) -> impl Iterator<Item = ObjectStatus> {
     objects.of(ObjectKind::Mesh).filter_map(|object| match &object.spec {
         Spec::Mesh(mesh) if mesh.controller_name == MESH_CONTROLLER => {
             let accepted = match &mesh.parameters {
-                Some(_) => no("", ACCEPTED, "InvalidParameters", "a mesh has no parameters; remove the parametersRef"),
+                Some(_) => no("", ACCEPTED, "InvalidParameters", "an XMesh takes no parameters; remove parametersRef"),
                 None => but("", ACCEPTED, "Accepted", "meshgate serves the routes of Services"),
             };
             Some(ObjectStatus { features: features::MESH, ..status(&object.meta, None, vec![accepted]) })
@@ -114,7 +114,7 @@ fn meshes(objects: &Objects) -> impl Iterator<Item = ObjectStatus> {
     })
 }
 
-/// Is it of a class of ours?
+/// Returns whether a Gateway's class belongs to this controller.
 pub(crate) fn is_ours(objects: &Objects, controller: &str, gateway: &intent::Gateway) -> bool {
     our_classes(objects, controller).any(|(meta, _)| *meta.object.name == *gateway.class)
 }
@@ -129,7 +129,7 @@ fn class(meta: &Meta, unresolved: Option<String>) -> ObjectStatus {
     ObjectStatus { features: features::SUPPORTED, ..status(meta, None, conditions) }
 }
 
-/// What all Gateways that are ours want of addresses.
+/// Returns the address and port requirements of this controller's Gateways.
 pub(crate) fn wanted<'a>(objects: &'a Objects, settings: &Settings) -> Vec<Wanted<'a>> {
     let classes = classes(objects, &settings.controller_name);
     let ours = objects.gateways().filter(|(_, gateway)| classes.contains(gateway.class.as_str()));
@@ -145,7 +145,7 @@ pub(crate) fn wanted<'a>(objects: &'a Objects, settings: &Settings) -> Vec<Wante
     wanted.collect()
 }
 
-/// Compiles all Gateways that are ours.
+/// Compiles this controller's Gateways.
 pub(crate) fn compile(objects: &Objects, controller: &str, mut allotments: BTreeMap<Key, Allotment>) -> Output {
     let classes = classes(objects, controller);
     let mut output = Output::default();
@@ -153,7 +153,8 @@ pub(crate) fn compile(objects: &Objects, controller: &str, mut allotments: BTree
         let unresolved =
             spec.parameters.as_ref().and_then(|reference| parameters::resolve(objects, "", reference).err());
         let finding = |message: &String| {
-            // Its Gateways are served without them: those of all teams must not go for it.
+            // Its Gateways are served without the parameters: one bad reference must not take down every team's
+            // Gateway.
             codes::PARAMETERS_UNKNOWN.at(&meta.object, "spec.parametersRef", message.clone())
         };
         output.findings.extend(unresolved.iter().map(finding));
@@ -199,7 +200,7 @@ impl Output {
         conditions.extend(of_addresses);
         let mut address = allotment.address;
         if let Some(message) = refusal {
-            // What they would change is not known, so serving without them could be wrong.
+            // The missing parameters could change anything, so serving without them could be wrong.
             let field = "spec.infrastructure.parametersRef";
             self.findings.push(codes::PARAMETERS_UNKNOWN.at(&meta.object, field, message));
             conditions.retain(|condition| condition.kind != PROGRAMMED);
@@ -246,8 +247,8 @@ impl Output {
     }
 }
 
-/// The certificate that is shown to pods; where it does not resolve none is, or the one before, and a
-/// condition says so.
+/// Resolves the client certificate for upstream TLS. If that fails, returns its last known good version, if any, and a
+/// condition that reports the error.
 fn client_certificate(
     objects: &Objects,
     meta: &Meta,
@@ -280,7 +281,7 @@ fn asks(objects: &Objects, (meta, gateway): (&Meta, &intent::Gateway), service: 
     Asks { infrastructure, service, addresses, reach, unsettled }
 }
 
-/// The conditions of a Gateway as a whole, whatever its address.
+/// Returns the Gateway-level conditions that do not depend on its address.
 fn conditions(gateway: &intent::Gateway, checked: &listeners::Checked, refusal: Option<&str>) -> Vec<Condition> {
     let accepted = match refusal {
         Some(message) => no("", ACCEPTED, "InvalidParameters", message),
@@ -300,7 +301,7 @@ fn conditions(gateway: &intent::Gateway, checked: &listeners::Checked, refusal: 
     }
     let insecure = |clients: &intent::ClientValidation| clients.mode == ClientValidationMode::AllowInsecureFallback;
     if gateway.listeners.iter().any(|listener| listener.clients.as_ref().is_some_and(insecure)) {
-        let message = "clients without a valid certificate are let in";
+        let message = "clients without a valid certificate are allowed";
         conditions.push(but("", INSECURE_FRONTEND, "ConfigurationChanged", message));
     }
     conditions
@@ -309,7 +310,7 @@ fn conditions(gateway: &intent::Gateway, checked: &listeners::Checked, refusal: 
 fn accepted(accepted: usize, declared: usize) -> Condition {
     match declared - accepted {
         0 => yes("", ACCEPTED, "Accepted"),
-        bad if accepted == 0 => no("", ACCEPTED, "ListenersNotValid", format!("none of {bad} listeners is valid")),
+        bad if accepted == 0 => no("", ACCEPTED, "ListenersNotValid", format!("none of the {bad} listeners is valid")),
         bad => but("", ACCEPTED, "ListenersNotValid", format!("{bad} of {declared} listeners are not valid")),
     }
 }

@@ -1,17 +1,17 @@
-//! ReferenceGrants and label selectors: who may use what of another namespace.
+//! Cross-namespace permissions: ReferenceGrants and namespace label selectors.
 
 use std::collections::BTreeMap;
 
 use super::store::Objects;
 use crate::intent::{LabelSelector, ObjectKind};
 
-/// May an object of `from`'s kind and namespace refer to this one?
+/// Returns whether an object of (kind, namespace) `from` may refer to (kind, namespace, name) `to`.
 pub(crate) fn permitted(objects: &Objects, from: (ObjectKind, &str), to: (ObjectKind, &str, &str)) -> bool {
     let (kind, namespace, name) = to;
     from.1 == namespace || objects.grants(namespace).any(|grant| grant.allows(from, (kind, name)))
 }
 
-/// Do labels match a selector? No labels are the same as an empty map.
+/// Returns whether labels match a selector. `None` is treated as no labels.
 pub(crate) fn selected(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
     selector.selects_by(|name| labels.and_then(|labels| labels.get(name)).map(String::as_str))
 }

@@ -1,4 +1,4 @@
-//! Hostnames: what two of them have in common.
+//! Intersection of hostname patterns, and an index that finds overlapping ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +15,8 @@ pub(crate) fn intersect(a: &HostPattern, b: &HostPattern) -> Option<HostPattern>
     }
 }
 
-/// What a route's hostnames have in common with a listener's, sorted by what is served. A route
-/// without hostnames takes the listener's. Of several hostnames that come to the same, the most
-/// specific one counts.
+/// Intersects a route's hostnames with a listener's, sorted by the resulting host. A route without hostnames inherits
+/// the listener's. If several hostnames give the same result, the most specific one is kept.
 pub(crate) fn common(route: &[HostPattern], listener: &HostPattern) -> Vec<RouteHost> {
     if route.is_empty() {
         return vec![RouteHost { served: listener.clone(), declared: HostPattern::Any }];
@@ -29,12 +28,11 @@ pub(crate) fn common(route: &[HostPattern], listener: &HostPattern) -> Vec<Route
     hosts
 }
 
-/// Hosts of the Gateway API and who wants them, to be asked for those who want names in common with
-/// another host, however many there are.
+/// Maps host patterns to sets of values, and finds the patterns that overlap a host without scanning all of them.
 #[derive(Debug)]
 pub(crate) struct HostSets<T> {
     any: BTreeSet<T>,
-    /// By labels from the last to the first, so that what is below a suffix is together.
+    /// Keyed by the labels in reverse order, so that all names under a suffix are adjacent.
     exact: BTreeMap<String, BTreeSet<T>>,
     wildcard: BTreeMap<String, BTreeSet<T>>,
 }
@@ -46,7 +44,7 @@ impl<T> Default for HostSets<T> {
 }
 
 impl<T: Ord + Clone> HostSets<T> {
-    /// Adds somebody who wants a host.
+    /// Adds a value for a host.
     pub(crate) fn insert(&mut self, host: &HostPattern, who: &T) {
         let set = match host {
             HostPattern::Any => &mut self.any,
@@ -58,7 +56,7 @@ impl<T: Ord + Clone> HostSets<T> {
         set.insert(who.clone());
     }
 
-    /// Takes it back.
+    /// Removes a value for a host.
     pub(crate) fn remove(&mut self, host: &HostPattern, who: &T) {
         let (sets, name) = match host {
             HostPattern::Any => {
@@ -77,14 +75,14 @@ impl<T: Ord + Clone> HostSets<T> {
         }
     }
 
-    /// Who wants names in common with this host: a set for each host that somebody wants.
+    /// Returns the set of each pattern that overlaps `host`.
     pub(crate) fn meeting(&self, host: &HostPattern) -> Vec<&BTreeSet<T>> {
         let mut sets = self.naming(host);
         sets.insert(0, &self.any);
         sets
     }
 
-    /// The same without those who want every host.
+    /// Like [`Self::meeting`], without the set for [`HostPattern::Any`].
     pub(crate) fn naming(&self, host: &HostPattern) -> Vec<&BTreeSet<T>> {
         let mut sets = Vec::new();
         match host {
@@ -105,14 +103,14 @@ impl<T: Ord + Clone> HostSets<T> {
         sets
     }
 
-    /// Wildcards whose suffix is shorter by labels.
+    /// Returns the sets of the wildcards at each parent domain of `name`.
     fn above(&self, name: &str) -> impl Iterator<Item = &BTreeSet<T>> {
         let ends = name.match_indices('.').map(|(at, _)| at);
         ends.filter_map(|at| self.wildcard.get(name.get(..at)?))
     }
 }
 
-/// Names that are longer by labels.
+/// Returns the entries for all subdomains of `suffix`.
 fn below<'a, T>(names: &'a BTreeMap<String, T>, suffix: &str) -> impl Iterator<Item = &'a T> {
     let start = format!("{suffix}.");
     names.range(start.clone()..).take_while(move |(name, _)| name.starts_with(&start)).map(|(_, of)| of)

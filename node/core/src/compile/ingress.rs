@@ -1,4 +1,4 @@
-//! Ingresses: which class, which listeners, and the routes made from them.
+//! Compiles an Ingress into a route on the listeners of its class.
 
 use std::collections::BTreeSet;
 
@@ -26,12 +26,12 @@ use crate::snapshot::{
     SessionPersistence, feature,
 };
 
-/// The host of a path.
+/// Returns the host pattern of a path.
 pub(crate) fn host(path: &IngressPath) -> HostPattern {
     path.host.as_deref().map_or(HostPattern::Any, HostPattern::of_ingress)
 }
 
-/// A host with `www.` where it is without, and the other way round.
+/// Adds `www.` to an exact host, or removes it if present.
 pub(crate) fn other_way(host: &HostPattern) -> Option<HostPattern> {
     let HostPattern::Exact(name) = host else { return None };
     Some(HostPattern::Exact(name.strip_prefix("www.").map_or_else(|| format!("www.{name}"), str::to_owned)))
@@ -42,8 +42,8 @@ pub(crate) fn key(meta: &Meta) -> Key {
     routes::key(&meta.object)
 }
 
-/// Compiles an Ingress onto the listeners of its class; without listeners (no address was left)
-/// it serves nothing. Nothing comes of one whose class is somebody else's.
+/// Compiles an Ingress. It serves nothing if its class got no address, and is ignored if its class belongs to another
+/// controller.
 pub(crate) fn compile(
     world: &World,
     regexes: &mut Regexes,
@@ -64,7 +64,7 @@ pub(crate) fn compile(
     (resource, unit)
 }
 
-/// The route of an Ingress that is no canary.
+/// Compiles an Ingress that is not a canary.
 fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): Member<'_>) -> (Option<Resource>, Unit) {
     let mut unit = Unit::default();
     let whole = WholeHosts::read(world, class, (meta, ingress), &mut unit.findings);
@@ -80,7 +80,7 @@ fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): M
     let others = body.other_hosts(&hosts);
     for path in paths {
         body.serve(regexes, path, whole.is_closed(path));
-        // Under a further name a path has the canary that it has under its own.
+        // Under an alias, a path has the same canary as under its own host.
         let among = if path.alias { &declared.paths[..] } else { std::slice::from_ref(path) };
         let mut names = among.iter().filter(|own| own.field == path.field && (!own.alias || *own == path));
         if let Some((canary, target)) = names.find_map(|own| canaries::of(world, class, meta, own)) {
@@ -117,17 +117,17 @@ fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): M
         },
     ];
     if resource.is_none() {
-        conditions.push(no("", PROGRAMMED, "Invalid", "it has no rule, or its class has no address"));
+        conditions.push(no("", PROGRAMMED, "Invalid", "the Ingress has no rules, or its class has no address"));
     }
     let status = status(meta, resource.as_ref().map(|_| key(meta)), conditions);
     let borrowed = ingress_class::is_borrowed(&world.objects, &class.meta, ingress);
-    // Nobody knows whether one that was recalled is borrowed.
+    // The original class of an Ingress that was restored from the snapshot is unknown, so it gets no status.
     unit.status = (!borrowed && ingress.options.recalled.is_none())
         .then(|| ObjectStatus { gateway: Some(gateway.clone()), ..status });
     (resource, unit)
 }
 
-/// Who is asked whether a request may go on. Where there is nobody, requests get 500.
+/// Builds the external authorization filter (`auth-url`). If its Service does not resolve, requests get 500.
 fn auth(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<Finding>) -> Option<Filter> {
     let AuthFrom { service, filter } = ingress.options.auth.as_deref()?;
     let from = (ObjectKind::Ingress, &*meta.object.namespace);
@@ -142,7 +142,7 @@ fn auth(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<Findin
     Some(Filter::ExternalAuth(ExternalAuth { target, ..filter.clone() }))
 }
 
-/// The passwords that clients are asked for. `Err`: there are none.
+/// Builds the basic authentication filter. Returns `Err` if its Secret is missing or not permitted.
 fn passwords(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<Finding>) -> Result<Option<Filter>, ()> {
     let Some(PasswordsFrom { secret, realm }) = &ingress.options.passwords else { return Ok(None) };
     let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-secret\"]";
@@ -152,17 +152,17 @@ fn passwords(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<F
     let Some(users) = world.objects.passwords(namespace, name).filter(|_| may) else {
         let why = match may {
             true => "does not exist, or has no htpasswd file under the key auth",
-            false => "is in another namespace, where no ReferenceGrant allows Ingresses of this one to use it",
+            false => "is in another namespace, and no ReferenceGrant there allows this Ingress to use it",
         };
-        let message = format!("Secret {namespace}/{name} {why}: the Ingress answers 500");
+        let message = format!("Secret {namespace}/{name} {why}; requests to this Ingress get 500");
         findings.push(codes::PASSWORDS_NOT_FOUND.at(&meta.object, field, message));
         return Err(());
     };
     if let Passwords::Plain(file) = users {
         for (user, _) in htpasswd::users(file).filter(|(_, hash)| Scheme::of(hash).is_none()) {
             let message = format!(
-                "the password of user {user:?} in Secret {namespace}/{name} is hashed in a way that is not served, or with \
-                 a cost above 14, and the user is not let in: write it again with htpasswd -B"
+                "the password of user {user:?} in Secret {namespace}/{name} has an unsupported hash or a cost above \
+                 14, so the user is denied; set it again with htpasswd -B"
             );
             findings.push(codes::PASSWORD_UNKNOWN.at(&meta.object, field, message));
         }
@@ -170,8 +170,8 @@ fn passwords(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<F
     Ok(Some(Filter::BasicAuth(BasicAuth { realm: realm.clone(), users: users.clone() })))
 }
 
-/// On each listener the hosts that it can see. They stay as the rules have them, so that a
-/// rule's host is one of its attachment's.
+/// Attaches the hosts to each listener that can serve them. They are not narrowed to the TLS hosts, because a rule's
+/// host must equal one of its attachment's hosts.
 fn attachments(gateway: &Key, class: &Class, hosts: &BTreeSet<HostPattern>) -> Vec<Attachment> {
     let on = |listener: &Listener| {
         let meets = |host: &&HostPattern| listener.protocol == Protocol::Http || class.tls.meets(host);
@@ -186,7 +186,7 @@ struct Body<'a> {
     meta: &'a Meta,
     ingress: &'a Ingress,
     class: &'a Class,
-    /// What clients must show to be let in. `Err`: nobody can.
+    /// The authentication filters. `Err` means that no client can authenticate.
     locks: Result<Vec<Filter>, ()>,
     unit: Unit,
     rules: Vec<Rule>,
@@ -194,12 +194,12 @@ struct Body<'a> {
 }
 
 impl<'a> Body<'a> {
-    /// For every host of the Ingress and for all that no Ingress names, but last: where another
-    /// Ingress has a rule for everything, age must not let a default win against it.
+    /// Adds the default backend for the Ingress's hosts and for all hosts that no Ingress names. It skips hosts where
+    /// another Ingress has a catch-all rule, so that an older default backend cannot win against that rule.
     fn default_backend(&mut self, hosts: &BTreeSet<HostPattern>, backend: &BackendRef) {
         let field = "spec.defaultBackend";
         let taken = |host: &&HostPattern| self.class.taken_from(self.meta, host);
-        // A rule for all hosts would have to redirect some of them and not others.
+        // One rule for all hosts works only if no host is taken or needs an HTTPS redirect.
         if !hosts.iter().any(|host| taken(&host) || self.to_https(host).is_some()) {
             return self.rule(field, field, None, prefix("/"), backend);
         }
@@ -208,7 +208,7 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// The paths, but those of further names that another Ingress has by its rules.
+    /// Returns the paths, except those on an alias that is a host in another Ingress's rules.
     fn paths(&mut self, declared: &Ingress) -> Vec<&'a IngressPath> {
         let mut lost = BTreeSet::new();
         let keeps = |path: &&IngressPath| {
@@ -218,17 +218,17 @@ impl<'a> Body<'a> {
             kept
         };
         let paths = self.ingress.paths.iter().filter(keeps).collect();
-        // Of a name that another Ingress gives the host, that one is told.
+        // If the alias comes from another Ingress, that one gets the finding.
         lost.retain(|(name, _)| declared.paths.iter().any(|path| host(path) == *name));
         for (host, owner) in lost {
             let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/server-alias\"]";
-            let message = format!("{owner} has the host {host} by its rules, and keeps it: remove the alias");
+            let message = format!("{owner} has the host {host} in its rules and keeps it; remove the alias");
             self.unit.findings.push(codes::ALIAS_TAKEN.at(&self.meta.object, field, message));
         }
         paths
     }
 
-    /// Adds the rule of a path; one that is closed answers 500.
+    /// Adds the rule for a path. If `is_closed`, its requests get 500.
     fn serve(&mut self, regexes: &mut Regexes, path: &IngressPath, is_closed: bool) {
         let (matching, is_readable) = self.path(regexes, path);
         let below = format!("{}.backend", path.field);
@@ -238,43 +238,43 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// How a path is matched, and whether its requests may be served; what is wrong with it, or other than with
-    /// ingress-nginx, is said.
+    /// Returns a path's match and whether its requests may be served. Reports invalid regexes and differences from
+    /// ingress-nginx.
     fn path(&mut self, regexes: &mut Regexes, path: &IngressPath) -> (PathMatch, bool) {
         let matching = path_match(self.ingress, path);
         let field = format!("{}.path", path.field);
         if self.ingress.options.regex && path.path_type == IngressPathType::Exact {
-            let message = "pathType Exact is exact here; ingress-nginx would match it as an expression at the start of \
-                           the path: use ImplementationSpecific for that";
+            let message = "pathType Exact matches exactly; ingress-nginx would treat this path as a regular \
+                expression at the start of the request path. Use ImplementationSpecific for that";
             let field = format!("{}.pathType", path.field);
             self.unit.findings.push(codes::REGEX_DIFFERS.at(&self.meta.object, field, message));
         }
         let PathMatch::RegexPrefix(expression) = &matching else { return (matching, true) };
         if let Some(problem) = regexes.problem(expression, Place::PathPrefix) {
-            // What it is to restrict must not fall to a shorter path that does not.
+            // Fail closed: restricted requests must not fall through to a shorter, unrestricted path.
             let (instead, then) = match self.is_guarded() {
                 true => {
                     let start = common_start(expression);
-                    let then = format!("this Ingress restricts its clients, so what begins with {start} answers 500");
+                    let then = format!("this Ingress restricts access, so paths that begin with {start} get 500");
                     ((stand_in(expression), false), then)
                 }
-                false => ((PathMatch::Regex(NEVER.to_owned()), true), "the path sees no request".to_owned()),
+                false => ((PathMatch::Regex(NEVER.to_owned()), true), "the path matches no requests".to_owned()),
             };
-            let message = format!("the regular expression {expression:?} can't be used: {problem}; {then}");
+            let message = format!("the regular expression {expression:?} is invalid: {problem}; {then}");
             self.unit.findings.push(codes::REGEX_INVALID.at(&self.meta.object, field, message));
             return instead;
         }
         if let Some(other) = self.class.plain(&host(path)) {
             let message = format!(
-                "paths of {other} on the same host are no expressions; ingress-nginx would make expressions of them, \
-                 because this Ingress asks for it"
+                "the paths of {other} on the same host are matched literally; ingress-nginx would treat them as \
+                 regular expressions, because this Ingress enables them"
             );
             self.unit.findings.push(codes::REGEX_DIFFERS.at(&self.meta.object, field, message));
         }
         (matching, true)
     }
 
-    /// Does it restrict who may send requests?
+    /// Returns whether the Ingress restricts access.
     fn is_guarded(&self) -> bool {
         let is_open = self.locks.as_ref().is_ok_and(Vec::is_empty);
         let by_address = self.ingress.options.filters.iter().any(|filter| matches!(filter, Filter::Clients(_)));
@@ -293,8 +293,8 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// `from-to-www-redirect`: hosts that are the Ingress's with or without `www.`, and not the other way, send their
-    /// clients there. Another Ingress that has such a host keeps it.
+    /// `from-to-www-redirect`: redirects the `www.` counterpart of each host to that host, unless some Ingress serves
+    /// the counterpart. Returns the added hosts.
     fn other_hosts(&mut self, hosts: &BTreeSet<HostPattern>) -> Vec<HostPattern> {
         let mut others = Vec::new();
         for host in hosts.iter().filter(|_| self.ingress.options.www) {
@@ -313,8 +313,8 @@ impl<'a> Body<'a> {
         others
     }
 
-    /// The redirect of requests without TLS, where the Ingress wants one: by default on hosts for which there is a
-    /// certificate, as ingress-nginx does, but none of another namespace.
+    /// Returns the redirect to HTTPS, if one applies. As in ingress-nginx, the default is to redirect hosts that have a
+    /// certificate. A certificate from another namespace does not by itself enable the redirect.
     fn to_https(&self, host: &HostPattern) -> Option<Filter> {
         let wanted = match self.ingress.options.https {
             HttpsRedirect::Never => false,
@@ -336,7 +336,7 @@ impl<'a> Body<'a> {
         wanted.then(|| Filter::Redirect(Redirect { scheme, status: 308, unless_tls: true, ..Redirect::default() }))
     }
 
-    /// `backend-protocol` counts where neither the Service nor an older Ingress says something else.
+    /// Reports when the Service or another Ingress overrides this Ingress's backend protocol or TLS settings.
     fn check_protocol(&mut self, below: &str, target: &BackendTarget) {
         let (Some(wanted), BackendTarget::Service { service, port }) = (self.ingress.options.app, target) else {
             return;
@@ -346,8 +346,8 @@ impl<'a> Body<'a> {
         let Some(declared) = declared else { return };
         if self.world.policies.is_overruled(&key(self.meta), service, declared) {
             let message = format!(
-                "another Ingress says otherwise how port {port} of {service} is spoken to over TLS, and counts: one that \
-                 checks certificates, or else the oldest; give all of them the same proxy-ssl annotations"
+                "another Ingress overrides the TLS settings for port {port} of {service} (one that verifies \
+                 certificates wins, otherwise the oldest); give all of them the same proxy-ssl annotations"
             );
             self.unit.findings.push(codes::BACKEND_TLS_DIFFERS.at(&self.meta.object, below, message));
         }
@@ -357,14 +357,14 @@ impl<'a> Body<'a> {
                 AppProtocol::Http1 => ("HTTP", "remove its appProtocol"),
             };
             let message = format!(
-                "the annotation backend-protocol says {says}, but port {port} of {service}, or an older Ingress, says \
-                 something else: {set} there"
+                "the backend-protocol annotation selects {says}, but port {port} of {service} or an older Ingress \
+                 selects another protocol; on that port, {set}"
             );
             self.unit.findings.push(codes::BACKEND_PROTOCOL.at(&self.meta.object, below, message));
         }
     }
 
-    /// `below` is the field of the backend, `field` that of the rule.
+    /// Adds a rule. `below` is the field path of the backend, and `field` that of the rule.
     fn rule(&mut self, below: &str, field: &str, host: Option<HostPattern>, path: PathMatch, backend: &BackendRef) {
         let from = (ObjectKind::Ingress, &*self.meta.object.namespace);
         let target = backends::resolve(self.world, from, backend, Style::Ingress).unwrap_or_else(|problem| {
@@ -384,15 +384,15 @@ impl<'a> Body<'a> {
         self.push(host, path, filters, vec![Backend { target, weight: backend.weight, filters: Vec::new() }]);
     }
 
-    /// The last rule's requests are shared with a canary.
+    /// Splits the last rule's requests with a canary.
     fn share(&mut self, canary: &Canary, target: BackendTarget, regexes: &mut Regexes) {
         let (Some(rule), Some(field)) = (self.rules.pop(), self.unit.fields.pop()) else { return };
         self.rules.extend(canaries::share(rule, canary, target, regexes));
         self.unit.fields.resize(self.rules.len(), field);
     }
 
-    /// The session persistence of a path. A cookie goes no further than the path, unless the Ingress says so:
-    /// another one's backends have other sessions under the same name.
+    /// Returns the session persistence for a path. By default the cookie is scoped to that path, because other paths
+    /// may use the same cookie name for other backends.
     fn session(&self, path: &PathMatch) -> Option<SessionPersistence> {
         let mut session = self.ingress.options.session.clone()?;
         if let Some(cookie) = session.cookie.as_mut().filter(|cookie| cookie.path.is_empty()) {

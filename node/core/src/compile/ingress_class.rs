@@ -1,4 +1,4 @@
-//! IngressClasses of ours: each stands for a Gateway, and knows what its Ingresses take from each other.
+//! The state of each IngressClass: its implicit Gateway, and an index of how its Ingresses use each host.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,43 +15,43 @@ use crate::snapshot::{
     Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, PathMatch, Protocol, TlsHost,
 };
 
-/// By key of their Gateway.
+/// Classes by the key of their implicit Gateway.
 pub(crate) type Classes = BTreeMap<Key, Class>;
 
-/// An Ingress of a class.
+/// An Ingress with its metadata.
 pub(crate) type Member<'a> = (&'a Meta, &'a Ingress);
 
-/// A class.
+/// An IngressClass of this controller.
 #[derive(Debug)]
 pub(crate) struct Class {
-    /// The class.
+    /// The IngressClass's metadata.
     pub(crate) meta: Meta,
     pub(crate) tls: TlsHosts,
-    /// The listeners whose ports it got; none without an address.
+    /// The listeners whose ports were allocated. Empty if the class has no address.
     pub(crate) listeners: Vec<Listener>,
-    /// Its TLS hosts are published as [`super::older_peers`] need them.
+    /// Whether its TLS hosts are published as separate listeners, for [`super::older_peers`].
     pub(crate) spelled_out: bool,
     hosts: HashMap<HostPattern, Uses>,
     members: usize,
 }
 
-/// Who uses a host, and how.
+/// The Ingresses that use one host, by role.
 #[derive(Debug, Default)]
 struct Uses {
-    /// Those with a rule for everything: no default backend of others is asked there.
+    /// Ingresses with a catch-all rule, which overrides the default backends of others.
     roots: BTreeSet<Entrant>,
-    /// Those with a default backend.
+    /// Ingresses with a default backend.
     defaults: BTreeSet<Entrant>,
-    /// Those for whom it is a further name, where nobody has it by its rules; and those who redirect from it, where
-    /// nobody has it at all.
+    /// Ingresses that use the host as an alias, which applies only if no Ingress has it in its rules. Those in
+    /// `redirects` redirect from the host, which applies only if no Ingress serves it at all.
     aliases: BTreeSet<Entrant>,
     redirects: BTreeSet<Entrant>,
-    /// Those whose paths are no regular expressions, and those whose are.
+    /// Ingresses with literal paths. Those in `expressions` have regex paths.
     plain: BTreeSet<Entrant>,
     expressions: BTreeSet<Entrant>,
-    /// Those that want a share of the others' requests.
+    /// Canary Ingresses.
     canaries: BTreeSet<Entrant>,
-    /// Those that say something of the whole host.
+    /// Ingresses with host-wide annotations.
     speakers: BTreeSet<Entrant>,
 }
 
@@ -65,9 +65,9 @@ struct Roles {
     plain: bool,
     expression: bool,
     canary: bool,
-    /// Further names that it gives the host.
+    /// The aliases that it gives the host.
     names: Vec<String>,
-    /// It restricts the host for others, too.
+    /// Whether it restricts the host for other Ingresses too.
     closes: bool,
 }
 
@@ -117,7 +117,7 @@ impl Uses {
         all.into_iter().chain([&self.canaries, &self.speakers]).all(BTreeSet::is_empty)
     }
 
-    /// Somebody comes or goes; adds those whom it concerns.
+    /// Adds (`comes`) or removes an Ingress, and collects the affected Ingresses in `concerned`.
     fn turn(&mut self, who: &Entrant, roles: &Roles, comes: bool, concerned: &mut BTreeSet<Key>) {
         let first = self.plain.first().cloned();
         let sets = [
@@ -155,12 +155,12 @@ impl Uses {
         concerned.extend(self.company(roles.canary));
     }
 
-    /// Those with paths here.
+    /// Returns the non-canary Ingresses with paths on this host.
     fn mains(&self) -> impl Iterator<Item = Key> {
         [&self.plain, &self.expressions, &self.aliases].into_iter().flatten().map(Entrant::key)
     }
 
-    /// Whom a canary, or another Ingress, shares the host's requests with, if anybody.
+    /// Returns the canaries on this host and, if `canary` is true, the main Ingresses too.
     fn company(&self, canary: bool) -> impl Iterator<Item = Key> {
         let others = [&self.plain, &self.expressions, &self.aliases].into_iter().filter(move |_| canary);
         others.chain([&self.canaries]).flatten().map(Entrant::key)
@@ -173,24 +173,24 @@ impl Class {
         Class { meta: meta.clone(), tls, listeners, spelled_out: false, hosts, members: 0 }
     }
 
-    /// It has TLS hosts, and got their port.
+    /// Returns whether the class has TLS hosts and got its HTTPS port.
     pub(crate) fn serves_tls(&self) -> bool {
         self.listeners.iter().any(|listener| listener.protocol == Protocol::Https)
     }
 
-    /// Its Gateway.
+    /// Builds the implicit Gateway.
     pub(crate) fn gateway(&self, address: GatewayAddress, parameters: Parameters) -> Gateway {
         let (generation, listeners, tls_hosts) = (self.meta.generation, self.listeners.clone(), self.serves_tls());
         Gateway { generation, address, listeners, tls_hosts, client_certificate: None, parameters }
     }
 
-    /// The listeners that it wants, each for every host.
+    /// Returns the listeners that the class needs. Each matches every host.
     fn wanted_listeners(&self) -> impl Iterator<Item = Listener> {
         let http = Listener { name: "http".to_owned(), port: 80, protocol: Protocol::Http, ..TlsHost::listener() };
         [http].into_iter().chain((!self.tls.is_empty()).then(TlsHost::listener))
     }
 
-    /// An Ingress of the class was `old` and is `new` now. Returns the others whom that concerns.
+    /// Records that an Ingress of the class changed from `old` to `new`. Returns the Ingresses that this affects.
     pub(crate) fn replace(&mut self, old: Option<Member<'_>>, new: Option<Member<'_>>) -> BTreeSet<Key> {
         let uses = |(meta, ingress): Member<'_>| (Entrant::new(&key(meta), meta.created), roles(ingress));
         let (old, new) = (old.map(uses), new.map(uses));
@@ -204,7 +204,7 @@ impl Class {
                 let uses = self.hosts.entry(host.clone()).or_default();
                 uses.turn(&who, &roles, comes, &mut concerned);
                 if roles.plain || roles.expression {
-                    // Whoever has the name by its rules takes it from all to whom it was given.
+                    // A host in a rule takes that name away from every Ingress that got it as an alias.
                     renamed.extend(uses.speakers.intersection(&uses.aliases).cloned());
                 }
                 if uses.is_empty() {
@@ -219,29 +219,30 @@ impl Class {
         concerned
     }
 
-    /// Who says something of a whole host.
+    /// Returns the Ingresses with host-wide annotations on a host.
     pub(crate) fn speakers(&self, host: &HostPattern) -> impl Iterator<Item = Key> {
         self.hosts.get(host).into_iter().flat_map(|uses| &uses.speakers).map(Entrant::key)
     }
 
-    /// The canaries of an Ingress, and whom a canary may be one of: what each of them becomes depends on the others.
+    /// Returns the canaries on an Ingress's hosts and, for a canary, the main Ingresses there. They must be recompiled
+    /// together.
     pub(crate) fn company(&self, ingress: &Ingress) -> BTreeSet<Key> {
         let uses = ingress.paths.iter().filter_map(|path| self.hosts.get(&host(path)));
         uses.flat_map(|uses| uses.company(ingress.options.canary.is_some())).collect()
     }
 
-    /// The others with paths on a host.
+    /// Returns the non-canary Ingresses with paths on a host.
     pub(crate) fn mains(&self, host: &HostPattern) -> impl Iterator<Item = Key> {
         self.hosts.get(host).into_iter().flat_map(Uses::mains)
     }
 
-    /// The first other Ingress that has a host by its rules.
+    /// Returns the first other Ingress that has a host in its rules.
     pub(crate) fn owner(&self, meta: &Meta, host: &HostPattern) -> Option<Key> {
         let (uses, own) = (self.hosts.get(host)?, key(meta));
         uses.plain.iter().chain(&uses.expressions).map(Entrant::key).find(|owner| *owner != own)
     }
 
-    /// Does anybody else serve this host, by whatever name?
+    /// Returns whether another Ingress serves this host, by a rule or an alias.
     pub(crate) fn is_served(&self, meta: &Meta, host: &HostPattern) -> bool {
         let own = key(meta);
         self.mains(host).any(|other| other != own)
@@ -252,23 +253,23 @@ impl Class {
         self.hosts.get(host).into_iter().flat_map(|uses| &uses.canaries).map(Entrant::key)
     }
 
-    /// It has no Ingress.
+    /// Returns whether the class has no Ingresses.
     pub(crate) fn is_unused(&self) -> bool {
         self.members == 0
     }
 
-    /// Has another Ingress a rule for everything on this host?
+    /// Returns whether another Ingress has a catch-all rule on this host.
     pub(crate) fn taken_from(&self, meta: &Meta, host: &HostPattern) -> bool {
         let own = Entrant::new(&key(meta), meta.created);
         self.hosts.get(host).is_some_and(|uses| uses.roots.iter().any(|owner| *owner != own))
     }
 
-    /// The first Ingress on a host whose paths are no regular expressions.
+    /// Returns the oldest Ingress with literal paths on a host.
     pub(crate) fn plain(&self, host: &HostPattern) -> Option<Key> {
         self.hosts.get(host)?.plain.first().map(Entrant::key)
     }
 
-    /// What the class's Gateway wants of addresses.
+    /// Returns the address and port requirements of the implicit Gateway.
     pub(crate) fn wanted<'a>(&self, http3: bool) -> Wanted<'a> {
         let carried = |one: Listener| {
             let port = one.port;
@@ -278,7 +279,7 @@ impl Class {
         Wanted { key: gateway_key(&self.meta), created: self.meta.created, requested: &[], ports }
     }
 
-    /// Serves the ports that its Gateway got. Returns what is wrong with its address.
+    /// Enables the listeners whose ports were allocated. Returns the findings about the allocation.
     pub(crate) fn serve(&mut self, allotment: &Allotment) -> Vec<Finding> {
         let got = |one: &Listener| {
             allotment.address.is_some() && !allotment.lost.contains_key(&(one.port, one.protocol.transport()))
@@ -291,12 +292,12 @@ impl Class {
     }
 }
 
-/// An Ingress by its key.
+/// Looks up an Ingress by its key.
 pub(crate) fn member<'a>(objects: &'a Objects, key: &Key) -> Option<Member<'a>> {
     as_member(objects.get(ObjectKind::Ingress, &key.namespace, &key.name)?)
 }
 
-/// An object, if it is an Ingress.
+/// Returns the object as an Ingress, if it is one.
 pub(crate) fn as_member(object: &Object) -> Option<Member<'_>> {
     match &object.spec {
         Spec::Ingress(ingress) => Some((&object.meta, ingress)),
@@ -304,12 +305,13 @@ pub(crate) fn as_member(object: &Object) -> Option<Member<'_>> {
     }
 }
 
-/// The key of the Gateway that is made up for a class.
+/// Returns the key of a class's implicit Gateway.
 pub(crate) fn gateway_key(class: &Meta) -> Key {
     Key { kind: Kind::Gateway, namespace: "".into(), name: class.object.name.clone() }
 }
 
-/// The classes of ours, used or not, with what their Ingresses say. Their TLS hosts are yet to be settled.
+/// Builds all classes of this controller, used or not, from their Ingresses. The caller must still call
+/// [`TlsHosts::settle`] on each.
 pub(crate) fn all(objects: &Objects, controller: &str) -> Classes {
     let ours = objects.ingress_classes().filter(|(_, class)| class.controller == controller);
     let mut classes: Classes = ours.map(|(meta, _)| (gateway_key(meta), Class::new(meta))).collect();
@@ -323,7 +325,7 @@ pub(crate) fn all(objects: &Objects, controller: &str) -> Classes {
     classes
 }
 
-/// The class that an Ingress is served by, be it ours or not; or why there is none.
+/// Returns the class that serves an Ingress, whichever controller it belongs to, or a finding if there is none.
 pub(crate) fn of<'a>(objects: &'a Objects, (meta, ingress): Member<'_>) -> Result<&'a Meta, Box<Finding>> {
     let field = "spec.ingressClassName";
     let served_by = |class: &'a Meta| {
@@ -339,13 +341,14 @@ pub(crate) fn of<'a>(objects: &'a Objects, (meta, ingress): Member<'_>) -> Resul
             }
         },
         None => default_class(objects).map(served_by).ok_or_else(|| {
-            let message = "no class is named and no IngressClass is the default, so nothing serves this Ingress";
+            let message = "no class is named and there is no default IngressClass, so nothing serves this Ingress";
             Box::new(codes::NO_INGRESS_CLASS.at(&meta.object, field, message))
         }),
     }
 }
 
-/// Is an Ingress of another class than the one that it is served by? Then its status is somebody else's.
+/// Returns whether an Ingress is served by a class other than its own (`meshgate.dev/also-serves`). Its status then
+/// belongs to the other controller.
 pub(crate) fn is_borrowed(objects: &Objects, class: &Meta, ingress: &Ingress) -> bool {
     match &ingress.class {
         Some(name) => **name != *class.object.name,
@@ -353,13 +356,13 @@ pub(crate) fn is_borrowed(objects: &Objects, class: &Meta, ingress: &Ingress) ->
     }
 }
 
-/// Is an Ingress of a class of this controller?
+/// Returns whether a class of this controller serves the Ingress.
 pub(crate) fn is_of(objects: &Objects, controller: &str, member: Member<'_>) -> bool {
     let Ok(class) = of(objects, member) else { return false };
     objects.ingress_classes().any(|(meta, spec)| meta.object == class.object && spec.controller == controller)
 }
 
-/// Of several default classes the newest, then the first by name: what admission would choose.
+/// Returns the default class. Of several, the newest and then the first by name wins, as in Kubernetes admission.
 fn default_class(objects: &Objects) -> Option<&Meta> {
     let defaults = objects.ingress_classes().filter(|(_, class)| class.is_default).map(|(meta, _)| meta);
     defaults.min_by_key(|meta| (std::cmp::Reverse(meta.created.unwrap_or(0)), meta.object.name.clone()))

@@ -1,11 +1,11 @@
-//! What the paths of an Ingress mean, where the specification leaves it open: what they mean to ingress-nginx.
+//! Interprets the hosts and paths of an Ingress. Where the specification leaves a choice, this follows ingress-nginx.
 
 use crate::expression::literal_start;
 use crate::intent::{Ingress, IngressPath, IngressPathType};
 use crate::snapshot::{Filter, PathMatch, PathRewrite, Rewrite};
 
-/// How a path is matched. What the specification leaves to implementations is as with ingress-nginx: `/wp-login` is also
-/// `/wp-login.php`, or what is asked of requests for it would not be asked there.
+/// Returns the match for a path. As in ingress-nginx, an `ImplementationSpecific` `/wp-login` also matches
+/// `/wp-login.php`; otherwise such requests would bypass the path's access rules.
 pub(crate) fn path_match(ingress: &Ingress, path: &IngressPath) -> PathMatch {
     match path.path_type {
         IngressPathType::Exact => PathMatch::Exact(path.path.clone()),
@@ -17,12 +17,12 @@ pub(crate) fn path_match(ingress: &Ingress, path: &IngressPath) -> PathMatch {
     }
 }
 
-/// A prefix of whole segments; none is the root.
+/// Returns a prefix match on whole segments. An empty path is the root.
 pub(crate) fn prefix(path: &str) -> PathMatch {
     PathMatch::Prefix(if path.is_empty() { "/".to_owned() } else { path.to_owned() })
 }
 
-/// As the Ingress has it.
+/// Returns the path as written in the Ingress.
 fn written(path: &PathMatch) -> Option<&str> {
     match path {
         PathMatch::Exact(text)
@@ -33,12 +33,14 @@ fn written(path: &PathMatch) -> Option<&str> {
     }
 }
 
-/// Is it for HTTP-01 challenges (RFC 8555 8.3)? They are answered without TLS: there may be no good certificate yet.
+/// Returns whether a path is for HTTP-01 challenges (RFC 8555 8.3). These are served without TLS, because there may be
+/// no valid certificate yet.
 pub(crate) fn is_challenge(path: &PathMatch) -> bool {
     written(path).is_some_and(|text| text.starts_with("/.well-known/acme-challenge"))
 }
 
-/// A filter of the Ingress on one path: a path that would be rewritten to itself stays, with all that follows it.
+/// Adapts an Ingress-wide filter to one path. A rewrite of the path to itself is dropped, so the rest of the request
+/// path is preserved.
 pub(crate) fn on_path(filter: &Filter, path: &PathMatch) -> Option<Filter> {
     match filter {
         Filter::Rewrite(Rewrite { hostname, path: Some(PathRewrite::Template(target)) })
@@ -50,13 +52,13 @@ pub(crate) fn on_path(filter: &Filter, path: &PathMatch) -> Option<Filter> {
     }
 }
 
-/// A text with which every path begins that an expression can match, also one that only PCRE can read.
+/// Returns a literal prefix of every path that a regex can match. It also works for regexes that only PCRE can parse.
 pub(crate) fn common_start(expression: &str) -> &str {
     Some(literal_start(expression)).filter(|start| !start.is_empty()).unwrap_or("/")
 }
 
-/// In the place of an expression that can't be used: it matches all that the expression could. Expressions take
-/// precedence by their length, so empty groups make it as long.
+/// Returns a replacement for an invalid regex that matches at least the same paths. Precedence depends on length, so
+/// the replacement is padded with empty groups.
 pub(crate) fn stand_in(expression: &str) -> PathMatch {
     let start = common_start(expression);
     let missing = expression.chars().count().saturating_sub(start.chars().count());

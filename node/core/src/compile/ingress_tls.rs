@@ -1,7 +1,7 @@
-//! The TLS hosts of an IngressClass: the name which a client asks for chooses the certificate. Entries of `spec.tls`
-//! without hosts are for every name.
+//! The TLS hosts of an IngressClass, which select a certificate by SNI. An entry of `spec.tls` without hosts applies to
+//! every name.
 //!
-//! The oldest Ingress that names a host chooses its certificate; others of its namespace may add theirs.
+//! The oldest Ingress that names a host chooses its certificate. Other Ingresses in its namespace may add theirs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::collections::{HashMap, HashSet};
 use crate::intent::{IngressTls, Meta};
 use crate::snapshot::{HostPattern, Key, Resource, TlsHost};
 
-/// An Ingress wants a certificate shown for a host.
+/// An Ingress's request to serve a certificate for a host.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Claim {
     host: HostPattern,
@@ -26,10 +26,10 @@ pub(crate) struct Claim {
 /// The order of claims to a host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// A further name counts only where nobody names the host itself.
+    /// An alias counts only if no Ingress names the host directly.
     is_alias: bool,
     by: Entrant,
-    /// The index in `spec.tls`, and that in its `hosts`.
+    /// The index in `spec.tls`, and the index in that entry's `hosts`.
     at: (usize, Option<usize>),
 }
 
@@ -42,7 +42,7 @@ impl Rank {
     }
 }
 
-/// The claims of an Ingress: those of its entries that have a certificate.
+/// Returns the claims of those TLS entries of an Ingress that have a certificate.
 pub(crate) fn claims(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Claim> {
     let mut claims = Vec::new();
     for (entry, tls) in ingress.tls.iter().enumerate() {
@@ -67,7 +67,7 @@ pub(crate) fn claims(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Clai
 fn certificate(objects: &Objects, meta: &Meta, tls: &IngressTls, entry: usize) -> Result<Key, Box<Finding>> {
     let field = || format!("spec.tls[{entry}].secretName");
     let Some(name) = &tls.secret else {
-        let message = "no Secret is named, so its hosts are not served by TLS; name one of type kubernetes.io/tls";
+        let message = "no Secret is named, so this entry provides no certificate; name one of type kubernetes.io/tls";
         return Err(Box::new(codes::TLS_WITHOUT_SECRET.at(&meta.object, field(), message)));
     };
     let namespace = &meta.object.namespace;
@@ -77,20 +77,20 @@ fn certificate(objects: &Objects, meta: &Meta, tls: &IngressTls, entry: usize) -
     }
 }
 
-/// The claims of a class's Ingresses, and the TLS hosts that come of them.
+/// The claims of a class's Ingresses, and the resulting TLS hosts.
 #[derive(Debug, Default)]
 pub(crate) struct TlsHosts {
     by_ingress: HashMap<Key, Vec<Claim>>,
-    /// The same by host and certificate: thousands of Ingresses may name one wildcard.
+    /// The same claims by host and certificate, because thousands of Ingresses may name one wildcard.
     by_host: HashMap<HostPattern, BTreeMap<Key, BTreeSet<Rank>>>,
-    /// Hosts with other claims than at the last [`TlsHosts::settle`].
+    /// Hosts whose claims changed since the last [`TlsHosts::settle`].
     unsettled: BTreeSet<HostPattern>,
     settled: HashMap<HostPattern, Settled>,
     /// The exact hosts of `settled`, by the wildcard that would cover them.
     below: HashMap<HostPattern, HashSet<HostPattern>>,
 }
 
-/// What came of the claims to a host.
+/// The winning claims for a host.
 #[derive(Debug, PartialEq)]
 struct Settled {
     certificates: Vec<Key>,
@@ -98,19 +98,19 @@ struct Settled {
     firsts: Vec<Rank>,
 }
 
-/// What other claims have changed.
+/// The effects of changed claims.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
-    /// Hosts that came, went, or are another namespace's.
+    /// Hosts that were added, removed or moved to another namespace.
     pub(crate) hosts: Vec<HostPattern>,
-    /// Ingresses of whose claims something else may be said.
+    /// Ingresses whose findings may have changed.
     pub(crate) claimants: BTreeSet<Key>,
-    /// The resources of the hosts that changed, in order: what was goes, what is comes.
+    /// Resource changes, in order: for each host, the removal of the old resource and then the new one.
     pub(crate) resources: Vec<(Key, Option<Resource>)>,
 }
 
 impl TlsHosts {
-    /// These are an Ingress's claims now. They count from the next [`TlsHosts::settle`].
+    /// Replaces an Ingress's claims. They take effect at the next [`TlsHosts::settle`].
     pub(crate) fn set(&mut self, ingress: &Key, claims: Vec<Claim>) {
         if self.of(ingress) == claims {
             return;
@@ -130,7 +130,7 @@ impl TlsHosts {
         }
     }
 
-    /// Decides the hosts with other claims; `gateway` is the class's.
+    /// Resolves the hosts whose claims changed. `gateway` is the key of the class's implicit Gateway.
     pub(crate) fn settle(&mut self, gateway: &Key) -> Outcome {
         let mut outcome = Outcome::default();
         for host in std::mem::take(&mut self.unsettled) {
@@ -141,7 +141,7 @@ impl TlsHosts {
             let namespaces = both.map(|one| Some(one?.firsts.first()?.by.key().namespace));
             let shown = both.map(|one| one.map_or(&[][..], |one| &one.certificates));
             if before != now {
-                // Of those who name a certificate that was and is shown, only the first is told anything.
+                // For a certificate that is served before and after, only its first claimant can have a finding.
                 let shown = shown.map(BTreeSet::from_iter);
                 let told = claims.iter().filter(|(key, _)| !shown.iter().all(|shown| shown.contains(key)));
                 let firsts = both.into_iter().flatten().flat_map(|one| &one.firsts);
@@ -174,7 +174,7 @@ impl TlsHosts {
         self.below.extend((!below.is_empty()).then_some((wildcard, below)));
     }
 
-    /// There is no host.
+    /// Returns whether there are no TLS hosts.
     pub(crate) fn is_empty(&self) -> bool {
         self.settled.is_empty()
     }
@@ -187,14 +187,14 @@ impl TlsHosts {
         all.map(|(host, settled)| (host, settled.certificates.as_slice()))
     }
 
-    /// The hosts that have a name in common with this one, with their certificates.
+    /// Returns the hosts that overlap this one, with their certificates.
     pub(crate) fn meeting(&self, host: &HostPattern) -> BTreeMap<&HostPattern, &[Key]> {
         let all = self.settled.keys().take_while(|_| *host == HostPattern::Any);
         let covered = all.chain(self.below.get(host).into_iter().flatten());
         covered.chain([host]).flat_map(|host| self.covering(host)).collect()
     }
 
-    /// Is there any such?
+    /// Returns whether any TLS host overlaps this one.
     pub(crate) fn meets(&self, host: &HostPattern) -> bool {
         match host {
             HostPattern::Any => !self.is_empty(),
@@ -202,7 +202,7 @@ impl TlsHosts {
         }
     }
 
-    /// What is wrong with the `tls` of an Ingress whose claims are settled.
+    /// Returns the findings about an Ingress's `spec.tls`. Its claims must already be resolved.
     pub(crate) fn findings(&self, objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Finding> {
         let entries = ingress.tls.iter().enumerate();
         let missing = entries.filter_map(|(entry, tls)| Some(*certificate(objects, meta, tls, entry).err()?));
@@ -223,27 +223,27 @@ impl TlsHosts {
         self.below.get(host).into_iter().flatten().filter_map(|host| self.owner(host))
     }
 
-    /// What is to be said of a certificate for a host that is another Ingress's.
+    /// Returns a finding if a claim names a different certificate for a host that another Ingress owns.
     fn taken(&self, meta: &Meta, Claim { host, rank, certificate }: &Claim) -> Option<Finding> {
         let owner = self.owner(host).filter(|owner| owner.by != rank.by && !rank.is_alias)?.by.key();
         let then = match is_open(host, &owner, certificate) {
-            // An older one has added it, and is told.
+            // An older Ingress added the same certificate, and gets the finding.
             true if self.by_host.get(host)?.get(certificate)?.first() != Some(rank) => return None,
-            true => "where both certificates have a name, clients get the one whose kind of key is cheaper",
-            false => "of another namespace, it alone chooses the certificate",
+            true => "if both certificates cover a name, clients get the one with the cheaper key type",
+            false => "it is in another namespace, so only its certificate is used",
         };
         let message = format!("{owner} names another Secret for host {host} and comes first (age, then name); {then}");
         Some(codes::TLS_HOST_TAKEN.at(&meta.object, rank.field(), message))
     }
 
-    /// What is to be said of the first claim to a host, if the wildcard of an older Ingress of another namespace covers
-    /// it.
+    /// Returns a finding for a host's first claim if an older Ingress in another namespace has a wildcard that covers
+    /// the host.
     fn under_wildcard(&self, meta: &Meta, Claim { host, rank, .. }: &Claim) -> Option<Finding> {
         let owner = self.owner(&wildcard_of(host)?).filter(|owner| *owner < rank)?.by.key();
         (owner.namespace != meta.object.namespace && self.owner(host) == Some(rank)).then(|| {
             let message = format!(
-                "{owner} of another namespace is older and has a wildcard for host {host}; from now on this Ingress's \
-                 certificate is shown there"
+                "{owner} in another namespace is older and has a wildcard that covers host {host}; this Ingress's \
+                 certificate is now served for that host"
             );
             codes::TLS_HOST_UNDER_WILDCARD.at(&meta.object, rank.field(), message)
         })
@@ -263,7 +263,8 @@ impl Settled {
         Some(Settled { certificates, firsts })
     }
 
-    /// It takes room from the namespace of its certificates; that for every name is of all namespaces.
+    /// Returns the resource key. A host counts against the quota of its certificates' namespace; the catch-all host
+    /// belongs to no namespace.
     fn key(&self, gateway: &Key, host: &HostPattern) -> Key {
         let owner = self.certificates.first().filter(|_| *host != HostPattern::Any);
         TlsHost::key(gateway, owner.map_or("", |certificate| &certificate.namespace), host)
@@ -280,8 +281,8 @@ fn wildcard_of(host: &HostPattern) -> Option<HostPattern> {
     Some(HostPattern::WildcardOneLabel(name.split_once('.')?.1.to_owned()))
 }
 
-/// May a certificate be added to the owner's? Clients might prefer its kind of key, so only one of the owner's namespace
-/// may. Entries without hosts have no owner: the names in their certificates choose.
+/// Returns whether a certificate may be added to the owner's. Clients might prefer its key type, so it must come from
+/// the owner's namespace. Entries without hosts have no owner: the names in their certificates decide.
 fn is_open(host: &HostPattern, owner: &Key, certificate: &Key) -> bool {
     *host == HostPattern::Any || owner.namespace == certificate.namespace
 }

@@ -1,4 +1,4 @@
-//! What listeners refer to: certificates, and certificates of authorities.
+//! Resolves references to certificates and CA bundles.
 
 use std::collections::BTreeMap;
 
@@ -10,26 +10,26 @@ use crate::snapshot::{self, Key, Kind, Resource};
 
 /// Why a reference does not resolve.
 pub(crate) struct Unresolved {
-    /// Kind of finding.
+    /// The finding code.
     pub(crate) code: codes::Code,
-    /// Field below the reference.
+    /// The field within the reference.
     pub(crate) part: &'static str,
     /// Reason for the condition.
     pub(crate) reason: &'static str,
-    /// In words.
+    /// The message for the user.
     pub(crate) message: String,
-    /// What the object had before it was changed to something that can't be used: that stays in use.
+    /// The last known good version, which stays in use if the object was changed to something invalid.
     pub(crate) kept: Option<Box<Key>>,
 }
 
-/// The certificate that a listener refers to.
+/// Resolves a reference to a TLS Secret.
 pub(crate) fn certificate(objects: &Objects, meta: &Meta, reference: &ObjectReference) -> Result<Key, Unresolved> {
     let fail = |code, part, reason, message| Unresolved { code, part, reason, message, kept: None };
     let own = &*meta.object.namespace;
     let namespace = reference.namespace.as_deref().unwrap_or(own);
     let name = reference.name.as_str();
     if !reference.group.is_empty() || reference.kind != ObjectKind::Secret.name() {
-        let message = format!("a certificate can't come from a {}; name a Secret", reference.kind);
+        let message = format!("a certificate reference of kind {} is not supported; name a Secret", reference.kind);
         return Err(fail(codes::CERTIFICATE_KIND, "kind", "InvalidCertificateRef", message));
     }
     if !permitted(objects, (meta.object.kind, own), (ObjectKind::Secret, namespace, name)) {
@@ -52,13 +52,13 @@ pub(crate) fn certificate(objects: &Objects, meta: &Meta, reference: &ObjectRefe
     }
 }
 
-/// Words for an object that can't be used as it is now.
+/// Returns the message for a Secret or ConfigMap whose current version is rejected.
 fn spoiled(object: &str, refusal: &Refusal, kept: bool) -> String {
-    let then = if kept { "; what it held before stays in use until it is mended" } else { "" };
-    format!("{object} can't be used: {}{then}", refusal.message)
+    let then = if kept { "; its last valid version stays in use until this is fixed" } else { "" };
+    format!("{object} is invalid: {}{then}", refusal.message)
 }
 
-/// The certificates of authorities that an object refers to.
+/// Resolves a reference to a ConfigMap or Secret with CA certificates.
 pub(crate) fn bundle(objects: &Objects, from: &ObjectRef, reference: &ObjectReference) -> Result<Key, Unresolved> {
     let fail = |code, part, reason, message| Unresolved { code, part, reason, message, kept: None };
     let own = &*from.namespace;
@@ -68,7 +68,7 @@ pub(crate) fn bundle(objects: &Objects, from: &ObjectRef, reference: &ObjectRefe
         ("", "Secret") => ObjectKind::Secret,
         _ => {
             let message =
-                format!("certificates of authorities can't come from a {}; name a ConfigMap or Secret", reference.kind);
+                format!("CA certificates cannot come from a {}; name a ConfigMap or Secret", reference.kind);
             return Err(fail(codes::AUTHORITY_KIND, "kind", "InvalidCACertificateKind", message));
         }
     };
@@ -109,8 +109,8 @@ pub(crate) fn referred_by(resource: &Resource) -> Vec<&Key> {
     }
 }
 
-/// What a Secret or ConfigMap held when it was published: for a leader who finds it refused, and never read a good
-/// version of it. Passwords are not among it.
+/// Restores a Secret or ConfigMap from its published resources. A leader uses this when the object is rejected and it
+/// has never read a valid version. Passwords are not restored.
 pub fn recall(object: &ObjectRef, published: impl Fn(&Key) -> Option<Resource>) -> Option<Object> {
     let [certificate, bundle] = keys(object);
     let authorities = match published(&bundle) {
@@ -135,7 +135,7 @@ pub(crate) fn keys(object: &ObjectRef) -> [Key; 2] {
     [Key::new(Kind::Certificate, namespace, name), trust_key(*kind, namespace, name)]
 }
 
-/// The resource that such a reference is to.
+/// Builds the resource for the key of a certificate or CA bundle.
 pub(crate) fn resource(objects: &Objects, key: &Key) -> Option<Resource> {
     if key.kind == Kind::Certificate {
         let (_, certificate) = objects.certificate(&key.namespace, &key.name)?;
@@ -151,10 +151,10 @@ pub(crate) fn certificate_key(secret: &Meta) -> Key {
     Key { kind: Kind::Certificate, namespace: secret.object.namespace.clone(), name: secret.object.name.clone() }
 }
 
-/// Words for a Secret that can't be used.
+/// Returns the message for a missing TLS Secret.
 pub(crate) fn no_certificate(namespace: &str, name: &str) -> String {
     format!(
-        "Secret {namespace}/{name} does not exist or is no valid certificate; create it with type \
+        "Secret {namespace}/{name} does not exist or has no valid certificate; create it with type \
          kubernetes.io/tls, tls.crt and tls.key"
     )
 }

@@ -1,7 +1,7 @@
-//! ListenerSets: listeners of other objects that a Gateway takes as its own (GEP-1713).
+//! ListenerSets, which add listeners to a Gateway (GEP-1713).
 //!
-//! Merged behind the Gateway's listeners, the oldest set first; of two in conflict the later one
-//! loses. Nothing is merged that the Gateway does not allow.
+//! Sets are merged after the Gateway's own listeners, oldest first, and the later listener loses a conflict. Only sets
+//! that the Gateway allows are merged.
 
 use super::addresses::Allotment;
 use super::gateways::Parent;
@@ -13,11 +13,11 @@ use super::{Condition, Finding, ObjectStatus, codes};
 use crate::intent::{AllowedNamespaces, Gateway, ListenerSet, Meta, ObjectKind, ObjectRef};
 use crate::snapshot::Key;
 
-/// A set and what became of its listeners.
+/// A ListenerSet with its validated listeners.
 pub(crate) struct Set<'a> {
     meta: &'a Meta,
     spec: &'a ListenerSet,
-    /// For the snapshot and for routes; none of a set that is not allowed.
+    /// The validated listeners. Empty if the set is not allowed.
     pub(crate) checked: Checked,
     allowed: bool,
 }
@@ -36,7 +36,7 @@ fn naming<'a>(objects: &'a Objects, gateway: &ObjectRef) -> Vec<(&'a Meta, &'a L
     sets
 }
 
-/// May a set in this namespace attach?
+/// Returns whether the Gateway allows ListenerSets from a namespace.
 fn allows(objects: &Objects, meta: &Meta, gateway: &Gateway, namespace: &str) -> bool {
     match &gateway.allowed_listeners {
         AllowedNamespaces::Same => *meta.object.namespace == *namespace,
@@ -46,7 +46,7 @@ fn allows(objects: &Objects, meta: &Meta, gateway: &Gateway, namespace: &str) ->
     }
 }
 
-/// The sets that a Gateway takes, for its ports.
+/// Returns the sets that a Gateway allows, for port allocation.
 pub(crate) fn taken<'a>(
     objects: &'a Objects,
     meta: &'a Meta,
@@ -56,7 +56,7 @@ pub(crate) fn taken<'a>(
     sets.filter(|(set, _)| allows(objects, meta, gateway, &set.object.namespace)).map(|(_, set)| set)
 }
 
-/// Sets whose Gateway does not exist.
+/// Returns a finding for each set whose Gateway does not exist.
 pub(crate) fn without_gateway(objects: &Objects) -> impl Iterator<Item = Finding> {
     objects.listener_sets().filter_map(|(meta, set)| {
         let namespace = set.parent.namespace.as_deref().unwrap_or(&meta.object.namespace);
@@ -68,7 +68,7 @@ pub(crate) fn without_gateway(objects: &Objects) -> impl Iterator<Item = Finding
     })
 }
 
-/// Checks the sets of a Gateway; `places` is what its own listeners took.
+/// Validates the sets of a Gateway. `places` holds the ports and hostnames of its own listeners.
 pub(crate) fn check<'a>(
     objects: &'a Objects,
     meta: &Meta,
@@ -82,13 +82,13 @@ pub(crate) fn check<'a>(
         if allowed {
             let mut declared = spec.listeners.clone();
             for listener in declared.iter_mut().filter(|listener| listener.protocol == "HTTPS") {
-                // What the Gateway asks of its clients holds on all of its listeners.
+                // The Gateway's client certificate validation applies to all of its listeners.
                 listener.clients = gateway.frontend.of(listener.port).cloned();
             }
             checked = listeners::check_list(objects, (set, &meta.object), &declared, &mut places);
             checked.lose(set, &declared, allotment);
         } else {
-            let message = format!("{} does not allow listeners of this namespace (allowedListeners)", meta.object);
+            let message = format!("{} does not allow ListenerSets from this namespace (allowedListeners)", meta.object);
             checked.findings.push(codes::LISTENER_SET_NOT_ALLOWED.at(&set.object, "spec.parentRef", message));
         }
         Set { meta: set, spec, checked, allowed }
@@ -97,13 +97,12 @@ pub(crate) fn check<'a>(
 }
 
 impl Set<'_> {
-    /// Something of it is in the snapshot, if the Gateway is.
+    /// Returns whether any of its listeners is served, provided that the Gateway is.
     pub(crate) fn is_accepted(&self) -> bool {
         self.allowed && !self.checked.listeners.is_empty()
     }
 
-    /// Its status, and what routes see of it. `gateway` is the Gateway's key, `served` says whether
-    /// that is in the snapshot.
+    /// Returns the set's status, and the set as a parent of routes. `served` is true if the Gateway is in the snapshot.
     pub(crate) fn finish(self, gateway: &Key, served: bool) -> (ObjectStatus, Parent) {
         let mut conditions = self.conditions(served);
         let Set { meta, mut checked, .. } = self;
@@ -121,7 +120,7 @@ impl Set<'_> {
             |reason, message: &str| vec![no("", ACCEPTED, reason, message), no("", PROGRAMMED, reason, message)];
         let (declared, valid) = (self.spec.listeners.len(), self.checked.listeners.len());
         if !self.allowed {
-            return refused("NotAllowed", "the Gateway does not allow listeners of this namespace");
+            return refused("NotAllowed", "the Gateway does not allow ListenerSets from this namespace");
         }
         if valid == 0 {
             return refused("ListenersNotValid", "no listener is valid");

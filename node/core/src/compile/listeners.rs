@@ -1,4 +1,4 @@
-//! Listeners of a Gateway: which are served, which conflict, which certificates they have.
+//! Validates listeners: their protocols, conflicts, certificates and allowed route kinds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use super::{Condition, Finding, ListenerStatus};
 use crate::intent::{AllowedNamespaces, Gateway, Listener, Meta, ObjectKind, ObjectRef};
 use crate::snapshot::{self, ClientValidation, HostPattern, Key, Protocol, Transport};
 
-/// The first thing that is wrong, for a condition: reason and words.
+/// The reason and message of the first problem, for a condition.
 type Problem = Option<(&'static str, String)>;
 
-/// A listener as routes see it. One in conflict is not there for them.
+/// A listener that routes can refer to. Conflicted listeners have none.
 #[derive(Clone, Debug)]
 pub(crate) struct Section {
     /// Its name.
@@ -24,34 +24,34 @@ pub(crate) struct Section {
     pub(crate) port: u16,
     /// Its hosts.
     pub(crate) hostname: HostPattern,
-    /// Which kinds of routes it takes.
+    /// The allowed route kinds.
     pub(crate) kinds: Vec<ObjectKind>,
-    /// From which namespaces?
+    /// The allowed route namespaces.
     pub(crate) namespaces: AllowedNamespaces,
-    /// Is it in the snapshot? Routes are accepted by others too, but serve nothing there.
+    /// Whether it is in the snapshot. If not, it still accepts routes but serves nothing.
     pub(crate) served: bool,
 }
 
-/// What became of a Gateway's listeners.
+/// The validated listeners of a Gateway or ListenerSet.
 #[derive(Debug, Default)]
 pub(crate) struct Checked {
-    /// For routes.
+    /// The listeners that routes can refer to.
     pub(crate) sections: Vec<Section>,
-    /// For the snapshot.
+    /// The listeners for the snapshot.
     pub(crate) listeners: Vec<snapshot::Listener>,
-    /// One list for all listeners, by scope.
+    /// The conditions of all listeners, scoped by listener name.
     pub(crate) conditions: Vec<Condition>,
-    /// What is wrong.
+    /// Findings about the listeners.
     pub(crate) findings: Vec<Finding>,
-    /// How many are accepted.
+    /// The number of accepted listeners.
     pub(crate) accepted: usize,
-    /// For the status: one a listener with a name of its own, in declared order.
+    /// One status for each distinct listener name, in declared order.
     pub(crate) statuses: Vec<ListenerStatus>,
-    /// The Gateway, which asks for clients' certificates.
+    /// The Gateway, which holds the CA references for client certificate validation.
     asker: Option<ObjectRef>,
 }
 
-/// The kinds of routes that can attach to a listener, by its protocol; none if that is not served.
+/// Returns the route kinds that can attach to a protocol. Empty if the protocol is not supported.
 fn served_kinds(protocol: &str) -> &'static [ObjectKind] {
     match protocol {
         "HTTP" | "HTTPS" => &[ObjectKind::HttpRoute, ObjectKind::GrpcRoute],
@@ -62,7 +62,7 @@ fn served_kinds(protocol: &str) -> &'static [ObjectKind] {
     }
 }
 
-/// Why a listener is not accepted: reason and words.
+/// The reason why a listener is not accepted.
 struct Refusal {
     code: codes::Code,
     field: String,
@@ -71,7 +71,7 @@ struct Refusal {
     message: String,
 }
 
-/// The places of listeners, and their names.
+/// The ports and hostnames in use, with the names of the listeners that use them.
 #[derive(Default)]
 pub(crate) struct Taken {
     ports: BTreeMap<u16, Vec<(Protocol, String)>>,
@@ -90,7 +90,7 @@ impl Taken {
         others.hosts.into_iter().for_each(|(host, mut owners)| self.hosts.entry(host).or_default().append(&mut owners));
     }
 
-    /// What stands in a listener's way, unless it is called `itself`.
+    /// Returns a listener's conflict with any listener that is not named `itself`.
     fn conflict(&self, listener: &Listener, protocol: Protocol, itself: &str) -> Option<Refusal> {
         let (port, host) = (listener.port, hostname(listener));
         let mut owners = self.ports.get(&port).into_iter().flatten().filter(|(_, owner)| owner != itself);
@@ -100,20 +100,20 @@ impl Taken {
         }
         let owners = self.hosts.get(&(port, protocol.transport(), host.clone()));
         let owner = owners.into_iter().flatten().find(|owner| *owner != itself)?;
-        let message = format!("listener {owner} has port {port} and hostname {host}, too; change one of them");
+        let message = format!("listener {owner} also has port {port} and hostname {host}; change one of them");
         Some(refusal(codes::LISTENER_CONFLICT, ".hostname", "HostnameConflict", true, message))
     }
 }
 
-/// Checks all listeners of a Gateway. Of those in conflict none is served ("Handling indistinct Listeners" of the
-/// Gateway's specification).
+/// Validates the listeners of a Gateway. Of conflicting listeners none is served (Gateway API, "Handling indistinct
+/// Listeners").
 pub(crate) fn check(objects: &Objects, meta: &Meta, gateway: &Gateway) -> (Checked, Taken) {
     let mut taken = Taken::default();
     (check_list(objects, (meta, &meta.object), &gateway.listeners, &mut taken), taken)
 }
 
-/// Checks the listeners of an object, which are those of the Gateway `asker`. What is `taken` by objects before it stays
-/// theirs.
+/// Validates the listeners that an object declares for the Gateway `asker`. Earlier objects keep the ports and
+/// hostnames in `taken`.
 pub(crate) fn check_list(
     objects: &Objects,
     (meta, asker): (&Meta, &ObjectRef),
@@ -134,9 +134,8 @@ pub(crate) fn check_list(
     for (index, listener) in listeners.iter().enumerate() {
         let field = format!("spec.listeners[{index}]");
         if !names.insert(listener.name.as_str()) {
-            // No condition: it would contradict that of the listener which has the name.
-            let message =
-                format!("another listener is named {} already; give this one a name of its own", listener.name);
+            // No condition, because it would contradict those of the first listener with this name.
+            let message = format!("another listener is already named {}; rename this one", listener.name);
             checked.findings.push(codes::LISTENER_NAME_DUPLICATE.at(&meta.object, field + ".name", message));
             continue;
         }
@@ -162,7 +161,7 @@ fn refusal(code: codes::Code, field: &str, reason: &'static str, conflict: bool,
     Refusal { code, field: field.to_owned(), reason, conflict, message }
 }
 
-/// Can it be served as declared, and how?
+/// Returns the listener's protocol, or the reason why it cannot be served as declared.
 fn protocol(listener: &Listener) -> Result<Protocol, Refusal> {
     let protocol = match listener.protocol.as_str() {
         "HTTP" => Protocol::Http,
@@ -176,7 +175,7 @@ fn protocol(listener: &Listener) -> Result<Protocol, Refusal> {
         "TCP" => Protocol::Tcp,
         "UDP" => Protocol::Udp,
         other => {
-            let message = format!("protocol {other} is not supported; HTTP, HTTPS, TLS, TCP and UDP are");
+            let message = format!("protocol {other} is not supported; use HTTP, HTTPS, TLS, TCP or UDP");
             return Err(refusal(codes::PROTOCOL_UNSUPPORTED, ".protocol", "UnsupportedProtocol", false, message));
         }
     };
@@ -187,8 +186,8 @@ fn protocol(listener: &Listener) -> Result<Protocol, Refusal> {
     Ok(protocol)
 }
 
-/// The name of an object's listener in the snapshot, where those of sets stand beside the Gateway's
-/// own. Names of listeners have no `/`.
+/// Returns a listener's name in the snapshot. Listeners of a ListenerSet are prefixed with its namespace and name,
+/// which is unambiguous because listener names cannot contain `/`.
 pub fn served_name(object: &ObjectRef, name: &str) -> String {
     match object.kind {
         ObjectKind::ListenerSet => format!("{}/{}/{name}", object.namespace, object.name),
@@ -196,7 +195,7 @@ pub fn served_name(object: &ObjectRef, name: &str) -> String {
     }
 }
 
-/// The name that its object gave to a listener of the snapshot.
+/// Returns the declared name of a listener in the snapshot.
 pub(crate) fn declared_name(listener: &snapshot::Listener) -> &str {
     listener.name.rsplit('/').next().unwrap_or_default()
 }
@@ -217,7 +216,7 @@ impl Checked {
         self.conditions.push(if conflict {
             but(name, CONFLICTED, reason, message)
         } else {
-            // It is there for routes, so that they learn why they can't attach.
+            // Routes can still refer to it, so that their status says why they cannot attach.
             self.sections.push(section(meta, listener, Vec::new(), false));
             no(name, CONFLICTED, "NoConflicts", "")
         });
@@ -237,11 +236,11 @@ impl Checked {
         let (certificates, refs) =
             if protocol.ends_tls() { self.certificates(objects, meta, listener, field) } else { Default::default() };
         let (clients, authorities) = self.clients(objects, meta, listener);
-        // Without anybody to trust, serving would mean asking no client for a certificate.
+        // Client certificates are required, but there is no CA to validate them against.
         let closed = listener.clients.is_some() && clients.is_none();
         self.accepted += usize::from(!closed);
         self.conditions.push(if closed {
-            no(name, ACCEPTED, "NoValidCACertificate", "no certificate of an authority can be used")
+            no(name, ACCEPTED, "NoValidCACertificate", "caCertificateRefs has no usable CA certificate")
         } else {
             yes(name, ACCEPTED, "Accepted")
         });
@@ -251,11 +250,11 @@ impl Checked {
         });
         let usable = !closed && (!protocol.ends_tls() || !certificates.is_empty());
         if !usable {
-            let what = if closed { "certificate of an authority" } else { "certificate" };
+            let what = if closed { "CA certificate" } else { "certificate" };
             self.conditions.push(no(name, PROGRAMMED, "Invalid", format!("the listener has no usable {what}")));
         }
-        // One that asks for client certificates is served whatever it lacks, and then refuses
-        // everybody: without it, its hostname would fall to a listener that may ask for none.
+        // A listener that validates client certificates is served even when it is unusable, and then rejects every
+        // client. Otherwise its hostname would fall through to a listener that may not validate them.
         let clients = match (&listener.clients, clients) {
             (Some(declared), None) => Some(ClientValidation { trust: Vec::new(), mode: declared.mode }),
             (_, clients) => clients,
@@ -275,8 +274,8 @@ impl Checked {
         }
     }
 
-    /// Says of listeners whose TLS is for the same hosts that it is (`OverlappingTLSConfig`): a connection for one may be
-    /// used for the other, which is refused (RFC 9110 15.5.20).
+    /// Sets `OverlappingTLSConfig` on HTTPS listeners with overlapping hostnames. A client may reuse a connection to
+    /// one listener for the other, and then gets 421 (RFC 9110 15.5.20).
     fn compare_tls(&mut self) {
         for one in self.listeners.iter().filter(|listener| listener.protocol == Protocol::Https) {
             let overlaps = |other: &&snapshot::Listener| {
@@ -285,16 +284,16 @@ impl Checked {
             };
             let Some(other) = self.listeners.iter().find(overlaps) else { continue };
             let message = format!(
-                "clients that use a connection for several hosts get 421 where it belongs to listener {}, and ask again \
-                 with another one",
+                "the hostname overlaps that of listener {}; clients that reuse a connection across both get 421 and \
+                 retry on a new connection",
                 declared_name(other)
             );
             self.conditions.push(but(declared_name(one), OVERLAPPING_TLS, "OverlappingHostnames", message));
         }
     }
 
-    /// Whom client certificates are checked against, and the first reference that does not resolve
-    /// (`caCertificateRefs`). `None` without any that does.
+    /// Resolves `caCertificateRefs`. Returns the client validation (`None` if no reference resolves) and the first
+    /// problem.
     fn clients(&mut self, objects: &Objects, meta: &Meta, listener: &Listener) -> (Option<ClientValidation>, Problem) {
         let Some(declared) = &listener.clients else { return (None, None) };
         let mut trust = Vec::new();
@@ -315,7 +314,7 @@ impl Checked {
         (clients, problem)
     }
 
-    /// Which kinds of routes it takes, and what of `allowedRoutes.kinds` is wrong.
+    /// Returns the allowed route kinds, and the first problem in `allowedRoutes.kinds`.
     fn route_kinds(&mut self, meta: &Meta, listener: &Listener, field: &str) -> (Vec<ObjectKind>, Problem) {
         let served = served_kinds(&listener.protocol);
         if served.is_empty() || listener.allowed_kinds.is_empty() {
@@ -329,7 +328,7 @@ impl Checked {
                 }
                 continue;
             }
-            let message = format!("routes of kind {kind} can't attach to a listener of protocol {}", listener.protocol);
+            let message = format!("routes of kind {kind} cannot attach to a listener of protocol {}", listener.protocol);
             let field = format!("{field}.allowedRoutes.kinds[{index}].kind");
             self.findings.push(codes::ROUTE_KIND_UNSUPPORTED.at(&meta.object, field, message.clone()));
             problem.get_or_insert(("InvalidRouteKinds", message));
@@ -349,7 +348,7 @@ impl Checked {
         let mut problem = None;
         if listener.certificates.is_empty() {
             let message =
-                "a listener where TLS ends needs a certificate; name a Secret of type kubernetes.io/tls".to_owned();
+                "a listener that terminates TLS needs a certificate; name a Secret of type kubernetes.io/tls".to_owned();
             let field = format!("{field}.tls.certificateRefs");
             self.findings.push(codes::CERTIFICATE_MISSING.at(&meta.object, field, message.clone()));
             problem = Some(("InvalidCertificateRef", message));

@@ -1,7 +1,7 @@
-//! Services as parents of routes (GEP-1294): which ports take a route.
+//! Attaches routes to the ports of a parent Service (GEP-1294).
 //!
-//! Without `port` or `sectionName` a route is for the ports that are known to speak HTTP (for a GRPCRoute:
-//! HTTP/2), or for the only one: what comes to any other port passes as it is.
+//! Without `port` or `sectionName`, a route attaches to the ports that are known to carry HTTP (HTTP/2 for a
+//! GRPCRoute), or to the Service's only port. Traffic to other ports passes through unchanged.
 
 use super::codes::{self, Code};
 use super::endpoints::{app_protocol, speaks_http, speaks_tls};
@@ -16,7 +16,7 @@ fn service(meta: &Meta, reference: &ParentRef) -> ObjectRef {
     ObjectRef::new(ObjectKind::Service, namespace, &reference.name)
 }
 
-/// What the Service says that `spec.parentRefs[index]` names.
+/// Attaches a route to the Service in `spec.parentRefs[index]`.
 pub(crate) fn ask(objects: &Objects, meta: &Meta, reference: &ParentRef, index: usize) -> Answer {
     let (object, kind) = (service(meta, reference), meta.object.kind);
     let refuse = |code: Code, part: &str, reason, message| {
@@ -25,7 +25,7 @@ pub(crate) fn ask(objects: &Objects, meta: &Meta, reference: &ParentRef, index: 
     };
     let unsupported = |part, message| refuse(codes::SERVICE_PARENT, part, "UnsupportedValue", message);
     if !matches!(kind, ObjectKind::HttpRoute | ObjectKind::GrpcRoute) {
-        let message = format!("{object} can't be the parent of a {}: HTTPRoutes and GRPCRoutes only", kind.name());
+        let message = format!("{object} cannot be the parent of a {}; use an HTTPRoute or GRPCRoute", kind.name());
         return unsupported(".kind", message);
     }
     let Some((_, declared)) = objects.service(&object.namespace, &object.name) else {
@@ -33,8 +33,7 @@ pub(crate) fn ask(objects: &Objects, meta: &Meta, reference: &ParentRef, index: 
         return refuse(codes::PARENT_NOT_FOUND, ".name", "NoMatchingParent", message);
     };
     if declared.headless || declared.external_name.is_some() {
-        let message =
-            format!("{object} has no address of its own in the cluster, so no connection can be told to be for it");
+        let message = format!("{object} has no cluster IP, so connections to it cannot be identified");
         return unsupported(".name", message);
     }
     let mut taken = match ports(declared, kind, reference) {
@@ -44,7 +43,7 @@ pub(crate) fn ask(objects: &Objects, meta: &Meta, reference: &ParentRef, index: 
             return refuse(codes::NO_MATCHING_LISTENER, part, "NoMatchingParent", format!("{object} {problem}"));
         }
     };
-    // Of several kinds on one port GRPCRoutes win (GEP-1294, "Route types").
+    // If both kinds claim a port, the GRPCRoute wins (GEP-1294, "Route types").
     let mut winner = None;
     if kind == ObjectKind::HttpRoute {
         taken.retain(|port| {
@@ -55,7 +54,7 @@ pub(crate) fn ask(objects: &Objects, meta: &Meta, reference: &ParentRef, index: 
     }
     match winner.filter(|_| taken.is_empty()) {
         Some(winner) => {
-            let message = format!("{winner} has the same port of {object}, and a port has routes of one kind only");
+            let message = format!("{winner} uses the same port of {object}; a port can have only one kind of route");
             refuse(codes::ROUTE_KIND_CONFLICT, "", "Conflicted", message)
         }
         None => take(&object, meta, &taken),
@@ -65,7 +64,7 @@ pub(crate) fn ask(objects: &Objects, meta: &Meta, reference: &ParentRef, index: 
 fn take(object: &ObjectRef, meta: &Meta, ports: &[&ServicePort]) -> Answer {
     let (namespace, service, routes) = (&*object.namespace, &*object.name, &*meta.object.namespace);
     let gateway = Frontend { namespace, service, routes }.key();
-    // A route's hostnames mean nothing here (GEP-1294, "`hostnames` field").
+    // A route's hostnames are ignored for a Service parent (GEP-1294, "`hostnames` field").
     let hosts = vec![RouteHost::named(HostPattern::Any)];
     let attachment = |port: &&ServicePort| Attachment {
         gateway: gateway.clone(),
@@ -75,7 +74,7 @@ fn take(object: &ObjectRef, meta: &Meta, ports: &[&ServicePort]) -> Answer {
     Answer::Taken { attachments: ports.iter().map(attachment).collect(), places: Vec::new() }
 }
 
-/// The ports that a route is for; never none.
+/// Returns the ports that a route attaches to. The list is never empty.
 fn ports<'s>(service: &'s Service, kind: ObjectKind, reference: &ParentRef) -> Result<Vec<&'s ServicePort>, String> {
     let tcp = || service.ports.iter().filter(|port| port.protocol == "TCP");
     let has = || {
@@ -98,7 +97,7 @@ fn ports<'s>(service: &'s Service, kind: ObjectKind, reference: &ParentRef) -> R
             return Err(format!("has no TCP port{number}{name}; it has {}", has()));
         };
         if speaks_tls(port.app_protocol.as_deref()) {
-            return Err(format!("speaks TLS on port {}, which can't be looked into", port.port));
+            return Err(format!("uses TLS on port {}, so its requests cannot be routed", port.port));
         }
         return Ok(vec![port]);
     }
@@ -122,7 +121,7 @@ fn ports<'s>(service: &'s Service, kind: ObjectKind, reference: &ParentRef) -> R
     Ok(found)
 }
 
-/// A GRPCRoute of the same namespace that has a port of a Service.
+/// Finds a GRPCRoute in the same namespace as `route` that attaches to a port of a Service.
 fn grpc_route<'o>(
     objects: &'o Objects,
     (service, declared): (&ObjectRef, &Service),

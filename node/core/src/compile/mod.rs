@@ -1,7 +1,22 @@
-//! Compiles intent into resources. It can't fail: a bad object yields a [`Finding`] for itself,
-//! and every good one still ships. It is deterministic and ignores input order.
+//! Compiles intent into snapshot resources.
 //!
-//! What has to be compiled again after a change is decided in one place, `dirty.rs`.
+//! Compilation cannot fail: an invalid object gets a [`Finding`], and all valid objects are still published. The result
+//! is deterministic and does not depend on input order.
+//!
+//! Each module imports only from those above it in this table:
+//!
+//! | module | job |
+//! |---|---|
+//! | `diagnostics` | finding codes, statuses and conditions |
+//! | `matching`, [`precedence`] | hostnames, regexes, and which of two routes wins |
+//! | `objects` | the object store, and references between objects |
+//! | `gateway` | Gateways, listeners and addresses |
+//! | `ingress_class` | the state that the Ingresses of a class share |
+//! | `policy` | BackendTLSPolicies and AuthorizationPolicies |
+//! | `world` | all of the above, as the input for compiling one route |
+//! | `route` | Gateway API routes |
+//! | `ingress` | Ingresses |
+//! | `incremental` | the [`Compiler`], which decides what to recompile after a change |
 
 mod addresses;
 mod attached;
@@ -59,34 +74,34 @@ use crate::intent::{Finding, Infrastructure, Object, ObjectRef, Refusal, Service
 use crate::sanitize::Cidr;
 use crate::snapshot::{GatewayAddress, Key, Resource};
 
-/// What the compiler must know besides the objects.
+/// The compiler's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Only GatewayClasses with this `controllerName` are ours.
+    /// Only GatewayClasses with this `controllerName` are served.
     pub controller_name: String,
-    /// Only IngressClasses with this `controller` are ours.
+    /// Only IngressClasses with this `controller` are served.
     pub ingress_controller: String,
     /// How Gateways get addresses.
     pub addresses: AddressMode,
     /// SHA-256 of the public half of the key that seals session tokens ([`crate::session`]).
     pub sealing_key: Option<[u8; 32]>,
-    /// Connections to Services are captured, so that routes whose parent is a Service are ours.
+    /// Whether connections to Services are captured. Only then are routes with a Service parent served.
     pub mesh: bool,
-    /// HTTPS ports have the UDP port of the same number beside them.
+    /// Whether each HTTPS listener also binds its port number on UDP, for HTTP/3.
     pub http3: bool,
 }
 
-/// `controllerName` of the GatewayClasses that are ours.
+/// The `controllerName` of meshgate's GatewayClasses.
 pub const GATEWAY_CONTROLLER: &str = "meshgate.dev/gateway-controller";
 
-/// `controllerName` of the XMeshes that are ours.
+/// The `controllerName` of meshgate's XMeshes.
 pub const MESH_CONTROLLER: &str = "meshgate.dev/mesh-controller";
 
-/// `controller` of the IngressClasses that are ours.
+/// The `controller` of meshgate's IngressClasses.
 pub const INGRESS_CONTROLLER: &str = "meshgate.dev/ingress-controller";
 
 impl Default for Settings {
-    /// Those of every mesh in directory mode.
+    /// The settings of directory mode.
     fn default() -> Self {
         Settings {
             controller_name: GATEWAY_CONTROLLER.to_owned(),
@@ -99,77 +114,76 @@ impl Default for Settings {
     }
 }
 
-/// How Gateways get addresses (ARCHITECTURE.md, "Gateway addresses").
+/// How Gateways get addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressMode {
-    /// 127.n.g.1 on node n: the lowest free g, by namespace and name where no earlier
-    /// allocation says otherwise.
+    /// 127.n.g.1 on node n. A Gateway keeps its previous g; new Gateways get the lowest free one, in order of namespace
+    /// and name.
     Loopback,
-    /// A Service for each Gateway: each of its ports is a port of this range on every node.
+    /// Each Gateway gets a Service, whose ports map to ports from this range on every node.
     Service {
         /// The ports of the nodes; nothing else may bind them.
         ports: RangeInclusive<u16>,
     },
-    /// An address of a range for each Gateway, the same on every node.
+    /// Each Gateway gets addresses from these ranges, the same on every node.
     Pool {
         /// The ranges.
         ranges: Vec<Cidr>,
-        /// The network brings them to the nodes; without that, no Gateway is programmed.
+        /// Whether the network routes the ranges to the nodes. If not, no Gateway is reported as programmed.
         announced: bool,
     },
-    /// The nodes' own addresses and the listeners' own ports; the older Gateway has a port.
+    /// Listeners bind their declared ports on the nodes' own addresses. The older Gateway wins a port conflict.
     Host,
 }
 
-/// The ports of mode `service`, where nothing else is said: below what Linux gives to outgoing
-/// connections and Kubernetes to NodePorts.
+/// The default port range of mode `service`. It is below the Linux ephemeral ports and the Kubernetes NodePort range.
 pub const TARGET_PORTS: RangeInclusive<u16> = 20_000..=29_999;
 
-/// Earlier allocations of Gateway addresses; part of the intent, so that compile stays stateless.
+/// Previous allocations of Gateway addresses. They are an input, so that compilation needs no hidden state.
 pub type Allocations = BTreeMap<Key, GatewayAddress>;
 
 /// A change of one object: new or changed (`Some`), or gone (`None`).
 pub type Change = (ObjectRef, Option<Object>);
 
-/// An object is refused as it is now (`Some`), or not any more (`None`).
+/// An object's current version is rejected (`Some`), or no longer rejected (`None`).
 pub type Refused = (ObjectRef, Option<Refusal>);
 
-/// What [`Compiler::apply`] returns: what is different from before. Whoever needs the whole keeps a
-/// map of its own; from an empty compiler, this is the whole.
+/// The differences that one call of [`Compiler::apply`] made. The first call returns the complete state; a caller that
+/// needs it later must accumulate the differences.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Compiled {
     /// Resources that are new or different (`Some`) or gone (`None`), sorted by key.
     pub resources: Vec<(Key, Option<Resource>)>,
-    /// Objects about which something else is found than before, sorted; each with all that is found
-    /// about it now, sorted. Every finding names its object.
+    /// The objects whose findings changed, each with all of its current findings. Both levels are sorted, and every
+    /// finding names its object.
     pub findings: Vec<(ObjectRef, Vec<Finding>)>,
-    /// Objects of ours whose status is other than before (`Some`) or gone (`None`), sorted.
+    /// The objects whose status changed (`Some`) or was removed (`None`), sorted.
     pub statuses: Vec<(ObjectRef, Option<Arc<ObjectStatus>>)>,
 }
 
-/// What a Gateway asks of the Service that is made for it.
+/// A Gateway's requirements for the Service that is created for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Asks {
     /// Labels and annotations.
     pub infrastructure: Infrastructure,
-    /// What its parameters say.
+    /// The Service settings from its GatewayParameters.
     pub service: ServiceParameters,
-    /// Addresses.
+    /// The requested addresses.
     pub addresses: Vec<IpAddr>,
-    /// From where it is to be reached.
+    /// The requested routability.
     pub reach: Reach,
-    /// Its parameters, or those of its class, can't be found now: what they say of the Service is not known.
+    /// Whether its parameters, or those of its class, do not resolve. The Service settings are then unknown.
     pub unsettled: bool,
 }
 
-/// From where a Gateway asks to be reached (`routability` of its addresses).
+/// The requested `routability` of a Gateway's addresses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reach {
-    /// As the operator chose.
+    /// As the operator configured.
     #[default]
     Default,
     /// From within the cluster only.
     Cluster,
-    /// As the operator chose, and at an address within the cluster.
+    /// As the operator configured, plus a cluster-internal address.
     Both,
 }

@@ -1,16 +1,18 @@
-//! TLS of Ingresses for peers that know no [`TlsHost`]s: each host is a listener of the class's Gateway, and a route is
-//! attached to all that it has a name in common with. A leader publishes this while such a peer is in the mesh, so that
-//! neither an upgrade nor the way back costs a request. Meanwhile a change of a TLS host compiles everything.
+//! Ingress TLS for peers that do not understand [`TlsHost`] resources.
+//!
+//! Each TLS host becomes a listener of the class's Gateway, and a route attaches to every listener that it overlaps.
+//! The leader publishes this form while such a peer is in the mesh, so that neither an upgrade nor a rollback drops
+//! requests. During that time, any change to a TLS host triggers a full compilation.
 
 use std::collections::BTreeMap;
 
 use super::ingress_tls::TlsHosts;
 use crate::snapshot::{Attachment, Gateway, HostPattern, Key, Listener, Route, TlsHost};
 
-/// What the names of these listeners begin with, but for that of every host.
+/// The name prefix of the per-host listeners. The catch-all listener does not have it.
 const PREFIX: &str = "https-";
 
-/// Bytes that they may take of the 1.5 MiB of one resource.
+/// The bytes that these listeners may use of a resource's 1.5 MiB limit.
 const ROOM: usize = 1532 * 1024;
 
 fn name(host: &HostPattern) -> String {
@@ -20,9 +22,10 @@ fn name(host: &HostPattern) -> String {
     }
 }
 
-/// Have the hosts room in a Gateway? If not, no older peer can serve the class, and the others must go on doing so.
+/// Returns whether the listeners fit in one Gateway resource. If not, older peers cannot serve the class, and it keeps
+/// its TLS host resources so that the other peers can.
 pub(crate) fn fit(tls: &TlsHosts) -> bool {
-    // Names, and at most so many bytes of tags, lengths and numbers.
+    // The names, plus an upper bound for tags, lengths and numbers.
     let of_host = |(host, certificates): (&HostPattern, &[Key])| {
         let of_certificates = certificates.iter().map(|key| key.namespace.len() + key.name.len() + 10);
         2 * host.to_string().len() + 23 + of_certificates.sum::<usize>()
@@ -30,7 +33,7 @@ pub(crate) fn fit(tls: &TlsHosts) -> bool {
     tls.meeting(&HostPattern::Any).into_iter().map(of_host).sum::<usize>() <= ROOM
 }
 
-/// Was the route of an Ingress made for such peers?
+/// Returns whether an Ingress's route was compiled for peers that do not understand [`TlsHost`] resources.
 pub fn is_for_older_peers(route: &Route) -> bool {
     route.attachments.iter().any(|attachment| attachment.listener.starts_with(PREFIX))
 }
@@ -47,7 +50,7 @@ pub(crate) fn spell_out_gateway(gateway: &mut Gateway, tls: &TlsHosts) {
     }
 }
 
-/// Attaches a route to those listeners.
+/// Attaches a route to the per-host listeners in place of the shared one.
 pub(crate) fn spell_out_attachments(attachments: &mut Vec<Attachment>, tls: &TlsHosts) {
     let Some(shared) = attachments.extract_if(.., |one| one.listener == TlsHost::LISTENER).next() else { return };
     let mut by_listener = BTreeMap::<_, Vec<_>>::new();

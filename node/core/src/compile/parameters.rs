@@ -1,12 +1,12 @@
-//! `parametersRef` of GatewayClasses and Gateways, `parameters` of IngressClasses.
+//! Resolves the parameter references of GatewayClasses, Gateways and IngressClasses.
 
 use super::store::Objects;
 use crate::intent::{Gateway, GatewayParameters, Meta, ObjectKind, ObjectReference, Spec};
 
-/// What a reference from the namespace `own` leads to.
+/// Resolves a reference from the namespace `own`.
 ///
 /// # Errors
-/// It leads nowhere; why, in words.
+/// Returns a message if the reference does not resolve.
 pub(crate) fn resolve<'a>(
     objects: &'a Objects,
     own: &str,
@@ -16,20 +16,20 @@ pub(crate) fn resolve<'a>(
     let known = ObjectKind::GatewayParameters;
     if (group.as_str(), kind.as_str()) != (known.group(), known.name()) {
         let of = if group.is_empty() { String::new() } else { format!(" of {group}") };
-        return Err(format!("{kind}{of} {name:?} is not known here; refer to a {} of {}", known.name(), known.group()));
+        return Err(format!("{kind}{of} {name:?} is not supported; refer to a {} of {}", known.name(), known.group()));
     }
     let namespace = namespace.as_deref().unwrap_or(own);
     match objects.get(known, namespace, name).map(|object| &object.spec) {
         Some(Spec::GatewayParameters(parameters)) => Ok(parameters),
-        _ if namespace.is_empty() => Err(format!("{} {name}: its namespace is missing", known.name())),
-        _ => Err(format!("{} {namespace}/{name} does not exist, or is refused; create or correct it", known.name())),
+        _ if namespace.is_empty() => Err(format!("the reference to {} {name} has no namespace", known.name())),
+        _ => Err(format!("{} {namespace}/{name} does not exist or is invalid; create or correct it", known.name())),
     }
 }
 
 /// The parameters of a GatewayClass or IngressClass, if it has any.
 ///
 /// # Errors
-/// Its reference leads nowhere.
+/// Returns a message if its reference does not resolve.
 pub(crate) fn of_class<'a>(
     objects: &'a Objects,
     kind: ObjectKind,
@@ -43,10 +43,10 @@ pub(crate) fn of_class<'a>(
     reference.map(|reference| resolve(objects, "", reference)).transpose()
 }
 
-/// The parameters of a Gateway: its own, over those of its class.
+/// Returns a Gateway's parameters, with those of its class as defaults.
 ///
 /// # Errors
-/// Its own reference leads nowhere. (That of the class is said of the class.)
+/// Returns a message if the Gateway's own reference does not resolve. A bad class reference is reported on the class.
 pub(crate) fn of(objects: &Objects, meta: &Meta, gateway: &Gateway) -> Result<GatewayParameters, String> {
     let of_class = of_class(objects, ObjectKind::GatewayClass, &gateway.class).ok().flatten();
     let own = gateway.parameters.as_ref().map(|reference| resolve(objects, &meta.object.namespace, reference));

@@ -1,4 +1,4 @@
-//! Parents of a route: which listeners take it, with which hosts.
+//! Attaches routes to the listeners of a parent Gateway or ListenerSet.
 
 use super::attached::ListenerRef;
 use super::codes::{self, Code};
@@ -10,34 +10,34 @@ use super::store::Objects;
 use crate::intent::{AllowedNamespaces, Meta, ObjectKind, ObjectRef, ParentRef};
 use crate::snapshot::{Attachment, HostPattern};
 
-/// What a parent says to a route.
+/// The result of attaching a route to one parent.
 #[derive(Debug)]
 pub(crate) enum Answer {
-    /// It is someone else's.
+    /// The parent belongs to another controller.
     Foreign,
-    /// There is no such Gateway.
+    /// The parent does not exist.
     Missing,
-    /// It takes the route.
+    /// The parent accepts the route.
     Taken {
-        /// At these listeners, for the snapshot. Those that are not served are not among them.
+        /// The attachments for the snapshot. Listeners that are not served are left out.
         attachments: Vec<Attachment>,
-        /// All listeners that take it, by name.
+        /// All listeners that accept the route, served or not.
         places: Vec<ListenerRef>,
     },
-    /// It does not.
+    /// The parent rejects the route.
     Refused {
-        /// Kind of finding.
+        /// The finding code.
         code: Code,
         /// Field of the route.
         field: String,
         /// Reason for the condition.
         reason: &'static str,
-        /// In words.
+        /// The message for the user.
         message: String,
     },
 }
 
-/// What the parent says that `spec.parentRefs[index]` names.
+/// Attaches a route to the parent in `spec.parentRefs[index]`.
 pub(crate) fn ask(
     objects: &Objects,
     gateways: &Gateways,
@@ -141,7 +141,7 @@ fn no_hostname(parent: &Parent, hosts: &[HostPattern], sections: &[&Section]) ->
         field: "spec.hostnames".to_owned(),
         reason: "NoMatchingListenerHostname",
         message: format!(
-            "{} serves {}, which has nothing in common with {}",
+            "{} serves {}, which does not match the route's hostnames {}",
             parent.object,
             listeners.join(", "),
             route.join(", ")
@@ -149,8 +149,8 @@ fn no_hostname(parent: &Parent, hosts: &[HostPattern], sections: &[&Section]) ->
     }
 }
 
-/// The scope of a parent in the status: `namespace/name` (behind the kind of a ListenerSet or Service), then `/section` and `:port` if given,
-/// because a route may name several parts of one Gateway, each with conditions of its own.
+/// Returns the scope of a parent's conditions: `namespace/name`, then `/section` and `:port` if given. A ListenerSet or
+/// Service is prefixed with its kind. A route may name several parts of one Gateway, and each has its own conditions.
 pub(crate) fn scope(meta: &Meta, reference: &ParentRef) -> String {
     let namespace = reference.namespace.as_deref().unwrap_or(&meta.object.namespace);
     let section = reference.section_name.as_ref().map(|name| format!("/{name}")).unwrap_or_default();

@@ -1,17 +1,18 @@
-//! The one place where precedence between matches is decided (ARCHITECTURE.md, invariant 5).
+//! The only place that decides precedence between matches.
 //!
-//! The order is the Gateway API's: exact path, longest prefix, method, most headers, most query
-//! parameters, oldest route, its namespace and name, first rule, first match; for a GRPCRoute the
-//! longest service and the longest method stand in place of the path. Where a regular
-//! expression stands is left to the implementation: here it comes after every prefix, because
-//! its length says nothing about how much it matches.
+//! The order is the Gateway API's: exact path, longest prefix, method, most headers, most query parameters, oldest
+//! route, its namespace and name, first rule, first match. For a GRPCRoute, the longest service and the longest method
+//! replace the path.
+//!
+//! The specification leaves the rank of a regex path to the implementation. Here it comes after exact paths and before
+//! all prefixes. The regex paths of an Ingress rank as prefixes of the same length.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::snapshot::{HttpMatch, Key, Kind, PathMatch, StringMatch};
 
-/// Where a match stands among others of the same host: the smaller one wins.
+/// The rank of a match among those of the same host. The smaller one wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Precedence {
     path: PathRank,
@@ -29,17 +30,17 @@ pub struct Precedence {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PathRank {
     Exact,
-    /// The specification leaves its place open. Before prefixes, or a catch-all `/` on the same
-    /// host would keep every expression from ever matching.
+    /// The specification leaves this rank open. It comes before prefixes, because otherwise a catch-all `/` on the same
+    /// host would shadow every regex.
     Regex,
-    /// Of a GRPCRoute: service, then method. They meet no paths of HTTPRoutes, but the prefix `/` of
-    /// matches without either.
+    /// A GRPCRoute match: service, then method. It never competes with HTTPRoute paths, only with the prefix `/` of a
+    /// GRPCRoute match that names neither.
     Rpc(NameRank, NameRank),
     Prefix(Reverse<u32>),
 }
 
-/// The specification counts characters; those of an expression say nothing about what it matches, so
-/// that it comes after every name.
+/// The specification ranks names by length. The length of a regex says nothing about what it matches, so regexes come
+/// after all exact names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum NameRank {
     Exact(Reverse<u32>),
@@ -47,7 +48,7 @@ enum NameRank {
     All,
 }
 
-/// Where match number `m_index` of rule number `rule` of `route` stands.
+/// Returns the rank of match `m_index` in rule `rule` of `route`.
 pub fn precedence(m: &HttpMatch, created: Option<i64>, route: &Key, rule: usize, m_index: usize) -> Precedence {
     Precedence {
         path: rank(&m.path),
@@ -63,12 +64,12 @@ pub fn precedence(m: &HttpMatch, created: Option<i64>, route: &Key, rule: usize,
     }
 }
 
-/// Every table keeps many of these. Nothing that is counted here comes near the bound: an object has 1.5 MB at most.
+/// Narrows a length, because every table stores many ranks. An object has at most 1.5 MB, so this never saturates.
 fn small(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-/// The same of what takes more than 30 bytes each.
+/// Like [`small`], for counts of items that take more than 30 bytes each.
 fn few(count: usize) -> u16 {
     u16::try_from(count).unwrap_or(u16::MAX)
 }

@@ -1,21 +1,21 @@
-//! Who refers to which object, so that a change of one concerns nobody else.
+//! A reverse index of references, so that a change to an object recompiles only the objects that refer to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::intent::{Object, ObjectKind, ObjectRef};
 
-/// By what is referred to, whether it exists or not.
+/// Referring objects by target. The target need not exist.
 #[derive(Debug, Default)]
 pub(crate) struct Referrers {
     to: BTreeMap<ObjectRef, BTreeSet<ObjectRef>>,
 }
 
 impl Referrers {
-    /// An object was `old` and is `new` now.
+    /// Records that an object changed from `old` to `new`.
     pub(crate) fn change(&mut self, object: &ObjectRef, old: Option<&Object>, new: Option<&Object>) {
         let targets = [old, new].map(|object| object.map(Object::refers_to).unwrap_or_default());
-        // As most edits leave it.
+        // Most edits do not change references.
         if targets[0] == targets[1] {
             return;
         }
@@ -32,12 +32,12 @@ impl Referrers {
         }
     }
 
-    /// Who refers to an object.
+    /// Returns the objects that refer to `target`.
     pub(crate) fn of(&self, target: &ObjectRef) -> impl Iterator<Item = &ObjectRef> {
         self.to.get(target).into_iter().flatten()
     }
 
-    /// Who refers to anything of a namespace from another one: those for whom a grant there matters.
+    /// Returns the objects in other namespaces that refer into `namespace`. A ReferenceGrant there affects only these.
     pub(crate) fn outsiders(&self, namespace: &Arc<str>) -> impl Iterator<Item = &ObjectRef> {
         let kinds = [ObjectKind::Service, ObjectKind::Secret, ObjectKind::ConfigMap];
         let all = kinds.into_iter().flat_map(move |kind| {

@@ -1,5 +1,4 @@
-//! Objects that can't be used as they are declared now: what their statuses say. The last good version
-//! of one stays in use.
+//! Statuses of objects whose current version is rejected. The last known good version of such an object stays in use.
 
 use super::backend_tls::Policies;
 use super::status::{ACCEPTED, PARTIALLY_INVALID, PROGRAMMED, no, status, yes};
@@ -8,7 +7,7 @@ use super::world::World;
 use super::{ObjectStatus, gateways};
 use crate::intent::{Object, ObjectKind, Refusal, Spec};
 
-/// The status of a refused object, from that of its last good version (`in_use`) or of its draft.
+/// Derives a rejected object's status from that of its last known good version (if `in_use`) or of its draft.
 pub(crate) fn refused(refusal: &Refusal, said: ObjectStatus, in_use: bool) -> ObjectStatus {
     let kind = said.object.kind;
     let reason = match kind {
@@ -17,7 +16,7 @@ pub(crate) fn refused(refusal: &Refusal, said: ObjectStatus, in_use: bool) -> Ob
         _ => "UnsupportedValue",
     };
     let message = match in_use {
-        true => format!("{}; the version before stays in use", refusal.message),
+        true => format!("{}; the last valid version stays in use", refusal.message),
         false => refusal.message.clone(),
     };
     let mut conditions = Vec::with_capacity(said.conditions.len());
@@ -30,7 +29,7 @@ pub(crate) fn refused(refusal: &Refusal, said: ObjectStatus, in_use: bool) -> Ob
                 }
             }
             PROGRAMMED | PARTIALLY_INVALID => {}
-            // Of what was never in use nothing else is known for long: nobody looks at it again.
+            // A draft is not recompiled when other objects change, so its other conditions would go stale.
             _ if !in_use => {}
             _ => conditions.push(condition),
         }
@@ -39,7 +38,8 @@ pub(crate) fn refused(refusal: &Refusal, said: ObjectStatus, in_use: bool) -> Ob
     ObjectStatus { generation: refusal.generation, key: None, conditions, ..said }
 }
 
-/// What would be said of a draft that has no good version, if it is ours; of a route, `made` says it.
+/// Returns the base status of an object that never had a valid version, if this controller manages it. `made` computes
+/// the status of a route.
 pub(crate) fn draft(
     world: &World,
     controller: &str,

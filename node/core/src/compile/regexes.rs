@@ -1,32 +1,32 @@
-//! Which regular expressions compile.
+//! Validates regexes, and caches the results.
 
 use crate::collections::HashMap;
 use crate::expression::{self, Place};
 
-/// Verdicts that are kept beyond twice those of the last full compilation.
+/// The cache may hold this many results beyond twice the number that the last full compilation used.
 const SPARE: usize = 10_000;
 
-/// Remembers which unusual rests of expressions compile, because compiling one costs more than compiling a route.
+/// Caches which regex suffixes compile, because compiling one costs more than compiling a route.
 #[derive(Debug, Default)]
 pub(crate) struct Regexes {
     known: HashMap<(String, Place), Option<String>>,
     old: HashMap<(String, Place), Option<String>>,
-    /// So many the last full compilation asked for; `usize::MAX` while one is asking.
+    /// The number of results that the last full compilation used, or `usize::MAX` while one is running.
     in_use: usize,
 }
 
 impl Regexes {
-    /// Begins a full compilation: what it does not ask for is forgotten.
+    /// Starts a full compilation. Results that it does not use are dropped.
     pub(crate) fn renew(&mut self) {
         (self.old, self.in_use) = (std::mem::take(&mut self.known), usize::MAX);
     }
 
-    /// Ends it.
+    /// Ends a full compilation.
     pub(crate) fn settle(&mut self) {
         (self.old, self.in_use) = (HashMap::default(), self.known.len());
     }
 
-    /// What is wrong with an expression; `None` if it is good.
+    /// Returns the error of a regex, or `None` if it is valid.
     pub(crate) fn problem(&mut self, pattern: &str, place: Place) -> Option<String> {
         let (_, rest) = expression::split(pattern, place);
         if self.known.len() >= self.in_use.saturating_mul(2).saturating_add(SPARE) {

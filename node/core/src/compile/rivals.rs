@@ -1,8 +1,8 @@
-//! HTTPRoutes and GRPCRoutes that want one host of one listener: only the older one gets it
-//! (`GRPCRoute.spec.hostnames`).
+//! Resolves hostname conflicts between HTTPRoutes and GRPCRoutes. If both kinds claim a host on one listener, the older
+//! route gets it (`GRPCRoute.spec.hostnames`).
 //!
-//! Without GRPCRoutes nothing is kept here. With them, a route that wants other hosts than before
-//! costs a look at those of the other kind whose hosts meet its own, and at nobody else.
+//! Nothing is tracked while there are no GRPCRoutes. Otherwise, a route that changes its hosts visits only the routes
+//! of the other kind whose hosts overlap its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,35 +14,35 @@ use crate::snapshot::{Attachment, HostPattern, Key, Kind};
 /// A listener: its Gateway's key and its name.
 type Place = (Key, String);
 
-/// What somebody wants of each listener.
+/// The hosts that a route claims on each listener.
 type Wishes = BTreeMap<Place, BTreeSet<HostPattern>>;
 
-/// Who wants what.
+/// The claims of all HTTPRoutes and GRPCRoutes, and their outcomes.
 #[derive(Debug, Default)]
 pub(crate) struct Rivals {
     places: HashMap<Place, Claims>,
-    /// What an object wants, and as whom.
+    /// Each route's rank and claims.
     claimed: HashMap<Key, (Entrant, Wishes)>,
 }
 
-/// What is wanted of one listener. The older one wins, if it lost to nobody itself.
+/// The claims on one listener. The older route wins, unless it has itself lost to another.
 #[derive(Debug, Default)]
 struct Claims {
     hosts: HashMap<Entrant, BTreeSet<HostPattern>>,
-    /// Who lost against whom; `None` for those who did not lose.
+    /// The route that each route lost to, or `None` if it did not lose.
     fates: HashMap<Entrant, Option<Entrant>>,
     http: Side,
     grpc: Side,
 }
 
-/// Everybody of one kind, by host.
+/// The routes of one kind, by host.
 #[derive(Debug, Default)]
 struct Side {
     all: HostSets<Entrant>,
     winners: HostSets<Entrant>,
 }
 
-/// Whose fate may be another, and what it was.
+/// The work list of one update: the routes to decide again, and their previous outcomes.
 #[derive(Debug, Default)]
 struct Moves {
     open: BTreeSet<Entrant>,
@@ -51,14 +51,14 @@ struct Moves {
 }
 
 impl Rivals {
-    /// The object that keeps a route from a listener.
+    /// Returns the route that keeps the route `key` off a listener, if any.
     pub(crate) fn winner(&self, key: &Key, attachment: &Attachment) -> Option<Key> {
         let (entrant, _) = self.claimed.get(key)?;
         let claims = self.places.get(&(attachment.gateway.clone(), attachment.listener.clone()))?;
         claims.fates.get(entrant)?.as_ref().map(Entrant::key)
     }
 
-    /// Notes what a route wants now. Returns whose fortune that changes, and how many were looked at.
+    /// Replaces a route's claims. Returns the routes whose outcome changed, and the number of routes visited.
     pub(crate) fn claim(&mut self, key: &Key, created: Option<i64>, wanted: &[Attachment]) -> (BTreeSet<Key>, usize) {
         let entrant = Entrant::new(key, created);
         let mut now = Wishes::new();
@@ -120,8 +120,8 @@ impl Claims {
         moves.open.insert(entrant.clone());
     }
 
-    /// The younger ones of the other kind who meet somebody that has its hosts no more, or only now:
-    /// all but those who lost to somebody older.
+    /// Queues the newer overlapping routes of the other kind after `entrant` gained or lost its hosts. Routes that lost
+    /// to an even older route are unaffected.
     fn reopen(&self, entrant: &Entrant, hosts: &BTreeSet<HostPattern>, moves: &mut Moves) {
         for set in hosts.iter().flat_map(|host| self.others(entrant).all.meeting(host)) {
             for younger in set.range(entrant..) {
@@ -134,7 +134,7 @@ impl Claims {
         }
     }
 
-    /// Decides everybody whose fate is open, the oldest first: whom it meets before that is decided.
+    /// Decides all queued routes, oldest first, so that every route that one could lose to is already decided.
     fn settle(&mut self, moves: &mut Moves) {
         while let Some(entrant) = moves.open.pop_first() {
             moves.looked += 1;
@@ -156,7 +156,7 @@ impl Claims {
         }
     }
 
-    /// Whose fortune is another than before.
+    /// Returns the routes whose outcome changed.
     fn changed(&self, moves: &Moves) -> impl Iterator<Item = Key> {
         let now = |entrant: &Entrant| self.fates.get(entrant).and_then(Option::as_ref);
         let changed = moves.before.iter().filter(move |(entrant, before)| before.as_ref() != now(entrant));

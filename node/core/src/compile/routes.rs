@@ -1,4 +1,4 @@
-//! Routes: parents, matches, backends.
+//! Compiles one Gateway API route: its parents, matches, filters and backends.
 
 use std::borrow::Cow;
 
@@ -21,35 +21,35 @@ use crate::snapshot::{
     Rule, SessionPersistence, StringMatch, feature,
 };
 
-/// Matches nothing. It stands for an expression that does not compile, so that the indexes of
-/// rules and matches stay those of the object and no peer meets the bad one.
+/// A regex that matches nothing. It replaces an invalid regex, so that rules and matches keep their indexes and no peer
+/// has to compile the invalid one.
 pub(crate) const NEVER: &str = r"[^\s\S]";
 
-/// What was made from a route or an Ingress besides its resource.
+/// The results of compiling a route or Ingress, other than its resource.
 #[derive(Debug, Default)]
 pub(crate) struct Unit {
-    /// Of an Ingress: the hosts whose listeners it depends on.
+    /// For an Ingress: the hosts whose TLS configuration it depends on.
     pub(crate) hosts: Vec<HostPattern>,
-    /// What is wrong with it.
+    /// Its findings.
     pub(crate) findings: Vec<Finding>,
-    /// Its conditions, if it is ours.
+    /// Its status, if this controller manages it.
     pub(crate) status: Option<ObjectStatus>,
     /// The listeners that accepted it, each once.
     pub(crate) attached: Vec<ListenerRef>,
     /// For an Ingress: the field that each rule came from.
     pub(crate) fields: Vec<String>,
-    /// Where it wants to be attached, whether or not it is.
+    /// The attachments that it claims, including those lost in a hostname conflict.
     pub(crate) claims: Vec<Attachment>,
 }
 
-/// The first thing that is wrong with references, for a condition: reason and words.
+/// The reason and message of the first problem, for a condition.
 pub(crate) type Unresolved = Option<(&'static str, String)>;
 
 /// The kinds of routes.
 pub(crate) const KINDS: [ObjectKind; 5] =
     [ObjectKind::HttpRoute, ObjectKind::GrpcRoute, ObjectKind::TlsRoute, ObjectKind::TcpRoute, ObjectKind::UdpRoute];
 
-/// What a route says, of whatever kind it is.
+/// Returns the spec of a route of any kind.
 pub(crate) fn of(object: &Object) -> Option<&HttpRoute> {
     match &object.spec {
         Spec::HttpRoute(route)
@@ -74,7 +74,7 @@ pub(crate) fn key(object: &ObjectRef) -> Key {
     Key { kind, namespace: object.namespace.clone(), name: object.name.clone() }
 }
 
-/// Compiles one route; nothing but what it refers to is looked at, and who keeps it from a listener.
+/// Compiles one route. It reads only the objects that the route refers to, and the outcome of hostname conflicts.
 pub(crate) fn compile(
     world: &World,
     regexes: &mut Regexes,
@@ -110,12 +110,12 @@ pub(crate) fn compile(
     (resource, unit)
 }
 
-/// Can no rule be served as declared?
+/// Returns whether no rule can be served as declared.
 fn all_broken(broken: &[usize], rules: usize) -> bool {
     !broken.is_empty() && broken.len() == rules
 }
 
-/// The conditions for each parent; `broken` are the rules, of so many, that answer 500.
+/// Returns the conditions for each parent. `broken` lists the rules that respond with 500, out of `rules` in total.
 fn conditions(
     answers: &[(ParentStatus, Unresolved)],
     unresolved: Option<&(&'static str, String)>,
@@ -127,15 +127,15 @@ fn conditions(
         conditions.push(match refusal {
             Some((reason, message)) => no(scope, ACCEPTED, reason, message),
             None if all_broken(broken, rules) => {
-                no(scope, ACCEPTED, "UnsupportedValue", "no rule can be served as declared; each answers 500")
+                no(scope, ACCEPTED, "UnsupportedValue", "no rule can be served as declared; requests get 500")
             }
             None => yes(scope, ACCEPTED, "Accepted"),
         });
-        // RouteConditionPartiallyInvalid: only of an accepted route, and with these first words.
+        // RouteConditionPartiallyInvalid is set only on an accepted route, and must begin with "Dropped Rule".
         if refusal.is_none() && !broken.is_empty() && !all_broken(broken, rules) {
             let list: Vec<String> = broken.iter().map(ToString::to_string).collect();
             let message =
-                format!("Dropped Rule: can't be served as declared and answer 500: rules {}", list.join(", "));
+                format!("Dropped Rule: requests get 500 from invalid or unsupported rules {}", list.join(", "));
             conditions.push(but(scope, PARTIALLY_INVALID, "UnsupportedValue", message));
         }
         conditions.push(match unresolved {
@@ -146,7 +146,7 @@ fn conditions(
     conditions
 }
 
-/// The parents of a route, each with its place in `spec.parentRefs`; default Gateways as if they were named.
+/// Returns a route's parents with their indexes in `spec.parentRefs`. Default Gateways are expanded to references.
 fn references<'a>(world: &World, route: &'a HttpRoute) -> Vec<(usize, Cow<'a, ParentRef>)> {
     let mut all = Vec::with_capacity(route.parents.len());
     for (index, reference) in route.parents.iter().enumerate() {
@@ -159,7 +159,7 @@ fn references<'a>(world: &World, route: &'a HttpRoute) -> Vec<(usize, Cow<'a, Pa
     all
 }
 
-/// What all parents that are ours said.
+/// The combined results of attaching a route to this controller's parents.
 #[derive(Default)]
 struct Parents {
     answers: Vec<(ParentStatus, Unresolved)>,
@@ -219,7 +219,7 @@ impl Unit {
 }
 
 impl Unit {
-    /// Leaves out the listeners that a route of the other kind has; a parent with no other refuses.
+    /// Removes the listeners that a route of the other kind has won. If none is left, the parent rejects the route.
     fn contested(&mut self, world: &World, meta: &Meta, index: usize, answer: Answer) -> Answer {
         let Some(rivals) = &world.rivals else { return answer };
         let Answer::Taken { mut attachments, mut places } = answer else { return answer };
@@ -227,15 +227,15 @@ impl Unit {
         let (key, mut refused) = (key(&meta.object), None);
         attachments.retain(|attachment| {
             let Some(winner) = rivals.winner(&key, attachment) else { return true };
-            // All places are of one parent.
+            // All of these listeners belong to one parent.
             places.retain(|(owner, name)| served_name(owner, name) != attachment.listener);
             refused.get_or_insert((attachment.listener.clone(), winner));
             false
         });
         let Some((listener, winner)) = refused else { return Answer::Taken { attachments, places } };
         let message = format!(
-            "{winner} is older and has hosts of listener {listener} in common with this route; HTTPRoutes and \
-             GRPCRoutes can't share a host, change the hostnames of one"
+            "{winner} is older and has overlapping hostnames on listener {listener}; an HTTPRoute and a GRPCRoute \
+             cannot share a host, so change the hostnames of one"
         );
         let (code, field) = (codes::ROUTE_KIND_CONFLICT, format!("spec.parentRefs[{index}]"));
         if places.is_empty() {
@@ -246,7 +246,7 @@ impl Unit {
     }
 }
 
-/// Adds what is not there yet.
+/// Appends the items that are not in `all` yet.
 fn add<T: PartialEq>(all: &mut Vec<T>, more: Vec<T>) {
     for one in more {
         if !all.contains(&one) {
@@ -255,7 +255,7 @@ fn add<T: PartialEq>(all: &mut Vec<T>, more: Vec<T>) {
     }
 }
 
-/// The rules of a route, as they are compiled.
+/// Compiles the rules of a route.
 struct Body<'a> {
     world: &'a World,
     meta: &'a Meta,
@@ -273,13 +273,13 @@ impl Body<'_> {
             && !rule.filters.iter().any(|filter| matches!(filter, Filter::Plain(snapshot::Filter::Redirect(_))))
         {
             let field = format!("spec.rules[{index}].backendRefs");
-            let message = "is empty and nothing redirects: requests get 500 (is the field's name spelled right?)";
+            let message = "is empty and the rule has no redirect, so requests get 500; check the field's spelling";
             self.unit.findings.push(codes::RULE_WITHOUT_BACKEND.at(&self.meta.object, field, message.to_owned()));
         }
         let mut broken = !rule.unsupported.is_empty();
         for (field, value) in &rule.unsupported {
             let field = if field.starts_with("spec.") { field.clone() } else { format!("spec.rules[{index}].{field}") };
-            let message = format!("{value} is not supported, so the rule answers 500; remove it");
+            let message = format!("{value} is not supported, so requests to this rule get 500; remove it");
             self.unit.findings.push(codes::RULE_UNSUPPORTED.at(&self.meta.object, field, message));
         }
         let mut matches = rule.matches.clone();
@@ -302,7 +302,7 @@ impl Body<'_> {
         }
     }
 
-    /// A session by its own name, or by one that no other rule has.
+    /// Gives an unnamed session a default name that is unique to the rule.
     fn named(&self, session: SessionPersistence, rule: &HttpRule) -> SessionPersistence {
         if !session.name.is_empty() {
             return session;
@@ -312,7 +312,7 @@ impl Body<'_> {
         SessionPersistence { name, ..session }
     }
 
-    /// Replaces the expressions that do not compile. Were there any?
+    /// Replaces invalid regexes with [`NEVER`]. Returns whether there were any.
     fn expressions(&mut self, one: &mut HttpMatch, (rule, number): (usize, usize)) -> bool {
         let mut bad = false;
         let field = || format!("spec.rules[{rule}].matches[{number}]");
@@ -343,8 +343,8 @@ impl Body<'_> {
     fn expression(&mut self, pattern: &mut String, place: Place, field: impl Fn() -> String) -> bool {
         let Some(problem) = self.regexes.problem(pattern, place) else { return false };
         let message = format!(
-            "the regular expression {pattern:?} can't be used: {problem}; this match sees no request, and the rest \
-             of its rule answers 500"
+            "the regular expression {pattern:?} is invalid: {problem}; this match gets no requests, and requests to \
+             the rule's other matches get 500"
         );
         self.unit.findings.push(codes::REGEX_INVALID.at(&self.meta.object, field(), message));
         NEVER.clone_into(pattern);
@@ -362,8 +362,8 @@ impl Body<'_> {
         resolved
     }
 
-    /// The filters of the rule or backend `at`, their references resolved. A mirror that does not
-    /// resolve copies nothing (HTTPRequestMirrorFilter.backendRef).
+    /// Resolves the references in the filters of the rule or backend at the field path `at`. A mirror whose backend
+    /// does not resolve sends no copies (HTTPRequestMirrorFilter.backendRef).
     fn filters(&mut self, at: &str, declared: &[Filter]) -> Vec<snapshot::Filter> {
         let resolve = |filter: &Filter| match filter {
             Filter::Plain(filter) => filter.clone(),

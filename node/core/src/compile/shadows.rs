@@ -1,7 +1,6 @@
-//! Matches that never see a request, because an older object has the same one on the same host.
+//! Detects matches that never get a request, because an older object has the same match on the same host.
 //!
-//! Who wants which match is kept, so that a change looks at the matches of the changed object and at
-//! nothing else.
+//! All matches are indexed, so a change visits only the matches of the changed object.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -17,11 +16,12 @@ use crate::collections::{HashMap, HashSet};
 use crate::intent::{ObjectKind, ObjectRef};
 use crate::snapshot::{HostPattern, HttpMatch, Key, Kind, PathMatch, Route, RouteHost, StringMatch, ValueMatch};
 
-/// What objects can contest: a match on one host of one listener. It is known by 128 bits of a keyed hash, which nobody can
-/// make two of them share; their texts would be most of what a route costs here.
+/// Identifies a match on one host of one listener. It is a 128-bit keyed hash, so collisions cannot be forced. Storing
+/// the match itself would take most of the memory that a route needs here.
 type Contest = [u64; 2];
 
-/// An object that has the match. Ordered as `precedence` orders equal matches: the first one wins.
+/// A route or Ingress in a conflict, ordered by age, namespace and name. The first one wins, as it does between equal
+/// matches in [`crate::compile::precedence`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Entrant {
     created: i64,
@@ -45,17 +45,17 @@ impl Entrant {
     }
 }
 
-/// Who has which match.
+/// An index of the objects that declare each match.
 #[derive(Debug, Default)]
 pub(crate) struct Shadows {
-    /// Entrants in order, each once.
+    /// The candidates for each match, sorted and without duplicates.
     contests: HashMap<Contest, SmallVec<[Entrant; 1]>>,
     hasher: RandomState,
 }
 
 impl Shadows {
-    /// A route changed. Adds to `affected` whoever may win or lose something by it; returns how many
-    /// matches were looked at.
+    /// Records a changed route, and adds the routes that may win or lose a match to `affected`. Returns the number of
+    /// matches visited.
     pub(crate) fn change(
         &mut self,
         key: &Key,
@@ -78,7 +78,7 @@ impl Shadows {
         looked + left.into_iter().map(|contest| self.replace(contest, was.as_ref(), None, affected)).sum::<usize>()
     }
 
-    /// One leaves a contest, if it is there, and one comes. Returns how many that is news to.
+    /// Removes one candidate for a match, if present, and adds another. Returns the number of candidates affected.
     fn replace(
         &mut self,
         contest: Contest,
@@ -94,7 +94,7 @@ impl Shadows {
         {
             entrants.insert(at, entrant.clone());
         }
-        // A loser is told who wins, so a new winner is news to all of them.
+        // Each loser's finding names the winner, so a new winner affects all of them.
         let told = if entrants.first().map(Entrant::key) == owner { 0 } else { entrants.len() };
         affected.extend(entrants[..told].iter().map(Entrant::key));
         if !entrants.is_empty() {
@@ -103,8 +103,8 @@ impl Shadows {
         told
     }
 
-    /// Every match of a route that another object's wins against. In no order, and perhaps once a
-    /// listener: the caller sorts and removes duplicates.
+    /// Returns a finding for each shadowed match of a route. They are unordered and may repeat for each listener; the
+    /// caller sorts and deduplicates them.
     pub(crate) fn findings(&self, key: &Key, route: &Route, unit: Option<&Unit>) -> Vec<Finding> {
         let lost = self.contests_of(route).filter_map(|(contest, host, at)| {
             let owner = self.contests.get(&contest)?.first()?.key();
@@ -113,7 +113,7 @@ impl Shadows {
         lost.collect()
     }
 
-    /// All matches of a route on all its hosts, each with the host, its rule and its number.
+    /// Returns all matches of a route on all its hosts, each with the host and its rule and match indexes.
     fn contests_of<'a>(&self, route: &'a Route) -> impl Iterator<Item = (Contest, &'a RouteHost, (usize, usize))> {
         let places =
             route.attachments.iter().flat_map(|attachment| attachment.hosts.iter().map(move |host| (attachment, host)));
@@ -130,7 +130,7 @@ impl Shadows {
     }
 }
 
-/// All matches of a route on a host, each with its rule and number.
+/// Returns all matches of a route on a host, each with its rule and match indexes.
 fn matches<'a>(route: &'a Route, host: &RouteHost) -> impl Iterator<Item = (usize, usize, &'a HttpMatch)> {
     let here = route.rules.iter().enumerate();
     let here = here.filter(move |(_, rule)| rule.host.as_ref().is_none_or(|only| *only == host.served));
@@ -147,12 +147,12 @@ fn path(path: &PathMatch) -> (u8, Cow<'_, str>) {
         PathMatch::Regex(path) => (2, path.into()),
         PathMatch::RegexPrefix(path) => (3, path.into()),
         PathMatch::Rpc(rpc) => (4, format!("{rpc:?}").into()),
-        // It is in conflict with the prefix of the same text, for all but the rest of its last segment.
+        // It conflicts with the segment prefix of the same text, except for paths that extend its last segment.
         PathMatch::TextPrefix(path) => (1, path.into()),
     }
 }
 
-/// Stands it for an expression that does not compile? Then it contests nothing.
+/// Returns whether a match contains the placeholder for an invalid regex. Such a match shadows nothing.
 fn never(one: &HttpMatch) -> bool {
     let expression = |name: &StringMatch| matches!(name, StringMatch::Regex(pattern) if pattern == NEVER);
     let path = match &one.path {
@@ -191,7 +191,7 @@ fn finding(
     };
     let object = ObjectRef { kind, namespace: loser.namespace.clone(), name: loser.name.clone() };
     let message = format!(
-        "{owner} matches the same on host {host} and comes first (age, then name); change or remove one of them"
+        "{owner} has the same match on host {host} and comes first (age, then name); change or remove one of them"
     );
     code.at(&object, field, message)
 }

@@ -1,44 +1,44 @@
-//! What is said to users about their objects, and conditions built in few words.
+//! Object statuses, and constructors for their conditions.
 
 use super::Asks;
 use crate::intent::{Meta, ObjectKind, ObjectRef, ParentRef};
 use crate::snapshot::Key;
 
-/// The status of an object that is ours, as the Gateway API names things.
+/// The status of an object that meshgate manages, in Gateway API terms.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ObjectStatus {
-    /// Whose.
+    /// The object.
     pub object: ObjectRef,
     /// Generation it was computed for.
     pub generation: u64,
-    /// The resource made from it, if one was.
+    /// The key of its compiled resource, if it has one.
     pub key: Option<Key>,
     /// The Gateway whose addresses the status shows: a Gateway's own, or that of an Ingress's class.
     pub gateway: Option<Key>,
-    /// What a Gateway asks of the Service that is made for it.
+    /// For a Gateway or IngressClass: the requirements for the Service that is created for it.
     pub asks: Option<Asks>,
     /// Conditions, sorted by scope and kind.
     pub conditions: Vec<Condition>,
     /// Listeners in declared order; each name is a scope of conditions.
     pub listeners: Vec<ListenerStatus>,
-    /// Of a Gateway: how many ListenerSets it took (`attachedListenerSets`).
+    /// For a Gateway: the number of accepted ListenerSets (`attachedListenerSets`).
     pub attached_sets: u32,
-    /// Of a route or policy: parents (ancestors) that are ours, in declared order.
+    /// For a route or policy: the parents or ancestors that meshgate manages, in declared order.
     pub parents: Vec<ParentStatus>,
-    /// Of a GatewayClass: `supportedFeatures`.
+    /// For a GatewayClass or XMesh: `supportedFeatures`.
     pub features: &'static [&'static str],
 }
 
-/// A listener, besides its conditions.
+/// The status of a listener, without its conditions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerStatus {
     /// Its name.
     pub name: String,
     /// Its port, as declared.
     pub port: u16,
-    /// `supportedKinds`: what it serves of what it allows.
+    /// `supportedKinds`: the allowed route kinds that it can serve.
     pub kinds: Vec<ObjectKind>,
-    /// `attachedRoutes`: how many routes it accepted, be it served itself or not.
+    /// `attachedRoutes`: the number of accepted routes, even if the listener is not served.
     pub attached: u32,
 }
 
@@ -54,17 +54,17 @@ pub struct ParentStatus {
 /// One condition of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    /// Parent (for a route: `namespace/name`, then `/section` and `:port` where the reference has
-    /// them) or listener name (for a Gateway); empty: the object.
+    /// The part of the object that the condition is about. For a route it is the parent: `namespace/name`, then
+    /// `/section` and `:port` if given. For a Gateway it is a listener name. Empty means the whole object.
     pub scope: String,
-    /// `Accepted`, `ResolvedRefs`, `Conflicted`, ... `Programmed` only as False, for what was left
-    /// out of the snapshot.
+    /// The condition type, such as `Accepted` or `ResolvedRefs`. `Programmed` appears only as False, for objects and
+    /// listeners that cannot be served.
     pub kind: &'static str,
     /// True or false.
     pub status: bool,
     /// CamelCase reason of the specification.
     pub reason: &'static str,
-    /// In words.
+    /// The message for the user.
     pub message: String,
 }
 
@@ -76,35 +76,35 @@ pub(crate) const RESOLVED_REFS: &str = "ResolvedRefs";
 pub(crate) const CONFLICTED: &str = "Conflicted";
 /// `OverlappingTLSConfig`; never False.
 pub(crate) const OVERLAPPING_TLS: &str = "OverlappingTLSConfig";
-/// `Programmed`; compile says only False (what it left out can't be live).
+/// `Programmed`. The compiler only sets it to False; True depends on the peers' acknowledgements.
 pub(crate) const PROGRAMMED: &str = "Programmed";
-/// `AddressesAssigned`, of a Gateway that says from where it is to be reached; compile says only False.
+/// `AddressesAssigned`, for a Gateway that requests a routability. The compiler only sets it to False.
 pub(crate) const ADDRESSES_ASSIGNED: &str = "AddressesAssigned";
-/// `DefaultGateway`: routes that ask for default Gateways are the Gateway's own.
+/// `DefaultGateway`: the Gateway accepts routes with `useDefaultGateways`.
 pub(crate) const DEFAULT_GATEWAY: &str = "DefaultGateway";
-/// `InsecureFrontendValidationMode`: a listener lets clients in without a certificate that it checked.
+/// `InsecureFrontendValidationMode`: a listener allows clients without a validated certificate.
 pub(crate) const INSECURE_FRONTEND: &str = "InsecureFrontendValidationMode";
 /// `SupportedVersion`, of a GatewayClass.
 pub(crate) const SUPPORTED_VERSION: &str = "SupportedVersion";
 /// `PartiallyInvalid`.
 pub(crate) const PARTIALLY_INVALID: &str = "PartiallyInvalid";
 
-/// A condition that holds.
+/// Returns a True condition.
 pub(crate) fn yes(scope: &str, kind: &'static str, reason: &'static str) -> Condition {
     Condition { scope: scope.to_owned(), kind, status: true, reason, message: String::new() }
 }
 
-/// A condition that holds although something is wrong.
+/// Returns a True condition with a message.
 pub(crate) fn but(scope: &str, kind: &'static str, reason: &'static str, message: impl Into<String>) -> Condition {
     Condition { scope: scope.to_owned(), kind, status: true, reason, message: message.into() }
 }
 
-/// A condition that does not hold, and why.
+/// Returns a False condition.
 pub(crate) fn no(scope: &str, kind: &'static str, reason: &'static str, message: impl Into<String>) -> Condition {
     Condition { scope: scope.to_owned(), kind, status: false, reason, message: message.into() }
 }
 
-/// The status of an object with its conditions, and nothing else yet.
+/// Returns a status with the given conditions and all other fields empty.
 pub(crate) fn status(meta: &Meta, key: Option<Key>, mut conditions: Vec<Condition>) -> ObjectStatus {
     conditions.sort_by(|a, b| (&a.scope, a.kind).cmp(&(&b.scope, b.kind)));
     ObjectStatus {

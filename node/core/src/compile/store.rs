@@ -11,20 +11,20 @@ use crate::intent::{
 
 type ByName<T> = BTreeMap<Arc<str>, T>;
 
-/// The objects as they are now. Nested maps, so that a look-up allocates nothing.
+/// The current objects. The maps are nested so that a lookup does not allocate.
 #[derive(Debug, Default)]
 pub(crate) struct Objects {
     kinds: BTreeMap<ObjectKind, ByName<ByName<Object>>>,
-    /// Routes whose parent is a Service are ours.
+    /// Whether routes with a Service parent are served.
     pub(crate) mesh: bool,
-    /// Who refers to which of them.
+    /// The reverse index of references.
     pub(crate) referrers: Referrers,
-    /// Those that can't be used as they are declared now.
+    /// The objects whose current version is rejected.
     pub(crate) refusals: BTreeMap<ObjectRef, Refusal>,
 }
 
 impl Objects {
-    /// Puts or removes an object; returns what was there.
+    /// Inserts or removes an object, and returns the previous version.
     pub(crate) fn set(&mut self, name: &ObjectRef, object: Option<Object>) -> Option<Object> {
         let all = self.kinds.entry(name.kind).or_default().entry(Arc::clone(&name.namespace)).or_default();
         let old = match object {
@@ -35,7 +35,7 @@ impl Objects {
         old
     }
 
-    /// All of them, sorted by name, and the refusals.
+    /// Returns all objects, sorted by kind, namespace and name, and the rejections.
     pub(crate) fn into_all(self) -> (impl Iterator<Item = Object>, BTreeMap<ObjectRef, Refusal>) {
         let by_name = self.kinds.into_values().flat_map(BTreeMap::into_values);
         (by_name.flat_map(BTreeMap::into_values), self.refusals)
@@ -51,9 +51,9 @@ impl Objects {
         self.kinds.get(&kind).into_iter().flat_map(BTreeMap::values).flat_map(BTreeMap::values)
     }
 
-    /// Why an object can't be used as it is declared now.
+    /// Returns the rejection of an object's current version, if any.
     pub(crate) fn refusal(&self, kind: ObjectKind, namespace: &str, name: &str) -> Option<&Refusal> {
-        // There are none, as a rule.
+        // Usually there are none, so avoid allocating the key.
         if self.refusals.is_empty() { None } else { self.refusals.get(&ObjectRef::new(kind, namespace, name)) }
     }
 
@@ -126,7 +126,7 @@ impl Objects {
         }
     }
 
-    /// Certificates of authorities: of a ConfigMap, or of a Secret of any type.
+    /// The CA certificates of a ConfigMap, or of a Secret of any type.
     pub(crate) fn authorities(&self, kind: ObjectKind, namespace: &str, name: &str) -> Option<&[Vec<u8>]> {
         match &self.get(kind, namespace, name)?.spec {
             Spec::TrustBundle(bundle) => Some(&bundle.certificates),

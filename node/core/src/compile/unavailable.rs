@@ -1,4 +1,4 @@
-//! Listeners whose port is not to be had, and addresses that are not: what follows for a Gateway.
+//! Turns failed address and port allocations into findings and conditions.
 
 use super::addresses::{Allotment, Effect};
 use super::listeners::{Checked, declared_name};
@@ -7,7 +7,7 @@ use super::{Condition, Finding, codes};
 use crate::intent::{Listener, Meta};
 
 impl Checked {
-    /// Takes those listeners away whose port the Gateway did not get.
+    /// Removes the listeners whose port could not be allocated.
     pub(crate) fn lose(&mut self, meta: &Meta, declared: &[Listener], allotment: &Allotment) {
         let why = |listener: &crate::snapshot::Listener| {
             allotment.lost.get(&(listener.port, listener.protocol.transport())).cloned()
@@ -30,7 +30,7 @@ impl Checked {
     }
 }
 
-/// What is wrong with a Gateway's addresses.
+/// Returns the findings about a Gateway's addresses.
 pub(crate) fn findings(meta: &Meta, allotment: &Allotment) -> Vec<Finding> {
     let finding = |trouble: &super::addresses::Trouble| {
         trouble.code.at(&meta.object, trouble.field.clone(), trouble.message.clone())
@@ -38,7 +38,7 @@ pub(crate) fn findings(meta: &Meta, allotment: &Allotment) -> Vec<Finding> {
     allotment.troubles.iter().map(finding).collect()
 }
 
-/// The conditions of a Gateway that its addresses change: the worst trouble names the reason.
+/// Returns the Gateway conditions for its most severe address problem.
 pub(crate) fn conditions(allotment: &Allotment) -> Vec<Condition> {
     let worst = allotment.troubles.iter().min_by_key(|trouble| trouble.effect);
     match worst.map(|trouble| (trouble.effect, trouble.message.as_str())) {

@@ -1,5 +1,5 @@
-//! From which Gateways routes lead to which Services. Kept up with every route that changes, so that
-//! the status of a policy costs no look at the others.
+//! Tracks which Gateways route to each Service; these are the ancestors in a BackendTLSPolicy's status. The index is
+//! updated incrementally, so computing a status does not visit every route.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -10,14 +10,14 @@ use crate::snapshot::{Backend, BackendTarget, Filter, Key, Kind, Route};
 pub(crate) struct Users {
     /// How many routes lead from each Gateway to a Service.
     counts: HashMap<Key, BTreeMap<Key, u32>>,
-    /// Services with other Gateways than at the last [`Users::news`].
+    /// Services whose Gateways changed since the last [`Users::news`].
     news: BTreeSet<Key>,
 }
 
 impl Users {
-    /// A route was `old` and is `new` now. Returns how many pairs were looked at.
+    /// Records that a route changed from `old` to `new`. Returns the number of pairs visited.
     pub(crate) fn change(&mut self, old: Option<&Route>, new: Option<&Route>) -> usize {
-        // As most edits leave them.
+        // Most edits change neither.
         if old.zip(new).is_some_and(|(old, new)| services(old).eq(services(new)) && gateways(old).eq(gateways(new))) {
             return 1;
         }
@@ -45,18 +45,18 @@ impl Users {
         old.len().max(new.len())
     }
 
-    /// The Gateways from which routes lead to a Service.
+    /// Returns the Gateways that route to a Service.
     pub(crate) fn of(&self, service: &Key) -> impl Iterator<Item = &Key> {
         self.counts.get(service).into_iter().flat_map(BTreeMap::keys)
     }
 
-    /// The Services with other Gateways than at the last call.
+    /// Returns the Services whose Gateways changed since the last call.
     pub(crate) fn news(&mut self) -> BTreeSet<Key> {
         std::mem::take(&mut self.news)
     }
 }
 
-/// Services that a route leads to, each with a Gateway that it is attached to.
+/// Returns every pair of a route's backend Services and parent Gateways.
 fn pairs(route: Option<&Route>) -> BTreeSet<(&Key, &Key)> {
     let Some(route) = route else { return BTreeSet::new() };
     let (services, gateways) = (BTreeSet::from_iter(services(route)), BTreeSet::from_iter(gateways(route)));

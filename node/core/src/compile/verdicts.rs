@@ -1,4 +1,4 @@
-//! What is known of every object: its conditions, and what is wrong with it. Tells apart what is news.
+//! Stores the findings and status of every object, and tracks which of them changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,16 +7,17 @@ use super::{Finding, ObjectStatus};
 use crate::collections::HashMap;
 use crate::intent::ObjectRef;
 
-/// By object. Objects of which there is nothing to say are not in it.
+/// Findings and statuses by object. Objects with neither have no entry.
 #[derive(Debug, Default)]
 pub(crate) struct Verdicts {
     findings: BTreeMap<ObjectRef, Vec<Finding>>,
     statuses: HashMap<ObjectRef, Arc<ObjectStatus>>,
-    /// Of what was touched since the last [`Verdicts::news`], how it was then: it may be so again.
+    /// The values at the last [`Verdicts::news`] of the entries touched since, so that a change that is undone again is
+    /// not reported.
     before: News,
 }
 
-/// By object: everything that is found, and the conditions.
+/// The findings and statuses of the objects that changed.
 #[derive(Debug, Default)]
 pub(crate) struct News {
     pub(crate) findings: BTreeMap<ObjectRef, Vec<Finding>>,
@@ -24,7 +25,7 @@ pub(crate) struct News {
 }
 
 impl Verdicts {
-    /// All that is found about an object now, in any order.
+    /// Replaces all findings of an object. They may be in any order.
     pub(crate) fn find(&mut self, object: &ObjectRef, mut findings: Vec<Finding>) {
         findings.sort();
         findings.dedup();
@@ -38,7 +39,7 @@ impl Verdicts {
         self.before.findings.entry(object.clone()).or_insert(before.unwrap_or_default());
     }
 
-    /// The conditions of an object now.
+    /// Replaces the status of an object.
     pub(crate) fn set_status(&mut self, object: &ObjectRef, status: Option<ObjectStatus>) {
         if self.statuses.get(object).map(|known| &**known) == status.as_ref() {
             return;
@@ -50,17 +51,17 @@ impl Verdicts {
         self.before.statuses.entry(object.clone()).or_insert(before);
     }
 
-    /// The status of an object as it is known now.
+    /// Returns the current status of an object.
     pub(crate) fn status(&self, object: &ObjectRef) -> Option<&ObjectStatus> {
         self.statuses.get(object).map(|status| &**status)
     }
 
-    /// The objects of which something is known.
+    /// Returns the objects that have findings or a status.
     pub(crate) fn objects(&self) -> impl Iterator<Item = &ObjectRef> {
         self.findings.keys().chain(self.statuses.keys())
     }
 
-    /// What is other than at the last call, as it is now.
+    /// Returns the current values of the entries that changed since the last call.
     pub(crate) fn news(&mut self) -> News {
         let before = std::mem::take(&mut self.before);
         let found = before.findings.into_iter().filter_map(|(object, before)| {

@@ -1,5 +1,5 @@
-//! What an Ingress says of a whole host, and so of what others of its namespace serve there: ingress-nginx has one server
-//! for all of them.
+//! Host-wide annotations, which also apply to other Ingresses of the same namespace on that host. This follows
+//! ingress-nginx, which has one `server` block for all Ingresses of a host.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,16 +11,18 @@ use super::{Finding, codes};
 use crate::intent::{Ingress, IngressPath, Meta};
 use crate::snapshot::HostPattern;
 
-/// What others say of an Ingress's hosts.
+/// The effects of other Ingresses' host-wide annotations on one Ingress.
 pub(crate) struct WholeHosts<'a> {
-    /// The Ingress, with its paths under the further names that others give its hosts.
+    /// The Ingress, with its paths repeated under the aliases that other Ingresses give its hosts.
     pub(crate) ingress: Cow<'a, Ingress>,
-    /// Paths on hosts that others restrict in a way that is not served. By field, which they have under every name.
+    /// The paths on hosts where another Ingress has an unsupported restriction. They are identified by field path,
+    /// which is the same under every alias.
     closed: BTreeSet<String>,
 }
 
 impl<'a> WholeHosts<'a> {
-    /// Reads it. Other namespaces say nothing of this one's Ingresses; that they would with ingress-nginx is a finding.
+    /// Collects the effects. Ingresses in other namespaces have none; their restrictions, which ingress-nginx would
+    /// apply, are reported as findings.
     pub(crate) fn read(
         world: &World,
         class: &Class,
@@ -37,20 +39,20 @@ impl<'a> WholeHosts<'a> {
                     continue;
                 };
                 let is_ours = other.object.namespace == meta.object.namespace;
-                // A guess, with which other namespaces are not troubled.
+                // A restriction restored from the snapshot is only a guess, so other namespaces get no finding for it.
                 let was_closed = is_ours && by.options.recalled.as_ref().is_some_and(|was| was.closed.contains(&at));
                 if !was_closed && !by.paths.iter().any(|path| !path.alias && host(path) == at) {
                     continue;
                 }
                 let closes = was_closed || by.options.closes_hosts;
                 if closes {
-                    let does = if was_closed { "is refused; its last good version may restrict" } else { "restricts" };
+                    let does = if was_closed { "is invalid; its last valid version may restrict" } else { "restricts" };
                     let then = match is_ours {
-                        true => "this Ingress answers 500 there, or its paths would be open to everybody",
-                        false => "of another namespace, it does not restrict this Ingress, whose paths are open there",
+                        true => "requests to this Ingress get 500 there, so that its paths are not left open",
+                        false => "it is in another namespace, so this Ingress's paths stay unrestricted",
                     };
                     let message = format!(
-                        "{} {does} the whole host {at} by auth-tls-* or a server-snippet, which is not served: {then}",
+                        "{} {does} the whole host {at} with auth-tls-* or server-snippet, which is not supported; {then}",
                         other.object
                     );
                     findings.push(codes::HOST_CLOSED.at(&meta.object, "spec.rules", message));
@@ -71,8 +73,8 @@ impl<'a> WholeHosts<'a> {
             Some(further) => said.ingress.to_mut().paths.extend(further),
             None => {
                 let message = format!(
-                    "the server-alias of other Ingresses would add more than {} paths to this one, which is not served \
-                     under those names; split it",
+                    "the server-alias annotations of other Ingresses would add more than {} paths to this one, so it \
+                     is not served under those aliases; split it",
                     IngressPath::MAX_ALIASED
                 );
                 findings.push(codes::TOO_MANY_ALIASES.at(&meta.object, "spec.rules", message));
@@ -81,12 +83,13 @@ impl<'a> WholeHosts<'a> {
         said
     }
 
-    /// Must nobody be served on any of its hosts? The default backend is for all of them.
+    /// Returns whether any of its hosts must fail closed. The default backend then does too, because it serves all of
+    /// them.
     pub(crate) fn is_any_closed(&self) -> bool {
         !self.closed.is_empty()
     }
 
-    /// Must nobody be served there?
+    /// Returns whether a path must fail closed.
     pub(crate) fn is_closed(&self, path: &IngressPath) -> bool {
         self.closed.contains(&path.field)
     }

@@ -1,4 +1,4 @@
-//! What a route or an Ingress is compiled against.
+//! The shared input for compiling a route or Ingress.
 
 use super::backend_tls::Policies;
 use super::gateways::Gateways;
@@ -6,19 +6,19 @@ use super::ingress_class::Classes;
 use super::rivals::Rivals;
 use super::store::Objects;
 
-/// The objects, and what was made of those that others depend on.
+/// All objects, and the compiled state that routes and Ingresses depend on.
 #[derive(Debug, Default)]
 pub(crate) struct World {
-    /// As they are now.
+    /// The current objects.
     pub(crate) objects: Objects,
-    /// Gateways of ours, with the listeners that routes see.
+    /// This controller's Gateways, as parents of routes.
     pub(crate) gateways: Gateways,
-    /// IngressClasses of ours.
+    /// This controller's IngressClasses.
     pub(crate) classes: Classes,
-    /// Some peer needs them as [`super::older_peers`] says.
+    /// Whether some peer needs the form of TLS hosts that [`super::older_peers`] describes.
     pub(crate) older_peers: bool,
-    /// How Services are spoken to over TLS.
+    /// The upstream TLS and protocol settings of Services.
     pub(crate) policies: Policies,
-    /// Who keeps a route from a listener; `None` without any GRPCRoute.
+    /// Hostname conflicts between HTTPRoutes and GRPCRoutes. `None` while there is no GRPCRoute.
     pub(crate) rivals: Option<Rivals>,
 }

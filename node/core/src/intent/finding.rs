@@ -1,40 +1,40 @@
-//! What is wrong with an object, in words for its owner.
+//! Findings and rejections: problems with an object, reported to its owner.
 
 use super::{Object, ObjectRef};
 
-/// How much a finding hurts.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Severity {
-    /// The object works, but probably not as meant.
+    /// The object works, but probably not as intended.
     Warning,
     /// The object, or a named part of it, is not served.
     Error,
 }
 
-/// A problem with one object, in words for its owner.
+/// A problem with one object, described for its owner.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Finding {
     /// Stable code, `MG0101` and so on.
     pub code: &'static str,
-    /// How much it hurts.
+    /// The severity.
     pub severity: Severity,
-    /// The object; `None` when it could not even be named (a file that does not parse).
+    /// The object, or `None` if it is unknown, as for a file that does not parse.
     pub object: Option<ObjectRef>,
     /// Field path inside the object, `spec.rules[0].backendRefs[0].name`; may be empty.
     pub field: String,
-    /// What is wrong and what would be right.
+    /// The problem and how to fix it.
     pub message: String,
     /// File (and line) it was read from; empty on a cluster.
     pub origin: String,
 }
 
-/// Why an object can't be used as it is declared now. Its last good version, if there is one, stays in use.
+/// The rejection of an object's current version. Its last known good version, if any, stays in use.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refusal {
-    /// `metadata.generation` of what is refused.
+    /// The `metadata.generation` of the rejected version.
     pub generation: u64,
-    /// What is wrong, in words, with the field.
+    /// The error, including the field.
     pub message: String,
-    /// What could be read of it: enough to tell whose it is.
+    /// The parts that could be parsed. They are enough to tell which controller the object belongs to.
     pub draft: Option<Box<Object>>,
 }

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 use super::{Listener, ObjectReference, ParentRef};
 use crate::snapshot::ClientValidationMode;
 
-/// An address that a Gateway asks for.
+/// An entry of a Gateway's `spec.addresses`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestedAddress {
     /// `type`: `IPAddress`, `Hostname`, or one that compile reports as unsupported.
     pub kind: String,
-    /// `value`; `None` asks for any.
+    /// `value`; `None` accepts any address.
     pub value: Option<String>,
-    /// `routability`: from where it is to be reached; `None` leaves that to the implementation.
+    /// `routability`: where the address must be reachable from. `None` leaves that to the implementation.
     pub routability: Option<String>,
 }
 
-/// What a Gateway wants written on the objects that are made for it (`spec.infrastructure`).
+/// The labels and annotations for the objects that are created for a Gateway (`spec.infrastructure`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Infrastructure {
     /// Labels.
@@ -25,32 +25,32 @@ pub struct Infrastructure {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// Client certificates by port (`spec.tls.frontend`).
+/// Client certificate validation by port (`spec.tls.frontend`).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Frontend {
-    /// For the listeners of all ports ...
+    /// The validation for ports without an override.
     pub default: Option<ClientValidation>,
-    /// ... but these.
+    /// Overrides by port.
     pub ports: BTreeMap<u16, Option<ClientValidation>>,
 }
 
 impl Frontend {
-    /// What holds for the listeners of a port.
+    /// Returns the validation that applies to the listeners of a port.
     pub fn of(&self, port: u16) -> Option<&ClientValidation> {
         self.ports.get(&port).unwrap_or(&self.default).as_ref()
     }
 }
 
-/// A ListenerSet as declared: listeners for another object's Gateway.
+/// A ListenerSet as declared: additional listeners for a Gateway.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListenerSet {
     /// `spec.parentRef`.
     pub parent: ParentRef,
-    /// `spec.listeners`, in order; which clients' certificates they ask for is the Gateway's to say.
+    /// `spec.listeners`, in order. Their client certificate validation comes from the Gateway.
     pub listeners: Vec<Listener>,
 }
 
-/// How client certificates are checked, as declared.
+/// Client certificate validation, as declared.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClientValidation {
     /// Field path, for findings: `spec.tls.frontend.default.validation`.

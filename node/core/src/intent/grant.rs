@@ -5,14 +5,14 @@ use super::ObjectKind;
 /// A ReferenceGrant: objects of `from` may refer to objects of `to` in the grant's namespace.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReferenceGrant {
-    /// Who may refer.
+    /// The allowed referrers.
     pub from: Vec<GrantFrom>,
-    /// To what.
+    /// The allowed targets.
     pub to: Vec<GrantTo>,
 }
 
 impl ReferenceGrant {
-    /// May objects of a kind and namespace refer to one of this kind and name in the grant's own namespace?
+    /// Returns whether objects of (kind, namespace) `from` may refer to (kind, name) `to` in the grant's namespace.
     pub fn allows(&self, from: (ObjectKind, &str), to: (ObjectKind, &str)) -> bool {
         let ((from_kind, from_namespace), (to_kind, to_name)) = (from, to);
         self.from.iter().any(|from| {
@@ -24,7 +24,7 @@ impl ReferenceGrant {
     }
 }
 
-/// Who may refer.
+/// A referrer that a ReferenceGrant allows.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GrantFrom {
     /// API group of the referrer.
@@ -35,7 +35,7 @@ pub struct GrantFrom {
     pub namespace: String,
 }
 
-/// To what.
+/// A target that a ReferenceGrant allows.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GrantTo {
     /// API group of the target; empty is core.

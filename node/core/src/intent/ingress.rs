@@ -14,16 +14,16 @@ pub struct Ingress {
     pub class: Option<String>,
     /// `spec.defaultBackend`.
     pub default_backend: Option<BackendRef>,
-    /// `spec.rules`, flattened to one a path, in order.
+    /// `spec.rules`, flattened to one entry for each path, in order.
     pub paths: Vec<IngressPath>,
     /// `spec.tls`.
     pub tls: Vec<IngressTls>,
-    /// What its annotations ask for.
+    /// The settings from its annotations.
     pub options: Box<IngressOptions>,
 }
 
-/// What annotations of an Ingress ask for, most of them those of ingress-nginx. They hold for all
-/// paths of the Ingress, and for no other Ingress.
+/// The settings from an Ingress's annotations, most of which come from ingress-nginx. They apply to all paths of the
+/// Ingress. Only `closes_hosts` and `aliases` also apply to the paths of other Ingresses.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct IngressOptions {
     /// When requests without TLS are redirected to HTTPS.
@@ -35,52 +35,52 @@ pub struct IngressOptions {
     pub filters: Vec<Filter>,
     /// `auth-type: basic`.
     pub passwords: Option<PasswordsFrom>,
-    /// `auth-url` and what belongs to it.
+    /// `auth-url` and its related annotations.
     pub auth: Option<Box<AuthFrom>>,
     /// `enable-cors` and `cors-*`.
     pub cors: Option<Cors>,
     /// `app-root`: where the exact path `/` is redirected to.
     pub app_root: Option<String>,
-    /// `backend-protocol`: what the backends speak.
+    /// `backend-protocol`: the HTTP version of the backends.
     pub app: Option<AppProtocol>,
-    /// `backend-protocol: HTTPS` or `GRPCS`: they speak it over TLS.
+    /// `backend-protocol: HTTPS` or `GRPCS`: the upstream TLS settings.
     pub pods: Option<PodTls>,
-    /// `from-to-www-redirect`: who asks for a host with `www.`, where the Ingress has it without, or the other way
-    /// round, is sent there.
+    /// `from-to-www-redirect`: redirects `www.HOST` to `HOST`, or the reverse if the Ingress has the `www.` form.
     pub www: bool,
     /// `affinity: cookie` and `session-cookie-*`. A cookie without a path has the rule's.
     pub session: Option<SessionPersistence>,
     /// `proxy-read-timeout` and `proxy-send-timeout`.
     pub timeouts: Timeouts,
-    /// It asks for a restriction of access that isn't supported: every request gets 500.
+    /// The Ingress has an unsupported access restriction, so every request gets 500.
     pub broken: bool,
-    /// That holds for all of its hosts, whoever serves them (`auth-tls-*`, `server-snippet`).
+    /// That restriction is host-wide, so it also affects other Ingresses on its hosts (`auth-tls-*`, `server-snippet`).
     pub closes_hosts: bool,
-    /// `server-alias`: further names of its hosts.
+    /// `server-alias`: additional names for its hosts.
     pub aliases: Vec<String>,
     /// `canary`: it serves nothing itself, and has no other options.
     pub canary: Option<Canary>,
-    /// It is refused, and nothing is known of the version before but what was published for it.
+    /// Set if the Ingress is rejected and its last known good version was restored from the published snapshot.
     pub recalled: Option<Recalled>,
 }
 
-/// What a published Ingress may have said of others, besides its TLS hosts.
+/// The effects that an Ingress restored from the snapshot may have had on other Ingresses, besides its TLS hosts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Recalled {
-    /// Hosts where it answered 500, and so did all of its namespace: as if it [closed](IngressOptions::closes_hosts) them.
+    /// The hosts on which it and every other Ingress of its namespace responded with 500. It is assumed to have
+    /// [restricted](IngressOptions::closes_hosts) them.
     pub closed: BTreeSet<HostPattern>,
 }
 
-/// Who says whether a request may go on.
+/// External authorization settings (`auth-url`).
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuthFrom {
-    /// The Service that `auth-url` names; `None`: whoever serves its path on the request's own host.
+    /// The Service that `auth-url` names. If `None`, the URL's path is routed on the request's own host.
     pub service: Option<BackendRef>,
-    /// All the rest; its target is not known yet.
+    /// The other settings. The filter's target is not resolved yet.
     pub filter: ExternalAuth,
 }
 
-/// Who clients may be.
+/// Basic authentication settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PasswordsFrom {
     /// `auth-secret`.
@@ -89,42 +89,41 @@ pub struct PasswordsFrom {
     pub realm: String,
 }
 
-/// How pods are spoken to over TLS (`proxy-ssl-*`).
+/// Upstream TLS settings (`proxy-ssl-*`).
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct PodTls {
-    /// `proxy-ssl-name`: what they are called.
+    /// `proxy-ssl-name`: the server name.
     pub name: Option<String>,
-    /// `proxy-ssl-secret`, where `proxy-ssl-verify` asks for it: who signs their certificates. `None`: nobody looks
-    /// at them.
+    /// `proxy-ssl-secret`, if `proxy-ssl-verify` is on: the trusted CAs. If `None`, certificates are not verified.
     pub authorities: Option<ObjectReference>,
 }
 
 impl IngressOptions {
-    /// Says it something of what pods speak that their Services need not say?
+    /// Returns whether the annotations select upstream TLS or h2c, which the Service itself may not declare.
     pub(crate) fn speaks(&self) -> bool {
         self.pods.is_some() || self.app == Some(AppProtocol::H2c)
     }
 }
 
-/// Which requests for the paths of another Ingress go to the backends of this one. A header decides before a
-/// cookie, a cookie before the weight.
+/// Selects the requests of a main Ingress that go to this one's backends. The header takes precedence over the cookie,
+/// and the cookie over the weight.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Canary {
-    /// `canary-by-header`: its name in lower case, and the value that asks for the canary. Without one,
-    /// `always` does, and `never` asks for the other one.
+    /// `canary-by-header`: the lower-case header name, and the value that selects the canary. Without a value, `always`
+    /// selects the canary and `never` the main Ingress.
     pub header: Option<(String, Option<StringMatch>)>,
     /// `canary-by-cookie`: its name. The values are `always` and `never`.
     pub cookie: Option<String>,
-    /// `canary-weight`: so many of the others ...
+    /// `canary-weight`: the canary's share of the remaining requests, out of `total`.
     pub weight: u32,
-    /// ... out of so many; at least the weight, and not zero.
+    /// The total weight. It is at least `weight`, and not zero.
     pub total: u32,
 }
 
 /// When requests to an Ingress without TLS are redirected to HTTPS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum HttpsRedirect {
-    /// Where the host has TLS.
+    /// If the host has a certificate.
     #[default]
     WithTls,
     /// Always (`force-ssl-redirect`).
@@ -140,27 +139,27 @@ pub struct IngressPath {
     pub field: String,
     /// Host, lower case; `*.` covers exactly one label; `None` is every host.
     pub host: Option<String>,
-    /// The host is a further name (`server-alias`): an Ingress that has it by its rules keeps it.
+    /// Whether the host is a `server-alias`. An Ingress that has the host in its rules takes precedence.
     pub alias: bool,
     /// Path.
     pub path: String,
     /// Path type.
     pub path_type: IngressPathType,
-    /// Where the requests go.
+    /// The backend.
     pub backend: BackendRef,
 }
 
 impl IngressPath {
-    /// How many paths further names may add to an Ingress: they multiply.
+    /// The maximum number of paths that aliases may add to an Ingress. Every alias repeats every path.
     pub const MAX_ALIASED: usize = 4096;
 
-    /// Are both for the same requests?
+    /// Returns whether both paths have the same host, path and path type.
     pub fn is_same(&self, other: &IngressPath) -> bool {
         (&self.host, &self.path, self.path_type) == (&other.host, &other.path, other.path_type)
     }
 
-    /// What further names add to `paths`; `names` says which a host has. `None`: it would be more than
-    /// [`Self::MAX_ALIASED`].
+    /// Returns the paths that aliases add to `paths`, or `None` if there would be more than [`Self::MAX_ALIASED`].
+    /// `names` returns the aliases of a path's host.
     pub fn aliased<'a>(paths: &'a [Self], names: impl Fn(&Self) -> &'a [String]) -> Option<Vec<Self>> {
         let mut known: BTreeSet<_> =
             paths.iter().map(|path| (path.host.as_ref(), &path.path, path.path_type)).collect();
@@ -183,7 +182,7 @@ pub enum IngressPathType {
     Exact,
     /// By `/`-separated elements.
     Prefix,
-    /// Served as `Prefix`, or as a regular expression where the Ingress asks for it.
+    /// As in ingress-nginx: a string prefix, or a regex if the Ingress enables them.
     ImplementationSpecific,
 }
 
@@ -192,7 +191,7 @@ pub enum IngressPathType {
 pub struct IngressTls {
     /// Hosts, lower case; empty is every host.
     pub hosts: Vec<String>,
-    /// Further names of theirs, where no Ingress has a certificate for them by its hosts.
+    /// Aliases of these hosts. They apply only if no Ingress names them directly as TLS hosts.
     pub aliases: Vec<String>,
     /// The Secret in the Ingress's namespace.
     pub secret: Option<String>,

@@ -1,4 +1,4 @@
-//! What the mesh needs: which routes are for it, and pods.
+//! Intent for the service mesh: routes with a Service parent, and pods.
 
 use std::net::IpAddr;
 
@@ -6,14 +6,15 @@ use super::{Object, ObjectKind, ParentRef, Spec};
 use crate::snapshot::NamedPort;
 
 impl ParentRef {
-    /// Is it a Service? Then the route is for those who call it within the cluster (GEP-1294).
+    /// Returns whether the parent is a Service. The route then applies to the Service's clients in the cluster
+    /// (GEP-1294).
     pub fn is_service(&self) -> bool {
         self.kind == ObjectKind::Service.name() && self.group == ObjectKind::Service.group()
     }
 }
 
 impl Object {
-    /// Is it a route for those who call a Service within the cluster?
+    /// Returns whether this is an HTTPRoute or GRPCRoute with a Service parent.
     pub fn is_for_mesh(&self) -> bool {
         match &self.spec {
             Spec::HttpRoute(route) | Spec::GrpcRoute(route) => route.parents.iter().any(ParentRef::is_service),
@@ -21,16 +22,16 @@ impl Object {
         }
     }
 
-    /// Does it matter which pods there are? `mesh`: routes for those who call a Service are ours.
+    /// Returns whether this object needs pod information. `mesh` is true if routes with a Service parent are served.
     pub fn concerns_pods(&self, mesh: bool) -> bool {
         mesh && self.is_for_mesh() || matches!(self.spec, Spec::AuthorizationPolicy(_))
     }
 }
 
-/// A Pod: who it is, and from where it calls.
+/// A Pod's identity and addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pod {
-    /// `status.podIPs`; none before its network is there.
+    /// `status.podIPs`; empty until its network is set up.
     pub addresses: Vec<IpAddr>,
     /// `spec.nodeName`; empty before it is scheduled.
     pub node: String,
@@ -38,8 +39,8 @@ pub struct Pod {
     pub service_account: String,
     /// `spec.hostNetwork`: its addresses are the node's.
     pub host_network: bool,
-    /// `status.phase` is `Succeeded` or `Failed`: others may have its addresses.
+    /// `status.phase` is `Succeeded` or `Failed`, so other pods may reuse its addresses.
     pub ended: bool,
-    /// Ports of its containers that have names.
+    /// The named ports of its containers.
     pub ports: Vec<NamedPort>,
 }

@@ -4,17 +4,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::snapshot::Parameters;
 
-/// A GatewayParameters: what of a Gateway's surroundings is otherwise than the operator configured it for
-/// all.
+/// A GatewayParameters object: overrides of the operator's configuration for one Gateway or class.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GatewayParameters {
     /// `spec.service`.
     pub service: ServiceParameters,
-    /// What the peers need of it.
+    /// The settings that peers apply.
     pub parameters: Parameters,
 }
 
-/// How the Service that is made for a Gateway is; `None` is as the operator configured it.
+/// Settings for the Service that is created for a Gateway. `None` keeps the operator's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceParameters {
     /// `type`.
@@ -25,18 +24,18 @@ pub struct ServiceParameters {
     pub any_node: Option<bool>,
 }
 
-/// Of which type the Service of a Gateway is.
+/// The type of a Gateway's Service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceType {
-    /// The Gateway's address is what a load balancer gives, and until then the cluster's.
+    /// The Gateway's address is the load balancer's, or the cluster IP until one is assigned.
     #[default]
     LoadBalancer,
-    /// The Gateway's address is the Service's within the cluster.
+    /// The Gateway's address is the Service's cluster IP.
     ClusterIP,
 }
 
 impl GatewayParameters {
-    /// These, and what they leave open as `others` have it.
+    /// Returns these parameters, with unset fields taken from `others`.
     #[must_use]
     pub fn over(self, others: &GatewayParameters) -> Self {
         let (service, parameters) = (&others.service, &others.parameters);

@@ -3,7 +3,7 @@
 use super::ObjectReference;
 use crate::snapshot::{self, SubjectName};
 
-/// A BackendTLSPolicy: how backends of a Service are spoken to over TLS.
+/// A BackendTLSPolicy: the upstream TLS settings of a Service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BackendTlsPolicy {
     /// `spec.targetRefs`.
@@ -18,7 +18,7 @@ pub struct BackendTlsPolicy {
     pub names: Vec<SubjectName>,
 }
 
-/// What a policy is for, in its own namespace.
+/// A policy's target, in the policy's own namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PolicyTarget {
     /// API group; empty is core.
@@ -27,15 +27,15 @@ pub struct PolicyTarget {
     pub kind: String,
     /// Name.
     pub name: String,
-    /// `sectionName`: a port of the Service, by name; `None` is all that no other policy names.
+    /// `sectionName`: the name of a Service port. `None` covers all ports that no other policy names.
     pub section: Option<String>,
 }
 
-/// An AuthorizationPolicy: who may ask pods or Gateways of its namespace for what.
+/// An AuthorizationPolicy: access rules for pods or Gateways in its namespace.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuthorizationPolicy {
-    /// As peers evaluate it.
+    /// The policy as peers evaluate it.
     pub policy: snapshot::AuthorizationPolicy,
-    /// Why it can't be enforced as declared, in words; then it allows nothing.
+    /// The reason why it cannot be enforced as declared. If set, the policy denies everything.
     pub broken: Option<String>,
 }

@@ -1,13 +1,13 @@
-//! What an object refers to by name.
+//! Lists the objects that an object refers to by name.
 
 use super::{BackendRef, Filter, HttpRoute, Object, ObjectKind, ObjectRef, ObjectReference, Spec};
 
-/// The kinds of objects that others refer to and that can appear, change and go by themselves.
+/// The kinds whose references are tracked, because they can be created, changed and deleted independently.
 const TARGETS: [ObjectKind; 3] = [ObjectKind::Service, ObjectKind::Secret, ObjectKind::ConfigMap];
 
 impl Object {
-    /// The Services, Secrets and ConfigMaps that it refers to, whether they exist or not. In no order, and
-    /// perhaps more than once.
+    /// Returns the Services, Secrets and ConfigMaps that this object refers to, whether or not they exist. The list is
+    /// unordered and may have duplicates.
     pub fn refers_to(&self) -> Vec<ObjectRef> {
         let own = &*self.meta.object.namespace;
         let target = |group: &str, kind: &str, namespace: Option<&str>, name: &str| {
@@ -68,7 +68,7 @@ impl Object {
     }
 }
 
-/// All backends of a route, those of mirrors too.
+/// Returns all backends of a route, including those of mirrors.
 fn backends(route: &HttpRoute) -> Vec<&BackendRef> {
     let mut all = Vec::new();
     for rule in &route.rules {

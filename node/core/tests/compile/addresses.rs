@@ -1,4 +1,4 @@
-//! Addresses of Gateways on a cluster: modes, what Gateways ask for, what they can't have.
+//! Gateway addresses on a cluster: the modes, requested addresses, and requests that cannot be met.
 
 use meshgate_core::compile::{AddressMode, Allocations, Asks, Reach, Settings, TARGET_PORTS};
 use meshgate_core::intent::*;

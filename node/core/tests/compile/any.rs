@@ -1,4 +1,4 @@
-//! Objects of every kind, each a function of a few numbers that shrink well.
+//! Generators for objects of every kind. Each is a function of a few numbers, so that failures shrink well.
 
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{

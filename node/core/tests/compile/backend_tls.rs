@@ -1,4 +1,4 @@
-//! BackendTLSPolicies, and the certificate that a Gateway shows to backends.
+//! BackendTLSPolicies, and a Gateway's client certificate for upstream TLS.
 
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls, Key, Kind, Resource, SubjectName};

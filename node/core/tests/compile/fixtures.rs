@@ -1,4 +1,4 @@
-//! Objects in few words, and a compiled world to ask.
+//! Short constructors for objects, and helpers to query the compiled result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! GRPCRoutes: what differs from HTTPRoutes, and what becomes of both on one listener.
+//! GRPCRoutes: differences from HTTPRoutes, and conflicts between the two kinds on one listener.
 
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{Kind, PathMatch, RpcMatch, StringMatch};

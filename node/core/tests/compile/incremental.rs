@@ -1,4 +1,4 @@
-//! Whatever the order and the steps, the result is that of a compilation from scratch.
+//! Incremental compilation equals compilation from scratch, for any order and batching of changes.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
-//! TLSRoutes, TCPRoutes and UDPRoutes: listeners that take them, ports that are shared, backends, and
-//! what a connection then meets.
+//! TLSRoutes, TCPRoutes and UDPRoutes: attachment to listeners, shared ports, backends, and how connections are routed.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! ListenerSets: listeners of other objects that a Gateway takes as its own.
+//! ListenerSets, which add listeners to a Gateway.
 
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{ClientValidationMode, Kind};

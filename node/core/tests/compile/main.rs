@@ -1,4 +1,4 @@
-//! The compiler as its callers see it.
+//! Tests of the compiler through its public API.
 
 #![allow(clippy::panic, reason = "a test may end at once")]
 

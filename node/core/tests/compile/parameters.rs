@@ -1,4 +1,4 @@
-//! What `parametersRef` leads to.
+//! Resolution of `parametersRef`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Mirrors, client certificates, and what annotations make of an Ingress.
+//! Mirrors, client certificates, and the effects of Ingress annotations.
 
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{self, BackendTarget, ClientValidationMode, HeadId, HostPattern, Key, Kind, PathMatch};

@@ -1,5 +1,4 @@
-//! Objects that can't be used as they are declared now: what is said of them, and of those that refer to
-//! them. What they were before stays in use.
+//! Rejected objects: their statuses and those of objects that refer to them. The last known good version stays in use.
 
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::Kind;

@@ -1,4 +1,4 @@
-//! HTTPRoutes: parents, hostnames, backends, expressions.
+//! HTTPRoutes: parents, hostnames, backends, regexes.
 
 use meshgate_core::compile::Settings;
 use meshgate_core::intent::*;

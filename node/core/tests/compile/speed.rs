@@ -1,4 +1,4 @@
-//! How long it takes. `cargo test --release -p meshgate-core --test compile -- --ignored --nocapture`
+//! Compilation times. `cargo test --release -p meshgate-core --test compile -- --ignored --nocapture`
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
-//! What users read of their objects: one case for each thing that the conformance suite of the
-//! Gateway API looks at in a status.
+//! Object statuses: one case for each status check in the Gateway API conformance suite.
 
 use meshgate_core::compile::{ObjectStatus, features};
 use meshgate_core::intent::*;

@@ -1,5 +1,5 @@
-//! Ingresses that say something of a host on which others have paths: who is compiled again. What requests meet there
-//! is tested with the annotations, in the crate that reads them.
+//! Host-wide annotations: which other Ingresses are recompiled. The effect on requests is tested with the annotations,
+//! in the `api` crate.
 
 use std::collections::BTreeMap;
 

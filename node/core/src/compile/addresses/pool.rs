@@ -1,5 +1,5 @@
-//! Addresses of ranges (mode `pool`): those that Gateways ask for, and one of each family for the
-//! others.
+//! Allocates addresses from configured ranges (mode `pool`). A Gateway gets the addresses that it requests, or one of
+//! each IP family if it requests none.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,15 +9,15 @@ use crate::compile::{Allocations, codes};
 use crate::sanitize::Cidr;
 use crate::snapshot::{GatewayAddress, Key};
 
-/// What one Gateway is to have and has.
+/// The allocation in progress for one Gateway.
 struct Plan<'a> {
     wanted: &'a Wanted<'a>,
     request: Request,
-    /// Of the addresses that it asks for.
+    /// The requested addresses that were granted.
     fixed: Vec<IpAddr>,
-    /// Those of our choice, in the order of `slots`.
+    /// The addresses chosen by the allocator, in the order of `slots`.
     chosen: Vec<Option<IpAddr>>,
-    /// One for each address of our choice: is it IPv4?
+    /// One entry for each address to choose: true for IPv4.
     slots: Vec<bool>,
 }
 
@@ -31,7 +31,7 @@ impl<'a> Plan<'a> {
         Plan { wanted, request, fixed: Vec::new(), chosen: vec![None; slots.len()], slots }
     }
 
-    /// Keeps an address that it had.
+    /// Keeps a previously allocated address. Returns false if the Gateway no longer needs it.
     fn keep(&mut self, ip: IpAddr) -> bool {
         if self.request.fixed.iter().any(|(_, fixed)| *fixed == ip) {
             return true;
@@ -48,7 +48,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// The addresses of the ranges, and who has them.
+/// The ranges, and the owner of each allocated address.
 struct Pool<'a> {
     ranges: &'a [Cidr],
     taken: BTreeMap<IpAddr, Key>,
@@ -59,7 +59,7 @@ impl Pool<'_> {
         self.ranges.iter().any(|range| range.contains(ip))
     }
 
-    /// A free address of a family, from the one that the name gives.
+    /// Finds a free address of one family, starting at the hash of the Gateway's name.
     fn free(&self, key: &Key, v4: bool) -> Option<IpAddr> {
         let of_family = self.ranges.iter().filter(|range| range.is_ipv4() == v4);
         let mut candidates = of_family.flat_map(|range| {
@@ -70,13 +70,13 @@ impl Pool<'_> {
         candidates.find(|ip| !self.taken.contains_key(ip))
     }
 
-    /// What a Gateway asks for, as far as nobody else has it.
+    /// Grants the specific addresses that a Gateway requests, unless another Gateway has them.
     fn give_fixed(&mut self, plan: &mut Plan<'_>) {
         let key = &plan.wanted.key;
         for (index, ip) in std::mem::take(&mut plan.request.fixed) {
             let trouble = match self.taken.get(&ip) {
-                _ if !self.holds(ip) => format!("{ip} is not in the pool of addresses: {}", self.words()),
-                Some(owner) if owner != key => format!("{owner} has {ip} already; ask for another address"),
+                _ if !self.holds(ip) => format!("{ip} is not in the address pool: {}", self.words()),
+                Some(owner) if owner != key => format!("{owner} already has {ip}; request another address"),
                 _ => {
                     self.taken.insert(ip, key.clone());
                     plan.fixed.push(ip);
@@ -92,7 +92,7 @@ impl Pool<'_> {
     }
 }
 
-/// Earlier addresses first, then what the older Gateways ask for, then any.
+/// Allocates in three passes: previous addresses, specific requests (oldest Gateway first), then any free address.
 pub(super) fn allocate(
     wanted: &[Wanted<'_>],
     ranges: &[Cidr],
@@ -118,7 +118,7 @@ pub(super) fn allocate(
 }
 
 impl Pool<'_> {
-    /// The rest of what a Gateway is to have.
+    /// Fills a Gateway's remaining slots with free addresses.
     fn finish(&mut self, plan: Plan<'_>, announced: bool) -> Allotment {
         let Plan { wanted, request, mut fixed, chosen, slots } = plan;
         let supported = request.supported();
@@ -156,7 +156,7 @@ fn unannounced(ips: &[IpAddr]) -> Trouble {
         field: String::new(),
         effect: Effect::NotAssigned,
         message: format!(
-            "nobody has said that the network brings {ips} to the nodes; the operator says so with `announced`"
+            "the address pool is not marked `announced`; route {ips} to the nodes, then set it in gatewayAddresses"
         ),
     }
 }
@@ -188,7 +188,7 @@ mod tests {
             World { ranges, earlier: Allocations::new(), last: BTreeMap::new() }
         }
 
-        /// Addresses of (name, age, wishes).
+        /// Allocates for (name, creation time, requested addresses).
         fn give(&mut self, gateways: &[(&str, i64, &[&str])]) -> Vec<Vec<String>> {
             let wishes: Vec<_> = gateways.iter().map(|(_, _, wishes)| ask(wishes)).collect();
             let wanted: Vec<Wanted<'_>> = gateways

@@ -1,4 +1,4 @@
-//! Ports of a node for ports of Gateways: of a range (mode `service`), or the same (mode `host`).
+//! Maps Gateway ports to node ports: from a range in mode `service`, unchanged in mode `host`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -7,10 +7,10 @@ use super::{Allotment, Request, Wanted, place};
 use crate::compile::Allocations;
 use crate::snapshot::{GatewayAddress, Key, TargetPort, Transport};
 
-/// The ports taken on every node, and whose they are.
+/// The allocated node ports and their owners. They are the same on every node.
 type Taken<'a> = BTreeMap<(u16, Transport), &'a Key>;
 
-/// Mode `service`: earlier ports stay.
+/// Mode `service`: allocates from a range and keeps previous allocations.
 pub(super) fn of_a_range(
     wanted: &[Wanted<'_>],
     range: RangeInclusive<u16>,
@@ -58,7 +58,7 @@ pub(super) fn of_a_range(
     allotments
 }
 
-/// The first free port from the one that the name gives.
+/// Finds the first free port, starting at the hash of the Gateway's name and port.
 fn free(key: &Key, port: (u16, Transport), range: &RangeInclusive<u16>, taken: &Taken<'_>) -> Option<u16> {
     let [high, low] = port.0.to_be_bytes();
     let count = u64::try_from(range.len()).unwrap_or(u64::MAX);
@@ -68,7 +68,7 @@ fn free(key: &Key, port: (u16, Transport), range: &RangeInclusive<u16>, taken: &
     around.find_map(|offset| at(offset).filter(|target| !taken.contains_key(&(*target, port.1))))
 }
 
-/// Mode `host`: every port is itself; of two Gateways that want it the older has it.
+/// Mode `host`: a listener binds its own port. If two Gateways declare the same port, the older one gets it.
 pub(super) fn of_the_host(wanted: &[Wanted<'_>]) -> BTreeMap<Key, Allotment> {
     let mut by_age: Vec<&Wanted<'_>> = wanted.iter().collect();
     by_age.sort_by_key(|wanted| wanted.created);
@@ -80,7 +80,7 @@ pub(super) fn of_the_host(wanted: &[Wanted<'_>]) -> BTreeMap<Key, Allotment> {
         for &(port, transport) in &wanted.ports {
             match taken.get(&(port, transport)) {
                 Some(owner) => {
-                    let message = format!("{owner} is older and has port {port} of the nodes; choose another port");
+                    let message = format!("{owner} is older and already uses node port {port}; choose another port");
                     allotment.lost.insert((port, transport), message);
                 }
                 None => {
@@ -95,8 +95,8 @@ pub(super) fn of_the_host(wanted: &[Wanted<'_>]) -> BTreeMap<Key, Allotment> {
 }
 
 impl Allotment {
-    /// On the node's address, unless an address of a kind that there is not is asked for. Whether a
-    /// certain address can be had shows only when the Gateway's Service has it.
+    /// Serves the Gateway on the node's address, unless it requests an unsupported kind of address. Whether a specific
+    /// address is available is only known once the Gateway's Service has it.
     fn with(mut self, targets: Vec<TargetPort>, wanted: &Wanted<'_>, services: bool) -> Self {
         let request = Request::read(wanted.requested, services);
         self.address = request.supported().then_some(GatewayAddress::Node(targets));
@@ -142,7 +142,7 @@ mod tests {
         tcp.sort_unstable();
         assert_eq!(tcp, (20_000..=20_099).collect::<Vec<u16>>(), "TCP is full, and UDP has ports of its own");
 
-        // One more finds nothing; with the first gone, everybody else keeps what they have.
+        // The range is full. After the first Gateway is removed, the others keep their ports.
         let mut more = all.iter().skip(1).map(|w| wanted(&w.key.name, 0, &ports)).collect::<Vec<_>>();
         more.insert(0, wanted("a", 0, &[(80, Tcp), (8080, Tcp), (8081, Tcp)]));
         let second = of_a_range(&more, 20_000..=20_099, &kept(&first));

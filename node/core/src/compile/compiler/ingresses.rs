@@ -1,5 +1,6 @@
-//! What a changed Ingress says of more than its own rules: the TLS hosts of its class (`tls`), and how its Services are
-//! spoken to (`backend-protocol`). That is settled first, and says whose rules must be compiled with its own.
+//! Applies the effects of a changed Ingress on shared state: the TLS hosts of its class (`spec.tls`) and the protocol
+//! of its Services (`backend-protocol`). This runs first, because it decides which other routes and Ingresses must be
+//! recompiled.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::compile::ingress_tls;
 use crate::snapshot::HostPattern;
 
 impl Compiler {
-    /// Settles what the dirty Ingresses say, and adds whom it concerns.
+    /// Updates the shared state from the dirty Ingresses, and marks the objects that this affects as dirty.
     pub(super) fn hear_ingresses(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
         let is_ingress = |name: &&ObjectRef| name.kind == ObjectKind::Ingress;
         let changed: Vec<Key> = dirty.units.iter().filter(is_ingress).map(routes::key).collect();
@@ -39,15 +40,15 @@ impl Compiler {
         self.publish_secrets(secrets, delta);
     }
 
-    /// Returns the certificates that the hosts which changed had and have.
+    /// Resolves the TLS hosts whose claims changed. Returns their old and new certificates.
     fn settle_tls_hosts(&mut self, dirty: &mut Dirty, delta: &mut Delta) -> Vec<Key> {
         let mut hosts = Vec::new();
         for (key, class) in &mut self.world.classes {
             let was_empty = class.tls.is_empty();
             let outcome = class.tls.settle(key);
-            // A port more or less, which may be others' to have.
+            // The class gains or loses its HTTPS port, which can change the ports of other Gateways.
             dirty.all |= class.tls.is_empty() != was_empty;
-            // To rules for every host it is all one which other hosts there are.
+            // Rules that match every host do not depend on which specific TLS hosts exist.
             let near = outcome.hosts.iter().flat_map(|host| match host {
                 HostPattern::Any => self.ingresses_by_host.meeting(host),
                 _ => self.ingresses_by_host.naming(host),
@@ -70,11 +71,11 @@ impl Compiler {
         certificates
     }
 
-    /// Of these certificates and bundles, those that something refers to are resources, and the others are not.
+    /// Publishes those of the given certificates and CA bundles that are referenced, and removes the others.
     fn publish_secrets(&mut self, keys: BTreeSet<Key>, delta: &mut Delta) {
         for key in keys {
             let used = self.referred.has(&key) || self.world.policies.bundles.has(&key);
-            // One that stays follows its Secret by itself.
+            // One that stays published is refreshed when its Secret changes.
             if used != self.resources.contains_key(&key) {
                 let resource = listener_refs::resource(&self.world.objects, &key).filter(|_| used);
                 self.put(delta, key, resource);

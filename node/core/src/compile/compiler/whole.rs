@@ -1,5 +1,5 @@
-//! The compilation of everything but Services and EndpointSlices, which a change of a Gateway, a class or a
-//! policy asks for.
+//! Full compilation, which runs when a Gateway, class or BackendTLSPolicy changes. It skips the objects that map
+//! directly to a resource, such as Services and EndpointSlices.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -17,7 +17,7 @@ use crate::intent::GatewayParameters;
 use crate::session;
 use crate::snapshot::Certificate;
 
-/// What is made here, by key.
+/// The resources that a full compilation produces.
 type Next = BTreeMap<Key, Resource>;
 
 impl Compiler {
@@ -58,7 +58,7 @@ impl Compiler {
         self.regexes.settle();
     }
 
-    /// AuthorizationPolicies, of which nothing else depends.
+    /// Records the findings of all AuthorizationPolicies and returns their statuses. Nothing else depends on them.
     fn judge_policies(&mut self) -> Vec<ObjectStatus> {
         let all = self.world.objects.of(ObjectKind::AuthorizationPolicy);
         let said = all.filter_map(|object| authorization::said(object, !self.frontends.is_empty()));
@@ -67,7 +67,7 @@ impl Compiler {
         statuses
     }
 
-    /// Policies, and the Services for which they say something else than before.
+    /// Compiles BackendTLSPolicies, and the Services whose settings changed.
     fn compile_policies(&mut self, delta: &mut Delta) {
         let policies = Policies::compile(&self.world.objects, &self.settings.ingress_controller);
         let before = std::mem::replace(&mut self.world.policies, policies);
@@ -81,13 +81,13 @@ impl Compiler {
 
     fn find(&mut self, findings: impl IntoIterator<Item = Finding>) {
         for finding in findings {
-            // Whatever compile finds, it finds about an object.
+            // Every finding of the compiler names an object.
             let Some(object) = finding.object.clone() else { continue };
             self.findings.entry(object).or_default().push(finding);
         }
     }
 
-    /// Routes and Ingresses.
+    /// Compiles all routes and Ingresses.
     fn compile_units(&mut self, next: &mut Next) {
         let World { objects, rivals, .. } = &mut self.world;
         *rivals = objects.of(ObjectKind::GrpcRoute).next().map(|_| Rivals::default());
@@ -117,7 +117,7 @@ impl Compiler {
         }
     }
 
-    /// Gateways, and those of IngressClasses.
+    /// Compiles all Gateways, including the implicit Gateway of each IngressClass.
     fn compile_gateways(&mut self, next: &mut Next) -> Vec<ObjectStatus> {
         let (objects, settings) = (&self.world.objects, &self.settings);
         let mut findings = Vec::new();
@@ -125,7 +125,7 @@ impl Compiler {
         let mut wanted = gateways::wanted(objects, settings);
         let mut classes = ingress_class::all(objects, &settings.ingress_controller);
         let tls_hosts: Vec<_> = classes.iter_mut().map(|(key, class)| class.tls.settle(key).resources).collect();
-        // A load balancer costs, and the nodes' own ports are others' too: a class that is not used takes none.
+        // A load balancer costs money and host ports are shared, so an unused class gets neither.
         let costs = matches!(settings.addresses, AddressMode::Service { .. } | AddressMode::Host);
         let wanting = classes.values().filter(|class| !(class.is_unused() && costs));
         wanted.extend(wanting.map(|class| class.wanted(settings.http3)));
@@ -166,7 +166,7 @@ impl Compiler {
         statuses
     }
 
-    /// The certificates that a served listener refers to, and the name of the key for session tokens.
+    /// Adds the referenced certificates and CA bundles, and the hash of the key that seals session tokens.
     fn add_certificates(&self, next: &mut Next) {
         let of_policies = self.world.policies.bundles.iter().cloned();
         let referenced: BTreeSet<Key> =
@@ -181,7 +181,7 @@ impl Compiler {
         }));
     }
 
-    /// Notes all that is known of every object.
+    /// Records the findings and status of every object, and clears those that no longer apply.
     fn judge_all(&mut self, statuses: Vec<ObjectStatus>) {
         let units: BTreeSet<Key> = self.units.keys().cloned().collect();
         let of_units: BTreeSet<ObjectRef> = units.iter().filter_map(made_from).collect();
