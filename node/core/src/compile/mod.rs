@@ -18,52 +18,25 @@
 //! | `ingress` | Ingresses |
 //! | `incremental` | the [`Compiler`], which decides what to recompile after a change |
 
-mod addresses;
-mod attached;
-mod authorization;
-mod backend_tls;
-mod backends;
-mod canaries;
-pub mod codes;
-mod compiler;
-mod dirty;
-mod endpoints;
-pub mod features;
-mod frontends;
-mod gateways;
-mod grants;
-mod hosts;
+mod diagnostics;
+mod gateway;
+mod incremental;
 mod ingress;
 mod ingress_class;
-mod ingress_paths;
-mod ingress_tls;
-mod listener_refs;
-mod listener_sets;
-mod listeners;
-mod mesh;
-mod older_peers;
-mod parameters;
-mod parents;
+mod matching;
+mod objects;
+mod policy;
 pub mod precedence;
-mod referrers;
-mod refusals;
-mod regexes;
-mod rivals;
-mod routes;
-mod shadows;
-mod status;
-mod store;
-mod unavailable;
-mod users;
-mod verdicts;
-mod whole_hosts;
+mod route;
 mod world;
 
-pub use compiler::Compiler;
-pub use listener_refs::recall;
-pub use listeners::served_name;
-pub use older_peers::is_for_older_peers;
-pub use status::{Condition, ListenerStatus, ObjectStatus, ParentStatus};
+pub use diagnostics::codes;
+pub use diagnostics::status::{Condition, ListenerStatus, ObjectStatus, ParentStatus};
+pub use gateway::features;
+pub use gateway::listeners::served_name;
+pub use incremental::compiler::Compiler;
+pub use ingress_class::older_peers::is_for_older_peers;
+pub use objects::certificates::recall;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,10 +1,10 @@
 //! The shared input for compiling a route or Ingress.
 
-use super::backend_tls::Policies;
-use super::gateways::Gateways;
-use super::ingress_class::Classes;
-use super::rivals::Rivals;
-use super::store::Objects;
+use super::gateway::gateways::Gateways;
+use super::ingress_class::classes::Classes;
+use super::matching::conflicts::Rivals;
+use super::objects::store::Objects;
+use super::policy::backend_tls::Policies;
 
 /// All objects, and the compiled state that routes and Ingresses depend on.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(crate) struct World {
     pub(crate) gateways: Gateways,
     /// This controller's IngressClasses.
     pub(crate) classes: Classes,
-    /// Whether some peer needs the form of TLS hosts that [`super::older_peers`] describes.
+    /// Whether some peer needs the form of TLS hosts that [`super::ingress_class::older_peers`] describes.
     pub(crate) older_peers: bool,
     /// The upstream TLS and protocol settings of Services.
     pub(crate) policies: Policies,

@@ -1,0 +1,5 @@
+//! What the compiler reports to users: finding codes, statuses and conditions.
+
+pub mod codes;
+pub(crate) mod reports;
+pub(crate) mod status;

@@ -1,0 +1,313 @@
+//! Compiles the Gateways of meshgate's GatewayClasses: their listeners, addresses and conditions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::addresses::{Allotment, Wanted};
+use super::listeners::{self, Section};
+use super::{addresses, listener_sets, parameters, unavailable};
+use crate::compile::diagnostics::status::{
+    ACCEPTED, DEFAULT_GATEWAY, INSECURE_FRONTEND, PROGRAMMED, RESOLVED_REFS, SUPPORTED_VERSION, but, no, status, yes,
+};
+use crate::compile::objects::certificates::{self, Unresolved};
+use crate::compile::objects::store::Objects;
+use crate::compile::{Asks, Condition, Finding, MESH_CONTROLLER, ObjectStatus, Reach, Settings, codes, features};
+use crate::intent::{self, GatewayParameters, Meta, ObjectKind, ObjectRef, ParentRef, ServiceParameters, Spec};
+use crate::snapshot::{self, ClientValidationMode, Gateway, Key, Kind, Resource};
+
+/// The Gateways and ListenerSets that routes can attach to.
+#[derive(Debug, Default)]
+pub(crate) struct Gateways {
+    gateways: Parents,
+    /// The ListenerSets that name one of these Gateways.
+    sets: Parents,
+    /// The default Gateways, for routes with `useDefaultGateways`.
+    defaults: Vec<ObjectRef>,
+}
+
+/// By namespace and name.
+type Parents = BTreeMap<Arc<str>, BTreeMap<Arc<str>, Parent>>;
+
+/// A Gateway or ListenerSet as a parent of routes.
+#[derive(Debug)]
+pub(crate) struct Parent {
+    /// The Gateway's key.
+    pub(crate) key: Key,
+    /// The object that declares the listeners.
+    pub(crate) object: ObjectRef,
+    /// Its listeners, in declared order.
+    pub(crate) sections: Vec<Section>,
+}
+
+impl Gateways {
+    /// Returns a Gateway, if this controller manages it.
+    pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&Parent> {
+        self.gateways.get(namespace)?.get(name)
+    }
+
+    /// Returns parent references to the default Gateways.
+    pub(crate) fn defaults(&self) -> impl Iterator<Item = ParentRef> {
+        self.defaults.iter().map(|gateway| ParentRef {
+            group: gateway.kind.group().to_owned(),
+            kind: gateway.kind.name().to_owned(),
+            namespace: Some(gateway.namespace.as_ref().to_owned()),
+            name: gateway.name.as_ref().to_owned(),
+            section_name: None,
+            port: None,
+        })
+    }
+
+    /// Returns a ListenerSet, if this controller manages its Gateway.
+    pub(crate) fn set(&self, namespace: &str, name: &str) -> Option<&Parent> {
+        self.sets.get(namespace)?.get(name)
+    }
+}
+
+/// The result of compiling all Gateways.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    /// The parents for routes.
+    pub(crate) gateways: Gateways,
+    /// The resources for the snapshot.
+    pub(crate) resources: Vec<(Key, Resource)>,
+    /// Findings about classes, Gateways and ListenerSets.
+    pub(crate) findings: Vec<Finding>,
+    /// Their statuses.
+    pub(crate) statuses: Vec<ObjectStatus>,
+}
+
+/// The key of a Gateway's resource.
+pub(crate) fn key(meta: &Meta) -> Key {
+    Key { kind: Kind::Gateway, namespace: meta.object.namespace.clone(), name: meta.object.name.clone() }
+}
+
+/// Returns this controller's GatewayClasses.
+fn our_classes<'a>(
+    objects: &'a Objects,
+    controller: &str,
+) -> impl Iterator<Item = (&'a Meta, &'a intent::GatewayClass)> {
+    objects.of(ObjectKind::GatewayClass).filter_map(move |object| match &object.spec {
+        Spec::GatewayClass(class) if class.controller_name == controller => Some((&object.meta, class)),
+        _ => None,
+    })
+}
+
+/// Returns the names of this controller's GatewayClasses.
+fn classes<'a>(objects: &'a Objects, controller: &str) -> BTreeSet<&'a str> {
+    our_classes(objects, controller).map(|(meta, _)| &*meta.object.name).collect()
+}
+
+/// Returns the statuses of meshgate's XMeshes.
+fn meshes(objects: &Objects) -> impl Iterator<Item = ObjectStatus> {
+    objects.of(ObjectKind::Mesh).filter_map(|object| match &object.spec {
+        Spec::Mesh(mesh) if mesh.controller_name == MESH_CONTROLLER => {
+            let accepted = match &mesh.parameters {
+                Some(_) => no("", ACCEPTED, "InvalidParameters", "an XMesh takes no parameters; remove parametersRef"),
+                None => but("", ACCEPTED, "Accepted", "meshgate serves the routes of Services"),
+            };
+            Some(ObjectStatus { features: features::MESH, ..status(&object.meta, None, vec![accepted]) })
+        }
+        _ => None,
+    })
+}
+
+/// Returns whether a Gateway's class belongs to this controller.
+pub(crate) fn is_ours(objects: &Objects, controller: &str, gateway: &intent::Gateway) -> bool {
+    our_classes(objects, controller).any(|(meta, _)| *meta.object.name == *gateway.class)
+}
+
+/// The status of a GatewayClass.
+fn class(meta: &Meta, unresolved: Option<String>) -> ObjectStatus {
+    let accepted = match unresolved {
+        Some(message) => no("", ACCEPTED, "InvalidParameters", message),
+        None => yes("", ACCEPTED, "Accepted"),
+    };
+    let conditions = vec![accepted, yes("", SUPPORTED_VERSION, "SupportedVersion")];
+    ObjectStatus { features: features::SUPPORTED, ..status(meta, None, conditions) }
+}
+
+/// Returns the address and port requirements of this controller's Gateways.
+pub(crate) fn wanted<'a>(objects: &'a Objects, settings: &Settings) -> Vec<Wanted<'a>> {
+    let classes = classes(objects, &settings.controller_name);
+    let ours = objects.gateways().filter(|(_, gateway)| classes.contains(gateway.class.as_str()));
+    let wanted = ours.map(|(meta, gateway)| Wanted {
+        key: key(meta),
+        created: meta.created,
+        requested: &gateway.addresses,
+        ports: addresses::declared_ports(
+            gateway.listeners.iter().chain(listener_sets::taken(objects, meta, gateway).flat_map(|set| &set.listeners)),
+            settings.http3,
+        ),
+    });
+    wanted.collect()
+}
+
+/// Compiles this controller's Gateways.
+pub(crate) fn compile(objects: &Objects, controller: &str, mut allotments: BTreeMap<Key, Allotment>) -> Output {
+    let classes = classes(objects, controller);
+    let mut output = Output::default();
+    for (meta, spec) in our_classes(objects, controller) {
+        let unresolved =
+            spec.parameters.as_ref().and_then(|reference| parameters::resolve(objects, "", reference).err());
+        let finding = |message: &String| {
+            // Its Gateways are served without the parameters: one bad reference must not take down every team's
+            // Gateway.
+            codes::PARAMETERS_UNKNOWN.at(&meta.object, "spec.parametersRef", message.clone())
+        };
+        output.findings.extend(unresolved.iter().map(finding));
+        output.statuses.push(class(meta, unresolved));
+    }
+    output.statuses.extend(meshes(objects));
+    output.findings.extend(listener_sets::without_gateway(objects));
+    for (meta, gateway) in objects.gateways() {
+        if classes.contains(gateway.class.as_str()) {
+            let allotment = allotments.remove(&key(meta)).unwrap_or_default();
+            output.add(objects, meta, gateway, allotment);
+        } else if objects.get(ObjectKind::GatewayClass, "", &gateway.class).is_none() {
+            let message = format!("GatewayClass {} does not exist, so nothing serves this Gateway", gateway.class);
+            output.findings.push(codes::CLASS_NOT_FOUND.at(&meta.object, "spec.gatewayClassName", message));
+        }
+    }
+    output
+}
+
+impl Output {
+    fn add(&mut self, objects: &Objects, meta: &Meta, gateway: &intent::Gateway, allotment: Allotment) {
+        let key = key(meta);
+        let (mut checked, places) = listeners::check(objects, meta, gateway);
+        checked.lose(meta, &gateway.listeners, &allotment);
+        let mut sets = listener_sets::check(objects, meta, gateway, places, &allotment);
+        let of_sets: Vec<snapshot::Listener> =
+            sets.iter().flat_map(|set| set.checked.listeners.iter().cloned()).collect();
+        let (client_certificate, unshown) = client_certificate(objects, meta, gateway, &mut checked.findings);
+        self.findings.append(&mut checked.findings);
+        self.findings.extend(unavailable::findings(meta, &allotment));
+        let (parameters, refusal) = match parameters::of(objects, meta, gateway) {
+            Ok(parameters) => (parameters, None),
+            Err(message) => (GatewayParameters::default(), Some(message)),
+        };
+        let mut conditions = conditions(gateway, &checked, refusal.as_deref());
+        if let Some(condition) = unshown {
+            conditions.retain(|other| other.kind != condition.kind);
+            conditions.push(condition);
+        }
+        let of_addresses = unavailable::conditions(&allotment);
+        conditions.retain(|condition| !of_addresses.iter().any(|other| other.kind == condition.kind));
+        let programmable = of_addresses.is_empty();
+        conditions.extend(of_addresses);
+        let mut address = allotment.address;
+        if let Some(message) = refusal {
+            // The missing parameters could change anything, so serving without them could be wrong.
+            let field = "spec.infrastructure.parametersRef";
+            self.findings.push(codes::PARAMETERS_UNKNOWN.at(&meta.object, field, message));
+            conditions.retain(|condition| condition.kind != PROGRAMMED);
+            conditions.push(no("", PROGRAMMED, "Invalid", "the Gateway is not accepted"));
+            address = None;
+        } else if programmable && checked.listeners.is_empty() && of_sets.is_empty() {
+            conditions.push(no("", PROGRAMMED, "Invalid", "no listener can be served"));
+        }
+        let has_address = address.is_some();
+        let service = parameters.service;
+        match address {
+            Some(address) => {
+                let listeners = checked.listeners.into_iter().chain(of_sets).collect();
+                let generation = meta.generation;
+                let parameters = parameters.parameters;
+                let resource =
+                    Gateway { generation, address, listeners, tls_hosts: false, client_certificate, parameters };
+                self.resources.push((key.clone(), Resource::Gateway(resource)));
+            }
+            None => checked.sections.iter_mut().for_each(|section| section.served = false),
+        }
+        self.gateways.defaults.extend(gateway.is_default.then(|| meta.object.clone()));
+        conditions.append(&mut checked.conditions);
+        let attached_sets =
+            u32::try_from(sets.iter().filter(|set| has_address && set.is_accepted()).count()).unwrap_or(u32::MAX);
+        for mut set in sets.drain(..) {
+            self.findings.append(&mut set.checked.findings);
+            let (status, parent) = set.finish(&key, has_address);
+            let object = &parent.object;
+            let sets = self.gateways.sets.entry(object.namespace.clone()).or_default();
+            sets.insert(object.name.clone(), parent);
+            self.statuses.push(status);
+        }
+        self.statuses.push(ObjectStatus {
+            gateway: Some(key.clone()),
+            listeners: checked.statuses,
+            asks: Some(asks(objects, (meta, gateway), service)),
+            attached_sets,
+            ..status(meta, has_address.then(|| key.clone()), conditions)
+        });
+        let (namespace, name) = (key.namespace.clone(), key.name.clone());
+        let parent = Parent { key, object: meta.object.clone(), sections: checked.sections };
+        self.gateways.gateways.entry(namespace).or_default().insert(name, parent);
+    }
+}
+
+/// Resolves the client certificate for upstream TLS. If that fails, returns its last known good version, if any, and a
+/// condition that reports the error.
+fn client_certificate(
+    objects: &Objects,
+    meta: &Meta,
+    gateway: &intent::Gateway,
+    findings: &mut Vec<Finding>,
+) -> (Option<Key>, Option<Condition>) {
+    let Some(reference) = &gateway.client_certificate else { return (None, None) };
+    match certificates::certificate(objects, meta, reference) {
+        Ok(key) => (Some(key), None),
+        Err(Unresolved { code, part, reason, message, kept }) => {
+            let field = format!("spec.tls.backend.clientCertificateRef.{part}");
+            findings.push(code.at(&meta.object, field, message.clone()));
+            let reason = if reason == "InvalidCertificateRef" { "InvalidClientCertificateRef" } else { reason };
+            (kept.map(|key| *key), Some(no("", RESOLVED_REFS, reason, message)))
+        }
+    }
+}
+
+fn asks(objects: &Objects, (meta, gateway): (&Meta, &intent::Gateway), service: ServiceParameters) -> Asks {
+    let addresses = gateway.addresses.iter().filter_map(|address| address.value.as_deref()?.parse().ok());
+    let within = gateway.addresses.iter().filter(|address| address.routability.is_some()).count();
+    let reach = match within {
+        0 => Reach::Default,
+        all if all == gateway.addresses.len() => Reach::Cluster,
+        _ => Reach::Both,
+    };
+    let (infrastructure, addresses) = (gateway.infrastructure.clone(), addresses.collect());
+    let of_class = parameters::of_class(objects, ObjectKind::GatewayClass, &gateway.class);
+    let unsettled = of_class.is_err() || parameters::of(objects, meta, gateway).is_err();
+    Asks { infrastructure, service, addresses, reach, unsettled }
+}
+
+/// Returns the Gateway-level conditions that do not depend on its address.
+fn conditions(gateway: &intent::Gateway, checked: &listeners::Checked, refusal: Option<&str>) -> Vec<Condition> {
+    let accepted = match refusal {
+        Some(message) => no("", ACCEPTED, "InvalidParameters", message),
+        None => accepted(checked.accepted, gateway.listeners.len()),
+    };
+    let mut conditions = vec![accepted];
+    let unresolved = |condition: &&Condition| condition.kind == RESOLVED_REFS && !condition.status;
+    conditions.push(match checked.conditions.iter().find(unresolved) {
+        Some(condition) => {
+            let message = format!("listener {}: {}", condition.scope, condition.message);
+            no("", RESOLVED_REFS, "ListenersNotResolved", message)
+        }
+        None => yes("", RESOLVED_REFS, "ResolvedRefs"),
+    });
+    if gateway.is_default {
+        conditions.push(but("", DEFAULT_GATEWAY, DEFAULT_GATEWAY, "the Gateway has the default scope All"));
+    }
+    let insecure = |clients: &intent::ClientValidation| clients.mode == ClientValidationMode::AllowInsecureFallback;
+    if gateway.listeners.iter().any(|listener| listener.clients.as_ref().is_some_and(insecure)) {
+        let message = "clients without a valid certificate are allowed";
+        conditions.push(but("", INSECURE_FRONTEND, "ConfigurationChanged", message));
+    }
+    conditions
+}
+
+fn accepted(accepted: usize, declared: usize) -> Condition {
+    match declared - accepted {
+        0 => yes("", ACCEPTED, "Accepted"),
+        bad if accepted == 0 => no("", ACCEPTED, "ListenersNotValid", format!("none of the {bad} listeners is valid")),
+        bad => but("", ACCEPTED, "ListenersNotValid", format!("{bad} of {declared} listeners are not valid")),
+    }
+}

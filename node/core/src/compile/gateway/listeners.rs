@@ -1,0 +1,384 @@
+//! Validates listeners: their protocols, conflicts, certificates and allowed route kinds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::compile::diagnostics::status::{
+    ACCEPTED, CONFLICTED, OVERLAPPING_TLS, PROGRAMMED, RESOLVED_REFS, but, no, yes,
+};
+use crate::compile::objects::certificates::{Unresolved, bundle, certificate};
+use crate::compile::objects::store::Objects;
+use crate::compile::{Condition, Finding, ListenerStatus, codes};
+use crate::intent::{AllowedNamespaces, Gateway, Listener, Meta, ObjectKind, ObjectRef};
+use crate::snapshot::{self, ClientValidation, HostPattern, Key, Protocol, Transport};
+
+/// The reason and message of the first problem, for a condition.
+type Problem = Option<(&'static str, String)>;
+
+/// A listener that routes can refer to. Conflicted listeners have none.
+#[derive(Clone, Debug)]
+pub(crate) struct Section {
+    /// Its name.
+    pub(crate) name: String,
+    /// Its name in the snapshot.
+    pub(crate) served_as: String,
+    /// Its port.
+    pub(crate) port: u16,
+    /// Its hosts.
+    pub(crate) hostname: HostPattern,
+    /// The allowed route kinds.
+    pub(crate) kinds: Vec<ObjectKind>,
+    /// The allowed route namespaces.
+    pub(crate) namespaces: AllowedNamespaces,
+    /// Whether it is in the snapshot. If not, it still accepts routes but serves nothing.
+    pub(crate) served: bool,
+}
+
+/// The validated listeners of a Gateway or ListenerSet.
+#[derive(Debug, Default)]
+pub(crate) struct Checked {
+    /// The listeners that routes can refer to.
+    pub(crate) sections: Vec<Section>,
+    /// The listeners for the snapshot.
+    pub(crate) listeners: Vec<snapshot::Listener>,
+    /// The conditions of all listeners, scoped by listener name.
+    pub(crate) conditions: Vec<Condition>,
+    /// Findings about the listeners.
+    pub(crate) findings: Vec<Finding>,
+    /// The number of accepted listeners.
+    pub(crate) accepted: usize,
+    /// One status for each distinct listener name, in declared order.
+    pub(crate) statuses: Vec<ListenerStatus>,
+    /// The Gateway, which holds the CA references for client certificate validation.
+    asker: Option<ObjectRef>,
+}
+
+/// Returns the route kinds that can attach to a protocol. Empty if the protocol is not supported.
+fn served_kinds(protocol: &str) -> &'static [ObjectKind] {
+    match protocol {
+        "HTTP" | "HTTPS" => &[ObjectKind::HttpRoute, ObjectKind::GrpcRoute],
+        "TLS" => &[ObjectKind::TlsRoute],
+        "TCP" => &[ObjectKind::TcpRoute],
+        "UDP" => &[ObjectKind::UdpRoute],
+        _ => &[],
+    }
+}
+
+/// The reason why a listener is not accepted.
+struct Refusal {
+    code: codes::Code,
+    field: String,
+    reason: &'static str,
+    conflict: bool,
+    message: String,
+}
+
+/// The ports and hostnames in use, with the names of the listeners that use them.
+#[derive(Default)]
+pub(crate) struct Taken {
+    ports: BTreeMap<u16, Vec<(Protocol, String)>>,
+    hosts: BTreeMap<(u16, Transport, HostPattern), Vec<String>>,
+}
+
+impl Taken {
+    fn take(&mut self, listener: &Listener, protocol: Protocol) {
+        let (port, name) = (listener.port, &listener.name);
+        self.ports.entry(port).or_default().push((protocol, name.clone()));
+        self.hosts.entry((port, protocol.transport(), hostname(listener))).or_default().push(name.clone());
+    }
+
+    fn append(&mut self, others: Taken) {
+        others.ports.into_iter().for_each(|(port, mut owners)| self.ports.entry(port).or_default().append(&mut owners));
+        others.hosts.into_iter().for_each(|(host, mut owners)| self.hosts.entry(host).or_default().append(&mut owners));
+    }
+
+    /// Returns a listener's conflict with any listener that is not named `itself`.
+    fn conflict(&self, listener: &Listener, protocol: Protocol, itself: &str) -> Option<Refusal> {
+        let (port, host) = (listener.port, hostname(listener));
+        let mut owners = self.ports.get(&port).into_iter().flatten().filter(|(_, owner)| owner != itself);
+        if let Some((_, owner)) = owners.find(|(other, _)| !protocol.shares_port(*other)) {
+            let message = format!("listener {owner} uses port {port} with another protocol; choose another port");
+            return Some(refusal(codes::PROTOCOL_CONFLICT, ".port", "ProtocolConflict", true, message));
+        }
+        let owners = self.hosts.get(&(port, protocol.transport(), host.clone()));
+        let owner = owners.into_iter().flatten().find(|owner| *owner != itself)?;
+        let message = format!("listener {owner} also has port {port} and hostname {host}; change one of them");
+        Some(refusal(codes::LISTENER_CONFLICT, ".hostname", "HostnameConflict", true, message))
+    }
+}
+
+/// Validates the listeners of a Gateway. Of conflicting listeners none is served (Gateway API, "Handling indistinct
+/// Listeners").
+pub(crate) fn check(objects: &Objects, meta: &Meta, gateway: &Gateway) -> (Checked, Taken) {
+    let mut taken = Taken::default();
+    (check_list(objects, (meta, &meta.object), &gateway.listeners, &mut taken), taken)
+}
+
+/// Validates the listeners that an object declares for the Gateway `asker`. Earlier objects keep the ports and
+/// hostnames in `taken`.
+pub(crate) fn check_list(
+    objects: &Objects,
+    (meta, asker): (&Meta, &ObjectRef),
+    listeners: &[Listener],
+    taken: &mut Taken,
+) -> Checked {
+    let mut checked = Checked { asker: Some(asker.clone()), ..Checked::default() };
+    let (mut names, mut own) = (BTreeSet::new(), Taken::default());
+    for listener in listeners {
+        if names.insert(listener.name.as_str())
+            && let Ok(protocol) = protocol(listener)
+            && taken.conflict(listener, protocol, "").is_none()
+        {
+            own.take(listener, protocol);
+        }
+    }
+    names.clear();
+    for (index, listener) in listeners.iter().enumerate() {
+        let field = format!("spec.listeners[{index}]");
+        if !names.insert(listener.name.as_str()) {
+            // No condition, because it would contradict those of the first listener with this name.
+            let message = format!("another listener is already named {}; rename this one", listener.name);
+            checked.findings.push(codes::LISTENER_NAME_DUPLICATE.at(&meta.object, field + ".name", message));
+            continue;
+        }
+        let (kinds, problem) = checked.route_kinds(meta, listener, &field);
+        let (name, port) = (listener.name.clone(), listener.port);
+        checked.statuses.push(ListenerStatus { name, port, kinds: kinds.clone(), attached: 0 });
+        let in_the_way = |protocol| {
+            let conflict =
+                taken.conflict(listener, protocol, "").or_else(|| own.conflict(listener, protocol, &listener.name));
+            conflict.map_or(Ok(protocol), Err)
+        };
+        match protocol(listener).and_then(in_the_way) {
+            Ok(protocol) => checked.admitted(objects, meta, listener, protocol, (kinds, problem), &field),
+            Err(refusal) => checked.refused(meta, listener, refusal, &field),
+        }
+    }
+    taken.append(own);
+    checked.compare_tls();
+    checked
+}
+
+fn refusal(code: codes::Code, field: &str, reason: &'static str, conflict: bool, message: String) -> Refusal {
+    Refusal { code, field: field.to_owned(), reason, conflict, message }
+}
+
+/// Returns the listener's protocol, or the reason why it cannot be served as declared.
+fn protocol(listener: &Listener) -> Result<Protocol, Refusal> {
+    let protocol = match listener.protocol.as_str() {
+        "HTTP" => Protocol::Http,
+        "HTTPS" if listener.tls_terminate => Protocol::Https,
+        "HTTPS" => {
+            let message = "HTTPS needs tls.mode Terminate; for Passthrough, use the protocol TLS".to_owned();
+            return Err(refusal(codes::PROTOCOL_UNSUPPORTED, ".tls.mode", "UnsupportedProtocol", false, message));
+        }
+        "TLS" if listener.tls_terminate => Protocol::Tls,
+        "TLS" => Protocol::TlsPassthrough,
+        "TCP" => Protocol::Tcp,
+        "UDP" => Protocol::Udp,
+        other => {
+            let message = format!("protocol {other} is not supported; use HTTP, HTTPS, TLS, TCP or UDP");
+            return Err(refusal(codes::PROTOCOL_UNSUPPORTED, ".protocol", "UnsupportedProtocol", false, message));
+        }
+    };
+    if let [(field, _), ..] = listener.unsupported.as_slice() {
+        let all: Vec<&str> = listener.unsupported.iter().map(|(_, message)| message.as_str()).collect();
+        return Err(refusal(codes::LISTENER_UNSUPPORTED, field, "UnsupportedValue", false, all.join("; ")));
+    }
+    Ok(protocol)
+}
+
+/// Returns a listener's name in the snapshot. Listeners of a ListenerSet are prefixed with its namespace and name,
+/// which is unambiguous because listener names cannot contain `/`.
+pub fn served_name(object: &ObjectRef, name: &str) -> String {
+    match object.kind {
+        ObjectKind::ListenerSet => format!("{}/{}/{name}", object.namespace, object.name),
+        _ => name.to_owned(),
+    }
+}
+
+/// Returns the declared name of a listener in the snapshot.
+pub(crate) fn declared_name(listener: &snapshot::Listener) -> &str {
+    listener.name.rsplit('/').next().unwrap_or_default()
+}
+
+fn hostname(listener: &Listener) -> HostPattern {
+    listener.hostname.as_deref().map_or(HostPattern::Any, HostPattern::of_gateway)
+}
+
+impl Checked {
+    fn refused(&mut self, meta: &Meta, listener: &Listener, refusal: Refusal, field: &str) {
+        let Refusal { code, field: part, reason, conflict, message } = refusal;
+        let name = listener.name.as_str();
+        self.findings.push(code.at(&meta.object, format!("{field}{part}"), message.clone()));
+        self.conditions.push(no(name, ACCEPTED, reason, message.clone()));
+        let programmed = if conflict { reason } else { "Invalid" };
+        self.conditions.push(no(name, PROGRAMMED, programmed, "the listener is not accepted"));
+        self.conditions.push(yes(name, RESOLVED_REFS, "ResolvedRefs"));
+        self.conditions.push(if conflict {
+            but(name, CONFLICTED, reason, message)
+        } else {
+            // Routes can still refer to it, so that their status says why they cannot attach.
+            self.sections.push(section(meta, listener, Vec::new(), false));
+            no(name, CONFLICTED, "NoConflicts", "")
+        });
+    }
+
+    fn admitted(
+        &mut self,
+        objects: &Objects,
+        meta: &Meta,
+        listener: &Listener,
+        protocol: Protocol,
+        (route_kinds, kinds): (Vec<ObjectKind>, Problem),
+        field: &str,
+    ) {
+        let name = listener.name.as_str();
+        self.conditions.push(no(name, CONFLICTED, "NoConflicts", ""));
+        let (certificates, refs) =
+            if protocol.ends_tls() { self.certificates(objects, meta, listener, field) } else { Default::default() };
+        let (clients, authorities) = self.clients(objects, meta, listener);
+        // Client certificates are required, but there is no CA to validate them against.
+        let closed = listener.clients.is_some() && clients.is_none();
+        self.accepted += usize::from(!closed);
+        self.conditions.push(if closed {
+            no(name, ACCEPTED, "NoValidCACertificate", "caCertificateRefs has no usable CA certificate")
+        } else {
+            yes(name, ACCEPTED, "Accepted")
+        });
+        self.conditions.push(match refs.or(authorities).or(kinds) {
+            Some((reason, message)) => no(name, RESOLVED_REFS, reason, message),
+            None => yes(name, RESOLVED_REFS, "ResolvedRefs"),
+        });
+        let usable = !closed && (!protocol.ends_tls() || !certificates.is_empty());
+        if !usable {
+            let what = if closed { "CA certificate" } else { "certificate" };
+            self.conditions.push(no(name, PROGRAMMED, "Invalid", format!("the listener has no usable {what}")));
+        }
+        // A listener that validates client certificates is served even when it is unusable, and then rejects every
+        // client. Otherwise its hostname would fall through to a listener that may not validate them.
+        let clients = match (&listener.clients, clients) {
+            (Some(declared), None) => Some(ClientValidation { trust: Vec::new(), mode: declared.mode }),
+            (_, clients) => clients,
+        };
+        let served = usable || clients.is_some();
+        self.sections.push(section(meta, listener, route_kinds, served));
+        if served {
+            self.listeners.push(snapshot::Listener {
+                name: served_name(&meta.object, &listener.name),
+                port: listener.port,
+                protocol,
+                hostname: hostname(listener),
+                certificates,
+                versions: listener.versions,
+                clients,
+            });
+        }
+    }
+
+    /// Sets `OverlappingTLSConfig` on HTTPS listeners with overlapping hostnames. A client may reuse a connection to
+    /// one listener for the other, and then gets 421 (RFC 9110 15.5.20).
+    fn compare_tls(&mut self) {
+        for one in self.listeners.iter().filter(|listener| listener.protocol == Protocol::Https) {
+            let overlaps = |other: &&snapshot::Listener| {
+                let meet = other.hostname.covers(&one.hostname) || one.hostname.covers(&other.hostname);
+                other.name != one.name && (other.port, other.protocol) == (one.port, one.protocol) && meet
+            };
+            let Some(other) = self.listeners.iter().find(overlaps) else { continue };
+            let message = format!(
+                "the hostname overlaps that of listener {}; clients that reuse a connection across both get 421 and \
+                 retry on a new connection",
+                declared_name(other)
+            );
+            self.conditions.push(but(declared_name(one), OVERLAPPING_TLS, "OverlappingHostnames", message));
+        }
+    }
+
+    /// Resolves `caCertificateRefs`. Returns the client validation (`None` if no reference resolves) and the first
+    /// problem.
+    fn clients(&mut self, objects: &Objects, meta: &Meta, listener: &Listener) -> (Option<ClientValidation>, Problem) {
+        let Some(declared) = &listener.clients else { return (None, None) };
+        let mut trust = Vec::new();
+        let mut problem = None;
+        for (index, reference) in declared.refs.iter().enumerate() {
+            match bundle(objects, self.asker.as_ref().unwrap_or(&meta.object), reference) {
+                Ok(key) if trust.contains(&key) => {}
+                Ok(key) => trust.push(key),
+                Err(Unresolved { code, part, reason, message, kept }) => {
+                    trust.extend(kept.map(|key| *key).filter(|key| !trust.contains(key)));
+                    let field = format!("{}.caCertificateRefs[{index}].{part}", declared.field);
+                    self.findings.push(code.at(&meta.object, field, message.clone()));
+                    problem.get_or_insert((reason, message));
+                }
+            }
+        }
+        let clients = (!trust.is_empty()).then_some(ClientValidation { trust, mode: declared.mode });
+        (clients, problem)
+    }
+
+    /// Returns the allowed route kinds, and the first problem in `allowedRoutes.kinds`.
+    fn route_kinds(&mut self, meta: &Meta, listener: &Listener, field: &str) -> (Vec<ObjectKind>, Problem) {
+        let served = served_kinds(&listener.protocol);
+        if served.is_empty() || listener.allowed_kinds.is_empty() {
+            return (served.to_vec(), None);
+        }
+        let (mut takes, mut problem) = (Vec::new(), None);
+        for (index, (group, kind)) in listener.allowed_kinds.iter().enumerate() {
+            if let Some(known) = served.iter().find(|served| group == served.group() && kind == served.name()) {
+                if !takes.contains(known) {
+                    takes.push(*known);
+                }
+                continue;
+            }
+            let message =
+                format!("routes of kind {kind} cannot attach to a listener of protocol {}", listener.protocol);
+            let field = format!("{field}.allowedRoutes.kinds[{index}].kind");
+            self.findings.push(codes::ROUTE_KIND_UNSUPPORTED.at(&meta.object, field, message.clone()));
+            problem.get_or_insert(("InvalidRouteKinds", message));
+        }
+        (takes, problem)
+    }
+
+    /// The certificates that resolve, and the first problem with one that does not.
+    fn certificates(
+        &mut self,
+        objects: &Objects,
+        meta: &Meta,
+        listener: &Listener,
+        field: &str,
+    ) -> (Vec<Key>, Problem) {
+        let mut keys = Vec::new();
+        let mut problem = None;
+        if listener.certificates.is_empty() {
+            let message = "a listener that terminates TLS needs a certificate; name a Secret of type kubernetes.io/tls"
+                .to_owned();
+            let field = format!("{field}.tls.certificateRefs");
+            self.findings.push(codes::CERTIFICATE_MISSING.at(&meta.object, field, message.clone()));
+            problem = Some(("InvalidCertificateRef", message));
+        }
+        for (index, reference) in listener.certificates.iter().enumerate() {
+            match certificate(objects, meta, reference) {
+                Ok(key) if keys.contains(&key) => {}
+                Ok(key) => keys.push(key),
+                Err(Unresolved { code, part, reason, message, kept }) => {
+                    keys.extend(kept.map(|key| *key).filter(|key| !keys.contains(key)));
+                    let field = format!("{field}.tls.certificateRefs[{index}].{part}");
+                    self.findings.push(code.at(&meta.object, field, message.clone()));
+                    problem.get_or_insert((reason, message));
+                }
+            }
+        }
+        (keys, problem)
+    }
+}
+
+fn section(meta: &Meta, listener: &Listener, kinds: Vec<ObjectKind>, served: bool) -> Section {
+    Section {
+        name: listener.name.clone(),
+        served_as: served_name(&meta.object, &listener.name),
+        port: listener.port,
+        hostname: hostname(listener),
+        kinds,
+        namespaces: listener.allowed_namespaces.clone(),
+        served,
+    }
+}

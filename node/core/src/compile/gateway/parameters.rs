@@ -1,0 +1,58 @@
+//! Resolves the parameter references of GatewayClasses, Gateways and IngressClasses.
+
+use crate::compile::objects::store::Objects;
+use crate::intent::{Gateway, GatewayParameters, Meta, ObjectKind, ObjectReference, Spec};
+
+/// Resolves a reference from the namespace `own`.
+///
+/// # Errors
+/// Returns a message if the reference does not resolve.
+pub(crate) fn resolve<'a>(
+    objects: &'a Objects,
+    own: &str,
+    reference: &ObjectReference,
+) -> Result<&'a GatewayParameters, String> {
+    let ObjectReference { group, kind, namespace, name } = reference;
+    let known = ObjectKind::GatewayParameters;
+    if (group.as_str(), kind.as_str()) != (known.group(), known.name()) {
+        let of = if group.is_empty() { String::new() } else { format!(" of {group}") };
+        return Err(format!("{kind}{of} {name:?} is not supported; refer to a {} of {}", known.name(), known.group()));
+    }
+    let namespace = namespace.as_deref().unwrap_or(own);
+    match objects.get(known, namespace, name).map(|object| &object.spec) {
+        Some(Spec::GatewayParameters(parameters)) => Ok(parameters),
+        _ if namespace.is_empty() => Err(format!("the reference to {} {name} has no namespace", known.name())),
+        _ => Err(format!("{} {namespace}/{name} does not exist or is invalid; create or correct it", known.name())),
+    }
+}
+
+/// The parameters of a GatewayClass or IngressClass, if it has any.
+///
+/// # Errors
+/// Returns a message if its reference does not resolve.
+pub(crate) fn of_class<'a>(
+    objects: &'a Objects,
+    kind: ObjectKind,
+    name: &str,
+) -> Result<Option<&'a GatewayParameters>, String> {
+    let reference = match objects.get(kind, "", name).map(|class| &class.spec) {
+        Some(Spec::GatewayClass(class)) => class.parameters.as_ref(),
+        Some(Spec::IngressClass(class)) => class.parameters.as_ref(),
+        _ => None,
+    };
+    reference.map(|reference| resolve(objects, "", reference)).transpose()
+}
+
+/// Returns a Gateway's parameters, with those of its class as defaults.
+///
+/// # Errors
+/// Returns a message if the Gateway's own reference does not resolve. A bad class reference is reported on the class.
+pub(crate) fn of(objects: &Objects, meta: &Meta, gateway: &Gateway) -> Result<GatewayParameters, String> {
+    let of_class = of_class(objects, ObjectKind::GatewayClass, &gateway.class).ok().flatten();
+    let own = gateway.parameters.as_ref().map(|reference| resolve(objects, &meta.object.namespace, reference));
+    let own = own.transpose()?.cloned().unwrap_or_default();
+    Ok(match of_class {
+        Some(of_class) => own.over(of_class),
+        None => own,
+    })
+}

@@ -1,0 +1,421 @@
+//! The [`Compiler`]: stores all objects and their compiled resources, and recompiles only what a change affects.
+
+mod full;
+mod ingresses;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::dirty::Dirty;
+use super::rejections;
+use crate::collections::{Counts, HashMap};
+use crate::compile::diagnostics::reports::Verdicts;
+use crate::compile::gateway::attached_routes::Attached;
+use crate::compile::ingress::rules;
+use crate::compile::matching::hosts::HostSets;
+use crate::compile::matching::regexes::Regexes;
+use crate::compile::objects::{certificates, convert};
+use crate::compile::policy::ancestors::Users;
+use crate::compile::policy::authorization;
+use crate::compile::route::frontends::Frontends;
+use crate::compile::route::routes::{self, Unit};
+use crate::compile::route::shadowing::Shadows;
+use crate::compile::world::World;
+use crate::compile::{Allocations, Change, Compiled, ObjectStatus, Refused, Settings};
+use crate::intent::{Finding, Object, ObjectKind, ObjectRef, ServicePort, Spec};
+use crate::snapshot::{Key, Kind, Resource, Route};
+
+/// Compiles objects into resources, findings and statuses, incrementally.
+#[derive(Debug)]
+pub struct Compiler {
+    settings: Settings,
+    allocations: Allocations,
+    world: World,
+    resources: HashMap<Key, Resource>,
+    /// Reference counts of the certificates and CA bundles that Gateways and TLS hosts use.
+    referred: Counts<Key>,
+    /// The side results of compiling each route and Ingress.
+    units: HashMap<Key, Unit>,
+    /// Ingresses, indexed by their [`Unit::hosts`].
+    ingresses_by_host: HostSets<Key>,
+    /// Findings about Gateways, classes and policies.
+    findings: HashMap<ObjectRef, Vec<Finding>>,
+    /// Tracks identical matches across routes.
+    shadows: Shadows,
+    users: Users,
+    frontends: Frontends,
+    /// The features in use that need pod information.
+    matters: Matters,
+    verdicts: Verdicts,
+    attached: Attached,
+    regexes: Regexes,
+    /// See [`Compiler::serve_older_peers`].
+    older_peers: bool,
+    effort: usize,
+}
+
+/// The changes that one call of [`Compiler::apply_all`] has made so far.
+#[derive(Debug, Default)]
+struct Delta {
+    resources: BTreeMap<Key, Option<Resource>>,
+    /// The original value of each touched resource, so that a change that is undone again is not reported.
+    before: BTreeMap<Key, Option<Resource>>,
+    /// Routes whose findings may have changed.
+    affected: BTreeSet<Key>,
+}
+
+/// The kinds that are compiled last, because their resources or statuses depend on [`Matters`].
+const OF_MESH: [ObjectKind; 4] =
+    [ObjectKind::Pod, ObjectKind::Namespace, ObjectKind::NetworkPolicy, ObjectKind::AuthorizationPolicy];
+
+/// The features in use that need information about pods, their labels and their namespaces' labels.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Matters {
+    /// Connections to Services with routes are captured, so peers must evaluate NetworkPolicies.
+    captures: bool,
+    /// There are AuthorizationPolicies.
+    authorizes: bool,
+}
+
+impl Matters {
+    fn pods(self) -> bool {
+        self.captures || self.authorizes
+    }
+}
+
+/// A compiled route or Ingress.
+type Made = (Option<Resource>, Unit);
+
+impl Compiler {
+    /// Creates an empty compiler. `allocations` come from the last snapshot.
+    pub fn new(settings: Settings, allocations: Allocations) -> Self {
+        let mut world = World::default();
+        world.objects.mesh = settings.mesh;
+        Compiler {
+            settings,
+            allocations,
+            world,
+            resources: HashMap::default(),
+            referred: Counts::default(),
+            units: HashMap::default(),
+            ingresses_by_host: HostSets::default(),
+            findings: HashMap::default(),
+            shadows: Shadows::default(),
+            users: Users::default(),
+            frontends: Frontends::default(),
+            matters: Matters::default(),
+            verdicts: Verdicts::default(),
+            attached: Attached::default(),
+            regexes: Regexes::default(),
+            older_peers: false,
+            effort: 0,
+        }
+    }
+
+    /// Sets whether any peer is too old to understand TLS host resources. Returns true if this is a change, which takes
+    /// effect at the next [`Self::apply`].
+    pub fn serve_older_peers(&mut self, any: bool) -> bool {
+        self.older_peers = any;
+        self.world.older_peers != any
+    }
+
+    /// Applies object changes and returns the resulting differences.
+    pub fn apply(&mut self, changes: Vec<Change>) -> Compiled {
+        self.apply_all(changes, Vec::new())
+    }
+
+    /// Like [`Self::apply`], and also records rejected objects. The last known good version of a rejected object stays
+    /// in use. Its status, and those of objects that refer to it, report the error.
+    pub fn apply_all(&mut self, changes: Vec<Change>, refused: Vec<Refused>) -> Compiled {
+        let all = std::mem::replace(&mut self.world.older_peers, self.older_peers) != self.older_peers;
+        let mut dirty = Dirty { all, ..Dirty::default() };
+        for (name, refusal) in refused {
+            let refusals = &mut self.world.objects.refusals;
+            let before = match refusal.clone() {
+                Some(refusal) => refusals.insert(name.clone(), refusal),
+                None => refusals.remove(&name),
+            };
+            if before != refusal {
+                dirty.refuse(&self.world.objects, &name);
+            }
+        }
+        for (name, object) in changes {
+            let old = self.world.objects.set(&name, object);
+            dirty.note(&mut self.world, name, old.as_ref());
+        }
+        let mut delta = Delta::default();
+        self.hear_ingresses(&mut dirty, &mut delta);
+        dirty.spread(&self.world);
+        // Whether pod information is needed is known only after the routes are compiled.
+        let (last, alone): (BTreeSet<ObjectRef>, BTreeSet<_>) =
+            std::mem::take(&mut dirty.alone).into_iter().partition(|name| OF_MESH.contains(&name.kind));
+        for name in &alone {
+            self.compile_alone(name, &mut delta);
+        }
+        if dirty.all {
+            self.compile_all(&mut delta);
+        } else {
+            for name in &dirty.units {
+                self.compile_unit(name, &mut delta);
+            }
+            for key in std::mem::take(&mut delta.affected) {
+                self.judge(&key);
+            }
+            let services = self.users.take_changes();
+            let of_policies: Vec<_> = self.world.policies.statuses_of(&services, &self.users).collect();
+            for status in of_policies {
+                self.effort += 1;
+                self.set_status(&status.object.clone(), Some(status));
+            }
+            if !services.is_empty() {
+                self.judge_drafts();
+            }
+            self.count_routes();
+        }
+        self.compile_mesh(last, &mut delta);
+        let news = self.verdicts.news();
+        Compiled {
+            resources: delta.resources.into_iter().collect(),
+            findings: news.findings.into_iter().collect(),
+            statuses: news.statuses.into_iter().collect(),
+        }
+    }
+
+    /// Updates the statuses of BackendTLSPolicies that never had a valid version. These also list ancestor Gateways.
+    fn judge_drafts(&mut self) {
+        let objects = &self.world.objects;
+        let never_good = |name: &&ObjectRef| {
+            name.kind == ObjectKind::BackendTlsPolicy && objects.get(name.kind, &name.namespace, &name.name).is_none()
+        };
+        let drafts: Vec<ObjectRef> = objects.refusals.keys().filter(never_good).cloned().collect();
+        drafts.iter().for_each(|name| self.set_status(name, None));
+    }
+
+    /// Returns the total number of objects and matches visited so far. Tests use it to check that a change to one
+    /// object does not visit all the others.
+    pub fn effort(&self) -> usize {
+        self.effort
+    }
+
+    /// Returns all compiled resources.
+    pub fn resources(&self) -> &HashMap<Key, Resource> {
+        &self.resources
+    }
+
+    /// Returns the current Gateway addresses, to be passed to the next compiler.
+    pub fn allocations(&self) -> &Allocations {
+        &self.allocations
+    }
+
+    /// Compiles the Service frontends that changed, and the `changed` pods, namespaces and policies. If the need for
+    /// one of these kinds has changed, all of its objects are compiled.
+    fn compile_mesh(&mut self, mut changed: BTreeSet<ObjectRef>, delta: &mut Delta) {
+        for (key, resource) in self.frontends.news() {
+            self.put(delta, key, resource);
+        }
+        let authorizes = self.world.objects.of(ObjectKind::AuthorizationPolicy).next().is_some();
+        let matters = Matters { captures: !self.frontends.is_empty(), authorizes };
+        let before = std::mem::replace(&mut self.matters, matters);
+        let of_pods = before.pods() != matters.pods();
+        let of_captures = before.captures != matters.captures;
+        let other = |kind: &ObjectKind| if *kind == ObjectKind::Pod { of_pods } else { of_captures };
+        for kind in OF_MESH.into_iter().filter(other) {
+            changed.extend(self.world.objects.of(kind).map(|object| object.meta.object.clone()));
+        }
+        for name in changed {
+            self.compile_alone(&name, delta);
+            if name.kind == ObjectKind::AuthorizationPolicy {
+                self.judge_policy(&name);
+            }
+        }
+    }
+
+    /// Compiles an object that maps directly to a resource, or refreshes the published parts of a Secret or ConfigMap.
+    fn compile_alone(&mut self, name: &ObjectRef, delta: &mut Delta) {
+        if matches!(name.kind, ObjectKind::Secret | ObjectKind::ConfigMap) {
+            for key in certificates::keys(name) {
+                if self.resources.contains_key(&key) {
+                    let resource = certificates::resource(&self.world.objects, &key);
+                    self.put(delta, key, resource);
+                }
+            }
+            return;
+        }
+        let kind = match name.kind {
+            ObjectKind::Service => Kind::Service,
+            ObjectKind::Pod => Kind::Workload,
+            ObjectKind::Namespace => Kind::Namespace,
+            ObjectKind::NetworkPolicy => Kind::NetworkPolicy,
+            ObjectKind::AuthorizationPolicy => Kind::AuthorizationPolicy,
+            _ => Kind::Endpoints,
+        };
+        let Matters { captures, .. } = self.matters;
+        let key = Key { kind, namespace: name.namespace.clone(), name: name.name.clone() };
+        let policies = &self.world.policies;
+        let spoken = |port: &ServicePort| (policies.app(&key, port), policies.of(&key, port).cloned());
+        let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
+        let resource = object.and_then(|object| match &object.spec {
+            Spec::Service(service) => Some(convert::service(service, spoken)),
+            Spec::EndpointSlice(slice) => convert::slice(&object.meta, slice),
+            Spec::Pod(pod) if self.matters.pods() => convert::workload(&object.meta, pod),
+            Spec::Namespace if captures => Some(Resource::Namespace(object.meta.labels.iter().collect())),
+            Spec::NetworkPolicy(policy) if captures => Some(Resource::NetworkPolicy(policy.clone())),
+            Spec::AuthorizationPolicy(policy) => Some(Resource::AuthorizationPolicy(policy.policy.clone())),
+            _ => None,
+        });
+        self.put(delta, key, resource);
+    }
+
+    /// Compiles a route or Ingress, and any route that wins or loses a hostname conflict as a result.
+    fn compile_unit(&mut self, name: &ObjectRef, delta: &mut Delta) {
+        let key = routes::key(name);
+        let mut made = self.make(name);
+        if let Some(rivals) = self.world.rivals.as_mut().filter(|_| name.kind != ObjectKind::Ingress) {
+            let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
+            let claims = made.as_ref().map(|(_, unit)| unit.claims.as_slice()).unwrap_or_default();
+            let (mut changed, looked) = rivals.claim(&key, object.and_then(|object| object.meta.created), claims);
+            self.effort += looked;
+            if changed.remove(&key) {
+                made = self.make(name);
+            }
+            for key in changed {
+                let Some(name) = made_from(&key) else { continue };
+                let made = self.make(&name);
+                self.replace(&name, &key, made, delta);
+            }
+        }
+        self.replace(name, &key, made, delta);
+    }
+
+    /// Compiles a route or Ingress without storing the result. Returns `None` if it was deleted.
+    fn make(&mut self, name: &ObjectRef) -> Option<Made> {
+        let object = self.world.objects.get(name.kind, &name.namespace, &name.name)?;
+        Some(make(&self.world, &mut self.regexes, object))
+    }
+
+    fn replace(&mut self, name: &ObjectRef, key: &Key, made: Option<Made>, delta: &mut Delta) {
+        let (resource, mut unit) = made.map_or((None, None), |(resource, unit)| (resource, Some(unit)));
+        self.set_status(name, unit.as_mut().and_then(|unit| unit.status.take()));
+        let none = Unit::default();
+        let [before, now] = [self.units.get(key), unit.as_ref()].map(|unit| unit.unwrap_or(&none));
+        self.attached.change(&before.attached, &now.attached);
+        if before.hosts != now.hosts {
+            before.hosts.iter().for_each(|host| self.ingresses_by_host.remove(host, key));
+            now.hosts.iter().for_each(|host| self.ingresses_by_host.insert(host, key));
+        }
+        match unit {
+            Some(unit) => self.units.insert(key.clone(), Unit { claims: Vec::new(), ..unit }),
+            None => self.units.remove(key),
+        };
+        delta.affected.insert(key.clone());
+        self.put(delta, key.clone(), resource);
+    }
+
+    /// Records an object's status. If the object's current version is rejected, the status reports that.
+    fn set_status(&mut self, object: &ObjectRef, status: Option<ObjectStatus>) {
+        let status = match self.world.objects.refusals.get(object) {
+            None => status,
+            Some(refusal) => {
+                let in_use = self.world.objects.get(object.kind, &object.namespace, &object.name).is_some();
+                let said = status.or_else(|| {
+                    let draft = refusal.draft.as_deref().filter(|_| !in_use)?;
+                    let made = |draft: &Object| make(&self.world, &mut self.regexes, draft).1.status;
+                    rejections::draft(&self.world, &self.settings.controller_name, &self.users, draft, made)
+                });
+                said.map(|said| rejections::refused(refusal, said, in_use))
+            }
+        };
+        self.verdicts.set_status(object, status);
+    }
+
+    /// Inserts or removes a resource, and records it in `delta` if it differs.
+    fn put(&mut self, delta: &mut Delta, key: Key, resource: Option<Resource>) {
+        self.effort += 1;
+        if self.resources.get(&key) == resource.as_ref() {
+            return;
+        }
+        let old = match &resource {
+            Some(resource) => self.resources.insert(key.clone(), resource.clone()),
+            None => self.resources.remove(&key),
+        };
+        self.referred.add(resource.iter().flat_map(certificates::referred_by));
+        self.referred.remove(old.iter().flat_map(certificates::referred_by));
+        let (before, after) = (old.as_ref().and_then(route), resource.as_ref().and_then(route));
+        self.effort += self.shadows.change(&key, before, after, &mut delta.affected);
+        self.effort += self.users.change(before, after);
+        self.frontends.change(before, after);
+        match *delta.before.entry(key.clone()).or_insert(old) == resource {
+            true => delta.resources.remove(&key),
+            false => delta.resources.insert(key, resource),
+        };
+    }
+
+    /// Records all findings of a route or Ingress, including its shadowed matches.
+    fn judge(&mut self, key: &Key) {
+        self.effort += 1;
+        let Some(object) = made_from(key) else { return };
+        let unit = self.units.get(key);
+        let mut findings = unit.map(|unit| unit.findings.clone()).unwrap_or_default();
+        if let Some(route) = self.resources.get(key).and_then(route) {
+            findings.extend(self.shadows.findings(key, route, unit));
+        }
+        self.verdicts.find(&object, findings);
+    }
+
+    /// Returns the current objects and rejections, to be passed to a new compiler.
+    pub fn into_objects(self) -> (Vec<Change>, Vec<Refused>) {
+        let (objects, refusals) = self.world.objects.into_all();
+        let objects = objects.map(|object| (object.meta.object.clone(), Some(object)));
+        (objects.collect(), refusals.into_iter().map(|(name, refusal)| (name, Some(refusal))).collect())
+    }
+
+    /// Records the status and findings of an AuthorizationPolicy.
+    fn judge_policy(&mut self, name: &ObjectRef) {
+        let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
+        let said = object.and_then(|object| authorization::said(object, !self.frontends.is_empty()));
+        let (status, finding) = said.unzip();
+        let findings: Vec<Finding> = finding.flatten().into_iter().collect();
+        self.findings.remove(name);
+        self.findings.extend((!findings.is_empty()).then(|| (name.clone(), findings.clone())));
+        self.verdicts.find(name, findings);
+        self.set_status(name, status);
+    }
+
+    /// Updates `attachedRoutes` in the statuses of Gateways and ListenerSets.
+    fn count_routes(&mut self) {
+        for owner in self.attached.stale() {
+            let Some(mut status) = self.verdicts.status(&owner).cloned() else { continue };
+            self.effort += 1;
+            self.attached.fill(&mut status);
+            self.set_status(&owner, Some(status));
+        }
+    }
+}
+
+fn make(world: &World, regexes: &mut Regexes, object: &Object) -> Made {
+    match (&object.spec, routes::of(object)) {
+        (Spec::Ingress(declared), _) => rules::compile(world, regexes, &object.meta, declared),
+        (_, Some(route)) => routes::compile(world, regexes, &object.meta, route),
+        _ => Default::default(),
+    }
+}
+
+fn route(resource: &Resource) -> Option<&Route> {
+    match resource {
+        Resource::Route(route) => Some(route),
+        _ => None,
+    }
+}
+
+/// Returns the object that a route resource was compiled from.
+fn made_from(key: &Key) -> Option<ObjectRef> {
+    let kind = match key.kind {
+        Kind::HttpRoute => ObjectKind::HttpRoute,
+        Kind::GrpcRoute => ObjectKind::GrpcRoute,
+        Kind::TlsRoute => ObjectKind::TlsRoute,
+        Kind::TcpRoute => ObjectKind::TcpRoute,
+        Kind::UdpRoute => ObjectKind::UdpRoute,
+        Kind::Ingress => ObjectKind::Ingress,
+        _ => return None,
+    };
+    Some(ObjectRef { kind, namespace: key.namespace.clone(), name: key.name.clone() })
+}

@@ -1,0 +1,202 @@
+//! Full compilation, which runs when a Gateway, class or BackendTLSPolicy changes. It skips the objects that map
+//! directly to a resource, such as Services and EndpointSlices.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::{Compiler, Delta, Finding, Key, Kind, ObjectKind, ObjectRef, Resource, World, made_from, make, routes};
+use crate::compile::diagnostics::status::status;
+use crate::compile::gateway::addresses::{self, Allotment};
+use crate::compile::gateway::{gateways, parameters};
+use crate::compile::ingress_class::{classes, older_peers};
+use crate::compile::matching::conflicts::Rivals;
+use crate::compile::matching::hosts::HostSets;
+use crate::compile::objects::certificates;
+use crate::compile::policy::authorization;
+use crate::compile::policy::backend_tls::Policies;
+use crate::compile::{AddressMode, Asks, ObjectStatus, codes};
+use crate::intent::GatewayParameters;
+use crate::session;
+use crate::snapshot::Certificate;
+
+/// The resources that a full compilation produces.
+type Next = BTreeMap<Key, Resource>;
+
+impl Compiler {
+    pub(super) fn compile_all(&mut self, delta: &mut Delta) {
+        self.regexes.renew();
+        self.units.clear();
+        self.ingresses_by_host = HostSets::default();
+        self.findings.clear();
+        self.compile_policies(delta);
+        let mut next = Next::new();
+        let mut statuses = self.compile_gateways(&mut next);
+        self.compile_units(&mut next);
+        self.attached.clear();
+        self.units.values().for_each(|unit| self.attached.change(&[], &unit.attached));
+        let stale = self.attached.stale();
+        statuses
+            .iter_mut()
+            .filter(|status| stale.contains(&status.object))
+            .for_each(|status| self.attached.fill(status));
+        statuses.extend(self.units.values_mut().filter_map(|unit| unit.status.take()));
+        self.add_certificates(&mut next);
+        let made_here = |kind| {
+            let alone = matches!(kind, Kind::Service | Kind::Endpoints | Kind::Frontend | Kind::Workload);
+            !alone && !matches!(kind, Kind::Namespace | Kind::NetworkPolicy | Kind::AuthorizationPolicy)
+        };
+        let gone: Vec<Key> =
+            self.resources.keys().filter(|key| made_here(key.kind) && !next.contains_key(*key)).cloned().collect();
+        for (key, resource) in next.into_iter().map(|(key, resource)| (key, Some(resource))) {
+            self.put(delta, key, resource);
+        }
+        for key in gone {
+            self.put(delta, key, None);
+        }
+        self.users.take_changes();
+        statuses.extend(self.world.policies.statuses(&self.users));
+        statuses.extend(self.judge_policies());
+        self.judge_all(statuses);
+        self.regexes.settle();
+    }
+
+    /// Records the findings of all AuthorizationPolicies and returns their statuses. Nothing else depends on them.
+    fn judge_policies(&mut self) -> Vec<ObjectStatus> {
+        let all = self.world.objects.of(ObjectKind::AuthorizationPolicy);
+        let said = all.filter_map(|object| authorization::said(object, !self.frontends.is_empty()));
+        let (statuses, findings): (Vec<_>, Vec<_>) = said.unzip();
+        self.find(findings.into_iter().flatten());
+        statuses
+    }
+
+    /// Compiles BackendTLSPolicies, and the Services whose settings changed.
+    fn compile_policies(&mut self, delta: &mut Delta) {
+        let policies = Policies::compile(&self.world.objects, &self.settings.ingress_controller);
+        let before = std::mem::replace(&mut self.world.policies, policies);
+        let findings = self.world.policies.findings.clone();
+        self.find(findings);
+        let services: Vec<Key> = self.world.policies.differing(&before).cloned().collect();
+        for Key { namespace, name, .. } in services {
+            self.compile_alone(&ObjectRef { kind: ObjectKind::Service, namespace, name }, delta);
+        }
+    }
+
+    fn find(&mut self, findings: impl IntoIterator<Item = Finding>) {
+        for finding in findings {
+            // Every finding of the compiler names an object.
+            let Some(object) = finding.object.clone() else { continue };
+            self.findings.entry(object).or_default().push(finding);
+        }
+    }
+
+    /// Compiles all routes and Ingresses.
+    fn compile_units(&mut self, next: &mut Next) {
+        let World { objects, rivals, .. } = &mut self.world;
+        *rivals = objects.of(ObjectKind::GrpcRoute).next().map(|_| Rivals::default());
+        let world = &self.world;
+        let all = routes::KINDS.into_iter().chain([ObjectKind::Ingress]).flat_map(|kind| world.objects.of(kind));
+        let mut claims = Vec::new();
+        for object in all {
+            let (resource, mut unit) = make(world, &mut self.regexes, object);
+            let key = routes::key(&object.meta.object);
+            unit.hosts.iter().for_each(|host| self.ingresses_by_host.insert(host, &key));
+            if !unit.claims.is_empty() {
+                claims.push((key.clone(), object.meta.created, std::mem::take(&mut unit.claims)));
+            }
+            next.extend(resource.map(|resource| (key.clone(), resource)));
+            self.units.insert(key, unit);
+        }
+        let Some(rivals) = &mut self.world.rivals else { return };
+        let losers: BTreeSet<Key> =
+            claims.iter().flat_map(|(key, created, wanted)| rivals.claim(key, *created, wanted).0).collect();
+        for key in losers {
+            let Some((resource, unit)) = made_from(&key).and_then(|name| self.make(&name)) else { continue };
+            match resource {
+                Some(resource) => next.insert(key.clone(), resource),
+                None => next.remove(&key),
+            };
+            self.units.insert(key, unit);
+        }
+    }
+
+    /// Compiles all Gateways, including the implicit Gateway of each IngressClass.
+    fn compile_gateways(&mut self, next: &mut Next) -> Vec<ObjectStatus> {
+        let (objects, settings) = (&self.world.objects, &self.settings);
+        let mut findings = Vec::new();
+        let mut statuses = Vec::new();
+        let mut wanted = gateways::wanted(objects, settings);
+        let mut classes = classes::all(objects, &settings.ingress_controller);
+        let tls_hosts: Vec<_> = classes.iter_mut().map(|(key, class)| class.tls.settle(key).resources).collect();
+        // A load balancer costs money and host ports are shared, so an unused class gets neither.
+        let costs = matches!(settings.addresses, AddressMode::Service { .. } | AddressMode::Host);
+        let wanting = classes.values().filter(|class| !(class.is_unused() && costs));
+        wanted.extend(wanting.map(|class| class.wanted(settings.http3)));
+        let mut allotments = addresses::allocate(&settings.addresses, wanted, &self.allocations);
+        let given = |(key, allotment): (&Key, &Allotment)| Some((key.clone(), allotment.address.clone()?));
+        self.allocations = allotments.iter().filter_map(given).collect();
+        self.world.classes.clear();
+        for ((key, mut class), tls_hosts) in classes.into_iter().zip(tls_hosts) {
+            let allotment = allotments.remove(&key).unwrap_or_default();
+            findings.extend(class.serve(&allotment));
+            let meta = &class.meta;
+            let of_class = parameters::of_class(objects, meta.object.kind, &meta.object.name);
+            let unsettled = of_class.is_err();
+            if let Err(message) = &of_class {
+                findings.push(codes::PARAMETERS_UNKNOWN.at(&meta.object, "spec.parameters", message.clone()));
+            }
+            let GatewayParameters { service, parameters } = of_class.ok().flatten().cloned().unwrap_or_default();
+            let asks = Some(Asks { service, unsettled, ..Asks::default() });
+            statuses.push(ObjectStatus { asks, ..status(meta, None, Vec::new()) });
+            if let Some(address) = allotment.address {
+                let mut gateway = class.gateway(address, parameters);
+                class.spelled_out = self.world.older_peers && older_peers::fit(&class.tls);
+                if class.spelled_out {
+                    older_peers::spell_out_gateway(&mut gateway, &class.tls);
+                }
+                if gateway.tls_hosts {
+                    next.extend(tls_hosts.into_iter().filter_map(|(key, resource)| Some((key, resource?))));
+                }
+                next.insert(key.clone(), Resource::Gateway(gateway));
+            }
+            self.world.classes.insert(key, class);
+        }
+        let output = gateways::compile(objects, &settings.controller_name, allotments);
+        next.extend(output.resources);
+        self.world.gateways = output.gateways;
+        self.find(findings.into_iter().chain(output.findings));
+        statuses.extend(output.statuses);
+        statuses
+    }
+
+    /// Adds the referenced certificates and CA bundles, and the hash of the key that seals session tokens.
+    fn add_certificates(&self, next: &mut Next) {
+        let of_policies = self.world.policies.bundles.iter().cloned();
+        let referenced: BTreeSet<Key> =
+            next.values().flat_map(certificates::referred_by).cloned().chain(of_policies).collect();
+        for key in referenced {
+            let resource = certificates::resource(&self.world.objects, &key);
+            next.extend(resource.map(|resource| (key, resource)));
+        }
+        next.extend(self.settings.sealing_key.map(|key_hash| {
+            let names = Certificate { chain: Vec::new(), key_hash, dns_names: Vec::new(), not_after: i64::MAX };
+            (session::sealing_key(), Resource::Certificate(names))
+        }));
+    }
+
+    /// Records the findings and status of every object, and clears those that no longer apply.
+    fn judge_all(&mut self, statuses: Vec<ObjectStatus>) {
+        let units: BTreeSet<Key> = self.units.keys().cloned().collect();
+        let of_units: BTreeSet<ObjectRef> = units.iter().filter_map(made_from).collect();
+        let known = self.verdicts.objects().chain(self.findings.keys());
+        let others: BTreeSet<ObjectRef> = known.filter(|object| !of_units.contains(*object)).cloned().collect();
+        units.iter().for_each(|key| self.judge(key));
+        for object in &others {
+            self.verdicts.find(object, self.findings.get(object).cloned().unwrap_or_default());
+        }
+        let mut statuses: HashMap<ObjectRef, ObjectStatus> =
+            statuses.into_iter().map(|status| (status.object.clone(), status)).collect();
+        let known = self.verdicts.objects().chain(self.world.objects.refusals.keys());
+        let without: BTreeSet<ObjectRef> = known.filter(|object| !statuses.contains_key(*object)).cloned().collect();
+        without.iter().for_each(|object| self.set_status(object, None));
+        statuses.drain().for_each(|(object, status)| self.set_status(&object, Some(status)));
+    }
+}

@@ -1,0 +1,85 @@
+//! Applies the effects of a changed Ingress on shared state: the TLS hosts of its class (`spec.tls`) and the protocol
+//! of its Services (`backend-protocol`). This runs first, because it decides which other routes and Ingresses must be
+//! recompiled.
+
+use std::collections::BTreeSet;
+
+use super::{Compiler, Delta, Dirty, Key, ObjectKind, ObjectRef, World, certificates, made_from, routes};
+use crate::compile::incremental::dirty::is_unit;
+use crate::compile::ingress_class::members::{self, gateway_key, member};
+use crate::compile::ingress_class::tls_hosts;
+use crate::snapshot::HostPattern;
+
+impl Compiler {
+    /// Updates the shared state from the dirty Ingresses, and marks the objects that this affects as dirty.
+    pub(super) fn hear_ingresses(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
+        let is_ingress = |name: &&ObjectRef| name.kind == ObjectKind::Ingress;
+        let changed: Vec<Key> = dirty.units.iter().filter(is_ingress).map(routes::key).collect();
+        if dirty.all || changed.is_empty() {
+            return;
+        }
+        let World { objects, classes, policies, .. } = &mut self.world;
+        let mut secrets = BTreeSet::new();
+        for key in changed {
+            let ingress = member(objects, &key);
+            let of = ingress.and_then(|ingress| members::of(objects, ingress).ok()).map(gateway_key);
+            let ingress = ingress.filter(|_| of.as_ref().is_some_and(|of| classes.contains_key(of)));
+            for (gateway, class) in classes.iter_mut() {
+                let here = ingress.filter(|_| of.as_ref() == Some(gateway));
+                class.tls.set(&key, here.map(|ingress| tls_hosts::claims(objects, ingress)).unwrap_or_default());
+            }
+            let (services, bundles) = policies.hear_again(objects, &key, ingress);
+            secrets.extend(bundles);
+            for Key { namespace, name, .. } in services {
+                let service = ObjectRef { kind: ObjectKind::Service, namespace, name };
+                dirty.units.extend(objects.referrers.of(&service).filter(|name| is_unit(name)).cloned());
+                dirty.alone.insert(service);
+            }
+        }
+        secrets.extend(self.settle_tls_hosts(dirty, delta));
+        self.publish_secrets(secrets, delta);
+    }
+
+    /// Resolves the TLS hosts whose claims changed. Returns their old and new certificates.
+    fn settle_tls_hosts(&mut self, dirty: &mut Dirty, delta: &mut Delta) -> Vec<Key> {
+        let mut hosts = Vec::new();
+        for (key, class) in &mut self.world.classes {
+            let was_empty = class.tls.is_empty();
+            let outcome = class.tls.settle(key);
+            // The class gains or loses its HTTPS port, which can change the ports of other Gateways.
+            dirty.all |= class.tls.is_empty() != was_empty;
+            // Rules that match every host do not depend on which specific TLS hosts exist.
+            let near = outcome.hosts.iter().flat_map(|host| match host {
+                HostPattern::Any => self.ingresses_by_host.meeting(host),
+                _ => self.ingresses_by_host.naming(host),
+            });
+            dirty.units.extend(near.flatten().chain(&outcome.claimants).filter_map(made_from));
+            if class.serves_tls() {
+                hosts.extend(outcome.resources);
+            }
+        }
+        if self.world.older_peers {
+            dirty.all |= !hosts.is_empty();
+            return Vec::new();
+        }
+        let mut certificates = Vec::new();
+        for (key, host) in hosts {
+            let both = self.resources.get(&key).into_iter().chain(&host);
+            certificates.extend(both.flat_map(certificates::referred_by).cloned());
+            self.put(delta, key, host);
+        }
+        certificates
+    }
+
+    /// Publishes those of the given certificates and CA bundles that are referenced, and removes the others.
+    fn publish_secrets(&mut self, keys: BTreeSet<Key>, delta: &mut Delta) {
+        for key in keys {
+            let used = self.referred.has(&key) || self.world.policies.bundles.has(&key);
+            // One that stays published is refreshed when its Secret changes.
+            if used != self.resources.contains_key(&key) {
+                let resource = certificates::resource(&self.world.objects, &key).filter(|_| used);
+                self.put(delta, key, resource);
+            }
+        }
+    }
+}

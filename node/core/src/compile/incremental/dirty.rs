@@ -1,0 +1,163 @@
+//! Decides what must be recompiled after a change.
+//!
+//! - A Service or EndpointSlice maps directly to a resource.
+//! - A route or Ingress affects only conflicting routes, and Ingresses that share its hosts or Services.
+//! - A referenced object affects the objects that refer to it.
+//! - Any other change triggers a full compilation.
+
+use std::collections::BTreeSet;
+
+use crate::compile::ingress_class::classes::Classes;
+use crate::compile::ingress_class::members::{self, Member, as_member, gateway_key};
+use crate::compile::objects::convert;
+use crate::compile::objects::store::Objects;
+use crate::compile::route::routes;
+use crate::compile::world::World;
+use crate::intent::{Object, ObjectKind, ObjectRef, Spec};
+use crate::snapshot::Key;
+
+/// The objects that must be recompiled.
+#[derive(Debug, Default)]
+pub(crate) struct Dirty {
+    /// Objects that map directly to a resource.
+    pub(crate) alone: BTreeSet<ObjectRef>,
+    /// Routes and Ingresses.
+    pub(crate) units: BTreeSet<ObjectRef>,
+    /// Whether a full compilation is needed.
+    pub(crate) all: bool,
+}
+
+impl Dirty {
+    /// Records that an object changed from `old`. `world` already holds the new version.
+    pub(crate) fn note(&mut self, world: &mut World, name: ObjectRef, old: Option<&Object>) {
+        let objects = &world.objects;
+        let new = objects.get(name.kind, &name.namespace, &name.name);
+        if old == new {
+            return;
+        }
+        match name.kind {
+            ObjectKind::EndpointSlice
+            | ObjectKind::Pod
+            | ObjectKind::NetworkPolicy
+            | ObjectKind::AuthorizationPolicy => drop(self.alone.insert(name)),
+            ObjectKind::Service => {
+                if !same_shape(old, new) {
+                    self.concern(objects.referrers.of(&name));
+                }
+                self.alone.insert(name);
+            }
+            ObjectKind::Secret | ObjectKind::ConfigMap => {
+                if !same_use(old, new) {
+                    self.concern(objects.referrers.of(&name));
+                }
+                self.alone.insert(name);
+            }
+            ObjectKind::ReferenceGrant => self.concern(objects.referrers.outsiders(&name.namespace)),
+            ObjectKind::Namespace => {
+                // Its labels decide which listeners allow its routes, and which Gateways allow its ListenerSets.
+                let in_it = |kind| objects.in_namespace(kind, &name.name).map(|object| &object.meta.object);
+                routes::KINDS.into_iter().for_each(|kind| self.concern(in_it(kind)));
+                self.concern(in_it(ObjectKind::ListenerSet));
+                self.alone.insert(name);
+            }
+            ObjectKind::Ingress => self.ingress(objects, &mut world.classes, name, (old, new)),
+            kind if routes::KINDS.contains(&kind) => {
+                // Hostname conflicts are tracked only while a GRPCRoute exists.
+                self.all |= objects.of(ObjectKind::GrpcRoute).next().is_some() != world.rivals.is_some();
+                // A GRPCRoute also takes Service ports away from HTTPRoutes.
+                let for_mesh = old.into_iter().chain(new).any(Object::is_for_mesh);
+                self.all |= kind == ObjectKind::GrpcRoute && for_mesh;
+                self.units.insert(name);
+            }
+            _ => self.all = true,
+        }
+    }
+
+    /// Adds the canaries of dirty Ingresses, and the main Ingresses of dirty canaries.
+    pub(crate) fn spread(&mut self, World { objects, classes, .. }: &World) {
+        let ingresses = self.units.iter().filter(|name| name.kind == ObjectKind::Ingress);
+        let company = ingresses.filter_map(|name| {
+            let (meta, ingress) = as_member(objects.get(name.kind, &name.namespace, &name.name)?)?;
+            let class = members::of(objects, (meta, ingress)).ok()?;
+            Some(classes.get(&gateway_key(class))?.company(ingress))
+        });
+        let company: Vec<Key> = company.flatten().collect();
+        self.units.extend(company.into_iter().map(ingress_name));
+    }
+
+    /// Records that an object's rejection was added, changed or removed.
+    pub(crate) fn refuse(&mut self, objects: &Objects, name: &ObjectRef) {
+        match name.kind {
+            ObjectKind::Secret | ObjectKind::ConfigMap => self.concern(objects.referrers.of(name)),
+            _ => self.concern([name].into_iter()),
+        }
+    }
+
+    fn concern<'a>(&mut self, objects: impl Iterator<Item = &'a ObjectRef>) {
+        for object in objects {
+            if is_unit(object) {
+                self.units.insert(object.clone());
+            } else {
+                self.all = true;
+            }
+        }
+    }
+
+    /// Records a changed Ingress, and the others that it affects. For example, a catch-all rule takes its host away
+    /// from the default backends of other Ingresses.
+    fn ingress(
+        &mut self,
+        objects: &Objects,
+        classes: &mut Classes,
+        name: ObjectRef,
+        (old, new): (Option<&Object>, Option<&Object>),
+    ) {
+        let (old, new) = (old.and_then(as_member), new.and_then(as_member));
+        self.units.insert(name);
+        let class = |member: Option<Member<'_>>| members::of(objects, member?).ok().map(gateway_key);
+        let (was, is) = (class(old), class(new));
+        if was == is {
+            self.replace(classes, is, old, new);
+        } else {
+            self.replace(classes, was, old, None);
+            self.replace(classes, is, None, new);
+        }
+    }
+
+    fn replace(&mut self, classes: &mut Classes, class: Option<Key>, old: Option<Member<'_>>, new: Option<Member<'_>>) {
+        let Some(class) = class.and_then(|key| classes.get_mut(&key)) else { return };
+        let unused = class.is_unused();
+        self.units.extend(class.replace(old, new).into_iter().map(ingress_name));
+        // In modes `service` and `host`, a class without Ingresses has no address.
+        self.all |= class.is_unused() != unused;
+    }
+}
+
+/// Returns whether the object is a route or an Ingress.
+pub(crate) fn is_unit(object: &ObjectRef) -> bool {
+    object.kind == ObjectKind::Ingress || routes::KINDS.contains(&object.kind)
+}
+
+fn ingress_name(Key { namespace, name, .. }: Key) -> ObjectRef {
+    ObjectRef { kind: ObjectKind::Ingress, namespace, name }
+}
+
+/// Returns whether both versions of a Service exist and resolve references in the same way.
+fn same_shape(old: Option<&Object>, new: Option<&Object>) -> bool {
+    match (old.map(|object| &object.spec), new.map(|object| &object.spec)) {
+        (Some(Spec::Service(old)), Some(Spec::Service(new))) => convert::same_shape(old, new),
+        _ => false,
+    }
+}
+
+/// Returns whether both versions of a Secret or ConfigMap satisfy the same references, so that only the content
+/// differs.
+fn same_use(old: Option<&Object>, new: Option<&Object>) -> bool {
+    match (old.map(|object| &object.spec), new.map(|object| &object.spec)) {
+        (Some(Spec::Certificate(old)), Some(Spec::Certificate(new))) => {
+            old.authorities.is_empty() == new.authorities.is_empty()
+        }
+        (Some(Spec::TrustBundle(_)), Some(Spec::TrustBundle(_))) => true,
+        _ => false,
+    }
+}

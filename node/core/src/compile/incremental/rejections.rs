@@ -1,0 +1,64 @@
+//! Statuses of objects whose current version is rejected. The last known good version of such an object stays in use.
+
+use crate::compile::ObjectStatus;
+use crate::compile::diagnostics::status::{ACCEPTED, PARTIALLY_INVALID, PROGRAMMED, no, status, yes};
+use crate::compile::gateway::gateways;
+use crate::compile::policy::ancestors::Users;
+use crate::compile::policy::backend_tls::Policies;
+use crate::compile::world::World;
+use crate::intent::{Object, ObjectKind, Refusal, Spec};
+
+/// Derives a rejected object's status from that of its last known good version (if `in_use`) or of its draft.
+pub(crate) fn refused(refusal: &Refusal, said: ObjectStatus, in_use: bool) -> ObjectStatus {
+    let kind = said.object.kind;
+    let reason = match kind {
+        ObjectKind::GatewayClass => "Unsupported",
+        ObjectKind::Gateway | ObjectKind::ListenerSet | ObjectKind::BackendTlsPolicy => "Invalid",
+        _ => "UnsupportedValue",
+    };
+    let message = match in_use {
+        true => format!("{}; the last valid version stays in use", refusal.message),
+        false => refusal.message.clone(),
+    };
+    let mut conditions = Vec::with_capacity(said.conditions.len());
+    for condition in said.conditions {
+        match condition.kind {
+            ACCEPTED => {
+                conditions.push(no(&condition.scope, ACCEPTED, reason, message.clone()));
+                if matches!(kind, ObjectKind::Gateway | ObjectKind::ListenerSet) {
+                    conditions.push(no(&condition.scope, PROGRAMMED, "Invalid", message.clone()));
+                }
+            }
+            PROGRAMMED | PARTIALLY_INVALID => {}
+            // A draft is not recompiled when other objects change, so its other conditions would go stale.
+            _ if !in_use => {}
+            _ => conditions.push(condition),
+        }
+    }
+    conditions.sort_by(|a, b| (&a.scope, a.kind).cmp(&(&b.scope, b.kind)));
+    ObjectStatus { generation: refusal.generation, key: None, conditions, ..said }
+}
+
+/// Returns the base status of an object that never had a valid version, if this controller manages it. `made` computes
+/// the status of a route.
+pub(crate) fn draft(
+    world: &World,
+    controller: &str,
+    users: &Users,
+    draft: &Object,
+    made: impl FnOnce(&Object) -> Option<ObjectStatus>,
+) -> Option<ObjectStatus> {
+    let objects = &world.objects;
+    let meta = &draft.meta;
+    let ours = match &draft.spec {
+        Spec::GatewayClass(class) => class.controller_name == controller,
+        Spec::Gateway(gateway) => gateways::is_ours(objects, controller, gateway),
+        Spec::ListenerSet(set) => {
+            let namespace = set.parent.namespace.as_deref().unwrap_or(&meta.object.namespace);
+            world.gateways.get(namespace, &set.parent.name).is_some()
+        }
+        Spec::BackendTlsPolicy(policy) => return Policies::of_one(objects, meta, policy).statuses(users).next(),
+        _ => return made(draft),
+    };
+    ours.then(|| status(meta, None, vec![yes("", ACCEPTED, "Accepted")]))
+}

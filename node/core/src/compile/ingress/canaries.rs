@@ -1,0 +1,135 @@
+//! Canary Ingresses, which take a share of the requests for the paths of a main Ingress. A canary has no resource of
+//! its own: its rules go into the main Ingress's resource.
+
+use crate::compile::diagnostics::status::{ACCEPTED, RESOLVED_REFS, no, status, yes};
+use crate::compile::ingress_class::classes::Class;
+use crate::compile::ingress_class::members::{self, Member, member};
+use crate::compile::ingress_class::paths::host;
+use crate::compile::matching::regexes::Regexes;
+use crate::compile::route::backends::{self, Style};
+use crate::compile::route::routes::Unit;
+use crate::compile::world::World;
+use crate::compile::{ObjectStatus, codes};
+use crate::expression::Place;
+use crate::intent::{Canary, Ingress, IngressPath, Meta, ObjectKind};
+use crate::snapshot::{Backend, BackendTarget, HostPattern, Key, Rule, StringMatch, ValueMatch};
+
+/// Returns the canary of a main Ingress's path, and its backend. A canary whose backend does not resolve gets no
+/// requests.
+pub(crate) fn of<'a>(
+    world: &'a World,
+    class: &Class,
+    meta: &Meta,
+    path: &IngressPath,
+) -> Option<(&'a Canary, BackendTarget)> {
+    let canaries = on(world, class, meta, &host(path));
+    let (_, ingress, own) = canaries.into_iter().find_map(|(meta, ingress)| {
+        let own = ingress.paths.iter().find(|own| own.is_same(path))?;
+        Some((meta, ingress, own))
+    })?;
+    let from = (ObjectKind::Ingress, &*meta.object.namespace);
+    let target = backends::resolve(world, from, &own.backend, Style::Ingress).ok()?;
+    Some((ingress.options.canary.as_ref()?, target))
+}
+
+/// Returns the canaries on a host from the Ingress's own namespace. Other namespaces must not divert its requests.
+fn on<'a>(world: &'a World, class: &Class, meta: &Meta, host: &HostPattern) -> Vec<Member<'a>> {
+    let here = class.canaries(host).filter(|key| key.namespace == meta.object.namespace);
+    here.filter_map(|key| member(&world.objects, &key)).collect()
+}
+
+/// Expands a path's rule with its canary. The header matches give the added rules precedence over the original.
+pub(crate) fn share(mut rule: Rule, canary: &Canary, target: BackendTarget, regexes: &mut Regexes) -> Vec<Rule> {
+    let only = vec![Backend { target: target.clone(), weight: 1, filters: Vec::new() }];
+    let mut rules = Vec::new();
+    let mut asks = |name: &str, value: StringMatch, backends: &Vec<Backend>| {
+        let mut asking = Rule { backends: backends.clone(), ..rule.clone() };
+        for one in &mut asking.matches {
+            one.headers.push(ValueMatch { name: name.to_owned(), value: value.clone() });
+        }
+        rules.push(asking);
+    };
+    match &canary.header {
+        Some((name, Some(value))) if problem(value, regexes).is_none() => asks(name, value.clone(), &only),
+        Some((name, None)) => {
+            asks(name, StringMatch::Exact("always".to_owned()), &only);
+            asks(name, StringMatch::Exact("never".to_owned()), &rule.backends);
+        }
+        _ => {}
+    }
+    if let Some(name) = &canary.cookie {
+        let says = |word| StringMatch::Regex(format!("(?:^|;) *{}={word} *(?:;|$)", regex_syntax::escape(name)));
+        asks("cookie", says("always"), &only);
+        asks("cookie", says("never"), &rule.backends);
+    }
+    if canary.weight > 0 {
+        let left = canary.total.saturating_sub(canary.weight);
+        rule.backends.iter_mut().for_each(|backend| backend.weight = left);
+        rule.backends.push(Backend { target, weight: canary.weight, filters: Vec::new() });
+    }
+    rules.push(rule);
+    rules
+}
+
+fn problem(value: &StringMatch, regexes: &mut Regexes) -> Option<String> {
+    match value {
+        StringMatch::Exact(_) => None,
+        StringMatch::Regex(pattern) => regexes.problem(pattern, Place::Value),
+    }
+}
+
+/// Returns the findings and status of a canary.
+pub(crate) fn judge(
+    world: &World,
+    class: &Class,
+    gateway: Key,
+    regexes: &mut Regexes,
+    meta: &Meta,
+    ingress: &Ingress,
+) -> Unit {
+    let mut unit = Unit::default();
+    let mut unresolved = None;
+    let from = (ObjectKind::Ingress, &*meta.object.namespace);
+    for path in &ingress.paths {
+        if let Err(problem) = backends::resolve(world, from, &path.backend, Style::Ingress) {
+            let field = format!("{}.backend{}", path.field, problem.field);
+            unit.findings.push(problem.code.at(&meta.object, field, problem.message.clone()));
+            unresolved.get_or_insert((problem.reason, problem.message));
+        }
+        let message = unused(world, class, meta, path);
+        unit.findings.extend(message.map(|message| codes::CANARY_UNUSED.at(&meta.object, &path.field, message)));
+    }
+    if let Some((_, Some(value))) = ingress.options.canary.as_ref().and_then(|canary| canary.header.as_ref())
+        && let Some(problem) = problem(value, regexes)
+    {
+        let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/canary-by-header-pattern\"]";
+        let message = format!("the regular expression is invalid: {problem}; no header selects the canary");
+        unit.findings.push(codes::REGEX_INVALID.at(&meta.object, field, message));
+    }
+    let resolved = match unresolved {
+        Some((reason, message)) => no("", RESOLVED_REFS, reason, message),
+        None => yes("", RESOLVED_REFS, "ResolvedRefs"),
+    };
+    let status = status(meta, None, vec![yes("", ACCEPTED, "Accepted"), resolved]);
+    let borrowed = members::is_borrowed(&world.objects, &class.meta, ingress);
+    unit.status = (!borrowed).then_some(ObjectStatus { gateway: Some(gateway), ..status });
+    unit
+}
+
+/// Returns a message if a canary's path gets no requests.
+fn unused(world: &World, class: &Class, meta: &Meta, path: &IngressPath) -> Option<String> {
+    let host = host(path);
+    let canaries = on(world, class, meta, &host);
+    let first = canaries.iter().find(|(_, other)| other.paths.iter().any(|other| other.is_same(path)));
+    if let Some((other, _)) = first.filter(|(other, _)| other.object != meta.object) {
+        return Some(format!("{} is an older canary for the same host and path; only one is used", other.object));
+    }
+    let mains = class.mains(&host).filter(|key| key.namespace == meta.object.namespace);
+    let mut mains = mains.filter_map(|key| member(&world.objects, &key));
+    let found = mains.any(|(_, main)| main.paths.iter().any(|other| other.is_same(path)));
+    (!found).then(|| {
+        let message = "no other Ingress in this namespace and class has the same host, path and pathType, so this \
+            canary gets no requests";
+        message.to_owned()
+    })
+}

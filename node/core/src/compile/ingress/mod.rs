@@ -1,0 +1,5 @@
+//! Compiles Ingresses into routes, including their ingress-nginx annotations.
+
+pub(crate) mod canaries;
+pub(crate) mod host_wide;
+pub(crate) mod rules;

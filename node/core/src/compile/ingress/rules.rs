@@ -1,0 +1,409 @@
+//! Compiles an Ingress into a route on the listeners of its class.
+
+use std::collections::BTreeSet;
+
+use super::canaries;
+use super::host_wide::WholeHosts;
+use crate::compile::diagnostics::status::{ACCEPTED, PROGRAMMED, RESOLVED_REFS, no, status, yes};
+use crate::compile::ingress_class::classes::Class;
+use crate::compile::ingress_class::members::{self, Member, gateway_key, key};
+use crate::compile::ingress_class::older_peers;
+use crate::compile::ingress_class::paths::{
+    common_start, host, is_challenge, on_path, other_way, path_match, prefix, stand_in,
+};
+use crate::compile::matching::regexes::{NEVER, Regexes};
+use crate::compile::objects::grants::permitted;
+use crate::compile::policy::backend_tls;
+use crate::compile::route::backends::{self, Style};
+use crate::compile::route::routes::{self, Unit};
+use crate::compile::world::World;
+use crate::compile::{Finding, ObjectStatus, codes};
+use crate::expression::Place;
+use crate::htpasswd::{self, Scheme};
+use crate::intent::{
+    AuthFrom, BackendRef, Canary, HttpsRedirect, Ingress, IngressPath, IngressPathType, IngressTls, Meta, ObjectKind,
+    PasswordsFrom,
+};
+use crate::snapshot::{
+    AppProtocol, Attachment, Backend, BackendTarget, BasicAuth, ExternalAuth, Filter, HostPattern, HttpMatch, Key,
+    Listener, Passwords, PathMatch, PathRewrite, Protocol, Redirect, Resource, Route, RouteHost, Rule,
+    SessionPersistence, feature,
+};
+
+/// Compiles an Ingress. It serves nothing if its class got no address, and is ignored if its class belongs to another
+/// controller.
+pub(crate) fn compile(
+    world: &World,
+    regexes: &mut Regexes,
+    meta: &Meta,
+    ingress: &Ingress,
+) -> (Option<Resource>, Unit) {
+    let class = match members::of(&world.objects, (meta, ingress)) {
+        Ok(class) => world.classes.get(&gateway_key(class)),
+        Err(finding) => return (None, Unit { findings: vec![*finding], ..Unit::default() }),
+    };
+    let Some(class) = class else { return Default::default() };
+    let (resource, mut unit) = match ingress.options.canary {
+        Some(_) => (None, canaries::judge(world, class, gateway_key(&class.meta), regexes, meta, ingress)),
+        None => route(world, class, regexes, (meta, ingress)),
+    };
+    unit.findings.extend(class.tls.findings(&world.objects, (meta, ingress)));
+    unit.findings.extend(backend_tls::trusted_by(&world.objects, (meta, ingress)).1);
+    (resource, unit)
+}
+
+/// Compiles an Ingress that is not a canary.
+fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): Member<'_>) -> (Option<Resource>, Unit) {
+    let mut unit = Unit::default();
+    let whole = WholeHosts::read(world, class, (meta, ingress), &mut unit.findings);
+    let (declared, ingress) = (ingress, &*whole.ingress);
+    let passwords = passwords(world, meta, ingress, &mut unit.findings);
+    let auth = auth(world, meta, ingress, &mut unit.findings);
+    let locks = passwords.map(|passwords| passwords.into_iter().chain(auth).collect());
+    let mut body = Body { world, meta, ingress, class, locks, unit, rules: Vec::new(), unresolved: None };
+    let paths = body.paths(declared);
+    let mut hosts: BTreeSet<HostPattern> = paths.iter().map(|path| host(path)).collect();
+    hosts.extend(ingress.default_backend.is_some().then_some(HostPattern::Any));
+    body.app_root(&hosts);
+    let others = body.other_hosts(&hosts);
+    for path in paths {
+        body.serve(regexes, path, whole.is_closed(path));
+        // Under an alias, a path has the same canary as under its own host.
+        let among = if path.alias { &declared.paths[..] } else { std::slice::from_ref(path) };
+        let mut names = among.iter().filter(|own| own.field == path.field && (!own.alias || *own == path));
+        if let Some((canary, target)) = names.find_map(|own| canaries::of(world, class, meta, own)) {
+            body.share(canary, target, regexes);
+        }
+    }
+    if let Some(backend) = &ingress.default_backend {
+        let first = body.rules.len();
+        body.default_backend(&hosts, backend);
+        body.rules[first..].iter_mut().for_each(|rule| rule.broken |= whole.is_any_closed());
+    }
+    hosts.extend(others);
+    let gateway = &gateway_key(&class.meta);
+    let mut attachments = attachments(gateway, class, &hosts);
+    if class.spelled_out {
+        older_peers::spell_out_attachments(&mut attachments, &class.tls);
+    }
+    let Body { mut unit, rules, unresolved, .. } = body;
+    unit.hosts.extend(hosts);
+    let resource = (!attachments.is_empty() && !rules.is_empty()).then(|| {
+        Resource::Route(Route {
+            generation: meta.generation,
+            created: meta.created,
+            attachments,
+            rules,
+            needs: ingress.options.session.iter().map(|_| feature::SESSION_PERSISTENCE).collect(),
+        })
+    });
+    let mut conditions = vec![
+        yes("", ACCEPTED, "Accepted"),
+        match unresolved {
+            Some((reason, message)) => no("", RESOLVED_REFS, reason, message),
+            None => yes("", RESOLVED_REFS, "ResolvedRefs"),
+        },
+    ];
+    if resource.is_none() {
+        conditions.push(no("", PROGRAMMED, "Invalid", "the Ingress has no rules, or its class has no address"));
+    }
+    let status = status(meta, resource.as_ref().map(|_| key(meta)), conditions);
+    let borrowed = members::is_borrowed(&world.objects, &class.meta, ingress);
+    // The original class of an Ingress that was restored from the snapshot is unknown, so it gets no status.
+    unit.status = (!borrowed && ingress.options.recalled.is_none())
+        .then(|| ObjectStatus { gateway: Some(gateway.clone()), ..status });
+    (resource, unit)
+}
+
+/// Builds the external authorization filter (`auth-url`). If its Service does not resolve, requests get 500.
+fn auth(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<Finding>) -> Option<Filter> {
+    let AuthFrom { service, filter } = ingress.options.auth.as_deref()?;
+    let from = (ObjectKind::Ingress, &*meta.object.namespace);
+    let resolved = service.as_ref().map(|service| backends::resolve(world, from, service, Style::Route));
+    let target = resolved.map(|resolved| {
+        resolved.unwrap_or_else(|problem| {
+            let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-url\"]";
+            findings.push(problem.code.at(&meta.object, field, problem.message));
+            BackendTarget::Invalid { reason: problem.reason.to_owned() }
+        })
+    });
+    Some(Filter::ExternalAuth(ExternalAuth { target, ..filter.clone() }))
+}
+
+/// Builds the basic authentication filter. Returns `Err` if its Secret is missing or not permitted.
+fn passwords(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<Finding>) -> Result<Option<Filter>, ()> {
+    let Some(PasswordsFrom { secret, realm }) = &ingress.options.passwords else { return Ok(None) };
+    let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-secret\"]";
+    let own = &*meta.object.namespace;
+    let (namespace, name) = (secret.namespace.as_deref().unwrap_or(own), secret.name.as_str());
+    let may = permitted(&world.objects, (ObjectKind::Ingress, own), (ObjectKind::Secret, namespace, name));
+    let Some(users) = world.objects.passwords(namespace, name).filter(|_| may) else {
+        let why = match may {
+            true => "does not exist, or has no htpasswd file under the key auth",
+            false => "is in another namespace, and no ReferenceGrant there allows this Ingress to use it",
+        };
+        let message = format!("Secret {namespace}/{name} {why}; requests to this Ingress get 500");
+        findings.push(codes::PASSWORDS_NOT_FOUND.at(&meta.object, field, message));
+        return Err(());
+    };
+    if let Passwords::Plain(file) = users {
+        for (user, _) in htpasswd::users(file).filter(|(_, hash)| Scheme::of(hash).is_none()) {
+            let message = format!(
+                "the password of user {user:?} in Secret {namespace}/{name} has an unsupported hash or a cost above \
+                 14, so the user is denied; set it again with htpasswd -B"
+            );
+            findings.push(codes::PASSWORD_UNKNOWN.at(&meta.object, field, message));
+        }
+    }
+    Ok(Some(Filter::BasicAuth(BasicAuth { realm: realm.clone(), users: users.clone() })))
+}
+
+/// Attaches the hosts to each listener that can serve them. They are not narrowed to the TLS hosts, because a rule's
+/// host must equal one of its attachment's hosts.
+fn attachments(gateway: &Key, class: &Class, hosts: &BTreeSet<HostPattern>) -> Vec<Attachment> {
+    let on = |listener: &Listener| {
+        let meets = |host: &&HostPattern| listener.protocol == Protocol::Http || class.tls.meets(host);
+        let hosts: Vec<RouteHost> = hosts.iter().filter(meets).cloned().map(RouteHost::named).collect();
+        (!hosts.is_empty()).then(|| Attachment { gateway: gateway.clone(), listener: listener.name.clone(), hosts })
+    };
+    class.listeners.iter().filter_map(on).collect()
+}
+
+struct Body<'a> {
+    world: &'a World,
+    meta: &'a Meta,
+    ingress: &'a Ingress,
+    class: &'a Class,
+    /// The authentication filters. `Err` means that no client can authenticate.
+    locks: Result<Vec<Filter>, ()>,
+    unit: Unit,
+    rules: Vec<Rule>,
+    unresolved: routes::Unresolved,
+}
+
+impl<'a> Body<'a> {
+    /// Adds the default backend for the Ingress's hosts and for all hosts that no Ingress names. It skips hosts where
+    /// another Ingress has a catch-all rule, so that an older default backend cannot win against that rule.
+    fn default_backend(&mut self, hosts: &BTreeSet<HostPattern>, backend: &BackendRef) {
+        let field = "spec.defaultBackend";
+        let taken = |host: &&HostPattern| self.class.taken_from(self.meta, host);
+        // One rule for all hosts works only if no host is taken or needs an HTTPS redirect.
+        if !hosts.iter().any(|host| taken(&host) || self.to_https(host).is_some()) {
+            return self.rule(field, field, None, prefix("/"), backend);
+        }
+        for host in hosts.iter().filter(|host| !taken(host)).collect::<Vec<_>>() {
+            self.rule(field, field, Some(host.clone()), prefix("/"), backend);
+        }
+    }
+
+    /// Returns the paths, except those on an alias that is a host in another Ingress's rules.
+    fn paths(&mut self, declared: &Ingress) -> Vec<&'a IngressPath> {
+        let mut lost = BTreeSet::new();
+        let keeps = |path: &&IngressPath| {
+            let owner = if path.alias { self.class.owner(self.meta, &host(path)) } else { None };
+            let kept = owner.is_none();
+            lost.extend(owner.map(|owner| (host(path), owner)));
+            kept
+        };
+        let paths = self.ingress.paths.iter().filter(keeps).collect();
+        // If the alias comes from another Ingress, that one gets the finding.
+        lost.retain(|(name, _)| declared.paths.iter().any(|path| host(path) == *name));
+        for (host, owner) in lost {
+            let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/server-alias\"]";
+            let message = format!("{owner} has the host {host} in its rules and keeps it; remove the alias");
+            self.unit.findings.push(codes::ALIAS_TAKEN.at(&self.meta.object, field, message));
+        }
+        paths
+    }
+
+    /// Adds the rule for a path. If `is_closed`, its requests get 500.
+    fn serve(&mut self, regexes: &mut Regexes, path: &IngressPath, is_closed: bool) {
+        let (matching, is_readable) = self.path(regexes, path);
+        let below = format!("{}.backend", path.field);
+        self.rule(&below, &path.field, Some(host(path)), matching, &path.backend);
+        if let Some(rule) = self.rules.last_mut() {
+            rule.broken |= is_closed || !is_readable;
+        }
+    }
+
+    /// Returns a path's match and whether its requests may be served. Reports invalid regexes and differences from
+    /// ingress-nginx.
+    fn path(&mut self, regexes: &mut Regexes, path: &IngressPath) -> (PathMatch, bool) {
+        let matching = path_match(self.ingress, path);
+        let field = format!("{}.path", path.field);
+        if self.ingress.options.regex && path.path_type == IngressPathType::Exact {
+            let message = "pathType Exact matches exactly; ingress-nginx would treat this path as a regular \
+                expression at the start of the request path. Use ImplementationSpecific for that";
+            let field = format!("{}.pathType", path.field);
+            self.unit.findings.push(codes::REGEX_DIFFERS.at(&self.meta.object, field, message));
+        }
+        let PathMatch::RegexPrefix(expression) = &matching else { return (matching, true) };
+        if let Some(problem) = regexes.problem(expression, Place::PathPrefix) {
+            // Fail closed: restricted requests must not fall through to a shorter, unrestricted path.
+            let (instead, then) = match self.is_guarded() {
+                true => {
+                    let start = common_start(expression);
+                    let then = format!("this Ingress restricts access, so paths that begin with {start} get 500");
+                    ((stand_in(expression), false), then)
+                }
+                false => ((PathMatch::Regex(NEVER.to_owned()), true), "the path matches no requests".to_owned()),
+            };
+            let message = format!("the regular expression {expression:?} is invalid: {problem}; {then}");
+            self.unit.findings.push(codes::REGEX_INVALID.at(&self.meta.object, field, message));
+            return instead;
+        }
+        if let Some(other) = self.class.plain(&host(path)) {
+            let message = format!(
+                "the paths of {other} on the same host are matched literally; ingress-nginx would treat them as \
+                 regular expressions, because this Ingress enables them"
+            );
+            self.unit.findings.push(codes::REGEX_DIFFERS.at(&self.meta.object, field, message));
+        }
+        (matching, true)
+    }
+
+    /// Returns whether the Ingress restricts access.
+    fn is_guarded(&self) -> bool {
+        let is_open = self.locks.as_ref().is_ok_and(Vec::is_empty);
+        let by_address = self.ingress.options.filters.iter().any(|filter| matches!(filter, Filter::Clients(_)));
+        self.ingress.options.broken || !is_open || by_address
+    }
+
+    /// `app-root`: the exact path `/` of each host is redirected, before any other rule.
+    fn app_root(&mut self, hosts: &BTreeSet<HostPattern>) {
+        let Some(root) = &self.ingress.options.app_root else { return };
+        for host in hosts {
+            let path = Some(PathRewrite::Full(root.clone()));
+            let redirect = Filter::Redirect(Redirect { path, status: 302, ..Redirect::default() });
+            let filters = self.to_https(host).into_iter().chain([redirect]).collect();
+            self.unit.fields.push("metadata.annotations[\"nginx.ingress.kubernetes.io/app-root\"]".to_owned());
+            self.push(Some(host.clone()), PathMatch::Exact("/".to_owned()), filters, Vec::new());
+        }
+    }
+
+    /// `from-to-www-redirect`: redirects the `www.` counterpart of each host to that host, unless some Ingress serves
+    /// the counterpart. Returns the added hosts.
+    fn other_hosts(&mut self, hosts: &BTreeSet<HostPattern>) -> Vec<HostPattern> {
+        let mut others = Vec::new();
+        for host in hosts.iter().filter(|_| self.ingress.options.www) {
+            let Some(other) = other_way(host).filter(|other| !hosts.contains(other)) else { continue };
+            let HostPattern::Exact(hostname) = host.clone() else { continue };
+            if self.class.is_served(self.meta, &other) {
+                continue;
+            }
+            let redirect = Redirect { hostname: Some(hostname), status: 308, ..Redirect::default() };
+            self.unit
+                .fields
+                .push("metadata.annotations[\"nginx.ingress.kubernetes.io/from-to-www-redirect\"]".to_owned());
+            self.push(Some(other.clone()), prefix("/"), vec![Filter::Redirect(redirect)], Vec::new());
+            others.push(other);
+        }
+        others
+    }
+
+    /// Returns the redirect to HTTPS, if one applies. As in ingress-nginx, the default is to redirect hosts that have a
+    /// certificate. A certificate from another namespace does not by itself enable the redirect.
+    fn to_https(&self, host: &HostPattern) -> Option<Filter> {
+        let wanted = match self.ingress.options.https {
+            HttpsRedirect::Never => false,
+            HttpsRedirect::Always => true,
+            HttpsRedirect::WithTls => {
+                let named = |tls: &IngressTls| {
+                    let mut names = tls.hosts.iter().chain(&tls.aliases);
+                    tls.hosts.is_empty() || names.any(|name| HostPattern::of_ingress(name).covers(host))
+                };
+                let own = self.ingress.tls.iter().any(named);
+                let is_ours = |key: &Key| key.namespace == self.meta.object.namespace;
+                let counts = |(host, certificates): (&HostPattern, &[Key])| {
+                    own || (*host != HostPattern::Any && certificates.iter().any(is_ours))
+                };
+                self.class.serves_tls() && self.class.tls.covering(host).any(counts)
+            }
+        };
+        let scheme = Some("https".to_owned());
+        wanted.then(|| Filter::Redirect(Redirect { scheme, status: 308, unless_tls: true, ..Redirect::default() }))
+    }
+
+    /// Reports when the Service or another Ingress overrides this Ingress's backend protocol or TLS settings.
+    fn check_protocol(&mut self, below: &str, target: &BackendTarget) {
+        let (Some(wanted), BackendTarget::Service { service, port }) = (self.ingress.options.app, target) else {
+            return;
+        };
+        let declared = self.world.objects.service(&service.namespace, &service.name);
+        let declared = declared.and_then(|(_, declared)| declared.ports.iter().find(|one| one.port == *port));
+        let Some(declared) = declared else { return };
+        if self.world.policies.is_overruled(&key(self.meta), service, declared) {
+            let message = format!(
+                "another Ingress overrides the TLS settings for port {port} of {service} (one that verifies \
+                 certificates wins, otherwise the oldest); give all of them the same proxy-ssl annotations"
+            );
+            self.unit.findings.push(codes::BACKEND_TLS_DIFFERS.at(&self.meta.object, below, message));
+        }
+        if self.world.policies.app(service, declared) != wanted {
+            let (says, set) = match wanted {
+                AppProtocol::H2c => ("gRPC", "set appProtocol: kubernetes.io/h2c"),
+                AppProtocol::Http1 => ("HTTP", "remove its appProtocol"),
+            };
+            let message = format!(
+                "the backend-protocol annotation selects {says}, but port {port} of {service} or an older Ingress \
+                 selects another protocol; on that port, {set}"
+            );
+            self.unit.findings.push(codes::BACKEND_PROTOCOL.at(&self.meta.object, below, message));
+        }
+    }
+
+    /// Adds a rule. `below` is the field path of the backend, and `field` that of the rule.
+    fn rule(&mut self, below: &str, field: &str, host: Option<HostPattern>, path: PathMatch, backend: &BackendRef) {
+        let from = (ObjectKind::Ingress, &*self.meta.object.namespace);
+        let target = backends::resolve(self.world, from, backend, Style::Ingress).unwrap_or_else(|problem| {
+            let field = format!("{below}{}", problem.field);
+            self.unit.findings.push(problem.code.at(&self.meta.object, field, problem.message.clone()));
+            self.unresolved.get_or_insert((problem.reason, problem.message));
+            BackendTarget::Invalid { reason: problem.reason.to_owned() }
+        });
+        self.check_protocol(below, &target);
+        let options = &self.ingress.options;
+        let redirect = self.to_https(host.as_ref().unwrap_or(&HostPattern::Any)).filter(|_| !is_challenge(&path));
+        let cors = options.cors.clone().map(Filter::Cors);
+        let locks = self.locks.iter().flatten().cloned();
+        let filters = options.filters.iter().filter_map(|filter| on_path(filter, &path));
+        let filters = redirect.into_iter().chain(filters).chain(locks).chain(cors).collect();
+        self.unit.fields.push(field.to_owned());
+        self.push(host, path, filters, vec![Backend { target, weight: backend.weight, filters: Vec::new() }]);
+    }
+
+    /// Splits the last rule's requests with a canary.
+    fn share(&mut self, canary: &Canary, target: BackendTarget, regexes: &mut Regexes) {
+        let (Some(rule), Some(field)) = (self.rules.pop(), self.unit.fields.pop()) else { return };
+        self.rules.extend(canaries::share(rule, canary, target, regexes));
+        self.unit.fields.resize(self.rules.len(), field);
+    }
+
+    /// Returns the session persistence for a path. By default the cookie is scoped to that path, because other paths
+    /// may use the same cookie name for other backends.
+    fn session(&self, path: &PathMatch) -> Option<SessionPersistence> {
+        let mut session = self.ingress.options.session.clone()?;
+        if let Some(cookie) = session.cookie.as_mut().filter(|cookie| cookie.path.is_empty()) {
+            cookie.path = match path {
+                PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::TextPrefix(path) => path.clone(),
+                _ => "/".to_owned(),
+            };
+        }
+        Some(session)
+    }
+
+    fn push(&mut self, host: Option<HostPattern>, path: PathMatch, filters: Vec<Filter>, backends: Vec<Backend>) {
+        let session = if backends.is_empty() { None } else { self.session(&path) };
+        self.rules.push(Rule {
+            name: None,
+            matches: vec![HttpMatch { path, method: None, headers: Vec::new(), query: Vec::new() }],
+            host,
+            filters,
+            backends,
+            timeouts: self.ingress.options.timeouts,
+            retry: None,
+            session,
+            broken: self.ingress.options.broken || self.locks.is_err(),
+        });
+    }
+}

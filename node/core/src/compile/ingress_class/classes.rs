@@ -1,0 +1,305 @@
+//! The state of each IngressClass: its implicit Gateway, and an index of how its Ingresses use each host.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::members::{self, Member, gateway_key, key};
+use super::paths::{host, other_way, path_match};
+use super::tls_hosts::{TlsHosts, claims};
+use crate::collections::HashMap;
+use crate::compile::codes;
+use crate::compile::gateway::addresses::{Allotment, Wanted, carriers};
+use crate::compile::gateway::unavailable;
+use crate::compile::matching::candidate::Entrant;
+use crate::compile::objects::store::Objects;
+use crate::intent::{Finding, Ingress, Meta};
+use crate::snapshot::{Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, PathMatch, Protocol, TlsHost};
+
+/// Classes by the key of their implicit Gateway.
+pub(crate) type Classes = BTreeMap<Key, Class>;
+
+/// An IngressClass of this controller.
+#[derive(Debug)]
+pub(crate) struct Class {
+    /// The IngressClass's metadata.
+    pub(crate) meta: Meta,
+    pub(crate) tls: TlsHosts,
+    /// The listeners whose ports were allocated. Empty if the class has no address.
+    pub(crate) listeners: Vec<Listener>,
+    /// Whether its TLS hosts are published as separate listeners, for [`super::older_peers`].
+    pub(crate) spelled_out: bool,
+    hosts: HashMap<HostPattern, Uses>,
+    members: usize,
+}
+
+/// The Ingresses that use one host, by role.
+#[derive(Debug, Default)]
+struct Uses {
+    /// Ingresses with a catch-all rule, which overrides the default backends of others.
+    roots: BTreeSet<Entrant>,
+    /// Ingresses with a default backend.
+    defaults: BTreeSet<Entrant>,
+    /// Ingresses that use the host as an alias, which applies only if no Ingress has it in its rules. Those in
+    /// `redirects` redirect from the host, which applies only if no Ingress serves it at all.
+    aliases: BTreeSet<Entrant>,
+    redirects: BTreeSet<Entrant>,
+    /// Ingresses with literal paths. Those in `expressions` have regex paths.
+    plain: BTreeSet<Entrant>,
+    expressions: BTreeSet<Entrant>,
+    /// Canary Ingresses.
+    canaries: BTreeSet<Entrant>,
+    /// Ingresses with host-wide annotations.
+    speakers: BTreeSet<Entrant>,
+}
+
+/// How an Ingress uses a host.
+#[derive(Debug, Default, PartialEq)]
+struct Roles {
+    root: bool,
+    default: bool,
+    alias: bool,
+    redirect: bool,
+    plain: bool,
+    expression: bool,
+    canary: bool,
+    /// The aliases that it gives the host.
+    names: Vec<String>,
+    /// Whether it restricts the host for other Ingresses too.
+    closes: bool,
+}
+
+impl Roles {
+    fn speaks(&self) -> bool {
+        self.closes || !self.names.is_empty()
+    }
+}
+
+fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
+    if ingress.options.canary.is_some() {
+        let canary = |path| (host(path), Roles { canary: true, ..Roles::default() });
+        return ingress.paths.iter().map(canary).collect();
+    }
+    let (default, expression) = (ingress.default_backend.is_some(), ingress.options.regex);
+    let mut all: BTreeMap<HostPattern, Roles> = BTreeMap::new();
+    for path in &ingress.paths {
+        let root =
+            matches!(path_match(ingress, path), PathMatch::Prefix(root) | PathMatch::RegexPrefix(root) if root == "/");
+        let roles = all.entry(host(path)).or_default();
+        roles.default = default;
+        if path.alias {
+            roles.alias = true;
+            continue;
+        }
+        (roles.root, roles.plain, roles.expression) = (roles.root || root, !expression, expression);
+    }
+    if default {
+        all.entry(HostPattern::Any).or_default().default = true;
+    }
+    for roles in all.values_mut() {
+        (roles.names, roles.closes) = (ingress.options.aliases.clone(), ingress.options.closes_hosts);
+    }
+    for host in ingress.options.recalled.iter().flat_map(|recalled| &recalled.closed) {
+        all.entry(host.clone()).or_default().closes = true;
+    }
+    if ingress.options.www {
+        let others: Vec<HostPattern> = all.keys().filter_map(other_way).collect();
+        others.into_iter().for_each(|host| all.entry(host).or_default().redirect = true);
+    }
+    all
+}
+
+impl Uses {
+    fn is_empty(&self) -> bool {
+        let all = [&self.roots, &self.defaults, &self.aliases, &self.redirects, &self.plain, &self.expressions];
+        all.into_iter().chain([&self.canaries, &self.speakers]).all(BTreeSet::is_empty)
+    }
+
+    /// Adds (`comes`) or removes an Ingress, and collects the affected Ingresses in `concerned`.
+    fn turn(&mut self, who: &Entrant, roles: &Roles, comes: bool, concerned: &mut BTreeSet<Key>) {
+        let first = self.plain.first().cloned();
+        let sets = [
+            (&mut self.roots, roles.root),
+            (&mut self.defaults, roles.default),
+            (&mut self.aliases, roles.alias),
+            (&mut self.redirects, roles.redirect),
+            (&mut self.plain, roles.plain),
+            (&mut self.expressions, roles.expression),
+            (&mut self.canaries, roles.canary),
+            (&mut self.speakers, roles.speaks()),
+        ];
+        for (set, _) in sets.into_iter().filter(|(_, has)| *has) {
+            if comes {
+                set.insert(who.clone())
+            } else {
+                set.remove(who)
+            };
+        }
+        if roles.root {
+            concerned.extend(self.defaults.iter().map(Entrant::key));
+        }
+        if roles.plain || roles.expression {
+            concerned.extend(self.aliases.iter().map(Entrant::key));
+        }
+        if roles.plain || roles.expression || roles.alias {
+            concerned.extend(self.redirects.iter().map(Entrant::key));
+        }
+        if self.plain.first() != first.as_ref() {
+            concerned.extend(self.expressions.iter().map(Entrant::key));
+        }
+        if roles.speaks() {
+            concerned.extend(self.mains());
+        }
+        concerned.extend(self.company(roles.canary));
+    }
+
+    /// Returns the non-canary Ingresses with paths on this host.
+    fn mains(&self) -> impl Iterator<Item = Key> {
+        [&self.plain, &self.expressions, &self.aliases].into_iter().flatten().map(Entrant::key)
+    }
+
+    /// Returns the canaries on this host and, if `canary` is true, the main Ingresses too.
+    fn company(&self, canary: bool) -> impl Iterator<Item = Key> {
+        let others = [&self.plain, &self.expressions, &self.aliases].into_iter().filter(move |_| canary);
+        others.chain([&self.canaries]).flatten().map(Entrant::key)
+    }
+}
+
+impl Class {
+    fn new(meta: &Meta) -> Self {
+        let (tls, listeners, hosts) = Default::default();
+        Class { meta: meta.clone(), tls, listeners, spelled_out: false, hosts, members: 0 }
+    }
+
+    /// Returns whether the class has TLS hosts and got its HTTPS port.
+    pub(crate) fn serves_tls(&self) -> bool {
+        self.listeners.iter().any(|listener| listener.protocol == Protocol::Https)
+    }
+
+    /// Builds the implicit Gateway.
+    pub(crate) fn gateway(&self, address: GatewayAddress, parameters: Parameters) -> Gateway {
+        let (generation, listeners, tls_hosts) = (self.meta.generation, self.listeners.clone(), self.serves_tls());
+        Gateway { generation, address, listeners, tls_hosts, client_certificate: None, parameters }
+    }
+
+    /// Returns the listeners that the class needs. Each matches every host.
+    fn wanted_listeners(&self) -> impl Iterator<Item = Listener> {
+        let http = Listener { name: "http".to_owned(), port: 80, protocol: Protocol::Http, ..TlsHost::listener() };
+        [http].into_iter().chain((!self.tls.is_empty()).then(TlsHost::listener))
+    }
+
+    /// Records that an Ingress of the class changed from `old` to `new`. Returns the Ingresses that this affects.
+    pub(crate) fn replace(&mut self, old: Option<Member<'_>>, new: Option<Member<'_>>) -> BTreeSet<Key> {
+        let uses = |(meta, ingress): Member<'_>| (Entrant::new(&key(meta), meta.created), roles(ingress));
+        let (old, new) = (old.map(uses), new.map(uses));
+        let (mut concerned, mut renamed) = (BTreeSet::new(), BTreeSet::new());
+        if old == new {
+            return concerned;
+        }
+        self.members = (self.members + usize::from(new.is_some())).saturating_sub(usize::from(old.is_some()));
+        for ((who, hosts), comes) in old.into_iter().map(|old| (old, false)).chain(new.map(|new| (new, true))) {
+            for (host, roles) in hosts {
+                let uses = self.hosts.entry(host.clone()).or_default();
+                uses.turn(&who, &roles, comes, &mut concerned);
+                if roles.plain || roles.expression {
+                    // A host in a rule takes that name away from every Ingress that got it as an alias.
+                    renamed.extend(uses.speakers.intersection(&uses.aliases).cloned());
+                }
+                if uses.is_empty() {
+                    self.hosts.remove(&host);
+                }
+            }
+        }
+        if !renamed.is_empty() {
+            let named = self.hosts.values().filter(|uses| !uses.speakers.is_disjoint(&renamed));
+            concerned.extend(named.flat_map(Uses::mains));
+        }
+        concerned
+    }
+
+    /// Returns the Ingresses with host-wide annotations on a host.
+    pub(crate) fn speakers(&self, host: &HostPattern) -> impl Iterator<Item = Key> {
+        self.hosts.get(host).into_iter().flat_map(|uses| &uses.speakers).map(Entrant::key)
+    }
+
+    /// Returns the canaries on an Ingress's hosts and, for a canary, the main Ingresses there. They must be recompiled
+    /// together.
+    pub(crate) fn company(&self, ingress: &Ingress) -> BTreeSet<Key> {
+        let uses = ingress.paths.iter().filter_map(|path| self.hosts.get(&host(path)));
+        uses.flat_map(|uses| uses.company(ingress.options.canary.is_some())).collect()
+    }
+
+    /// Returns the non-canary Ingresses with paths on a host.
+    pub(crate) fn mains(&self, host: &HostPattern) -> impl Iterator<Item = Key> {
+        self.hosts.get(host).into_iter().flat_map(Uses::mains)
+    }
+
+    /// Returns the first other Ingress that has a host in its rules.
+    pub(crate) fn owner(&self, meta: &Meta, host: &HostPattern) -> Option<Key> {
+        let (uses, own) = (self.hosts.get(host)?, key(meta));
+        uses.plain.iter().chain(&uses.expressions).map(Entrant::key).find(|owner| *owner != own)
+    }
+
+    /// Returns whether another Ingress serves this host, by a rule or an alias.
+    pub(crate) fn is_served(&self, meta: &Meta, host: &HostPattern) -> bool {
+        let own = key(meta);
+        self.mains(host).any(|other| other != own)
+    }
+
+    /// The canaries on a host, the oldest first.
+    pub(crate) fn canaries(&self, host: &HostPattern) -> impl Iterator<Item = Key> {
+        self.hosts.get(host).into_iter().flat_map(|uses| &uses.canaries).map(Entrant::key)
+    }
+
+    /// Returns whether the class has no Ingresses.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.members == 0
+    }
+
+    /// Returns whether another Ingress has a catch-all rule on this host.
+    pub(crate) fn taken_from(&self, meta: &Meta, host: &HostPattern) -> bool {
+        let own = Entrant::new(&key(meta), meta.created);
+        self.hosts.get(host).is_some_and(|uses| uses.roots.iter().any(|owner| *owner != own))
+    }
+
+    /// Returns the oldest Ingress with literal paths on a host.
+    pub(crate) fn plain(&self, host: &HostPattern) -> Option<Key> {
+        self.hosts.get(host)?.plain.first().map(Entrant::key)
+    }
+
+    /// Returns the address and port requirements of the implicit Gateway.
+    pub(crate) fn wanted<'a>(&self, http3: bool) -> Wanted<'a> {
+        let carried = |one: Listener| {
+            let port = one.port;
+            carriers(one.protocol, http3).iter().map(move |transport| (port, *transport))
+        };
+        let ports = self.wanted_listeners().flat_map(carried).collect();
+        Wanted { key: gateway_key(&self.meta), created: self.meta.created, requested: &[], ports }
+    }
+
+    /// Enables the listeners whose ports were allocated. Returns the findings about the allocation.
+    pub(crate) fn serve(&mut self, allotment: &Allotment) -> Vec<Finding> {
+        let got = |one: &Listener| {
+            allotment.address.is_some() && !allotment.lost.contains_key(&(one.port, one.protocol.transport()))
+        };
+        self.listeners = self.wanted_listeners().filter(got).collect();
+        let mut findings = unavailable::findings(&self.meta, allotment);
+        let lost = allotment.lost.values();
+        findings.extend(lost.map(|message| codes::PORT_UNAVAILABLE.at(&self.meta.object, "", message.clone())));
+        findings
+    }
+}
+
+/// Builds all classes of this controller, used or not, from their Ingresses. The caller must still call
+/// [`TlsHosts::settle`] on each.
+pub(crate) fn all(objects: &Objects, controller: &str) -> Classes {
+    let ours = objects.ingress_classes().filter(|(_, class)| class.controller == controller);
+    let mut classes: Classes = ours.map(|(meta, _)| (gateway_key(meta), Class::new(meta))).collect();
+    for member in objects.ingresses() {
+        let Some(class) = members::of(objects, member).ok().and_then(|class| classes.get_mut(&gateway_key(class)))
+        else {
+            continue;
+        };
+        class.replace(None, Some(member));
+        class.tls.set(&key(member.0), claims(objects, member));
+    }
+    classes
+}

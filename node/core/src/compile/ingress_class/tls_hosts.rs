@@ -1,0 +1,287 @@
+//! The TLS hosts of an IngressClass, which select a certificate by SNI. An entry of `spec.tls` without hosts applies to
+//! every name.
+//!
+//! The oldest Ingress that names a host chooses its certificate. Other Ingresses in its namespace may add theirs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::members::{Member, key};
+use crate::collections::{HashMap, HashSet};
+use crate::compile::matching::candidate::Entrant;
+use crate::compile::objects::certificates::{certificate_key, no_certificate};
+use crate::compile::objects::store::Objects;
+use crate::compile::{Finding, codes};
+use crate::intent::{IngressTls, Meta};
+use crate::snapshot::{HostPattern, Key, Resource, TlsHost};
+
+/// An Ingress's request to serve a certificate for a host.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Claim {
+    host: HostPattern,
+    rank: Rank,
+    certificate: Key,
+}
+
+/// The order of claims to a host.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// An alias counts only if no Ingress names the host directly.
+    is_alias: bool,
+    by: Entrant,
+    /// The index in `spec.tls`, and the index in that entry's `hosts`.
+    at: (usize, Option<usize>),
+}
+
+impl Rank {
+    fn field(&self) -> String {
+        match self.at {
+            (entry, Some(host)) if !self.is_alias => format!("spec.tls[{entry}].hosts[{host}]"),
+            (entry, _) => format!("spec.tls[{entry}]"),
+        }
+    }
+}
+
+/// Returns the claims of those TLS entries of an Ingress that have a certificate.
+pub(crate) fn claims(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Claim> {
+    let mut claims = Vec::new();
+    for (entry, tls) in ingress.tls.iter().enumerate() {
+        let Ok(certificate) = certificate(objects, meta, tls, entry) else { continue };
+        let mut claim = |host, is_alias, index| {
+            let rank = Rank { is_alias, by: Entrant::new(&key(meta), meta.created), at: (entry, index) };
+            claims.push(Claim { host, rank, certificate: certificate.clone() });
+        };
+        if tls.hosts.is_empty() {
+            claim(HostPattern::Any, false, None);
+        }
+        for (names, is_alias) in [(&tls.hosts, false), (&tls.aliases, true)] {
+            names
+                .iter()
+                .enumerate()
+                .for_each(|(index, name)| claim(HostPattern::of_ingress(name), is_alias, Some(index)));
+        }
+    }
+    claims
+}
+
+fn certificate(objects: &Objects, meta: &Meta, tls: &IngressTls, entry: usize) -> Result<Key, Box<Finding>> {
+    let field = || format!("spec.tls[{entry}].secretName");
+    let Some(name) = &tls.secret else {
+        let message = "no Secret is named, so this entry provides no certificate; name one of type kubernetes.io/tls";
+        return Err(Box::new(codes::TLS_WITHOUT_SECRET.at(&meta.object, field(), message)));
+    };
+    let namespace = &meta.object.namespace;
+    match objects.certificate(namespace, name) {
+        Some((secret, _)) => Ok(certificate_key(secret)),
+        None => Err(Box::new(codes::CERTIFICATE_NOT_FOUND.at(&meta.object, field(), no_certificate(namespace, name)))),
+    }
+}
+
+/// The claims of a class's Ingresses, and the resulting TLS hosts.
+#[derive(Debug, Default)]
+pub(crate) struct TlsHosts {
+    by_ingress: HashMap<Key, Vec<Claim>>,
+    /// The same claims by host and certificate, because thousands of Ingresses may name one wildcard.
+    by_host: HashMap<HostPattern, BTreeMap<Key, BTreeSet<Rank>>>,
+    /// Hosts whose claims changed since the last [`TlsHosts::settle`].
+    unsettled: BTreeSet<HostPattern>,
+    settled: HashMap<HostPattern, Settled>,
+    /// The exact hosts of `settled`, by the wildcard that would cover them.
+    below: HashMap<HostPattern, HashSet<HostPattern>>,
+}
+
+/// The winning claims for a host.
+#[derive(Debug, PartialEq)]
+struct Settled {
+    certificates: Vec<Key>,
+    /// The first claim for each of its certificates.
+    firsts: Vec<Rank>,
+}
+
+/// The effects of changed claims.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    /// Hosts that were added, removed or moved to another namespace.
+    pub(crate) hosts: Vec<HostPattern>,
+    /// Ingresses whose findings may have changed.
+    pub(crate) claimants: BTreeSet<Key>,
+    /// Resource changes, in order: for each host, the removal of the old resource and then the new one.
+    pub(crate) resources: Vec<(Key, Option<Resource>)>,
+}
+
+impl TlsHosts {
+    /// Replaces an Ingress's claims. They take effect at the next [`TlsHosts::settle`].
+    pub(crate) fn set(&mut self, ingress: &Key, claims: Vec<Claim>) {
+        if self.of(ingress) == claims {
+            return;
+        }
+        for Claim { host, rank, certificate } in self.by_ingress.remove(ingress).unwrap_or_default() {
+            if let Some(ranks) = self.by_host.get_mut(&host).and_then(|all| all.get_mut(&certificate)) {
+                ranks.remove(&rank);
+            }
+            self.unsettled.insert(host);
+        }
+        for Claim { host, rank, certificate } in &claims {
+            self.by_host.entry(host.clone()).or_default().entry(certificate.clone()).or_default().insert(rank.clone());
+            self.unsettled.insert(host.clone());
+        }
+        if !claims.is_empty() {
+            self.by_ingress.insert(ingress.clone(), claims);
+        }
+    }
+
+    /// Resolves the hosts whose claims changed. `gateway` is the key of the class's implicit Gateway.
+    pub(crate) fn settle(&mut self, gateway: &Key) -> Outcome {
+        let mut outcome = Outcome::default();
+        for host in std::mem::take(&mut self.unsettled) {
+            let mut claims = self.by_host.remove(&host).unwrap_or_default();
+            claims.retain(|_, ranks| !ranks.is_empty());
+            let (before, now) = (self.settled.remove(&host), Settled::of(&host, &claims));
+            let both = [before.as_ref(), now.as_ref()];
+            let namespaces = both.map(|one| Some(one?.firsts.first()?.by.key().namespace));
+            let shown = both.map(|one| one.map_or(&[][..], |one| &one.certificates));
+            if before != now {
+                // For a certificate that is served before and after, only its first claimant can have a finding.
+                let shown = shown.map(BTreeSet::from_iter);
+                let told = claims.iter().filter(|(key, _)| !shown.iter().all(|shown| shown.contains(key)));
+                let firsts = both.into_iter().flatten().flat_map(|one| &one.firsts);
+                let ranks = told.flat_map(|(_, ranks)| ranks).chain(firsts).chain(self.owners_under(&host));
+                outcome.claimants.extend(ranks.map(|rank| rank.by.key()));
+            }
+            if namespaces[0] != namespaces[1] {
+                outcome.hosts.push(host.clone());
+            }
+            if shown[0] != shown[1] {
+                outcome.resources.extend(before.iter().map(|before| (before.key(gateway, &host), None)));
+                outcome.resources.extend(now.iter().map(|now| (now.key(gateway, &host), Some(now.resource()))));
+            }
+            self.note_below(&host, now.is_some());
+            if let Some(now) = now {
+                self.by_host.insert(host.clone(), claims);
+                self.settled.insert(host, now);
+            }
+        }
+        outcome
+    }
+
+    fn note_below(&mut self, host: &HostPattern, is_there: bool) {
+        let Some(wildcard) = wildcard_of(host) else { return };
+        let mut below = self.below.remove(&wildcard).unwrap_or_default();
+        match is_there {
+            true => below.insert(host.clone()),
+            false => below.remove(host),
+        };
+        self.below.extend((!below.is_empty()).then_some((wildcard, below)));
+    }
+
+    /// Returns whether there are no TLS hosts.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.settled.is_empty()
+    }
+
+    /// The hosts that cover all names of this one, with their certificates.
+    pub(crate) fn covering(&self, host: &HostPattern) -> impl Iterator<Item = (&HostPattern, &[Key])> + use<'_> {
+        let wider = wildcard_of(host).into_iter().chain((*host != HostPattern::Any).then_some(HostPattern::Any));
+        let wider = wider.filter_map(|wider| self.settled.get_key_value(&wider));
+        let all = self.settled.get_key_value(host).into_iter().chain(wider);
+        all.map(|(host, settled)| (host, settled.certificates.as_slice()))
+    }
+
+    /// Returns the hosts that overlap this one, with their certificates.
+    pub(crate) fn meeting(&self, host: &HostPattern) -> BTreeMap<&HostPattern, &[Key]> {
+        let all = self.settled.keys().take_while(|_| *host == HostPattern::Any);
+        let covered = all.chain(self.below.get(host).into_iter().flatten());
+        covered.chain([host]).flat_map(|host| self.covering(host)).collect()
+    }
+
+    /// Returns whether any TLS host overlaps this one.
+    pub(crate) fn meets(&self, host: &HostPattern) -> bool {
+        match host {
+            HostPattern::Any => !self.is_empty(),
+            _ => self.covering(host).next().is_some() || self.below.contains_key(host),
+        }
+    }
+
+    /// Returns the findings about an Ingress's `spec.tls`. Its claims must already be resolved.
+    pub(crate) fn findings(&self, objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Finding> {
+        let entries = ingress.tls.iter().enumerate();
+        let missing = entries.filter_map(|(entry, tls)| Some(*certificate(objects, meta, tls, entry).err()?));
+        let judged = |claim| self.taken(meta, claim).or_else(|| self.under_wildcard(meta, claim));
+        missing.chain(self.of(&key(meta)).iter().filter_map(judged)).collect()
+    }
+
+    fn of(&self, ingress: &Key) -> &[Claim] {
+        self.by_ingress.get(ingress).map_or(&[], Vec::as_slice)
+    }
+
+    fn owner(&self, host: &HostPattern) -> Option<&Rank> {
+        self.settled.get(host)?.firsts.first()
+    }
+
+    /// The first claims to the hosts that a wildcard covers.
+    fn owners_under(&self, host: &HostPattern) -> impl Iterator<Item = &Rank> {
+        self.below.get(host).into_iter().flatten().filter_map(|host| self.owner(host))
+    }
+
+    /// Returns a finding if a claim names a different certificate for a host that another Ingress owns.
+    fn taken(&self, meta: &Meta, Claim { host, rank, certificate }: &Claim) -> Option<Finding> {
+        let owner = self.owner(host).filter(|owner| owner.by != rank.by && !rank.is_alias)?.by.key();
+        let then = match is_open(host, &owner, certificate) {
+            // An older Ingress added the same certificate, and gets the finding.
+            true if self.by_host.get(host)?.get(certificate)?.first() != Some(rank) => return None,
+            true => "if both certificates cover a name, clients get the one with the cheaper key type",
+            false => "it is in another namespace, so only its certificate is used",
+        };
+        let message = format!("{owner} names another Secret for host {host} and comes first (age, then name); {then}");
+        Some(codes::TLS_HOST_TAKEN.at(&meta.object, rank.field(), message))
+    }
+
+    /// Returns a finding for a host's first claim if an older Ingress in another namespace has a wildcard that covers
+    /// the host.
+    fn under_wildcard(&self, meta: &Meta, Claim { host, rank, .. }: &Claim) -> Option<Finding> {
+        let owner = self.owner(&wildcard_of(host)?).filter(|owner| *owner < rank)?.by.key();
+        (owner.namespace != meta.object.namespace && self.owner(host) == Some(rank)).then(|| {
+            let message = format!(
+                "{owner} in another namespace is older and has a wildcard that covers host {host}; this Ingress's \
+                 certificate is now served for that host"
+            );
+            codes::TLS_HOST_UNDER_WILDCARD.at(&meta.object, rank.field(), message)
+        })
+    }
+}
+
+impl Settled {
+    /// `None` without claims.
+    fn of(host: &HostPattern, claims: &BTreeMap<Key, BTreeSet<Rank>>) -> Option<Settled> {
+        let firsts: BTreeMap<&Rank, &Key> =
+            claims.iter().filter_map(|(certificate, ranks)| Some((ranks.first()?, certificate))).collect();
+        let (is_alias, owner) = firsts.keys().next().map(|first| (first.is_alias, first.by.key()))?;
+        let counts =
+            |(rank, certificate): &(&Rank, &Key)| rank.is_alias == is_alias && is_open(host, &owner, certificate);
+        let (firsts, certificates) =
+            firsts.into_iter().filter(counts).map(|(rank, certificate)| (rank.clone(), certificate.clone())).unzip();
+        Some(Settled { certificates, firsts })
+    }
+
+    /// Returns the resource key. A host counts against the quota of its certificates' namespace; the catch-all host
+    /// belongs to no namespace.
+    fn key(&self, gateway: &Key, host: &HostPattern) -> Key {
+        let owner = self.certificates.first().filter(|_| *host != HostPattern::Any);
+        TlsHost::key(gateway, owner.map_or("", |certificate| &certificate.namespace), host)
+    }
+
+    fn resource(&self) -> Resource {
+        Resource::TlsHost(TlsHost { certificates: self.certificates.clone() })
+    }
+}
+
+/// The wildcard that covers an exact host.
+fn wildcard_of(host: &HostPattern) -> Option<HostPattern> {
+    let HostPattern::Exact(name) = host else { return None };
+    Some(HostPattern::WildcardOneLabel(name.split_once('.')?.1.to_owned()))
+}
+
+/// Returns whether a certificate may be added to the owner's. Clients might prefer its key type, so it must come from
+/// the owner's namespace. Entries without hosts have no owner: the names in their certificates decide.
+fn is_open(host: &HostPattern, owner: &Key, certificate: &Key) -> bool {
+    *host == HostPattern::Any || owner.namespace == certificate.namespace
+}

@@ -1,0 +1,5 @@
+//! Compiles BackendTLSPolicies, and reports the status of AuthorizationPolicies.
+
+pub(crate) mod ancestors;
+pub(crate) mod authorization;
+pub(crate) mod backend_tls;

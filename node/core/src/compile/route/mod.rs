@@ -1,0 +1,8 @@
+//! Compiles Gateway API routes, for Gateway and Service parents. Ingresses reuse its backend resolution.
+
+pub(crate) mod backends;
+pub(crate) mod frontends;
+pub(crate) mod mesh;
+pub(crate) mod parents;
+pub(crate) mod routes;
+pub(crate) mod shadowing;

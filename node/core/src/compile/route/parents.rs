@@ -1,0 +1,162 @@
+//! Attaches routes to the listeners of a parent Gateway or ListenerSet.
+
+use crate::compile::codes::{self, Code};
+use crate::compile::gateway::attached_routes::ListenerRef;
+use crate::compile::gateway::gateways::{Gateways, Parent};
+use crate::compile::gateway::listeners::Section;
+use crate::compile::matching::hosts::common;
+use crate::compile::objects::grants::selected;
+use crate::compile::objects::store::Objects;
+use crate::intent::{AllowedNamespaces, Meta, ObjectKind, ObjectRef, ParentRef};
+use crate::snapshot::{Attachment, HostPattern};
+
+/// The result of attaching a route to one parent.
+#[derive(Debug)]
+pub(crate) enum Answer {
+    /// The parent belongs to another controller.
+    Foreign,
+    /// The parent does not exist.
+    Missing,
+    /// The parent accepts the route.
+    Taken {
+        /// The attachments for the snapshot. Listeners that are not served are left out.
+        attachments: Vec<Attachment>,
+        /// All listeners that accept the route, served or not.
+        places: Vec<ListenerRef>,
+    },
+    /// The parent rejects the route.
+    Refused {
+        /// The finding code.
+        code: Code,
+        /// Field of the route.
+        field: String,
+        /// Reason for the condition.
+        reason: &'static str,
+        /// The message for the user.
+        message: String,
+    },
+}
+
+/// Attaches a route to the parent in `spec.parentRefs[index]`.
+pub(crate) fn ask(
+    objects: &Objects,
+    gateways: &Gateways,
+    route: (&Meta, &[HostPattern]),
+    reference: &ParentRef,
+    index: usize,
+) -> Answer {
+    let (meta, hosts) = route;
+    let kinds = [ObjectKind::Gateway, ObjectKind::ListenerSet];
+    let of_kind = |kind: &ObjectKind| reference.group == kind.group() && reference.kind == kind.name();
+    let Some(kind) = kinds.into_iter().find(of_kind) else { return Answer::Foreign };
+    let namespace = reference.namespace.as_deref().unwrap_or(&meta.object.namespace);
+    let parent = match kind {
+        ObjectKind::ListenerSet => gateways.set(namespace, &reference.name),
+        _ => gateways.get(namespace, &reference.name),
+    };
+    let Some(parent) = parent else {
+        let exists = objects.get(kind, namespace, &reference.name).is_some();
+        return if exists { Answer::Foreign } else { Answer::Missing };
+    };
+    let mut sections: Vec<&Section> = parent.sections.iter().filter(|section| named(reference, section)).collect();
+    if sections.is_empty() {
+        return no_listener(parent, reference, index);
+    }
+    sections.retain(|section| allowed(objects, section, namespace, &meta.object));
+    if sections.is_empty() {
+        return not_allowed(parent, meta, index);
+    }
+    let mut places = Vec::new();
+    let mut attachments = Vec::new();
+    for section in &sections {
+        let hosts = common(hosts, &section.hostname);
+        if hosts.is_empty() {
+            continue;
+        }
+        places.push((parent.object.clone(), section.name.clone()));
+        if section.served {
+            attachments.push(Attachment { gateway: parent.key.clone(), listener: section.served_as.clone(), hosts });
+        }
+    }
+    if places.is_empty() { no_hostname(parent, hosts, &sections) } else { Answer::Taken { attachments, places } }
+}
+
+fn named(reference: &ParentRef, section: &Section) -> bool {
+    reference.section_name.as_ref().is_none_or(|name| *name == section.name)
+        && reference.port.is_none_or(|port| port == section.port)
+}
+
+fn allowed(objects: &Objects, section: &Section, gateway: &str, route: &ObjectRef) -> bool {
+    section.kinds.contains(&route.kind)
+        && match &section.namespaces {
+            AllowedNamespaces::Same => gateway == &*route.namespace,
+            AllowedNamespaces::All => true,
+            AllowedNamespaces::None => false,
+            AllowedNamespaces::Selector(selector) => selected(selector, objects.namespace_labels(&route.namespace)),
+        }
+}
+
+fn no_listener(parent: &Parent, reference: &ParentRef, index: usize) -> Answer {
+    let wanted = match (&reference.section_name, reference.port) {
+        (Some(name), Some(port)) => format!("listener named {name} on port {port}"),
+        (Some(name), None) => format!("listener named {name}"),
+        (None, Some(port)) => format!("listener on port {port}"),
+        (None, None) => "listener that is not in conflict".to_owned(),
+    };
+    let part = match (&reference.section_name, reference.port) {
+        (Some(_), _) => ".sectionName",
+        (None, Some(_)) => ".port",
+        (None, None) => "",
+    };
+    let has: Vec<String> =
+        parent.sections.iter().map(|section| format!("{} (port {})", section.name, section.port)).collect();
+    let has = if has.is_empty() { "no usable listener".to_owned() } else { has.join(", ") };
+    Answer::Refused {
+        code: codes::NO_MATCHING_LISTENER,
+        field: format!("spec.parentRefs[{index}]{part}"),
+        reason: "NoMatchingParent",
+        message: format!("{} has no {wanted}; it has {has}", parent.object),
+    }
+}
+
+fn not_allowed(parent: &Parent, meta: &Meta, index: usize) -> Answer {
+    Answer::Refused {
+        code: codes::NOT_ALLOWED_BY_LISTENERS,
+        field: format!("spec.parentRefs[{index}]"),
+        reason: "NotAllowedByListeners",
+        message: format!(
+            "the listeners of {} do not allow {}s of namespace {}; change their allowedRoutes",
+            parent.object,
+            meta.object.kind.name(),
+            meta.object.namespace
+        ),
+    }
+}
+
+fn no_hostname(parent: &Parent, hosts: &[HostPattern], sections: &[&Section]) -> Answer {
+    let route: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+    let listeners: Vec<String> = sections.iter().map(|section| section.hostname.to_string()).collect();
+    Answer::Refused {
+        code: codes::NO_MATCHING_HOSTNAME,
+        field: "spec.hostnames".to_owned(),
+        reason: "NoMatchingListenerHostname",
+        message: format!(
+            "{} serves {}, which does not match the route's hostnames {}",
+            parent.object,
+            listeners.join(", "),
+            route.join(", ")
+        ),
+    }
+}
+
+/// Returns the scope of a parent's conditions: `namespace/name`, then `/section` and `:port` if given. A ListenerSet or
+/// Service is prefixed with its kind. A route may name several parts of one Gateway, and each has its own conditions.
+pub(crate) fn scope(meta: &Meta, reference: &ParentRef) -> String {
+    let namespace = reference.namespace.as_deref().unwrap_or(&meta.object.namespace);
+    let section = reference.section_name.as_ref().map(|name| format!("/{name}")).unwrap_or_default();
+    let port = reference.port.map(|port| format!(":{port}")).unwrap_or_default();
+    let kinds = [ObjectKind::ListenerSet, ObjectKind::Service].map(ObjectKind::name);
+    let kind =
+        kinds.into_iter().find(|kind| *kind == reference.kind).map(|kind| format!("{kind} ")).unwrap_or_default();
+    format!("{kind}{namespace}/{}{section}{port}", reference.name)
+}

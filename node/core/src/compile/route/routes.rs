@@ -1,0 +1,383 @@
+//! Compiles one Gateway API route: its parents, matches, filters and backends.
+
+use std::borrow::Cow;
+
+use super::backends::{self, Style};
+use super::mesh;
+use super::parents::{self, Answer};
+use crate::compile::diagnostics::status::{ACCEPTED, PARTIALLY_INVALID, RESOLVED_REFS, but, no, status, yes};
+use crate::compile::gateway::attached_routes::ListenerRef;
+use crate::compile::gateway::listeners::served_name;
+use crate::compile::matching::regexes::{NEVER, Regexes};
+use crate::compile::world::World;
+use crate::compile::{Condition, Finding, ObjectStatus, ParentStatus, codes};
+use crate::expression::Place;
+use crate::intent::{
+    BackendRef, DEFAULT_GATEWAYS, Filter, HttpRoute, HttpRule, Meta, Object, ObjectKind, ObjectRef, ParentRef, Spec,
+};
+use crate::session::default_name;
+use crate::snapshot::{
+    self, Attachment, Backend, BackendTarget, HostPattern, HttpMatch, Key, Kind, Mirror, PathMatch, Resource, Route,
+    Rule, SessionPersistence, StringMatch, feature,
+};
+
+/// The results of compiling a route or Ingress, other than its resource.
+#[derive(Debug, Default)]
+pub(crate) struct Unit {
+    /// For an Ingress: the hosts whose TLS configuration it depends on.
+    pub(crate) hosts: Vec<HostPattern>,
+    /// Its findings.
+    pub(crate) findings: Vec<Finding>,
+    /// Its status, if this controller manages it.
+    pub(crate) status: Option<ObjectStatus>,
+    /// The listeners that accepted it, each once.
+    pub(crate) attached: Vec<ListenerRef>,
+    /// For an Ingress: the field that each rule came from.
+    pub(crate) fields: Vec<String>,
+    /// The attachments that it claims, including those lost in a hostname conflict.
+    pub(crate) claims: Vec<Attachment>,
+}
+
+/// The reason and message of the first problem, for a condition.
+pub(crate) type Unresolved = Option<(&'static str, String)>;
+
+/// The kinds of routes.
+pub(crate) const KINDS: [ObjectKind; 5] =
+    [ObjectKind::HttpRoute, ObjectKind::GrpcRoute, ObjectKind::TlsRoute, ObjectKind::TcpRoute, ObjectKind::UdpRoute];
+
+/// Returns the spec of a route of any kind.
+pub(crate) fn of(object: &Object) -> Option<&HttpRoute> {
+    match &object.spec {
+        Spec::HttpRoute(route)
+        | Spec::GrpcRoute(route)
+        | Spec::TlsRoute(route)
+        | Spec::TcpRoute(route)
+        | Spec::UdpRoute(route) => Some(route),
+        _ => None,
+    }
+}
+
+/// The key of the resource of a route or an Ingress.
+pub(crate) fn key(object: &ObjectRef) -> Key {
+    let kind = match object.kind {
+        ObjectKind::GrpcRoute => Kind::GrpcRoute,
+        ObjectKind::TlsRoute => Kind::TlsRoute,
+        ObjectKind::TcpRoute => Kind::TcpRoute,
+        ObjectKind::UdpRoute => Kind::UdpRoute,
+        ObjectKind::Ingress => Kind::Ingress,
+        _ => Kind::HttpRoute,
+    };
+    Key { kind, namespace: object.namespace.clone(), name: object.name.clone() }
+}
+
+/// Compiles one route. It reads only the objects that the route refers to, and the outcome of hostname conflicts.
+pub(crate) fn compile(
+    world: &World,
+    regexes: &mut Regexes,
+    meta: &Meta,
+    route: &HttpRoute,
+) -> (Option<Resource>, Unit) {
+    let mut unit = Unit::default();
+    let parents = unit.parents(world, meta, route);
+    if parents.answers.is_empty() {
+        return (None, unit);
+    }
+    let style = if route.parents.iter().all(ParentRef::is_service) { Style::Mesh } else { Style::Route };
+    let mut body = Body { world, meta, style, regexes, unit: &mut unit, unresolved: None, broken: Vec::new() };
+    let rules: Vec<Rule> = route.rules.iter().enumerate().map(|(index, rule)| body.rule(index, rule)).collect();
+    let (unresolved, broken) = (body.unresolved, body.broken);
+
+    let sessions = rules.iter().any(|rule| rule.session.is_some());
+    let needs = sessions.then_some(feature::SESSION_PERSISTENCE).into_iter().collect();
+    let resource = (!parents.attachments.is_empty()).then_some(Resource::Route(Route {
+        generation: meta.generation,
+        created: meta.created,
+        attachments: parents.attachments,
+        rules,
+        needs,
+    }));
+    if !all_broken(&broken, route.rules.len()) {
+        unit.attached = parents.places;
+    }
+    let conditions = conditions(&parents.answers, unresolved.as_ref(), &broken, route.rules.len());
+    let parents = parents.answers.into_iter().map(|(parent, _)| parent).collect();
+    let key = resource.as_ref().map(|_| key(&meta.object));
+    unit.status = Some(ObjectStatus { parents, ..status(meta, key, conditions) });
+    (resource, unit)
+}
+
+/// Returns whether no rule can be served as declared.
+fn all_broken(broken: &[usize], rules: usize) -> bool {
+    !broken.is_empty() && broken.len() == rules
+}
+
+/// Returns the conditions for each parent. `broken` lists the rules that respond with 500, out of `rules` in total.
+fn conditions(
+    answers: &[(ParentStatus, Unresolved)],
+    unresolved: Option<&(&'static str, String)>,
+    broken: &[usize],
+    rules: usize,
+) -> Vec<Condition> {
+    let mut conditions = Vec::new();
+    for (ParentStatus { scope, .. }, refusal) in answers {
+        conditions.push(match refusal {
+            Some((reason, message)) => no(scope, ACCEPTED, reason, message),
+            None if all_broken(broken, rules) => {
+                no(scope, ACCEPTED, "UnsupportedValue", "no rule can be served as declared; requests get 500")
+            }
+            None => yes(scope, ACCEPTED, "Accepted"),
+        });
+        // RouteConditionPartiallyInvalid is set only on an accepted route, and must begin with "Dropped Rule".
+        if refusal.is_none() && !broken.is_empty() && !all_broken(broken, rules) {
+            let list: Vec<String> = broken.iter().map(ToString::to_string).collect();
+            let message =
+                format!("Dropped Rule: requests get 500 from invalid or unsupported rules {}", list.join(", "));
+            conditions.push(but(scope, PARTIALLY_INVALID, "UnsupportedValue", message));
+        }
+        conditions.push(match unresolved {
+            Some((reason, message)) => no(scope, RESOLVED_REFS, reason, message.clone()),
+            None => yes(scope, RESOLVED_REFS, "ResolvedRefs"),
+        });
+    }
+    conditions
+}
+
+/// Returns a route's parents with their indexes in `spec.parentRefs`. Default Gateways are expanded to references.
+fn references<'a>(world: &World, route: &'a HttpRoute) -> Vec<(usize, Cow<'a, ParentRef>)> {
+    let mut all = Vec::with_capacity(route.parents.len());
+    for (index, reference) in route.parents.iter().enumerate() {
+        if reference.name == DEFAULT_GATEWAYS {
+            all.extend(world.gateways.defaults().map(|gateway| (index, Cow::Owned(gateway))));
+        } else {
+            all.push((index, Cow::Borrowed(reference)));
+        }
+    }
+    all
+}
+
+/// The combined results of attaching a route to this controller's parents.
+#[derive(Default)]
+struct Parents {
+    answers: Vec<(ParentStatus, Unresolved)>,
+    attachments: Vec<Attachment>,
+    places: Vec<ListenerRef>,
+}
+
+impl Unit {
+    fn parents(&mut self, world: &World, meta: &Meta, route: &HttpRoute) -> Parents {
+        let hosts: Vec<HostPattern> = route.hostnames.iter().map(|name| HostPattern::of_gateway(name)).collect();
+        let mut parents = Parents::default();
+        let references = references(world, route);
+        if references.is_empty() {
+            let message = "the route names no parent, so it serves nothing; name a Gateway or a Service";
+            self.findings.push(codes::NO_PARENT.at(&meta.object, "spec.parentRefs", message));
+        }
+        for (index, reference) in &references {
+            let (index, by_default) = (*index, matches!(reference, Cow::Owned(_)));
+            let scope = parents::scope(meta, reference);
+            if parents.answers.iter().any(|(other, _)| other.scope == scope) {
+                continue;
+            }
+            let parent = ParentStatus { scope, reference: reference.as_ref().clone() };
+            let answer = match reference.is_service() && world.objects.mesh {
+                true => mesh::ask(&world.objects, meta, reference, index),
+                false => {
+                    let answer = parents::ask(&world.objects, &world.gateways, (meta, &hosts), reference, index);
+                    self.contested(world, meta, index, answer)
+                }
+            };
+            match answer {
+                Answer::Foreign => {}
+                Answer::Missing => {
+                    let namespace = reference.namespace.as_deref().unwrap_or(&meta.object.namespace);
+                    let message = format!(
+                        "{} {namespace}/{} does not exist; create it or correct the name",
+                        reference.kind, reference.name
+                    );
+                    let field = format!("spec.parentRefs[{index}].name");
+                    self.findings.push(codes::PARENT_NOT_FOUND.at(&meta.object, field, message));
+                }
+                Answer::Taken { attachments, places } => {
+                    parents.answers.push((parent, None));
+                    // Two references may lead to one listener.
+                    add(&mut parents.attachments, attachments);
+                    add(&mut parents.places, places);
+                }
+                Answer::Refused { code, field, reason, message } => {
+                    let field = if by_default { "spec.useDefaultGateways".to_owned() } else { field };
+                    self.findings.push(code.at(&meta.object, field, message.clone()));
+                    parents.answers.push((parent, Some((reason, message))));
+                }
+            }
+        }
+        parents
+    }
+}
+
+impl Unit {
+    /// Removes the listeners that a route of the other kind has won. If none is left, the parent rejects the route.
+    fn contested(&mut self, world: &World, meta: &Meta, index: usize, answer: Answer) -> Answer {
+        let Some(rivals) = &world.rivals else { return answer };
+        let Answer::Taken { mut attachments, mut places } = answer else { return answer };
+        self.claims.extend(attachments.iter().cloned());
+        let (key, mut refused) = (key(&meta.object), None);
+        attachments.retain(|attachment| {
+            let Some(winner) = rivals.winner(&key, attachment) else { return true };
+            // All of these listeners belong to one parent.
+            places.retain(|(owner, name)| served_name(owner, name) != attachment.listener);
+            refused.get_or_insert((attachment.listener.clone(), winner));
+            false
+        });
+        let Some((listener, winner)) = refused else { return Answer::Taken { attachments, places } };
+        let message = format!(
+            "{winner} is older and has overlapping hostnames on listener {listener}; an HTTPRoute and a GRPCRoute \
+             cannot share a host, so change the hostnames of one"
+        );
+        let (code, field) = (codes::ROUTE_KIND_CONFLICT, format!("spec.parentRefs[{index}]"));
+        if places.is_empty() {
+            return Answer::Refused { code, field, reason: "HostnameConflict", message };
+        }
+        self.findings.push(code.at(&meta.object, field, message));
+        Answer::Taken { attachments, places }
+    }
+}
+
+/// Appends the items that are not in `all` yet.
+fn add<T: PartialEq>(all: &mut Vec<T>, more: Vec<T>) {
+    for one in more {
+        if !all.contains(&one) {
+            all.push(one);
+        }
+    }
+}
+
+/// Compiles the rules of a route.
+struct Body<'a> {
+    world: &'a World,
+    meta: &'a Meta,
+    /// How its backends are resolved.
+    style: Style,
+    regexes: &'a mut Regexes,
+    unit: &'a mut Unit,
+    unresolved: Unresolved,
+    broken: Vec<usize>,
+}
+
+impl Body<'_> {
+    fn rule(&mut self, index: usize, rule: &HttpRule) -> Rule {
+        if rule.backends.is_empty()
+            && !rule.filters.iter().any(|filter| matches!(filter, Filter::Plain(snapshot::Filter::Redirect(_))))
+        {
+            let field = format!("spec.rules[{index}].backendRefs");
+            let message = "is empty and the rule has no redirect, so requests get 500; check the field's spelling";
+            self.unit.findings.push(codes::RULE_WITHOUT_BACKEND.at(&self.meta.object, field, message.to_owned()));
+        }
+        let mut broken = !rule.unsupported.is_empty();
+        for (field, value) in &rule.unsupported {
+            let field = if field.starts_with("spec.") { field.clone() } else { format!("spec.rules[{index}].{field}") };
+            let message = format!("{value} is not supported, so requests to this rule get 500; remove it");
+            self.unit.findings.push(codes::RULE_UNSUPPORTED.at(&self.meta.object, field, message));
+        }
+        let mut matches = rule.matches.clone();
+        for (number, one) in matches.iter_mut().enumerate() {
+            broken |= self.expressions(one, (index, number));
+        }
+        if broken {
+            self.broken.push(index);
+        }
+        Rule {
+            name: rule.name.clone(),
+            matches,
+            host: None,
+            filters: self.filters(&format!("spec.rules[{index}]"), &rule.filters),
+            backends: self.backends(index, rule),
+            timeouts: rule.timeouts,
+            retry: rule.retry.clone(),
+            session: rule.session.clone().map(|session| self.named(session, rule)),
+            broken,
+        }
+    }
+
+    /// Gives an unnamed session a default name that is unique to the rule.
+    fn named(&self, session: SessionPersistence, rule: &HttpRule) -> SessionPersistence {
+        if !session.name.is_empty() {
+            return session;
+        }
+        let matches = || format!("{:?}", rule.matches);
+        let name = default_name(&key(&self.meta.object), &rule.name.clone().unwrap_or_else(matches));
+        SessionPersistence { name, ..session }
+    }
+
+    /// Replaces invalid regexes with [`NEVER`]. Returns whether there were any.
+    fn expressions(&mut self, one: &mut HttpMatch, (rule, number): (usize, usize)) -> bool {
+        let mut bad = false;
+        let field = || format!("spec.rules[{rule}].matches[{number}]");
+        match &mut one.path {
+            PathMatch::Regex(pattern) => bad |= self.expression(pattern, Place::Path, || field() + ".path.value"),
+            PathMatch::RegexPrefix(pattern) => {
+                bad |= self.expression(pattern, Place::PathPrefix, || field() + ".path.value");
+            }
+            PathMatch::Rpc(rpc) => {
+                for (name, part) in [(&mut rpc.service, "service"), (&mut rpc.method, "method")] {
+                    if let Some(StringMatch::Regex(pattern)) = name {
+                        bad |= self.expression(pattern, Place::Path, || format!("{}.method.{part}", field()));
+                    }
+                }
+            }
+            PathMatch::Exact(_) | PathMatch::Prefix(_) | PathMatch::TextPrefix(_) => {}
+        }
+        for (values, name) in [(&mut one.headers, "headers"), (&mut one.query, "queryParams")] {
+            for (index, value) in values.iter_mut().enumerate() {
+                if let StringMatch::Regex(pattern) = &mut value.value {
+                    bad |= self.expression(pattern, Place::Value, || format!("{}.{name}[{index}].value", field()));
+                }
+            }
+        }
+        bad
+    }
+
+    fn expression(&mut self, pattern: &mut String, place: Place, field: impl Fn() -> String) -> bool {
+        let Some(problem) = self.regexes.problem(pattern, place) else { return false };
+        let message = format!(
+            "the regular expression {pattern:?} is invalid: {problem}; this match gets no requests, and requests to \
+             the rule's other matches get 500"
+        );
+        self.unit.findings.push(codes::REGEX_INVALID.at(&self.meta.object, field(), message));
+        NEVER.clone_into(pattern);
+        true
+    }
+
+    fn backends(&mut self, index: usize, rule: &HttpRule) -> Vec<Backend> {
+        let mut resolved = Vec::with_capacity(rule.backends.len());
+        for (number, reference) in rule.backends.iter().enumerate() {
+            let at = format!("spec.rules[{index}].backendRefs[{number}]");
+            let target = self.target(&at, reference);
+            let filters = self.filters(&at, &reference.filters);
+            resolved.push(Backend { target, weight: reference.weight, filters });
+        }
+        resolved
+    }
+
+    /// Resolves the references in the filters of the rule or backend at the field path `at`. A mirror whose backend
+    /// does not resolve sends no copies (HTTPRequestMirrorFilter.backendRef).
+    fn filters(&mut self, at: &str, declared: &[Filter]) -> Vec<snapshot::Filter> {
+        let resolve = |filter: &Filter| match filter {
+            Filter::Plain(filter) => filter.clone(),
+            Filter::Mirror { index, backend, denominator, numerator } => {
+                let target = self.target(&format!("{at}.filters[{index}].requestMirror.backendRef"), backend);
+                snapshot::Filter::Mirror(Mirror { target, denominator: *denominator, numerator: *numerator })
+            }
+        };
+        declared.iter().map(resolve).collect()
+    }
+
+    fn target(&mut self, at: &str, reference: &BackendRef) -> BackendTarget {
+        let from = (self.meta.object.kind, &*self.meta.object.namespace);
+        backends::resolve(self.world, from, reference, self.style).unwrap_or_else(|problem| {
+            let field = format!("{at}{}", problem.field);
+            self.unit.findings.push(problem.code.at(&self.meta.object, field, problem.message.clone()));
+            self.unresolved.get_or_insert((problem.reason, problem.message));
+            BackendTarget::Invalid { reason: problem.reason.to_owned() }
+        })
+    }
+}
