@@ -1,5 +1,4 @@
-//! meshgate-proto: the generated protocol buffer types and RPC stubs, and nothing else.
-//! Meaning and invariants live in the .proto files.
+//! The generated protocol buffer types and RPC stubs. The .proto files document their meaning and invariants.
 
 pub use generated::admin::v1 as admin;
 pub use generated::join::v1 as join;
@@ -16,7 +15,7 @@ mod generated {
         }
     }
     pub mod join {
-        /// How nodes get their certificates.
+        /// The service that issues node certificates.
         pub mod v1 {
             tonic::include_proto!("meshgate.join.v1");
         }
@@ -28,7 +27,7 @@ mod generated {
         }
     }
     pub mod snapshot {
-        /// Snapshot resources and heads, as they are hashed, stored and relayed.
+        /// Snapshot resources and headers, as they are hashed, stored and relayed.
         pub mod v1 {
             tonic::include_proto!("meshgate.snapshot.v1");
         }

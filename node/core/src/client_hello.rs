@@ -1,18 +1,17 @@
-//! The server name in a TLS client's first message (RFC 8446 4.1.2, RFC 6066 3), for connections whose
-//! TLS ends elsewhere. The message may come in many records (RFC 8446 5.1); nothing of it is checked
-//! but what leads to the name.
+//! Extracts the SNI from a TLS ClientHello (RFC 8446 4.1.2, RFC 6066 3) without terminating TLS. The message may span
+//! several records (RFC 8446 5.1). Only the parts that lead to the name are validated.
 
-/// Bytes in which a client must have said its name: several times what clients send today.
+/// The maximum size of a ClientHello in bytes: several times what current clients send.
 pub const MAX_HELLO: usize = 16 * 1024;
 
-/// What the first bytes of a connection say.
+/// The result of scanning the first bytes of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hello {
-    /// The name asked for, lower case; empty for none.
+    /// The server name in lower case; empty if the client sent none.
     Name(String),
-    /// Nothing yet: so many bytes are needed at least before it is worth to look again.
+    /// The message is incomplete. Try again once at least this many bytes have arrived in total.
     More(usize),
-    /// It is not TLS, or not within [`MAX_HELLO`].
+    /// The bytes are not a ClientHello, or it exceeds [`MAX_HELLO`].
     Not,
 }
 
@@ -23,7 +22,7 @@ const MESSAGE_HEADER: usize = 4;
 const SERVER_NAME: u16 = 0;
 const HOST_NAME: u8 = 0;
 
-/// Looks for the name in all bytes that came.
+/// Scans all bytes received so far for the server name.
 pub fn read(bytes: &[u8]) -> Hello {
     let mut message = Vec::new();
     let mut rest = bytes;
@@ -42,7 +41,7 @@ pub fn read(bytes: &[u8]) -> Hello {
         };
         let [_, 3, _, high, low] = header else { return Hello::Not };
         let length = usize::from(u16::from_be_bytes([*high, *low]));
-        // Records without content are not allowed here (RFC 8446 5.1).
+        // Empty handshake records are forbidden (RFC 8446 5.1).
         if length == 0 || consumed + length > MAX_HELLO {
             return Hello::Not;
         }
@@ -57,13 +56,13 @@ pub fn read(bytes: &[u8]) -> Hello {
     }
 }
 
-/// The length that a message's header states.
+/// The length field of a handshake message header.
 fn length(message: &[u8]) -> Option<usize> {
     let [_, a, b, c] = *message.first_chunk::<MESSAGE_HEADER>()?;
     usize::try_from(u32::from_be_bytes([0, a, b, c])).ok()
 }
 
-/// The name in a whole message; `None` where that makes no sense.
+/// The server name in a complete message; `None` if the message is malformed.
 fn name(message: &[u8]) -> Option<String> {
     // Version and random.
     let (_, rest) = message.split_at_checked(2 + 32)?;
@@ -94,13 +93,13 @@ fn number(bytes: &[u8]) -> Option<(u16, &[u8])> {
     Some((u16::from_be_bytes(*number), rest))
 }
 
-/// What a length of one byte precedes.
+/// Splits off a vector with a one-byte length prefix.
 fn list8(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_first()?;
     rest.split_at_checked(usize::from(*length))
 }
 
-/// What a length of two bytes precedes.
+/// Splits off a vector with a two-byte length prefix.
 fn list16(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = number(bytes)?;
     rest.split_at_checked(usize::from(length))
@@ -116,7 +115,7 @@ mod tests {
         [&kind.to_be_bytes()[..], &(content.len() as u16).to_be_bytes(), content].concat()
     }
 
-    /// A message that asks for a name among other extensions.
+    /// A ClientHello with a server name among other extensions.
     fn message(name: Option<&str>) -> Vec<u8> {
         let mut extensions = extension(43, &[2, 3, 4]);
         if let Some(name) = name {
@@ -135,7 +134,7 @@ mod tests {
         [&[1][..], &length[1..], &body].concat()
     }
 
-    /// The message in records of so many bytes.
+    /// Splits the message into records of `size` bytes.
     fn records(message: &[u8], size: usize) -> Vec<u8> {
         let record = |part: &[u8]| [&[22, 3, 1][..], &(part.len() as u16).to_be_bytes(), part].concat();
         message.chunks(size).flat_map(record).collect()

@@ -1,19 +1,19 @@
-//! Collections for what is kept up change by change.
+//! Collections for incrementally maintained state.
 //!
-//! What holds every route is a hash map where no order is needed: a tree of 10,000 names compares with two dozen of them,
-//! each in memory that no cache holds.
+//! Collections that hold every route are hash maps unless order matters: a lookup in a tree of 10,000 names compares
+//! about two dozen of them, each a likely cache miss.
 
 use std::hash::Hash;
 
 use foldhash::quality::RandomState;
 
-/// A map in no order.
+/// A hash map with a fast hasher.
 pub type HashMap<K, V> = std::collections::HashMap<K, V, RandomState>;
 
-/// A set in no order.
+/// A hash set with a fast hasher.
 pub type HashSet<T> = std::collections::HashSet<T, RandomState>;
 
-/// A set that has what was added more often than it was removed.
+/// A multiset: it contains each value that was added more often than removed.
 #[derive(Debug, PartialEq)]
 pub struct Counts<T: Hash + Eq>(HashMap<T, usize>);
 
@@ -24,7 +24,7 @@ impl<T: Hash + Eq> Default for Counts<T> {
 }
 
 impl<T: Hash + Eq + Clone> Counts<T> {
-    /// Adds each once more.
+    /// Increments the count of each value.
     pub fn add<'t>(&mut self, all: impl IntoIterator<Item = &'t T>)
     where
         T: 't,
@@ -32,7 +32,7 @@ impl<T: Hash + Eq + Clone> Counts<T> {
         all.into_iter().for_each(|one| *self.0.entry(one.clone()).or_default() += 1);
     }
 
-    /// Removes each once, if it is there.
+    /// Decrements the count of each value that is present.
     pub fn remove<'t>(&mut self, all: impl IntoIterator<Item = &'t T>)
     where
         T: 't,
@@ -45,12 +45,12 @@ impl<T: Hash + Eq + Clone> Counts<T> {
         }
     }
 
-    /// Is it there?
+    /// Whether the value is present.
     pub fn has(&self, one: &T) -> bool {
         self.0.contains_key(one)
     }
 
-    /// Each once, in no order.
+    /// The distinct values, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.keys()
     }

@@ -271,12 +271,12 @@ fn unreadable(error: &regex_syntax::Error) -> String {
     match error {
         regex_syntax::Error::Parse(error) => error.kind().to_string(),
         regex_syntax::Error::Translate(error) => error.kind().to_string(),
-        _ => "it does not parse".to_owned(),
+        _ => "invalid syntax".to_owned(),
     }
 }
 
 fn unusable(error: &BuildError) -> String {
-    error.size_limit().map_or_else(|| error.to_string(), |limit| format!("it would take more than {limit} bytes"))
+    error.size_limit().map_or_else(|| error.to_string(), |limit| format!("the compiled regex would take more than {limit} bytes"))
 }
 
 #[cfg(test)]

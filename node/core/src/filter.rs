@@ -1,4 +1,4 @@
-//! Applies filters to requests and responses. Pure: heads in, heads out.
+//! The pure part of route filters: functions that read and modify request and response heads.
 
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -14,25 +14,25 @@ mod sign_in;
 pub use cors::{allow_origin, cors, preflight};
 pub use sign_in::{VARIABLES, sign_in};
 
-/// What an expression caught of a request's path leads out of the template that it is put into.
+/// The rejection for a path whose captured groups would escape the rewrite template.
 const LEAVES_REWRITE: Refused =
     Refused { status: StatusCode::BAD_REQUEST, reason: "path_leaves_rewrite", close: false };
 
 /// How a request's path was matched.
 #[derive(Clone, Copy, Debug)]
 pub enum MatchedPath<'a> {
-    /// Whole.
+    /// By an exact match.
     Exact,
     /// By this prefix.
     Prefix(&'a str),
-    /// By this expression.
+    /// By this regex.
     Regex(&'a Expression),
 }
 
-/// What a redirect must know of the request.
+/// The request data needed to build a redirect.
 #[derive(Clone, Copy, Debug)]
 pub struct RedirectContext<'a> {
-    /// `http` or `https`: what the client spoke.
+    /// The client's scheme: `http` or `https`.
     pub scheme: &'a str,
     /// Canonical host, without port.
     pub host: &'a str,
@@ -46,7 +46,7 @@ pub struct RedirectContext<'a> {
     pub matched: MatchedPath<'a>,
 }
 
-/// Where copies of a request go. `random` gives a number for each mirror, evenly distributed.
+/// The mirror targets sampled for a request. `random` returns one uniformly distributed number per mirror.
 pub fn mirrors(filters: &[Filter], mut random: impl FnMut() -> u32) -> impl Iterator<Item = &BackendTarget> {
     filters.iter().filter_map(move |filter| match filter {
         Filter::Mirror(mirror) => mirror.samples(random()).then_some(&mirror.target),
@@ -54,7 +54,7 @@ pub fn mirrors(filters: &[Filter], mut random: impl FnMut() -> u32) -> impl Iter
     })
 }
 
-/// Bytes that a request's body may have.
+/// The maximum size of a request body in bytes, if there is a limit.
 pub fn body_size(filters: &[Filter]) -> Option<u64> {
     filters.iter().find_map(|filter| match filter {
         Filter::BodySize(most) => Some(*most),
@@ -62,7 +62,7 @@ pub fn body_size(filters: &[Filter]) -> Option<u64> {
     })
 }
 
-/// The redirect that answers a request, if one does. `tls`: the client speaks it.
+/// The redirect that applies to a request, if any. `tls` tells whether the client used TLS.
 pub fn redirect(filters: &[Filter], tls: impl Fn() -> bool) -> Option<&Redirect> {
     filters.iter().find_map(|filter| match filter {
         Filter::Redirect(redirect) if !(redirect.unless_tls && tls()) => Some(redirect),
@@ -72,8 +72,8 @@ pub fn redirect(filters: &[Filter], tls: impl Fn() -> bool) -> Option<&Redirect>
 
 /// The `Location` of a redirect (HTTPRouteFilter RequestRedirect: scheme, port and path rules).
 ///
-/// The port is the one that is given; else the well-known one of a scheme that is given; else the
-/// listener's. Never the one of the request's authority. A scheme's own port is left out.
+/// The port is the filter's port, else the well-known port of the filter's scheme, else the listener's. The port in the
+/// request's authority is never used. The default port of the scheme is omitted.
 pub fn redirect_location(redirect: &Redirect, context: &RedirectContext<'_>) -> String {
     if let Some(location) = &redirect.location {
         return location.clone();
@@ -101,14 +101,14 @@ pub fn redirect_location(redirect: &Redirect, context: &RedirectContext<'_>) -> 
     location
 }
 
-/// A path after a rewrite: normalised, never with dot segments. `None` when a prefix is to be replaced but none matched;
-/// refused where what is put into a template leads out of it.
+/// Rewrites a path. The result is normalised and has no dot segments. Returns `None` if a prefix is to be replaced but
+/// none matched, and an error if the captured groups would escape a template.
 fn rewrite_path(rewrite: &PathRewrite, path: &str, matched: MatchedPath<'_>) -> Result<Option<String>, Refused> {
     let is_dots = |segment: &str| matches!(segment, "." | "..");
     let within = |template: &str| assembled(&filled(template, path, matched)).ok_or(LEAVES_REWRITE);
     match rewrite {
         PathRewrite::Full(full) => Ok(Some(rewritten(full))),
-        // It may have dot segments of its own: any that is there without those is the client's.
+        // The template may have dot segments of its own. Any that remain without those came from the client.
         PathRewrite::Template(template) if template.split('/').any(is_dots) => {
             let without: Vec<&str> = template.split('/').filter(|segment| !is_dots(segment)).collect();
             within(&without.join("/"))?;
@@ -122,7 +122,7 @@ fn rewrite_path(rewrite: &PathRewrite, path: &str, matched: MatchedPath<'_>) -> 
 fn replace_prefix(replacement: &str, path: &str, matched: MatchedPath<'_>) -> Option<String> {
     let MatchedPath::Prefix(prefix) = matched else { return None };
     let rest = path.strip_prefix(prefix.trim_end_matches('/'))?;
-    // `rest` is a part of a normalised path: only the replacement needs to be made fit.
+    // `rest` is part of a normalised path, so only the replacement needs normalising.
     let replacement = rewritten(replacement);
     if rest.is_empty() {
         return Some(replacement);
@@ -130,8 +130,8 @@ fn replace_prefix(replacement: &str, path: &str, matched: MatchedPath<'_>) -> Op
     rest.starts_with('/').then(|| format!("{}{rest}", replacement.trim_end_matches('/')))
 }
 
-/// A template with `$1` to `$9` replaced by what the groups of the expression caught in `path`;
-/// groups that there are not are empty. A `$` before anything else stands for itself.
+/// Replaces `$1` to `$9` in a template with the regex's capture groups in `path`. Missing groups are empty. Any other
+/// `$` is literal.
 fn filled(template: &str, path: &str, matched: MatchedPath<'_>) -> String {
     let groups = match matched {
         MatchedPath::Regex(regex) => Some(regex.groups(path)),
@@ -156,9 +156,8 @@ fn filled(template: &str, path: &str, matched: MatchedPath<'_>) -> String {
     filled
 }
 
-/// Applies a header modifier: set, add, remove. Names and values that HTTP does not allow are
-/// skipped, and so are the fields that frame messages or name the host: a route that could set
-/// `Transfer-Encoding` could smuggle requests.
+/// Applies a header modifier in the order set, add, remove. Invalid names and values are skipped. So are framing
+/// headers and `Host`: a route that could set `Transfer-Encoding` could smuggle requests.
 pub fn modify_headers(modifier: &HeaderModifier, headers: &mut HeaderMap) {
     for (name, value) in &modifier.set {
         if let Some((name, value)) = field(name, value) {
@@ -179,17 +178,17 @@ fn field(name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {
     Some((modifiable(name)?, HeaderValue::from_bytes(value.trim().as_bytes()).ok()?))
 }
 
-/// The name of a field that routes may write.
+/// Parses a header name, and returns it only if routes may modify that header.
 pub fn modifiable(name: &str) -> Option<HeaderName> {
     const OURS: [HeaderName; 7] = [CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING, UPGRADE];
     HeaderName::from_bytes(name.as_bytes()).ok().filter(|name| !OURS.contains(name))
 }
 
-/// Applies the request-side filters to headers and returns the new path, if there is one. A new host is
-/// put into `Host`. Of several rewrites the last counts, each starting from `path`.
+/// Applies the request-side filters to the headers and returns the rewritten path, if any. A rewritten host is stored
+/// in `Host`. If there are several rewrites, each starts from `path` and the last one wins.
 ///
 /// # Errors
-/// The client's: its path would lead out of a template.
+/// The client's path would escape a rewrite template.
 pub fn apply_request(
     filters: &[Filter],
     path: &str,
@@ -264,7 +263,7 @@ mod tests {
 
     #[test]
     fn the_port_of_a_redirect_follows_the_specification() {
-        // Client's scheme, listener's port, redirect's scheme and port, start of the Location.
+        // Columns: client scheme, listener port, redirect scheme, redirect port, start of the Location.
         let cases = [
             ("http", 80, None, None, "http://example.org/"),
             ("http", 80, None, Some(80), "http://example.org/"),
@@ -301,7 +300,7 @@ mod tests {
 
     #[test]
     fn prefixes_are_replaced_by_whole_segments() {
-        // The specification's table (HTTPPathModifier), then what it leaves open.
+        // The specification's table (HTTPPathModifier), then the cases that it leaves open.
         let cases = [
             ("/foo/bar", "/foo", "/xyz", "/xyz/bar"),
             ("/foo/bar", "/foo", "/xyz/", "/xyz/bar"),

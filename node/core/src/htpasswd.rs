@@ -1,21 +1,21 @@
-//! Lines of an htpasswd file, as far as they can be read without knowing a password.
+//! Parses htpasswd files. Password verification happens elsewhere.
 
-/// Each step of bcrypt's cost doubles the time that a hash takes; with this one it is about a second.
+/// The highest bcrypt cost accepted. Each step doubles the hashing time; at this cost a hash takes about a second.
 const MAX_COST: u32 = 14;
 
-/// How a password is hashed.
+/// A password hashing scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
-    /// `$2y$` and its like, with a cost up to 14.
+    /// `$2a$`, `$2b$` or `$2y$`, with a cost of at most 14.
     Bcrypt,
-    /// `$apr1$`: what `htpasswd` does by itself.
+    /// `$apr1$`, the default of `htpasswd`.
     Apr1,
     /// `{SHA}`.
     Sha1,
 }
 
 impl Scheme {
-    /// Of a hash as it is written; `None`: one that is not served.
+    /// Detects the scheme of a hash; `None` if it is unsupported.
     pub fn of(hash: &str) -> Option<Self> {
         let is = |starts: &[&str]| starts.iter().any(|start| hash.starts_with(start));
         if is(&["$2a$", "$2b$", "$2y$"]) {
@@ -29,11 +29,12 @@ impl Scheme {
     }
 }
 
-/// Users and their hashes, in order. Whoever comes twice counts once, as first written.
+/// Users and their hashes, in file order. Duplicates are not removed; the first entry of a user is the one that
+/// applies.
 pub fn users(file: &[u8]) -> impl Iterator<Item = (&str, &str)> {
     let lines = file.split(|byte| *byte == b'\n').filter_map(|line| std::str::from_utf8(line).ok());
     let lines = lines.map(str::trim).filter(|line| !line.starts_with('#'));
-    // Some write a comment behind another colon.
+    // A second colon starts an optional comment.
     lines.filter_map(|line| line.split_once(':')).map(|(name, rest)| (name, rest.split(':').next().unwrap_or(rest)))
 }
 

@@ -1,11 +1,14 @@
-//! meshgate-core decides everything and touches nothing.
+//! The pure logic of meshgate: compilation, routing, load balancing and replication decisions.
 //!
-//! It does no IO, reads no clock, draws no randomness and never awaits: `now` and entropy are
-//! arguments. The way of the data through it:
+//! This crate does no IO, reads no clock, draws no randomness and never awaits: the time and entropy are arguments.
+//! Data flows through it in this order:
 //!
-//! [`intent`] (what users declared) -> [`compile`] -> [`snapshot`] resources (what is replicated)
-//! -> [`table`] (what answers requests) -> [`sanitize`], [`filter`], [`session`] and [`balance`] a request.
-//! [`replica`] decides which replicated state wins.
+//! 1. [`intent`] holds the objects that users declared.
+//! 2. [`compile`] turns them into [`snapshot`] resources, which are replicated to every peer.
+//! 3. Each peer builds its routing [`table`] from those resources.
+//! 4. [`sanitize`], [`filter`], [`session`] and [`balance`] process each request.
+//!
+//! [`replica`] holds the state machines for leader election and replication.
 
 pub mod balance;
 pub mod client_hello;

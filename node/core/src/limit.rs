@@ -1,8 +1,8 @@
-//! How much one client may ask for: a bucket that leaks, in one number (the generic cell rate algorithm).
+//! Per-client rate limiting with the generic cell rate algorithm (GCRA), a leaky bucket whose state is one number.
 
-/// Spends one request of a client that has used up its share until `until`. Requests may come `burst` earlier than
-/// one each `interval`. All times are nanoseconds of one clock. Returns the new `until`; `None`: the request is one
-/// too many.
+/// Charges one request to a client whose theoretical arrival time is `until`. The limit is one request per `interval`,
+/// plus `burst` early requests. All times are nanoseconds on one clock. Returns the new `until`, or `None` if the
+/// request exceeds the limit.
 pub fn spend(until: u64, now: u64, interval: u64, burst: u32) -> Option<u64> {
     let ahead = until.saturating_sub(now);
     (ahead <= interval.saturating_mul(burst.into())).then(|| until.max(now).saturating_add(interval))
@@ -15,7 +15,7 @@ mod tests {
     #[test]
     fn a_burst_and_then_as_many_as_leak_out() {
         let (mut until, mut passed) = (0, Vec::new());
-        // Ten a second and two more at once: asked every 25 ms from 1 s on.
+        // Ten per second with a burst of two; one request every 25 ms, starting at 1 s.
         for now in (1_000..1_500).step_by(25) {
             if let Some(next) = spend(until, now, 100, 2) {
                 until = next;

@@ -1,8 +1,8 @@
-//! Persistent sessions (GEP-1619): a client comes back to the endpoint that answered it first.
+//! Session persistence (GEP-1619): a client returns to the endpoint that first served it.
 //!
-//! No peer keeps anything of it. The client brings a token, in a cookie or in a header, that says where
-//! it belongs and since when: a [`Session`]. The shell seals it with a key that all peers of the mesh
-//! have, so that each reads what another one wrote, and nobody else can read or make any.
+//! Peers store no session state. The client sends a token, in a cookie or header, that records its endpoint and start
+//! time: a [`Session`]. The proxy seals the token with a key that all peers share, so any peer can read it and nobody
+//! else can read or forge one.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,35 +14,35 @@ use crate::filter::modifiable;
 use crate::snapshot::{Backend, BackendTarget, Key, Kind, SameSite, SessionPersistence};
 use crate::table::{Endpoint, Table};
 
-/// The resource that names the key which seals tokens: a certificate without a chain.
+/// The key of the resource that identifies the token sealing key. That resource is a certificate without a chain.
 pub fn sealing_key() -> Key {
     Key::new(Kind::Certificate, "", "session-tokens")
 }
 
-/// What a token says. Times are Unix times in seconds.
+/// The contents of a session token. Times are Unix times in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Session {
     backend: u64,
-    /// [`Endpoint::id`] of the endpoint that the client belongs to.
+    /// [`Endpoint::id`] of the session's endpoint.
     pub endpoint: u64,
     began: u32,
     seen: u32,
 }
 
 impl Session {
-    /// The session of a client that an endpoint of a backend answers at `now`.
+    /// Starts a session with an endpoint of a backend at `now`.
     pub fn at(backend: &BackendTarget, endpoint: &Endpoint, now: u64) -> Self {
         let now = u32::try_from(now).unwrap_or(u32::MAX);
         Session { backend: backend_id(backend), endpoint: endpoint.id, began: now, seen: now }
     }
 
-    /// As it is sealed.
+    /// Encodes the token for sealing.
     pub fn to_bytes(self) -> Vec<u8> {
         let (places, times) = ([self.backend, self.endpoint], [self.began, self.seen]);
         places.into_iter().flat_map(u64::to_be_bytes).chain(times.into_iter().flat_map(u32::to_be_bytes)).collect()
     }
 
-    /// From what was sealed. `None`: another version's.
+    /// Decodes an unsealed token. Returns `None` for another version's format.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (backend, rest) = bytes.split_first_chunk()?;
         let (endpoint, rest) = rest.split_first_chunk()?;
@@ -55,8 +55,8 @@ impl Session {
         })
     }
 
-    /// The place among a rule's backends of the one that the client belongs to. Where its endpoint is
-    /// there, whatever the weights say; without it, only if the backend still gets new clients.
+    /// The index of the session's backend among a rule's backends. While the session's endpoint exists, weights are
+    /// ignored. Once it is gone, the backend is used only if its weight is above zero.
     pub fn backend(&self, backends: &[Backend], table: &Table) -> Option<usize> {
         backends.iter().position(|backend| {
             let BackendTarget::Service { service, port } = &backend.target else { return false };
@@ -68,7 +68,7 @@ impl Session {
 }
 
 impl SessionPersistence {
-    /// The tokens that a request brings. A cookie may come more than once (RFC 6265 5.4).
+    /// The tokens in a request. A cookie may occur more than once (RFC 6265 5.4).
     pub fn tokens<'h>(&'h self, headers: &'h HeaderMap) -> impl Iterator<Item = &'h [u8]> {
         let field = if self.cookie.is_some() { "cookie" } else { &self.name };
         let parts = headers.get_all(field).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
@@ -78,7 +78,7 @@ impl SessionPersistence {
         })
     }
 
-    /// Whether a session has not ended at `now`.
+    /// Whether a session is still valid at `now`.
     pub fn holds(&self, session: &Session, now: u64) -> bool {
         let within = |since: u32, limit: Option<Duration>| {
             limit.is_none_or(|limit| Duration::from_secs(now.saturating_sub(since.into())) < limit)
@@ -86,17 +86,17 @@ impl SessionPersistence {
         within(session.began, self.absolute_timeout) && within(session.seen, self.idle_timeout)
     }
 
-    /// What a client with the session `known` must be told after `here` answered; `None`: what it has
-    /// goes on being good.
+    /// The token to send to a client that presented `known` and was served by `here`; `None` if its token needs no
+    /// update.
     pub fn renewal(&self, known: Option<Session>, here: Session) -> Option<Session> {
         let same = |known: &Session| (known.backend, known.endpoint) == (here.backend, here.endpoint);
         let Some(known) = known.filter(same) else { return Some(here) };
         let idled = self.idle_timeout.is_some() && known.seen != here.seen;
-        // Clients without a cookie jar often send what the last answer said.
+        // Clients without a cookie jar often echo the last response, so a header token is always sent.
         (idled || self.cookie.is_none()).then_some(Session { began: known.began, ..here })
     }
 
-    /// Puts a session's token into an answer's head.
+    /// Adds a session token to the response headers.
     pub fn tell(&self, session: &Session, token: &str, tls: bool, headers: &mut HeaderMap) {
         let Some(cookie) = &self.cookie else {
             if let (Some(name), Ok(value)) = (modifiable(&self.name), HeaderValue::from_str(token)) {
@@ -126,13 +126,13 @@ impl SessionPersistence {
     }
 }
 
-/// The name of a session that has none: the same for a rule as long as it matches the same requests.
+/// The default cookie or header name. It is stable for as long as the rule matches the same requests.
 pub(crate) fn default_name(route: &Key, rule: &str) -> String {
     format!("session-{:016x}", digest(&[route.kind.name(), &route.namespace, &route.name, rule]))
 }
 
-/// What tells an endpoint from others of its Service. A pod's name rather than its address: another pod
-/// that gets the address later is a stranger, and a StatefulSet's pod comes back with another one.
+/// Identifies an endpoint within its Service. The pod's name is used instead of its address: an unrelated pod may reuse
+/// the address, and a StatefulSet's pod comes back with a new one.
 pub fn endpoint_id(pod: Option<&str>, address: SocketAddr) -> u64 {
     match pod {
         Some(pod) => digest(&[pod]),
@@ -147,7 +147,7 @@ fn backend_id(backend: &BackendTarget) -> u64 {
     }
 }
 
-/// FNV-1a over texts, each with its end: the same in every version, because tokens outlive upgrades.
+/// FNV-1a over terminated strings. It must be the same in every version, because tokens outlive upgrades.
 fn digest(texts: &[&str]) -> u64 {
     let bytes = texts.iter().flat_map(|text| text.bytes().chain([0xff]));
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))

@@ -1,7 +1,7 @@
-//! What is replicated: one resource a user's object, all references resolved by key.
+//! The replicated resources. Each is compiled from one user object and refers to others by key.
 //!
-//! Every peer holds the whole set. The bytes, digests and signatures around it are the `wire`
-//! crate's business; here are the values.
+//! Every peer holds the whole set. This module defines the values; the `wire` crate handles their encoding, digests and
+//! signatures.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -40,8 +40,8 @@ pub use tls::{
 };
 pub use tls_host::TlsHost;
 
-/// Features of resources that an older peer must not overlook ([`Route::needs`] and its like), by
-/// number; numbers are never reused.
+/// Numbers of the features that an older peer must not silently ignore (see [`Route::needs`]). Numbers are never
+/// reused.
 pub mod feature {
     /// TLS to the pods behind a Service's port.
     pub const BACKEND_TLS: u32 = 16;
@@ -71,9 +71,9 @@ impl fmt::Debug for Digest {
 /// A point in the history of a mesh: epoch first, then rev. Ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct HeadId {
-    /// Grows with every leader.
+    /// Increases with every leadership term.
     pub epoch: u64,
-    /// Grows with every commit and never starts again within a mesh.
+    /// Increases with every commit and is never reset within a mesh.
     pub rev: u64,
 }
 
@@ -83,12 +83,12 @@ impl fmt::Display for HeadId {
     }
 }
 
-/// What a leader signs: the whole state at one point, by digest.
+/// The snapshot header that a leader signs. Its digests cover the whole state at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
     /// The mesh it belongs to.
     pub mesh_id: String,
-    /// When in the mesh's history.
+    /// Its epoch and revision.
     pub id: HeadId,
     /// Digest of every resource under [`Root::Routes`].
     pub routes_root: Digest,
@@ -96,7 +96,7 @@ pub struct Head {
     pub endpoints_root: Digest,
 }
 
-/// A resource that something can be done with.
+/// A decoded resource.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Resource {
     /// For [`Kind::Gateway`] and [`Kind::Frontend`].
@@ -132,62 +132,62 @@ pub struct Gateway {
     pub generation: u64,
     /// Where it listens.
     pub address: GatewayAddress,
-    /// Its listeners that can be served, in declared order.
+    /// Its valid listeners, in declared order.
     pub listeners: Vec<Listener>,
-    /// Its listener of HTTPS serves its [`TlsHost`]s and no other hosts, and shows their certificates.
+    /// Its HTTPS listener serves only its [`TlsHost`]s, and presents their certificates.
     pub tls_hosts: bool,
-    /// Key of the [`Certificate`] that it shows to pods over TLS.
+    /// Key of the client [`Certificate`] that it presents to backends.
     pub client_certificate: Option<Key>,
-    /// What is otherwise than the peers are configured.
+    /// Overrides of the peers' configuration.
     pub parameters: Parameters,
 }
 
 impl Gateway {
-    /// The certificates and trust bundles that it and its listeners refer to, each as often as they do.
+    /// The certificates and trust bundles that it and its listeners reference, including duplicates.
     pub fn references(&self) -> impl Iterator<Item = &Key> {
         self.listeners.iter().flat_map(Listener::references).chain(&self.client_certificate)
     }
 }
 
-/// How a Gateway's clients are served, where that is otherwise than the peers are configured.
+/// A Gateway's overrides of the peers' client-facing configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Parameters {
-    /// Proxies that are believed about their clients.
+    /// Proxies that are trusted to report the client's address.
     pub trusted_proxies: Option<Arc<[Cidr]>>,
-    /// From the first byte of a request's head to its last.
+    /// The time allowed from the first byte of a request head to the last.
     pub header_timeout: Option<Duration>,
     /// How long a connection may be idle between requests.
     pub idle_timeout: Option<Duration>,
-    /// Whether requests are written to the access log, where there is one.
+    /// Whether requests are written to the access log, if one is configured.
     pub access_log: Option<bool>,
 }
 
-/// Where a Gateway listens on each node.
+/// The address on which a Gateway listens on each node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GatewayAddress {
     /// Directory mode `loopback`: 127.n.g.1 on node n; this is g, 1 to 254.
     Loopback(u8),
     /// The same addresses on every node (mode `pool`).
     Fixed(Vec<IpAddr>),
-    /// The node's own address, with a port of it for each port of the Gateway (modes `service` and
-    /// `host`). What is not named is not bound.
+    /// The node's own address, with a node port for each Gateway port (modes `service` and `host`). Ports that are not
+    /// listed are not bound.
     Node(Vec<TargetPort>),
-    /// Nowhere: of a [`Kind::Frontend`], whose connections are captured on their way to a Service.
+    /// No address. Used for a [`Kind::Frontend`], whose connections are captured on their way to a Service.
     Captured,
 }
 
-/// Where a Gateway's port is bound on a node.
+/// Maps a Gateway's port to the port bound on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TargetPort {
-    /// The port that clients speak to, as listeners declare it.
+    /// The port that listeners declare and clients connect to.
     pub port: u16,
-    /// Of which transport; TCP and UDP have ports of their own.
+    /// The transport protocol. TCP and UDP ports are independent.
     pub transport: Transport,
     /// The node's port.
     pub target: u16,
 }
 
-/// What carries a listener's traffic.
+/// A transport protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Transport {
     /// TCP.
@@ -210,22 +210,22 @@ impl GatewayAddress {
     }
 }
 
-/// A listener that can be served.
+/// A valid listener.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Listener {
     /// Its name.
     pub name: String,
     /// Its port.
     pub port: u16,
-    /// What it speaks.
+    /// Its protocol.
     pub protocol: Protocol,
-    /// Which hosts it serves.
+    /// The hosts that it serves.
     pub hostname: HostPattern,
-    /// Keys of the [`Certificate`]s it offers (where TLS ends here), in declared order.
+    /// Keys of its [`Certificate`]s in declared order, if it terminates TLS.
     pub certificates: Vec<Key>,
-    /// TLS versions (where TLS ends here).
+    /// The allowed TLS versions, if it terminates TLS.
     pub versions: TlsVersions,
-    /// Client certificates that it asks for (HTTPS only).
+    /// Client certificate validation (HTTPS only).
     pub clients: Option<ClientValidation>,
 }
 
@@ -236,16 +236,16 @@ impl Listener {
     }
 }
 
-/// What a listener speaks.
+/// The protocol of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Protocol {
     /// HTTP/1.1 and, by prior knowledge, HTTP/2 without TLS.
     Http,
-    /// HTTP/1.1 and HTTP/2 over TLS that ends here.
+    /// HTTP/1.1 and HTTP/2 over TLS that the Gateway terminates.
     Https,
-    /// Anything over TLS that ends here.
+    /// Any protocol over TLS that the Gateway terminates.
     Tls,
-    /// TLS that ends at the backend.
+    /// TLS that the backend terminates.
     TlsPassthrough,
     /// Anything over TCP.
     Tcp,
@@ -254,7 +254,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// What carries it.
+    /// The underlying transport.
     pub fn transport(self) -> Transport {
         match self {
             Protocol::Http | Protocol::Https | Protocol::Tls | Protocol::TlsPassthrough | Protocol::Tcp => {
@@ -264,23 +264,23 @@ impl Protocol {
         }
     }
 
-    /// Does a client's server name choose among listeners of the port?
+    /// Whether SNI selects among the listeners of the port.
     pub fn is_tls(self) -> bool {
         matches!(self, Protocol::Https | Protocol::Tls | Protocol::TlsPassthrough)
     }
 
-    /// Does TLS end here?
+    /// Whether the Gateway terminates TLS.
     pub fn ends_tls(self) -> bool {
         matches!(self, Protocol::Https | Protocol::Tls)
     }
 
-    /// May two listeners have one port? Those that a server name tells apart, and those of different
-    /// transports, which have ports of their own.
+    /// Whether two listeners may share a port number: they have the same protocol, are told apart by SNI, or use
+    /// different transports.
     pub fn shares_port(self, other: Protocol) -> bool {
         self == other || self.transport() != other.transport() || self.is_tls() && other.is_tls()
     }
 
-    /// As listeners name it.
+    /// The name used in a listener's `protocol` field.
     pub fn name(self) -> &'static str {
         match self {
             Protocol::Http => "HTTP",
@@ -305,19 +305,19 @@ pub struct Service {
     pub distribution: TrafficDistribution,
     /// `internalTrafficPolicy: Local`: traffic from within the cluster stays on its node.
     pub internal_local: bool,
-    /// Its addresses within the cluster (`clusterIPs`); none where it is headless.
+    /// Its `clusterIPs`; empty for a headless Service.
     pub cluster_ips: Vec<IpAddr>,
 }
 
 /// `trafficDistribution`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum TrafficDistribution {
-    /// None.
+    /// No preference.
     #[default]
     Any,
-    /// Those of the client's zone (`PreferSameZone`, `PreferClose`).
+    /// Prefer endpoints in the client's zone (`PreferSameZone`, `PreferClose`).
     PreferSameZone,
-    /// Those on the client's node, then those of its zone.
+    /// Prefer endpoints on the client's node, then those in its zone.
     PreferSameNode,
 }
 
@@ -328,15 +328,15 @@ pub struct ServicePort {
     pub name: String,
     /// Number.
     pub port: u16,
-    /// What its pods speak.
+    /// The application protocol of the pods.
     pub app: AppProtocol,
-    /// How, if over TLS.
+    /// Upstream TLS settings, if any.
     pub tls: Option<BackendTls>,
-    /// They are told whose connection it is by a header of the PROXY protocol, version 2.
+    /// The pods expect a PROXY protocol v2 header with the client's address.
     pub proxy_protocol: bool,
 }
 
-/// What the pods behind a port speak (`appProtocol`).
+/// The application protocol of the pods behind a port (`appProtocol`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum AppProtocol {
     /// HTTP/1.1, the default.

@@ -1,22 +1,22 @@
-//! Cases in `testdata`: resources, questions, and the answers that are expected.
+//! Runs the cases in `testdata`: resources, queries and their expected results.
 //!
-//! A file is a list of sections. `== resources` applies resources (see `cases/parse.rs`) to the
-//! table; `== ask` asks it, one question a line, with the answer after `=>`:
+//! A file is a list of sections. `== resources` applies resources (see `cases/parse.rs`) to the table. `== ask` has one
+//! query per line, with the result after `=>`:
 //!
 //! ```text
-//! NS/GATEWAY:PORT METHOD HOST/PATH?QUERY [sni=NAME] [header:NAME=VALUE]   what is decided
-//!     [session=NS/SERVICE:PORT,POD]                                       for a client that belongs there
-//! NS/GATEWAY:PORT connect [SNI]                                           what a connection meets
-//! NS/GATEWAY:PORT datagram                                                what a datagram meets
+//! NS/GATEWAY:PORT METHOD HOST/PATH?QUERY [sni=NAME] [header:NAME=VALUE]   the routing decision
+//!     [session=NS/SERVICE:PORT,POD]                                       for a client with this session
+//! NS/GATEWAY:PORT connect [SNI]                                           the route of a connection
+//! NS/GATEWAY:PORT datagram                                                the route of a datagram
 //! service NS/NAME:PORT[/udp]                                              endpoints that may be picked
-//! hosted NODE ADDRESS                                                     what the node says of it
-//! certificate NS/GATEWAY:PORT [NAME]                                      which one is shown
-//! judge CLIENT|node:NAME|gateway:NS/NAME POD:PORT[@NODE] [METHOD PATH]    what policies say of it
-//! enter NS/GATEWAY:PORT METHOD PATH                                       what those for a Gateway say
+//! hosted NODE ADDRESS                                                     the endpoint's state on the node
+//! certificate NS/GATEWAY:PORT [NAME]                                      the certificate presented
+//! judge CLIENT|node:NAME|gateway:NS/NAME POD:PORT[@NODE] [METHOD PATH]    the policy verdict for a pod
+//! enter NS/GATEWAY:PORT METHOD PATH                                       the policy verdict for a Gateway
 //! binds | lines | held                                                    as a block, `| ` before each line
 //! ```
 //!
-//! `UPDATE=1 cargo test -p meshgate-core --test cases` writes the answers that it gets.
+//! `UPDATE=1 cargo test -p meshgate-core --test cases` rewrites the expected results.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may end at once")]
 
@@ -36,7 +36,7 @@ use meshgate_core::table::{Decision, Endpoint, Held, Matched, Met, RequestHead, 
 
 use parse::key;
 
-/// A table as the sections so far have made it.
+/// The table built by the sections so far.
 #[derive(Default)]
 struct State {
     table: Table,
@@ -70,7 +70,7 @@ fn every_case_holds() {
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
-/// Runs a case and returns it with the answers that were given.
+/// Runs a case and returns its text with the actual results.
 fn check(text: &str) -> String {
     let mut state = State::default();
     let mut out = String::new();

@@ -1,5 +1,5 @@
-//! Property: what the table decides, with all of its indexes, is what a naive scan over the
-//! specification's order decides; and the same for updates (`prop/update.rs`).
+//! Property: the indexed table makes the same decisions as a naive scan in the specification's order. `prop/update.rs`
+//! checks the same for updates.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may end at once")]
 
@@ -51,7 +51,7 @@ fn served(table: &Table, gateway: &Key, port: u16, head: &RequestHead<'_>) -> Se
     }
 }
 
-/// The same as it is explained to whoever asks with an address; `None` where none can be made of the request.
+/// The rule that `explain` reports for the request's URL; `None` if the request cannot be written as a URL.
 fn explained(table: &Table, gateway: &Key, port: u16, request: &Request) -> Option<Served> {
     let scheme = if port == 443 { "https" } else { "http" };
     let query = request.query.map(|query| format!("?{query}")).unwrap_or_default();
@@ -73,7 +73,7 @@ fn the_table_decides_as_the_specification_says() {
         let (table, held) = Table::build(HeadId::default(), &resources);
         prop_assert!(held.is_empty(), "{:?}", held);
         for (gateway, request) in &asked {
-            // As drawn, and over a connection that fits: with the host's own name where TLS is spoken.
+            // Try the request as generated, and on a matching connection: with the host as SNI on a TLS listener.
             let drawn = request.head();
             let fits = |port| RequestHead { sni: (port == 443).then_some(request.host), ..drawn };
             for (port, head) in PORTS.iter().flat_map(|&port| [(port, drawn), (port, fits(port))]) {
@@ -94,7 +94,7 @@ fn the_table_decides_as_the_specification_says() {
     if let Err(error) = result {
         panic!("{error}");
     }
-    // The worlds must be dense enough to mean something.
+    // Enough requests must be routed for the test to be meaningful.
     assert!(routed.get() * 6 > refused.get(), "{} routed, {} refused", routed.get(), refused.get());
     assert!(asked_why.get() > 1000, "{} explained", asked_why.get());
 }

@@ -1,5 +1,5 @@
-//! Which listener may answer whom: the server name of a connection against the host of a request
-//! (GEP-3567), and connections that are older than a listener's demand for client certificates.
+//! Tests listener selection under TLS: a connection's SNI against the request's host (GEP-3567), and connections that
+//! predate a listener's requirement for client certificates.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
@@ -131,7 +131,7 @@ fn a_misdirected_request_is_answered_as_the_specification_says() {
         ("fourth-example.wildcard.org", "fith-example.wildcard.org", "421"),
         ("unknown-example.org", "example.org", "any"),
         ("unknown-example.org", "unknown-example.org", "404"),
-        // A client that named nobody is on the listener for every host, and on no other.
+        // A client without SNI selects only the listener without a hostname.
         ("", "example.org", "any"),
         ("", "second-example.org", "421"),
         ("", "third-example.wildcard.org", "421"),

@@ -1,4 +1,4 @@
-//! What a table says, as messages of the admin API: a peer answers so, and `meshctl` offline.
+//! Converts table queries to admin API messages. Peers use it to respond to `meshctl`, which also uses it offline.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use meshgate_core::snapshot::{Frontend, Key};
 use meshgate_core::table::{Explained, RouteLine, Table, Tried};
 use meshgate_proto::admin as pb;
 
-/// Kind, namespace and name of what a route is attached to.
+/// The kind, namespace and name of a route's parent: a Gateway or a Service.
 pub fn parent(gateway: &Key) -> (&'static str, &str, &str) {
     match Frontend::of(gateway) {
         Some(frontend) => ("Service", frontend.namespace, frontend.service),
@@ -15,7 +15,7 @@ pub fn parent(gateway: &Key) -> (&'static str, &str, &str) {
     }
 }
 
-/// Is a Gateway or Service meant by `namespace/name`, by `name`, or by nothing?
+/// Whether a Gateway or Service matches the filter `wanted`: `namespace/name`, `name`, or empty for all.
 pub fn is_meant(gateway: &Key, wanted: &str) -> bool {
     let (_, namespace, name) = parent(gateway);
     match wanted.split_once('/') {
@@ -24,7 +24,7 @@ pub fn is_meant(gateway: &Key, wanted: &str) -> bool {
     }
 }
 
-/// A line as a message. `addresses` are this peer's sockets by Gateway (as shown) and port.
+/// Converts a route line to a message. `addresses` maps a Gateway's display name and port to this peer's sockets.
 pub fn route(line: RouteLine, addresses: &BTreeMap<(String, u32), Vec<String>>) -> pb::Route {
     let gateway = line.gateway.to_string();
     let port = u32::from(line.port);
@@ -53,10 +53,10 @@ pub fn route(line: RouteLine, addresses: &BTreeMap<(String, u32), Vec<String>>) 
     }
 }
 
-/// What becomes of a request.
+/// Explains how a request would be routed.
 ///
 /// # Errors
-/// It is none.
+/// The method, URL or a header is invalid.
 pub fn explain(table: &Table, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, http::Error> {
     let parts = parts(request)?;
     let mut response = pb::ExplainResponse::default();

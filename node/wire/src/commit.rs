@@ -1,4 +1,4 @@
-//! What leads from one head to the next, as a value and as a message.
+//! Commits, the deltas between two snapshots, and their protobuf form.
 
 use std::collections::BTreeMap;
 
@@ -10,34 +10,34 @@ use meshgate_proto::snapshot as pb;
 use crate::head::{SignedHead, VerifyError};
 use crate::leaf::{LeafChange, LeafError};
 
-/// A signed head and the changes that lead to it from `base`. The leader's reconciler makes
-/// them; replication carries them.
+/// A signed snapshot header and the changes that lead to it from `base`. The leader creates commits, and replication
+/// distributes them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
-    /// The head after the changes.
+    /// The snapshot header after the changes.
     pub head: SignedHead,
-    /// The head that the changes start from; zero is the empty snapshot.
+    /// The snapshot that the changes start from; zero is the empty snapshot.
     pub base: HeadId,
     /// The changes.
     pub changes: Vec<LeafChange>,
 }
 
-/// Why a message is no commit. The sender's fault.
+/// An invalid commit message. The sender is at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommitError {
     /// A part is missing or out of range.
     #[error("the delta is malformed: {0}")]
     Malformed(&'static str),
-    /// Its head can't be used.
+    /// The snapshot header is invalid.
     #[error(transparent)]
     Head(#[from] VerifyError),
-    /// A leaf is over a limit.
+    /// A leaf exceeds a size limit.
     #[error(transparent)]
     Leaf(#[from] LeafError),
 }
 
 impl Commit {
-    /// This commit and the one that follows it as one.
+    /// Combines this commit with the one that follows it.
     #[must_use]
     pub fn merge(self, next: Commit) -> Commit {
         let mut changes: BTreeMap<Key, Option<Bytes>> = BTreeMap::new();
@@ -48,12 +48,12 @@ impl Commit {
         Commit { head: next.head, base: self.base, changes }
     }
 
-    /// Bytes of its changes, for budgets.
+    /// The size of its changes in bytes, for memory budgets.
     pub fn bytes(&self) -> usize {
         self.changes.iter().map(LeafChange::bytes).sum()
     }
 
-    /// As a message.
+    /// Converts to a protobuf message.
     pub fn to_proto(&self) -> Delta {
         Delta {
             head: Some(self.head.to_proto()),
@@ -62,12 +62,12 @@ impl Commit {
         }
     }
 
-    /// From a message.
+    /// Converts from a protobuf message.
     ///
     /// # Errors
-    /// It is malformed or over a limit. The signature is not checked here.
+    /// The message is malformed or exceeds a limit. The signature is not checked here.
     pub fn from_proto(message: Delta) -> Result<Commit, CommitError> {
-        let head = message.head.ok_or(CommitError::Malformed("no head"))?;
+        let head = message.head.ok_or(CommitError::Malformed("the snapshot header is missing"))?;
         Ok(Commit {
             head: SignedHead::from_proto(head)?,
             base: head_id_from_proto(message.base),
@@ -77,7 +77,7 @@ impl Commit {
 }
 
 impl LeafChange {
-    /// As a message.
+    /// Converts to a protobuf message.
     pub fn to_proto(&self) -> pb::Leaf {
         pb::Leaf {
             key: Some(key_to_proto(&self.key)),
@@ -86,10 +86,10 @@ impl LeafChange {
         }
     }
 
-    /// From a message.
+    /// Converts from a protobuf message.
     ///
     /// # Errors
-    /// It is malformed or over a limit.
+    /// The message is malformed or exceeds a limit.
     pub fn from_proto(message: pb::Leaf) -> Result<LeafChange, CommitError> {
         let key = key_from_proto(message.key.ok_or(CommitError::Malformed("a leaf has no key"))?)
             .ok_or(CommitError::Malformed("a kind is out of range"))?;
@@ -99,8 +99,8 @@ impl LeafChange {
     }
 }
 
-/// A copy of its own. What was decoded may be a part of the buffer that the message was read into, and would keep
-/// all of it: thousands of small changes then hold many times their size.
+/// Copies bytes into their own allocation. Decoded bytes may be a slice of the receive buffer and keep all of it alive,
+/// so thousands of small changes would retain many times their size.
 pub(crate) fn own(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
@@ -116,12 +116,12 @@ pub fn key_from_proto(message: pb::Key) -> Option<Key> {
     Some(Key { kind: Kind::from_code(code), namespace: message.namespace.into(), name: message.name.into() })
 }
 
-/// A head's id as a message.
+/// Converts a snapshot ID to a protobuf message.
 pub fn head_id_to_proto(id: HeadId) -> pb::HeadId {
     pb::HeadId { epoch: id.epoch, rev: id.rev }
 }
 
-/// A head's id from a message; absent is zero.
+/// Converts a snapshot ID from a protobuf message; an absent one is zero.
 pub fn head_id_from_proto(message: Option<pb::HeadId>) -> HeadId {
     message.map_or_else(HeadId::default, |id| HeadId { epoch: id.epoch, rev: id.rev })
 }

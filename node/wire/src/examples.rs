@@ -82,7 +82,7 @@ pub fn tls_hosts() -> [(Key, Resource); 2] {
     ]
 }
 
-/// A Gateway with parameters; by itself, so that the roots over all others stay as they are.
+/// A Gateway with parameters. It is not in [`resources`], so that the golden root digests do not change.
 pub fn tuned() -> Resource {
     let Resource::Gateway(gateway) = streams() else { return Resource::Unknown };
     let parameters = Parameters {
@@ -152,7 +152,7 @@ fn route() -> Route {
     }
 }
 
-/// A route of persistent sessions; by itself, so that the roots over all others stay as they are.
+/// A route with session persistence. It is not in [`resources`], so that the golden root digests do not change.
 pub fn sticky() -> Resource {
     let cookie = SessionCookie { path: "/a".to_owned(), permanent: true, ..SessionCookie::default() };
     let session = |name: &str, cookie| SessionPersistence {
@@ -166,7 +166,7 @@ pub fn sticky() -> Resource {
     Resource::Route(Route { rules, needs: vec![17], ..route() })
 }
 
-/// A route that asks something of requests; by itself, so that the roots over all others stay as they are.
+/// A route with access filters. It is not in [`resources`], so that the golden root digests do not change.
 pub fn guarded() -> Resource {
     let range = |text: &str| text.parse().unwrap();
     let clients =
@@ -310,7 +310,8 @@ fn workload() -> Resource {
     Resource::Workload(Workload { addresses: addresses(), node, service_account, created, ..Workload::default() })
 }
 
-/// Policies, and what they select by; by themselves, so that the roots over all others stay as they are.
+/// Policies and the labels that they select. They are not in [`resources`], so that the golden root digests do not
+/// change.
 pub fn policies() -> Vec<(Key, Resource)> {
     let text = str::to_owned;
     let labels = Labels::from_iter([("app", "cart"), ("team", "red")]);

@@ -1,4 +1,4 @@
-//! Heads as bytes, and the leader's signature over them.
+//! Encodes, signs and verifies snapshot headers.
 
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use bytes::Bytes;
@@ -8,20 +8,20 @@ use prost::Message;
 
 use crate::commit::own;
 
-/// Precedes the head's bytes under the signature, so that it can't be used for anything else.
+/// The domain separator prefixed to the signed bytes, so that a signature is valid for no other purpose.
 const SIGNATURE_DOMAIN: &[u8] = b"meshgate.dev head v1\0";
 
-/// Features of heads that this version has.
+/// The snapshot header features that this version supports.
 const FEATURES: &[u32] = &[];
 
-/// The largest encoded head.
+/// The maximum size of an encoded snapshot header.
 const MAX_HEAD_BYTES: usize = 4096;
 
-/// The largest leader certificate.
+/// The maximum size of a leader certificate.
 const MAX_CERTIFICATE_BYTES: usize = 16 * 1024;
 
-/// A head with the leader's signature, as it travels and as it is stored. What [`SignedHead::head`]
-/// shows is always what the bytes say; whether the signature holds, [`verify`] tells.
+/// A snapshot header with the leader's signature, as it is sent and stored. [`SignedHead::head`] always matches the
+/// bytes, but the signature is checked only by [`verify`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedHead {
     head: Head,
@@ -30,10 +30,10 @@ pub struct SignedHead {
     leader_certificate: Bytes,
 }
 
-/// What a leader's certificate says.
+/// The contents of a leader certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderKey {
-    /// The one epoch that it is for.
+    /// The only epoch for which the key is valid.
     pub epoch: u64,
     /// The raw ed25519 public key, 32 bytes.
     pub public_key: Vec<u8>,
@@ -41,28 +41,28 @@ pub struct LeaderKey {
     pub node: String,
 }
 
-/// Knows whom the mesh CA made leader. Implemented by the node's identity.
+/// Verifies leader certificates against the mesh CA. Implemented by the node's identity.
 pub trait LeaderVerifier: Send + Sync {
-    /// Checks that the certificate is of this mesh's CA, for role leader. Not that it has not
-    /// expired: heads outlive leaders, and what fences an old leader is its epoch.
+    /// Checks that this mesh's CA issued the certificate for the leader role. Expiry is not checked: snapshots outlive
+    /// their leaders, and the epoch is what fences an old leader.
     ///
     /// # Errors
-    /// Why it is not believed.
+    /// The reason that the certificate is not trusted.
     fn leader_key(&self, certificate_der: &[u8], mesh_id: &str) -> Result<LeaderKey, String>;
 }
 
-/// Signs heads: the leader's key of one epoch.
+/// Signs snapshot headers with the leader's key for one epoch.
 pub trait HeadSigner: Send + Sync {
-    /// The certificate (DER) that the mesh CA gave for this key.
+    /// The certificate (DER) that the mesh CA issued for this key.
     fn certificate(&self) -> &[u8];
 
     /// The ed25519 signature over `message`.
     ///
     /// # Errors
-    /// Why it can't be made.
+    /// The reason that signing failed.
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, String>;
 
-    /// Whether another key should take its place, because the mesh's CA is another one by now.
+    /// Whether the key should be replaced because the mesh CA has been rotated.
     fn outdated(&self) -> bool {
         false
     }
@@ -75,37 +75,37 @@ pub struct Ed25519Signer {
     certificate: Bytes,
 }
 
-/// The leader could not sign. Its own fault.
+/// The leader failed to sign a snapshot header.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("cannot sign a head: {0}")]
+#[error("cannot sign the snapshot header: {0}")]
 pub struct SignError(pub String);
 
-/// Why a signed head is refused, by whose fault.
+/// The reason that a signed snapshot header is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
-    /// Whoever sent it: these bytes are no head.
-    #[error("the sender's head is malformed: {0}")]
+    /// The sender's bytes are not a valid snapshot header.
+    #[error("the snapshot header is malformed: {0}")]
     Malformed(String),
-    /// Whoever sent it, or its leader: the certificate is not believed.
-    #[error("the leader's certificate is not believed: {0}")]
+    /// The leader's certificate is not trusted.
+    #[error("the leader's certificate is not trusted: {0}")]
     Certificate(String),
-    /// The leader: it signed for an epoch that it was not elected for.
-    #[error("the leader's certificate is for epoch {certificate}, the head of epoch {head}")]
+    /// The leader signed for an epoch other than the one it was elected for.
+    #[error("the leader's certificate is for epoch {certificate}, but the snapshot header is for epoch {head}")]
     Epoch {
-        /// The certificate's.
+        /// The epoch in the certificate.
         certificate: u64,
-        /// The head's.
+        /// The epoch in the snapshot header.
         head: u64,
     },
-    /// Whoever sent it: the head was changed on its way, or the leader never signed it.
-    #[error("the signature does not match the head")]
+    /// The header was altered in transit, or the leader never signed it.
+    #[error("the signature does not match the snapshot header")]
     Signature,
-    /// Nobody's: a newer leader needs features that this version lacks. Upgrade this peer.
-    #[error("the head needs features {0:?} that this version lacks")]
+    /// The leader is newer and needs features that this version lacks. Upgrade this peer.
+    #[error("the snapshot needs features {0:?} that this version lacks")]
     Features(Vec<u32>),
 }
 
-/// Encodes a head.
+/// Encodes a snapshot header.
 pub fn encode_head(head: &Head) -> Bytes {
     let message = pb::Head {
         mesh_id: head.mesh_id.clone(),
@@ -117,7 +117,7 @@ pub fn encode_head(head: &Head) -> Bytes {
     message.encode_to_vec().into()
 }
 
-/// Decodes a head.
+/// Decodes a snapshot header.
 ///
 /// # Errors
 /// It is malformed, or needs features that this version lacks.
@@ -140,12 +140,12 @@ pub fn decode_head(bytes: &[u8]) -> Result<Head, VerifyError> {
     })
 }
 
-/// A digest from bytes; `None` when they are not 32.
+/// Converts bytes to a digest; `None` unless there are 32.
 fn digest(bytes: &[u8]) -> Option<Digest> {
     Some(Digest(bytes.try_into().ok()?))
 }
 
-/// Signs a head.
+/// Signs a snapshot header.
 ///
 /// # Errors
 /// The signer fails.
@@ -160,11 +160,11 @@ pub fn sign(head: &Head, signer: &dyn HeadSigner) -> Result<SignedHead, SignErro
     })
 }
 
-/// Verifies a signed head: the certificate is believed, is for the head's epoch, and its key
-/// signed these bytes. Returns who leads.
+/// Verifies that the certificate is trusted, that it is for the header's epoch, and that its key signed these bytes.
+/// Returns the leader's key and identity.
 ///
 /// # Errors
-/// Why not, by whose fault.
+/// The check that failed.
 pub fn verify(signed: &SignedHead, verifier: &dyn LeaderVerifier) -> Result<LeaderKey, VerifyError> {
     let key =
         verifier.leader_key(&signed.leader_certificate, &signed.head.mesh_id).map_err(VerifyError::Certificate)?;
@@ -182,10 +182,10 @@ fn signed_message(head_bytes: &[u8]) -> Vec<u8> {
 }
 
 impl SignedHead {
-    /// A signed head from its parts as received.
+    /// Assembles a signed snapshot header from its received parts.
     ///
     /// # Errors
-    /// The head is malformed, or needs features that this version lacks.
+    /// The header is malformed, or needs features that this version lacks.
     pub fn from_parts(head_bytes: Bytes, signature: Bytes, leader_certificate: Bytes) -> Result<Self, VerifyError> {
         if leader_certificate.len() > MAX_CERTIFICATE_BYTES {
             return Err(VerifyError::Malformed("the leader's certificate is too large".to_owned()));
@@ -194,12 +194,12 @@ impl SignedHead {
         Ok(SignedHead { head, head_bytes, signature, leader_certificate })
     }
 
-    /// What the head says.
+    /// The decoded header.
     pub fn head(&self) -> &Head {
         &self.head
     }
 
-    /// When in the mesh's history.
+    /// Its epoch and revision.
     pub fn id(&self) -> HeadId {
         self.head.id
     }
@@ -209,7 +209,7 @@ impl SignedHead {
         (self.head.routes_root, self.head.endpoints_root)
     }
 
-    /// The head's exact bytes.
+    /// The header's exact bytes.
     pub fn head_bytes(&self) -> &Bytes {
         &self.head_bytes
     }
@@ -224,7 +224,7 @@ impl SignedHead {
         &self.leader_certificate
     }
 
-    /// As a message.
+    /// Converts to a protobuf message.
     pub fn to_proto(&self) -> pb::SignedHead {
         pb::SignedHead {
             head: self.head_bytes.clone(),
@@ -233,7 +233,7 @@ impl SignedHead {
         }
     }
 
-    /// From a message.
+    /// Converts from a protobuf message.
     ///
     /// # Errors
     /// As [`SignedHead::from_parts`].

@@ -1,11 +1,11 @@
-//! One resource as bytes, and its digest.
+//! Leaves: encoded resources with their digests.
 
 use bytes::Bytes;
 use meshgate_core::snapshot::{Digest, Key};
 
 use crate::{MAX_KEY_BYTES, MAX_VALUE_BYTES};
 
-/// Domain of leaf hashes, so that none can be taken for a shard's or a root's.
+/// The domain separator of leaf hashes, so that none can collide with a shard or root digest.
 const LEAF_DOMAIN: &str = "meshgate.dev 2026 snapshot leaf v1";
 
 /// A resource as it is stored: its bytes, and the hash over key and bytes.
@@ -25,28 +25,28 @@ impl Leaf {
     }
 }
 
-/// One change of a snapshot: a new value, or (`None`) the key is gone.
+/// One change to a snapshot: a new value, or a deletion (`None`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeafChange {
-    /// Which.
+    /// The resource's key.
     pub key: Key,
     /// The encoded resource.
     pub value: Option<Bytes>,
 }
 
-/// Why a leaf is refused whatever it says. The fault is the sender's.
+/// A leaf that exceeds a size limit. The sender is at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeafError {
     /// The value is over [`MAX_VALUE_BYTES`].
-    #[error("{key}: {bytes} bytes are over the limit of {MAX_VALUE_BYTES} for one resource")]
+    #[error("{key}: {bytes} bytes exceed the limit of {MAX_VALUE_BYTES} for one resource")]
     ValueTooLarge {
-        /// Whose value.
+        /// The resource's key.
         key: Key,
-        /// How large it is.
+        /// The size of the value.
         bytes: usize,
     },
     /// Namespace and name are over [`MAX_KEY_BYTES`].
-    #[error("a key of {0} bytes is over the limit of {MAX_KEY_BYTES}")]
+    #[error("a key of {0} bytes exceeds the limit of {MAX_KEY_BYTES}")]
     KeyTooLarge(usize),
 }
 
@@ -68,13 +68,13 @@ impl LeafChange {
         }
     }
 
-    /// Bytes of key and value, for budgets.
+    /// The size of key and value in bytes, for memory budgets.
     pub fn bytes(&self) -> usize {
         key_bytes(&self.key) + self.value.as_ref().map_or(0, Bytes::len)
     }
 }
 
-/// Bytes of a key that count.
+/// The size of a key for the purpose of limits.
 pub(crate) fn key_bytes(key: &Key) -> usize {
     key.namespace.len() + key.name.len()
 }

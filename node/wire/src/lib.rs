@@ -1,8 +1,8 @@
-//! meshgate-wire: snapshot resources to bytes and back, digests over them, and signed heads.
+//! The wire format of snapshots: resource encoding, digests and signed snapshot headers.
 //!
-//! Pure: no IO, no clock. The way of the data: [`encode`] makes a value of a resource, a
-//! [`Snapshot`] holds values by key and knows both root digests, a [`SignedHead`] vouches for the
-//! roots, and a [`Commit`] moves one snapshot to the next.
+//! This crate does no IO and reads no clock. [`encode`] turns a resource into bytes, a [`Snapshot`] holds those by key
+//! and computes both root digests, a [`SignedHead`] authenticates the roots, and a [`Commit`] leads from one snapshot
+//! to the next.
 //!
 //! Values are hashed, stored and relayed as the bytes that were received and never re-encoded,
 //! because an older peer would drop fields that it does not know.
@@ -25,16 +25,16 @@ pub use resource::{DecodeError, decode, encode, generation};
 pub use snapshot::{LimitError, Snapshot, leaf_bytes};
 pub use stream::{StreamError, read_leaves, write_leaves};
 
-/// The largest value of one resource: 1.5 MiB, as etcd's limit for the object it is made from.
+/// The maximum size of one encoded resource: 1.5 MiB, which is etcd's limit for the source object.
 pub const MAX_VALUE_BYTES: usize = 3 * 512 * 1024;
 
-/// The largest key: namespace and name together.
+/// The maximum size of a key: namespace and name together.
 pub const MAX_KEY_BYTES: usize = 1024;
 
-/// The most resources in one snapshot.
+/// The maximum number of resources in a snapshot.
 pub const MAX_LEAVES: usize = 200_000;
 
-/// The most bytes (keys and values) in one snapshot.
+/// The maximum size of a snapshot's keys and values, in bytes.
 pub const MAX_SNAPSHOT_BYTES: usize = 256 * 1024 * 1024;
 
 #[cfg(test)]

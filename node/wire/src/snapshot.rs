@@ -1,5 +1,5 @@
-//! The whole replicated state as bytes: two trees of 256 shards, persistent, so that a clone is
-//! cheap and a change copies and hashes only the shards that it touches.
+//! The whole replicated state in encoded form: two persistent hash trees of 256 shards each. A clone is cheap, and a
+//! change copies and hashes only the shards that it touches.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
@@ -10,10 +10,10 @@ use meshgate_core::snapshot::{Digest, Key, Root};
 use crate::leaf::{Leaf, LeafChange, hash_key, key_bytes};
 use crate::{MAX_LEAVES, MAX_SNAPSHOT_BYTES};
 
-/// Shards a root.
+/// Shards per root.
 const SHARDS: usize = GROUP * GROUP;
-/// Shards that are shared as one. A change counts references to so many groups and shards instead of to all shards, each
-/// in memory that no cache holds. Digests know nothing of groups.
+/// Shards per copy-on-write group. A change then updates the reference counts of 16 groups and 16 shards instead of all
+/// 256 shards. Groups do not affect digests.
 const GROUP: usize = 16;
 
 /// Domain of the hash that assigns keys to shards.
@@ -23,14 +23,14 @@ const SHARD_DOMAIN: &str = "meshgate.dev 2026 snapshot shard v1";
 /// Domain of root digests.
 const ROOT_DOMAIN: &str = "meshgate.dev 2026 snapshot root v1";
 
-/// A snapshot is over a limit. The leader's fault; what is held stays.
+/// A snapshot exceeds a limit. The leader is at fault, and the applied state stays in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LimitError {
     /// Too many resources.
-    #[error("{0} resources are over the limit of {MAX_LEAVES}")]
+    #[error("the snapshot has {0} resources, more than the limit of {MAX_LEAVES}")]
     Leaves(usize),
     /// Too many bytes.
-    #[error("{0} bytes are over the limit of {MAX_SNAPSHOT_BYTES}")]
+    #[error("the snapshot has {0} bytes, more than the limit of {MAX_SNAPSHOT_BYTES}")]
     Bytes(usize),
 }
 
@@ -68,12 +68,12 @@ impl Snapshot {
         next
     }
 
-    /// A snapshot from nothing.
+    /// Builds a snapshot from scratch.
     pub fn from_changes(changes: &[LeafChange]) -> Snapshot {
         Snapshot::default().apply(changes)
     }
 
-    /// What leads from `self` to `next`, sorted by key.
+    /// The changes that turn `self` into `next`, sorted by key.
     pub fn diff(&self, next: &Snapshot) -> Vec<LeafChange> {
         let mut changes = Vec::new();
         self.routes.diff(&next.routes, &mut changes);
@@ -88,7 +88,7 @@ impl Snapshot {
         self.tree(key.kind.root()).groups[place.shard() / GROUP].shards[place.shard() % GROUP].get(place, key)
     }
 
-    /// Every resource. The order is the same for equal snapshots, and otherwise means nothing.
+    /// Every resource, in an arbitrary order that is the same for equal snapshots.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &Leaf)> {
         [&self.routes, &self.endpoints]
             .into_iter()
@@ -97,12 +97,12 @@ impl Snapshot {
             .map(|(_, key, leaf)| (key, leaf))
     }
 
-    /// How many resources there are.
+    /// The number of resources.
     pub fn len(&self) -> usize {
         self.routes.len + self.endpoints.len
     }
 
-    /// There is none.
+    /// Whether there are no resources.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -134,7 +134,7 @@ impl Snapshot {
     }
 }
 
-/// Where a key is: the start of its hash.
+/// The first eight bytes of a key's hash, which give its shard and its position there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place(u64);
 
@@ -145,13 +145,13 @@ impl Place {
         Place(start(hasher.finalize().as_bytes()))
     }
 
-    /// The first byte says which.
+    /// The first byte selects the shard.
     fn shard(self) -> usize {
         usize::from(self.0.to_be_bytes()[0])
     }
 }
 
-/// The first bytes of a hash as a number, which has their order and is compared in one step.
+/// The first eight bytes of a hash as a number that sorts the same way and compares in one step.
 fn start(hash: &[u8; 32]) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
 }
@@ -226,7 +226,7 @@ impl Tree {
 }
 
 fn root_digest(root: Root, groups: &[Arc<Group>; GROUP]) -> Digest {
-    // In one piece, of which BLAKE3 hashes eight chunks side by side.
+    // One contiguous input lets BLAKE3 hash eight chunks in parallel.
     let mut all = Vec::with_capacity(1 + 32 * SHARDS);
     all.push(match root {
         Root::Routes => 1,
@@ -236,23 +236,23 @@ fn root_digest(root: Root, groups: &[Arc<Group>; GROUP]) -> Digest {
     Digest(blake3::derive_key(ROOT_DOMAIN, &all))
 }
 
-/// Shared whole: a copy would count three references, in three places.
+/// Key and leaf share one `Arc`, so copying an entry updates one reference count instead of three.
 type Placed = (Place, Arc<(Key, Leaf)>);
 
 #[derive(Clone, Debug, Default)]
 struct Shard {
-    /// Sorted by place, then by key: a search reads no other key than the one that it finds.
+    /// Sorted by hash prefix, then by key, so a search dereferences only the key that it finds.
     leaves: Arc<[Placed]>,
     bytes: usize,
 }
 
-/// Where a key is among the leaves of a shard, or would be.
+/// Binary search for a key among the leaves of a shard.
 fn search(leaves: &[Placed], place: Place, key: &Key) -> Result<usize, usize> {
     leaves.binary_search_by(|(known, leaf)| known.cmp(&place).then_with(|| leaf.0.cmp(key)))
 }
 
 impl Shard {
-    /// It covers the leaf hashes in their own order, which is the same in all versions.
+    /// Hashes the leaf hashes in sorted order, which is the same in all versions.
     fn digest(&self) -> [u8; 32] {
         let mut hashes: Vec<[u8; 32]> = self.iter().map(|(_, _, leaf)| leaf.hash.0).collect();
         hashes.sort_unstable_by(|a, b| start(a).cmp(&start(b)).then_with(|| a.cmp(b)));
@@ -296,7 +296,7 @@ impl Shard {
     }
 }
 
-/// What a resource counts in [`Snapshot::bytes`].
+/// A resource's contribution to [`Snapshot::bytes`].
 pub fn leaf_bytes(key: &Key, value: &Bytes) -> usize {
     key_bytes(key) + value.len()
 }

@@ -1,5 +1,5 @@
-//! A whole snapshot as one stream of bytes: length-delimited leaves, sorted by key. On disk and
-//! on the wire it is compressed, which is the caller's business.
+//! A full snapshot as a byte stream: length-delimited leaves, sorted by key. The caller compresses it for the disk and
+//! the network.
 
 use std::io::{self, Read, Write};
 
@@ -12,27 +12,27 @@ use crate::snapshot::Snapshot;
 use crate::{MAX_KEY_BYTES, MAX_LEAVES, MAX_SNAPSHOT_BYTES, MAX_VALUE_BYTES};
 use meshgate_core::snapshot::Key;
 
-/// The most that one leaf's message takes besides its key and value.
+/// The maximum encoding overhead of one leaf, beyond its key and value.
 const LEAF_OVERHEAD: usize = 64;
 
-/// Why a stream of leaves is refused. The sender's fault, or the disk's.
+/// An invalid stream of leaves. The sender or the disk is at fault.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
-    /// It can't be read, or ends in the middle of a leaf.
-    #[error("the snapshot can't be read: {0}")]
+    /// Reading failed, or the stream ends in the middle of a leaf.
+    #[error("cannot read the snapshot: {0}")]
     Io(#[from] io::Error),
-    /// A leaf is no leaf.
+    /// A leaf is invalid.
     #[error(transparent)]
     Leaf(#[from] CommitError),
-    /// It is over a limit.
-    #[error("the snapshot is over a limit: {0}")]
+    /// The snapshot exceeds a limit.
+    #[error("the snapshot exceeds a limit: {0}")]
     Limit(&'static str),
 }
 
 /// Writes every leaf of a snapshot.
 ///
 /// # Errors
-/// The writer's.
+/// The writer failed.
 pub fn write_leaves(snapshot: &Snapshot, writer: &mut dyn Write) -> io::Result<()> {
     let mut leaves: Vec<(&Key, &Leaf)> = snapshot.iter().collect();
     leaves.sort_unstable_by(|a, b| a.0.cmp(b.0));
@@ -48,10 +48,10 @@ pub fn write_leaves(snapshot: &Snapshot, writer: &mut dyn Write) -> io::Result<(
     Ok(())
 }
 
-/// Reads leaves to the end of the stream, within the limits of a snapshot whatever it holds.
+/// Reads leaves to the end of the stream. The snapshot limits are enforced while reading, so any input is safe.
 ///
 /// # Errors
-/// It ends early, holds something else, or is over a limit.
+/// The stream is truncated, malformed or exceeds a limit.
 pub fn read_leaves(reader: &mut dyn Read) -> Result<Vec<LeafChange>, StreamError> {
     let mut leaves = Vec::new();
     let mut buffer = Vec::new();

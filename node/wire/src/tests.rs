@@ -1,6 +1,6 @@
-//! Heads, commits and streams; and the golden files that pin the bytes of every format.
-//! `UPDATE=1 cargo test -p meshgate-wire` rewrites the files: a change of them is a change of the
-//! wire format, which older peers must understand.
+//! Tests of snapshot headers, commits and streams, and the golden files that pin the bytes of every format. `UPDATE=1
+//! cargo test -p meshgate-wire` rewrites the files. A change to them is a change of the wire format, which older peers
+//! must still understand.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -11,7 +11,7 @@ use prost::Message;
 
 use crate::*;
 
-/// Believes one certificate.
+/// A verifier that trusts one certificate.
 struct Believes {
     certificate: &'static [u8],
     epoch: u64,
@@ -150,8 +150,7 @@ fn version_1(name: &str) -> Bytes {
     digits.chunks(2).map(byte).collect()
 }
 
-/// What version 1 wrote is read as it was meant, or else it would be written differently again; and a mesh of
-/// both versions agrees on roots and signatures.
+/// Bytes written by version 1 decode and re-encode unchanged, and a mixed-version mesh agrees on roots and signatures.
 #[test]
 fn bytes_of_version_1_still_mean_the_same() {
     let resources = [

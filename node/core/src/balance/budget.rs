@@ -1,5 +1,5 @@
-//! The retry budget: repeating what may have reached a pod must not double the load on pods that
-//! are in trouble (GEP-3388). What is provably unsent is not limited by it.
+//! The retry budget (GEP-3388). It stops retries of requests that may have reached a pod from doubling the load on
+//! failing pods. Requests that were provably never sent are exempt.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -11,47 +11,46 @@ use crate::table::{Endpoint, ServicePort};
 /// Time over which requests and retries are compared, in nanoseconds: 10 s.
 const WINDOW: u64 = 10_000_000_000;
 
-/// Of so many requests one may be repeated.
+/// One retry is allowed per this many requests.
 const SHARE: u64 = 5;
 
-/// Retries that a window always has: 10 a second.
+/// Retries always allowed per window: 10 per second.
 const MINIMUM: u64 = 100;
 
-/// The budget of one port of a Service on this peer. Outlives tables. Requests cost it nothing:
-/// they are counted at the endpoints anyway, and summed when something is to be repeated.
+/// The retry budget of one Service port on this peer. It outlives tables. Requests do not touch it: endpoints already
+/// count them, and the counts are summed only when a retry is needed.
 #[derive(Debug, Default)]
 pub struct RetryBudget(Mutex<Windows>);
 
 #[derive(Debug, Default)]
 struct Windows {
-    /// When the current window began.
+    /// The start of the current window.
     start: u64,
-    /// How many requests each endpoint had had then, or when it was first seen.
+    /// Each endpoint's request count at `start`, or when it was first seen.
     bases: HashMap<SocketAddr, u32>,
     retries: u64,
-    /// What the window before had.
+    /// The requests and retries of the previous window.
     before: (u64, u64),
 }
 
 impl RetryBudget {
-    /// May one more request to `port` be repeated at `now` (nanoseconds on the caller's monotonic
-    /// clock)? Counts it, if so.
+    /// Takes one retry from the budget of `port`, or returns false if it is exhausted. `now` is in nanoseconds on the
+    /// caller's monotonic clock.
     pub fn withdraw(&self, port: &ServicePort, now: u64) -> bool {
-        // Whoever panicked left numbers behind, nothing else.
         self.0.lock().withdraw(port, now)
     }
 }
 
 impl Windows {
-    /// Requests of the window. Counted for each endpoint by itself: endpoints come and go, and what
-    /// one had before is no request of this port's window.
+    /// The requests in the current window. They are counted per endpoint, because endpoints come and go and their
+    /// earlier requests do not belong to this window.
     fn requests(&mut self, port: &ServicePort) -> u64 {
         let first = self.bases.is_empty();
         let since = |endpoint: &Endpoint| {
             let begun = endpoint.state.begun();
             let base = self.bases.entry(endpoint.address).or_insert(if first { 0 } else { begun });
             let since = begun.wrapping_sub(*base);
-            // It went and came back, and counts anew.
+            // The endpoint was removed and added again, so its counter restarted.
             if since > u32::MAX / 2 {
                 *base = begun;
                 return 0;
@@ -72,7 +71,7 @@ impl Windows {
             (self.start, self.retries) = (now, 0);
             (requests, elapsed) = (0, 0);
         }
-        // The window before counts less and less.
+        // The weight of the previous window falls linearly.
         let left = |count: u64| count.saturating_mul((WINDOW - elapsed) / 1_000) / (WINDOW / 1_000);
         let requests = requests + left(self.before.0);
         let allowed = self.retries + left(self.before.1) < MINIMUM.max(requests / SHARE);
@@ -136,7 +135,7 @@ mod tests {
         port.endpoints.push(newcomer);
         let left = repeated(&port, 61 * S);
         assert_eq!(left, 4_000 / SHARE - 1, "only what those that are still here had since");
-        // One comes back, and has forgotten.
+        // One endpoint comes back with fresh state.
         port.endpoints[0].state = Default::default();
         assert!(repeated(&port, 61 * S) <= MINIMUM);
     }

@@ -1,9 +1,8 @@
-//! Picks an endpoint: weighted backend first, then power of two choices on requests in flight and
-//! peak-EWMA latency ([`pick()`]), past endpoints that failed lately or are full ([`state`]).
+//! Load balancing. A backend is chosen by weight, then an endpoint by the power of two choices on requests in flight
+//! and peak-EWMA latency ([`pick()`]). Endpoints that are ejected or full are skipped ([`EndpointState`]).
 //!
-//! Peak-EWMA jumps up to a latency above the average at once and forgets it with time, so a slow
-//! endpoint is avoided after its first slow answer and tried again when nobody has asked it for a
-//! while.
+//! Peak-EWMA jumps at once to a latency above the average and then decays. A slow endpoint is therefore avoided after
+//! its first slow response, and tried again after it has been idle for a while.
 
 mod budget;
 mod pick;

@@ -1,8 +1,7 @@
-//! The choice of an endpoint.
+//! Endpoint selection.
 //!
-//! Preferred endpoints (topology) come before others, good ones before ejected ones; none is given
-//! more requests than it may have. When all are ejected, ejection counts for nothing: an endpoint
-//! that failed is better than none.
+//! Endpoints preferred by topology come first, and healthy ones before ejected ones. No endpoint exceeds its
+//! concurrency limit. If all endpoints are ejected, ejection is ignored: a failing endpoint is better than none.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -11,43 +10,42 @@ use super::state::Standing;
 use crate::snapshot::SessionAffinity;
 use crate::table::{Endpoint, ServicePort};
 
-/// What a pick depends on.
+/// The inputs of endpoint selection.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
     /// Nanoseconds on the caller's monotonic clock.
     pub now: u64,
     /// Uniform over all values.
     pub entropy: u64,
-    /// Endpoints that refused already.
+    /// Endpoints that already failed this request.
     pub exclude: &'a [SocketAddr],
-    /// [`Endpoint::id`] of the endpoint that the client's session belongs to.
+    /// [`Endpoint::id`] of the client's persistent session, if it has one.
     pub wanted: Option<u64>,
     /// The client, for session affinity.
     pub client: IpAddr,
-    /// Requests in flight that an endpoint may have.
+    /// The maximum number of requests in flight per endpoint.
     pub limit: u32,
-    /// The request may be the one that tries whether an ejected endpoint is back. Whoever takes
-    /// that must say how it went.
+    /// The request may serve as the probe of an ejected endpoint. The caller must then report its outcome.
     pub may_try: bool,
 }
 
-/// What a pick brought.
+/// The result of endpoint selection.
 #[derive(Clone, Copy, Debug)]
 pub enum Picked<'p> {
-    /// This one.
+    /// The selected endpoint.
     Endpoint(&'p Endpoint),
-    /// There are some, but they have as many requests as they may have.
+    /// All remaining endpoints are at their concurrency limit.
     Full,
-    /// None that was not excluded.
+    /// No endpoint remains after the exclusions.
     Nothing,
 }
 
-/// Picks an endpoint that is not excluded: the one that is wanted, wherever it is; else by power of two
-/// choices or, with session affinity, by the client's address.
+/// Picks an endpoint that is not excluded. The session's endpoint comes first, regardless of topology. Otherwise the
+/// choice is by the power of two choices or, with session affinity, by the client's address.
 ///
-/// Affinity keeps no state: of the usable endpoints the one with the highest hash of client and
-/// endpoint wins (rendezvous), on every peer and for ever. So a client is moved only when its
-/// endpoint goes, fails or is full, and when it comes back; `timeoutSeconds` has nothing to end.
+/// Affinity is stateless: every peer picks the usable endpoint with the highest hash of client and endpoint (rendezvous
+/// hashing). A client moves only when its endpoint disappears, fails, is full or comes back, so `timeoutSeconds` has no
+/// effect.
 pub fn pick<'p>(port: &'p ServicePort, asked: &Asked<'_>) -> Picked<'p> {
     if let Some(wanted) = asked.wanted {
         let mut belongs = port.endpoints.iter().filter(|endpoint| endpoint.id == wanted && !asked.excludes(endpoint));
@@ -66,7 +64,7 @@ pub fn pick<'p>(port: &'p ServicePort, asked: &Asked<'_>) -> Picked<'p> {
                 return Picked::Endpoint(endpoint);
             }
             Some(endpoint) if endpoint.state.claim(asked.now) => return Picked::Endpoint(endpoint),
-            // Another request has just taken the trial.
+            // Another request has just claimed the probe.
             Some(_) => match best(port, endpoints, asked, |standing| standing == Standing::Good) {
                 Some(endpoint) => return Picked::Endpoint(endpoint),
                 None => continue,
@@ -82,8 +80,8 @@ pub fn pick<'p>(port: &'p ServicePort, asked: &Asked<'_>) -> Picked<'p> {
     }
 }
 
-/// A request failed at an endpoint's fault: a connection refused or broken, a timeout, a 502, 503 or
-/// 504. Returns whether the endpoint was ejected for it.
+/// Records a failure caused by an endpoint: a refused or broken connection, a timeout, or a 502, 503 or 504. Returns
+/// whether the endpoint was ejected as a result.
 ///
 /// At most half of a port's endpoints are ejected, rounded down. Threads that eject at the same time
 /// may exceed that by one each; [`pick`] serves even when all are.
@@ -95,7 +93,7 @@ pub fn failed(port: &ServicePort, endpoint: &Endpoint, now: u64) -> bool {
 }
 
 impl Asked<'_> {
-    /// An endpoint's standing for this request.
+    /// The availability of an endpoint for this request.
     fn standing(&self, endpoint: &Endpoint) -> Standing {
         match endpoint.state.standing(self.now, self.limit) {
             Standing::HalfOpen if !self.may_try => Standing::Out,
@@ -107,7 +105,7 @@ impl Asked<'_> {
         self.exclude.contains(&endpoint.address)
     }
 
-    /// It may be had now; if it is half-open, this request takes its trial.
+    /// Whether the endpoint can be used now. If it is half-open, this request claims the probe.
     fn takes(&self, endpoint: &Endpoint) -> bool {
         match self.standing(endpoint) {
             Standing::Good => true,
@@ -117,7 +115,7 @@ impl Asked<'_> {
     }
 }
 
-/// The usual case, in constant time: two endpoints drawn blindly. `None` where neither will do.
+/// The constant-time fast path: draws two endpoints at random. Returns `None` if neither is usable.
 fn quick<'p>(port: &ServicePort, endpoints: &'p [Endpoint], asked: &Asked<'_>) -> Option<&'p Endpoint> {
     if !asked.exclude.is_empty() || port.affinity != SessionAffinity::None {
         return None;
@@ -127,13 +125,13 @@ fn quick<'p>(port: &ServicePort, endpoints: &'p [Endpoint], asked: &Asked<'_>) -
         return endpoints.first().filter(good);
     }
     let (first, second) = two(endpoints.len(), asked.entropy);
-    // A trial is claimed only for the one that then gets it.
+    // Claim a probe only for the endpoint that will get the request.
     let (one, two) = (endpoints.get(first)?, endpoints.get(second)?);
     if one.state.is_ejected() || two.state.is_ejected() {
         return Some(one).filter(good).or_else(|| Some(two).filter(good));
     }
     match (good(&one), good(&two)) {
-        // Equal endpoints are chosen between by position, which the entropy has mixed.
+        // Ties go to the first draw, which is random.
         (true, true) => Some(if one.state.beats(&two.state, asked.now) { one } else { two }),
         (true, false) => Some(one),
         (false, true) => Some(two),
@@ -141,7 +139,7 @@ fn quick<'p>(port: &ServicePort, endpoints: &'p [Endpoint], asked: &Asked<'_>) -
     }
 }
 
-/// The better one of two drawn from those whose standing will do, or the one that affinity names.
+/// Among the endpoints that pass `will_do`, the better of two random ones, or the one that affinity selects.
 fn best<'p>(
     port: &ServicePort,
     endpoints: &'p [Endpoint],
@@ -161,12 +159,12 @@ fn best<'p>(
     let (low, high) = (first.min(second), first.max(second));
     let one = candidates.nth(low)?;
     let Some(two) = candidates.nth(high - low - 1) else { return Some(one) };
-    // Equal candidates are chosen between by position, which the entropy has mixed.
+    // Ties go to the first draw, which is random.
     let (one, two) = if first < second { (one, two) } else { (two, one) };
     Some(if one.state.beats(&two.state, asked.now) { one } else { two })
 }
 
-/// Two different places of `count`, which is at least two.
+/// Two distinct random indices below `count`, which is at least two.
 fn two(count: usize, entropy: u64) -> (usize, usize) {
     let first = scale(entropy << 32, count as u64);
     let mut second = scale(entropy, count as u64 - 1);
@@ -176,7 +174,7 @@ fn two(count: usize, entropy: u64) -> (usize, usize) {
     (first as usize, second as usize)
 }
 
-/// How much a client wants an endpoint.
+/// The rendezvous hash of a client and an endpoint.
 fn score(client: IpAddr, endpoint: SocketAddr) -> u64 {
     let bits = |address: IpAddr| match address.to_canonical() {
         IpAddr::V4(address) => u128::from(address.to_bits()),
@@ -186,7 +184,7 @@ fn score(client: IpAddr, endpoint: SocketAddr) -> u64 {
     mix(folded(bits(client)) ^ folded(bits(endpoint.ip()).wrapping_add(1)).rotate_left(21) ^ u64::from(endpoint.port()))
 }
 
-/// Spreads a number's bits over all of it: neighbours become strangers.
+/// Mixes the bits of a number, so that nearby inputs give unrelated outputs.
 pub(super) fn mix(number: u64) -> u64 {
     let mixed = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -238,7 +236,7 @@ mod tests {
         (0..=255u8).flat_map(|a| [IpAddr::from([10, 1, 0, a]), IpAddr::from([198, 51, 100, a])])
     }
 
-    /// Who gets which client.
+    /// The endpoint assigned to each client.
     fn shares(port: &ServicePort, now: u64) -> HashMap<IpAddr, SocketAddr> {
         let endpoint = |client| one(port, &Asked { client, ..asked(now, 7, &[]) }).map(|endpoint| endpoint.address);
         clients().filter_map(|client| Some((client, endpoint(client)?))).collect()

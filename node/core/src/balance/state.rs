@@ -1,76 +1,75 @@
-//! What this peer knows of an endpoint: load, latency, and whether it failed lately.
+//! This peer's view of an endpoint: load, latency and recent failures.
 //!
-//! Outlier ejection: an endpoint that fails several times in a row is left out for a while, the
-//! longer the more often that happened. Then one request tries it, and decides whether it is back.
+//! Outlier ejection: an endpoint that fails several times in a row is skipped for a time that grows with each ejection.
+//! A single probe request then decides whether it has recovered.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
 /// Time in which an observation's weight falls to 1/e, in nanoseconds: 10 s.
 pub const TAU: u64 = 10_000_000_000;
 
-/// Failures in a row that eject.
+/// Consecutive failures that eject an endpoint.
 pub const FAILURES: u32 = 5;
 
-/// How long the first ejection lasts, in nanoseconds; the n-th lasts n times as long.
+/// The duration of the first ejection, in nanoseconds; the n-th lasts n times as long.
 pub const EJECTION: u64 = 10_000_000_000;
 
-/// How long an ejection lasts at most, in nanoseconds.
+/// The maximum duration of an ejection, in nanoseconds.
 pub const EJECTION_MAX: u64 = 300_000_000_000;
 
-/// How long a trial may take before there is another one, in nanoseconds.
+/// The time after which an unfinished probe may be replaced by another, in nanoseconds.
 const TRIAL: u64 = 10_000_000_000;
 
-/// Time without an ejection after which one less is counted, in nanoseconds.
+/// Each period of this length without an ejection lowers the ejection count by one, in nanoseconds.
 const FORGIVE: u64 = 30_000_000_000;
 
-/// Latency below which endpoints count as equally fast, in nanoseconds: 1 µs. Keeps the requests
-/// in flight in the comparison when an average has decayed to nothing.
+/// The latency below which endpoints count as equally fast, in nanoseconds: 1 µs. Without it, requests in flight would
+/// drop out of the comparison once an average decays to zero.
 const FLOOR: f64 = 1_000.0;
 
-/// In `ejected`: a trial is on its way. Costs a nanosecond of precision.
+/// A flag in the low bit of `ejected`: a probe is in flight.
 const ON_TRIAL: u64 = 1;
 
 /// Live state of an endpoint as seen from this peer. Outlives tables. All times are nanoseconds on
 /// the caller's monotonic clock.
 #[derive(Debug, Default)]
 pub struct EndpointState {
-    /// Requests sent and not yet answered to their end.
+    /// Requests whose response is not yet complete.
     pub in_flight: AtomicU32,
     /// Requests ever sent; wraps.
     begun: AtomicU32,
     /// Failures since the last success; never 0 while ejected.
     failures: AtomicU32,
-    /// Peak-EWMA of the time to the response head in nanoseconds (bits of an f64); 0 before the
-    /// first answer.
+    /// Peak-EWMA of the time to the response head in nanoseconds (bits of an f64); 0 before the first response.
     pub ewma: AtomicU64,
     /// When `ewma` was last updated.
     pub updated: AtomicU64,
-    /// Until when it is left out, with [`ON_TRIAL`]; 0 where it is not ejected.
+    /// The end of the ejection, with the [`ON_TRIAL`] flag; 0 if the endpoint is not ejected.
     ejected: AtomicU64,
-    /// When `ejected` last became zero or something else.
+    /// The time of the last ejection or recovery.
     since: AtomicU64,
-    /// Ejections that are not forgiven yet.
+    /// The number of recent ejections, which scales the next one's duration.
     ejections: AtomicU32,
 }
 
 /// Whether an endpoint may be picked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
-    /// It may.
+    /// It is healthy and has capacity.
     Good,
-    /// Its time out is over: it may, if [`EndpointState::claim`] says so.
+    /// Its ejection has expired: it may get one probe, if [`EndpointState::claim`] succeeds.
     HalfOpen,
     /// It is ejected.
     Out,
-    /// It has as many requests as it may have.
+    /// It is at its concurrency limit.
     Full,
 }
 
 impl EndpointState {
-    /// Records one answer that took `latency` nanoseconds.
+    /// Records a response that took `latency` nanoseconds.
     ///
-    /// Threads may record at once: each answer is counted, but with an age that may be off by the
-    /// time between the two.
+    /// Threads may record concurrently. Every response is counted, but its age may be off by the time between the
+    /// calls.
     pub fn observe(&self, now: u64, latency: u64) {
         // A latency above 2^53 ns (104 days) may lose its last digits.
         let latency = latency as f64;
@@ -84,7 +83,7 @@ impl EndpointState {
         let _ = self.ewma.fetch_update(Relaxed, Relaxed, next);
     }
 
-    /// The average as it has decayed until `now`, in nanoseconds; `None` before the first answer.
+    /// The average decayed to `now`, in nanoseconds; `None` before the first response.
     pub fn latency(&self, now: u64) -> Option<f64> {
         let average = f64::from_bits(self.ewma.load(Relaxed));
         if average <= 0.0 {
@@ -93,13 +92,13 @@ impl EndpointState {
         Some((average * decay(now.saturating_sub(self.updated.load(Relaxed)))).max(FLOOR))
     }
 
-    /// A request is sent.
+    /// Records the start of a request.
     pub fn begins(&self) {
         self.in_flight.fetch_add(1, Relaxed);
         self.begun.fetch_add(1, Relaxed);
     }
 
-    /// A request that was sent was answered to its end, or given up.
+    /// Records that a request completed or was abandoned.
     pub fn ends(&self) {
         self.in_flight.fetch_sub(1, Relaxed);
     }
@@ -109,21 +108,21 @@ impl EndpointState {
         self.begun.load(Relaxed)
     }
 
-    /// A request that was sent at `sent` was answered as it should be.
+    /// Records a successful response to a request sent at `sent`.
     pub fn succeeded(&self, now: u64, sent: u64) {
         if self.failures.load(Relaxed) != 0 {
             self.recovers(now, sent);
         }
     }
 
-    /// It is left out, or was and has not answered since.
+    /// Whether the endpoint is ejected, or was and has not succeeded since.
     pub fn is_ejected(&self) -> bool {
         self.ejected.load(Relaxed) != 0
     }
 
     fn recovers(&self, now: u64, sent: u64) {
         if self.is_ejected() {
-            // What was sent before says nothing.
+            // A request sent before the ejection does not show recovery.
             if sent < self.since.load(Relaxed) {
                 return;
             }
@@ -138,8 +137,8 @@ impl EndpointState {
         let load = |state: &Self| f64::from(state.in_flight.load(Relaxed)) + 1.0;
         match (self.latency(now), other.latency(now)) {
             (Some(mine), Some(theirs)) => load(self) * mine <= load(other) * theirs,
-            // An endpoint that never answered is taken to be as fast as the other one: neither
-            // flooded nor shunned.
+            // An endpoint without a latency sample is assumed to be as fast as the other, so that it is neither flooded
+            // nor starved.
             _ => load(self) <= load(other),
         }
     }
@@ -155,22 +154,22 @@ impl EndpointState {
         }
     }
 
-    /// Takes the one trial of a half-open endpoint; false where another request has it.
+    /// Claims the single probe of a half-open endpoint. Returns false if another request has it.
     pub(super) fn claim(&self, now: u64) -> bool {
         let until = self.ejected.load(Relaxed);
         let trial = now.saturating_add(TRIAL) | ON_TRIAL;
         until != 0 && now >= until && self.ejected.compare_exchange(until, trial, Relaxed, Relaxed).is_ok()
     }
 
-    /// Notes a failure. Returns whether the endpoint was ejected for it; `room` says whether it may
-    /// be, where it has not been.
+    /// Records a failure and returns whether the endpoint was ejected. `room` tells whether one more endpoint may be
+    /// ejected; it is not asked if this one already is.
     pub(super) fn fails(&self, now: u64, room: impl FnOnce() -> bool) -> bool {
         let failures = self.failures.load(Relaxed).saturating_add(1);
         self.failures.store(failures, Relaxed);
         let until = self.ejected.load(Relaxed);
         let due = match until {
             0 => failures >= FAILURES && room(),
-            // Others were sent for want of a better endpoint, and show nothing new.
+            // Only a failed probe extends the ejection. Other requests were sent for lack of a better endpoint.
             until => until & ON_TRIAL != 0,
         };
         due && self.eject(now, until)
@@ -182,7 +181,7 @@ impl EndpointState {
         let ejections = self.ejections.load(Relaxed).saturating_sub(forgiven).saturating_add(1);
         let time = EJECTION.saturating_mul(u64::from(ejections)).min(EJECTION_MAX);
         let until = now.saturating_add(time) & !ON_TRIAL;
-        // Of several threads one ejects.
+        // Only one of several racing threads ejects.
         if self.ejected.compare_exchange(before, until, Relaxed, Relaxed).is_err() {
             return false;
         }
@@ -192,7 +191,7 @@ impl EndpointState {
     }
 }
 
-/// What is left of a weight after `elapsed` nanoseconds.
+/// The decay factor after `elapsed` nanoseconds.
 fn decay(elapsed: u64) -> f64 {
     (-(elapsed as f64) / TAU as f64).exp()
 }
@@ -211,7 +210,7 @@ mod tests {
         state
     }
 
-    /// Seconds until it may be tried, looked for in steps of one.
+    /// Whole seconds until the endpoint may be probed.
     fn out(state: &EndpointState, from: u64) -> u64 {
         (0..1000).find(|s| state.standing(from + s * S, MANY) == Standing::HalfOpen).unwrap()
     }

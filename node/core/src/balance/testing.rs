@@ -1,4 +1,4 @@
-//! What the tests of balancing share.
+//! Helpers for the load balancing tests.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::sync::Arc;
 use crate::snapshot::{AppProtocol, SessionAffinity};
 use crate::table::{Endpoint, ServicePort};
 
-/// Nanoseconds of a millisecond.
+/// Nanoseconds per millisecond.
 pub const MS: u64 = 1_000_000;
 
-/// Nanoseconds of a second.
+/// Nanoseconds per second.
 pub const S: u64 = 1_000 * MS;
 
 /// A deterministic, evenly spread sequence.
@@ -17,7 +17,7 @@ pub fn spread(count: u64) -> impl Iterator<Item = u64> {
     (1..=count).map(|n| super::pick::mix(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
 }
 
-/// A port with so many endpoints, none preferred.
+/// A port with `count` endpoints and no topology preference.
 pub fn port(count: u8) -> ServicePort {
     let endpoint = |n| Endpoint {
         address: SocketAddr::from(([10, 0, 0, n], 80)),

@@ -1,5 +1,4 @@
-//! CORS: what the answer to a preflight and what other responses say (HTTPCORSFilter; the Fetch
-//! standard, "HTTP CORS protocol").
+//! CORS headers for preflight and ordinary responses (HTTPCORSFilter; the Fetch standard, "HTTP CORS protocol").
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
@@ -18,10 +17,10 @@ pub fn cors(filters: &[Filter]) -> Option<&Cors> {
     })
 }
 
-/// The headers of the answer to a preflight, which is 204 and never reaches a backend. `None`: the
-/// request is no preflight (an `OPTIONS` with an origin and the method to come).
+/// The headers of a preflight response, which is a local 204. Returns `None` if the request is not a preflight
+/// (`OPTIONS` with `Origin` and `Access-Control-Request-Method`).
 ///
-/// A preflight from an origin that is not allowed gets an answer that allows nothing.
+/// A preflight from a disallowed origin gets a response that allows nothing.
 pub fn preflight(cors: &Cors, method: &Method, request: &HeaderMap) -> Option<HeaderMap> {
     let (origin, wanted) = (request.get(ORIGIN)?, request.get(ACCESS_CONTROL_REQUEST_METHOD)?);
     if method != Method::OPTIONS {
@@ -40,7 +39,7 @@ pub fn preflight(cors: &Cors, method: &Method, request: &HeaderMap) -> Option<He
     ];
     for (list, wanted, name, asked) in lists {
         let value = if is_any(list) && cors.allow_credentials {
-            // With credentials `*` is only the name of a header or method.
+            // With credentials, browsers treat `*` as a literal name, so echo the request instead.
             answer.append(VARY, HeaderValue::from_static(asked));
             wanted.cloned()
         } else {
@@ -48,7 +47,7 @@ pub fn preflight(cors: &Cors, method: &Method, request: &HeaderMap) -> Option<He
         };
         answer.extend(value.map(|value| (name, value)));
     }
-    // Of no use to a browser before the response itself, but conformance asks for it.
+    // Browsers ignore this header in a preflight response, but the conformance suite expects it.
     if !exposes_any(cors) || !cors.allow_credentials {
         answer.extend(joined(&cors.expose_headers).map(|names| (ACCESS_CONTROL_EXPOSE_HEADERS, names)));
     }
@@ -57,8 +56,8 @@ pub fn preflight(cors: &Cors, method: &Method, request: &HeaderMap) -> Option<He
     Some(answer)
 }
 
-/// Adds what a response to any other request from `origin` says. What the backend said about
-/// origins itself is removed: the policy is the rule's.
+/// Adds CORS headers to the response to a non-preflight request from `origin`. The backend's own CORS headers are
+/// removed, because the rule's policy takes precedence.
 pub fn allow_origin(cors: &Cors, origin: Option<&HeaderValue>, response: &mut HeaderMap) {
     for name in [ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_EXPOSE_HEADERS] {
         response.remove(name);
@@ -84,7 +83,7 @@ fn credentials(cors: &Cors, headers: &mut HeaderMap) {
     }
 }
 
-/// Other names may stand beside the `*`, which doesn't mean `Authorization`.
+/// The list may have other names besides `*`, which does not cover `Authorization`.
 fn exposes_any(cors: &Cors) -> bool {
     cors.expose_headers.iter().any(|name| name == "*")
 }
@@ -93,7 +92,7 @@ fn is_any(list: &[String]) -> bool {
     matches!(list, [only] if only == "*")
 }
 
-/// Do responses differ by origin?
+/// Whether responses differ by origin.
 fn varies(cors: &Cors) -> bool {
     cors.allow_credentials || !is_any(&cors.allow_origins)
 }
@@ -259,7 +258,7 @@ mod tests {
                     "vary: Origin",
                 ],
             ),
-            // The methods and headers that need no permission are all that is left.
+            // Only the CORS-safelisted methods and headers remain allowed.
             (
                 policy(["*", "", "", ""], false),
                 "https://a.com",

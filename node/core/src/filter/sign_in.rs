@@ -1,12 +1,12 @@
-//! Where clients sign in, with the variables of nginx that say where they came from.
+//! Builds the sign-in URL for external authorization, expanding nginx variables that describe the original request.
 
 use std::fmt::Write as _;
 
-/// What may stand in a template. A longer name comes before one that it begins with.
+/// The variables allowed in a template. A name must precede any name that is its prefix.
 pub const VARIABLES: [&str; 6] =
     ["$escaped_request_uri", "$request_uri", "$pass_access_scheme", "$scheme", "$http_host", "$host"];
 
-/// Fills a template. `host` is as the client wrote it, perhaps with a port; `target` its path and query.
+/// Expands a template. `host` is as the client sent it, possibly with a port; `target` is the path and query.
 pub fn sign_in(template: &str, scheme: &str, host: &str, target: &str) -> String {
     let mut filled = String::with_capacity(template.len() + target.len());
     let mut rest = template;
@@ -31,7 +31,7 @@ pub fn sign_in(template: &str, scheme: &str, host: &str, target: &str) -> String
     filled
 }
 
-/// Without the port.
+/// Strips the port from a host.
 fn host_alone(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
@@ -39,7 +39,7 @@ fn host_alone(host: &str) -> &str {
     }
 }
 
-/// Everything but unreserved characters (RFC 3986 2.3).
+/// Percent-encodes everything but unreserved characters (RFC 3986 2.3).
 fn escape(text: &str, into: &mut String) {
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {

@@ -1,9 +1,11 @@
-//! Who may lead, decided by observation alone, and the epoch of a term.
+//! Leader election by lease, and the choice of each term's epoch.
 //!
-//! A lease is expired when its record has not changed for the lease duration *as this process saw
-//! it on its own monotonic clock*; nobody's wall clock is compared. Time in which nobody could look
-//! proves nothing: its holder could not renew it either. A lease is no fence: that is the epoch's
-//! work. An epoch is opened above every epoch known of, and is durable before its leader acts.
+//! A lease expires when its record has not changed for the lease duration, *as observed on this process's monotonic
+//! clock*. Wall clocks are never compared. Time during which the lease could not be read does not count, because its
+//! holder could not renew it either.
+//!
+//! The lease only elects; the epoch is what fences an old leader. A new epoch is above every known epoch, and is
+//! durable before its leader acts.
 
 use std::time::{Duration, Instant};
 
@@ -11,18 +13,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::snapshot::HeadId;
 
-/// How far an announced rev, which a lying member may have made up, moves a leader at most.
+/// The most that an announced revision can advance a leader's. Announcements are unauthenticated claims.
 const MAX_REV_JUMP: u64 = 1 << 32;
 
-/// The same of an announced epoch.
+/// The same bound for an announced epoch.
 const MAX_EPOCH_JUMP: u64 = 1024;
 
-/// How long things take.
+/// The timing parameters of the lease.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseTimes {
-    /// A record that did not change for this long is free to take.
+    /// A record that has not changed for this long may be taken over.
     pub lease: Duration,
-    /// A holder that could not renew for this long has stopped leading. Shorter than `lease`.
+    /// A holder that could not renew for this long stops leading. Shorter than `lease`.
     pub renew_deadline: Duration,
     /// Time between two attempts to renew or take.
     pub retry: Duration,
@@ -42,7 +44,7 @@ pub const KUBERNETES_TIMES: LeaseTimes = LeaseTimes {
     retry: Duration::from_millis(500),
 };
 
-/// What the lease says.
+/// The contents of the lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Record {
@@ -52,31 +54,31 @@ pub struct Record {
     pub instance: String,
     /// Changes with every renewal.
     pub renewals: u64,
-    /// Counts the holders.
+    /// The number of changes of holder.
     pub transitions: u64,
 }
 
-/// What to do about the lease.
+/// The next action on the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Attempt {
-    /// Nothing: it is somebody else's, or not yet free.
+    /// Do nothing: another process holds the lease, or it has not expired.
     Leave,
-    /// Write this; the term goes on.
+    /// Write this record to continue the term.
     Renew(Record),
-    /// Write this; then store [`next_epoch`] durably, and only then [`Election::opened`].
+    /// Write this record, store [`next_epoch`] durably, and only then call [`Election::opened`].
     Take(Record),
 }
 
-/// A record as it was seen.
+/// The last observed lease record.
 #[derive(Clone, Debug)]
 struct Observed {
     record: Record,
-    /// Since when it has not changed, less the time in which nobody looked.
+    /// The time of its last change, shifted forward by periods in which it could not be read.
     since: Instant,
     looked: Instant,
 }
 
-/// Candidate or leader.
+/// The election state of one process, as a candidate or as the leader.
 #[derive(Clone, Debug)]
 pub struct Election {
     node: String,
@@ -100,27 +102,27 @@ impl Election {
         }
     }
 
-    /// Decides what to write over the lease `current`. Called with it locked, so that nobody else
-    /// decides at the same time. `known` is the highest epoch that a leader stored or that is in
-    /// leader-signed heads, on disk or from peers.
+    /// Decides what to write over the lease `current`. The caller must hold the lease's lock, or write conditionally,
+    /// so that two candidates cannot both win. `known` is the highest epoch that a leader stored or that appears in a
+    /// signed snapshot header, on disk or from peers.
     pub fn decide(&mut self, now: Instant, current: Option<Record>, known: u64) -> Attempt {
         self.look(now, current.as_ref());
-        // A later term began, whatever the lease says now: ours is over.
+        // A later term has begun, so ours is over, whatever the lease says.
         if self.epoch.is_some_and(|epoch| epoch < known) {
             self.step_down();
         }
         let (renewals, transitions) = match &current {
-            // Deleted, which ends no term: whoever holds it writes it again.
+            // Deleting the lease does not end a term: its holder writes it again.
             None if self.others_hold(now) => return Attempt::Leave,
-            // Its own goes on counting, or those who look would see the same again and again, and take it for dead.
+            // Continue our own counter. Otherwise observers would keep seeing the same record and consider it expired.
             None => match self.observed.as_ref().filter(|seen| self.mine(&seen.record)) {
                 Some(Observed { record, .. }) => (record.renewals.wrapping_add(1), record.transitions),
                 None => (1, 1),
             },
-            // Also past its deadline, for a new term: nobody else has it.
+            // Our own record can be reused even past the deadline, for a new term, since nobody else took it.
             Some(record) if self.mine(record) => (record.renewals.wrapping_add(1), record.transitions),
             Some(record) => {
-                // Somebody else has it, so the term is over before its deadline.
+                // Another process holds the lease, so our term ends before its deadline.
                 self.step_down();
                 if !record.node.is_empty() && !self.unchanged_for(self.times.lease, now) {
                     return Attempt::Leave;
@@ -132,19 +134,19 @@ impl Election {
         if self.term(now).is_some() {
             return Attempt::Renew(record);
         }
-        // Of an earlier term nothing is left, also where the new epoch can't be stored.
+        // Clear the previous term now, in case the new epoch cannot be stored.
         self.epoch = None;
         Attempt::Take(record)
     }
 
-    /// The record that [`Election::decide`] asked for was written. `started` is the time before the
-    /// lease was read: a slow write counts from its beginning.
+    /// Records that the write requested by [`Election::decide`] succeeded. `started` is the time before the lease was
+    /// read, so a slow write does not extend the term.
     pub fn written(&mut self, started: Instant, record: Record) {
         self.observed = Some(Observed { record, since: started, looked: started });
         self.renewed = Some(started);
     }
 
-    /// The epoch is stored: a term begins.
+    /// Begins a term, once its epoch is stored.
     pub fn opened(&mut self, epoch: u64) {
         self.epoch = Some(epoch);
     }
@@ -154,18 +156,18 @@ impl Election {
         self.epoch.filter(|_| self.leading(now))
     }
 
-    /// Until when the term lasts, if it is not renewed.
+    /// The time at which the term ends unless it is renewed.
     pub fn deadline(&self) -> Option<Instant> {
         self.renewed.map(|at| at + self.times.renew_deadline)
     }
 
-    /// Has the holder let a renewal pass, by what this process saw?
+    /// Whether the holder has missed a renewal, as observed by this process.
     pub fn is_late(&self, now: Instant) -> bool {
         self.unchanged_for(2 * self.times.retry, now)
     }
 
-    /// Has the holder's own deadline passed, by what this process saw of its renewals? What it published is then
-    /// all that there will be, though its lease is not free yet.
+    /// Whether the holder's renew deadline has passed, as observed by this process. The holder then publishes nothing
+    /// more, although its lease has not expired yet.
     pub fn is_silent(&self, now: Instant) -> bool {
         self.unchanged_for(self.times.renew_deadline, now)
     }
@@ -218,18 +220,18 @@ impl Election {
     }
 }
 
-/// The epoch of a new term. `stored` is the highest that any leader stored, `seen` the highest in
-/// leader-signed heads, and `announced` the highest that peers say they have, which nobody can prove.
+/// The epoch of a new term. `stored` is the highest that any leader stored, `seen` the highest in signed snapshot
+/// headers, and `announced` the highest that peers claim to have, which cannot be verified.
 pub fn next_epoch(stored: u64, seen: u64, announced: u64) -> u64 {
     let known = stored.max(seen);
-    // A leader stores its epoch before it signs anything. So what was stored is lost, and terms of which
-    // this candidate did not hear may have been stored with it.
+    // A leader stores its epoch before it signs anything, so `stored < seen` means that the store was lost. It may have
+    // held epochs that this candidate never saw, so skip ahead.
     let lost = if stored < seen { MAX_EPOCH_JUMP } else { 0 };
     known.saturating_add(lost).max(announced.min(known.saturating_add(MAX_EPOCH_JUMP))).saturating_add(1)
 }
 
-/// The rev of a term's first commit. A rev never starts again: it is above what is held, what was
-/// signed here before (`last`), and, within reason, what peers announce.
+/// The revision of a term's first commit. Revisions never restart: it is above the applied one, the last one signed
+/// here (`last`) and, within a bound, those that peers announce.
 pub fn first_rev(held: HeadId, announced: HeadId, last: u64) -> u64 {
     let announced = announced.rev.min(held.rev.saturating_add(MAX_REV_JUMP));
     held.rev.max(announced).max(last).saturating_add(1)
@@ -345,11 +347,11 @@ mod tests {
         let (mut a, mut b) = two();
         assert_eq!(step(&mut a, start, &mut files), Some(1));
         assert_eq!(step(&mut b, start + ms(100), &mut files), None);
-        // Nobody can read or write it until here.
+        // The lease was unreachable until now.
         assert_eq!(step(&mut b, start + ms(5000), &mut files), None, "it saw no silence");
         assert!(!b.is_silent(start + ms(5000)));
         assert_eq!(step(&mut a, start + ms(5100), &mut files), Some(2), "a new term: somebody could have led");
-        // Where its holder is dead, it is free as soon as ever.
+        // If the holder is dead, the lease expires after the usual time.
         assert_eq!(step(&mut b, start + ms(5200), &mut files), None);
         assert_eq!(step(&mut b, start + ms(5900), &mut files), None);
         assert_eq!(step(&mut b, start + ms(6400), &mut files), Some(3));
@@ -364,12 +366,12 @@ mod tests {
         files.0 = None;
         assert_eq!(step(&mut b, start + ms(100), &mut files), Some(2));
         assert_eq!(step(&mut a, start + ms(200), &mut files), None, "not until its deadline");
-        // Deleted again, and a has seen whose it is.
+        // Deleted again, after a has seen who holds it.
         files.0 = None;
         assert_eq!(step(&mut a, start + ms(300), &mut files), None);
         assert_eq!(step(&mut b, start + ms(400), &mut files), Some(2), "the term goes on");
         assert_eq!(step(&mut a, start + ms(500), &mut files), None);
-        // Its holder dies with it.
+        // The lease is deleted and its holder dies.
         files.0 = None;
         assert_eq!(step(&mut a, start + ms(1100), &mut files), None);
         assert_eq!(step(&mut a, start + ms(1700), &mut files), Some(3));

@@ -1,5 +1,5 @@
-//! The following side: from whom, how long without progress, when to ask for everything, and what
-//! to think of a source whose stream ended.
+//! The follower's state machine: it chooses a sync source, detects stalls, requests full snapshots, and backs off from
+//! sources whose streams failed.
 
 use std::time::{Duration, Instant};
 
@@ -7,60 +7,60 @@ use super::source::{BACKOFF_MAX, Source, Troubles, choose_source};
 use super::{Held, Outcome, Refusal};
 use crate::snapshot::HeadId;
 
-/// A source that is silent for so long is dead: it announces itself six times meanwhile.
+/// A source that is silent for this long is considered dead. It sends six heartbeats in that time.
 pub const SILENCE: Duration = Duration::from_secs(3);
-/// A source that brings nothing for so long is left, if another one says that it is ahead.
+/// A source that makes no progress for this long is abandoned, if another peer claims to be ahead.
 pub const PATIENCE: Duration = Duration::from_secs(2);
-/// The leader sends what is new before gossip tells of it. When gossip did, and the leader has brought
-/// nothing for so long, whoever says that it is ahead is asked: the leader may be cut off from here.
+/// The shorter stall timeout for the leader, which normally delivers an update before gossip announces it. If gossip
+/// was first and the leader delivers nothing for this long, it may be unreachable, so a peer that is ahead is used.
 pub const EAGER: Duration = Duration::from_millis(150);
-/// The choice of the source is thought over this often, besides on news.
+/// The interval at which the source is reconsidered, in addition to when gossip changes.
 const RECONSIDER_EVERY: Duration = Duration::from_secs(1);
-/// Full snapshots that are asked for on one stream.
+/// The maximum number of full snapshots requested on one stream.
 const MAX_RESENDS: u32 = 3;
 
-/// Why a stream ended.
+/// The reason that a sync stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
     /// There is a better source.
     Switched,
-    /// The source has delivered nothing for a while, and another one says that it is ahead.
+    /// The source stalled, and another peer claims to be ahead.
     Useless,
-    /// It broke off, or never came about.
+    /// The stream failed or could not be opened.
     Broken,
-    /// The source sent something false.
+    /// The source sent invalid data.
     False {
-        /// The next source is to start with a full snapshot.
+        /// Request a full snapshot from the next source.
         ask_full: bool,
     },
 }
 
-/// What gossip says about where configuration can be had: everyone but this peer.
+/// The possible sync sources according to gossip, excluding this peer.
 #[derive(Clone, Debug)]
 pub struct Sources<'a, N> {
-    /// Who leads, if known.
+    /// The leader, if known.
     pub leader: Option<&'a N>,
-    /// Everyone who lives, with the head that it says it has.
+    /// All live peers, each with the snapshot ID that it announces.
     pub peers: Vec<(&'a N, HeadId)>,
 }
 
-/// Whether to go on with a source.
+/// Whether to keep the current source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stay {
-    /// Yes; think it over then, or when the sources change.
+    /// Keep it; reconsider at this time or when the sources change.
     Until(Instant),
-    /// No.
+    /// End the stream.
     Leave(End),
 }
 
-/// What to do after the owner judged what a source sent.
+/// The next step after the replica has validated what a source sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum After {
-    /// Read on.
+    /// Continue reading.
     Go,
-    /// Ask the source for everything.
+    /// Request a full snapshot.
     AskFull,
-    /// The stream is at its end.
+    /// End the stream.
     Leave(End),
 }
 
@@ -69,23 +69,23 @@ pub enum After {
 struct Stream<N> {
     source: N,
     begun: Instant,
-    /// When something last came of it: applied, or a part of a newer snapshot that the leader
-    /// signed. What the source merely announces does not count.
+    /// The time of the last progress: an applied update, or a part of a newer leader-signed snapshot. Announcements do
+    /// not count.
     last: Instant,
-    /// This peer is at work on what came.
+    /// This peer is validating or applying an update.
     judging: bool,
-    /// Something was applied from it.
+    /// An update from this stream was applied.
     worked: bool,
-    /// It sent what is held already: that is not in doubt.
+    /// The source sent the state that is already applied, which confirms that state.
     same: bool,
-    /// It was followed because it leads, not because it says that it is ahead.
+    /// The source was followed as the leader, not because it claimed to be ahead.
     led: bool,
-    /// It answered.
+    /// The source accepted the stream.
     opened: bool,
     resends: u32,
-    /// Since when others say that they are ahead.
+    /// The time since which other peers have claimed to be ahead.
     ahead_since: Option<Instant>,
-    /// A newer snapshot is coming in; until when it counts as progress.
+    /// While a newer snapshot is being received: the deadline until which its parts count as progress.
     transfer: Option<Instant>,
 }
 
@@ -104,18 +104,18 @@ impl<N> Default for Follow<N> {
 }
 
 impl<N: Ord + Clone> Follow<N> {
-    /// Whom to follow next; nobody has anything for us, or everybody who has is left alone for now.
-    /// `entropy` is random.
+    /// Chooses the next source. Returns `None` if no peer has anything newer, or all that do are in backoff. `entropy`
+    /// is random.
     pub fn pick(&self, held: &Held, sources: &Sources<'_, N>, now: Instant, entropy: u64) -> Option<N> {
         self.choose(held, sources, now, entropy, None)
     }
 
-    /// When a source that is left alone may be tried again.
+    /// The time at which the next backoff ends.
     pub fn next_retry(&self, now: Instant) -> Option<Instant> {
         self.troubles.next_retry(now)
     }
 
-    /// The next hello asks for everything: what we hold, or what we were sent, is in doubt.
+    /// Whether the next hello must request a full snapshot, because the local or the received state is suspect.
     pub fn want_full(&self) -> bool {
         self.want_full
     }
@@ -144,8 +144,8 @@ impl<N: Ord + Clone> Follow<N> {
         }
     }
 
-    /// Whether another source should be followed: the leader, or one that is ahead while the one we
-    /// follow, even the leader, has brought nothing for a while.
+    /// Decides whether to switch to the leader, or to a peer that is ahead while the current source (even the leader)
+    /// is stalled.
     pub fn reconsider(&mut self, held: &Held, sources: &Sources<'_, N>, now: Instant, entropy: u64) -> Stay {
         let Some(stream) = &self.stream else { return Stay::Leave(End::Switched) };
         if sources.peers.iter().all(|(node, _)| **node != stream.source) {
@@ -158,12 +158,12 @@ impl<N: Ord + Clone> Follow<N> {
         stream.led = led;
         let again = now + RECONSIDER_EVERY;
         match better {
-            // Not in the middle of a newer snapshot: the leader would only begin it anew.
+            // Do not switch in the middle of a newer snapshot: the leader would have to send it again.
             Some(better) if sources.leader == Some(&better) && !coming => Stay::Leave(End::Switched),
             Some(_) => {
                 let since = *stream.ahead_since.get_or_insert(now);
-                // A stream that is open and never brought anything may wait for its turn of a full snapshot. A leader
-                // that does not even answer may be cut off from here.
+                // An open stream that has delivered nothing may be waiting for a snapshot transfer slot. A leader that
+                // has not even accepted the stream may be unreachable.
                 let eager = led && (stream.worked || stream.same || !stream.opened);
                 let useless_at = stream.patient_until(now, if eager { EAGER } else { PATIENCE }, since);
                 if useless_at <= now { Stay::Leave(End::Useless) } else { Stay::Until(again.min(useless_at)) }
@@ -175,15 +175,15 @@ impl<N: Ord + Clone> Follow<N> {
         }
     }
 
-    /// A full snapshot begins, under a head whose signature holds. `newer`: than what is applied;
-    /// `until`: the longest that it may take.
+    /// Records the start of a full snapshot whose header signature is valid. `newer` tells whether it is newer than the
+    /// applied state; `until` is the transfer's deadline.
     pub fn transfer(&mut self, newer: bool, until: Instant) {
         if let Some(stream) = &mut self.stream {
             stream.transfer = newer.then_some(until);
         }
     }
 
-    /// A part of it is here.
+    /// Records that a part of the snapshot arrived.
     pub fn part(&mut self, now: Instant) {
         if let Some(stream) = &mut self.stream
             && stream.transfer.is_some_and(|until| now < until)
@@ -192,7 +192,7 @@ impl<N: Ord + Clone> Follow<N> {
         }
     }
 
-    /// What came goes to the owner.
+    /// Records that an update was handed to the replica.
     pub fn judging(&mut self) {
         if let Some(stream) = &mut self.stream {
             stream.judging = true;
@@ -200,14 +200,14 @@ impl<N: Ord + Clone> Follow<N> {
         }
     }
 
-    /// The owner is gone, or will not say.
+    /// Records that the replica will not report an outcome.
     pub fn unjudged(&mut self) {
         if let Some(stream) = &mut self.stream {
             stream.judging = false;
         }
     }
 
-    /// The owner has judged.
+    /// Handles the replica's outcome for an update.
     pub fn judged(&mut self, outcome: &Outcome, now: Instant) -> After {
         let Some(stream) = &mut self.stream else { return After::Leave(End::Switched) };
         stream.judging = false;
@@ -223,19 +223,19 @@ impl<N: Ord + Clone> Follow<N> {
             }
             Outcome::NeedFull => {
                 stream.resends += 1;
-                // It keeps sending deltas that start elsewhere.
+                // The source keeps sending deltas with the wrong base.
                 let enough = stream.resends > MAX_RESENDS;
                 if enough { After::Leave(End::False { ask_full: true }) } else { After::AskFull }
             }
-            // The delta or what it starts from is wrong: everything anew, from someone else.
+            // The delta or its base is corrupt: get a full snapshot from another source.
             Outcome::Refused(Refusal::Digest | Refusal::Conflict) => After::Leave(End::False { ask_full: true }),
-            // It has not heard of the new epoch yet: no reason to avoid it once it has.
+            // The source has not seen the new epoch yet. There is no reason to avoid it once it has.
             Outcome::Refused(Refusal::Fenced(_)) => After::Leave(End::Broken),
             Outcome::Refused(_) => After::Leave(End::False { ask_full: false }),
         }
     }
 
-    /// The stream ended. `jitter` is random.
+    /// Records the end of the stream. `jitter` is random.
     pub fn ended(&mut self, end: End, now: Instant, jitter: u64) {
         let Some(stream) = self.stream.take() else { return };
         if stream.worked || stream.same {
@@ -245,12 +245,12 @@ impl<N: Ord + Clone> Follow<N> {
         if stream.worked || (end == End::Broken && lived) {
             self.troubles.works(&stream.source);
         }
-        // It said that it was ahead, and then had nothing in all that time.
+        // The source claimed to be ahead but delivered nothing before the timeout.
         let claimed = !stream.worked && !stream.led && stream.useless_at(now) <= now;
         match end {
             End::Switched if claimed => self.troubles.useless(&stream.source, now),
             End::Switched => {}
-            // That others say that they are ahead may be a lie: it never keeps the leader away for long.
+            // Other peers may be lying about being ahead, so the leader is only ever avoided briefly.
             End::Useless if stream.led => self.troubles.avoid(&stream.source, now),
             End::Useless => self.troubles.useless(&stream.source, now),
             End::Broken => self.troubles.unreachable(&stream.source, now, jitter),
@@ -282,13 +282,13 @@ impl<N: Ord + Clone> Follow<N> {
 }
 
 impl<N> Stream<N> {
-    /// When it will have brought nothing for too long; later if this peer is at work on something.
+    /// The time at which the stream counts as stalled. It is deferred while this peer is applying an update.
     fn useless_at(&self, now: Instant) -> Instant {
         if self.judging { now + PATIENCE } else { self.last + PATIENCE }
     }
 
-    /// When it is to be left for a source that has been ahead since then, unless something comes of it.
-    /// A newer snapshot takes its time between two parts.
+    /// The time at which to switch to a source that has been ahead since `since`, unless there is progress. A snapshot
+    /// transfer gets the full timeout between two parts.
     fn patient_until(&self, now: Instant, patience: Duration, since: Instant) -> Instant {
         match self.transfer {
             Some(_) => self.useless_at(now).max(since + PATIENCE),
@@ -344,7 +344,7 @@ mod tests {
         assert_eq!(follow.reconsider(&own(5), &ahead, later + EAGER, 0), Stay::Leave(End::Useless));
     }
 
-    /// `a` leads and can't be reached: dials of it end after 2 s. `b` has each edit, and passes it on at once.
+    /// `a` leads but is unreachable: dials time out after 2 s. `b` has each edit and relays it at once.
     #[test]
     fn a_leader_that_is_cut_off_never_keeps_an_edit_away_for_long() {
         let (begun, step, dial) = (Instant::now(), Duration::from_millis(10), Duration::from_secs(2));

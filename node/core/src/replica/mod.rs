@@ -1,14 +1,12 @@
-//! Which replicated state wins, and what a peer does about it. Pure: the shell brings what happened
-//! and does what it is told.
+//! The state machines of replication. They are pure: the caller reports events and performs the returned actions.
 //!
-//! - [`Replica`] owns the state: every check of an offered head, and the order of fence, marker,
-//!   apply and disk.
-//! - [`Follow`] follows: from whom, when to ask for everything, whom to leave and for how long.
-//! - [`Serving`] and [`Turns`] pass on: what a follower gets, and who gets a full snapshot now.
-//! - [`Election`] leads: the lease, when to step down, the epoch of a term.
-//! - [`Suspects`] counts deaths while applying, up to the quarantine.
+//! - [`Replica`] validates each offered snapshot header, and orders the steps: fence, crash marker, apply, persist.
+//! - [`Follow`] chooses a sync source, requests full snapshots, and backs off from failing sources.
+//! - [`Serving`] and [`Turns`] decide what a follower is sent, and limit concurrent snapshot transfers.
+//! - [`Election`] handles the lease, stepping down, and the epoch of a term.
+//! - [`Suspects`] counts crashes during an apply, and quarantines the resources that cause them.
 //!
-//! `tests/simulation` runs all of them under faults.
+//! `tests/simulation` runs all of them under injected faults.
 
 mod election;
 mod follow;
@@ -26,10 +24,10 @@ pub use source::{Source, Troubles, choose_source};
 
 use crate::snapshot::{Digest, HeadId};
 
-/// What a replica has: head and roots.
+/// The applied state of a replica: snapshot ID, root digests and fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Held {
-    /// The head applied last; zero before the first.
+    /// The ID of the last applied snapshot; zero before the first.
     pub id: HeadId,
     /// Its roots: routes, endpoints.
     pub roots: (Digest, Digest),
@@ -37,22 +35,23 @@ pub struct Held {
     pub fence: u64,
 }
 
-/// What to do with a head that someone offers (its signature is already verified).
+/// The result of comparing an offered snapshot header, whose signature is already verified, with the applied state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It follows what is here: apply the delta.
+    /// Its delta starts from the applied state: apply it.
     Apply,
-    /// It is newer, but its delta starts elsewhere: fetch a full snapshot.
+    /// It is newer, but its delta has another base: fetch a full snapshot.
     FetchFull,
-    /// It is what is here already.
+    /// It is already applied.
     Same,
     /// It is older, or of an epoch below the fence: refuse.
     Stale,
-    /// It has the same (epoch, rev) with other roots: someone lies or forked. Refuse, alarm.
+    /// It has the same epoch and revision but different roots, which indicates forgery or a fork. Reject it and raise
+    /// an alarm.
     Conflict,
 }
 
-/// Judges an offered head against what is held. `base` is the id that its delta starts from.
+/// Compares an offered snapshot header with the applied state. `base` is the ID that its delta starts from.
 pub fn judge(held: &Held, offered: HeadId, roots: (Digest, Digest), base: Option<HeadId>) -> Verdict {
     if offered.epoch < held.fence.max(held.id.epoch) || offered < held.id {
         return Verdict::Stale;

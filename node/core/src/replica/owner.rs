@@ -1,5 +1,5 @@
-//! The owner of a peer's replicated state, as a machine: an offered head goes through every check
-//! and every step in one order, and nothing of it is in effect before its turn.
+//! The state machine that applies replicated updates. Each offered snapshot header passes all checks and steps in a
+//! fixed order, and has no effect before its step.
 
 use std::fmt;
 
@@ -9,114 +9,113 @@ use crate::snapshot::{Digest, HeadId};
 /// The digests of a whole state: routes, endpoints.
 pub type Roots = (Digest, Digest);
 
-/// A head that someone offers.
+/// An offered snapshot header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offered {
-    /// It is of this mesh.
+    /// It belongs to this mesh.
     pub own_mesh: bool,
-    /// What it says it is.
+    /// Its claimed ID.
     pub id: HeadId,
-    /// What it says that its resources amount to.
+    /// The claimed root digests of its resources.
     pub roots: Roots,
-    /// Where its changes start; `None`: it comes with everything.
+    /// The base of its delta; `None` for a full snapshot.
     pub base: Option<HeadId>,
 }
 
-/// What happened.
+/// An input to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A head came in.
+    /// A snapshot header arrived.
     Offered(Offered),
-    /// Its signature was checked; was it a leader's of its epoch?
+    /// The signature was checked; true if it is by the leader of that epoch.
     Verified(bool),
-    /// What it leads to was computed.
+    /// The resulting snapshot was computed.
     Resolved {
-        /// The digests of that.
+        /// Its root digests.
         roots: Roots,
-        /// It keeps the limits.
+        /// It is within the size limits.
         fits: bool,
     },
-    /// The fence is on disk, or the alarm says that it is not: trouble with the disk stops no apply.
+    /// The fence was persisted, or an alarm was raised. Disk failures never block an apply.
     Fenced,
-    /// What is about to be applied is noted on disk, as far as that goes.
+    /// The crash marker was written, on a best-effort basis.
     Marked,
-    /// The table was swapped; false: making it panicked, and nothing is in effect.
+    /// True if the table was swapped; false if building it panicked and nothing changed.
     Applied(bool),
-    /// It was given to the disk and announced.
+    /// The update was queued for persistence and announced.
     Kept,
 }
 
-/// What to do next.
+/// The next action for the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Check the signature, then [`Event::Verified`].
     Verify,
-    /// Compute what the head leads to and its digests, then [`Event::Resolved`].
+    /// Compute the resulting snapshot and its digests, then [`Event::Resolved`].
     Resolve,
-    /// Bring this epoch on disk as the lowest that is accepted, then [`Event::Fenced`].
+    /// Persist this epoch as the lowest accepted, then [`Event::Fenced`].
     Fence(u64),
-    /// Note what is about to be applied, then [`Event::Marked`].
+    /// Write the crash marker that lists the resources to be applied, then [`Event::Marked`].
     Mark,
-    /// Make the table and swap it, then [`Event::Applied`].
+    /// Build and swap the table, then [`Event::Applied`].
     Apply,
-    /// Append it to the log on disk, remove the mark, tell followers, acknowledge; then
-    /// [`Event::Kept`].
+    /// Append the update to the log on disk, remove the marker, notify followers and acknowledge, then [`Event::Kept`].
     Keep,
-    /// Nothing.
+    /// The offer is finished.
     Done(Outcome),
 }
 
-/// What became of an offer.
+/// The outcome of an offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is in the table.
+    /// It was applied.
     Applied,
-    /// It was already.
+    /// It had already been applied.
     Same,
-    /// It is newer, but starts elsewhere.
+    /// It is newer, but its delta has another base.
     NeedFull,
-    /// It is refused whole; the state is as before.
+    /// It was rejected, and the state is unchanged.
     Refused(Refusal),
 }
 
-/// Why a head is refused whole.
+/// The reason that an offer is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// It is of another mesh.
+    /// It belongs to another mesh.
     Mesh,
-    /// No leader of its epoch signed it.
+    /// It is not signed by the leader of its epoch.
     Signature,
-    /// It is older than what is held.
+    /// It is older than the applied state.
     Stale(Held),
-    /// It is newer than what is held, but of an epoch that is over: whoever sent it knows no better.
+    /// It is newer than the applied state but its epoch is below the fence. The sender has not seen the new epoch.
     Fenced(Held),
-    /// Two leaders signed the same head with other roots.
+    /// Two leaders signed the same ID with different roots.
     Conflict,
     /// Its roots do not match its resources.
     Digest,
-    /// It is over a limit.
+    /// It exceeds a size limit.
     Limit,
-    /// Making a table of it panicked.
+    /// Building its table panicked.
     Panic,
 }
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refusal::Mesh => f.write_str("it is of another mesh"),
-            Refusal::Signature => f.write_str("no leader of its epoch signed it"),
+            Refusal::Mesh => f.write_str("the snapshot belongs to another mesh"),
+            Refusal::Signature => f.write_str("the snapshot is not signed by the leader of its epoch"),
             Refusal::Stale(held) | Refusal::Fenced(held) => {
-                write!(f, "{} is applied, epoch {} is the lowest accepted", held.id, held.fence)
+                write!(f, "the snapshot is stale: {} is applied, and epoch {} is the lowest accepted", held.id, held.fence)
             }
-            Refusal::Conflict => f.write_str("the same head with other roots is applied: two leaders signed it"),
-            Refusal::Digest => f.write_str("its roots do not match its resources"),
-            Refusal::Limit => f.write_str("it is over a limit"),
-            Refusal::Panic => f.write_str("applying it panicked"),
+            Refusal::Conflict => f.write_str("two leaders signed this epoch and revision with different root digests"),
+            Refusal::Digest => f.write_str("the snapshot's root digests do not match its resources"),
+            Refusal::Limit => f.write_str("the snapshot exceeds a size limit"),
+            Refusal::Panic => f.write_str("applying the snapshot panicked"),
         }
     }
 }
 
-/// How far the current offer has come.
+/// The progress of the current offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Verifying,
@@ -127,7 +126,7 @@ enum Stage {
     Keeping,
 }
 
-/// What is held, and the offer that is worked on.
+/// The applied state, and the offer in progress.
 #[derive(Clone, Debug)]
 pub struct Replica {
     held: Held,
@@ -135,20 +134,20 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// A start with what the disk held: the newest state that verifies, and the fence.
-    /// `empty`: the digests of nothing.
+    /// Starts from persisted state: the newest snapshot that verifies, and the fence. `empty` holds the digests of an
+    /// empty snapshot.
     pub fn start(stored: Option<(HeadId, Roots)>, fence: u64, empty: Roots) -> Self {
         let (id, roots) = stored.unwrap_or((HeadId::default(), empty));
         Replica { held: Held { id, roots, fence: fence.max(id.epoch) }, work: None }
     }
 
-    /// What is applied.
+    /// The applied state.
     pub fn held(&self) -> Held {
         self.held
     }
 
-    /// What to do after `event`. One offer at a time: a new one before [`Next::Done`] drops what was
-    /// worked on, and an event that is not awaited ends it, refused.
+    /// Returns the action that follows `event`. One offer is handled at a time: a new offer before [`Next::Done`]
+    /// abandons the current one, and an unexpected event rejects it.
     pub fn next(&mut self, event: Event) -> Next {
         let (offered, stage) = match (event, self.work.take()) {
             (Event::Offered(offered), _) => return self.offered(offered),
@@ -183,7 +182,7 @@ impl Replica {
         if !good {
             return Next::Done(Outcome::Refused(Refusal::Signature));
         }
-        // Whoever sends everything starts from wherever we are.
+        // A full snapshot applies on top of any state.
         let base = offered.base.unwrap_or(self.held.id);
         Next::Done(match judge(&self.held, offered.id, offered.roots, Some(base)) {
             Verdict::Apply => return Next::Resolve,
@@ -202,11 +201,11 @@ impl Replica {
         if !fits {
             return Next::Done(Outcome::Refused(Refusal::Limit));
         }
-        // On disk before anything of a new epoch is in effect.
+        // A new epoch must be persisted before any of its state takes effect.
         if offered.id.epoch > self.held.fence { Next::Fence(offered.id.epoch) } else { Next::Mark }
     }
 
-    /// Remembers which event follows.
+    /// Records which event is expected next.
     fn expects(&mut self, offered: Offered, next: Next) -> Next {
         let stage = match next {
             Next::Verify => Stage::Verifying,

@@ -1,49 +1,49 @@
-//! What killed the process while it was applied: suspected after one death, held back after two, or after four where it
-//! may be any of many.
+//! Quarantine of resources that crash the process when applied. A resource becomes suspect after one crash and is
+//! quarantined after two, or after four if there are many suspects.
 
 use std::collections::BTreeSet;
 
 use crate::snapshot::{Digest, Key};
 
-/// Deaths while applying the same resources, after which they are quarantined.
+/// Crashes while applying the same resources before they are quarantined.
 const DEATHS: u32 = 2;
-/// The same for more than [`FEW`] of them, as when a peer applies everything: processes are killed for other reasons, too.
+/// The threshold when there are more than [`FEW`] suspects, as in a full snapshot. It is higher because processes are
+/// also killed for unrelated reasons.
 const DEATHS_OF_MANY: u32 = 4;
 const FEW: usize = 16;
 
-/// A resource and the hash of its bytes: quarantine is by content, so what changes leaves it.
+/// A resource key and content hash. Quarantine is by content, so changing a resource releases it.
 pub type Pair = (Key, Digest);
 
-/// What is being applied, and how often the process died of some of it before.
+/// The resources being applied, and the number of earlier crashes that involved some of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Suspects {
-    /// Deaths so far.
+    /// Crashes so far.
     pub deaths: u32,
     /// The resources.
     pub pairs: Vec<Pair>,
 }
 
-/// What a death while applying leads to.
+/// The consequence of a crash during an apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Death {
-    /// It may have been chance: remember these, apart from the marker.
+    /// It may be a coincidence: store these suspects, separately from the marker.
     Suspect(Suspects),
-    /// It was not: hold these back from now on.
+    /// The crash repeats: quarantine these resources.
     Quarantine(Vec<Pair>),
 }
 
 impl Suspects {
-    /// The marker to write before `pairs` are applied. Deaths count on as long as some suspect is
-    /// among them.
+    /// The crash marker to write before `pairs` are applied. The crash count carries over if any suspect is among them.
     #[must_use]
     pub fn mark(&self, pairs: Vec<Pair>) -> Suspects {
         let again = self.pairs.iter().any(|pair| pairs.contains(pair));
         Suspects { deaths: if again { self.deaths } else { 0 }, pairs }
     }
 
-    /// At a start that finds this as the marker: the last process died while applying. What comes of
-    /// it is no marker itself, or the next start would count the same death again. Held back is only what was
-    /// suspected `before` too: the rest was there by chance.
+    /// Handles a marker found at startup, which means that the last process crashed during an apply. The result must
+    /// not be stored as a marker, or the next start would count the same crash again. Only resources that were also
+    /// suspects `before` are quarantined.
     pub fn died(self, before: &Suspects) -> Death {
         let deaths = self.deaths.saturating_add(1);
         if deaths < DEATHS {
@@ -51,7 +51,7 @@ impl Suspects {
         }
         let known: BTreeSet<&Pair> = before.pairs.iter().collect();
         let (again, others): (Vec<_>, Vec<_>) = self.pairs.into_iter().partition(|pair| known.contains(pair));
-        // What was suspected may be lost.
+        // The earlier list of suspects may have been lost.
         let pairs = if again.is_empty() { others } else { again };
         match pairs.len() > FEW && deaths < DEATHS_OF_MANY {
             true => Death::Suspect(Suspects { deaths, pairs }),
@@ -73,7 +73,7 @@ mod tests {
     fn two_deaths_of_the_same_quarantine_it() {
         let first = Suspects::default().mark(vec![pair("bad"), pair("x")]);
         let Death::Suspect(suspects) = first.died(&Suspects::default()) else { panic!("one death is chance") };
-        // Unrelated: starts anew.
+        // Unrelated resources restart the count.
         assert_eq!(suspects.mark(vec![pair("y")]).deaths, 0);
         let again = suspects.mark(vec![pair("bad"), pair("y")]);
         assert_eq!(again.clone().died(&suspects), Death::Quarantine(vec![pair("bad")]), "y is innocent");
@@ -89,7 +89,7 @@ mod tests {
             assert_eq!((suspects.deaths, suspects.pairs.len()), (deaths, 100));
             before = suspects;
         }
-        // In the end fewer are applied at once: only they can be it.
+        // A later, smaller batch narrows down the suspects.
         let few = before.mark(all[..2].to_vec());
         assert_eq!(few.died(&before), Death::Quarantine(all[..2].to_vec()));
     }

@@ -1,26 +1,26 @@
-//! The serving side: what a follower gets, and who gets a full snapshot now.
+//! The serving side of replication: the next message for each follower, and the slots for full snapshot transfers.
 
 use std::collections::VecDeque;
 
 use crate::snapshot::HeadId;
 
-/// Full snapshots that a peer sends at once.
+/// The maximum number of concurrent full snapshot transfers per peer.
 pub const MAX_SNAPSHOTS: usize = 2;
-/// Followers that wait for their turn; who comes later is sent to another peer.
+/// The maximum number of followers waiting for a slot. Further ones are told to try another peer.
 pub const MAX_WAITING: usize = 64;
 
 /// What to send to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Serve {
-    /// It has been sent everything.
+    /// The follower is up to date.
     Nothing,
-    /// What changed since what it was sent, if that is still known; else everything.
+    /// The changes since the last update sent, or a full snapshot if they are no longer known.
     Delta,
-    /// Everything.
+    /// A full snapshot.
     Full,
 }
 
-/// One follower: the head that it has been sent, never a queue.
+/// The state of one follower. Only the last ID sent is stored, so nothing queues up.
 #[derive(Clone, Copy, Debug)]
 pub struct Serving {
     sent: HeadId,
@@ -28,12 +28,12 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// A follower that says hello with what it holds. `full`: it doubts what it holds.
+    /// A follower whose hello reports `held`. `full` is set if it requests a full snapshot.
     pub fn new(held: HeadId, full: bool) -> Self {
         Serving { sent: held, full }
     }
 
-    /// What to send while `now` is applied here.
+    /// The next message, given that `now` is applied here.
     pub fn next(&self, now: HeadId) -> Serve {
         match (self.full, now > self.sent) {
             (true, _) => Serve::Full,
@@ -42,35 +42,35 @@ impl Serving {
         }
     }
 
-    /// The head that it has been sent.
+    /// The ID of the last update sent.
     pub fn sent(&self) -> HeadId {
         self.sent
     }
 
-    /// It was sent `head`, so that it can know everything up to there.
+    /// Records that the follower was sent everything up to `head`.
     pub fn has(&mut self, head: HeadId) {
         *self = Serving { sent: head, full: false };
     }
 
-    /// It asks for everything anew.
+    /// Records a request for a full snapshot.
     pub fn resend(&mut self) {
         self.full = true;
     }
 }
 
-/// Whether a follower gets its snapshot now.
+/// The result of requesting a snapshot transfer slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Turn {
-    /// Yes.
+    /// The slot is granted.
     Now,
-    /// Others are before it.
+    /// The request is queued.
     Wait,
-    /// Too many are: it is to ask another peer.
+    /// The queue is full: the follower should try another peer.
     Elsewhere,
 }
 
-/// Turns at full snapshots, in the order of asking: a herd of followers must not draw all that a
-/// peer can send at once. `T` names a follower's stream.
+/// First-come, first-served slots for full snapshot transfers, so that a thundering herd of followers cannot saturate a
+/// peer. `T` identifies a follower's stream.
 #[derive(Clone, Debug)]
 pub struct Turns<T> {
     sending: Vec<T>,
@@ -84,7 +84,7 @@ impl<T> Default for Turns<T> {
 }
 
 impl<T: PartialEq> Turns<T> {
-    /// A stream asks, for the first time or again.
+    /// Requests a slot for a stream. Repeating the request is harmless.
     pub fn ask(&mut self, stream: T) -> Turn {
         if self.sending.contains(&stream) {
             return Turn::Now;
@@ -103,7 +103,7 @@ impl<T: PartialEq> Turns<T> {
         Turn::Wait
     }
 
-    /// A stream has its snapshot, or is gone. True: it is the turn of another one now.
+    /// Releases a stream's slot or place in the queue. Returns true if a waiting stream got a slot.
     pub fn leave(&mut self, stream: &T) -> bool {
         self.waiting.retain(|other| other != stream);
         self.sending.retain(|other| other != stream);
@@ -117,7 +117,7 @@ impl<T: PartialEq> Turns<T> {
         moved
     }
 
-    /// Snapshots on their way.
+    /// The number of transfers in progress.
     pub fn sending(&self) -> usize {
         self.sending.len()
     }

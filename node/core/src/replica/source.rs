@@ -1,4 +1,4 @@
-//! Whom to follow: the leader if it can be followed, else any peer that is ahead.
+//! Sync source selection: the leader if it is reachable, otherwise any peer that is ahead.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,35 +6,34 @@ use std::time::{Duration, Instant};
 use super::Held;
 use crate::snapshot::HeadId;
 
-/// How long a source is avoided that sent something false.
+/// The backoff after a source sent invalid data.
 const AVOID_FALSE: Duration = Duration::from_secs(5);
-/// The longest that a source is avoided that delivers nothing again and again.
+/// The maximum backoff for a source that stalls repeatedly.
 const AVOID_USELESS_MAX: Duration = Duration::from_secs(60);
-/// The first wait after a source could not be reached.
+/// The initial backoff for an unreachable source.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-/// The longest. A stream that lived so long has worked.
+/// The maximum backoff for an unreachable source. A stream that lasted this long resets the backoff.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// Sources that are remembered as troublesome.
+/// The maximum number of sources with backoff state.
 const MAX_REMEMBERED: usize = 1024;
 
-/// A peer that could be synced from, as gossip shows it. Gossip is a hint: what it leads to is
-/// still verified.
+/// A possible sync source, as reported by gossip. Gossip is only a hint: the data from the source is still verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Source<'a, N> {
     /// Its node.
     pub node: &'a N,
-    /// The head it says it has applied.
+    /// The snapshot ID that it claims to have applied.
     pub announced: HeadId,
-    /// It could not be reached, or sent what did not verify, a short while ago.
+    /// It was recently unreachable or sent data that failed verification.
     pub failed: bool,
 }
 
-/// Chooses whom to sync from: the leader while it is known and reachable, whatever it announces;
-/// else any peer that is ahead of `own` and not of an epoch below its fence, which would be refused;
-/// nobody when there is none. `sources` is everyone but this peer, and `entropy` is uniform over all of its values.
+/// Chooses a sync source. The leader is chosen while it is known and reachable, whatever it announces. Otherwise it is
+/// a peer that is ahead of `own` and whose epoch is not below the fence, if there is one. `sources` excludes this peer,
+/// and `entropy` is uniform over all of its values.
 ///
-/// All peers that are ahead are equally likely, not only those furthest ahead: a member that lies
-/// about its head must not draw everyone.
+/// All peers that are ahead are equally likely, not only those furthest ahead, so that a member that lies about its
+/// revision cannot attract every follower.
 pub fn choose_source<'a, N: PartialEq>(
     own: &Held,
     leader: Option<&N>,
@@ -57,7 +56,7 @@ struct Trouble {
     failures: u32,
 }
 
-/// What went wrong with which source, and until when it is left alone.
+/// The backoff state of each failing source.
 #[derive(Clone, Debug)]
 pub struct Troubles<N>(BTreeMap<N, Trouble>);
 
@@ -68,41 +67,40 @@ impl<N> Default for Troubles<N> {
 }
 
 impl<N: Ord + Clone> Troubles<N> {
-    /// The source can't be reached, or its stream broke off. `jitter` is random.
+    /// Records that the source is unreachable or its stream failed. `jitter` is random.
     pub fn unreachable(&mut self, node: &N, now: Instant, jitter: u64) {
         let failures = self.failures(node);
         let full = BACKOFF_MIN.saturating_mul(1 << failures.min(10)).min(BACKOFF_MAX);
-        // Half of it, and a random part of the other half.
+        // Wait half the backoff, plus a random part of the other half.
         let half = full / 2;
         let random = Duration::from_nanos(jitter % (half.as_nanos() as u64 + 1));
         self.note(node, Trouble { until: now + half + random, failures: failures.saturating_add(1) });
     }
 
-    /// The source delivered nothing while others said that they are ahead. Longer each time, until
-    /// something of it is applied: who only says that it is ahead draws us away less and less.
+    /// Records that the source stalled while others claimed to be ahead. The backoff grows until an update from it is
+    /// applied, so false claims have less and less effect.
     pub fn useless(&mut self, node: &N, now: Instant) {
         let failures = self.failures(node);
         let avoid = AVOID_FALSE.saturating_mul(1 << failures.min(10)).min(AVOID_USELESS_MAX);
         self.note(node, Trouble { until: now + avoid, failures: failures.saturating_add(1) });
     }
 
-    /// The source sent something false, or it leads and others say that they are ahead: for a short
-    /// while, however often.
+    /// Avoids a source for a short, fixed time: it sent invalid data, or it is the leader and others claim to be ahead.
     pub fn avoid(&mut self, node: &N, now: Instant) {
         self.note(node, Trouble { until: now + AVOID_FALSE, failures: 0 });
     }
 
-    /// The source works.
+    /// Clears the backoff of a source.
     pub fn works(&mut self, node: &N) {
         self.0.remove(node);
     }
 
-    /// When the next source may be tried again.
+    /// The time at which the next backoff ends.
     pub fn next_retry(&self, now: Instant) -> Option<Instant> {
         self.0.values().map(|trouble| trouble.until).filter(|until| *until > now).min()
     }
 
-    /// The source is left alone for now.
+    /// Whether the source is in backoff.
     pub fn avoided(&self, node: &N, now: Instant) -> bool {
         self.0.get(node).is_some_and(|trouble| trouble.until > now)
     }
@@ -131,7 +129,7 @@ mod tests {
         Source { node, announced, failed }
     }
 
-    /// Holds 1/5.
+    /// A replica that has applied 1/5.
     fn own(fence: u64) -> Held {
         Held { id: id(1, 5), fence, ..Held::default() }
     }

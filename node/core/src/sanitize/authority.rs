@@ -1,4 +1,4 @@
-//! One authority a request (RFC 9110 7.2, RFC 9112 3.2, RFC 9113 8.3.1).
+//! Determines the single authority of a request (RFC 9110 7.2, RFC 9112 3.2, RFC 9113 8.3.1).
 
 use std::borrow::Cow;
 use std::net::Ipv6Addr;
@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderValue, Version, request};
 /// Longest host name, in bytes (RFC 1035 2.3.4).
 const HOST_LIMIT: usize = 253;
 
-/// A host and, when it was written, a port.
+/// A host and its explicit port, if any.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Authority {
     /// Lower case, no trailing dot; an IPv6 address in brackets and in its shortest form.
@@ -21,7 +21,7 @@ impl Authority {
     /// Parses the authority of a URI or the value of `Host`.
     ///
     /// # Errors
-    /// A short reason, for an answer of 400.
+    /// A short reason for a 400 response.
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
         if text.as_bytes().contains(&b'@') {
             return Err("authority_userinfo");
@@ -46,7 +46,7 @@ impl Authority {
         Ok(Authority { host, port })
     }
 
-    /// As it is sent to a backend: the one `Host`. A line that says it already stays.
+    /// Makes this authority the only `Host` header and returns its value. An identical header is left in place.
     pub(super) fn set(&self, headers: &mut HeaderMap) -> Option<HeaderValue> {
         let written = match self.port {
             Some(port) => Cow::Owned(format!("{}:{port}", self.host)),
@@ -60,7 +60,7 @@ impl Authority {
         Some(value)
     }
 
-    /// Whether two authorities mean the same; a port that is not written is the scheme's.
+    /// Whether two authorities are equivalent. A missing port is the scheme's default.
     fn same(&self, other: &Self, default_port: u16) -> bool {
         self.host == other.host && self.port.unwrap_or(default_port) == other.port.unwrap_or(default_port)
     }
@@ -94,7 +94,7 @@ fn port_number(digits: &str) -> Result<u16, &'static str> {
 /// agree.
 ///
 /// # Errors
-/// A short reason, for an answer of 400.
+/// A short reason for a 400 response.
 pub(super) fn of(parts: &request::Parts, tls: bool) -> Result<Authority, &'static str> {
     let mut lines = parts.headers.get_all(HOST).iter();
     let host = lines.next();

@@ -1,4 +1,4 @@
-//! Where a message ends: strict `Transfer-Encoding` and `Content-Length` (RFC 9112 6).
+//! Message framing: strict checks of `Transfer-Encoding` and `Content-Length` (RFC 9112 6).
 
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderValue, StatusCode, Version};
@@ -8,7 +8,7 @@ use super::Refused;
 /// Checks a request's framing and merges equal `Content-Length` lines.
 ///
 /// # Errors
-/// 400 or 501, and the connection must close: what follows can't be told from the body.
+/// 400 or 501. The connection must close, because the next request cannot be told apart from the body.
 pub(super) fn request(headers: &mut HeaderMap, version: Version) -> Result<(), Refused> {
     let refuse = |reason| Refused { status: StatusCode::BAD_REQUEST, reason, close: true };
     if headers.contains_key(TRANSFER_ENCODING) {
@@ -38,10 +38,10 @@ pub(super) fn request(headers: &mut HeaderMap, version: Version) -> Result<(), R
 /// Checks a response's framing.
 ///
 /// # Errors
-/// A short reason, for an answer of 502.
+/// A short reason for a 502 response.
 pub(super) fn response(version: Version, headers: &HeaderMap) -> Result<(), &'static str> {
     if headers.contains_key(TRANSFER_ENCODING) {
-        // HTTP/1.0 has none: where such a body ends, nobody can tell (RFC 9112 6.1).
+        // HTTP/1.0 has no transfer codings, so the end of such a body is ambiguous (RFC 9112 6.1).
         if version == Version::HTTP_10 {
             return Err("upstream_transfer_encoding_in_http_10");
         }
@@ -65,7 +65,7 @@ fn exactly_chunked(headers: &HeaderMap) -> bool {
     first && lines.next().is_none()
 }
 
-/// Whether the final coding is `chunked`, so that only our support for the others is missing.
+/// Whether the final coding is `chunked`, so that the message is valid but uses codings that we do not support.
 fn ends_chunked(headers: &HeaderMap) -> bool {
     let last = headers.get_all(TRANSFER_ENCODING).iter().next_back();
     let last = last.and_then(|value| value.to_str().ok()?.rsplit(',').next());

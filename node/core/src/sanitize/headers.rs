@@ -14,21 +14,20 @@ const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host")
 const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
-/// What a field is to a proxy, by its name.
+/// The classification of a header by its name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sort {
-    /// It says where the message ends.
+    /// A framing header.
     framing: bool,
-    /// It is of one connection; also `Proxy`, which no specification knows and CGI takes for the variable
-    /// `HTTP_PROXY`.
+    /// A hop-by-hop header. This includes `Proxy`, which no specification defines and CGI maps to `HTTP_PROXY`.
     pub(super) hop: bool,
-    /// Only a trusted hop may send it. `Client-Cert` and its like say that a proxy saw a client's certificate
-    /// (RFC 9440 2.4).
+    /// Only a trusted proxy may send it. This includes `Client-Cert` and similar headers, which assert that a proxy
+    /// verified a client certificate (RFC 9440 2.4).
     pub(super) forwarded: bool,
 }
 
 impl Sort {
-    /// The sort of a name in lower case. Most are told by their first letter: each request asks for all of its fields.
+    /// Classifies a lower-case name. It runs for every header of every request, so it dispatches on the first letter.
     pub(super) fn of(name: &str) -> Self {
         const X: [&str; 4] = ["x-forwarded-", "x-envoy-", "x-meshgate-", "x-ssl-client-"];
         let (framing, hop, forwarded) = match name.as_bytes().first() {
@@ -50,8 +49,7 @@ impl Sort {
     }
 }
 
-/// What one look over all fields finds: most requests have nothing special, and need not be searched
-/// for each of it.
+/// The result of one pass over all headers. Most requests have no special headers, and then need no further searches.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Survey {
     lines: usize,
@@ -61,7 +59,7 @@ pub(super) struct Survey {
     pub(super) padded: bool,
     /// `Content-Length` or `Transfer-Encoding`.
     pub(super) framing: bool,
-    /// Fields of one connection.
+    /// Hop-by-hop headers.
     pub(super) hop: bool,
     /// `Expect`.
     pub(super) expect: bool,
@@ -69,12 +67,12 @@ pub(super) struct Survey {
     pub(super) underscores: bool,
     /// Several lines of `Cookie`.
     pub(super) cookies: bool,
-    /// Fields that only a trusted hop may send.
+    /// Headers that only a trusted proxy may send.
     forwarded: bool,
 }
 
 impl Survey {
-    /// Looks at all fields once.
+    /// Scans all headers once.
     pub(super) fn of(headers: &HeaderMap) -> Self {
         let blank = |byte: Option<&u8>| matches!(byte, Some(b' ' | b'\t'));
         let mut survey = Survey::default();
@@ -104,12 +102,12 @@ impl Survey {
     }
 }
 
-/// Removes what belongs to one connection only (RFC 9110 7.6.1): `Connection` and what it names,
-/// `Keep-Alive`, `Proxy-*`, `TE` but for `trailers`, `Transfer-Encoding`, `Upgrade`. Returns the
-/// protocol to upgrade to, when the request asks for one that may be forwarded.
+/// Removes hop-by-hop headers (RFC 9110 7.6.1): `Connection` and the headers that it names, `Keep-Alive`, `Proxy-*`,
+/// `TE` except for `trailers`, `Transfer-Encoding` and `Upgrade`. Returns the requested upgrade protocol, if it may be
+/// forwarded.
 ///
 /// # Errors
-/// 400 when `Connection` names a field that it may not, or stands in HTTP/2.
+/// 400 if `Connection` is malformed, names an end-to-end header, or appears in HTTP/2 or HTTP/3.
 pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap, version: Version) -> Result<Option<String>, Refused> {
     let refuse = |reason| Refused { status: StatusCode::BAD_REQUEST, reason, close: false };
     let modern = matches!(version, Version::HTTP_2 | Version::HTTP_3);
@@ -134,12 +132,12 @@ pub(super) fn strip(headers: &mut HeaderMap, named: &[HeaderName]) {
     remove_where(headers, |name| Sort::of(name.as_str()).hop || named.contains(name));
 }
 
-/// The fields that `Connection` names; its own words are none. `None` when it is no list of names.
+/// The headers that `Connection` names, ignoring `keep-alive` and `close`. Returns `None` if it is malformed.
 pub(super) fn named_by_connection(headers: &HeaderMap) -> Option<Vec<HeaderName>> {
     let mut named = Vec::new();
     let own = |token: &str| token.eq_ignore_ascii_case("keep-alive") || token.eq_ignore_ascii_case("close");
     for value in headers.get_all(CONNECTION) {
-        // Nearly always one such word alone.
+        // The common case: one of these options alone.
         if matches!(value.as_bytes(), b"keep-alive" | b"close") {
             continue;
         }
@@ -151,16 +149,15 @@ pub(super) fn named_by_connection(headers: &HeaderMap) -> Option<Vec<HeaderName>
     Some(named)
 }
 
-/// Fields that matter to whoever answers; a client that has them removed on the way wants to
-/// deceive the backend.
+/// Whether the backend relies on this header. A client that has it stripped via `Connection` could deceive the backend.
 pub(super) fn is_end_to_end(name: &HeaderName) -> bool {
     const FIELDS: [HeaderName; 8] =
         [HOST, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, EXPECT, TRANSFER_ENCODING, TRAILER];
     FIELDS.contains(name) || Sort::of(name.as_str()).forwarded
 }
 
-/// The one protocol that `Upgrade` names. HTTP/2 and TLS are never upgraded to: the requests
-/// inside would pass unseen.
+/// The single protocol that `Upgrade` names. Upgrades to HTTP/2 and TLS are never forwarded, because the requests
+/// inside would bypass routing and filters.
 fn upgrade(headers: &HeaderMap) -> Option<String> {
     let mut lines = headers.get_all(UPGRADE).iter();
     let protocol = lines.next()?.to_str().ok()?.trim().to_ascii_lowercase();
@@ -175,7 +172,7 @@ fn accepts_trailers(headers: &HeaderMap) -> bool {
     lines.flat_map(|line| line.split(',')).any(|coding| coding.trim().eq_ignore_ascii_case("trailers"))
 }
 
-/// Checks `Expect` and removes it: whoever reads the body from the client answers it.
+/// Checks and removes `Expect`. The code that reads the client's body sends the 100 response.
 ///
 /// # Errors
 /// 417 for anything but `100-continue`.
@@ -188,8 +185,8 @@ pub(super) fn expect(headers: &mut HeaderMap) -> Result<(), Refused> {
     Ok(())
 }
 
-/// Removes names with `_`, which many backends can't tell from `-`. Where they are to be kept, and in gRPC
-/// metadata, only those go that could be taken for a field that we rely on.
+/// Removes headers with `_` in their name, which many backends cannot tell from `-`. If `keep` is set, and for gRPC
+/// metadata, only those that could pass for a security-relevant header are removed.
 pub(super) fn remove_underscores(headers: &mut HeaderMap, keep: bool) {
     let grpc = || headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     let keep = keep || grpc();
@@ -221,8 +218,8 @@ pub(super) fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes forwarded fields of untrusted clients, and sets our own. Of a trusted client's only
-/// the identity that peers assert (`X-Meshgate-*`) goes; its chain is continued.
+/// Removes the forwarding headers of untrusted clients and sets our own. For a trusted client, only the identity
+/// headers that peers assert (`X-Meshgate-*`) are removed, and its `X-Forwarded-For` chain is extended.
 pub(super) fn forwarded(headers: &mut HeaderMap, survey: &Survey, connection: &Connection, host: &HeaderValue) {
     let mut address = connection.address.clone();
     if survey.forwarded {

@@ -1,4 +1,4 @@
-//! Trusted hops: whose word about the client's address is believed.
+//! Trusted proxies: CIDR ranges, and the client address derived from `X-Forwarded-For`.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -14,7 +14,7 @@ pub struct Cidr {
 }
 
 impl Cidr {
-    /// Is the address in the range? An IPv4 address that is mapped into IPv6 is the IPv4 address.
+    /// Whether the address is in the range. An IPv4-mapped IPv6 address counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
         match (self.base, address.to_canonical()) {
             (IpAddr::V4(base), IpAddr::V4(address)) => {
@@ -27,13 +27,13 @@ impl Cidr {
         }
     }
 
-    /// Is it one of IPv4 addresses?
+    /// Whether this is an IPv4 range.
     pub fn is_ipv4(&self) -> bool {
         self.base.is_ipv4()
     }
 
-    /// How many addresses of the range a host may have: not the network's own, nor the IPv4
-    /// broadcast address, but in ranges of one or two addresses (RFC 3021, RFC 6164) all.
+    /// The number of usable host addresses. The network address and the IPv4 broadcast address are excluded, except in
+    /// ranges of one or two addresses (RFC 3021, RFC 6164).
     pub fn hosts(&self) -> u128 {
         let free = if self.base.is_ipv4() { 32 } else { 128 } - self.bits;
         let all = 1u128.checked_shl(free).unwrap_or(u128::MAX);
@@ -44,7 +44,7 @@ impl Cidr {
         }
     }
 
-    /// The n-th of [`Cidr::hosts`], counted from 0 and round and round.
+    /// The n-th of [`Cidr::hosts`], counted from 0 and wrapping around.
     pub fn host(&self, n: u128) -> IpAddr {
         let free = if self.base.is_ipv4() { 32 } else { 128 } - self.bits;
         let offset = n % self.hosts() + u128::from(free > 1);
@@ -65,7 +65,7 @@ impl FromStr for Cidr {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || format!("{text:?} is no range of addresses: write for instance 10.0.0.0/8 or fd00::/8");
+        let bad = || format!("{text:?} is not a valid CIDR range, such as 10.0.0.0/8 or fd00::/8");
         let (base, bits) = match text.split_once('/') {
             Some((base, bits)) => (base, Some(bits)),
             None => (text, None),
@@ -83,13 +83,13 @@ impl fmt::Display for Cidr {
     }
 }
 
-/// The client's address as trusted hops tell it: the last one in `X-Forwarded-For` that is no
-/// trusted hop itself. An entry that is no address ends the search, for whoever wrote it can't be
-/// believed about those before it.
+/// The client's address as reported by trusted proxies: the last entry in `X-Forwarded-For` that is not itself a
+/// trusted proxy. An entry that is not an address ends the search, because its author cannot be trusted about earlier
+/// entries.
 pub fn client_address(peer: IpAddr, headers: &HeaderMap, trusted: &[Cidr]) -> IpAddr {
     let mut client = peer.to_canonical();
     let lines = headers.get_all("x-forwarded-for").iter().rev();
-    // What a client wrote before them may be anything, and must not hide the entries of trusted hops.
+    // Split as bytes: invalid text from the client must not hide the later entries of trusted proxies.
     let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
     for entry in entries.map(|entry| std::str::from_utf8(entry).unwrap_or("?").trim()) {
         if !trusted.iter().any(|range| range.contains(client)) {

@@ -1,5 +1,5 @@
-//! One canonical view of a request, made once before routing, for HTTP/1.1 and HTTP/2 alike; and
-//! its mirror for responses. What is matched is what is forwarded.
+//! Validates and normalises requests before routing, the same way for every HTTP version, and does the same for
+//! responses. The request that is matched is the request that is forwarded.
 
 mod authority;
 mod framing;
@@ -18,20 +18,20 @@ use headers::Survey;
 pub use hops::{Cidr, client_address};
 pub use response::{interim, response, trailers};
 
-/// Header fields in one message, at most; more are answered with 431 (or 502).
+/// The maximum number of headers in a message. More cause a 431, or a 502 if they come from a backend.
 pub const HEADER_COUNT: usize = 100;
 
-/// Bytes of all header fields of one message, at most: names, values and 4 for each field.
+/// The maximum total size of a message's headers in bytes: names, values and 4 per header.
 pub const HEADER_BYTES: usize = 64 * 1024;
 
-/// What is known of a client's connection; made once for all of its requests.
+/// Properties of a client's connection, computed once for all of its requests.
 #[derive(Clone, Debug)]
 pub struct Connection {
-    /// TLS ended here.
+    /// The Gateway terminated TLS.
     pub tls: bool,
     /// The client is trusted to have set forwarded headers.
     pub trusted: bool,
-    /// Names with `_` stay.
+    /// Keep headers with `_` in their name.
     pub underscores: bool,
     /// The client's address, for `X-Forwarded-For`.
     address: HeaderValue,
@@ -40,10 +40,10 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Of a client that nobody trusts, without TLS, on a listener's logical port.
+    /// An untrusted plaintext connection to a listener's logical port.
     pub fn new(client: IpAddr, port: u16) -> Self {
         let address = client.to_canonical().to_string();
-        // An address as it is written is always a valid value.
+        // A formatted IP address is always a valid header value.
         let address = HeaderValue::try_from(address).unwrap_or_else(|_| HeaderValue::from_static("unknown"));
         Connection { tls: false, trusted: false, underscores: false, address, port: port.into() }
     }
@@ -54,14 +54,14 @@ impl Connection {
     }
 }
 
-/// The canonical view.
+/// The normalised parts of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Canonical {
     /// Host: lower case, no port, no trailing dot; an IPv6 address keeps its brackets.
     pub host: String,
     /// Port in the authority, if any.
     pub port: Option<u16>,
-    /// Normalised path: what is matched and what is forwarded.
+    /// The normalised path, which is both matched and forwarded.
     pub path: String,
     /// Query without `?`.
     pub query: Option<String>,
@@ -71,7 +71,7 @@ pub struct Canonical {
     pub waits: bool,
 }
 
-/// A request that must not be forwarded.
+/// The rejection of a message that must not be forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Refused {
     /// Status for the client.
@@ -86,9 +86,8 @@ pub struct Refused {
 /// fields, no untrusted forwarded fields, own forwarded fields) and returns the view to route by.
 /// `parts.uri` stays as it was.
 ///
-/// Header order and framing were checked by the codec; this is what hyper leaves to its user
-/// (RFC 9110 7.2 and 7.6.1, RFC 9112 3.2 and 6.1, RFC 9113 8.2 and 8.3). HTTP/1.0 needs a `Host`
-/// too: without one there is nothing to route by.
+/// The codec has already checked the message syntax. These are the remaining checks (RFC 9110 7.2 and 7.6.1, RFC 9112
+/// 3.2 and 6.1, RFC 9113 8.2 and 8.3). HTTP/1.0 requests need a `Host` too, because routing depends on it.
 ///
 /// # Errors
 /// The client's fault: 400 (authority, path, framing), 405 (`CONNECT`), 417, 431, 501.
@@ -134,7 +133,7 @@ fn target_path(parts: &request::Parts) -> Result<String, &'static str> {
     }
 }
 
-/// The query as it is; only bytes that can't stand in a URI are refused.
+/// Returns the query unchanged, and rejects it only if it has bytes that are invalid in a URI.
 fn query(raw: &str) -> Result<String, &'static str> {
     match raw.bytes().all(|byte| (0x21..0x7f).contains(&byte)) {
         true => Ok(raw.to_owned()),

@@ -1,16 +1,16 @@
-//! Normalises paths, so that what is matched is what backends see (RFC 3986 6.2.2).
+//! Normalises paths, so that routes match the same path that backends see (RFC 3986 6.2.2).
 //!
-//! Escaped unreserved characters are decoded, other escapes put in upper case, dot segments
-//! removed. What two readers could take for two paths is refused. `%2F` stays an opaque byte, and
-//! empty segments (`//`) are kept: to merge them would change what the backend is asked for. Who
-//! guards a path must know how such backends read it that don't keep them ([`decoded`]).
+//! Escaped unreserved characters are decoded, other escapes are upper-cased, and dot segments are removed. Paths that
+//! two parsers could read differently are rejected. `%2F` stays an opaque byte, and empty segments (`//`) are
+//! preserved, because merging them would change the resource requested. Access checks must also consider how a backend
+//! that does decode and merge would read the path ([`decoded`]).
 
 /// Normalises the path of a request.
 ///
-/// Idempotent: what it returns is returned unchanged.
+/// Normalisation is idempotent.
 ///
 /// # Errors
-/// A short reason, for an answer of 400.
+/// A short reason for a 400 response.
 pub fn normalise(path: &str) -> Result<String, &'static str> {
     if !path.starts_with('/') {
         return Err("path_not_absolute");
@@ -21,8 +21,7 @@ pub fn normalise(path: &str) -> Result<String, &'static str> {
     remove_dot_segments(&decode(path.as_bytes())?)
 }
 
-/// Nothing in a path could be written otherwise, as in nearly all: neither escapes nor segments that begin with a
-/// dot, nor what is refused.
+/// The fast path: whether the path has no escapes, no segment that starts with a dot, and no forbidden byte.
 fn is_plain(path: &str) -> bool {
     let mut before = 0;
     path.bytes().all(|byte| {
@@ -32,8 +31,9 @@ fn is_plain(path: &str) -> bool {
     })
 }
 
-/// A normalised path as it is read by who decodes it before he looks at it, and merges empty segments, as nginx and many
-/// applications do; `None` if that changes nothing, as nearly always. In the form of [`pattern`].
+/// A normalised path as seen by a backend that decodes escapes and merges empty segments, as nginx and many
+/// applications do. The result has the form of [`pattern`]. Returns `None` if that changes nothing, which is the common
+/// case.
 pub fn decoded(path: &str) -> Option<String> {
     if !path.contains('%') && !path.contains("//") {
         return None;
@@ -51,31 +51,31 @@ pub fn decoded(path: &str) -> Option<String> {
     (decoded != path).then_some(decoded)
 }
 
-/// A path that someone wrote into a route, in the form that requests' paths have. What requests
-/// can't have (it would be refused) is left as it is and never matches.
+/// Normalises a path from a route match like a request path. A path that would be rejected in a request is left
+/// unchanged, and never matches.
 pub fn pattern(path: &str) -> String {
     encode(path).and_then(|encoded| normalise(&encoded).ok()).unwrap_or_else(|| path.to_owned())
 }
 
-/// A path that someone wrote into a rewrite, fit to be sent: characters that can't stand in a
-/// path are escaped, dot segments removed. `/` when nothing sensible is left.
+/// Makes a path from a rewrite filter safe to send: invalid characters are escaped and dot segments removed. Falls back
+/// to `/` if it cannot be normalised.
 pub fn rewritten(path: &str) -> String {
     absolute(path).and_then(|path| normalise(&path).ok()).unwrap_or_else(|| "/".to_owned())
 }
 
-/// A path that a rewrite has put together with pieces of a request's, fit to be sent. `None` where it has a dot segment,
-/// or what requests are refused for: `/api../x` is harmless, its piece in `/public/../x` is not.
+/// Makes a path that a rewrite built from parts of the request path safe to send. Returns `None` if it has a dot
+/// segment or would be rejected in a request: `/api../x` is harmless, but its suffix in `/public/../x` is not.
 pub fn assembled(path: &str) -> Option<String> {
     let decoded = decode(absolute(path)?.as_bytes()).ok()?;
     remove_dot_segments(&decoded).ok().filter(|without| *without == decoded)
 }
 
-/// The same as [`encode`], from the root.
+/// Like [`encode`], and adds a leading `/` if it is missing.
 fn absolute(path: &str) -> Option<String> {
     encode(path).map(|path| if path.starts_with('/') { path } else { format!("/{path}") })
 }
 
-/// Escapes what can't stand in a path. `None` for control characters and backslashes.
+/// Escapes characters that are invalid in a path. Returns `None` for control characters and backslashes.
 fn encode(path: &str) -> Option<String> {
     let mut encoded = String::with_capacity(path.len());
     for byte in path.bytes() {
@@ -88,12 +88,12 @@ fn encode(path: &str) -> Option<String> {
     Some(encoded)
 }
 
-/// Can't stand in a path as it is.
+/// Whether a byte must be escaped in a path.
 fn is_always_escaped(byte: u8) -> bool {
     matches!(byte, b' ' | b'"' | b'<' | b'>' | b'?' | b'#' | b'`' | b'{' | b'}' | 0x80..)
 }
 
-/// Decodes unreserved characters, upper-cases the other escapes, refuses what is ambiguous.
+/// Decodes unreserved characters, upper-cases the other escapes, and rejects ambiguous input.
 fn decode(path: &[u8]) -> Result<String, &'static str> {
     let mut decoded = String::with_capacity(path.len());
     let mut at = 0;
@@ -133,8 +133,7 @@ fn escape(path: &[u8], at: usize) -> Option<u8> {
     u8::try_from(digit(at + 1)? << 4 | digit(at + 2)?).ok()
 }
 
-/// Whether a byte starts a UTF-8 sequence that is longer than it must be: `%C0%AE` is a dot to a
-/// careless decoder.
+/// Whether a byte starts an overlong UTF-8 sequence: a lax decoder reads `%C0%AE` as a dot.
 fn overlong(byte: u8, next: Option<u8>) -> bool {
     match byte {
         0xc0 | 0xc1 => true,

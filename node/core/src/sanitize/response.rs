@@ -1,4 +1,4 @@
-//! The mirror: what a backend says is checked as strictly as what a client says.
+//! Sanitizes responses and trailers. Backends are checked as strictly as clients.
 
 use http::header::{CONNECTION, CONTENT_LENGTH, TRAILER, UPGRADE};
 use http::{HeaderMap, HeaderValue, StatusCode, response};
@@ -6,9 +6,9 @@ use http::{HeaderMap, HeaderValue, StatusCode, response};
 use super::headers::Survey;
 use super::{Refused, framing, headers};
 
-/// The mirror: removes hop-by-hop fields of a backend's response and refuses what would confuse
-/// the client's connection. A 101 keeps `Upgrade` and gets a plain `Connection: upgrade`; whether
-/// the client asked for it is for the caller to check ([`super::Canonical::upgrade`]).
+/// Removes the hop-by-hop headers of a backend's response, and rejects framing that would corrupt the client's
+/// connection. A 101 keeps `Upgrade` and gets a plain `Connection: upgrade`; the caller must check that the client
+/// asked for it ([`super::Canonical::upgrade`]).
 ///
 /// # Errors
 /// The backend's fault: 502. `close` is about the backend's connection.
@@ -29,7 +29,7 @@ pub fn response(parts: &mut response::Parts) -> Result<(), Refused> {
         _ => None,
     };
     let mut named = headers::named_by_connection(&parts.headers).unwrap_or_default();
-    // A backend can't have its own framing or content removed.
+    // `Connection` must not strip the response's framing or content headers.
     named.retain(|name| !headers::is_end_to_end(name));
     headers::strip(&mut parts.headers, &named);
     if let Some(upgrade) = upgrade {
@@ -39,16 +39,16 @@ pub fn response(parts: &mut response::Parts) -> Result<(), Refused> {
     Ok(())
 }
 
-/// Removes from trailers, of requests and of responses, what may only stand in a head: framing,
-/// routing, credentials, and what hops say to each other (RFC 9110 6.5.1).
+/// Removes the fields that are not allowed in request or response trailers: framing, routing, credentials and
+/// hop-by-hop fields (RFC 9110 6.5.1).
 pub fn trailers(fields: &mut HeaderMap) {
     const HEAD_ONLY: [&str; 4] = ["content-encoding", "content-range", "set-cookie", "www-authenticate"];
     headers::strip(fields, &[]);
     headers::remove_where(fields, |name| headers::is_end_to_end(name) || HEAD_ONLY.contains(&name.as_str()));
 }
 
-/// Removes from an interim response what concerns one connection or no body at all: hop-by-hop
-/// fields and those that `Connection` names, framing, and what only the mesh says of itself.
+/// Removes from an interim (1xx) response the hop-by-hop headers, those that `Connection` names, framing headers, and
+/// the mesh's own `X-Meshgate-*` headers.
 pub fn interim(fields: &mut HeaderMap) {
     let named = headers::named_by_connection(fields).unwrap_or_default();
     headers::strip(fields, &named);

@@ -1,4 +1,4 @@
-//! Whole requests and responses, as a codec hands them over.
+//! Tests of whole requests and responses, as a codec delivers them.
 
 use http::HeaderValue;
 use http::{HeaderMap, Request, Response, Version};
@@ -299,7 +299,7 @@ fn trailers_say_nothing_about_the_head() {
 }
 
 proptest! {
-    /// What was made canonical once is canonical: a second peer changes nothing but the chain.
+    /// Sanitizing is idempotent: a second peer changes only the `X-Forwarded-For` chain.
     #[test]
     fn sanitizing_is_idempotent(
         path in "/[a-c./%2eF]{0,8}",

@@ -1,5 +1,5 @@
-//! What is asked of a request before it is sent anywhere. Each is a [`super::Filter`], so that a peer which
-//! does not know it answers 500 instead of serving without.
+//! The settings of access filters, which can reject a request before it is forwarded. Each is a [`super::Filter`], so
+//! that a peer which does not know it responds with 500 instead of serving the route unprotected.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,39 +7,38 @@ use std::net::IpAddr;
 use super::BackendTarget;
 use crate::sanitize::Cidr;
 
-/// Which clients may send requests, by address (an Ingress's `allowlist-source-range` and
-/// `denylist-source-range`).
+/// A client IP allowlist and denylist (an Ingress's `allowlist-source-range` and `denylist-source-range`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct ClientRanges {
-    /// Only these; empty is everybody.
+    /// The allowed ranges; empty allows all.
     pub allow: Vec<Cidr>,
-    /// None of these, even where `allow` has them.
+    /// The denied ranges. They take precedence over `allow`.
     pub deny: Vec<Cidr>,
 }
 
 impl ClientRanges {
-    /// Whether a client may send requests. Its address is the one that trusted hops tell.
+    /// Whether a client is allowed. `client` is the address reported by trusted proxies.
     pub fn admits(&self, client: IpAddr) -> bool {
         let among = |ranges: &[Cidr]| ranges.iter().any(|range| range.contains(client));
         !among(&self.deny) && (self.allow.is_empty() || among(&self.allow))
     }
 }
 
-/// Only clients that know the password of a user may send requests (an Ingress's `auth-type: basic`).
+/// HTTP basic authentication (an Ingress's `auth-type: basic`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BasicAuth {
-    /// What clients are told that it is for.
+    /// The realm sent to clients in the challenge.
     pub realm: String,
-    /// Who they may be.
+    /// The accepted users and their password hashes.
     pub users: Passwords,
 }
 
-/// An htpasswd file: `NAME:HASH` a line.
+/// An htpasswd file: one `NAME:HASH` per line.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Passwords {
-    /// As it was declared. Never leaves the leader.
+    /// The file as declared. It never leaves the leader.
     Plain(Vec<u8>),
-    /// Sealed with a key that only peers of the mesh have. Empty: nobody.
+    /// Sealed with a key that only peers of the mesh have. An empty value admits no user.
     Sealed(Vec<u8>),
 }
 
@@ -49,36 +48,36 @@ impl fmt::Debug for Passwords {
     }
 }
 
-/// How much one client may ask for at one peer, over all rules of its route together (an Ingress's `limit-*`).
-/// Zero is no limit.
+/// Per-client limits (an Ingress's `limit-*`). They apply per peer, across all rules of the route. Zero disables a
+/// limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct ClientLimits {
-    /// Requests in a second.
+    /// Requests per second.
     pub per_second: u32,
-    /// Requests in a minute.
+    /// Requests per minute.
     pub per_minute: u32,
-    /// So many times the limit may come at once.
+    /// The burst size, as a multiple of the rate limit.
     pub burst: u32,
-    /// Requests that are not answered yet.
+    /// Concurrent requests.
     pub concurrent: u32,
-    /// For whom no limit holds.
+    /// Clients that are exempt from all limits.
     pub exempt: Vec<Cidr>,
 }
 
-/// Somebody else says whether a request may go on (an Ingress's `auth-url`).
+/// External authorization: another service decides whether a request may proceed (an Ingress's `auth-url`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ExternalAuth {
-    /// Who is asked; `None`: whoever serves the path on the request's own host.
+    /// The authorization service; `None` routes `path` on the request's own host.
     pub target: Option<BackendTarget>,
-    /// What it is called; empty: as the request's host.
+    /// The `Host` of the subrequest; empty uses the request's host.
     pub host: String,
-    /// What it is asked for: a path, perhaps with a query.
+    /// The path of the subrequest, with an optional query.
     pub path: String,
-    /// In which method; `None`: GET.
+    /// The method of the subrequest; `None` is GET.
     pub method: Option<String>,
-    /// Headers of its answer that go on with the request, in place of the client's.
+    /// Headers copied from the authorization response to the request, replacing the client's.
     pub headers: Vec<String>,
-    /// Where clients are sent that it does not know, with variables ([`crate::filter::sign_in`]).
+    /// The URL template to which unauthenticated clients are redirected ([`crate::filter::sign_in`]).
     pub sign_in: Option<String>,
 }
 

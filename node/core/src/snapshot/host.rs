@@ -1,8 +1,8 @@
-//! Patterns of hosts.
+//! Host patterns and their specificity.
 
 use std::fmt;
 
-/// Which hosts are meant. Names are lower case without a trailing dot.
+/// A set of hosts. Names are lower case without a trailing dot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum HostPattern {
     /// Exactly this name.
@@ -16,12 +16,12 @@ pub enum HostPattern {
 }
 
 impl HostPattern {
-    /// A hostname as the Gateway API means it: `*.` covers one or more labels.
+    /// Parses a Gateway API hostname, in which `*.` covers one or more labels.
     pub fn of_gateway(name: &str) -> Self {
         Self::parse(name, HostPattern::Wildcard)
     }
 
-    /// A hostname as an Ingress means it: `*.` covers exactly one label.
+    /// Parses an Ingress hostname, in which `*.` covers exactly one label.
     pub fn of_ingress(name: &str) -> Self {
         Self::parse(name, HostPattern::WildcardOneLabel)
     }
@@ -34,8 +34,8 @@ impl HostPattern {
         }
     }
 
-    /// Does this pattern cover every host that `narrow` covers? Two patterns are either disjoint or
-    /// one covers the other, so this decides intersections too.
+    /// Whether this pattern covers every host that `narrow` covers. Two patterns are either disjoint or one covers the
+    /// other, so this also decides whether they intersect.
     pub fn covers(&self, narrow: &HostPattern) -> bool {
         use HostPattern::{Any, Exact, Wildcard, WildcardOneLabel};
         match (self, narrow) {
@@ -52,16 +52,16 @@ impl HostPattern {
     }
 }
 
-/// How specific a pattern is: exact, longer wildcards before shorter (of equal ones the one-label
-/// kind first), any. The smaller is more specific. Two bytes, because every path of every host has one.
+/// The specificity of a pattern; smaller is more specific. The order is: exact, wildcards from longest to shortest
+/// (single-label first on a tie), then the catch-all. It takes two bytes because every path of every host stores one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Specificity(u16);
 
-/// Bytes of a wildcard's suffix that count; DNS names have at most 253.
+/// The longest wildcard suffix that is distinguished, in bytes. DNS names have at most 253.
 const LONGEST: u16 = 1000;
 
 impl HostPattern {
-    /// Where it stands among patterns that match the same host.
+    /// The pattern's rank among patterns that match the same host.
     pub fn specificity(&self) -> Specificity {
         let missing = |suffix: &str| LONGEST - u16::try_from(suffix.len()).unwrap_or(LONGEST).min(LONGEST);
         match self {
@@ -73,7 +73,7 @@ impl HostPattern {
     }
 }
 
-/// The labels before `.suffix`, if `name` ends so and has any.
+/// The labels of `name` before `.suffix`; `None` if it has another suffix or no such labels.
 fn labels_before<'a>(name: &'a str, suffix: &str) -> Option<&'a str> {
     name.strip_suffix(suffix)?.strip_suffix('.').filter(|labels| !labels.is_empty())
 }

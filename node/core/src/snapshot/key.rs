@@ -1,4 +1,4 @@
-//! What resources are called.
+//! Resource keys and kinds.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub enum Kind {
     Endpoints,
     /// A [`TrustBundle`](super::TrustBundle) (code 7), named `configmap/NAME` or `secret/NAME` after its source.
     TrustBundle,
-    /// A [`TlsHost`](super::TlsHost) (code 8), named as that says.
+    /// A [`TlsHost`](super::TlsHost) (code 8); see there for the format of its name.
     TlsHost,
     /// A [`Route`](super::Route) made from a GRPCRoute (code 16).
     GrpcRoute,
@@ -32,8 +32,8 @@ pub enum Kind {
     TcpRoute,
     /// A [`Route`](super::Route) made from a UDPRoute (code 22).
     UdpRoute,
-    /// A [`Gateway`](super::Gateway) that stands for a Service to which routes are attached (code 24); named as
-    /// [`Frontend`] says.
+    /// A [`Gateway`](super::Gateway) that represents a Service with attached routes (code 24). [`Frontend`] gives the
+    /// format of its name.
     Frontend,
     /// The [`Labels`](super::Labels) of a namespace (code 32).
     Namespace,
@@ -41,13 +41,13 @@ pub enum Kind {
     NetworkPolicy,
     /// An [`AuthorizationPolicy`](super::AuthorizationPolicy) (code 34).
     AuthorizationPolicy,
-    /// A [`Workload`](super::Workload) (code 0x8001), named as its pod.
+    /// A [`Workload`](super::Workload) (code 0x8001), named after its pod.
     Workload,
-    /// A kind that a newer version knows; kept and relayed, never interpreted.
+    /// A kind from a newer version. It is stored and relayed, but never interpreted.
     Other(u16),
 }
 
-/// Which of a head's two roots covers a resource.
+/// The root digest, of the two in a snapshot header, that covers a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Root {
     /// Gateways, routes, services, certificates, policies.
@@ -81,7 +81,7 @@ impl Kind {
         }
     }
 
-    /// The kind of a code; total, so that no peer drops what it does not know.
+    /// The kind of a code. Unknown codes become [`Kind::Other`], so that no peer drops resources of a newer version.
     pub fn from_code(code: u16) -> Self {
         match code {
             1 => Kind::Gateway,
@@ -105,7 +105,7 @@ impl Kind {
         }
     }
 
-    /// Is it a [`Route`](super::Route) of connections or datagrams, which are not looked into?
+    /// Whether this is a [`Route`](super::Route) for opaque connections or datagrams.
     pub fn is_layer4(self) -> bool {
         matches!(self, Kind::TlsRoute | Kind::TcpRoute | Kind::UdpRoute)
     }

@@ -1,8 +1,8 @@
-//! Labels of pods and namespaces, and what selects by them.
+//! Pod and namespace labels, and label selectors.
 
 use std::fmt;
 
-/// Labels by name. One text, because every peer holds those of all pods.
+/// A set of labels. They are stored as one string to save memory, because every peer holds the labels of all pods.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Labels(Box<str>);
 
@@ -19,7 +19,8 @@ impl Labels {
 }
 
 impl<N: AsRef<str>, V: AsRef<str>> FromIterator<(N, V)> for Labels {
-    /// What Kubernetes would take for no label (a name with `=`, lines) is left out.
+    /// Skips labels that Kubernetes would reject and that this format cannot hold: an empty name, `=` in the name, or a
+    /// newline.
     fn from_iter<I: IntoIterator<Item = (N, V)>>(labels: I) -> Self {
         let valid = |(name, value): &(N, V)| {
             !name.as_ref().contains(['=', '\n']) && !value.as_ref().contains('\n') && !name.as_ref().is_empty()
@@ -41,7 +42,7 @@ impl fmt::Debug for Labels {
 /// A label selector (`matchLabels` and `matchExpressions`). Without requirements it selects everything.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct LabelSelector {
-    /// All of these must hold.
+    /// All of these must match.
     pub requirements: Vec<LabelRequirement>,
 }
 
@@ -59,12 +60,12 @@ pub enum LabelRequirement {
 }
 
 impl LabelSelector {
-    /// Does it select what has these labels?
+    /// Whether the selector matches these labels.
     pub fn selects(&self, labels: &Labels) -> bool {
         self.selects_by(|name| labels.get(name))
     }
 
-    /// The same, with the values of labels looked up by name.
+    /// Like [`LabelSelector::selects`], with a function that looks up labels by name.
     pub(crate) fn selects_by<'l>(&self, value: impl Fn(&str) -> Option<&'l str>) -> bool {
         let one_of = |values: &[String], value: &str| values.iter().any(|known| known == value);
         self.requirements.iter().all(|requirement| match requirement {

@@ -1,15 +1,14 @@
-//! The mesh: Services that routes are attached to, and the pods that call them.
+//! Mesh resources: Services with attached routes, and the pods that call them.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use super::{Key, Kind, Labels, Transport};
 
-/// A Service that has routes, for the clients for whom they hold: what the key of a
-/// [`Kind::Frontend`] says.
+/// The parsed key of a [`Kind::Frontend`]: a Service with routes, and the clients to which those routes apply.
 ///
-/// Routes of the Service's own namespace hold for all clients, those of another one only for the clients
-/// in it (GEP-1294, "Namespace boundaries").
+/// Routes in the Service's own namespace apply to all clients. Routes in another namespace apply only to the clients in
+/// that namespace (GEP-1294, "Namespace boundaries").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frontend<'k> {
     /// The Service's namespace.
@@ -21,23 +20,23 @@ pub struct Frontend<'k> {
 }
 
 impl<'k> Frontend<'k> {
-    /// What a key says; `None` for one of another kind.
+    /// Parses a key; `None` for a key of another kind.
     pub fn of(key: &'k Key) -> Option<Self> {
         let (namespace, service) = key.name.split_once('/').filter(|_| key.kind == Kind::Frontend)?;
         Some(Frontend { namespace, service, routes: &key.namespace })
     }
 
-    /// Stands for all of them, where a peer says that it serves none.
+    /// The key that stands for all frontends when a peer reports that it serves none.
     pub fn all() -> Key {
         Key::new(Kind::Frontend, "", "")
     }
 
-    /// The key that says so.
+    /// The resource key of this frontend.
     pub fn key(self) -> Key {
         Key::new(Kind::Frontend, self.routes, &format!("{}/{}", self.namespace, self.service))
     }
 
-    /// The namespace whose clients alone it is for; `None`: it is for all.
+    /// The namespace of the clients that it applies to; `None` if it applies to all.
     pub fn clients(self) -> Option<&'k str> {
         (self.routes != self.namespace).then_some(self.routes)
     }
@@ -53,28 +52,28 @@ impl fmt::Display for Frontend<'_> {
 /// A pod. Its namespace and name are those of its key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Workload {
-    /// Its own addresses, at most one of each family; none of a pod in its node's network.
+    /// Its addresses, at most one per IP family; empty for a host-network pod.
     pub addresses: Vec<IpAddr>,
     /// The node it runs on.
     pub node: String,
     /// Its service account, which is its identity.
     pub service_account: String,
-    /// When it was made, in seconds since the epoch: of two pods with one address the younger has it.
+    /// Its creation time in Unix seconds. If two pods have the same address, the newer one owns it.
     pub created: Option<i64>,
     /// Its labels, by which policies select it.
     pub labels: Labels,
-    /// Its ports that have names, for policies that use them.
+    /// Its named ports, for policies that refer to them.
     pub ports: Vec<NamedPort>,
 }
 
-/// A port of a pod's container that has a name.
+/// A named container port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedPort {
     /// The name.
     pub name: String,
     /// The number.
     pub port: u16,
-    /// Of which transport.
+    /// The transport protocol.
     pub transport: Transport,
 }
 

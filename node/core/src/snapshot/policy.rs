@@ -1,4 +1,4 @@
-//! What policies say, as peers evaluate it ([`crate::table::Table::judge`]).
+//! NetworkPolicies and AuthorizationPolicies in the form that peers evaluate ([`crate::table::Table::judge`]).
 
 use std::sync::Arc;
 
@@ -8,24 +8,24 @@ use crate::sanitize::Cidr;
 /// A NetworkPolicy (`networking.k8s.io/v1`). Its namespace is that of its key.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NetworkPolicy {
-    /// `podSelector`: the pods of its namespace that it is for.
+    /// `podSelector`: the pods in its namespace that it applies to.
     pub pods: LabelSelector,
-    /// Connections to them that it allows; `None`: it says nothing of those (`policyTypes`).
+    /// The allowed inbound connections; `None` if `policyTypes` does not include ingress.
     pub ingress: Option<Vec<NetworkRule>>,
-    /// Connections of theirs that it allows; `None`: it says nothing of those.
+    /// The allowed outbound connections; `None` if `policyTypes` does not include egress.
     pub egress: Option<Vec<NetworkRule>>,
 }
 
 /// A rule of a NetworkPolicy: allows connections between its pods and any of `peers` on any of `ports`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NetworkRule {
-    /// `from` or `to`; none is everybody.
+    /// `from` or `to`; empty matches all peers.
     pub peers: Vec<NetworkPeer>,
-    /// Ports of the pod that is connected to, not of a Service; none is all.
+    /// Ports of the destination pod, not of a Service; empty matches all.
     pub ports: Vec<NetworkPort>,
 }
 
-/// Who stands on the other side.
+/// The other end of a connection in a NetworkPolicy rule.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NetworkPeer {
     /// Pods.
@@ -42,33 +42,33 @@ pub enum NetworkPeer {
         /// `except`.
         except: Vec<Cidr>,
     },
-    /// Somebody whom this version does not know.
+    /// A kind of peer that this version does not know. It matches nothing.
     Unknown,
 }
 
 /// Ports of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NetworkPort {
-    /// From the first to the last.
+    /// An inclusive range of port numbers.
     Numbers(Transport, u16, u16),
     /// The port of this name, whatever its number is on each pod.
     Named(Transport, String),
-    /// Of a transport that does not come here (SCTP), or that this version does not know.
+    /// A port of an unsupported (SCTP) or unknown transport. It matches nothing.
     Unknown,
 }
 
 /// An AuthorizationPolicy (`meshgate.dev`, after GEP-3779). Its namespace is that of its key.
 ///
-/// Whom any policy targets is asked only for what a rule of one of them allows.
+/// Once any policy targets a pod or Gateway, only traffic that a rule of such a policy allows may reach it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuthorizationPolicy {
-    /// Whose callers it judges.
+    /// The pods or Gateways that it protects.
     pub target: AuthorizationTarget,
-    /// What it allows; any of these.
+    /// Traffic is allowed if any rule matches.
     pub rules: Vec<AuthorizationRule>,
 }
 
-/// What an AuthorizationPolicy is for, in its own namespace.
+/// The target of an AuthorizationPolicy, in the policy's own namespace.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AuthorizationTarget {
     /// Pods.
@@ -77,50 +77,50 @@ pub enum AuthorizationTarget {
     Gateways(Vec<String>),
 }
 
-/// A rule of an AuthorizationPolicy; all of it must hold.
+/// A rule of an AuthorizationPolicy. All of its conditions must match.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AuthorizationRule {
-    /// Who asks: any of these; `None`: anybody.
+    /// The allowed sources; `None` allows any source.
     pub sources: Option<Vec<AuthorizationSource>>,
-    /// Ports of the pod, or of the Gateway's listener; none is all.
+    /// Ports of the pod, or of the Gateway's listener; empty matches all.
     pub ports: Vec<u16>,
-    /// What is asked for; `None`: anything, also what is not HTTP.
+    /// Conditions on HTTP requests; `None` allows any traffic, including non-HTTP.
     pub http: Option<Arc<HttpAttributes>>,
 }
 
-/// Who asks.
+/// A source of traffic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthorizationSource {
-    /// Pods with a service account of a namespace; `None`: with any.
+    /// Pods with this namespace and service account; `None` matches any account.
     ServiceAccount(String, Option<String>),
-    /// What comes through a Gateway of a namespace; `None`: through any.
+    /// Traffic through the Gateway with this namespace and name; `None` matches any name.
     Gateway(String, Option<String>),
-    /// Somebody whom this version does not know.
+    /// A kind of source that this version does not know. It matches nothing.
     Unknown,
 }
 
-/// What a request must ask for.
+/// Conditions on an HTTP request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpAttributes {
-    /// Any of these methods; none is all.
+    /// The allowed methods; empty allows all.
     pub methods: Vec<String>,
-    /// Any of these paths, in the form that requests' paths have ([`crate::sanitize`]); none is all.
+    /// The allowed paths, normalised like request paths ([`crate::sanitize`]); empty allows all.
     pub paths: Vec<PathRange>,
 }
 
-/// Paths.
+/// A set of paths.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PathRange {
-    /// This one.
+    /// Exactly this path.
     Exact(String),
-    /// It and what is below it, segment by segment.
+    /// This path and those below it, compared by whole segments.
     Prefix(String),
-    /// Of a kind that this version does not know.
+    /// A kind of match that this version does not know. It matches nothing.
     Unknown,
 }
 
 impl HttpAttributes {
-    /// Has a request these attributes? `path` is normalised, without query.
+    /// Whether a request matches. `path` is normalised and has no query.
     pub fn hold_for(&self, method: &str, path: &str) -> bool {
         let below = |prefix: &str| {
             let rest = path.strip_prefix(prefix.trim_end_matches('/'));

@@ -1,21 +1,21 @@
-//! Routes: what they match and what they do.
+//! Route resources: attachments, matches, filters and backends.
 
 use std::time::Duration;
 
 use super::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, HostPattern, Key};
 
-/// A route: where it is attached, what it matches, what it does.
+/// A route: its attachments to listeners, and its rules.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Route {
     /// Generation of the object it was made from.
     pub generation: u64,
-    /// Age for precedence, seconds since the epoch; `None` is equal age (treated as 0).
+    /// The creation time in Unix seconds, for precedence; `None` is treated as 0.
     pub created: Option<i64>,
     /// The listeners that accepted it, each with the hosts in common.
     pub attachments: Vec<Attachment>,
     /// Its rules, in declared order.
     pub rules: Vec<Rule>,
-    /// Features a peer must have to serve it; a peer that lacks one answers 500 for the route.
+    /// Features that a peer needs to serve the route. A peer that lacks one responds with 500.
     pub needs: Vec<u32>,
 }
 
@@ -33,10 +33,10 @@ pub struct Attachment {
 /// A host that a route serves on a listener.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RouteHost {
-    /// What the route's hostname and the listener's have in common.
+    /// The intersection of the route's hostname and the listener's.
     pub served: HostPattern,
-    /// The route's own hostname, which decides between routes that serve the same host
-    /// (`HTTPRoute.spec.hostnames`); of several the most specific one, without any `Any`.
+    /// The route's own hostname, which decides between routes that serve the same host (`HTTPRoute.spec.hostnames`). It
+    /// is the most specific one if there are several, and `Any` if there is none.
     pub declared: HostPattern,
 }
 
@@ -54,7 +54,7 @@ pub struct Rule {
     pub name: Option<String>,
     /// Any of these matches; never empty.
     pub matches: Vec<HttpMatch>,
-    /// Which hosts of the attachment this rule is limited to (Ingress: its host); `None` is all.
+    /// Limits the rule to these hosts of the attachment (an Ingress rule's host); `None` is all.
     pub host: Option<HostPattern>,
     /// Filters, in order.
     pub filters: Vec<Filter>,
@@ -62,15 +62,15 @@ pub struct Rule {
     pub backends: Vec<Backend>,
     /// Timeouts.
     pub timeouts: Timeouts,
-    /// When to try again; `None` is the peer's own rule.
+    /// The retry policy; `None` uses the peer's default.
     pub retry: Option<Retry>,
-    /// Clients come back to the endpoint that answered them first.
+    /// Session persistence: a client returns to the endpoint that first served it.
     pub session: Option<SessionPersistence>,
     /// The rule can't be served as declared (an unsupported filter): every request gets 500.
     pub broken: bool,
 }
 
-/// One way to match a request; all of its parts must hold.
+/// One way to match a request. All of its conditions must be met.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HttpMatch {
     /// The path; defaulted to the prefix `/`.
@@ -92,22 +92,22 @@ pub enum PathMatch {
     Prefix(String),
     /// The whole path matches this regular expression (anchored at both ends).
     Regex(String),
-    /// The path starts with a match of this regular expression, in any case. Only from an
-    /// Ingress (`use-regex` of ingress-nginx); stands among prefixes by its length.
+    /// The path starts with a case-insensitive match of this regex (ingress-nginx's `use-regex`; Ingress only). It is
+    /// ranked among prefixes by its length.
     RegexPrefix(String),
-    /// The path begins with this text, whether a segment ends there or not. Only from an Ingress
-    /// (`pathType: ImplementationSpecific`, as ingress-nginx reads it); stands among prefixes.
+    /// The path starts with this string, which need not end at a segment boundary (ingress-nginx's reading of
+    /// `pathType: ImplementationSpecific`; Ingress only). It is ranked among prefixes.
     TextPrefix(String),
     /// The path is `/SERVICE/METHOD` of a gRPC call. Only from a GRPCRoute.
     Rpc(Box<RpcMatch>),
 }
 
-/// Which gRPC calls are meant; `None` is all. At least one is given.
+/// A match on gRPC calls. `None` matches any name; at least one field is set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct RpcMatch {
-    /// The service with its package. An expression matches the whole name.
+    /// The service with its package. A regex must match the whole name.
     pub service: Option<StringMatch>,
-    /// The method. An expression matches the whole name.
+    /// The method. A regex must match the whole name.
     pub method: Option<StringMatch>,
 }
 
@@ -129,14 +129,14 @@ pub enum StringMatch {
     Regex(String),
 }
 
-/// Something done to a request or its response.
+/// A processing step for a request or its response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Filter {
     /// `RequestHeaderModifier`.
     RequestHeaders(HeaderModifier),
     /// `ResponseHeaderModifier`.
     ResponseHeaders(HeaderModifier),
-    /// `RequestRedirect`: answers by itself.
+    /// `RequestRedirect`: responds with a local reply.
     Redirect(Redirect),
     /// `URLRewrite`.
     Rewrite(Rewrite),
@@ -144,20 +144,20 @@ pub enum Filter {
     Mirror(Mirror),
     /// `CORS`.
     Cors(Cors),
-    /// Others get 403.
+    /// An IP allowlist and denylist. Rejected clients get 403.
     Clients(ClientRanges),
-    /// Who asks for more gets 503.
+    /// Per-client rate and concurrency limits. Excess requests get 503.
     Limits(ClientLimits),
-    /// Clients without a password get 401.
+    /// Basic authentication. Clients without valid credentials get 401.
     BasicAuth(BasicAuth),
-    /// Clients whom somebody else does not let in get what it answers.
+    /// External authorization. The response to a rejected client follows that of the authorization service.
     ExternalAuth(ExternalAuth),
-    /// Requests whose body has more bytes get 413 (an Ingress's `proxy-body-size`).
+    /// The maximum request body size in bytes (an Ingress's `proxy-body-size`). Larger requests get 413.
     BodySize(u64),
 }
 
 impl Filter {
-    /// Whether it may refuse a request before anything is sent on.
+    /// Whether this is an access filter, which may reject a request before it is forwarded.
     pub fn is_guard(&self) -> bool {
         match self {
             Filter::Clients(_) | Filter::Limits(_) | Filter::BodySize(_) => true,
@@ -171,11 +171,11 @@ impl Filter {
 /// `RequestMirror`: a copy of some requests goes to another backend, whose response is ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Mirror {
-    /// Where to; nowhere if it is invalid.
+    /// The mirror backend. Nothing is mirrored if it is invalid.
     pub target: BackendTarget,
-    /// Of so many requests ...
+    /// The denominator of the mirrored fraction.
     pub denominator: u32,
-    /// ... so many are copied; at most the denominator.
+    /// The numerator of the mirrored fraction; at most the denominator.
     pub numerator: u32,
 }
 
@@ -192,7 +192,7 @@ pub struct Cors {
     /// Origins as declared: `*`, or `scheme://host[:port]` where a `*` in the host stands for any
     /// text. Lower case. Empty allows none.
     pub allow_origins: Vec<String>,
-    /// May requests carry credentials?
+    /// Whether requests may carry credentials.
     pub allow_credentials: bool,
     /// Methods, or `*` alone.
     pub allow_methods: Vec<String>,
@@ -200,7 +200,7 @@ pub struct Cors {
     pub allow_headers: Vec<String>,
     /// Names of response headers that scripts may read, or `*` alone.
     pub expose_headers: Vec<String>,
-    /// How long the answer to a preflight may be kept, in seconds; 5 by default.
+    /// The time for which a preflight response may be cached, in seconds; 5 by default.
     pub max_age: u32,
 }
 
@@ -215,7 +215,7 @@ pub struct HeaderModifier {
     pub remove: Vec<String>,
 }
 
-/// `RequestRedirect`. What is `None` stays as in the request.
+/// `RequestRedirect`. A part that is `None` is taken from the request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Redirect {
     /// `http` or `https`.
@@ -234,7 +234,7 @@ pub struct Redirect {
     pub unless_tls: bool,
 }
 
-/// `URLRewrite`. What is `None` stays as in the request.
+/// `URLRewrite`. A part that is `None` is left unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Rewrite {
     /// Host sent to the backend.
@@ -250,33 +250,33 @@ pub enum PathRewrite {
     Full(String),
     /// The matched prefix is replaced.
     Prefix(String),
-    /// Replaced whole; `$1` to `$9` stand for what the groups of the matching regular expression
-    /// caught (an Ingress's `rewrite-target`).
+    /// Replaced by a template in which `$1` to `$9` are the capture groups of the matching regex (an Ingress's
+    /// `rewrite-target`).
     Template(String),
 }
 
-/// When a request that failed is tried again (`retry`).
+/// The retry policy of a rule (`retry`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Retry {
-    /// Statuses, 400 to 599, that count as failures. What was never processed (no connection, a
-    /// refused stream) counts anyway.
+    /// Statuses, 400 to 599, that trigger a retry. A request that was never processed (no connection, a refused stream)
+    /// is retried regardless.
     pub codes: Vec<u16>,
-    /// How often at most, besides the first attempt; 0 is never.
+    /// The maximum number of retries after the first attempt; 0 disables them.
     pub attempts: u32,
-    /// The first pause before another attempt; `None` is the peer's default.
+    /// The initial delay before a retry; `None` is the peer's default.
     pub backoff: Option<Duration>,
 }
 
-/// `sessionPersistence` (GEP-1619): clients bring a token which says where they belong.
+/// `sessionPersistence` (GEP-1619): clients send a token that identifies their endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct SessionPersistence {
-    /// Name of the cookie, or of the header where there is none.
+    /// The name of the cookie, or of the header if `cookie` is `None`.
     pub name: String,
-    /// The token is in a cookie, else in a header.
+    /// The cookie's attributes; `None` carries the token in a header.
     pub cookie: Option<SessionCookie>,
-    /// How long a session lasts at most.
+    /// The maximum lifetime of a session.
     pub absolute_timeout: Option<Duration>,
-    /// How long it lasts without a request.
+    /// The time without a request after which a session expires.
     pub idle_timeout: Option<Duration>,
 }
 
@@ -285,12 +285,11 @@ pub struct SessionPersistence {
 pub struct SessionCookie {
     /// Its `Path`.
     pub path: String,
-    /// Browsers keep it until `absolute_timeout` has passed (`lifetimeType: Permanent`), not only until
-    /// they end.
+    /// The cookie persists until `absolute_timeout` (`lifetimeType: Permanent`), instead of until the browser closes.
     pub permanent: bool,
-    /// Whether pages of other sites bring it.
+    /// Its `SameSite`.
     pub same_site: SameSite,
-    /// Only for TLS; `None`: where it was set over TLS.
+    /// Its `Secure` flag; `None` sets the flag if the connection uses TLS.
     pub secure: Option<bool>,
     /// Its `Domain`, if the host's subdomains get it too.
     pub domain: Option<String>,
@@ -299,12 +298,12 @@ pub struct SessionCookie {
 /// `SameSite` of a cookie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum SameSite {
-    /// Not `Strict`: who comes from a login or a link on another site would be a stranger.
+    /// The default. With `Strict`, a client returning from a login or link on another site would lose its session.
     #[default]
     Lax,
-    /// Never with a request that begins on another site.
+    /// Never sent with cross-site requests.
     Strict,
-    /// Always.
+    /// Always sent.
     None,
 }
 
@@ -315,15 +314,15 @@ pub struct Timeouts {
     pub request: Option<Duration>,
     /// One attempt at one backend.
     pub backend_request: Option<Duration>,
-    /// Silence of a backend: between two pieces of a message to or from it (an Ingress's
-    /// `proxy-read-timeout` and `proxy-send-timeout`).
+    /// The maximum time between two reads from, or writes to, a backend (an Ingress's `proxy-read-timeout` and
+    /// `proxy-send-timeout`).
     pub idle: Option<Duration>,
 }
 
 /// A weighted target.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Backend {
-    /// Where to.
+    /// The destination.
     pub target: BackendTarget,
     /// Share of the requests, relative to the sum of all weights.
     pub weight: u32,
@@ -331,7 +330,7 @@ pub struct Backend {
     pub filters: Vec<Filter>,
 }
 
-/// What a backend resolves to.
+/// The resolved target of a backend reference.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum BackendTarget {
     /// A port of a Service.
@@ -343,7 +342,7 @@ pub enum BackendTarget {
     },
     /// A reference that does not resolve: its share of the requests gets 500.
     Invalid {
-        /// Why, as a status reason (`BackendNotFound`, `RefNotPermitted`, `InvalidKind`).
+        /// The cause, as a status reason (`BackendNotFound`, `RefNotPermitted`, `InvalidKind`).
         reason: String,
     },
 }

@@ -1,26 +1,26 @@
-//! TLS, to clients and to pods.
+//! TLS settings for clients and backends.
 
 use super::Key;
 
-/// How the pods behind a Service's port are spoken to over TLS (BackendTLSPolicy).
+/// Upstream TLS settings for the pods behind a Service's port (BackendTLSPolicy).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackendTls {
-    /// Server name, lower case. Empty: none is told, and nobody looks at certificates.
+    /// The SNI in lower case. If empty, no SNI is sent and certificates are not verified.
     pub hostname: String,
-    /// One of these is in the pod's certificate; empty: the server name is.
+    /// The pod's certificate must contain one of these names; if empty, it must contain `hostname`.
     pub names: Vec<SubjectName>,
-    /// Who signed it.
+    /// The trusted issuers.
     pub authorities: Authorities,
 }
 
-/// Who may have signed a pod's certificate.
+/// The CAs trusted to issue a pod's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Authorities {
-    /// Whom the peer's system trusts.
+    /// The system trust store of the peer.
     System,
-    /// Keys of [`TrustBundle`]s. Empty: nobody, and no request gets there.
+    /// Keys of [`TrustBundle`]s. If empty, no CA is trusted and no request is forwarded.
     Bundles(Vec<Key>),
-    /// Whoever: certificates are not looked at (an Ingress's `backend-protocol: HTTPS` without more).
+    /// Certificates are not verified (an Ingress's `backend-protocol: HTTPS` with no further settings).
     Anybody,
 }
 
@@ -33,7 +33,7 @@ pub enum SubjectName {
     Uri(String),
 }
 
-/// The TLS versions that a listener speaks; `None` is the peer's default.
+/// The TLS versions that a listener accepts; `None` is the peer's default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct TlsVersions {
     /// The oldest.
@@ -54,10 +54,9 @@ pub enum TlsVersion {
 /// How a listener checks client certificates (`spec.tls.frontend`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientValidation {
-    /// Keys of the [`TrustBundle`]s whose certificates are trusted. Empty: nobody is, and no client
-    /// gets in, whatever the mode.
+    /// Keys of the trusted [`TrustBundle`]s. If empty, every client is rejected, whatever the mode.
     pub trust: Vec<Key>,
-    /// What becomes of a client without a valid certificate.
+    /// The handling of clients without a valid certificate.
     pub mode: ClientValidationMode,
 }
 
@@ -67,11 +66,11 @@ pub enum ClientValidationMode {
     /// Its handshake fails.
     #[default]
     AllowValidOnly,
-    /// It is served all the same.
+    /// It is served anyway.
     AllowInsecureFallback,
 }
 
-/// Certificates of authorities that are trusted.
+/// A set of trusted CA certificates.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TrustBundle {
     /// DER certificates, in declared order; never empty.

@@ -1,8 +1,9 @@
-//! The hosts that an IngressClass serves by TLS. There may be tens of thousands, so each is a resource by itself.
+//! The hosts that an IngressClass serves over TLS. There may be tens of thousands, so each is a separate resource.
 
 use super::{HostPattern, Key, Kind, Listener, Protocol, TlsVersions};
 
-/// A host of `spec.tls` of Ingresses. Its key has the namespace that chooses the certificates, and the name `CLASS/HOST`.
+/// A host from an Ingress's `spec.tls`. Its key has the namespace that provides the certificates, and the name
+/// `CLASS/HOST`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsHost {
     /// Keys of the [`Certificate`](super::Certificate)s that are offered for it, in order.
@@ -31,7 +32,7 @@ impl TlsHost {
         Key::new(Kind::TlsHost, namespace, &format!("{}/{host}", gateway.name))
     }
 
-    /// The Gateway and the host of such a key; `None` where it is named otherwise.
+    /// Parses a key into its Gateway and host; `None` if the name has another format.
     pub fn place(key: &Key) -> Option<(Key, HostPattern)> {
         let (class, host) = key.name.split_once('/')?;
         Some((Key::new(Kind::Gateway, "", class), HostPattern::of_ingress(host)))

@@ -124,7 +124,7 @@ impl CompiledMatch {
         };
         let method = m.method.as_ref().map(|name| Method::from_bytes(name.as_bytes()));
         let rest = Rest {
-            method: method.transpose().map_err(|_| format!("method {:?} is not a token", m.method))?,
+            method: method.transpose().map_err(|_| format!("method {:?} is not a valid HTTP token", m.method))?,
             headers: m.headers.iter().map(|one| header(one, expressions)).collect::<Result<_, _>>()?,
             query: m.query.iter().map(|one| parameter(one, expressions)).collect::<Result<_, _>>()?,
         };

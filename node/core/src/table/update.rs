@@ -54,7 +54,7 @@ pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
             }
             (Kind::TlsHost, None) => Arc::make_mut(&mut next.listening).put_host(key, None, &next.certificates),
             (Kind::Other(_), _) => {}
-            (_, Some(_)) => next.hold(key, "its content does not belong to its kind".to_owned()),
+            (_, Some(_)) => next.hold(key, "the content of the resource does not match its kind".to_owned()),
         }
     }
     let capture = !services.is_empty() && next.update_services(old, &services);

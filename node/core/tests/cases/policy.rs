@@ -1,4 +1,4 @@
-//! The compact form of pods and policies, and questions about them.
+//! The compact form of pods and policies, and queries about them.
 //!
 //! ```text
 //! namespace NAME [LABEL=VALUE...]
@@ -19,7 +19,7 @@ use meshgate_core::table::{Denial, Flow, Origin, Table};
 
 use super::parse::{Line, key, number};
 
-/// The labels among words; `OPTION=` are none.
+/// The labels among `words`, skipping the `OPTION=` words.
 fn labels<'w>(words: &'w [&str], options: &'w [&str]) -> impl Iterator<Item = (&'w str, &'w str)> {
     let pairs = words.iter().filter_map(|word| word.split_once('='));
     pairs.filter(|(name, _)| !name.contains(':') && !options.contains(name))
@@ -30,7 +30,7 @@ fn selector<'w>(labels: impl Iterator<Item = (&'w str, &'w str)>) -> LabelSelect
     LabelSelector { requirements: requirements.collect() }
 }
 
-/// Of the words that begin so, the labels behind it.
+/// A selector from the words that start with `prefix`.
 fn selected(line: &Line<'_>, prefix: &str) -> Option<LabelSelector> {
     let mut found = line.words.iter().filter_map(|word| word.strip_prefix(prefix)?.split_once('=')).peekable();
     found.peek().is_some().then(|| selector(found))

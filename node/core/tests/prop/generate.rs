@@ -1,4 +1,4 @@
-//! Small worlds, dense enough that routes meet: few names, hosts, paths and values.
+//! Generates small configurations. Names, hosts, paths and values are few, so that routes often overlap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

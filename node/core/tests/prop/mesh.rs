@@ -1,5 +1,4 @@
-//! Property: what the table says of captured connections, updated step by step, is what a naive scan
-//! over all resources says.
+//! Property: for captured connections, an incrementally updated table agrees with a naive scan of all resources.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! The specification's order, spelled out: look at everything, keep what matches, take the best.
+//! A naive model of the specification's precedence: scan every rule, keep those that match, and take the best.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use regex::Regex;
 
 use super::generate::HOSTS;
 
-/// What is decided: a status, or (listener, route, rule, matched prefix).
+/// The decision: a status, or (listener, route, rule, matched prefix).
 #[derive(Debug, PartialEq)]
 pub enum Answer {
     Status(u16),
@@ -27,7 +27,7 @@ pub fn decide(resources: &BTreeMap<Key, Arc<Resource>>, gateway: &Key, port: u16
         Answer::Status(_) => None,
     };
     let answer = serve(resources, gateway, port, head);
-    // What nobody is let in to must not be reached by another spelling.
+    // A protected path must not be reachable through another spelling.
     let plain = serve(resources, gateway, port, &RequestHead { path: &head.path.replace("//", "/"), ..*head });
     match (is_broken(&answer), is_broken(&plain)) {
         (Some(false), Some(true)) => Answer::Status(400),
@@ -61,7 +61,7 @@ fn serve(resources: &BTreeMap<Key, Arc<Resource>>, gateway: &Key, port: u16, hea
             for (number, rule) in route.rules.iter().enumerate() {
                 for (host, declared) in hosts(rule, attachment) {
                     let Some(host) = rank(host, head.host) else { continue };
-                    // What brought the route here covers the host, so it has a rank.
+                    // The hostname that attached the route covers the host, so it has a rank.
                     let Some(declared) = rank(declared, head.host) else { panic!("{declared} is not wider") };
                     for (index, m) in rule.matches.iter().enumerate().filter(|(_, m)| holds(m, head)) {
                         let counts = (m.method.is_none(), Reverse(m.headers.len()), Reverse(m.query.len()));
@@ -85,8 +85,8 @@ fn serve(resources: &BTreeMap<Key, Arc<Resource>>, gateway: &Key, port: u16, hea
     }
 }
 
-/// Hosts of an attachment that a rule serves, each with the hostname that brought the route there:
-/// its own when the attachment includes it, else those that its own includes.
+/// The hosts of an attachment that a rule serves, each with the hostname that attached the route. That is the rule's
+/// own host if the attachment includes it, and otherwise the attachment's hosts that it includes.
 fn hosts<'r>(rule: &'r Rule, attachment: &'r Attachment) -> Vec<(&'r HostPattern, &'r HostPattern)> {
     let all = attachment.hosts.iter().map(|host| (&host.served, &host.declared));
     let Some(only) = &rule.host else { return all.collect() };
@@ -102,7 +102,7 @@ fn includes(wide: &HostPattern, narrow: &HostPattern) -> bool {
     HOSTS.iter().chain(&more).all(|host| rank(narrow, host).is_none() || rank(wide, host).is_some())
 }
 
-/// How well a pattern matches a host; smaller is more specific.
+/// The rank of a pattern for a host; smaller is more specific.
 fn rank(pattern: &HostPattern, host: &str) -> Option<(u8, Reverse<usize>, u8)> {
     let labels = |name: &str| name.split('.').map(String::from).collect::<Vec<_>>();
     let below = |suffix: &str| {
@@ -119,7 +119,7 @@ fn rank(pattern: &HostPattern, host: &str) -> Option<(u8, Reverse<usize>, u8)> {
     }
 }
 
-/// Services before methods; a name before an expression, and that before none.
+/// Services rank before methods. An exact name ranks before a regex, and a regex before no name.
 fn name_rank(name: &Option<StringMatch>) -> (u8, Reverse<usize>) {
     match name {
         Some(StringMatch::Exact(name)) => (0, Reverse(name.len())),
@@ -190,7 +190,7 @@ fn value_holds(value: &StringMatch, text: &str) -> bool {
     }
 }
 
-/// Whether some match of the expression is the whole text.
+/// Whether the regex matches the whole text.
 fn whole(expression: &str, text: &str) -> bool {
     Regex::new(&format!(r"\A({expression})\z")).unwrap().is_match(text)
 }

@@ -1,5 +1,5 @@
-//! Property: what a table that was updated step by step says of connections to pods is what a naive reading of
-//! NetworkPolicy's and AuthorizationPolicy's documentation says of all objects.
+//! Property: the policy verdicts of an incrementally updated table agree with a naive reading of the NetworkPolicy and
+//! AuthorizationPolicy documentation.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ const PORTS: [u16; 3] = [80, 81, 82];
 
 fn labels() -> impl Strategy<Value = Labels> {
     let all = vec![("app", "a"), ("app", "b"), ("team", "a"), ("team", "b")];
-    // Of one name the last counts, as in a map.
+    // The last value of a name wins, as in a map.
     subsequence(all, 0..3).prop_map(|some| some.into_iter().collect::<BTreeMap<_, _>>().into_iter().collect())
 }
 
@@ -118,7 +118,7 @@ fn namespaces() -> impl Strategy<Value = (Key, Resource)> {
 pub type World = BTreeMap<Key, Arc<Resource>>;
 pub type Pod<'w> = (&'w Key, &'w Workload);
 
-/// The pod that has an address: of several the youngest.
+/// The newest pod with this address.
 pub fn pod(world: &World, ip: IpAddr) -> Option<Pod<'_>> {
     let having = world.iter().filter_map(|(key, resource)| match &**resource {
         Resource::Workload(workload) if workload.addresses.contains(&ip) => Some((key, workload)),
@@ -153,7 +153,7 @@ fn policies_of<'w>(world: &'w World, (key, workload): Pod<'_>) -> Vec<&'w Networ
     all
 }
 
-/// A connection: who opens it, from where, and what is dialled.
+/// A connection: its source and destination.
 struct Dialled<'w> {
     world: &'w World,
     to: SocketAddr,
@@ -262,7 +262,7 @@ fn check(table: &Table, world: &World) -> Result<(), TestCaseError> {
             prop_assert_eq!(table.judge_entering(&gateway, port).of_request(method, path).is_ok(), expected);
         }
     }
-    // The last address of each is nobody's.
+    // The last address of each list belongs to no pod.
     let ips: Vec<IpAddr> = (1..6).map(|last| IpAddr::from([10, 0, 0, last])).collect();
     for ((to, port), transport) in ips.iter().flat_map(|ip| PORTS.map(|port| (*ip, port))).zip([Transport::Tcp; 15]) {
         let to = SocketAddr::new(to, port);
@@ -345,7 +345,7 @@ proptest! {
     }
 }
 
-/// A change of a pod or a policy looks at no other pod.
+/// Changing a pod or a policy visits no other pod.
 #[test]
 fn what_a_change_costs_does_not_grow_with_pods() {
     let pod = |n: u8| {

@@ -1,5 +1,5 @@
-//! Property: a table that was updated step by step answers as one that was built from nothing;
-//! and endpoint state outlives tables, but not its endpoint.
+//! Properties: an incrementally updated table behaves like one built from scratch, and endpoint state outlives tables
+//! but not its endpoint.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use proptest::prelude::*;
 
 use super::generate::{PORTS, Request, any_resource, requests};
 
-/// Everything a table can be asked, in words.
+/// The results of every kind of table query, as text.
 fn all_answers(table: &Table, requests: &[Request]) -> Vec<String> {
     let mut answers = vec![format!("{:?}", table.binds()), format!("{:?}", BTreeMap::from_iter(table.certificates()))];
     answers.extend(table.lines().iter().map(|line| format!("{line:?}")));
@@ -176,7 +176,7 @@ fn the_state_of_a_dropped_endpoint_goes_with_it() {
     assert!(states(&third, "s1").is_empty());
 }
 
-/// A table of so many routes: one Gateway, a host each, one host and one Service for all.
+/// A table with `routes` routes on one Gateway and one Service. Each has a host of its own and a shared one.
 fn many(routes: u32) -> Table {
     let mut changes = vec![gateway([HostPattern::Any]), service("s1"), slice("s1", &[1, 2])];
     changes.extend((0..routes).map(|n| plain_route(n, &format!("/{n}"))));
@@ -335,7 +335,7 @@ fn each_of_hundreds_of_listeners_has_its_own_routes() {
 
 #[test]
 fn hundreds_of_routes_with_one_path_stay_in_order() {
-    // Each step of 7 meets another of them; names of three digits are in the order of their numbers.
+    // Steps of 7 visit every route once. Three-digit names sort in numeric order.
     let scattered = || (0..600).map(|step| 100 + step * 7 % 600);
     let mut table = many(0);
     for n in scattered() {

@@ -1,5 +1,4 @@
-//! What goes wrong: crashes, stops, cuts, full disks, a deleted lease, replays, and a member that
-//! lies.
+//! Fault injection: crashes, pauses, partitions, full disks, a deleted lease, replays, and a member that lies.
 
 use meshgate_core::replica::Serve;
 use meshgate_core::snapshot::HeadId;
@@ -11,7 +10,7 @@ use crate::world::{Event, World};
 /// Keys that objects have.
 const KEYS: u64 = 24;
 
-/// What a fault is over with.
+/// The event that ends a fault.
 #[derive(Clone, Copy, Debug)]
 pub enum Mend {
     Cuts,
@@ -27,7 +26,7 @@ impl World {
                 let key = u16::try_from(self.rng.below(KEYS)).unwrap();
                 let mut value = self.rng.below(1 << 20);
                 for (bit, chance) in [(UNKNOWN_FIELD, 300), (NEW_FEATURE, 100), (POISON, 30)] {
-                    // Whatever kills leaders is over when everything works again.
+                    // After the heal, no edit may crash a leader.
                     if self.rng.chance(chance) && !(bit == POISON && self.healed) {
                         value |= bit;
                     }
@@ -46,7 +45,7 @@ impl World {
         usize::try_from(self.rng.below(self.peers.len() as u64)).unwrap()
     }
 
-    /// A peer that does not lie; the leader in half of the cases.
+    /// An honest peer; the leader in half of the cases.
     fn victim(&mut self) -> Node {
         let leads = |node: &Node| {
             let clock = self.clock(*node);
@@ -120,8 +119,8 @@ impl World {
         self.at(after, Event::Fault);
     }
 
-    /// The stored epoch is lost, but every candidate knows of it: from its disk, and its process too, which may be
-    /// stopped between the two.
+    /// Loses the stored epoch, provided that every candidate knows it both on disk and in its process, which may be
+    /// paused between the two.
     fn forget_epoch(&mut self) {
         let opened = self.opened;
         let told = |peer: &Peer| peer.process.as_ref().is_none_or(|process| process.owner.held().fence == opened);
@@ -137,7 +136,7 @@ impl World {
         self.at(down, Event::Start(node));
     }
 
-    /// A partition, or a peer that can't be heard, or can't hear.
+    /// A partition, or a peer that cannot send or cannot receive.
     fn cut(&mut self, node: Node, long: u64) {
         let count = self.peers.len();
         let kind = self.rng.below(3);
@@ -167,14 +166,14 @@ impl World {
         }
     }
 
-    /// What once was on the wire comes again to somebody's owner, or something like it.
+    /// Replays an earlier update to a replica, possibly altered.
     fn replay(&mut self, node: Node) {
         let Some((mut head, state)) = self.some_head() else { return };
         let kind = self.rng.below(5);
         let held = self.peers[node].held();
         let content = match kind {
             0 => Content::Full(state),
-            // Of a state that is not what it says.
+            // Contents that do not match the header.
             1 => Content::Full(self.desired.apply(&[(7, Some(77))])),
             2 => Content::Delta { base: held, changes: vec![(7, Some(77))] },
             3 => {
@@ -200,13 +199,13 @@ impl World {
         self.history.get(index).cloned()
     }
 
-    /// A head that no leader signed.
+    /// A snapshot header that no leader signed.
     fn forged(&mut self, held: HeadId) -> Head {
         let id = HeadId { epoch: held.epoch + self.rng.below(3), rev: held.rev + 1 + self.rng.below(1 << 40) };
         Head { signature: self.rng.next(), ..sign(id, self.desired.apply(&[(7, Some(77))]).roots()) }
     }
 
-    /// Everything that was broken works again; what was stopped goes on.
+    /// Ends all faults and resumes paused processes.
     pub fn heal(&mut self) {
         if let Some(until) = self.peers.iter().filter_map(|peer| peer.stopped_until).max().filter(|at| *at > self.now) {
             return self.at(until - self.now, Event::Heal);
@@ -228,7 +227,7 @@ impl World {
         }
     }
 
-    /// What a liar says of itself.
+    /// The node metadata that a liar gossips.
     pub fn lying_facts(&mut self, node: Node) -> Vec<Facts> {
         if self.peers[node].silent {
             let head = HeadId { epoch: u64::MAX, rev: u64::MAX };
@@ -239,7 +238,7 @@ impl World {
             1 => HeadId { epoch: self.epoch, rev: self.rng.below(1 << 20) },
             _ => HeadId::default(),
         };
-        // In some worlds it says that it leads.
+        // In some runs it claims to be the leader.
         let leads = (self.seed % 4 == 1).then_some(u64::MAX);
         vec![Facts { node, life: 1, serial: self.now, head, leads }]
     }
@@ -253,7 +252,7 @@ impl World {
             let frame = if self.rng.chance(300) && !self.peers[node].silent { Frame::Chunk } else { Frame::Announce };
             self.send_down(id, frame);
         }
-        // It asks for everything and takes nothing.
+        // It requests full snapshots and never reads them.
         let asks = self.streams.values().filter(|one| one.follower == node).count();
         let to = self.somebody();
         if asks < 4 && to != node && self.rng.chance(100) {
@@ -262,7 +261,7 @@ impl World {
         }
     }
 
-    /// What a liar serves.
+    /// Serves a request as a liar.
     pub fn lie(&mut self, id: u64, request: &Request) {
         let held = match request {
             Request::Hello { held, .. } => *held,
@@ -288,7 +287,7 @@ impl World {
         self.send_down(id, frame);
     }
 
-    /// Whoever does not lie has what the users declared, in the table too.
+    /// Whether every honest peer has the declared state, in its table too.
     pub fn agree(&self) -> bool {
         let mut heads = self.peers.iter().filter(|peer| !peer.liar).map(|peer| {
             let process = peer.process.as_ref()?;

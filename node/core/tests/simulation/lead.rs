@@ -1,4 +1,4 @@
-//! Running for election, and leading.
+//! Simulates leader election and the leader's work.
 
 use meshgate_core::replica::{Attempt, first_rev, next_epoch};
 use meshgate_core::snapshot::HeadId;
@@ -7,7 +7,7 @@ use crate::model::{Node, sign};
 use crate::peer::{Commit, Session};
 use crate::world::{Event, World};
 
-/// Between two attempts at the lease.
+/// The interval between attempts on the lease.
 const RETRY: u64 = 200_000;
 /// How long a new leader waits for its own replica to have what others announce.
 const CATCH_UP: u64 = 1_000_000;
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// One look around of a leader.
+    /// One iteration of the leader's loop.
     fn lead(&mut self, node: Node) {
         let (clock, now) = (self.clock(node), self.now);
         let (newest, desired) = (self.newest(node), self.desired.clone());

@@ -1,17 +1,16 @@
-//! A seeded simulation of a whole mesh in virtual time: the machines of `core::replica`, 3 to 100 of
-//! them, over a network, disks and clocks that fail. Invariants are checked at every step:
+//! A seeded simulation of a whole mesh in virtual time. It runs the state machines of `core::replica` on 3 to 100 peers
+//! with a faulty network, disks and clocks. These invariants are checked at every step:
 //!
-//! - no peer steps back in (epoch, rev), in a process, or over a restart of it;
-//! - nothing is applied below the fence, or before its epoch is on disk (or the alarm is up);
-//! - nothing is applied but exactly what a leader signed; no epoch is opened, no head signed twice;
-//! - nobody takes a source for false that tells the truth;
+//! - no peer goes back in (epoch, rev), within a process or across a restart;
+//! - nothing is applied below the fence, or before its epoch is on disk (unless the alarm is raised);
+//! - only what a leader signed is applied; no epoch is opened twice, and no revision signed twice;
+//! - no honest source is blamed for invalid data;
 //! - no peer sends more than [`meshgate_core::replica::MAX_SNAPSHOTS`] full snapshots at once;
-//! - once everything works again all agree with the users' objects within [`CONVERGES`], an edit after
-//!   that is everywhere within [`EDIT_CONVERGES`], disks match, alarms are off.
+//! - after the faults end, all peers converge on the declared state within [`CONVERGES`], a later edit reaches all of
+//!   them within [`EDIT_CONVERGES`], disks match memory, and alarms are off.
 //!
-//! `MESHGATE_SIM_SEED=7` replays one seed (with `MESHGATE_SIM_TRACE=1` it prints every event);
-//! `MESHGATE_SIM_SEEDS=100000` runs so many (`MESHGATE_SIM_FROM` is the first, `MESHGATE_SIM_SECONDS`
-//! a bound in time).
+//! `MESHGATE_SIM_SEED=7` replays one seed (`MESHGATE_SIM_TRACE=1` prints every event). `MESHGATE_SIM_SEEDS=100000` runs
+//! that many seeds, starting at `MESHGATE_SIM_FROM` and for at most `MESHGATE_SIM_SECONDS`.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 
@@ -31,16 +30,17 @@ use model::Rng;
 use peer::Peer;
 use world::{Event, Rates, World};
 
-/// Seeds of a usual run.
+/// The default number of seeds.
 const SEEDS: u64 = 300;
-/// From the heal until all agree, in microseconds; with a liar among them, the second.
+/// The time from the heal until all peers agree, in microseconds: without and with a liar.
 const CONVERGES: [u64; 2] = [15_000_000, 75_000_000];
 /// From an edit in a healthy mesh until all have it.
 const EDIT_CONVERGES: [u64; 2] = [1_500_000, 15_000_000];
 
-/// Seeds with a member that steadily says that it is far ahead, and has nothing.
+/// The number of seeds with a member that keeps claiming to be far ahead but delivers nothing.
 const SILENT_SEEDS: u64 = 12;
-/// With it, from an edit after a long rest until all have it: the leader is left for so long at most.
+/// With such a member, the time for an edit after a long idle period to reach all peers. It bounds how long the leader
+/// is avoided.
 const SILENT_EDIT_CONVERGES: u64 = 7_500_000;
 
 fn world(seed: u64) -> World {
@@ -75,7 +75,7 @@ fn world(seed: u64) -> World {
     World::new(seed, peers, rates, rng)
 }
 
-/// What a seed came to.
+/// The result of one seed.
 #[derive(Clone, Copy, Debug, Default)]
 struct Report {
     seed: u64,
@@ -87,14 +87,14 @@ struct Report {
     edit_converged: u64,
 }
 
-/// `told`: with the last events in words, if it fails.
+/// Runs one seed. With `told`, a failure includes a trace of the last events.
 fn simulate(seed: u64, told: bool) -> Report {
     let mut world = world(seed);
     world.trace = told.then(Default::default);
     play(world, 6_000_000, None)
 }
 
-/// `rest`: from agreement to the edit after it, which is everywhere `within`.
+/// `rest` is the idle time between convergence and the next edit, which must reach all peers in `within`.
 fn play(mut world: World, rest: u64, within: Option<u64>) -> Report {
     for node in 0..world.peers.len() {
         if world.peers[node].liar {
@@ -113,7 +113,7 @@ fn play(mut world: World, rest: u64, within: Option<u64>) -> Report {
     }
     let liar = world.peers.iter().any(|peer| peer.liar);
     let converged = until_all_agree(&mut world, CONVERGES[usize::from(liar)]);
-    // What faults left on disks is mended by then, too.
+    // By then, disks have also recovered from the faults.
     run_for(&mut world, rest);
     world.edit();
     let edit_converged = until_all_agree(&mut world, within.unwrap_or(EDIT_CONVERGES[usize::from(liar)]));

@@ -1,4 +1,4 @@
-//! What the simulated mesh is made of: randomness, states and their digests, signatures, disks.
+//! The building blocks of the simulated mesh: randomness, states and their digests, signatures and disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ pub type Node = usize;
 pub const UNKNOWN_FIELD: u64 = 1 << 32;
 /// Values with this bit need a feature that older versions lack.
 pub const NEW_FEATURE: u64 = 1 << 33;
-/// Whoever of the older version applies a value with this bit dies.
+/// A peer of the older version crashes when it applies a value with this bit.
 pub const POISON: u64 = 1 << 34;
 
 /// SplitMix64: small, seeded, the same everywhere.
@@ -96,12 +96,12 @@ impl State {
     }
 }
 
-/// What the machine knows a resource by.
+/// A resource's identity for quarantine.
 pub fn pair(key: u16, value: u64) -> Pair {
     (Key::new(Kind::Service, "sim", &key.to_string()), digest(value))
 }
 
-/// A signed head. `signature` can be made by [`sign`] only, which only leaders call.
+/// A signed snapshot header. Only [`sign`] can produce `signature`, and only leaders call it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     pub id: HeadId,
@@ -122,7 +122,7 @@ pub fn verify(head: &Head) -> bool {
     head.signature == fold(0x5ec2e7, &words(head.id, head.roots))
 }
 
-/// What a head comes with.
+/// The payload that accompanies a snapshot header.
 #[derive(Clone, Debug)]
 pub enum Content {
     Delta { base: HeadId, changes: Vec<Change> },
@@ -135,7 +135,7 @@ pub struct Disk {
     pub fence: u64,
     pub synced: Option<(Head, State)>,
     pub appended: Vec<(Head, State)>,
-    /// What is being applied.
+    /// The crash marker.
     pub marker: Option<Suspects>,
     pub suspects: Suspects,
     pub quarantine: BTreeSet<Pair>,
@@ -156,7 +156,7 @@ impl Disk {
     }
 }
 
-/// What a version of the software makes of a value.
+/// Decodes a value as the old or the current version would.
 pub fn decode(value: u64, old_version: bool) -> Option<u64> {
     if old_version && value & NEW_FEATURE != 0 {
         return None;

@@ -1,4 +1,4 @@
-//! One peer: its process, its disk, and the owner of its state.
+//! One simulated peer: its process, its disk and its replica.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,14 +12,14 @@ use crate::world::{Event, World};
 
 /// Deltas that are kept for followers.
 const LOG: usize = 8;
-/// How often appended heads are synced.
+/// The interval at which appended commits are synced to disk.
 const SYNC_EVERY: u64 = 1_000_000;
 /// After a failed write, a fresh base is tried this much later.
 const RETRY_AFTER: u64 = 5_000_000;
-/// Commits of the own leader that may wait.
+/// The queue length for commits from the local leader.
 const COMMITS: usize = 16;
 
-/// What a leader hands to its own replica.
+/// A commit that a leader hands to its own replica.
 #[derive(Clone, Debug)]
 pub struct Commit {
     pub head: Head,
@@ -27,7 +27,7 @@ pub struct Commit {
     pub changes: Vec<Change>,
 }
 
-/// What a process says of itself in gossip.
+/// The node metadata that a process gossips.
 #[derive(Clone, Copy, Debug)]
 pub struct Facts {
     pub node: Node,
@@ -66,19 +66,19 @@ pub struct Stream {
     pub down_at: u64,
     pub up: VecDeque<Request>,
     pub up_at: u64,
-    /// Frames that wait while the owner judges one before them.
+    /// Frames that wait while the replica validates an earlier one.
     pub inbox: VecDeque<Frame>,
     pub follower_gone: bool,
     pub server_gone: bool,
     pub serving: Option<Serving>,
-    /// A snapshot on its way: what is still to be sent.
+    /// The unsent remainder of a snapshot transfer.
     pub transfer: Option<(Head, VecDeque<Frame>, u64)>,
     pub announced_at: u64,
     pub taken_at: u64,
     pub acked: HeadId,
 }
 
-/// An offer on its way through the owner.
+/// An offer that the replica is processing.
 #[derive(Debug)]
 pub struct Work {
     pub head: Head,
@@ -101,12 +101,12 @@ pub struct Session {
     pub progress: (HeadId, u64),
 }
 
-/// What is in memory, and gone with the process.
+/// In-memory state, lost with the process.
 pub struct Process {
     pub owner: Replica,
     pub head: Option<Head>,
     pub state: State,
-    /// What requests are answered from.
+    /// The routing table.
     pub table: BTreeMap<u16, u64>,
     pub held: BTreeSet<u16>,
     pub quarantine: BTreeSet<Pair>,
@@ -123,7 +123,7 @@ pub struct Process {
     pub gossip_at: u64,
     pub sync_at: u64,
     pub retry_at: Option<u64>,
-    /// The disk does not keep what is applied.
+    /// The applied state could not be persisted.
     pub alarm: bool,
     /// The epoch that has to be on disk.
     pub fence_wanted: u64,
@@ -140,7 +140,7 @@ pub struct Peer {
     pub life: u64,
     pub reconciler: bool,
     pub liar: bool,
-    /// It lies only by saying that it is far ahead.
+    /// Its only lie is that it is far ahead.
     pub silent: bool,
     pub old_version: bool,
     /// Its clock: where it began, and its pace in thousandths.
@@ -153,9 +153,9 @@ pub struct Peer {
     pub sending: usize,
     /// The highest epoch that was on its disk.
     pub fenced: u64,
-    /// The newest head that it applied and kept while its disk worked.
+    /// The newest snapshot that it applied and persisted while its disk worked.
     pub kept: HeadId,
-    /// Deaths while it applied something.
+    /// Crashes during an apply.
     pub applying_deaths: u64,
 }
 
@@ -265,7 +265,7 @@ impl World {
         self.at(0, Event::Tick { node, life });
     }
 
-    /// A process ends. `machine`: with its machine, and what was not synced.
+    /// Ends a process. With `machine`, the machine crashes too and unsynced writes are lost.
     pub fn die(&mut self, node: Node, machine: bool) {
         self.note(|| format!("peer {node} dies{}", if machine { " with its machine" } else { "" }));
         let lost = self.rng.next();
@@ -327,7 +327,7 @@ impl World {
         self.advance(node, done);
     }
 
-    /// Does what the owner is told to do next, at once or after a while.
+    /// Performs the replica's next action, at once or after a delay.
     fn advance(&mut self, node: Node, mut done: Done) {
         let life = self.peers[node].life;
         loop {
@@ -378,7 +378,7 @@ impl World {
         }
     }
 
-    /// Swaps the table, after a look whether that may be. `None`: the process died of it.
+    /// Checks the invariants and swaps the table. Returns `None` if the process crashed.
     fn swap(&mut self, node: Node) -> Option<bool> {
         let peer = &self.peers[node];
         let process = peer.process.as_ref()?;
@@ -420,7 +420,7 @@ impl World {
         Some(true)
     }
 
-    /// Disk, log, announcement.
+    /// Persists, logs and announces the update.
     fn keep(&mut self, node: Node) {
         let peer = &mut self.peers[node];
         let Some(process) = &mut peer.process else { return };
@@ -458,7 +458,7 @@ impl World {
         }
     }
 
-    /// What the disk's thread does besides.
+    /// The background work of the disk thread.
     pub fn maintain_disk(&mut self, node: Node) {
         let now = self.now;
         let peer = &mut self.peers[node];
@@ -499,7 +499,7 @@ impl World {
             return;
         }
         let now = self.clock(node);
-        // At times it is stopped between its last look at the clock and the sending: the epoch fences.
+        // Sometimes the leader is paused between checking its deadline and sending. The epoch must fence it.
         let looks = !self.rng.chance(100);
         let Some(process) = self.process(node) else { return };
         let term = process.election.as_ref().and_then(|election| election.term(now));

@@ -9,17 +9,17 @@ use crate::model::{Content, Head, Node, verify};
 use crate::peer::{Facts, Frame, Request, Stream};
 use crate::world::World;
 
-/// A member that was not heard of for so long is dead.
+/// A member that is silent for this long is considered dead.
 const DEAD_AFTER: u64 = 4_000_000;
-/// How often a stream shows that it lives.
+/// The heartbeat interval of a stream.
 const ANNOUNCE_EVERY: u64 = 500_000;
-/// A follower that takes no frame for so long is let go.
+/// A follower that reads no frame for this long is disconnected.
 const STALL: u64 = 15_000_000;
-/// How long a transfer may take in all.
+/// The timeout of a whole transfer.
 const LONGEST: u64 = 10_000_000;
 
 impl World {
-    /// Everyone who lives, as gossip at `node` has it; and who leads by its own word.
+    /// The self-declared leader and all live members, according to gossip at `node`.
     fn seen(&self, node: Node) -> (Option<Node>, Vec<(Node, HeadId)>) {
         let Some(process) = &self.peers[node].process else { return (None, Vec::new()) };
         let alive = || {
@@ -31,12 +31,12 @@ impl World {
         (leader, alive().filter(|facts| facts.node != node).map(|facts| (facts.node, facts.head)).collect())
     }
 
-    /// The newest head that anybody announces.
+    /// The newest snapshot that any member announces.
     pub fn newest(&self, node: Node) -> HeadId {
         self.seen(node).1.into_iter().map(|(_, head)| head).max().unwrap_or_default().max(self.peers[node].held())
     }
 
-    /// Begins, thinks over or leaves the stream from a source.
+    /// Opens, reconsiders or closes the stream from a source.
     pub fn follow(&mut self, node: Node) {
         let (clock, entropy, jitter) = (self.clock(node), self.rng.next(), self.rng.next());
         let (leader, peers) = self.seen(node);
@@ -105,7 +105,7 @@ impl World {
         self.send_up(id, Request::Closed);
     }
 
-    /// A peer's process ended. With `word`, its kernel says so to the other ends.
+    /// Handles the end of a peer's process. With `word`, its kernel notifies the other ends.
     pub fn end_of_peer(&mut self, id: u64, node: Node, word: bool) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         if stream.follower == node && !stream.follower_gone {
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// The serving end ends.
+    /// Closes the server end of a stream.
     pub fn close_server(&mut self, id: u64, word: bool) {
         let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.server_gone) else { return };
         stream.server_gone = true;
@@ -160,7 +160,7 @@ impl World {
         self.read_inbox(follower, id);
     }
 
-    /// Reads frames, up to one that the owner has to judge.
+    /// Reads frames until one needs validation by the replica.
     fn read_inbox(&mut self, node: Node, id: u64) {
         let (clock, now) = (self.clock(node), self.now);
         let longest = std::time::Duration::from_micros(LONGEST);
@@ -194,7 +194,7 @@ impl World {
         self.take_next(node);
     }
 
-    /// The owner has judged what came of a stream.
+    /// Handles the replica's outcome for an update from a stream.
     pub fn judged(&mut self, node: Node, id: u64, outcome: Outcome) {
         let (clock, jitter, now) = (self.clock(node), self.rng.next(), self.now);
         let source = self.streams.get(&id).map(|stream| stream.server);
@@ -205,7 +205,7 @@ impl World {
             });
         }
         let Some(process) = self.process(node).filter(|process| process.following == Some(id)) else { return };
-        // While the owner was at work nothing was read, which is no silence of the source.
+        // Nothing was read while the replica was busy, which must not count as silence of the source.
         process.heard_at = now;
         let held = process.owner.held().id;
         match process.follow.judged(&outcome, clock) {
@@ -235,7 +235,7 @@ impl World {
             Request::Hello { held, full } => {
                 stream.serving = Some(Serving::new(held, full));
                 self.serve(id);
-                // The answer, even if there is nothing to send yet.
+                // Respond even if there is nothing to send yet.
                 if self.streams.get(&id).is_some_and(|stream| stream.down.is_empty() && !stream.server_gone) {
                     self.send_down(id, Frame::Announce);
                 }
@@ -262,7 +262,7 @@ impl World {
         mine.into_iter().for_each(|id| self.serve(id));
     }
 
-    /// Sends one follower what it lacks, as long as it takes it.
+    /// Sends a follower what it is missing, for as long as it keeps reading.
     pub fn serve(&mut self, id: u64) {
         let now = self.now;
         let Some(stream) = self.streams.get(&id).filter(|stream| !stream.server_gone) else { return };
@@ -306,7 +306,7 @@ impl World {
 
     fn ask_turn(&mut self, id: u64, server: Node) {
         let now = self.now;
-        // A node has one place in the line: its newer stream takes the older one's.
+        // A node has one place in the queue: its newer stream replaces the older one.
         let Some(follower) = self.streams.get(&id).map(|stream| stream.follower) else { return };
         let of_node = |one: &Stream| (one.server, one.follower) == (server, follower) && !one.server_gone;
         let older: Vec<u64> = self.streams.range(..id).filter(|(_, one)| of_node(one)).map(|(id, _)| *id).collect();
@@ -357,7 +357,7 @@ impl World {
         }
     }
 
-    /// What the serving ends do as time goes by.
+    /// The periodic work of the server ends.
     pub fn serve_ticks(&mut self, server: Node) {
         self.serve_all(server);
         // A follower whose machine is gone answers no ping.
@@ -369,7 +369,7 @@ impl World {
         self.streams.retain(|_, stream| !dead(stream));
     }
 
-    /// Own facts, and the freshest of others.
+    /// This node's metadata, and the freshest known of the others.
     fn facts(&mut self, node: Node) -> Vec<Facts> {
         let (life, clock) = (self.peers[node].life, self.clock(node));
         let Some(process) = self.process(node) else { return Vec::new() };

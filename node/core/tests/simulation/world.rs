@@ -26,7 +26,7 @@ pub enum Event {
     /// The next frame from the server to the follower is there; or a request the other way.
     Down(u64),
     Up(u64),
-    /// The owner's current step is done.
+    /// The replica's current step is done.
     Step {
         node: Node,
         life: u64,
@@ -45,10 +45,10 @@ pub enum Event {
     Mend(crate::faults::Mend),
 }
 
-/// What goes wrong how often, chosen per seed.
+/// Fault rates, chosen per seed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rates {
-    /// In a thousand.
+    /// Parts per thousand.
     pub loss: u64,
     pub duplicate: u64,
     pub delay_ms: u64,
@@ -81,7 +81,7 @@ pub struct World {
     pub rates: Rates,
     pub healed: bool,
     pub heal_at: u64,
-    /// The last events in words; `None`: nobody wants to know, and no text is made.
+    /// A trace of the last events; `None` disables tracing.
     pub trace: Option<VecDeque<String>>,
     /// Events are printed as they happen.
     loud: bool,
@@ -167,7 +167,7 @@ impl World {
             return false;
         }
         self.now = at;
-        // A stopped process sees what happened only when it goes on.
+        // A paused process sees events only when it resumes.
         if let Some(resume) = self.concerns(&event).and_then(|node| self.peers[node].stopped_until)
             && resume > self.now
         {
@@ -204,7 +204,7 @@ impl World {
         }
     }
 
-    /// A frame's way over one link: the latency, and what retransmissions of lost packets add.
+    /// The delay of a frame on one link: latency plus retransmissions.
     fn latency(&mut self) -> u64 {
         let mut latency = 100 + self.rng.below(self.rates.delay_ms * 1000 + 1);
         while self.rng.chance(self.rates.loss) {
@@ -281,7 +281,7 @@ impl World {
         }
     }
 
-    /// Counted here, whatever the machines think: nobody sends more full snapshots at once.
+    /// Checks the limit on concurrent full snapshots, independently of the state machines' own count.
     pub fn herd_is_bounded(&self, node: Node) {
         let sending = self.peers[node].sending;
         self.check(sending <= MAX_SNAPSHOTS, || format!("herd: peer {node} sends {sending} snapshots"));

@@ -1,6 +1,5 @@
-//! Values to resources. Total: any bytes give a resource or an error, never a panic. Unknown
-//! fields are ignored (the value's bytes are kept by whoever holds them); what must not be ignored
-//! is named in `needs`.
+//! Decodes resources. Any input yields a resource or an error, never a panic. Unknown fields are ignored, and survive
+//! because the snapshot stores the original bytes. A field that must not be ignored is announced in `needs`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,33 +21,32 @@ use super::policy;
 use crate::MAX_VALUE_BYTES;
 use crate::commit::key_from_proto;
 
-/// Listeners of TLS, TCP and UDP.
+/// The feature number of TLS, TCP and UDP listeners.
 pub(super) const LAYER4: u32 = 20;
-/// TLS hosts as resources by themselves.
+/// The feature number of TLS hosts as separate resources.
 pub(super) const TLS_HOSTS: u32 = 21;
 
-/// Features that this version has for kinds that can't carry `needs` to the table (all but
-/// routes).
+/// The features that this version supports for all kinds except routes, whose `needs` the table checks.
 const FEATURES: &[u32] = &[feature::BACKEND_TLS, feature::PROXY_PROTOCOL, LAYER4, TLS_HOSTS];
 
-/// Why a value is no resource here. Such a resource is held back alone: its previous version goes
-/// on serving.
+/// The reason that a resource cannot be decoded. Only that resource is held back, and its previous version keeps
+/// serving.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The leader's fault, or a newer leader's: this version can't read it.
-    #[error("cannot read it: {0}")]
+    /// The value is invalid, or uses a newer format.
+    #[error("cannot decode the resource: {0}")]
     Malformed(String),
-    /// Nobody's fault: it needs a newer peer.
-    #[error("it needs features {0:?} that this version lacks")]
+    /// The resource needs a newer peer.
+    #[error("the resource needs features {0:?} that this version lacks")]
     Needs(Vec<u32>),
-    /// The leader's fault.
-    #[error("{0} bytes are over the limit of {MAX_VALUE_BYTES} for one resource")]
+    /// The value exceeds the size limit.
+    #[error("{0} bytes exceed the limit of {MAX_VALUE_BYTES} for one resource")]
     TooLarge(usize),
 }
 
 pub(super) type Decoded<T> = Result<T, DecodeError>;
 
-/// The generation in the value of a Gateway or a route, without the rest. `None` where the value can't be read.
+/// Decodes only the generation of a Gateway or route. Returns `None` if the value is malformed.
 pub fn generation(value: &Bytes) -> Option<u64> {
     /// The field that both messages have.
     #[derive(prost::Message)]
@@ -61,12 +59,11 @@ pub fn generation(value: &Bytes) -> Option<u64> {
 
 /// Decodes the value of a resource of `kind`.
 ///
-/// A route that needs features which this version lacks decodes, with its `needs`: the table
-/// answers 500 for it. A filter that this version does not know breaks its rule for the same
-/// reason: a policy that is ignored would fail open.
+/// A route that needs unsupported features still decodes, with its `needs`, and the table responds with 500 for it. An
+/// unknown filter likewise marks its rule as broken, because ignoring a policy would fail open.
 ///
 /// # Errors
-/// The value can't be read by this version.
+/// This version cannot decode the value.
 pub fn decode(kind: Kind, value: &Bytes) -> Result<Resource, DecodeError> {
     if value.len() > MAX_VALUE_BYTES {
         return Err(DecodeError::TooLarge(value.len()));
@@ -133,7 +130,7 @@ fn gateway(message: pb::Gateway) -> Decoded<Gateway> {
         }
         Some(pb::gateway::Address::Fixed(fixed)) => GatewayAddress::Fixed(addresses(&fixed.addresses)?),
         Some(pb::gateway::Address::Node(node)) => GatewayAddress::Node(all(node.ports.clone(), target_port)?),
-        None => return Err(malformed("an unknown kind of address")),
+        None => return Err(malformed("unknown kind of address")),
     };
     listening(message, address)
 }
@@ -160,7 +157,7 @@ fn tls_host(message: pb::TlsHost) -> Decoded<TlsHost> {
 }
 
 fn parameters(message: pb::Parameters) -> Decoded<Parameters> {
-    let range = |text: String| text.parse::<Cidr>().map_err(|_| malformed("a range of addresses is none"));
+    let range = |text: String| text.parse::<Cidr>().map_err(|_| malformed("a CIDR range is invalid"));
     let ranges = |message: pb::Ranges| -> Decoded<Arc<[Cidr]>> { Ok(all(message.ranges, range)?.into()) };
     Ok(Parameters {
         trusted_proxies: message.trusted_proxies.map(ranges).transpose()?,
@@ -183,7 +180,7 @@ fn listener(message: pb::Listener) -> Decoded<Listener> {
         pb::Protocol::TlsPassthrough => Protocol::TlsPassthrough,
         pb::Protocol::Tcp => Protocol::Tcp,
         pb::Protocol::Udp => Protocol::Udp,
-        pb::Protocol::Unspecified => return Err(malformed("an unknown protocol")),
+        pb::Protocol::Unspecified => return Err(malformed("unknown protocol")),
     };
     let versions = TlsVersions { min: message.min_tls.map(tls_version), max: message.max_tls.map(tls_version) };
     Ok(Listener {
@@ -197,7 +194,7 @@ fn listener(message: pb::Listener) -> Decoded<Listener> {
     })
 }
 
-/// A version that is not known is newer than all that are.
+/// An unknown version is newer than all known ones, so it maps to the newest.
 fn tls_version(number: i32) -> TlsVersion {
     match pb::TlsVersion::try_from(number) {
         Ok(pb::TlsVersion::TlsVersion12) => TlsVersion::V12,
@@ -205,7 +202,7 @@ fn tls_version(number: i32) -> TlsVersion {
     }
 }
 
-/// A mode that is not known is the strict one.
+/// An unknown mode maps to the strict one.
 fn clients(message: pb::ClientValidation) -> Decoded<ClientValidation> {
     let mode = match message.mode() {
         pb::ClientValidationMode::AllowValidOnly => ClientValidationMode::AllowValidOnly,
@@ -221,7 +218,7 @@ pub(super) fn host(message: pb::HostPattern) -> Decoded<HostPattern> {
         Some(Pattern::Wildcard(suffix)) => Ok(HostPattern::Wildcard(suffix)),
         Some(Pattern::WildcardOneLabel(suffix)) => Ok(HostPattern::WildcardOneLabel(suffix)),
         Some(Pattern::Any(_)) => Ok(HostPattern::Any),
-        None => Err(malformed("an unknown kind of host pattern")),
+        None => Err(malformed("unknown kind of host pattern")),
     }
 }
 
@@ -258,7 +255,7 @@ fn backend_tls(message: pb::BackendTls) -> Decoded<BackendTls> {
     let name = |message: pb::SubjectName| match message.name {
         Some(Name::Dns(name)) => Ok(SubjectName::Dns(name)),
         Some(Name::Uri(uri)) => Ok(SubjectName::Uri(uri)),
-        None => Err(malformed("an unknown kind of subject name")),
+        None => Err(malformed("unknown kind of subject name")),
     };
     let authorities = match (message.anybody, message.system) {
         (true, _) => Authorities::Anybody,

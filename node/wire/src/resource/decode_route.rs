@@ -1,5 +1,4 @@
-//! Routes from messages. What is not known breaks its rule: a policy that is ignored would fail
-//! open.
+//! Decodes routes. An unknown filter or rewrite marks its rule as broken, because ignoring a policy would fail open.
 
 use std::time::Duration;
 
@@ -105,7 +104,7 @@ fn http_match(message: pb::HttpMatch) -> Decoded<HttpMatch> {
         Some(Path::Regex(regex)) => PathMatch::Regex(regex),
         Some(Path::RegexPrefix(regex)) => PathMatch::RegexPrefix(regex),
         Some(Path::Rpc(rpc)) => PathMatch::Rpc(Box::new(rpc_match(rpc)?)),
-        None => return Err(malformed("an unknown kind of path match")),
+        None => return Err(malformed("unknown kind of path match")),
     };
     Ok(HttpMatch {
         path,
@@ -120,7 +119,7 @@ fn rpc_match(message: pb::RpcMatch) -> Decoded<RpcMatch> {
     let name = |message: pb::NameMatch| match message.name {
         Some(Name::Exact(name)) => Ok(StringMatch::Exact(name)),
         Some(Name::Regex(regex)) => Ok(StringMatch::Regex(regex)),
-        None => Err(malformed("an unknown kind of name match")),
+        None => Err(malformed("unknown kind of name match")),
     };
     Ok(RpcMatch { service: message.service.map(name).transpose()?, method: message.method.map(name).transpose()? })
 }
@@ -130,12 +129,12 @@ fn value_match(message: pb::ValueMatch) -> Decoded<ValueMatch> {
     let value = match message.value {
         Some(Value::Exact(value)) => StringMatch::Exact(value),
         Some(Value::Regex(regex)) => StringMatch::Regex(regex),
-        None => return Err(malformed("an unknown kind of value match")),
+        None => return Err(malformed("unknown kind of value match")),
     };
     Ok(ValueMatch { name: message.name, value })
 }
 
-/// The filters that are known, and whether there are others.
+/// The known filters, and whether any filter is unknown.
 fn filters(messages: Vec<pb::Filter>) -> Decoded<(Vec<Filter>, bool)> {
     use pb::filter::Filter as Kind;
     let mut known = Vec::with_capacity(messages.len());
@@ -197,7 +196,7 @@ fn client_limits(message: &pb::ClientLimits) -> Decoded<ClientLimits> {
 }
 
 fn ranges(texts: &[String]) -> Decoded<Vec<Cidr>> {
-    texts.iter().map(|text| text.parse().map_err(|_| malformed("a range of addresses is none"))).collect()
+    texts.iter().map(|text| text.parse().map_err(|_| malformed("a CIDR range is invalid"))).collect()
 }
 
 fn header_modifier(message: pb::HeaderModifier) -> HeaderModifier {

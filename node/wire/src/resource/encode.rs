@@ -1,4 +1,4 @@
-//! Resources to values. The same resource always gives the same bytes.
+//! Encodes resources. The same resource always yields the same bytes.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use super::encode_route::{nanos, route_message};
 use super::policy;
 use crate::commit::key_to_proto;
 
-/// Encodes a resource. [`Resource::Unknown`] has no encoding of its own (its bytes are kept as
-/// they were received): it gives an empty value.
+/// Encodes a resource. [`Resource::Unknown`] yields an empty value; such resources are relayed as the bytes that were
+/// received.
 pub fn encode(resource: &Resource) -> Bytes {
     match resource {
         Resource::Gateway(gateway) => gateway_message(gateway).encode_to_vec().into(),
@@ -74,7 +74,7 @@ fn parameters(parameters: &Parameters) -> pb::Parameters {
     }
 }
 
-/// What a peer must have to serve a Gateway's listeners.
+/// The features that a peer needs to serve a Gateway's listeners.
 fn needs(gateway: &Gateway) -> Vec<u32> {
     let layer4 = |listener: &Listener| !matches!(listener.protocol, Protocol::Http | Protocol::Https);
     gateway

@@ -1,4 +1,4 @@
-//! Routes to messages.
+//! Encodes routes.
 
 use std::time::Duration;
 
@@ -199,7 +199,7 @@ fn texts(ranges: &[Cidr]) -> Vec<String> {
 fn basic_auth(auth: &BasicAuth) -> pb::BasicAuth {
     let users = match &auth.users {
         Passwords::Sealed(sealed) => sealed.clone().into(),
-        // They never travel like that.
+        // Unsealed password files are never replicated.
         Passwords::Plain(_) => Bytes::new(),
     };
     pb::BasicAuth { realm: auth.realm.clone(), users }
@@ -247,7 +247,7 @@ fn service_ref(service: &Key, port: u16) -> pb::ServiceRef {
     pb::ServiceRef { service: Some(key_to_proto(service)), port: u32::from(port) }
 }
 
-/// Whole nanoseconds; more than 584 years are that many.
+/// A duration in nanoseconds, saturating at about 584 years.
 pub(super) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! Resources to values and back.
+//! Encoding and decoding of resources.
 
 mod decode;
 mod decode_route;

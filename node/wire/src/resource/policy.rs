@@ -1,4 +1,4 @@
-//! Policies, and labels by which they select, to bytes and back.
+//! Encodes and decodes policies, labels and label selectors.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ fn selector(message: pb::LabelSelector) -> Decoded<LabelSelector> {
             Operator::NotIn => LabelRequirement::NotIn(name, values),
             Operator::Exists => LabelRequirement::Exists(name),
             Operator::DoesNotExist => LabelRequirement::DoesNotExist(name),
-            Operator::Unspecified => return Err(malformed("an unknown operator of a label selector")),
+            Operator::Unspecified => return Err(malformed("unknown operator of a label selector")),
         })
     };
     Ok(LabelSelector { requirements: all(message.requirements, requirement)? })
@@ -99,7 +99,7 @@ fn rule_to_proto(rule: &NetworkRule) -> pb::NetworkRule {
     pb::NetworkRule { peers: rule.peers.iter().map(peer).collect(), ports: rule.ports.iter().map(port).collect() }
 }
 
-/// One that needs what this version lacks allows nothing: to hold it back would allow everything.
+/// A policy that needs unsupported features decodes as one that allows nothing. Holding it back would allow everything.
 pub(super) fn network(message: pb::NetworkPolicy) -> Decoded<NetworkPolicy> {
     let known = check_needs(&message.needs).is_ok();
     let rules = |message: pb::NetworkRules| if known { all(message.rules, rule) } else { Ok(Vec::new()) };
@@ -116,7 +116,7 @@ fn rule(message: pb::NetworkRule) -> Decoded<NetworkRule> {
 
 fn peer(message: pb::NetworkPeer) -> Decoded<NetworkPeer> {
     use pb::network_peer::Peer;
-    let range = |text: String| text.parse().map_err(|_| malformed("a range of addresses is none"));
+    let range = |text: String| text.parse().map_err(|_| malformed("a CIDR range is invalid"));
     Ok(match message.peer {
         Some(Peer::Pods(peer)) => NetworkPeer::Pods {
             namespaces: peer.namespaces.map(selector).transpose()?,
@@ -184,13 +184,13 @@ fn authorization_rule_to_proto(rule: &AuthorizationRule) -> pb::AuthorizationRul
     }
 }
 
-/// As [`network`].
+/// Fails closed like [`network`].
 pub(super) fn authorization(message: pb::AuthorizationPolicy) -> Decoded<AuthorizationPolicy> {
     let known = check_needs(&message.needs).is_ok();
     let target = match message.target {
         Some(Target::Pods(pods)) => AuthorizationTarget::Pods(selector(pods)?),
         Some(Target::Gateways(names)) => AuthorizationTarget::Gateways(names.names),
-        None => return Err(malformed("an unknown target of a policy")),
+        None => return Err(malformed("unknown target of a policy")),
     };
     let rules = if known { all(message.rules, authorization_rule)? } else { Vec::new() };
     Ok(AuthorizationPolicy { target, rules })

@@ -1,4 +1,4 @@
-//! Resources survive the way through bytes; other bytes give an error, never a panic.
+//! Tests that resources round-trip, and that invalid bytes yield an error instead of a panic.
 
 use meshgate_core::snapshot::{
     Authorities, BackendTls, Key, Kind, PathMatch, Resource, Route, Rule, Service, ServicePort,
@@ -119,7 +119,7 @@ fn to_a_peer_that_knows_no_unchecked_certificates_nobody_is_trusted() {
     let service = Resource::Service(Service { ports, udp, affinity, distribution, internal_local: false, cluster_ips });
     let value = encode(&service);
     assert_eq!(decode(Kind::Service, &value).unwrap(), service);
-    // Of the TLS only field 5, which older peers skip: no system, no bundles.
+    // The TLS message has only field 5. Older peers skip it and then trust no CA.
     assert!(value.ends_with(b"\x22\x02\x28\x01"), "{value:?}");
 }
 

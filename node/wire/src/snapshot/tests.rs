@@ -17,7 +17,7 @@ fn changes() -> impl Strategy<Value = Vec<LeafChange>> {
     prop::collection::vec(change(), 0..120)
 }
 
-/// What is left after changes, by the obvious way.
+/// The expected contents after the changes, computed naively.
 fn replay(batches: &[Vec<LeafChange>]) -> BTreeMap<Key, Bytes> {
     let mut map = BTreeMap::new();
     for change in batches.iter().flatten() {
@@ -123,7 +123,7 @@ fn untouched_shards_are_shared() {
     assert_eq!(copied, 1);
 }
 
-/// Peers of other versions, and snapshots on disk, have roots that were made so.
+/// Peers of other versions and snapshots on disk depend on this construction.
 #[test]
 fn a_root_is_the_hash_of_256_hashes_of_sorted_leaves() {
     let many: Vec<LeafChange> = (0..600)
