@@ -276,7 +276,9 @@ fn unreadable(error: &regex_syntax::Error) -> String {
 }
 
 fn unusable(error: &BuildError) -> String {
-    error.size_limit().map_or_else(|| error.to_string(), |limit| format!("the compiled regex would take more than {limit} bytes"))
+    error
+        .size_limit()
+        .map_or_else(|| error.to_string(), |limit| format!("the compiled regex would take more than {limit} bytes"))
 }
 
 #[cfg(test)]

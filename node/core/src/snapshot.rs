@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::sanitize::Cidr;
 
-mod guard;
+mod access;
 mod host;
 mod key;
 mod labels;
@@ -20,7 +20,7 @@ mod route;
 mod tls;
 mod tls_host;
 
-pub use guard::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords};
+pub use access::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords};
 pub use host::{HostPattern, Specificity};
 pub use key::{Key, Kind, Root};
 pub use labels::{LabelRequirement, LabelSelector, Labels};

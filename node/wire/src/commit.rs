@@ -7,8 +7,8 @@ use meshgate_core::snapshot::{HeadId, Key, Kind};
 use meshgate_proto::replication::Delta;
 use meshgate_proto::snapshot as pb;
 
-use crate::head::{SignedHead, VerifyError};
 use crate::leaf::{LeafChange, LeafError};
+use crate::signed_header::{SignedHead, VerifyError};
 
 /// A signed snapshot header and the changes that lead to it from `base`. The leader creates commits, and replication
 /// distributes them.

@@ -9,19 +9,19 @@
 
 pub mod answers;
 mod commit;
-mod head;
 mod leaf;
 mod resource;
+mod signed_header;
 mod snapshot;
 mod stream;
 
 pub use commit::{Commit, CommitError, head_id_from_proto, head_id_to_proto, key_from_proto, key_to_proto};
-pub use head::{
+pub use leaf::{Leaf, LeafChange, LeafError, leaf_hash};
+pub use resource::{DecodeError, decode, encode, generation};
+pub use signed_header::{
     Ed25519Signer, HeadSigner, LeaderKey, LeaderVerifier, SignError, SignedHead, VerifyError, decode_head, encode_head,
     sign, verify,
 };
-pub use leaf::{Leaf, LeafChange, LeafError, leaf_hash};
-pub use resource::{DecodeError, decode, encode, generation};
 pub use snapshot::{LimitError, Snapshot, leaf_bytes};
 pub use stream::{StreamError, read_leaves, write_leaves};
 

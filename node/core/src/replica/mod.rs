@@ -8,16 +8,16 @@
 //!
 //! `tests/simulation` runs all of them under injected faults.
 
+mod apply;
 mod election;
 mod follow;
-mod owner;
 mod quarantine;
 mod serve;
 mod source;
 
+pub use apply::{Event, Next, Offered, Outcome, Refusal, Replica, Roots};
 pub use election::{Attempt, DIRECTORY_TIMES, Election, KUBERNETES_TIMES, LeaseTimes, Record, first_rev, next_epoch};
 pub use follow::{After, End, Follow, PATIENCE, SILENCE, Sources, Stay};
-pub use owner::{Event, Next, Offered, Outcome, Refusal, Replica, Roots};
 pub use quarantine::{Death, Pair, Suspects};
 pub use serve::{MAX_SNAPSHOTS, MAX_WAITING, Serve, Serving, Turn, Turns};
 pub use source::{Source, Troubles, choose_source};

@@ -55,6 +55,6 @@ impl Beside {
 
 impl fmt::Debug for Beside {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.0.get().is_some() { "Beside(..)" } else { "Beside" })
+        f.write_str(if self.0.get().is_some() { "RuleExtension(..)" } else { "RuleExtension" })
     }
 }

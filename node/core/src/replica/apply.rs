@@ -105,7 +105,11 @@ impl fmt::Display for Refusal {
             Refusal::Mesh => f.write_str("the snapshot belongs to another mesh"),
             Refusal::Signature => f.write_str("the snapshot is not signed by the leader of its epoch"),
             Refusal::Stale(held) | Refusal::Fenced(held) => {
-                write!(f, "the snapshot is stale: {} is applied, and epoch {} is the lowest accepted", held.id, held.fence)
+                write!(
+                    f,
+                    "the snapshot is stale: {} is applied, and epoch {} is the lowest accepted",
+                    held.id, held.fence
+                )
             }
             Refusal::Conflict => f.write_str("two leaders signed this epoch and revision with different root digests"),
             Refusal::Digest => f.write_str("the snapshot's root digests do not match its resources"),
