@@ -66,6 +66,7 @@ pub(super) fn take_request(scan: &mut Scan, input: &mut BytesMut) -> Result<Opti
     if end > MAX_HEAD {
         return Err(refused::HEAD_TOO_LARGE);
     }
+    check_request_line_length(input)?;
     *scan = Scan::default();
     request(input.split_to(end).freeze()).map(Some)
 }
@@ -76,12 +77,16 @@ fn too_long(input: &[u8]) -> Result<(), Refused> {
     if !first {
         return Err(refused::REQUEST_LINE);
     }
-    if input.len() > MAX_TARGET + AROUND_TARGET
-        && memchr::memchr(b'\n', input.get(..MAX_TARGET + AROUND_TARGET).unwrap_or_default()).is_none()
-    {
-        return Err(refused::TARGET_TOO_LONG);
-    }
+    check_request_line_length(input)?;
     if input.len() >= MAX_HEAD { Err(refused::HEAD_TOO_LARGE) } else { Ok(()) }
+}
+
+/// Applies to complete heads as well as partial ones, so that the result does not depend on how the bytes arrive.
+fn check_request_line_length(input: &[u8]) -> Result<(), Refused> {
+    match input.get(..MAX_TARGET + AROUND_TARGET) {
+        Some(start) if memchr::memchr(b'\n', start).is_none() => Err(refused::TARGET_TOO_LONG),
+        _ => Ok(()),
+    }
 }
 
 /// Parses a request head. It is boxed because it passes through many functions, each of which would copy it.

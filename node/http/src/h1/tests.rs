@@ -373,6 +373,17 @@ fn text() -> impl Strategy<Value = Vec<u8>> {
     proptest::collection::vec(proptest::sample::select(TOKENS), 0..24).prop_map(|parts| parts.concat().into_bytes())
 }
 
+#[test]
+fn the_request_line_limit_does_not_depend_on_read_boundaries() {
+    for (method_length, rejection) in [(53, None), (54, Some(414)), (100, Some(414))] {
+        let head = format!("{} /{} HTTP/1.1\r\n\r\n", "M".repeat(method_length), "a".repeat(MAX_TARGET - 2));
+        for cut in MAX_TARGET..=head.len() {
+            let (first, second) = head.as_bytes().split_at(cut);
+            assert_eq!(head_in_pieces(&[first, second]).err(), rejection, "method of {method_length}, cut at {cut}");
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn a_head_is_the_same_however_it_is_read(
