@@ -292,21 +292,52 @@ pub(super) enum Incoming {
     Data(Bytes),
 }
 
+/// The stream under a [`FrameReader`]: a QUIC stream, or packets in memory when fuzzing.
+pub(super) trait ChunkSource {
+    /// Fills `chunks` from the start and returns how many it filled, or `None` at the end of the stream.
+    fn poll_chunks(&mut self, chunks: &mut [Bytes], cx: &mut Context<'_>) -> Poll<Result<Option<usize>, ReadError>>;
+
+    /// Reads the end of the stream if it has already arrived, as it usually has. QUIC can then release the stream.
+    fn take_end(&mut self);
+}
+
+impl ChunkSource for RecvStream {
+    fn poll_chunks(&mut self, chunks: &mut [Bytes], cx: &mut Context<'_>) -> Poll<Result<Option<usize>, ReadError>> {
+        pin!(self.read_chunks(chunks)).poll(cx)
+    }
+
+    fn take_end(&mut self) {
+        let _ = self.read_chunk(1, true).now_or_never();
+    }
+}
+
 /// Reads frames; data is handed on as it comes. `next` may be cancelled.
-pub(super) struct FrameReader {
-    stream: RecvStream,
+pub(super) struct FrameReader<S = RecvStream> {
+    stream: S,
     buffer: Bytes,
     data_left: usize,
 }
 
 impl FrameReader {
-    pub(super) fn new(stream: RecvStream) -> Self {
-        FrameReader { stream, buffer: Bytes::new(), data_left: 0 }
-    }
-
     /// The stream's number, the same on both sides.
     pub(super) fn number(&self) -> u64 {
         self.stream.id().index()
+    }
+
+    /// Reads bytes without a frame around them, from the end of the last frame on.
+    pub(super) fn poll_raw(&mut self, into: &mut ReadBuf<'_>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.buffer.is_empty() {
+            return Pin::new(&mut self.stream).poll_read(cx, into);
+        }
+        let part = self.buffer.split_to(self.buffer.len().min(into.remaining()));
+        into.put_slice(&part);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: ChunkSource> FrameReader<S> {
+    pub(super) fn new(stream: S) -> Self {
+        FrameReader { stream, buffer: Bytes::new(), data_left: 0 }
     }
 
     pub(super) async fn next(&mut self) -> Result<Incoming, StreamError> {
@@ -344,25 +375,10 @@ impl FrameReader {
                 }));
             }
             if kind == Kind::End {
-                self.take_end();
+                self.stream.take_end();
             }
             return Poll::Ready(Ok(Incoming::Frame(kind, content)));
         }
-    }
-
-    /// The end of the stream is usually there already; reading it lets QUIC forget it.
-    fn take_end(&mut self) {
-        let _ = self.stream.read_chunk(1, true).now_or_never();
-    }
-
-    /// Reads bytes without a frame around them, from the end of the last frame on.
-    pub(super) fn poll_raw(&mut self, into: &mut ReadBuf<'_>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.buffer.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(cx, into);
-        }
-        let part = self.buffer.split_to(self.buffer.len().min(into.remaining()));
-        into.put_slice(&part);
-        Poll::Ready(Ok(()))
     }
 
     /// Reads until the buffer holds `length` bytes.
@@ -380,7 +396,7 @@ impl FrameReader {
     /// Reads what came in so many packets at most.
     fn poll_read<const PACKETS: usize>(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
         let mut chunks = [const { Bytes::new() }; PACKETS];
-        let read = ready!(pin!(self.stream.read_chunks(&mut chunks)).poll(cx))?;
+        let read = ready!(self.stream.poll_chunks(&mut chunks, cx))?;
         let count = read.ok_or(StreamError::Truncated)?;
         if count == 1 && self.buffer.is_empty() {
             self.buffer = std::mem::take(&mut chunks[0]);
@@ -415,7 +431,7 @@ impl FrameReader {
     fn at_end(&mut self) -> bool {
         let ended = self.data_left == 0 && self.buffer == END[..];
         if ended {
-            self.take_end();
+            self.stream.take_end();
         }
         ended
     }

@@ -15,6 +15,9 @@ mod dialler;
 mod endpoint;
 mod flow;
 mod frame;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod gossip;
 mod handle;
 mod header;

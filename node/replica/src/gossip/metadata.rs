@@ -174,8 +174,13 @@ pub(super) fn sign(identity: &NodeIdentity, facts: &Facts, life: Life, serial: u
     if payload.len() > MAX_FACTS {
         return Err(IdentityError::Issue(format!("facts of {} bytes; the limit is {MAX_FACTS}", payload.len())));
     }
-    let (certificate, signature) = identity.sign_with_certificate(&message(identity.trust(), &payload))?;
-    let facts = format!("{}.{}", BASE64.encode(&payload), BASE64.encode(signature));
+    sign_payload(identity, &payload)
+}
+
+/// Signs metadata that is already encoded.
+pub(super) fn sign_payload(identity: &NodeIdentity, payload: &[u8]) -> Result<Signed, IdentityError> {
+    let (certificate, signature) = identity.sign_with_certificate(&message(identity.trust(), payload))?;
+    let facts = format!("{}.{}", BASE64.encode(payload), BASE64.encode(signature));
     Ok(Signed { facts, certificate: encoded(&certificate) })
 }
 

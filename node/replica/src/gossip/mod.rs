@@ -4,6 +4,9 @@
 //! what they say of themselves, because gossip relays values and any member may rewrite another's.
 
 mod admission;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod members;
 mod metadata;
 mod metrics;

@@ -31,6 +31,9 @@ pub use issue::{ISSUE, MAX_ISSUED, decode_issue, encode_issue};
 pub use rpc::Caller;
 pub use server::ServerTask;
 pub use start::{Handles, ReplicaTask, Tasks, start};
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub use store::fuzzing;
 pub use types::{
     Applied, BindError, BoxedIo, Dialer, ForwardError, ForwardHandler, Io, KeyEnsurer, KeyLookup, LiveReport, Origin,
     PeerInfo, PeerView, RefusedCommit, ReplicaConfig,

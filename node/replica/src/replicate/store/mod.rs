@@ -5,6 +5,9 @@
 //! and never stops an apply.
 
 mod base;
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing;
 mod load;
 mod log;
 mod marker;

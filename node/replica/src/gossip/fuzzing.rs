@@ -1,0 +1,54 @@
+//! Entry points for the `gossip` fuzz target in `node/fuzz`. Not a public API.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use chitchat::{ChitchatId, ChitchatMessage, Deserializable as _, Serializable as _};
+use meshgate_identity::NodeIdentity;
+
+use super::admission::Guard;
+use super::metadata::{self, Facts, Life, Signed};
+
+/// The generation and address in the golden payload.
+const GOLDEN: Life = Life { generation: 7, address: SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 1, 0, 1)), 1) };
+
+/// Verifies the two gossip values of `identity`'s node.
+pub fn verify(identity: &NodeIdentity, value: String, certificate: String) -> Option<Facts> {
+    let (id, signed) = (metadata::gossip_id(identity.node()), Signed { facts: value, certificate });
+    metadata::verify(identity.trust(), &id, GOLDEN, &signed).ok().map(|verified| verified.facts)
+}
+
+/// The two gossip values for this metadata. `None` if it is too large.
+pub fn sign(identity: &NodeIdentity, metadata: &Facts) -> Option<(String, String)> {
+    metadata::sign(identity, metadata, GOLDEN, 1).ok().map(|signed| (signed.facts, signed.certificate))
+}
+
+/// Signs an arbitrary payload and verifies the result.
+pub fn sign_and_verify(identity: &NodeIdentity, payload: &[u8]) -> Option<Facts> {
+    let signed = metadata::sign_payload(identity, payload).expect("the key can sign");
+    verify(identity, signed.facts, signed.certificate)
+}
+
+/// Filters a message as a node that knows no member does. Returns the message and the number of IDs removed.
+pub fn filter_message(message: &[u8]) -> Option<(Vec<u8>, usize)> {
+    Guard::default().admit(&"sender".into(), message)
+}
+
+/// Whether the gossip library can decode a message.
+pub fn is_readable(mut message: &[u8]) -> bool {
+    ChitchatMessage::deserialize(&mut message).is_ok()
+}
+
+/// A SYN message that lists this many generations of one node.
+pub fn syn_message(generations: u16) -> Vec<u8> {
+    // Magic number, version and type.
+    let mut message = vec![0x53, 0xb0, 0, 0];
+    generations.serialize(&mut message);
+    for generation in 0..generations {
+        ChitchatId::new("a", generation.into(), GOLDEN.address).serialize(&mut message);
+        // Heartbeat and two versions.
+        message.extend([0; 24]);
+    }
+    "mesh".to_owned().serialize(&mut message);
+    assert!(is_readable(&message), "the library's format has changed");
+    message
+}
