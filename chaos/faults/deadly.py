@@ -39,7 +39,7 @@ class DeadlyRoute(Fault):
         deaths = 0
         while not peer.alive():
             deaths += 1
-            self.check(len(peer.said("kills on purpose")) == deaths, "it died of something else")
+            self.check(len(peer.said("aborting on purpose")) == deaths, "it died of something else")
             self.check(deaths <= DEATHS, f"it is not held back after {DEATHS} deaths")
             peer.up_since = None
             peer.start()

@@ -1,12 +1,12 @@
-//! Bytes as version 1 wrote them, which every later version must read: one line each in `testdata/v1`. Nothing
-//! rewrites them. A message that is not there yet gets its line by `UPDATE=1 cargo test --workspace --lib`.
+//! Golden encodings from version 1, which every later version must be able to read. Each is one line of a file in
+//! `testdata/v1`, and is never rewritten. `UPDATE=1 cargo test --workspace --lib` adds the line of a new message.
 
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::path::Path;
 
-/// What version 1 wrote under this name. `now` is only written down where there is nothing yet.
+/// Returns the golden bytes stored under `name`. With `UPDATE` set, a missing entry is recorded from `now`.
 pub(crate) fn frozen(file: &str, name: &str, now: &[u8]) -> Vec<u8> {
     let folder = Path::new(&std::env::var("CARGO_MANIFEST_DIR").expect("cargo runs the tests")).join("../testdata/v1");
     let path = folder.join(format!("{file}.hex"));

@@ -125,7 +125,7 @@ async fn who_may_not_join_is_told_why() {
     assert!(refused(ask(address, ca.trust(), "").await).contains("0 bytes"));
     assert!(refused(ask(address, ca.trust(), &"t".repeat(20_000)).await).contains("20000 bytes"));
     assert!(unavailable(ask(address, ca.trust(), "token-unknown").await).contains("away"));
-    assert!(refused(ask(address, ca.trust(), "token-..%2f").await).contains("not a name"));
+    assert!(refused(ask(address, ca.trust(), "token-..%2f").await).contains("invalid name"));
     let key = NodeKey::generate().unwrap();
     let mut csr = key.signing_request().unwrap();
     *csr.last_mut().unwrap() ^= 1;

@@ -1,4 +1,4 @@
-//! Service accounts: whom pods speak as.
+//! Kubernetes service accounts, which are the identities of pods.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl Account {
     }
 
     fn parts(&self) -> (&str, &str) {
-        // Namespaces have no slash, and it was made with one.
+        // `new` always inserts a slash, and a namespace cannot contain one.
         self.0.split_once('/').unwrap_or_default()
     }
 }

@@ -1,4 +1,4 @@
-//! The mesh's certificate authority, as far as this process holds it.
+//! A CA's key and certificate, and the X.509 profiles of the certificates that it issues.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -20,7 +20,7 @@ pub(super) const BACKDATED: Duration = Duration::from_secs(300);
 /// How long a node's certificate is valid.
 pub(super) const NODE_LIFE: Duration = Duration::from_secs(24 * 3600);
 
-/// What a node's certificate is good for: both ends of a connection.
+/// The extended key usages of a node certificate: TLS server and TLS client.
 pub(super) fn node_usages() -> Vec<ExtendedKeyUsagePurpose> {
     vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]
 }
@@ -31,7 +31,7 @@ pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A leaf's content, without its key.
+/// The contents of a leaf certificate, apart from its key.
 pub(super) struct Leaf<'a> {
     pub id: &'a SpiffeId,
     pub usages: Vec<ExtendedKeyUsagePurpose>,
@@ -55,7 +55,7 @@ impl Authority {
         self.issuer.key().serialized_der()
     }
 
-    /// Issues a certificate; returns it with the time of its end.
+    /// Issues a certificate and returns it with its expiry time.
     pub(super) fn issue(
         &self,
         leaf: Leaf<'_>,
@@ -74,12 +74,12 @@ impl Authority {
     }
 }
 
-/// A new CA key.
+/// Generates a CA key.
 pub(super) fn generate_key() -> Result<KeyPair, IdentityError> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(issue)
 }
 
-/// A CA's certificate for a key.
+/// Creates a self-signed CA certificate.
 pub(super) fn self_signed(mesh_id: &str, key: &KeyPair) -> Result<CertificateDer<'static>, IdentityError> {
     let now = SystemTime::now();
     let mut params = params(&format!("meshgate mesh {mesh_id}"), now - CA_BACKDATED, now + CA_LIFE);
@@ -95,7 +95,7 @@ fn params(common_name: &str, not_before: SystemTime, not_after: SystemTime) -> C
     params.not_before = epoch + since(not_before);
     params.not_after = epoch + since(not_after);
     params.distinguished_name = DistinguishedName::new();
-    // X.520 limits a common name to 64 characters; the URI is what counts.
+    // X.520 limits a common name to 64 characters. Only the URI is used for verification.
     params.distinguished_name.push(DnType::CommonName, common_name.chars().take(64).collect::<String>());
     params
 }

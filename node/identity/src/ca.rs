@@ -1,5 +1,5 @@
-//! A mesh's certificate authority, wherever it is kept: in the run folder of one machine, or in a
-//! cluster's Secret that only reconcilers can read.
+//! The mesh's certificate authority. It is stored in the run folder of one machine, or in a Kubernetes Secret that only
+//! reconcilers can read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use super::authority::{self, Authority, Leaf, NODE_LIFE, node_usages};
 use super::x509::{certificates, pem};
 use super::{Account, Authorities, IdentityError, NodeName, SpiffeId, Trust};
 
-/// What a mesh consists of, as it is kept. The key is for reconcilers only.
+/// The stored form of a mesh's first CA. Only reconcilers may read the key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct CaFiles {
-    /// The mesh's name: 16 hexadecimal digits.
+    /// The mesh ID: 16 hexadecimal digits.
     pub mesh_id: String,
     /// The CA's private key (PEM).
     pub key: String,
@@ -24,7 +24,7 @@ pub struct CaFiles {
 }
 
 impl CaFiles {
-    /// Those of a new mesh.
+    /// Generates the ID and CA of a new mesh.
     pub fn generate() -> Result<Self, IdentityError> {
         let mesh_id = new_mesh_id();
         let key = authority::generate_key()?;
@@ -33,24 +33,24 @@ impl CaFiles {
     }
 }
 
-/// A CA that issues. Cheap to clone; clones change together.
+/// Issues the mesh's certificates. Cheap to clone; a rotation applies to all clones.
 #[derive(Clone)]
 pub struct MeshCa {
     mesh_id: Arc<str>,
-    /// What the mesh began with: its other secrets are derived from it.
+    /// The mesh's first CA. Other secrets are derived from its key, so they survive a rotation.
     first: Arc<Authority>,
     now: Arc<ArcSwap<Now>>,
     trust: Trust,
 }
 
-/// Who signs, and whom the mesh believes.
+/// The signing CA and the trusted roots.
 struct Now {
     authority: Arc<Authority>,
     roots: Arc<[CertificateDer<'static>]>,
 }
 
 impl MeshCa {
-    /// Reads what is kept; `origin` names where, for errors. Trusted are `roots` (PEM).
+    /// Loads a stored CA and trusts `roots` (PEM). `origin` names the storage location in errors.
     pub fn open(files: &CaFiles, roots: &str, origin: &str) -> Result<Self, IdentityError> {
         let wrong = |what: &str, why: String| IdentityError::Ca(format!("{origin}: {what}: {why}"));
         check_mesh_id(&files.mesh_id).map_err(|why| wrong("mesh_id", why))?;
@@ -63,7 +63,7 @@ impl MeshCa {
         Ok(MeshCa { mesh_id: files.mesh_id.as_str().into(), first, now: Arc::new(now), trust })
     }
 
-    /// Signs and believes as `kept` says from now on. Returns whether that is another way than before.
+    /// Adopts the signing CA and the roots of a rotation state. Returns whether they changed.
     pub fn follow(&self, kept: &Authorities) -> Result<bool, IdentityError> {
         let roots = certificates(&kept.roots()).map_err(IdentityError::Ca)?;
         if *self.now.load().roots == *roots {
@@ -72,39 +72,39 @@ impl MeshCa {
         let key = KeyPair::from_pem(&kept.signing.key).map_err(|error| IdentityError::Ca(error.to_string()))?;
         let certificate = certificates(&kept.signing.certificate).map_err(IdentityError::Ca)?.swap_remove(0);
         let authority = Arc::new(Authority::new(certificate, key)?);
-        // Signs first: what is renewed when other roots are believed must be by the new one.
+        // Switch the signer first: new roots trigger renewals, which the new CA must sign.
         self.now.store(Arc::new(Now { authority, roots: roots.clone().into() }));
         self.trust.replace(&roots)
     }
 
-    /// The mesh's name.
+    /// The mesh ID.
     pub fn mesh_id(&self) -> &str {
         &self.mesh_id
     }
 
-    /// Whom the mesh believes.
+    /// The mesh's trust store.
     pub fn trust(&self) -> &Trust {
         &self.trust
     }
 
-    /// The roots that are believed, for who joins; the one that signs first.
+    /// The trusted roots, with the signing CA first. Joining nodes receive them.
     pub fn roots(&self) -> Arc<[CertificateDer<'static>]> {
         Arc::clone(&self.now.load().roots)
     }
 
-    /// The certificate of the authority that the mesh began with.
+    /// The certificate of the mesh's first CA.
     pub fn certificate(&self) -> &CertificateDer<'static> {
         self.first.certificate()
     }
 
-    /// Issues a certificate for a node to whoever holds the key of a signing request (PKCS#10, DER).
-    /// Of the request only its key counts, and that it is signed with it.
+    /// Issues a node certificate for a signing request (PKCS#10, DER). The request's signature is verified, and only
+    /// its public key is used.
     pub fn sign_request(&self, node: &NodeName, csr: &[u8]) -> Result<CertificateDer<'static>, IdentityError> {
         let id = SpiffeId::node(&self.mesh_id, node)?;
         self.certify(csr, Leaf { id: &id, usages: node_usages(), life: NODE_LIFE })
     }
 
-    /// The same for a service account, by which a node speaks for its pods.
+    /// Issues a workload certificate for a signing request. A node uses it to act for the service account's pods.
     pub fn sign_workload(
         &self,
         account: &Account,
@@ -124,8 +124,8 @@ impl MeshCa {
         Ok(self.authority().issue(leaf, &request.public_key)?.0)
     }
 
-    /// A secret of the node that outlives its process: keys QUIC's stateless resets, with which a
-    /// restarted process ends the connections of the one before it at once.
+    /// Derives a node's key for QUIC stateless resets. It survives a restart, so a new process can close the
+    /// connections of the previous one at once.
     pub fn reset_secret(&self, node: &NodeName) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new_derive_key("meshgate 2026-11 quic stateless reset");
         hasher.update(self.first.secret());
@@ -133,8 +133,8 @@ impl MeshCa {
         *hasher.finalize().as_bytes()
     }
 
-    /// The key that session tokens are sealed with, as a private key, because those get to all peers. The same
-    /// from every reconciler: sessions outlive leaders.
+    /// Derives the key that seals session tokens. It has the form of a private key because private keys are already
+    /// distributed to all peers. Every reconciler derives the same one, so sessions survive a change of leader.
     pub fn sealing_key(&self) -> PrivateKeyDer<'static> {
         // PKCS#8 around an ed25519 key (RFC 8410 7).
         const WRAPPING: [u8; 16] =
@@ -160,12 +160,12 @@ impl std::fmt::Debug for MeshCa {
     }
 }
 
-/// A name for a new mesh.
+/// Generates a mesh ID.
 pub(super) fn new_mesh_id() -> String {
     format!("{:016x}", rand::random::<u64>())
 }
 
-/// 16 hexadecimal digits: it becomes a folder's name and part of SPIFFE ids.
+/// Checks that a mesh ID is 16 hexadecimal digits, because it is used in folder names and SPIFFE IDs.
 pub(super) fn check_mesh_id(mesh_id: &str) -> Result<(), String> {
     let hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
     match mesh_id.len() == 16 && mesh_id.bytes().all(hex) {

@@ -1,4 +1,4 @@
-//! What a client's certificate says about it.
+//! The subject, names and fingerprint of a client certificate.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::keys::hex;
 
-/// Names that are kept of a certificate.
+/// Maximum subject alternative names recorded for a certificate.
 const MAX_NAMES: usize = 8;
 
-/// Characters that are kept of a name.
+/// Names are truncated to this many characters.
 const MAX_LENGTH: usize = 256;
 
 /// A client's certificate that a listener verified.
@@ -31,7 +31,7 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// Reads a certificate in DER. What can't be read stays empty.
+    /// Parses a DER certificate. Fields that cannot be parsed are left empty.
     pub fn read(der: &[u8], trust: Arc<[Key]>) -> Self {
         let mut hash = [0; 32];
         hash.copy_from_slice(digest(&SHA256, der).as_ref());

@@ -2,55 +2,55 @@
 
 use std::path::{Path, PathBuf};
 
-/// What went wrong with an identity.
+/// An error in loading, issuing or verifying keys and certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// A file or folder could not be read or written.
     #[error("{}: {source}", path.display())]
     Io {
-        /// Which one.
+        /// The file or folder.
         path: PathBuf,
-        /// Why.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The run folder is not safe to keep keys in, or holds something else.
+    /// The run folder is unsafe for keys, or its content is invalid.
     #[error("run folder {}: {reason}", path.display())]
     Folder {
-        /// Which one.
+        /// The folder.
         path: PathBuf,
-        /// What is wrong, and what to do.
+        /// The problem, and how to fix it.
         reason: String,
     },
-    /// A file was read and can't be used.
+    /// A file's content is invalid.
     #[error("{}: {reason}", path.display())]
     Content {
-        /// Which one.
+        /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The problem.
         reason: String,
     },
-    /// The mesh's CA, as it is kept, can't be used.
+    /// The stored CA is invalid.
     #[error("the mesh's CA: {0}")]
     Ca(String),
-    /// A certificate could not be made.
+    /// A certificate could not be issued.
     #[error("cannot issue a certificate: {0}")]
     Issue(String),
-    /// A certificate or a signature is not to be believed.
+    /// A certificate or signature failed verification.
     #[error("not trusted: {0}")]
     Untrusted(String),
-    /// A private key is unusable, or does not belong to its hash.
+    /// A private key is invalid, or does not match its hash or certificate.
     #[error("private key: {0}")]
     Key(String),
     /// A TLS configuration or handshake failed.
     #[error("mesh TLS: {0}")]
     Tls(String),
-    /// A peer did not finish in time.
-    #[error("mesh TLS: no answer within {0:?}")]
+    /// A connect or handshake timed out.
+    #[error("mesh TLS: timed out after {0:?}")]
     Timeout(std::time::Duration),
 }
 
 impl IdentityError {
-    /// A file was read and is not what it should be, so another one may be made.
+    /// Whether a file's content is invalid, in which case the caller may replace the file.
     pub fn is_unusable_content(&self) -> bool {
         matches!(self, IdentityError::Content { .. })
     }

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::IdentityError;
 use super::error::{folder, io_error};
 
-/// Makes a folder for keys, and refuses one that others can read.
+/// Creates a folder for keys. Refuses an existing one that another user owns or can access.
 pub(super) fn private_folder(path: &Path) -> Result<(), IdentityError> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io_error(path))?;
     let metadata = fs::metadata(path).map_err(io_error(path))?;
@@ -34,7 +34,7 @@ pub(super) fn read_if_present(path: &Path) -> Result<Option<String>, IdentityErr
     }
 }
 
-/// Makes a file with this content unless it exists, and returns the content that it has.
+/// Atomically creates a file unless it exists, and returns the file's actual content.
 pub(super) fn link_if_absent(path: &Path, content: &str) -> Result<String, IdentityError> {
     let temporary = path.with_extension(format!("tmp-{:016x}", rand::random::<u64>()));
     write_private(&temporary, content.as_bytes()).map_err(io_error(&temporary))?;
@@ -47,7 +47,7 @@ pub(super) fn link_if_absent(path: &Path, content: &str) -> Result<String, Ident
     }
 }
 
-/// Writes a file that only its owner can read; whoever reads it sees the whole of it or what was there before.
+/// Atomically replaces a file with one that only its owner can read.
 pub(super) fn replace_private(path: &Path, text: &str) -> Result<(), IdentityError> {
     let temporary = path.with_extension(format!("tmp-{:016x}", rand::random::<u64>()));
     write_private(&temporary, text.as_bytes())

@@ -1,5 +1,5 @@
-//! TLS where nodes join: the reconciler shows who it is, by a certificate of its own kind; who comes
-//! shows a token afterwards.
+//! TLS for join requests. The server presents a reconciler certificate. The client presents none, and authenticates
+//! with a token afterwards.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -20,18 +20,18 @@ use super::tls::{join_client_config, join_server_config};
 use super::x509::{new_key, signing_key};
 use super::{IdentityError, MeshCa, NodeName, SpiffeId, Trust};
 
-/// The protocol that these connections carry.
+/// ALPN protocol of join connections.
 const ALPN: &[u8] = b"meshgate-join/1";
 
-/// Accepts and opens connections on which nodes join.
+/// Accepts and opens join connections.
 #[derive(Clone)]
 pub struct JoinTls(TlsAcceptor);
 
 impl JoinTls {
-    /// The reconciler's side.
+    /// Creates the reconciler's side, which issues its own certificate from `ca`.
     pub fn server(ca: MeshCa, node: NodeName) -> Result<Self, IdentityError> {
         let shown = Shown { ca, node, current: Mutex::default() };
-        // Fails here rather than at each handshake.
+        // Issue the first certificate now, so that an error surfaces at startup and not at each handshake.
         shown.now()?;
         Ok(JoinTls(TlsAcceptor::from(join_server_config(Arc::new(shown), ALPN)?)))
     }
@@ -41,7 +41,7 @@ impl JoinTls {
         limited(self.0.accept(stream)).await
     }
 
-    /// The joining node's side: whoever answers has to be a reconciler.
+    /// Connects as a joining node. The server must present a reconciler certificate.
     pub async fn dial(trust: &Trust, address: SocketAddr) -> Result<client::TlsStream<TcpStream>, IdentityError> {
         let config = join_client_config(trust, ALPN)?;
         let stream = limited(TcpStream::connect(address)).await?;
@@ -49,12 +49,12 @@ impl JoinTls {
         let stream = limited(TlsConnector::from(config).connect(name, stream)).await?;
         match stream.get_ref().1.alpn_protocol() {
             Some(ALPN) => Ok(stream),
-            _ => Err(tls(std::io::Error::other("the other side speaks another protocol"))),
+            _ => Err(tls(std::io::Error::other("the server did not negotiate the join protocol"))),
         }
     }
 }
 
-/// Shows a reconciler's certificate, and issues a new one when half of its life is gone.
+/// Presents the reconciler certificate, and renews it at half of its lifetime.
 struct Shown {
     ca: MeshCa,
     node: NodeName,
@@ -66,7 +66,7 @@ impl Shown {
         let mut current = self.current.lock();
         let trust = self.ca.trust();
         let fresh = |(certified, renew_at): &&(Arc<CertifiedKey>, SystemTime)| {
-            // More is left when a clock that was ahead has been put right: then nobody believes it yet.
+            // Too much time is left if the clock was ahead and has been corrected. Such a certificate is not valid yet.
             let left = renew_at.duration_since(SystemTime::now()).unwrap_or_default();
             let in_time = !left.is_zero() && left < NODE_LIFE / 2 + BACKDATED;
             in_time && certified.cert.first().is_some_and(|one| trust.is_current(one))
@@ -92,6 +92,6 @@ impl fmt::Debug for Shown {
 
 impl ResolvesServerCert for Shown {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.now().inspect_err(|error| tracing::warn!(%error, "no certificate for who joins")).ok()
+        self.now().inspect_err(|error| tracing::warn!(%error, "cannot issue the join server's certificate")).ok()
     }
 }

@@ -1,4 +1,5 @@
-//! What a node has by joining, kept on tmpfs (0600), so that its restart needs nobody.
+//! The credentials that a node gets by joining, and the public trust bundle. The credentials are stored on tmpfs (mode
+//! 0600), so that the process can restart without a reconciler.
 
 use std::path::{Path, PathBuf};
 
@@ -16,16 +17,16 @@ use super::{IdentityError, NodeName, Trust};
 
 const FILE: &str = "identity.json";
 
-/// A key before it has a certificate: a node's, or a service account's.
+/// A private key that awaits its certificate, for a node or a service account.
 pub struct NodeKey(pub(super) KeyPair);
 
 impl NodeKey {
-    /// A new one.
+    /// Generates a key.
     pub fn generate() -> Result<Self, IdentityError> {
         new_key().map(NodeKey)
     }
 
-    /// A signing request (PKCS#10, DER) for it. Whoever signs decides for whom.
+    /// Creates a signing request (PKCS#10, DER). It names no subject, because the issuer decides that.
     pub fn signing_request(&self) -> Result<Vec<u8>, IdentityError> {
         let request = CertificateParams::default().serialize_request(&self.0);
         let request = request.map_err(|error| IdentityError::Issue(error.to_string()))?;
@@ -33,26 +34,27 @@ impl NodeKey {
     }
 }
 
-/// A node's membership of a mesh.
+/// The credentials of a node that has joined a mesh.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joined {
     pub(super) mesh_id: String,
     pub(super) node: String,
-    /// Whom to believe (PEM).
+    /// The trusted roots (PEM).
     roots: String,
     /// The node's certificate (PEM).
     certificate: String,
     /// Its private key (PEM).
     pub(super) key: String,
-    /// Keys QUIC's stateless resets; hexadecimal digits.
+    /// The secret for QUIC stateless resets, in hexadecimal.
     reset_secret: String,
-    /// The service account by which it joined: its uid.
+    /// The UID of the service account with which the node joined.
     #[serde(default)]
     account: String,
 }
 
 impl Joined {
-    /// What a reconciler answered for this key. `before` is what it takes the place of.
+    /// Builds credentials from the certificate that a reconciler issued for `key`, and verifies it. The reset secret is
+    /// carried over from `before`, the credentials being replaced.
     pub fn new(
         trust: &TrustFile,
         node: &NodeName,
@@ -74,29 +76,29 @@ impl Joined {
         Ok(joined)
     }
 
-    /// The same membership, got by this service account token.
+    /// Records the service account of the token with which the node joined.
     pub fn by_token(self, token: &str) -> Self {
         Joined { account: account_uid(token).unwrap_or_default(), ..self }
     }
 
-    /// Whether the installation to which this token belongs is the one that joined: a service account that was
-    /// removed and made anew is another one. True for a token that names none.
+    /// Whether these credentials were obtained by the installation to which `token` belongs. A service account that was
+    /// deleted and recreated counts as a different one. Returns true if the token names no account.
     pub fn is_by_account_of(&self, token: &str) -> bool {
         account_uid(token).is_none_or(|account| account == self.account)
     }
 
-    /// The same membership, with the roots that the mesh has now.
+    /// Returns a copy that trusts the roots of `trust`.
     pub fn believing(&self, trust: &TrustFile) -> Self {
         Joined { roots: trust.roots.clone(), ..self.clone() }
     }
 
-    /// Whether its certificate is worth anything where these roots are believed.
+    /// Whether the certificate belongs to the mesh of `trust` and chains to one of its roots. Expiry is ignored.
     pub fn is_known_to(&self, trust: &TrustFile) -> bool {
         let known = |trust: Trust| self.certificate().is_ok_and(|certificate| trust.is_known(&certificate));
         trust.mesh_id == self.mesh_id && trust.trust().is_ok_and(known)
     }
 
-    /// Reads what an earlier process kept in the run folder, which it makes.
+    /// Reads the credentials that an earlier process stored in the run folder. Creates the folder if it is missing.
     pub fn read(run: &Path) -> Result<Option<Self>, IdentityError> {
         private_folder(run)?;
         let path = run.join(FILE);
@@ -108,23 +110,23 @@ impl Joined {
         Ok(Some(joined))
     }
 
-    /// Keeps it: whoever reads sees the whole of it or what was there before.
+    /// Stores the credentials in the run folder, atomically.
     pub fn write(&self, run: &Path) -> Result<(), IdentityError> {
         let text = serde_json::to_string(self).map_err(|error| IdentityError::Issue(error.to_string()))?;
         replace_private(&run.join(FILE), &text)
     }
 
-    /// The node.
+    /// The node's name.
     pub fn node(&self) -> NodeName {
         NodeName::from(self.node.as_str())
     }
 
-    /// The mesh.
+    /// The mesh ID.
     pub fn mesh_id(&self) -> &str {
         &self.mesh_id
     }
 
-    /// The roots that it came with, as if they were mounted.
+    /// The stored roots as a [`TrustFile`], without join or seed addresses.
     pub fn trust_file(&self) -> TrustFile {
         TrustFile { mesh_id: self.mesh_id.clone(), roots: self.roots.clone(), join: Vec::new(), seeds: Vec::new() }
     }
@@ -138,8 +140,8 @@ impl Joined {
         all.map(|mut all| all.swap_remove(0)).map_err(|why| IdentityError::Untrusted(format!("certificate: {why}")))
     }
 
-    /// Keys QUIC's stateless resets: the same for every process of this node, so that a restarted one
-    /// ends the connections of the one before it at once.
+    /// The key for QUIC stateless resets. All processes of this node share it, so a new process can close the
+    /// connections of the previous one at once.
     pub fn reset_secret(&self) -> [u8; 32] {
         *blake3::Hasher::new_derive_key("meshgate 2026-11 quic stateless reset")
             .update(self.reset_secret.as_bytes())
@@ -154,37 +156,37 @@ impl std::fmt::Debug for Joined {
     }
 }
 
-/// The uid of the service account that a token names. The token is the process's own, so nothing of it is verified.
+/// Reads the service account UID from a token. The token is this process's own, so it is not verified.
 fn account_uid(token: &str) -> Option<String> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
     claims.pointer("/kubernetes.io/serviceaccount/uid")?.as_str().map(str::to_owned)
 }
 
-/// What everybody may know of a mesh: the trust ConfigMap, as it is mounted.
+/// The public trust bundle of a mesh, as mounted from the trust ConfigMap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustFile {
-    /// The mesh's name.
+    /// The mesh ID.
     pub mesh_id: String,
-    /// Whom to believe (PEM).
+    /// The trusted roots (PEM).
     pub roots: String,
-    /// Where reconcilers answer who joins.
+    /// The addresses of the reconcilers' join servers.
     pub join: Vec<std::net::SocketAddr>,
-    /// Where gossip may begin.
+    /// Gossip seed addresses.
     pub seeds: Vec<std::net::SocketAddr>,
 }
 
 impl TrustFile {
-    /// The ConfigMap's key of the mesh's name.
+    /// The ConfigMap key of the mesh ID.
     pub const MESH_ID: &str = "mesh_id";
-    /// The ConfigMap's key of the roots.
+    /// The ConfigMap key of the roots.
     pub const ROOTS: &str = "roots.pem";
-    /// The ConfigMap's key of the addresses to join at.
+    /// The ConfigMap key of the join addresses.
     pub const JOIN: &str = "join";
-    /// The ConfigMap's key of gossip's seeds.
+    /// The ConfigMap key of the gossip seeds.
     pub const SEEDS: &str = "seeds";
 
-    /// Reads the mounted folder. `None`: it is not there yet, or empty.
+    /// Reads the mounted folder. Returns `None` if the mesh ID or the roots are not there yet.
     pub fn read(folder: &Path) -> Result<Option<Self>, IdentityError> {
         let file = |name: &str| read_if_present(&folder.join(name));
         let (Some(mesh_id), Some(roots)) = (file(Self::MESH_ID)?, file(Self::ROOTS)?) else { return Ok(None) };
@@ -200,18 +202,18 @@ impl TrustFile {
         Ok(Some(read))
     }
 
-    /// Trust in its roots.
+    /// Builds a trust store from the roots.
     pub fn trust(&self) -> Result<Trust, IdentityError> {
         Trust::new(&self.mesh_id, &self.certificates()?)
     }
 
-    /// Its roots.
+    /// Parses the roots.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
         certificates(&self.roots).map_err(|why| IdentityError::Untrusted(format!("roots: {why}")))
     }
 }
 
-/// Addresses, one a line. What is none is passed over: they are hints.
+/// Parses one address from each line. Invalid lines are skipped, because the addresses are only hints.
 pub fn addresses(text: &str) -> Vec<std::net::SocketAddr> {
     text.lines().filter_map(|line| line.trim().parse().ok()).collect()
 }

@@ -1,5 +1,5 @@
-//! Private keys of listeners, by the hash of their public key: in memory, and on tmpfs so that a
-//! restart of the process keeps them. Never in a snapshot.
+//! The private keys of listeners, indexed by the hash of their public key. They are held in memory and on tmpfs, so
+//! that they survive a restart of the process. They are never part of a snapshot.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
@@ -21,13 +21,13 @@ use super::{IdentityError, NodeName, RunDir};
 /// SHA-256 of a public key's SubjectPublicKeyInfo in DER.
 pub type KeyHash = [u8; 32];
 
-/// Most keys that are kept; a listener certificate each.
+/// Maximum number of keys. Each listener certificate has one.
 const MAX_KEYS: usize = 100_000;
 /// Largest key file that is read.
 const MAX_KEY_BYTES: u64 = 64 * 1024;
 const SUFFIX: &str = "key";
 
-/// The keys that this peer serves. Share it by `Arc`.
+/// The private keys that this peer holds. Share it with an `Arc`.
 pub struct KeyStore {
     folder: PathBuf,
     keys: RwLock<Keys>,
@@ -36,7 +36,7 @@ pub struct KeyStore {
 #[derive(Default)]
 struct Keys {
     entries: HashMap<KeyHash, Entry>,
-    /// What the leader, if it is this process, serves to others.
+    /// Reference counts of the keys whose certificates this process publishes as the leader.
     given_out: Counts<KeyHash>,
 }
 
@@ -44,11 +44,11 @@ struct Keys {
 struct Entry {
     signing: Arc<dyn SigningKey>,
     der: Arc<Secret>,
-    /// This process made it, and keeps it.
+    /// This process derived the key itself, and never forgets it.
     own: bool,
 }
 
-/// Bytes that are overwritten when they go (best effort: copies inside TLS are out of reach).
+/// Bytes that are zeroed on drop. This is best effort: copies inside the TLS library are out of reach.
 struct Secret(Vec<u8>);
 
 impl Drop for Secret {
@@ -59,19 +59,19 @@ impl Drop for Secret {
 }
 
 impl KeyStore {
-    /// A store in the node's part of the run folder, which it makes. Call [`KeyStore::load`] next.
+    /// Opens the node's key folder under the run folder, creating it if needed. Call [`KeyStore::load`] next.
     pub fn open(run: &RunDir, node: &NodeName) -> Result<Self, IdentityError> {
         Self::in_folder(run.keys_dir(node))
     }
 
-    /// A store in a folder of its own.
+    /// Opens a store in `folder`, creating it if needed.
     pub fn in_folder(folder: PathBuf) -> Result<Self, IdentityError> {
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(io_error(&folder))?;
         Ok(KeyStore { folder, keys: RwLock::default() })
     }
 
-    /// Reads what an earlier process left; returns how many keys there are. A file that is not
-    /// what its name says is removed and counts for nothing.
+    /// Loads the keys that an earlier process stored, and returns how many there are. A file whose content does not
+    /// match its name is removed.
     pub fn load(&self) -> Result<usize, IdentityError> {
         for file in fs::read_dir(&self.folder).map_err(io_error(&self.folder))? {
             let path = file.map_err(io_error(&self.folder))?.path();
@@ -79,7 +79,7 @@ impl KeyStore {
             match entry {
                 Some((hash, entry)) => self.put(hash, entry)?,
                 None => {
-                    tracing::warn!(file = %path.display(), "not a usable key file; removed");
+                    tracing::warn!(file = %path.display(), "removing an invalid key file");
                     let _ = fs::remove_file(&path);
                 }
             }
@@ -87,7 +87,7 @@ impl KeyStore {
         Ok(self.len())
     }
 
-    /// Keeps a key, if it belongs to the hash.
+    /// Stores a key in memory and in the folder. Fails if it does not match `hash`.
     pub fn insert(&self, hash: KeyHash, key: PrivateKeyDer<'_>) -> Result<(), IdentityError> {
         let entry = Entry::belonging(&key, &hash)?;
         if self.get(&hash).is_some() {
@@ -104,8 +104,8 @@ impl KeyStore {
         self.put(hash, entry)
     }
 
-    /// Keeps a key that this process can make again, for as long as it lives: in memory only. Returns the
-    /// hash of its public key.
+    /// Adds a key that this process can derive again. It stays in memory until the process ends, and is not written to
+    /// the folder. Returns the hash of its public key.
     pub fn keep(&self, key: &PrivateKeyDer<'_>) -> Result<KeyHash, IdentityError> {
         let (hash, entry) = Entry::new(key)?;
         self.put(hash, Entry { own: true, ..entry })?;
@@ -123,21 +123,22 @@ impl KeyStore {
         PrivateKeyDer::try_from(der.0.as_slice()).ok().map(|key| key.clone_key())
     }
 
-    /// What this process publishes as the leader has a certificate more for each of `served`, and one less for each of
-    /// `withdrawn`. A key can't be forgotten while it has any, because the next head may need what no table needs yet, or
-    /// any more.
+    /// Updates the reference counts of keys that this process publishes as the leader: one more for each of `served`,
+    /// and one fewer for each of `withdrawn`. A referenced key cannot be forgotten, because the next snapshot may need
+    /// a key that the current table does not.
     pub fn give_out(&self, served: &[KeyHash], withdrawn: &[KeyHash]) {
         let given_out = &mut self.keys.write().given_out;
         given_out.add(served);
         given_out.remove(withdrawn);
     }
 
-    /// This process publishes nothing any more.
+    /// Clears the reference counts, when this process stops publishing.
     pub fn withdraw_all(&self) {
         self.keys.write().given_out = Counts::default();
     }
 
-    /// Removes these, from memory and from disk, but for what is given out. Others that come meanwhile stay.
+    /// Removes these keys from memory and from the folder, except those that are published or derived by this process.
+    /// Keys that are added concurrently are not affected.
     pub fn forget(&self, unwanted: &BTreeSet<KeyHash>) {
         let gone: Vec<KeyHash> = {
             let mut keys = self.keys.write();
@@ -152,7 +153,7 @@ impl KeyStore {
         for hash in gone {
             let path = self.path(&hash);
             if let Err(error) = fs::remove_file(&path) {
-                tracing::warn!(file = %path.display(), %error, "a key that is no longer needed stays on disk");
+                tracing::warn!(file = %path.display(), %error, "cannot remove an unused key file");
             }
         }
     }
@@ -197,22 +198,22 @@ impl fmt::Debug for KeyStore {
 }
 
 impl Entry {
-    /// A key and the hash of its public key.
+    /// Parses a key and computes the hash of its public key.
     fn new(key: &PrivateKeyDer<'_>) -> Result<(KeyHash, Self), IdentityError> {
         let signing = rustls::crypto::aws_lc_rs::sign::any_supported_type(key)
             .map_err(|error| IdentityError::Key(error.to_string()))?;
-        let public = signing.public_key().ok_or_else(|| IdentityError::Key("its public key is not known".into()))?;
+        let public = signing.public_key().ok_or_else(|| IdentityError::Key("cannot derive the public key".into()))?;
         let hash: Result<KeyHash, _> = digest(&SHA256, &public).as_ref().try_into();
-        let hash = hash.map_err(|_| IdentityError::Key("its hash has another length".into()))?;
+        let hash = hash.map_err(|_| IdentityError::Key("unexpected length of the public key hash".into()))?;
         Ok((hash, Entry { signing, der: Arc::new(Secret(key.secret_der().to_vec())), own: false }))
     }
 
-    /// A key, if it belongs to the hash.
+    /// Parses a key and checks that it matches `hash`.
     fn belonging(key: &PrivateKeyDer<'_>, hash: &KeyHash) -> Result<Self, IdentityError> {
         let (found, entry) = Entry::new(key)?;
         match found == *hash {
             true => Ok(entry),
-            false => Err(IdentityError::Key(format!("does not belong to {}", hex(hash)))),
+            false => Err(IdentityError::Key(format!("does not match the public key hash {}", hex(hash)))),
         }
     }
 }
@@ -241,7 +242,7 @@ fn hash_of(path: &Path) -> Option<KeyHash> {
     Some(hash)
 }
 
-/// In hexadecimal digits.
+/// Formats a hash in hexadecimal.
 pub(super) fn hex(hash: &KeyHash) -> String {
     use fmt::Write as _;
     hash.iter().fold(String::new(), |mut text, byte| {

@@ -1,4 +1,4 @@
-//! A leader's key: made for one epoch, certified by the mesh's CA, signs heads.
+//! The leader's key, which is generated for one epoch, certified by the mesh's CA, and signs snapshot headers.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use rcgen::{ExtendedKeyUsagePurpose, KeyPair};
 use super::authority::Leaf;
 use super::{IdentityError, MeshCa, NodeName, SpiffeId};
 
-/// A leader's certificate ends with the CA's; heads are checked without regard to it anyway.
+/// Lifetime of a leader certificate. Verification of snapshot headers ignores its expiry.
 const LEADER_LIFE: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The key with which one leader signs in one epoch.
@@ -38,16 +38,16 @@ impl LeaderKey {
         self.epoch
     }
 
-    /// What readers need to believe its signatures.
+    /// The certificate (DER) with which followers verify its signatures.
     pub fn certificate_der(&self) -> &[u8] {
         &self.certificate
     }
 
-    /// Signs.
+    /// Signs a message with Ed25519.
     pub fn sign(&self, message: &[u8]) -> [u8; 64] {
         let mut signature = [0; 64];
         let signed = self.key.sign(message);
-        // An ed25519 signature has 64 bytes; were it not so, zeros verify nowhere.
+        // An Ed25519 signature always has 64 bytes. Otherwise this returns zeros, which never verify.
         if signed.as_ref().len() == signature.len() {
             signature.copy_from_slice(signed.as_ref());
         }

@@ -1,4 +1,15 @@
-//! Who a peer is and whom it believes: names, certificates of the mesh, private keys of listeners.
+//! Identity and trust in a mesh: the CA, the certificates of nodes, leaders and workloads, mesh TLS, and the private
+//! keys of listeners.
+//!
+//! # Modules
+//!
+//! - Names: `names`, `account` and `spiffe`.
+//! - Issuing: `ca`, `authority`, `rotation`, and `run_dir` for directory mode.
+//! - Joining on Kubernetes: [`mod@join`], `join_tls` and `joined`.
+//! - This process's certificates: `node`, `leader` and `workloads`.
+//! - Verifying: `trust`, `proof` and `snapshot_signing`.
+//! - TLS between peers: `tls` and `mesh_tls`.
+//! - Listeners and their clients: `keys`, `client_certificate` and `seal`.
 
 mod account;
 mod authority;

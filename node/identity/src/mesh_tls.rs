@@ -10,10 +10,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::{IdentityError, NodeIdentity, NodeName};
 
-/// The protocol that connections for replication carry.
+/// ALPN protocol of replication connections.
 pub const SYNC_ALPN: &[u8] = b"meshgate-sync/1";
 
-/// How long a connect, and then a handshake, may take.
+/// Timeout of the TCP connect, and separately of the handshake.
 const LIMIT: Duration = Duration::from_secs(3);
 
 /// Opens and accepts connections of the mesh. Cheap to clone.
@@ -25,25 +25,25 @@ pub struct MeshTls {
 }
 
 impl MeshTls {
-    /// For one identity; its renewals are followed. For replication.
+    /// Creates connectors for replication. They pick up renewals of `identity`.
     pub fn new(identity: NodeIdentity) -> Result<Self, IdentityError> {
         Self::speaking(identity, SYNC_ALPN)
     }
 
-    /// The same for another protocol.
+    /// Like [`MeshTls::new`], for another ALPN protocol.
     pub fn speaking(identity: NodeIdentity, alpn: &'static [u8]) -> Result<Self, IdentityError> {
         let acceptor = TlsAcceptor::from(identity.server_config(&[alpn])?);
         Ok(MeshTls { identity, acceptor, alpn })
     }
 
-    /// Performs the server's side of the handshake; returns who called.
+    /// Performs the server's side of the handshake, and returns the stream with the client's node name.
     pub async fn accept(&self, stream: TcpStream) -> Result<(TlsStream<TcpStream>, NodeName), IdentityError> {
         let _ = stream.set_nodelay(true);
         let stream = limited(self.acceptor.accept(stream)).await?;
         self.named(stream.into())
     }
 
-    /// Connects from `bind_ip`, if given, to `node`, or to whichever node answers at the address.
+    /// Connects to `node`, or to any mesh node at the address if `node` is `None`. `bind_ip` is the source address.
     pub async fn dial(
         &self,
         node: Option<&NodeName>,
@@ -65,14 +65,14 @@ impl MeshTls {
     fn named(&self, stream: TlsStream<TcpStream>) -> Result<(TlsStream<TcpStream>, NodeName), IdentityError> {
         let (_, connection) = stream.get_ref();
         if connection.alpn_protocol() != Some(self.alpn) {
-            return Err(IdentityError::Tls("the peer speaks another protocol".into()));
+            return Err(IdentityError::Tls("the peer did not negotiate the expected ALPN protocol".into()));
         }
         let node = self.identity.trust().peer_node(connection.peer_certificates().unwrap_or_default())?;
         Ok((stream, node))
     }
 }
 
-/// Within the time that a connect or a handshake may take.
+/// Runs a connect or a handshake with its timeout.
 pub(super) async fn limited<T>(work: impl Future<Output = std::io::Result<T>>) -> Result<T, IdentityError> {
     timeout(LIMIT, work).await.map_err(|_| IdentityError::Timeout(LIMIT))?.map_err(tls)
 }

@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
-/// A node's name (`nodeName`, SPIFFE id, state folder).
+/// A node's name, as used in Kubernetes' `nodeName`, in its SPIFFE ID and for its state folder.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeName(pub Arc<str>);
 
@@ -14,7 +14,7 @@ impl fmt::Display for NodeName {
     }
 }
 
-/// For look-ups by what is no name of its own: equal, ordered and hashed as the text is.
+/// Allows map lookups by `&str`. Equality, order and hash are those of the text.
 impl Borrow<str> for NodeName {
     fn borrow(&self) -> &str {
         &self.0
@@ -27,12 +27,12 @@ impl From<&str> for NodeName {
     }
 }
 
-/// One process of a node: 64 random bits, so that two generations can overlap in an upgrade.
+/// Identifies one process of a node with 64 random bits, so that two processes can overlap during an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct InstanceId(pub u64);
 
 impl InstanceId {
-    /// A new one.
+    /// Generates a new ID.
     pub fn random() -> Self {
         InstanceId(rand::random())
     }

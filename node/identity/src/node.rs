@@ -1,4 +1,5 @@
-//! This node's own certificate: issued, renewed at half of its life, used to sign and for TLS.
+//! This node's certificate, which signs its gossip and authenticates its TLS connections. It is renewed at half of its
+//! lifetime.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,11 +17,11 @@ use super::authority::{BACKDATED, Leaf, NODE_LIFE, node_usages};
 use super::x509::{new_key, signing_key, validity};
 use super::{IdentityError, InstanceId, Joined, MeshCa, NodeName, SpiffeId, Trust, tls};
 
-/// How often the clock and the mesh's CA are looked at, and how soon a failed renewal is tried again.
+/// Interval of the check whether renewal is due, and of retries after a failed renewal.
 const RENEW_CHECK: Duration = Duration::from_secs(2);
 
-/// Who this node is. Cheap to clone; a renewal shows in all clones and in every TLS configuration
-/// that was made from them.
+/// This node's identity. Cheap to clone. A renewal applies to all clones, and to every TLS configuration made from
+/// them.
 #[derive(Clone)]
 pub struct NodeIdentity(Arc<Inner>);
 
@@ -28,7 +29,7 @@ struct Inner {
     node: NodeName,
     instance: InstanceId,
     trust: Trust,
-    /// Who holds the CA issues for itself; who joined asks a reconciler.
+    /// Set if this node holds the CA and renews by itself. A node that joined asks a reconciler.
     ca: Option<MeshCa>,
     current: ArcSwap<Current>,
 }
@@ -50,17 +51,17 @@ impl NodeIdentity {
         Ok(NodeIdentity(Arc::new(inner)))
     }
 
-    /// A node that has joined, with what it keeps of that.
+    /// Loads the identity of a node that has joined.
     pub fn joined(joined: &Joined, instance: InstanceId) -> Result<Self, IdentityError> {
         let current = ArcSwap::from_pointee(kept(joined)?);
         let inner = Inner { node: joined.node(), instance, trust: joined.trust()?, ca: None, current };
         Ok(NodeIdentity(Arc::new(inner)))
     }
 
-    /// Shows what a node that joined got anew. Whom it believes stays as it was.
+    /// Switches to renewed credentials. The trusted roots do not change.
     pub fn replace(&self, joined: &Joined) -> Result<(), IdentityError> {
         if joined.mesh_id != self.0.trust.mesh_id() || joined.node() != self.0.node {
-            let other = format!("node {} of mesh {} is not this one", joined.node, joined.mesh_id);
+            let other = format!("the credentials are for another node: {} of mesh {}", joined.node, joined.mesh_id);
             return Err(IdentityError::Untrusted(other));
         }
         self.0.current.store(Arc::new(kept(joined)?));
@@ -72,33 +73,33 @@ impl NodeIdentity {
         &self.0.node
     }
 
-    /// This process.
+    /// The ID of this process.
     pub fn instance(&self) -> InstanceId {
         self.0.instance
     }
 
-    /// Whom it believes.
+    /// The trust store that verifies peers.
     pub fn trust(&self) -> &Trust {
         &self.0.trust
     }
 
-    /// When the present certificate ends.
+    /// The expiry time of the current certificate.
     pub fn not_after(&self) -> SystemTime {
         self.0.current.load().not_after
     }
 
-    /// The present certificate.
+    /// The current certificate.
     pub fn certificate_der(&self) -> CertificateDer<'static> {
         // A certified key always has its end-entity certificate first.
         self.0.current.load().certified.cert.first().cloned().unwrap_or_else(|| CertificateDer::from(Vec::new()))
     }
 
-    /// Signs with the node's key; [`Trust::verify_signed_by`] is the other side.
+    /// Signs with the node's key. [`Trust::verify_signed_by`] verifies the signature.
     pub fn sign(&self, message: &[u8]) -> Result<Vec<u8>, IdentityError> {
         self.sign_with_certificate(message).map(|(_, signature)| signature)
     }
 
-    /// Signs, and returns the certificate of the key that did, so that a renewal can't fall between.
+    /// Signs, and returns the certificate of the signing key. The two match even during a renewal.
     pub fn sign_with_certificate(&self, message: &[u8]) -> Result<(CertificateDer<'static>, Vec<u8>), IdentityError> {
         let current = self.0.current.load();
         let signature = current.sign(message)?;
@@ -120,26 +121,26 @@ impl NodeIdentity {
         tls::client_config(self, expected, alpn)
     }
 
-    /// How far the present certificate's life has gone, 1 at its end. By the wall clock, since that is
-    /// what others judge the certificate by.
+    /// The elapsed fraction of the certificate's lifetime, which is 1 at expiry. It uses the wall clock, as peers do
+    /// when they validate the certificate.
     pub fn spent(&self) -> f64 {
         self.0.current.load().spent(SystemTime::now())
     }
 
-    /// Issues a new certificate now. Only for who holds the CA.
+    /// Issues a new certificate now. Fails unless this node holds the CA.
     pub fn renew(&self) -> Result<(), IdentityError> {
         let ca = self.0.ca.as_ref().ok_or_else(|| IdentityError::Issue("this node does not hold the CA".into()))?;
         self.0.current.store(Arc::new(issue(ca, &self.0.node)?));
         Ok(())
     }
 
-    /// Whether the present certificate is by the CA that signs now.
+    /// Whether the current signing CA issued the certificate.
     pub fn is_current(&self) -> bool {
         self.trust().is_current(&self.certificate_der())
     }
 
-    /// Renews at half of each certificate's life, and when the mesh has another CA, until the process is cut. Only
-    /// for who holds the CA.
+    /// Renews the certificate at half of its lifetime and after a CA rotation, until the drain reaches [`Phase::Cut`].
+    /// Only for a node that holds the CA.
     pub async fn renew_loop(self, drain: Drain) {
         loop {
             tokio::select! {
@@ -151,7 +152,7 @@ impl NodeIdentity {
             }
             match self.renew() {
                 Ok(()) => tracing::info!(node = %self.0.node, "node certificate renewed"),
-                Err(error) => tracing::warn!(node = %self.0.node, %error, "node certificate not renewed; trying again"),
+                Err(error) => tracing::warn!(node = %self.0.node, %error, "node certificate renewal failed; retrying"),
             }
         }
     }
@@ -164,11 +165,11 @@ impl NodeIdentity {
 impl Current {
     pub(super) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, IdentityError> {
         let signed = self.signer.sign(&SystemRandom::new(), message);
-        signed.map(|signature| signature.as_ref().to_vec()).map_err(|_| IdentityError::Key("it did not sign".into()))
+        signed.map(|signature| signature.as_ref().to_vec()).map_err(|_| IdentityError::Key("signing failed".into()))
     }
 
-    /// How far its life has gone, 1 at its end. Also before its beginning: a clock that was ahead has been put right, and
-    /// nobody else believes the certificate yet.
+    /// The elapsed fraction of the lifetime, which is 1 at expiry. It is also 1 if the certificate is not valid yet,
+    /// which happens when a clock that was ahead has been corrected.
     pub(super) fn spent(&self, now: SystemTime) -> f64 {
         let life = self.not_after.duration_since(self.issued).unwrap_or_default();
         let gone = now.duration_since(self.issued).map_err(|ahead| ahead.duration());
@@ -197,14 +198,14 @@ fn issue(ca: &MeshCa, node: &NodeName) -> Result<Current, IdentityError> {
     current(certificate, &pair, SystemTime::now(), not_after)
 }
 
-/// What was got by joining, checked: the certificate is this node's and fits the key.
+/// Loads stored credentials, and checks that the certificate names this node and matches the key.
 fn kept(joined: &Joined) -> Result<Current, IdentityError> {
     let pair = KeyPair::from_pem(&joined.key).map_err(|error| IdentityError::Key(error.to_string()))?;
     loaded(joined.certificate()?, &pair, &SpiffeId::node(&joined.mesh_id, &joined.node())?)
 }
 
-/// A certificate that somebody else issued, checked: it is for `expected` and fits the key. Its end is not checked,
-/// because others may still believe it.
+/// Loads a certificate that was issued elsewhere, and checks that it names `expected` and matches the key. Expiry is
+/// not checked, because peers may still accept it during the grace period.
 pub(super) fn loaded(
     certificate: CertificateDer<'static>,
     pair: &KeyPair,
@@ -216,7 +217,7 @@ pub(super) fn loaded(
     }
     let (issued, not_after) = validity(&certificate)?;
     let current = current(certificate, pair, issued, not_after)?;
-    current.certified.keys_match().map_err(|_| IdentityError::Key("does not fit the certificate".into()))?;
+    current.certified.keys_match().map_err(|_| IdentityError::Key("does not match the certificate".into()))?;
     Ok(current)
 }
 

@@ -1,4 +1,4 @@
-//! Whether who says to speak for a pod has proven it.
+//! Verifies a peer's proof that it may act for a service account.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,25 +10,25 @@ use super::workloads::CONTEXT;
 use super::x509::validity;
 use super::{Account, IdentityError, SpiffeId, Trust};
 
-/// Why a proof is not believed.
+/// The reason why a proof was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum Unproven {
-    /// The certificate has ended.
-    #[error("the certificate of {0} has ended")]
+    /// The certificate has expired.
+    #[error("the certificate of {0} has expired")]
     Expired(Account),
-    /// It is of another trust domain.
-    #[error("{0} is of another mesh")]
+    /// The certificate belongs to another trust domain.
+    #[error("{0} belongs to another mesh")]
     Domain(SpiffeId),
-    /// Another key signed, or for another connection.
+    /// The signature was made with another key, or for another connection.
     #[error("the signature of {0} is not for this connection")]
     Signature(Account),
-    /// It is none that the mesh's CA issued for a service account.
+    /// The certificate is not a workload certificate from the mesh's CA.
     #[error(transparent)]
     Untrusted(#[from] IdentityError),
 }
 
 impl Unproven {
-    /// A word for metrics.
+    /// The metric label of this reason.
     pub fn reason(&self) -> &'static str {
         match self {
             Unproven::Expired(_) => "expired",
@@ -40,8 +40,9 @@ impl Unproven {
 }
 
 impl Trust {
-    /// The service account that a chain is for, and when its certificate ends; `signature` must be over what only
-    /// the two ends of this connection know ([`WorkloadCertificate::prove`](super::WorkloadCertificate::prove)).
+    /// Verifies a proof, and returns the service account and its certificate's expiry time. `signature` must cover
+    /// `exported`, this connection's keying material
+    /// ([`WorkloadCertificate::prove`](super::WorkloadCertificate::prove)).
     pub fn proven(
         &self,
         chain: &[CertificateDer<'_>],
@@ -55,7 +56,7 @@ impl Trust {
             return Err(Unproven::Domain(id));
         }
         let Role::Workload(account) = &id.role else {
-            return Err(untrusted(format!("{id} is no service account")));
+            return Err(untrusted(format!("{id} is not a service account")));
         };
         let account = account.clone();
         match self.verified(chain, KeyUsage::client_auth(), UnixTime::now()) {
@@ -70,7 +71,7 @@ impl Trust {
         Ok((account, validity(leaf)?.1))
     }
 
-    /// Whether a certificate that ends then is believed now.
+    /// Whether a certificate with this expiry time is still accepted, counting the grace period if it is enabled.
     pub fn lasts(&self, not_after: SystemTime) -> bool {
         let now = SystemTime::now();
         let end = UnixTime::since_unix_epoch(not_after.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO));

@@ -1,7 +1,7 @@
-//! Which certificate authorities a mesh has: one, or two while it changes from one to another.
+//! CA rotation. A mesh has one certificate authority, or two during a rotation.
 //!
-//! A change has three steps. First everybody believes the new authority too; then it signs; then the old one is
-//! believed no more. Each begins when every peer has done the one before, so that no handshake ever fails by it.
+//! A rotation has three steps: every peer trusts the new CA as well, then the new CA starts signing, then the old CA is
+//! no longer trusted. Each step starts only when every peer has completed the previous one, so no handshake fails.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use super::authority;
 use super::ca::CaFiles;
 use super::x509::{certificates, pem, short};
 
-/// An authority as it is kept.
+/// A CA's key and certificate, as stored.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptAuthority {
     /// Its private key (PEM).
@@ -19,44 +19,47 @@ pub struct KeptAuthority {
     pub(super) certificate: String,
 }
 
-/// The authorities of a mesh, as they are kept: for reconcilers only.
+/// The stored rotation state of a mesh. It holds private keys, so only reconcilers may read it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authorities {
-    /// The mesh's name.
+    /// The mesh ID.
     mesh_id: String,
-    /// It signs.
+    /// The CA that signs certificates.
     pub(super) signing: KeptAuthority,
-    /// It will sign, once every peer believes it.
+    /// The CA that will sign once every peer trusts it.
     pub(super) next: Option<KeptAuthority>,
-    /// It signed before (its certificate, PEM), and is believed while anything that it signed is in use.
+    /// The certificate (PEM) of the previous CA, which is trusted while anything that it signed is in use.
     pub(super) before: Option<String>,
-    /// The operator's word by which the last change began; another one begins another change.
+    /// The operator's trigger value that started the last rotation. A different value starts another.
     word: String,
 }
 
-/// What a peer says of the authorities that it believes.
+/// A peer's report of the CAs that it trusts.
 #[derive(Clone, Copy, Debug)]
 pub struct Believes<'a> {
-    /// Short digests of their certificates, the one that signs first.
+    /// Fingerprints of the CA certificates, with the signing CA first.
     pub roots: &'a [String],
-    /// Nothing that the peer holds was signed by another one than the first.
+    /// Whether the signing CA issued every certificate that the peer holds.
     pub settled: bool,
 }
 
 impl Authorities {
-    /// A mesh that has the one that it began with.
+    /// The state of a mesh that has never rotated its CA.
     pub fn first(files: &CaFiles) -> Self {
         let signing = KeptAuthority { key: files.key.clone(), certificate: files.certificate.clone() };
         Authorities { mesh_id: files.mesh_id.clone(), signing, next: None, before: None, word: String::new() }
     }
 
-    /// The mesh's name.
+    /// The mesh ID.
     pub fn mesh_id(&self) -> &str {
         &self.mesh_id
     }
 
-    /// The next step, if it is time. `word`: the operator's, if there is any; `peers`: all that are there. An error
-    /// says who keeps it from going on.
+    /// Returns the next state and a log message, or `None` if no rotation is requested or in progress. `word` is the
+    /// operator's trigger value, and `peers` must list every live peer.
+    ///
+    /// # Errors
+    /// [`StepError::Waits`] names the peers that have not completed the current step.
     pub fn step(
         &self,
         word: Option<&str>,
@@ -70,20 +73,20 @@ impl Authorities {
                 let root = digest(&next.certificate)?;
                 let before = Some(self.signing.certificate.clone());
                 let after = Authorities { signing: next.clone(), next: None, before, ..self.clone() };
-                let said = "every peer believes the mesh's new CA: it signs now";
-                (after, said, "believe the mesh's new CA", lack(&|peer| peer.roots.contains(&root)))
+                let said = "CA rotation: every peer trusts the new CA, which now signs certificates";
+                (after, said, "trust the new CA", lack(&|peer| peer.roots.contains(&root)))
             }
             (None, Some(_)) => {
                 let root = digest(&self.signing.certificate)?;
                 let after = Authorities { before: None, ..self.clone() };
-                let said = "nothing is left of what the mesh's old CA signed: it is believed no more";
+                let said = "CA rotation complete: all certificates are renewed and the old CA is no longer trusted";
                 let done = |peer: &Believes<'_>| peer.settled && peer.roots.first() == Some(&root);
-                (after, said, "have renewed what the mesh's old CA signed", lack(&done))
+                (after, said, "have renewed the certificates from the old CA", lack(&done))
             }
             (None, None) => {
                 let Some(word) = word.filter(|word| *word != self.word) else { return Ok(None) };
                 let after = Authorities { next: Some(generate(&self.mesh_id)?), word: word.to_owned(), ..self.clone() };
-                return Ok(Some((after, "the mesh gets another CA: first every peer is to believe it")));
+                return Ok(Some((after, "CA rotation started: waiting for every peer to trust the new CA")));
             }
         };
         match missing.is_empty() {
@@ -92,25 +95,25 @@ impl Authorities {
         }
     }
 
-    /// All certificates that are believed (PEM), the one that signs first.
+    /// All trusted CA certificates (PEM), with the signing CA first.
     pub(super) fn roots(&self) -> String {
         let next = self.next.as_ref().map(|next| next.certificate.as_str());
         [Some(self.signing.certificate.as_str()), next, self.before.as_deref()].into_iter().flatten().collect()
     }
 }
 
-/// Why a change of authorities does not go on.
+/// The reason why a rotation cannot advance.
 #[derive(Debug, thiserror::Error)]
 pub enum StepError {
-    /// Peers have not done the last step.
-    #[error("waits until these peers {what}: {}", nodes.join(", "))]
+    /// Some peers have not completed the current step.
+    #[error("waiting until these peers {what}: {}", nodes.join(", "))]
     Waits {
-        /// What they are to do.
+        /// The action that is pending.
         what: &'static str,
-        /// Who.
+        /// The nodes that have not completed it.
         nodes: Vec<String>,
     },
-    /// What is kept can't be used.
+    /// The stored state is invalid.
     #[error(transparent)]
     Identity(#[from] IdentityError),
 }

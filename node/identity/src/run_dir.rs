@@ -1,8 +1,7 @@
-//! Directory mode's run folder: what all processes of one machine share.
+//! The run folder of directory mode, which holds the CA that all processes on one machine share.
 //!
-//! Each file is made by link-if-absent (write a temporary file, hard-link it to its name), so of
-//! several processes that start at once one wins, file by file, and the others read what it wrote:
-//! the mesh's name, then the CA's key, then the certificate for that key, then the trust bundle.
+//! Each file is written under a temporary name and then hard-linked into place. When several processes start at once,
+//! one wins each file and the others read it. The order is mesh ID, CA key, CA certificate, trust bundle.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,9 +15,9 @@ use super::error::folder;
 use super::files::{link_if_absent, private_folder, read_if_present, replace_private};
 use super::{Authorities, IdentityError, NodeName, Trust, authority, pem};
 
-/// Where the authorities are kept once the mesh has had another than its first.
+/// The file with the rotation state. It exists once a rotation has started.
 const AUTHORITIES: &str = "authorities.json";
-/// Where an operator asks for another one.
+/// The file that an operator writes to request a CA rotation.
 const ROTATE: &str = "rotate-ca";
 
 /// A run folder that is open.
@@ -35,7 +34,7 @@ struct MeshFile {
 }
 
 impl RunDir {
-    /// Opens the folder, and makes it and what it lacks. Refuses one that others can read.
+    /// Opens the folder, and creates it and any missing files. Refuses a folder that other users can access.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, IdentityError> {
         let path = path.as_ref();
         private_folder(path)?;
@@ -65,20 +64,20 @@ impl RunDir {
         Ok(run)
     }
 
-    /// The mesh's authorities, as they are kept now.
+    /// Reads the rotation state.
     pub fn authorities(&self) -> Result<Authorities, IdentityError> {
         let path = self.path.join(AUTHORITIES);
         let Some(text) = read_if_present(&path)? else { return Ok(Authorities::clone(&self.first)) };
         serde_json::from_str(&text).map_err(|error| IdentityError::Content { path, reason: error.to_string() })
     }
 
-    /// Keeps them. For who leads.
+    /// Stores the rotation state. Only the leader should call this.
     pub fn keep(&self, authorities: &Authorities) -> Result<(), IdentityError> {
         let text = serde_json::to_string(authorities).map_err(|error| IdentityError::Issue(error.to_string()))?;
         replace_private(&self.path.join(AUTHORITIES), &text)
     }
 
-    /// What the operator wrote to have another CA, if anything.
+    /// Reads the operator's trigger value for a CA rotation, if there is one.
     pub fn rotation(&self) -> Result<Option<String>, IdentityError> {
         Ok(read_if_present(&self.path.join(ROTATE))?.map(|word| word.trim().to_owned()))
     }
@@ -88,12 +87,12 @@ impl RunDir {
         &self.path
     }
 
-    /// The mesh's name: 16 hexadecimal digits.
+    /// The mesh ID: 16 hexadecimal digits.
     pub fn mesh_id(&self) -> &str {
         self.ca.mesh_id()
     }
 
-    /// Whom the mesh believes.
+    /// The mesh's trust store.
     pub fn trust(&self) -> &Trust {
         self.ca.trust()
     }
@@ -108,7 +107,7 @@ impl RunDir {
         self.ca.reset_secret(node)
     }
 
-    /// Where a node's listener keys are kept.
+    /// The folder of a node's listener keys.
     pub fn keys_dir(&self, node: &NodeName) -> PathBuf {
         self.path.join("keys").join(&*node.0)
     }

@@ -1,33 +1,33 @@
-//! Seals what only peers of the mesh may read, with a key that all of them have.
+//! Encrypts data that only mesh peers may read, with a key that they all hold.
 
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-/// What htpasswd files are sealed for.
+/// The key derivation context for htpasswd files.
 pub const PASSWORDS: &str = "meshgate 2026-12 passwords of users";
 
-/// Seals and opens.
+/// Deterministic authenticated encryption with AES-256-GCM-SIV.
 pub struct Seal(LessSafeKey);
 
 impl Seal {
-    /// With a key that is made of a private one for a purpose: what was sealed for another can't be opened.
-    /// `None`: the library can't.
+    /// Derives a key from a private key and a purpose. Data sealed for one purpose cannot be opened for another.
+    /// Returns `None` if the crypto library rejects the key.
     pub fn new(purpose: &str, private: &[u8]) -> Option<Self> {
         let key = blake3::derive_key(purpose, private);
         Some(Seal(LessSafeKey::new(UnboundKey::new(&AES_256_GCM_SIV, &key).ok()?)))
     }
 
-    /// Always the same: with this cipher (RFC 8452) it shows no more than that two texts are equal.
+    /// The nonce is fixed. With this cipher (RFC 8452), that reveals only whether two plaintexts are equal.
     fn nonce() -> Nonce {
         Nonce::assume_unique_for_key([0; NONCE_LEN])
     }
 
-    /// Seals bytes together with a label, without which they can't be opened.
+    /// Encrypts `bytes`, with `label` as associated data.
     pub fn seal(&self, label: &str, mut bytes: Vec<u8>) -> Option<Vec<u8>> {
         self.0.seal_in_place_append_tag(Self::nonce(), Aad::from(label), &mut bytes).ok()?;
         Some(bytes)
     }
 
-    /// Opens what was sealed with the same label.
+    /// Decrypts in place. Returns `None` if the key or label differs, or the data was altered.
     pub fn open<'b>(&self, label: &str, bytes: &'b mut [u8]) -> Option<&'b mut [u8]> {
         self.0.open_in_place(Self::nonce(), Aad::from(label), bytes).ok()
     }

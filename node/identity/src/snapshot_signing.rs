@@ -1,4 +1,4 @@
-//! Who may sign heads, and the key of an epoch, as the wire format asks for them.
+//! Signs and verifies snapshot headers, by implementing the traits of `meshgate_wire` with the mesh's certificates.
 
 use bytes::Bytes;
 use meshgate_wire::{HeadSigner, LeaderVerifier};
@@ -6,16 +6,15 @@ use parking_lot::Mutex;
 
 use super::{LeaderKey, Trust};
 
-/// Whom replication believes.
+/// Verifies the leader certificates of snapshot headers against the mesh's roots.
 pub struct MeshVerifier {
     trust: Trust,
-    /// The leader's certificate that was checked last, of this mesh: every head of a term comes with the
-    /// same one, and what makes it good does not change.
+    /// The last leader certificate that passed. All headers of an epoch carry the same one, so it is verified once.
     last: Mutex<Option<(Bytes, meshgate_wire::LeaderKey)>>,
 }
 
 impl MeshVerifier {
-    /// Believes leaders that the mesh's CA has certified.
+    /// Trusts leaders whose certificates chain to the roots in `trust`.
     pub fn new(trust: Trust) -> Self {
         MeshVerifier { trust, last: Mutex::default() }
     }
@@ -41,7 +40,7 @@ impl LeaderVerifier for MeshVerifier {
     }
 }
 
-/// The key of an epoch, and whom the mesh believes.
+/// Signs snapshot headers with an epoch's key. The trust store tells it when a CA rotation has outdated that key.
 pub struct EpochSigner(pub LeaderKey, pub Trust);
 
 impl HeadSigner for EpochSigner {

@@ -1,5 +1,5 @@
-//! SPIFFE ids of the mesh: `spiffe://<mesh_id>/node/<node>`, `/leader/<node>/<epoch>`, `/reconciler/<node>`, and
-//! for pods `/ns/<namespace>/sa/<service account>`.
+//! SPIFFE IDs of the mesh: `spiffe://<mesh_id>` followed by `/node/<node>`, `/leader/<node>/<epoch>`,
+//! `/reconciler/<node>`, or for pods `/ns/<namespace>/sa/<service account>`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,70 +12,70 @@ use super::{Account, IdentityError, NodeName};
 /// Longest node name (a DNS subdomain).
 const MAX_NAME: usize = 253;
 
-/// Whom a certificate of the mesh is for.
+/// The identity in a mesh certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpiffeId {
     /// The trust domain.
     pub mesh_id: Arc<str>,
-    /// Who within it.
+    /// The holder's role within the trust domain.
     pub role: Role,
 }
 
-/// What a certificate's holder may do.
+/// The role of a certificate's holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Be a node.
+    /// A mesh node.
     Node(NodeName),
-    /// Sign heads in one epoch.
+    /// The leader, which signs snapshot headers during one epoch.
     Leader {
-        /// The node that leads.
+        /// The leader's node.
         node: NodeName,
-        /// The epoch it leads in.
+        /// The leader's epoch.
         epoch: u64,
     },
-    /// Let nodes join: a node's certificate does not do for that, or a stolen one could collect tokens.
+    /// A join server. This is a separate role so that a stolen node certificate cannot be used to collect tokens.
     Reconciler(NodeName),
-    /// Speak for pods of a service account.
+    /// A node that acts for the pods of a service account.
     Workload(Account),
 }
 
 impl SpiffeId {
-    /// A node's id. Fails for names that can't be part of one.
+    /// A node's ID. Fails if the name is not valid in a SPIFFE ID.
     pub fn node(mesh_id: &str, node: &NodeName) -> Result<Self, IdentityError> {
         check_name(&node.0).map_err(IdentityError::Issue)?;
         Ok(SpiffeId { mesh_id: mesh_id.into(), role: Role::Node(node.clone()) })
     }
 
-    /// A leader's id. Fails for names that can't be part of one.
+    /// A leader's ID. Fails if the name is not valid in a SPIFFE ID.
     pub fn leader(mesh_id: &str, node: &NodeName, epoch: u64) -> Result<Self, IdentityError> {
         check_name(&node.0).map_err(IdentityError::Issue)?;
         Ok(SpiffeId { mesh_id: mesh_id.into(), role: Role::Leader { node: node.clone(), epoch } })
     }
 
-    /// The id of a reconciler where nodes join. Fails for names that can't be part of one.
+    /// A join server's ID. Fails if the name is not valid in a SPIFFE ID.
     pub fn reconciler(mesh_id: &str, node: &NodeName) -> Result<Self, IdentityError> {
         check_name(&node.0).map_err(IdentityError::Issue)?;
         Ok(SpiffeId { mesh_id: mesh_id.into(), role: Role::Reconciler(node.clone()) })
     }
 
-    /// The id of pods of a service account. Fails for names that can't be part of one.
+    /// A service account's ID. Fails if its namespace or name is not valid in a SPIFFE ID.
     pub fn workload(mesh_id: &str, account: &Account) -> Result<Self, IdentityError> {
         check_name(account.namespace()).and_then(|()| check_name(account.name())).map_err(IdentityError::Issue)?;
         Ok(SpiffeId { mesh_id: mesh_id.into(), role: Role::Workload(account.clone()) })
     }
 
-    /// Reads the URI.
+    /// Parses a SPIFFE URI.
     pub fn parse(uri: &str) -> Result<Self, IdentityError> {
         parse(uri).map_err(|reason| IdentityError::Untrusted(format!("{uri:?}: {reason}")))
     }
 
-    /// The id in a certificate: it must name exactly one URI and nothing else.
+    /// Reads the ID from a certificate, whose only subject alternative name must be that URI.
     pub fn of_certificate(der: &[u8]) -> Result<Self, IdentityError> {
         let untrusted = |reason: &str| IdentityError::Untrusted(reason.to_owned());
         let (rest, certificate) =
             X509Certificate::from_der(der).map_err(|_| untrusted("the certificate is not X.509"))?;
         if !rest.is_empty() {
-            return Err(untrusted("bytes follow the certificate"));
+            return Err(untrusted("trailing data after the certificate"));
         }
         let names = certificate
             .subject_alternative_name()
@@ -117,7 +117,7 @@ fn parse(uri: &str) -> Result<SpiffeId, String> {
     Ok(SpiffeId { mesh_id: mesh_id.into(), role })
 }
 
-/// Only the one way to write a number that `Display` uses.
+/// Parses a number, and accepts only the spelling that `Display` produces.
 fn canonical_number(text: &str) -> Result<u64, String> {
     match text.parse::<u64>() {
         Ok(number) if number.to_string() == text => Ok(number),
@@ -128,7 +128,7 @@ fn canonical_number(text: &str) -> Result<u64, String> {
 fn check_name(name: &str) -> Result<(), String> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_');
     if name.is_empty() || name.len() > MAX_NAME || !name.bytes().all(plain) || name.starts_with('.') {
-        return Err(format!("{name:?} is not a name: 1 to {MAX_NAME} of letters, digits, '.', '-' and '_'"));
+        return Err(format!("invalid name {name:?}: use 1 to {MAX_NAME} letters, digits, '.', '-' or '_'"));
     }
     Ok(())
 }

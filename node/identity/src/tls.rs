@@ -1,4 +1,5 @@
-//! TLS within the mesh: 1.3 only, both sides shown, names by SPIFFE id instead of DNS.
+//! rustls configurations for the mesh: TLS 1.3 only, mutually authenticated, and verified by SPIFFE ID instead of DNS
+//! name.
 
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ static SIGNATURES: WebPkiSupportedAlgorithms = WebPkiSupportedAlgorithms {
     ],
 };
 
-/// AES-128 first: the tunnel's cost is per byte.
+/// Prefers AES-128, the cheapest cipher per byte, because the tunnel encrypts bulk data.
 fn provider() -> Arc<CryptoProvider> {
     use rustls::crypto::aws_lc_rs::cipher_suite as suite;
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
@@ -54,13 +55,13 @@ pub(super) fn client_config(
     Ok(finish_client(builder.with_client_cert_resolver(Arc::new(Resolver(identity.clone()))), alpn))
 }
 
-/// For who has no certificate yet: asks for a reconciler's.
+/// The client configuration of a joining node. It presents no certificate, and requires a reconciler's.
 pub(super) fn join_client_config(trust: &Trust, alpn: &[u8]) -> Result<Arc<ClientConfig>, IdentityError> {
     let builder = client_builder(Verifier { trust: trust.clone(), expected: Expected::Reconciler })?;
     Ok(finish_client(builder.with_no_client_auth(), alpn))
 }
 
-/// For reconcilers where nodes join: anybody may come.
+/// The server configuration for joins. It asks for no client certificate.
 pub(super) fn join_server_config(
     resolver: Arc<dyn ResolvesServerCert>,
     alpn: &[u8],
@@ -98,7 +99,7 @@ fn finish_client(mut config: ClientConfig, alpn: &[u8]) -> Arc<ClientConfig> {
     Arc::new(config)
 }
 
-/// Shows whichever certificate is the present one.
+/// Presents the node's current certificate.
 #[derive(Debug)]
 struct Resolver(NodeIdentity);
 
@@ -118,14 +119,14 @@ impl ResolvesClientCert for Resolver {
     }
 }
 
-/// Checks either side's certificate.
+/// Verifies server and client certificates.
 #[derive(Debug)]
 struct Verifier {
     trust: Trust,
     expected: Expected,
 }
 
-/// Whose certificate it has to be.
+/// The identity that the peer must present.
 #[derive(Debug)]
 enum Expected {
     AnyNode,

@@ -1,4 +1,4 @@
-//! Whom the mesh believes: chains to its roots, signatures, leaders' certificates.
+//! The mesh's trust store: verifies certificate chains, node signatures and leader certificates against its roots.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,21 +15,21 @@ use super::spiffe::Role;
 use super::x509::{short, validity};
 use super::{IdentityError, NodeName, SpiffeId};
 
-/// How long past its end a node's certificate is still believed, once [`Trust::accept_expired`]
-/// says so: while no reconciler can be reached nobody can renew, and the mesh must not end by that.
+/// How long expired certificates are accepted while [`Trust::accept_expired`] is on. No node can renew while all
+/// reconcilers are unreachable, and that must not break the mesh.
 pub const EXPIRED_GRACE: Duration = Duration::from_secs(72 * 3600);
 
-/// Certificates of which is remembered who signed them: more than a node has service accounts.
+/// Capacity of the cache of [`Trust::is_current`]. It exceeds the number of service accounts on a node.
 const MAX_KNOWN: usize = 4096;
 
 /// Extended key usage of leaders' certificates (code signing), which no node certificate has.
 const LEADER_USAGE: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x03];
 
-/// What may sign a certificate of the mesh.
+/// The signature algorithms allowed in mesh certificates.
 pub(super) static ALGORITHMS: &[&dyn SignatureVerificationAlgorithm] =
     &[webpki::aws_lc_rs::ECDSA_P256_SHA256, webpki::aws_lc_rs::ECDSA_P384_SHA384];
 
-/// The roots of one mesh. Cheap to clone; clones share them, and the switch for expired certificates.
+/// The trusted roots of one mesh. Cheap to clone; clones share the roots and the setting for expired certificates.
 #[derive(Clone, Debug)]
 pub struct Trust {
     mesh_id: Arc<str>,
@@ -37,12 +37,12 @@ pub struct Trust {
     accept_expired: Arc<AtomicBool>,
 }
 
-/// The first one signs; others are believed while the mesh changes its CA.
+/// The trusted roots. The first is the signing CA, and others are trusted during a rotation.
 #[derive(Debug)]
 struct Roots {
     anchors: Vec<TrustAnchor<'static>>,
     digests: Vec<String>,
-    /// By digest of certificates that were asked about: are they by the root that signs?
+    /// Caches, by certificate digest, whether the signing CA issued a certificate.
     current: Mutex<HashMap<blake3::Hash, bool>>,
 }
 
@@ -56,13 +56,13 @@ impl Roots {
 }
 
 impl Trust {
-    /// Trust in these roots, for this mesh only.
+    /// Trusts these roots, for identities of this mesh only.
     pub fn new(mesh_id: &str, roots: &[CertificateDer<'_>]) -> Result<Self, IdentityError> {
         let roots = Arc::new(ArcSwap::from_pointee(Roots::new(roots)?));
         Ok(Trust { mesh_id: mesh_id.into(), roots, accept_expired: Arc::default() })
     }
 
-    /// Believes these roots from now on. Returns whether they are others than before.
+    /// Replaces the roots. Returns whether they changed.
     pub fn replace(&self, roots: &[CertificateDer<'_>]) -> Result<bool, IdentityError> {
         let new = Roots::new(roots)?;
         let changed = new.digests != self.roots.load().digests;
@@ -72,12 +72,12 @@ impl Trust {
         Ok(changed)
     }
 
-    /// Short digests of the roots, the one that signs first.
+    /// Fingerprints of the roots, with the signing CA first.
     pub fn roots(&self) -> Vec<String> {
         self.roots.load().digests.clone()
     }
 
-    /// Whether a certificate that was believed is by the root that signs now.
+    /// Whether the current signing CA issued a certificate. Expiry is ignored.
     pub fn is_current(&self, certificate: &[u8]) -> bool {
         let (roots, digest) = (self.roots.load(), blake3::hash(certificate));
         let mut known = roots.current.lock();
@@ -88,7 +88,7 @@ impl Trust {
         *known.entry(digest).or_insert_with(|| self.signed_by(certificate, signs))
     }
 
-    /// Whether a certificate is by any of the roots, ended or not.
+    /// Whether any trusted root issued a certificate. Expiry is ignored.
     pub(super) fn is_known(&self, certificate: &[u8]) -> bool {
         self.signed_by(certificate, &self.roots.load().anchors)
     }
@@ -102,20 +102,20 @@ impl Trust {
         usages.into_iter().any(|usage| leaf.verify_for_usage(ALGORITHMS, roots, &[], issued, usage, None, None).is_ok())
     }
 
-    /// The mesh's name.
+    /// The mesh ID.
     pub fn mesh_id(&self) -> &str {
         &self.mesh_id
     }
 
-    /// Whether certificates that ended less than [`EXPIRED_GRACE`] ago are believed (default: no).
-    /// Whoever turns it on raises the alarm. Returns what it was before.
+    /// Sets whether certificates that expired less than [`EXPIRED_GRACE`] ago are accepted, and returns the previous
+    /// setting. It is off by default. A caller that turns it on must raise an alarm.
     pub fn accept_expired(&self, accept: bool) -> bool {
         self.accept_expired.swap(accept, Ordering::Relaxed)
     }
 
-    /// The node that a certificate chain is for. Checks the chain, its time, its usage, the mesh.
+    /// Verifies a node's certificate chain, including validity period, key usage and mesh, and returns the node's name.
     pub fn peer_node(&self, chain: &[CertificateDer<'_>]) -> Result<NodeName, IdentityError> {
-        // A node's certificate has both usages; either one tells it from a leader's.
+        // A node certificate has both TLS usages, and either one distinguishes it from a leader's.
         self.node(chain, KeyUsage::client_auth(), UnixTime::now())
     }
 
@@ -131,7 +131,7 @@ impl Trust {
         }
     }
 
-    /// The reconciler that a certificate chain is for: who may be handed tokens.
+    /// Verifies that a chain belongs to a reconciler, which may receive tokens, and returns its node's name.
     pub(super) fn reconciler(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<NodeName, IdentityError> {
         match self.believed(chain, KeyUsage::server_auth(), now)? {
             SpiffeId { role: Role::Reconciler(node), .. } => Ok(node),
@@ -150,11 +150,11 @@ impl Trust {
         let id = SpiffeId::of_certificate(leaf)?;
         match *id.mesh_id == *self.mesh_id {
             true => Ok(id),
-            false => Err(IdentityError::Untrusted(format!("{id} is not of mesh {}", self.mesh_id))),
+            false => Err(IdentityError::Untrusted(format!("{id} does not belong to mesh {}", self.mesh_id))),
         }
     }
 
-    /// Whether a chain leads to a root; for whom it is was not looked at.
+    /// Verifies that a chain leads to a root. The identity in it is not checked.
     pub(super) fn verified(
         &self,
         chain: &[CertificateDer<'_>],
@@ -202,8 +202,8 @@ impl Trust {
         Ok(node)
     }
 
-    /// The epoch, public key and node of a leader's certificate. Its end is not checked: a head
-    /// that was signed in its time stays good.
+    /// Verifies a leader certificate, and returns its epoch, public key and node. Expiry is not checked, so a stored
+    /// snapshot header stays valid.
     pub fn leader_key(
         &self,
         certificate_der: &[u8],
@@ -223,7 +223,7 @@ impl Trust {
             return Err(IdentityError::Untrusted(format!("{id} is not a leader")));
         };
         if *id.mesh_id != *self.mesh_id {
-            return Err(IdentityError::Untrusted(format!("{id} is not of mesh {}", self.mesh_id)));
+            return Err(IdentityError::Untrusted(format!("{id} does not belong to mesh {}", self.mesh_id)));
         }
         let key = parsed.public_key();
         if key.algorithm.algorithm != x509_parser::oid_registry::OID_SIG_ED25519 {

@@ -1,6 +1,7 @@
-//! Certificates by which this node speaks for the pods that run on it: one a service account.
+//! The workload certificates with which this node acts for its pods, one for each service account.
 //!
-//! Keys are in memory and, where somebody else issues, on tmpfs (0600), so that a restarted process needs nobody.
+//! Keys are held in memory. If another node issues the certificates, they are also stored on tmpfs (mode 0600), so that
+//! the process can restart without the issuer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,18 +21,18 @@ use super::node::{Current, loaded};
 use super::x509::{certificates, pem};
 use super::{Account, IdentityError, NodeKey, SpiffeId, Trust};
 
-/// How long such a certificate is valid.
+/// Lifetime of a workload certificate.
 pub const WORKLOAD_LIFE: Duration = Duration::from_secs(24 * 3600);
 
 const FILE: &str = "workloads.json";
 
-/// What is signed before the connection's own secret, so that no other signature can stand for it.
+/// Domain separation prefix of a proof, so that no other signature can be used as one.
 pub(super) const CONTEXT: &[u8] = b"meshgate workload 1\0";
 
-/// After a wait in vain nobody waits for as long.
+/// After a wait for a certificate times out, further waits are skipped for this long.
 const IN_VAIN: Duration = Duration::from_secs(10);
 
-/// Proves that its holder may speak for a service account.
+/// A certificate and key that prove that their holder may act for a service account.
 pub struct WorkloadCertificate {
     account: Account,
     current: Current,
@@ -39,7 +40,7 @@ pub struct WorkloadCertificate {
 }
 
 impl WorkloadCertificate {
-    /// What was issued for a key, checked: it is the account's and fits the key.
+    /// Pairs an issued certificate with its key. Fails unless it names `account` and matches the key.
     pub fn new(mesh_id: &str, account: &Account, certificate: &[u8], key: &NodeKey) -> Result<Self, IdentityError> {
         Self::of(mesh_id, account, CertificateDer::from(certificate).into_owned(), &key.0)
     }
@@ -54,7 +55,7 @@ impl WorkloadCertificate {
         Ok(WorkloadCertificate { account: account.clone(), current, key: key.serialize_pem() })
     }
 
-    /// Whose it is.
+    /// The service account.
     pub fn account(&self) -> &Account {
         &self.account
     }
@@ -64,7 +65,7 @@ impl WorkloadCertificate {
         &self.current.certified.cert
     }
 
-    /// Signs what only the two ends of a connection know (RFC 5705).
+    /// Signs keying material exported from a TLS connection (RFC 5705).
     pub fn prove(&self, exported: &[u8]) -> Result<Vec<u8>, IdentityError> {
         self.current.sign(&[CONTEXT, exported].concat())
     }
@@ -98,7 +99,7 @@ struct Kept {
 }
 
 impl Workloads {
-    /// None yet. `run`: the folder on tmpfs in which they are kept, if they are.
+    /// Creates an empty set. If `run` is given, certificates are stored in that folder, which should be on tmpfs.
     pub fn new(trust: &Trust, run: Option<PathBuf>) -> Self {
         let file = run.map(|run| run.join(FILE));
         Workloads(Arc::new(Inner {
@@ -109,8 +110,8 @@ impl Workloads {
         }))
     }
 
-    /// Reads what an earlier process of this node kept; returns how many they are. What is not of this mesh is
-    /// passed over.
+    /// Loads the certificates that an earlier process stored, and returns how many there are. Entries that are invalid
+    /// or belong to another mesh are skipped.
     pub fn load(&self) -> Result<usize, IdentityError> {
         let Some(path) = &self.0.file else { return Ok(0) };
         let Some(text) = read_if_present(path)? else { return Ok(0) };
@@ -129,12 +130,12 @@ impl Workloads {
         Ok(count)
     }
 
-    /// The mesh that they are of.
+    /// The mesh ID.
     pub fn mesh_id(&self) -> &str {
         self.0.trust.mesh_id()
     }
 
-    /// Whether all are by the CA that signs now.
+    /// Whether the current signing CA issued all of the certificates.
     pub fn are_current(&self) -> bool {
         self.0.held.borrow().values().all(|one| self.is_current(one))
     }
@@ -143,12 +144,13 @@ impl Workloads {
         one.chain().first().is_some_and(|certificate| self.0.trust.is_current(certificate))
     }
 
-    /// The account's certificate, if it is here.
+    /// The account's certificate, if this node holds one.
     pub fn get(&self, account: &Account) -> Option<Arc<WorkloadCertificate>> {
         self.0.held.borrow().get(account).cloned()
     }
 
-    /// The same, and waits for it if it is about to come: an account's first pod on a node is as fast as that.
+    /// Like [`Workloads::get`], but waits up to `limit`, because an account's first pod on a node can send traffic
+    /// before its certificate arrives.
     pub async fn wait(&self, account: &Account, limit: Duration) -> Option<Arc<WorkloadCertificate>> {
         let vain = || self.0.vain.lock();
         if let Some(held) = self.get(account) {
@@ -165,20 +167,21 @@ impl Workloads {
         self.get(account)
     }
 
-    /// Moves when certificates came or went.
+    /// Subscribes to changes of the set.
     pub fn changed(&self) -> watch::Receiver<Held> {
         self.0.held.subscribe()
     }
 
-    /// Which of these accounts need a certificate now: they have none, half of its life is gone, or the mesh has
-    /// another CA.
+    /// Returns the accounts that need a certificate: they have none, it is past half of its lifetime, or the CA has
+    /// been rotated.
     pub fn lacking(&self, accounts: &BTreeSet<Account>) -> Vec<Account> {
         let (held, now) = (self.0.held.borrow(), SystemTime::now());
         let fresh = |one: &Arc<WorkloadCertificate>| one.current.spent(now) < 0.5 && self.is_current(one);
         accounts.iter().filter(|account| !held.get(*account).is_some_and(fresh)).cloned().collect()
     }
 
-    /// Takes what was issued, and lets go of all but `accounts`, which have pods here.
+    /// Adds newly issued certificates, and drops those that are not for `accounts`, the accounts with pods on this
+    /// node.
     pub fn replace(&self, accounts: &BTreeSet<Account>, issued: Vec<WorkloadCertificate>) -> Result<(), IdentityError> {
         let changed = self.0.held.send_if_modified(|held| {
             let gone = held.keys().any(|account| !accounts.contains(account));

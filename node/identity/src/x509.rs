@@ -11,7 +11,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::IdentityError;
 
-/// A certificate as PEM.
+/// Encodes a certificate as PEM.
 pub fn pem(certificate: &CertificateDer<'_>) -> String {
     use base64::Engine as _;
     let text = base64::engine::general_purpose::STANDARD.encode(certificate);
@@ -24,17 +24,17 @@ pub fn pem(certificate: &CertificateDer<'_>) -> String {
     pem
 }
 
-/// The certificates of a PEM file, at least one.
+/// Parses the certificates in PEM text. Fails if there are none.
 pub(super) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     match all {
         Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err("holds no certificate".into()),
+        Ok(_) => Err("contains no certificate".into()),
         Err(error) => Err(error.to_string()),
     }
 }
 
-/// From when to when a certificate is valid.
+/// Returns a certificate's `notBefore` and `notAfter`.
 pub(super) fn validity(certificate: &[u8]) -> Result<(SystemTime, SystemTime), IdentityError> {
     let unreadable = || IdentityError::Untrusted("the certificate is not X.509".into());
     let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| unreadable())?;
@@ -43,17 +43,17 @@ pub(super) fn validity(certificate: &[u8]) -> Result<(SystemTime, SystemTime), I
     Ok((time(validity.not_before.timestamp())?, time(validity.not_after.timestamp())?))
 }
 
-/// A certificate's digest, for people and gossip.
+/// A short fingerprint of a certificate, for display and gossip.
 pub(super) fn short(certificate: &[u8]) -> String {
     blake3::hash(certificate).to_hex().chars().take(8).collect()
 }
 
-/// A new key for a node.
+/// Generates a P-256 key for a leaf certificate.
 pub(super) fn new_key() -> Result<KeyPair, IdentityError> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(|error| IdentityError::Issue(error.to_string()))
 }
 
-/// A key as TLS wants it.
+/// Converts a key to the form that rustls uses.
 pub(super) fn signing_key(pair: &KeyPair) -> Result<Arc<dyn SigningKey>, IdentityError> {
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pair.serialize_der()));
     rustls::crypto::aws_lc_rs::sign::any_supported_type(&key).map_err(|error| IdentityError::Key(error.to_string()))

@@ -1,4 +1,4 @@
-//! Gossip among nodes, over channels in memory, and a member that lies.
+//! Tests of gossip over in-memory channels, including a malicious member.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::HashMap;

@@ -1,7 +1,8 @@
-//! Who is answered by UDP. QUIC answers anybody: with a handshake, its versions, a refusal, a reset. But every
-//! packet names a connection, and connections of the mesh have names that only its nodes can make. Whatever comes
-//! with another one is dropped, so that a stranger hears nothing. That keeps quiet, no more: who a peer is shows
-//! its certificate.
+//! The connection-ID filter, which makes the tunnel's UDP port ignore unknown senders.
+//!
+//! QUIC replies to anyone, with a handshake, version negotiation, a refusal or a stateless reset. But every packet
+//! carries a connection ID, and only mesh nodes can generate valid ones. Other packets are dropped, so a scanner gets
+//! no reply. This only hides the port; mTLS does the authentication.
 
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
@@ -16,20 +17,21 @@ use quinn::{AsyncUdpSocket, ConnectionId, ConnectionIdGenerator, UdpPoller};
 use super::TunnelConfig;
 use super::endpoint::MAX_PACKET;
 
-/// What this node calls its connections: the process's generation, random bytes, proof.
+/// Length of the connection IDs that this node issues: a generation byte, random bytes and a MAC.
 const OWN: usize = 8;
-/// What a dialler calls a connection until the other side has named it: random bytes, proof.
+/// Length of the initial destination connection ID, which the dialling side chooses: random bytes and a MAC.
 const FIRST: usize = 16;
-/// The only version of QUIC that is spoken.
+/// The only supported QUIC version.
 const VERSION: &[u8] = &1u32.to_be_bytes();
 
-/// Makes and knows the names of connections.
+/// Generates and validates connection IDs.
 #[derive(Clone, Copy)]
 pub(super) struct Names {
     generation: u8,
-    /// This node's, which outlives the process, so that a reset reaches who speaks to the last one.
+    /// Key of this node's IDs. It survives a restart, so peers of the previous process get a stateless reset.
     own: [u8; 32],
-    /// The mesh's: its id is known to its nodes, and to whom they show their certificates.
+    /// Key of initial IDs, derived from the mesh ID. Mesh nodes know that ID, and so does anyone who has seen one of
+    /// their certificates.
     mesh: [u8; 32],
 }
 
@@ -43,13 +45,13 @@ impl Names {
         }
     }
 
-    /// For a connection that is dialled.
+    /// Generates the initial destination connection ID of an outgoing connection.
     pub(super) fn first(&self) -> ConnectionId {
         named::<FIRST>(&self.mesh, rand::random())
     }
 
-    /// Whether a packet may be answered. Packets of open connections have no room for more than their name, which
-    /// QUIC looks up, and asks [`ConnectionIdGenerator::validate`] about if it does not know it.
+    /// Whether a packet may reach QUIC. Short-header packets always pass: QUIC looks up their connection ID itself, and
+    /// calls [`ConnectionIdGenerator::validate`] if the ID is unknown.
     fn admits(&self, packet: &[u8]) -> bool {
         let Some((first, rest)) = packet.split_first() else { return false };
         if first & 0x80 == 0 {
@@ -63,7 +65,7 @@ impl Names {
         }
     }
 
-    /// Takes out of datagrams that came as one what is not admitted; returns what is left.
+    /// Removes rejected packets from a GRO batch of `datagram`-sized packets, in place. Returns the remaining length.
     fn sift(&self, buffer: &mut [u8], datagram: usize) -> usize {
         let (mut kept, mut at) = (0, 0);
         while at < buffer.len() {
@@ -80,7 +82,7 @@ impl Names {
     }
 }
 
-/// A name: its first half as given, its second half proves that who made it has the key.
+/// Makes a connection ID: the first half is taken from `name`, and the second half is its MAC.
 fn named<const LENGTH: usize>(key: &[u8; 32], mut name: [u8; LENGTH]) -> ConnectionId {
     let (half, proof) = name.split_at_mut(LENGTH / 2);
     proof.copy_from_slice(&blake3::keyed_hash(key, half).as_bytes()[..LENGTH / 2]);
@@ -97,8 +99,7 @@ fn generation_byte(instance: InstanceId) -> u8 {
 }
 
 impl ConnectionIdGenerator for Names {
-    /// Begins with a byte of the process's generation, by which a packet can be brought to the right process while
-    /// two generations share a port.
+    /// The first byte identifies the process, so that packets can be steered while two processes share a port.
     fn generate_cid(&mut self) -> ConnectionId {
         let mut name: [u8; OWN] = rand::random();
         name[0] = self.generation;
@@ -118,7 +119,7 @@ impl ConnectionIdGenerator for Names {
     }
 }
 
-/// A socket that hears only what is admitted.
+/// A UDP socket that drops packets without a valid connection ID.
 pub(super) struct Door {
     pub(super) socket: Arc<dyn AsyncUdpSocket>,
     pub(super) names: Names,
@@ -160,8 +161,8 @@ impl AsyncUdpSocket for Door {
         self.socket.max_transmit_segments()
     }
 
-    /// quinn makes 32 buffers of so many packets of the largest size, which would be 13 MB a socket. What the kernel
-    /// hands over as one is 64 KiB at most, however many packets that are.
+    /// quinn allocates 32 buffers, each for this many packets of the largest size, which by default is 13 MB a socket.
+    /// A GRO batch is at most 64 KiB, however many packets it holds.
     fn max_receive_segments(&self) -> usize {
         self.socket.max_receive_segments().min(usize::from(u16::MAX).div_ceil(MAX_PACKET))
     }

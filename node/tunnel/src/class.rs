@@ -1,30 +1,33 @@
-//! Classes of traffic between two nodes. Each has QUIC connections of its own, and so its own congestion windows
-//! (RFC 9002 7) and places for streams. On one connection quinn sends datagrams before any stream, so that a flood of UDP
-//! would stop requests; priorities of streams would only choose who else starves.
+//! Traffic classes between two nodes.
+//!
+//! Each class has its own QUIC connections, and so its own congestion windows (RFC 9002 section 7) and stream limits.
+//! On a shared connection quinn sends datagrams before any stream, so a UDP flood would starve requests. Stream
+//! priorities would only change which streams starve.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Ticks without a stream after which a connection is closed, but the best one for HTTP: a minute.
+/// Idle ticks (one minute) after which a connection is closed. The best HTTP connection stays open.
 pub(super) const SPARE_TICKS: u32 = 240;
 
-/// What a connection carries. Only who dials it knows.
+/// The kind of traffic that a connection carries. Only the dialling side knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
-    /// Requests, and what they are upgraded to.
+    /// HTTP requests, including upgraded ones.
     Http,
-    /// Bytes of connections that are not read.
+    /// Opaque TCP connections.
     Tcp,
-    /// Flows of datagrams.
+    /// UDP flows.
     Udp,
 }
 
 impl Class {
-    /// In the order in which they are dialled.
+    /// All classes, in dialling order.
     const ALL: [Class; 3] = [Class::Http, Class::Tcp, Class::Udp];
 }
 
-/// For which classes a connection to a peer is kept: always for HTTP, which also tells whether the peer lives; for the
-/// others, which most pairs of nodes never carry, for some ticks after they were asked for.
+/// Tracks which classes need a connection to a peer. HTTP always does, because its connection also shows whether the
+/// peer is alive. Most pairs of nodes never carry the other classes, so those count only for [`SPARE_TICKS`] after
+/// their last use.
 #[derive(Default)]
 pub(super) struct Demand([AtomicU32; Class::ALL.len()]);
 
@@ -43,7 +46,7 @@ impl Demand {
 
     pub(super) fn tick(&self) {
         for left in &self.0 {
-            // Err: none is left.
+            // An error means that the counter is already zero.
             let _ = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         }
     }

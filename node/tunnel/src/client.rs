@@ -1,7 +1,7 @@
-//! The sender's side: one stream a request, kept until it is accepted.
+//! The sender's side of HTTP: one stream for each request, which stays replayable until the peer accepts it.
 //!
-//! A stream's reads and writes run on the caller's runtime: quinn's streams need none of their
-//! own. The connection behind them is driven by the runner's.
+//! Streams are read and written on the caller's runtime, because quinn's streams are not tied to one. The runner's
+//! runtime drives the connection underneath.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,17 +30,17 @@ use super::raw::Raw;
 use super::shared::Dial;
 use super::{Refusal, StreamHeader, StreamName, Tunnel, TunnelFailure, TunnelFailureKind, codec};
 
-/// How long a request waits for a place on full connections.
+/// How long a request waits for a free stream when all connections are full.
 const OPEN_LIMIT: Duration = Duration::from_secs(1);
-/// Attempts to open a stream, each on another connection: those that close, and those that come while it waits.
+/// Maximum attempts to open a stream. An attempt is repeated when its connection closes or a new one comes up.
 const OPEN_ATTEMPTS: usize = 8;
 
 impl Tunnel {
     /// Sends a request to the endpoint on `node`.
     ///
-    /// The head and what `body` can keep go at once; the rest once the host has accepted. On a
-    /// failure before that, another attempt may be made. Dropping the future or the response's
-    /// body resets the stream, and the host drops its upstream.
+    /// The head and as much of `body` as can be buffered for replay are sent at once. The rest follows when the
+    /// receiver has accepted, and a failure before then may be retried. Dropping the future or the response body resets
+    /// the stream, and the receiver drops its upstream connection.
     pub async fn http(
         &self,
         node: &NodeName,
@@ -68,7 +68,7 @@ impl Tunnel {
         let mut reader = FrameReader::new(receive);
         let ended = body.is_end_stream();
         let interim = body.take_interim();
-        // What is upgraded may go on behind the head, so that the stream stays open.
+        // An upgraded request continues after its head, so the stream must stay open.
         let upgrades = ended && head.headers.contains_key(header::UPGRADE);
         writer.queue_opening(Kind::Open, &header, speaker);
         writer.queue(Kind::Head, |buffer| codec::encode_request(head, ended, interim.is_some(), buffer));
@@ -82,13 +82,13 @@ impl Tunnel {
         } else {
             let upload = upload.spawn(body);
             if upload.is_some() {
-                // It asks for the body first: behind an answer's head it is too late for a 100.
+                // Let the upload task poll the body first: after the response head it is too late for a 100.
                 coop::wait().await;
             }
             respond(reader, slot, upload, interim.as_ref()).await
         };
         responded.map_err(|error| match error {
-            // It takes back what it had accepted.
+            // The receiver withdraws its acceptance.
             StreamError::UpstreamUnsent => {
                 TunnelFailure { kind: TunnelFailureKind::Refused(Refusal::NotHere), accepted: false }
             }
@@ -100,7 +100,7 @@ impl Tunnel {
         })
     }
 
-    /// A stream on a connection that is heard from, and the number of who speaks there.
+    /// Opens a stream on a live connection. Also returns the principal's number on that connection.
     pub(super) async fn open(
         &self,
         node: &NodeName,
@@ -109,7 +109,7 @@ impl Tunnel {
     ) -> Result<(Slot, u32, SendStream, RecvStream), TunnelFailureKind> {
         let unreachable = |reason: &str| TunnelFailureKind::Unreachable(reason.to_owned());
         let started = Instant::now();
-        let peer = self.peer(node).await.ok_or_else(|| unreachable("not a known peer"))?;
+        let peer = self.peer(node).await.ok_or_else(|| unreachable("the node is not a known peer"))?;
         for _ in 0..OPEN_ATTEMPTS {
             let links = peer.connections(class);
             let slot = match peer.slot(class) {
@@ -126,7 +126,7 @@ impl Tunnel {
             let opened = tokio::select! {
                 biased;
                 opened = within(OPEN_LIMIT, slot.link().connection.open_bi()) => opened,
-                // There is room on the new one, and perhaps none here for as long as others' streams last.
+                // The new connection has capacity, while this one may stay full as long as its streams last.
                 () = peer.grows_beyond(class, links) => continue,
             };
             match opened {
@@ -142,10 +142,10 @@ impl Tunnel {
                 None => return Err(TunnelFailureKind::Refused(Refusal::Overloaded)),
             }
         }
-        Err(unreachable("its connections close as soon as they open"))
+        Err(unreachable("connections to it close as soon as they open"))
     }
 
-    /// The peer; waits for the runner if the directory has only just named it.
+    /// Looks up a peer. If the directory has only just listed it, waits for the runner to pick it up.
     pub(super) async fn peer(&self, node: &NodeName) -> Option<Arc<Peer>> {
         if let Some(peer) = self.shared.peers.get(node) {
             return Some(peer);
@@ -154,14 +154,14 @@ impl Tunnel {
         if !self.shared.directory.borrow().contains_key(node) {
             return None;
         }
-        // It may have come since.
+        // The runner may have added it since the first lookup.
         if self.shared.peers.get(node).is_none() {
             let _ = timeout(CONNECT_LIMIT, replaced.changed()).await;
         }
         self.shared.peers.get(node)
     }
 
-    /// Waits until the runner has dialled.
+    /// Waits until the peer has a usable connection of this class, and asks the runner to dial one if needed.
     pub(super) async fn connected(&self, peer: &Arc<Peer>, class: Class) -> Result<(), TunnelFailureKind> {
         let mut dialled = peer.dialled.subscribe();
         if peer.takes(class) {
@@ -170,12 +170,12 @@ impl Tunnel {
         if let Some(error) = peer.unreachable() {
             return Err(TunnelFailureKind::Unreachable(error));
         }
-        // A full queue means that the runner is about to look at all peers anyway.
+        // A full queue is harmless: the runner checks all peers on its next tick.
         if let Err(TrySendError::Closed(_)) = self.shared.dial.try_send(Dial(peer.clone())) {
             return Err(TunnelFailureKind::Unreachable("the tunnel is closed".into()));
         }
         let reached = async {
-            // The sender lives in `peer`. One way may fail before the other is tried.
+            // `peer` owns the sender, so the channel stays open. UDP may fail before TCP is tried.
             while dialled.changed().await.is_ok() && !peer.takes(class) && peer.unreachable().is_none() {
                 // That dial may have been for another class.
                 let _ = self.shared.dial.try_send(Dial(peer.clone()));
@@ -189,11 +189,11 @@ impl Tunnel {
     }
 }
 
-/// The request on its way.
+/// The sending half of a request.
 struct Upload {
     writer: FrameWriter,
     ended: bool,
-    /// The stream stays open behind the head.
+    /// The request asks for an upgrade, so the stream stays open after the head.
     upgrades: bool,
 }
 
@@ -203,8 +203,8 @@ enum PumpError {
 }
 
 impl Upload {
-    /// Sends what is queued and what `body` can keep; returns when there is no more of either.
-    /// May be cancelled: what was taken from the body is queued before anything is awaited.
+    /// Sends the queued frames and as much of `body` as its replay buffer holds. Cancel-safe: a frame taken from the
+    /// body is queued before the next await.
     async fn pump(&mut self, body: &mut Attempt) -> Result<(), PumpError> {
         loop {
             if self.upgrades {
@@ -233,7 +233,7 @@ impl Upload {
         Ok(())
     }
 
-    /// Sends the rest beside the response. The task ends with the request, or by its handle.
+    /// Spawns a task that sends the rest of the body while the response is read. Dropping the handle aborts it.
     fn spawn<B>(mut self, mut rest: B) -> Option<AbortOnDrop>
     where
         B: http_body::Body<Data = Bytes, Error = BodyError> + Send + Unpin + 'static,
@@ -245,7 +245,7 @@ impl Upload {
             while !self.ended {
                 let next = self.writer.next_of(&mut rest).await;
                 if next.is_err() || next.is_ok_and(|next| self.take(next).is_err()) {
-                    // The host wants no more, or the client is gone: the drop resets the stream.
+                    // The receiver stopped reading, or the client is gone. Dropping the writer resets the stream.
                     return;
                 }
             }
@@ -263,7 +263,7 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Sends until the host answers; an error unless it accepts.
+/// Uploads until the receiver accepts or refuses the stream. Anything but acceptance is an error.
 async fn accepted(
     gives_up: impl Future<Output = TunnelFailureKind>,
     upload: &mut Upload,
@@ -282,7 +282,7 @@ async fn accepted(
             pumped = &mut pump, if pumping => match pumped {
                 Ok(()) => pumping = false,
                 Err(PumpError::Client(error)) => return Err(fail(TunnelFailureKind::Client(error.to_string()))),
-                // Who refuses or fails reads no more; the answer says which.
+                // A receiver that refuses or fails stops reading. Its reply says which it was.
                 Err(PumpError::Stream(StreamError::Reset(_))) => pumping = false,
                 Err(PumpError::Stream(error)) => return Err(unanswered(error)),
             },
@@ -295,11 +295,12 @@ async fn accepted(
             Ok(refusal) => Err(fail(TunnelFailureKind::Refused(refusal))),
             Err(error) => Err(fail(TunnelFailureKind::Broken(error.to_string()))),
         },
-        _ => Err(fail(TunnelFailureKind::Broken("neither accepted nor refused".into()))),
+        _ => Err(fail(TunnelFailureKind::Broken("unexpected reply to the stream header".into()))),
     }
 }
 
-/// A reset overtakes what was written before it, so its code says whether the host had accepted.
+/// Maps a stream error before the receiver's reply to a failure. A reset overtakes earlier data, so the reset code has
+/// to say whether the receiver had accepted.
 pub(super) fn unanswered(error: StreamError) -> TunnelFailure {
     let accepted = matches!(error, StreamError::UpstreamFailed);
     let kind = match error {
@@ -309,7 +310,7 @@ pub(super) fn unanswered(error: StreamError) -> TunnelFailure {
     TunnelFailure { kind, accepted }
 }
 
-/// Waits for the response's head; the body goes on reading.
+/// Waits for the response head. The returned body reads the rest of the stream.
 async fn respond(
     mut reader: FrameReader,
     slot: Slot,
@@ -320,8 +321,7 @@ async fn respond(
     rest(reader, response, end, (slot, upload)).await
 }
 
-/// Waits for the head of the response to a request for an upgrade. After a 101 the stream carries
-/// bytes without frames.
+/// Waits for the response to an upgrade request. After a 101 the stream carries unframed bytes.
 async fn switched(
     mut reader: FrameReader,
     slot: Slot,
@@ -334,12 +334,12 @@ async fn switched(
         return Ok(response.map(|()| meshgate_http::replay::empty()));
     }
     writer.queue_end();
-    // Whoever reads no more has answered nevertheless.
+    // The receiver has already responded, so it does not matter if it stopped reading.
     let _ = writer.finish().await;
     rest(reader, response, end, slot).await
 }
 
-/// The response's head; what comes before it goes to `interim`.
+/// Reads the final response head, and passes 1xx responses to `interim`.
 async fn head(reader: &mut FrameReader, interim: Option<&Interim>) -> Result<(Response<()>, bool), StreamError> {
     for _ in 0..=MAX_INTERIM {
         match reader.next().await? {
@@ -363,7 +363,7 @@ async fn rest<T: Send + Unpin + 'static>(
     held: T,
 ) -> Result<Response<Body>, StreamError> {
     if end {
-        // The end follows at once; reading it lets the stream go without a reset.
+        // The `End` frame follows at once. Reading it lets the stream close without a reset.
         reader.next_body().await?;
         drop(held);
         return Ok(response.map(|()| meshgate_http::replay::empty()));

@@ -1,5 +1,5 @@
-//! Heads and headers to bytes and back. The messages are those of `tunnel.proto`; heads are
-//! written field by field, so that a request costs no allocation per header.
+//! Encodes and decodes the messages of `tunnel.proto`: stream headers, HTTP heads, trailers, proofs and refusals. HTTP
+//! heads are written field by field, to avoid an allocation for each header.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -16,12 +16,12 @@ use rustls_pki_types::CertificateDer;
 use self::wire::stream_header::App;
 use super::{Refusal, SecureTarget, Speaker, StreamHeader};
 
-/// A message that makes no sense.
+/// A message or frame that violates the protocol.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Malformed(pub &'static str);
 
-/// `speaker` is the number that says who speaks on the header's connection.
+/// Encodes a stream header. `speaker` is the principal's number on this connection.
 pub(super) fn encode_header(header: &StreamHeader, speaker: u32, buffer: &mut BytesMut) {
     let app = match header.app {
         None => App::Unsaid,
@@ -41,9 +41,9 @@ pub(super) fn encode_header(header: &StreamHeader, speaker: u32, buffer: &mut By
     put_number(9, speaker, buffer);
 }
 
-/// The header, and the number of who speaks.
+/// Decodes a stream header and its principal number.
 pub(super) fn decode_header(bytes: Bytes) -> Result<(StreamHeader, u32), Malformed> {
-    let header = wire::StreamHeader::decode(bytes).map_err(|_| Malformed("unreadable stream header"))?;
+    let header = wire::StreamHeader::decode(bytes).map_err(|_| Malformed("invalid stream header"))?;
     let app = match header.app() {
         App::Unsaid => None,
         App::Http1 => Some(AppProtocol::Http1),
@@ -63,7 +63,7 @@ pub(super) fn decode_header(bytes: Bytes) -> Result<(StreamHeader, u32), Malform
     Ok((header, speaker))
 }
 
-/// What proves a service account on a connection.
+/// Proof that the sender may act for a service account on one connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Proof {
     pub number: u32,
@@ -77,7 +77,7 @@ pub(super) fn encode_proof(proof: &Proof) -> Vec<u8> {
 }
 
 pub(super) fn decode_proof(bytes: Bytes) -> Result<Proof, Malformed> {
-    let proof = wire::Proof::decode(bytes).map_err(|_| Malformed("unreadable proof"))?;
+    let proof = wire::Proof::decode(bytes).map_err(|_| Malformed("invalid workload identity proof"))?;
     let chain = proof.chain.iter().map(|one| CertificateDer::from(one.to_vec())).collect();
     Ok(Proof { number: proof.number, chain, signature: proof.signature.to_vec() })
 }
@@ -87,7 +87,7 @@ pub(super) fn encode_proxied(dialled: SocketAddr) -> Vec<u8> {
 }
 
 pub(super) fn decode_proxied(bytes: Bytes) -> Result<SocketAddr, Malformed> {
-    let proxied = wire::Proxied::decode(bytes).map_err(|_| Malformed("unreadable address"))?;
+    let proxied = wire::Proxied::decode(bytes).map_err(|_| Malformed("invalid IP address"))?;
     address(&proxied.dialled_ip, proxied.dialled_port)
 }
 
@@ -117,8 +117,8 @@ fn ip_bytes(ip: IpAddr) -> Bytes {
 }
 
 fn address(ip: &[u8], port: u32) -> Result<SocketAddr, Malformed> {
-    let malformed = Malformed("unreadable address");
-    let port = u16::try_from(port).map_err(|_| Malformed("unreadable port"))?;
+    let malformed = Malformed("invalid IP address");
+    let port = u16::try_from(port).map_err(|_| Malformed("invalid port"))?;
     let ip = match ip.len() {
         4 => IpAddr::from(<[u8; 4]>::try_from(ip).map_err(|_| malformed)?),
         16 => IpAddr::from(<[u8; 16]>::try_from(ip).map_err(|_| malformed)?),
@@ -137,12 +137,12 @@ pub(super) fn encode_request(head: &request::Parts, end: bool, interim: bool, bu
     put_number(7, interim, buffer);
 }
 
-/// The request, and whether nothing follows its head. Where interim responses are wanted, the place for
-/// them is in its extensions.
+/// Decodes a request head, and whether the request has no body. If the sender wants 1xx responses, the request gets an
+/// [`Interim`] extension.
 pub(super) fn decode_request(bytes: Bytes) -> Result<(Request<()>, bool), Malformed> {
-    let head = wire::RequestHead::decode(bytes).map_err(|_| Malformed("unreadable request head"))?;
+    let head = wire::RequestHead::decode(bytes).map_err(|_| Malformed("invalid request head"))?;
     let mut request = Request::new(());
-    *request.method_mut() = Method::from_bytes(&head.method).map_err(|_| Malformed("not a method"))?;
+    *request.method_mut() = Method::from_bytes(&head.method).map_err(|_| Malformed("invalid request method"))?;
     *request.uri_mut() = uri(head.path, head.authority, &head.scheme)?;
     *request.headers_mut() = fields(head.headers)?;
     if head.interim {
@@ -152,7 +152,7 @@ pub(super) fn decode_request(bytes: Bytes) -> Result<(Request<()>, bool), Malfor
 }
 
 fn uri(path: Bytes, authority: Bytes, scheme: &[u8]) -> Result<Uri, Malformed> {
-    let malformed = |_| Malformed("not a URI");
+    let malformed = |_| Malformed("invalid request URI");
     let mut parts = http::uri::Parts::default();
     if !path.is_empty() {
         parts.path_and_query = Some(PathAndQuery::from_maybe_shared(path).map_err(malformed)?);
@@ -163,7 +163,7 @@ fn uri(path: Bytes, authority: Bytes, scheme: &[u8]) -> Result<Uri, Malformed> {
     if !scheme.is_empty() {
         parts.scheme = Some(Scheme::try_from(scheme).map_err(malformed)?);
     }
-    Uri::from_parts(parts).map_err(|_| Malformed("not a URI"))
+    Uri::from_parts(parts).map_err(|_| Malformed("invalid request URI"))
 }
 
 pub(super) fn encode_response<B>(response: &Response<B>, end: bool, buffer: &mut BytesMut) {
@@ -172,12 +172,12 @@ pub(super) fn encode_response<B>(response: &Response<B>, end: bool, buffer: &mut
     put_number(3, end, buffer);
 }
 
-/// The response, and whether nothing follows its head.
+/// Decodes a response head, and whether the response has no body.
 pub(super) fn decode_response(bytes: Bytes) -> Result<(Response<()>, bool), Malformed> {
-    let head = wire::ResponseHead::decode(bytes).map_err(|_| Malformed("unreadable response head"))?;
+    let head = wire::ResponseHead::decode(bytes).map_err(|_| Malformed("invalid response head"))?;
     let status = u16::try_from(head.status).ok().and_then(|status| StatusCode::from_u16(status).ok());
     let mut response = Response::new(());
-    *response.status_mut() = status.ok_or(Malformed("not a status"))?;
+    *response.status_mut() = status.ok_or(Malformed("invalid response status"))?;
     *response.headers_mut() = fields(head.headers)?;
     Ok((response, head.end))
 }
@@ -187,7 +187,7 @@ pub(super) fn encode_trailers(trailers: &HeaderMap, buffer: &mut BytesMut) {
 }
 
 pub(super) fn decode_trailers(bytes: Bytes) -> Result<HeaderMap, Malformed> {
-    fields(wire::Trailers::decode(bytes).map_err(|_| Malformed("unreadable trailers"))?.fields)
+    fields(wire::Trailers::decode(bytes).map_err(|_| Malformed("invalid trailers"))?.fields)
 }
 
 pub(super) fn encode_refusal(refusal: Refusal) -> Vec<u8> {
@@ -202,10 +202,10 @@ pub(super) fn encode_refusal(refusal: Refusal) -> Vec<u8> {
     wire::Refused { reason: reason.into() }.encode_to_vec()
 }
 
-/// A reason that a newer version knows still means: not here.
+/// Decodes a refusal. An unknown reason, from a newer version, is read as [`Refusal::NotHere`].
 pub(super) fn decode_refusal(bytes: Bytes) -> Result<Refusal, Malformed> {
     use wire::refused::Reason;
-    let refused = wire::Refused::decode(bytes).map_err(|_| Malformed("unreadable refusal"))?;
+    let refused = wire::Refused::decode(bytes).map_err(|_| Malformed("invalid refusal"))?;
     Ok(match refused.reason() {
         Reason::Terminating => Refusal::Terminating,
         Reason::Denied => Refusal::Denied,
@@ -259,14 +259,14 @@ fn fields(fields: Vec<wire::Field>) -> Result<HeaderMap, Malformed> {
         if headers.len() >= MAX_FIELDS {
             return Err(Malformed("too many headers"));
         }
-        let name = HeaderName::from_bytes(&field.name).map_err(|_| Malformed("not a header name"))?;
-        let value = HeaderValue::from_maybe_shared(field.value).map_err(|_| Malformed("not a header value"))?;
+        let name = HeaderName::from_bytes(&field.name).map_err(|_| Malformed("invalid header name"))?;
+        let value = HeaderValue::from_maybe_shared(field.value).map_err(|_| Malformed("invalid header value"))?;
         headers.append(name, value);
     }
     Ok(headers)
 }
 
-/// Most headers or trailers of one message.
+/// Maximum number of headers or trailers in one message.
 const MAX_FIELDS: usize = 1024;
 
 #[cfg(test)]

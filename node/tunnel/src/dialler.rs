@@ -11,19 +11,19 @@ use super::TunnelConfig;
 use super::endpoint::{self, Below, CONNECT_LIMIT, SERVER_NAME};
 use super::tcp::{self, Carrier};
 
-/// What dialling takes.
+/// Dials peers over either transport.
 #[derive(Clone)]
 pub(super) struct Dialler {
     pub config: Arc<TunnelConfig>,
-    /// By UDP.
+    /// The QUIC endpoint for UDP.
     pub endpoint: Endpoint,
-    /// By TCP.
+    /// The outer TLS of the TCP fallback.
     pub tls: MeshTls,
 }
 
 impl Dialler {
-    /// A connection to `node`, or to whoever listens at the address. What is dialled by TCP lives as long as its
-    /// carrier is driven.
+    /// Connects to `node`, or to any mesh node at the address if `node` is `None`. A connection over TCP lives only as
+    /// long as its carrier is driven.
     pub(super) async fn dial(
         &self,
         node: Option<&NodeName>,
@@ -39,7 +39,7 @@ impl Dialler {
         let connecting = self.endpoint.connect_with(tls, address, SERVER_NAME).map_err(|error| error.to_string())?;
         match timeout(CONNECT_LIMIT, connecting).await {
             Ok(connected) => Ok((connected.map_err(|error| error.to_string())?, None)),
-            Err(_) => Err(format!("no answer from {address} within {CONNECT_LIMIT:?}")),
+            Err(_) => Err(format!("no response from {address} within {CONNECT_LIMIT:?}")),
         }
     }
 }

@@ -1,4 +1,8 @@
-//! Sockets and QUIC settings. Measurements behind the numbers are in the project's performance notes.
+//! UDP sockets, QUIC endpoints and transport settings.
+//!
+//! Three settings matter most for bulk throughput on loopback, in this order: socket buffers of 4 MiB (the kernel's
+//! default size drops packets), segmentation offload, and large packets where the path allows them. Window sizes and
+//! ACK frequency matter little there.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -15,54 +19,54 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::{TunnelConfig, TunnelError};
 use crate::cid_filter::{Door, Names};
 
-/// What a connection for gossip speaks.
+/// ALPN protocol of gossip connections.
 pub(super) const CONTROL_ALPN: &[u8] = b"meshgate-control/1";
-/// What a connection for requests speaks.
+/// ALPN protocol of data connections, whatever their traffic class.
 pub(super) const HTTP_ALPN: &[u8] = b"meshgate-http/1";
 
 /// How long a request waits for a connection to be dialled.
 pub(super) const CONNECT_LIMIT: Duration = Duration::from_millis(1500);
 
-/// Names are checked by SPIFFE id; QUIC wants one all the same, and does not send it.
+/// A placeholder server name. quinn requires one, but it is not sent: peers are verified by SPIFFE ID.
 pub(super) const SERVER_NAME: &str = "meshgate";
 
-/// Ends a connection with which nothing is wrong.
+/// Application error code of a normal close.
 pub(super) const CLOSE_BYE: VarInt = VarInt::from_u32(0);
 
-/// Streams a connection; quinn allocates them all at once, so more makes handshakes slow.
+/// Maximum concurrent streams on a connection. quinn allocates them all up front, so more would slow the handshake.
 pub(super) const MAX_STREAMS: u32 = 256;
-/// Received and unread bytes a connection.
+/// Receive window of a connection.
 const CONNECTION_WINDOW: u32 = 64 * 1024 * 1024;
-/// Received and unread bytes a stream: so small that readers who stall on every stream of a
-/// connection together still can't use up its window, and so never stop another stream.
+/// Receive window of a stream. Stalled readers cannot exhaust the connection's window even together, so they never
+/// block another stream.
 const STREAM_WINDOW: u32 = CONNECTION_WINDOW / MAX_STREAMS;
-/// Ten segments of this size are below the 64 KiB that one segmented send may carry.
+/// Upper bound of MTU discovery. quinn sends up to ten packets in one GSO batch, which must stay below 64 KiB.
 const MAX_MTU: u16 = 6500;
 const FIRST_MTU: u16 = 1200;
-/// Bytes of datagrams of UDP flows that wait on a connection; older ones are lost.
+/// Size of a connection's datagram buffers, for UDP flows. When one is full, the oldest datagrams are dropped.
 const DATAGRAM_BUFFER: usize = 1024 * 1024;
-/// The largest packet.
+/// The largest packet, in bytes.
 pub(super) const MAX_PACKET: usize = MAX_MTU as usize;
 const MTU_PROBE_INTERVAL: Duration = Duration::from_secs(60);
-/// Packets of the other side that are acknowledged together, with what is sent anyway if possible: else each batch of
-/// answers would cost a packet of its own before the next requests leave.
+/// Packets covered by one ACK. Delaying the ACK lets it ride on outgoing data; otherwise each batch of responses would
+/// cost an extra packet before the next requests leave.
 const ACKNOWLEDGED_TOGETHER: u32 = 10;
 const FIRST_RTT: Duration = Duration::from_millis(5);
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
-/// Silence that ends a connection. New work goes elsewhere long before.
+/// Idle timeout of a connection. Liveness detection moves new streams elsewhere much earlier.
 const IDLE_MS: u32 = 15_000;
 const SOCKET_BUFFER: usize = 4 * 1024 * 1024;
-/// Handshakes that may be under way at once.
+/// Maximum incoming connection attempts that wait to be accepted.
 const MAX_INCOMING: usize = 1024;
 
-/// A bound socket that has no runtime yet.
+/// Binds a UDP socket that is not yet registered with a runtime.
 pub(super) fn bind(address: SocketAddr) -> Result<UdpSocket, TunnelError> {
     try_bind(address).map_err(|source| TunnelError::Bind { address, source })
 }
 
 fn try_bind(address: SocketAddr) -> std::io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
-    // As far as the kernel's limits allow; what was granted is logged.
+    // The kernel caps these sizes. A smaller grant is logged below.
     let _ = socket.set_recv_buffer_size(SOCKET_BUFFER);
     let _ = socket.set_send_buffer_size(SOCKET_BUFFER);
     // Linux reports twice what was asked for.
@@ -79,7 +83,7 @@ fn try_bind(address: SocketAddr) -> std::io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// An endpoint on the current runtime, and whether its socket segments packets.
+/// Creates an endpoint on the current runtime, behind the connection-ID filter. Also returns whether GSO is available.
 pub(super) fn endpoint(
     socket: UdpSocket,
     config: &TunnelConfig,
@@ -89,7 +93,7 @@ pub(super) fn endpoint(
     above(Arc::new(Door { socket, names: Names::new(config) }), config, server)
 }
 
-/// An endpoint above any socket.
+/// Creates an endpoint on any packet socket. Also returns whether GSO is available.
 pub(super) fn above(
     socket: Arc<dyn AsyncUdpSocket>,
     config: &TunnelConfig,
@@ -110,8 +114,8 @@ pub(super) fn server_config(identity: &NodeIdentity, below: Below) -> Result<Ser
     let tls = identity.server_config(&[HTTP_ALPN, CONTROL_ALPN]).map_err(identity_error)?;
     let crypto = QuicServerConfig::try_from(tls).map_err(|error| TunnelError::Config(error.to_string()))?;
     let mut config = ServerConfig::with_crypto(Arc::new(crypto));
-    // Who dials keeps the connection alive. Would both, then each would hear the other's packets even where all of
-    // its own are lost.
+    // Only the dialling side sends keep-alives. If both did, a node would keep receiving packets even when all of its
+    // own are lost.
     let mut transport = transport(below);
     transport.keep_alive_interval(None);
     config.transport_config(Arc::new(transport));
@@ -139,11 +143,11 @@ fn identity_error(error: IdentityError) -> TunnelError {
     TunnelError::Config(error.to_string())
 }
 
-/// What QUIC's packets travel in.
+/// The transport that carries QUIC's packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Below {
     Udp,
-    /// Packets of any size pass, and none is lost.
+    /// The TCP fallback, which loses no packets and needs no MTU discovery.
     Tcp,
 }
 

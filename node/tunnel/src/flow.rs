@@ -1,5 +1,7 @@
-//! UDP flows through the tunnel: a stream a flow, that opens and ends it. Datagrams go in QUIC datagrams
-//! that begin with the stream's number, those that don't fit into a packet in frames on the stream.
+//! UDP flows through the tunnel.
+//!
+//! Each flow has a stream that opens and closes it. Its payloads travel in QUIC datagrams prefixed with the stream's
+//! number. A payload that does not fit in a packet is sent as a frame on the stream.
 
 use std::borrow::BorrowMut;
 use std::collections::HashMap;
@@ -16,16 +18,16 @@ use tokio::sync::mpsc;
 
 use super::frame::{FrameReader, FrameWriter, Incoming, Kind, StreamError};
 
-/// Datagrams of a flow that wait; more are lost.
+/// Maximum queued datagrams of one flow. Further ones are dropped.
 const QUEUE: usize = 64;
-/// Bytes of datagrams that wait, of all flows of a connection.
+/// Maximum queued bytes over all flows of a connection.
 const MAX_WAITING: usize = 16 * 1024 * 1024;
-/// Bytes before a datagram: the number of the flow's stream.
+/// Length of the prefix that holds the flow's stream number.
 const HEADER: usize = 8;
 /// The largest UDP datagram.
 const MAX_DATAGRAM: usize = 65_535;
 
-/// Where the QUIC datagrams of one connection go, by flow.
+/// Demultiplexes the QUIC datagrams of one connection to their flows.
 #[derive(Clone, Default)]
 pub(super) struct Flows {
     open: Arc<Mutex<HashMap<u64, mpsc::Sender<Bytes>>>>,
@@ -37,7 +39,7 @@ impl Flows {
         self.open.lock()
     }
 
-    /// Hands on a QUIC datagram. What has no flow, or no room, is lost.
+    /// Queues a datagram for its flow. Drops it if the flow is unknown or a queue limit is reached.
     pub(super) fn deliver(&self, mut datagram: Bytes) {
         if datagram.len() < HEADER {
             return;
@@ -49,7 +51,7 @@ impl Flows {
         }
     }
 
-    /// Hands on all that comes, until the connection is closed.
+    /// Delivers incoming datagrams until the connection closes.
     pub(super) async fn receive(&self, connection: &Connection) {
         while let Ok(datagram) = connection.read_datagram().await {
             self.deliver(datagram);
@@ -75,7 +77,7 @@ impl<W, T> Drop for End<W, T> {
 }
 
 impl<W: BorrowMut<FrameWriter> + Send, T: Send> End<W, T> {
-    /// Of a stream; what is sent to it is kept from now on.
+    /// Registers a flow for the stream. Datagrams for it are queued from now on.
     pub(super) fn new((connection, flows): (Connection, Flows), (writer, reader): (W, FrameReader), held: T) -> Self {
         let number = reader.number();
         let (sender, datagrams) = mpsc::channel(QUEUE);
@@ -83,7 +85,7 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> End<W, T> {
         End { connection, number, flows, datagrams, writer, reader, _held: held }
     }
 
-    /// Says that the pod's socket is there.
+    /// Tells the sender that the socket to the pod is ready.
     pub(super) async fn accept(&mut self) -> Result<(), StreamError> {
         let writer = self.writer.borrow_mut();
         writer.queue(Kind::Accepted, |_| {});
@@ -105,18 +107,18 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> End<W, T> {
         }
     }
 
-    /// May be cancelled.
+    /// Receives the next payload, from a QUIC datagram or from the stream. Cancel-safe.
     async fn take(&mut self) -> Result<Bytes, StreamError> {
         tokio::select! {
             Some(datagram) = self.datagrams.recv() => Ok(datagram),
             frame = self.reader.next() => match frame? {
                 Incoming::Frame(Kind::Datagram, datagram) => Ok(datagram),
-                _ => Err(super::codec::Malformed("a frame out of place").into()),
+                _ => Err(super::codec::Malformed("unexpected frame").into()),
             },
         }
     }
 
-    /// The hosting side's share: until the stream or the pod ends.
+    /// Relays datagrams to and from the pod until the stream ends or the pod's socket fails. Returns the metric label.
     pub(super) async fn serve(mut self, pod: UdpSocket) -> &'static str {
         let mut buffer = vec![0; MAX_DATAGRAM];
         loop {
@@ -126,7 +128,7 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> End<W, T> {
                         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return "flow_refused",
                         _ => Ok(()),
                     },
-                    // The sender has ended it.
+                    // The sender closed the flow.
                     Err(_) => return "flow",
                 },
                 ready = datagrams(&pod) => match ready.and_then(|()| pod.try_recv(&mut buffer)) {

@@ -1,4 +1,4 @@
-//! Frames on a stream: one byte kind, four bytes length, content. See `tunnel.proto`.
+//! Reads and writes the frames of a stream: a one-byte kind, a four-byte length, then the content. See `tunnel.proto`.
 
 use std::future::poll_fn;
 use std::io;
@@ -22,35 +22,35 @@ use super::{Revoked, StreamHeader};
 pub(super) const CLIENT_GONE: VarInt = VarInt::from_u32(1);
 /// Reset code: the upstream failed.
 pub(super) const UPSTREAM_FAILED: VarInt = VarInt::from_u32(2);
-/// Reset code: the frames make no sense.
+/// Reset code: a frame violates the protocol.
 pub(super) const MALFORMED: VarInt = VarInt::from_u32(3);
-/// Content of FAILED: nothing was sent to the pod.
+/// Content of a `Failed` frame: nothing was sent to the pod.
 pub(super) const UNSENT: &[u8] = &[1];
-/// Content of FAILED: the pod said what is no answer.
+/// Content of a `Failed` frame: the pod sent an invalid response.
 pub(super) const GARBLED: &[u8] = &[2];
-/// Content of FAILED: policies have come to forbid the request. Older peers take it for a pod that broke off.
+/// Content of a `Failed` frame: a policy change denies the request. Older peers read it as a pod failure.
 pub(super) const REVOKED: &[u8] = &[3];
-/// Reset code: given up before anything was accepted.
+/// Reset code: the stream was abandoned before it was accepted.
 pub(super) const GIVEN_UP: VarInt = VarInt::from_u32(5);
 /// Reset code: a deadline passed.
 pub(super) const TOO_LATE: VarInt = VarInt::from_u32(4);
 
-/// Reset code: the client is not who it was, or may not any more.
+/// Reset code: the client's identity expired or its access was revoked.
 pub(super) const ENDED: VarInt = VarInt::from_u32(6);
 
-/// Largest frame that is not data.
+/// Maximum length of any frame but `Data`.
 const MAX_HEAD: usize = 256 * 1024;
-/// Most packets' worth that is taken from QUIC at once of a long body, and so the most that is copied together.
+/// Maximum chunks read from QUIC at once for a long body, and so the most that are copied into one buffer.
 const READ_BATCH: usize = 32;
-/// The same of all else: most streams come in one or two packets.
+/// Maximum chunks read at once otherwise. Most streams fit in one or two packets.
 const READ_FEW: usize = 3;
-/// Data that is left of a frame from which on its packets are taken together.
+/// Remaining length of a `Data` frame from which [`READ_BATCH`] applies.
 const LONG: usize = 8 * 1024;
 /// Data up to this length is copied behind its frame header instead of sent as a chunk of its own.
 const COPY_LIMIT: usize = 4 * 1024;
-/// Queued bytes from which on they are written before more of a body is taken.
+/// Queued bytes at which the writer flushes before it takes more of a body.
 const WRITE_BATCH: usize = 64 * 1024;
-/// Room for the heads of most requests.
+/// Initial buffer capacity, enough for the heads of most requests.
 const HEADS: usize = 512;
 const HEADER: usize = 5;
 /// The whole frame that ends a body.
@@ -90,15 +90,15 @@ impl Kind {
 pub(super) enum StreamError {
     #[error("{0}")]
     Malformed(#[from] Malformed),
-    #[error("the stream ended without an end")]
+    #[error("the stream ended without an End frame")]
     Truncated,
     #[error("the client is gone")]
     ClientGone,
     #[error("the upstream failed")]
     UpstreamFailed,
-    #[error("the upstream took nothing")]
+    #[error("nothing was sent to the upstream")]
     UpstreamUnsent,
-    #[error("the upstream broke off")]
+    #[error("the upstream connection failed")]
     UpstreamBroke { heard: bool },
     #[error("{0}")]
     Revoked(#[from] Revoked),
@@ -128,10 +128,10 @@ impl From<WriteError> for StreamError {
     }
 }
 
-/// Writes frames. What is queued survives the cancellation of a flush. Dropped before its end, it
-/// resets the stream, since QUIC would otherwise make the drop look like an end.
+/// Writes frames. Queued frames survive a cancelled flush. Dropping an unfinished writer resets the stream, because
+/// quinn would otherwise finish it cleanly.
 pub(super) struct FrameWriter {
-    /// Until it is finished or reset: QUIC lets go of a stream that is dropped in one step with its end.
+    /// `None` once finished or reset. Dropping a quinn stream finishes and releases it in one step.
     stream: Option<SendStream>,
     scratch: BytesMut,
     queue: SmallVec<[Bytes; 2]>,
@@ -154,12 +154,12 @@ impl FrameWriter {
         self.scratch.put_u8(kind as u8);
         self.scratch.put_u32(0);
         write(&mut self.scratch);
-        // Heads are far below 4 GiB; data is split before.
+        // Heads are far below 4 GiB, and data is split beforehand.
         let length = u32::try_from(self.scratch.len() - start - HEADER).unwrap_or(u32::MAX);
         self.scratch[start + 1..start + HEADER].copy_from_slice(&length.to_be_bytes());
     }
 
-    /// Queues what opens a stream of a kind; `speaker` is the number of who speaks.
+    /// Queues the frames that open a stream of this kind. `speaker` is the principal's number on the connection.
     pub(super) fn queue_opening(&mut self, kind: Kind, header: &StreamHeader, speaker: u32) {
         if let Some(dialled) = header.proxied {
             self.queue(Kind::Proxied, |buffer| buffer.extend_from_slice(&codec::encode_proxied(dialled)));
@@ -188,7 +188,7 @@ impl FrameWriter {
         while !data.is_empty() {
             let part = data.split_to(data.len().min(u32::MAX as usize));
             if part.len() <= COPY_LIMIT {
-                // With room for the end.
+                // Leave space for the `End` frame.
                 self.scratch.reserve(part.len() + 2 * HEADER);
                 self.queue(Kind::Data, |buffer| buffer.put_slice(&part));
                 continue;
@@ -208,8 +208,8 @@ impl FrameWriter {
         }
     }
 
-    /// The next frame of a body. What is queued is written first if that one has to be waited for, else with it. May
-    /// be cancelled.
+    /// Returns the next frame of a body. Flushes first if that frame is not ready or the queue is large, so that frames
+    /// that are ready are written together. Cancel-safe.
     pub(super) async fn next_of<B>(
         &mut self,
         body: &mut B,
@@ -226,7 +226,7 @@ impl FrameWriter {
         Ok(body.frame().await)
     }
 
-    /// Writes what is queued, as the peer's window allows. May be cancelled and called again.
+    /// Writes the queued frames, subject to flow control. Cancel-safe.
     pub(super) async fn flush(&mut self) -> Result<(), StreamError> {
         self.queue_scratch();
         while !self.queue.is_empty() {
@@ -238,7 +238,7 @@ impl FrameWriter {
         Ok(())
     }
 
-    /// Queues the end; [`FrameWriter::finish`] follows once it is flushed.
+    /// Queues the `End` frame. Call [`FrameWriter::finish`] next.
     pub(super) fn queue_end(&mut self) {
         self.queue(Kind::End, |_| {});
     }
@@ -250,18 +250,18 @@ impl FrameWriter {
         Ok(())
     }
 
-    /// Writes bytes without a frame around them. Everything queued must be flushed.
+    /// Writes unframed bytes. The queue must have been flushed.
     pub(super) fn poll_raw(&mut self, bytes: &[u8], cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let stream = self.stream.as_mut().ok_or(WriteError::ClosedStream)?;
         Pin::new(stream).poll_write(cx, bytes).map_err(io::Error::from)
     }
 
-    /// Closes the stream without a frame that says so.
+    /// Finishes the stream without an `End` frame.
     pub(super) fn end_raw(&mut self) {
         self.stream = None;
     }
 
-    /// With which code the stream is reset if this is dropped before its end.
+    /// Sets the reset code that is used if the writer is dropped unfinished.
     pub(super) fn set_drop_code(&mut self, code: VarInt) {
         self.drop_code = code;
     }
@@ -283,10 +283,10 @@ impl Drop for FrameWriter {
     }
 }
 
-/// What was read.
+/// An item read from a stream.
 #[derive(Debug)]
 pub(super) enum Incoming {
-    /// A whole frame of a kind that is not data.
+    /// A complete frame of any kind but `Data`.
     Frame(Kind, Bytes),
     /// A part of the body.
     Data(Bytes),
@@ -311,7 +311,7 @@ impl ChunkSource for RecvStream {
     }
 }
 
-/// Reads frames; data is handed on as it comes. `next` may be cancelled.
+/// Reads frames. Body data is passed on as it arrives. `next` is cancel-safe.
 pub(super) struct FrameReader<S = RecvStream> {
     stream: S,
     buffer: Bytes,
@@ -324,7 +324,7 @@ impl FrameReader {
         self.stream.id().index()
     }
 
-    /// Reads bytes without a frame around them, from the end of the last frame on.
+    /// Reads the unframed bytes that follow the last frame.
     pub(super) fn poll_raw(&mut self, into: &mut ReadBuf<'_>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.buffer.is_empty() {
             return Pin::new(&mut self.stream).poll_read(cx, into);
@@ -355,7 +355,7 @@ impl<S: ChunkSource> FrameReader<S> {
             ready!(self.poll_need(HEADER, cx))?;
             let mut header = self.buffer.as_ref();
             let (code, length) = (header.get_u8(), header.get_u32() as usize);
-            let kind = Kind::of(code).ok_or(Malformed("unknown kind of frame"))?;
+            let kind = Kind::of(code).ok_or(Malformed("unknown frame kind"))?;
             if kind == Kind::Data {
                 self.buffer.advance(HEADER);
                 self.data_left = length;
@@ -393,7 +393,7 @@ impl<S: ChunkSource> FrameReader<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads what came in so many packets at most.
+    /// Appends at most `PACKETS` received chunks to the buffer.
     fn poll_read<const PACKETS: usize>(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
         let mut chunks = [const { Bytes::new() }; PACKETS];
         let read = ready!(self.stream.poll_chunks(&mut chunks, cx))?;
@@ -410,7 +410,7 @@ impl<S: ChunkSource> FrameReader<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// The next part of a body; nothing at its end.
+    /// Reads the next frame of a body, or `None` at its end.
     pub(super) async fn next_body(&mut self) -> Result<Option<Frame<Bytes>>, StreamError> {
         poll_fn(|cx| self.poll_body(cx)).await
     }
@@ -423,11 +423,11 @@ impl<S: ChunkSource> FrameReader<S> {
                 Some(Frame::trailers(trailers))
             }
             Incoming::Frame(Kind::End, _) => None,
-            Incoming::Frame(..) => return Poll::Ready(Err(Malformed("a frame out of place").into())),
+            Incoming::Frame(..) => return Poll::Ready(Err(Malformed("unexpected frame").into())),
         }))
     }
 
-    /// Whether the end of the body has come, and is all that has; then it is taken.
+    /// Whether the buffer holds exactly the `End` frame. If so, consumes the stream's FIN.
     fn at_end(&mut self) -> bool {
         let ended = self.data_left == 0 && self.buffer == END[..];
         if ended {
@@ -437,11 +437,11 @@ impl<S: ChunkSource> FrameReader<S> {
     }
 }
 
-/// The rest of a stream as a body, which ends with the last of its frames if the end came with that.
+/// The rest of a stream as an HTTP body. If `End` arrives with the last frame, the body ends without another poll.
 pub(super) struct Rest<T>(Option<(FrameReader, T)>);
 
 impl<T> Rest<T> {
-    /// `held` goes when the body ends or is dropped.
+    /// `held` is dropped when the body ends or is dropped.
     pub(super) fn new(reader: FrameReader, held: T) -> Self {
         Rest(Some((reader, held)))
     }

@@ -1,6 +1,6 @@
-//! Gossip messages: one unidirectional stream each, on connections of their own.
+//! Carries gossip messages, each on a unidirectional stream, over connections that are separate from data traffic.
 //!
-//! A message is a hint and may be lost: whatever is full drops it and counts.
+//! Delivery is best effort: a full queue drops the message and counts it.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -21,33 +21,32 @@ use super::metrics::TunnelMetrics;
 use super::tcp::Carrier;
 use crate::liveness::{Hearing, SILENT_TICKS, TICK};
 
-/// Largest message.
+/// Maximum length of a gossip message, in bytes.
 pub const MAX_GOSSIP_MESSAGE: usize = 65_507;
-/// Messages that wait between the tunnel and gossip, either way.
+/// Capacity of the queues between the tunnel and gossip, in each direction.
 const QUEUE: usize = 256;
-/// Messages that wait for one address.
+/// Capacity of the queue for one address.
 const PEER_QUEUE: usize = 16;
-/// Addresses that are gossiped with at once.
+/// Maximum addresses with a gossip connection at a time.
 const MAX_ADDRESSES: usize = 512;
-/// A connection that gossip has not used for so long is closed.
+/// Idle timeout of a gossip connection.
 const UNUSED: Duration = Duration::from_secs(30);
-/// How long an address that could not be reached is left alone.
+/// Delay before an unreachable address is dialled again.
 const RETRY: Duration = Duration::from_millis(200);
-/// How long UDP is waited for before TCP is tried beside it.
+/// Head start of UDP before TCP is dialled in parallel.
 const UDP_FIRST: Duration = Duration::from_millis(600);
-/// After so long over TCP, UDP is tried again.
+/// Lifetime of a connection over TCP, after which UDP is tried again.
 const TCP_TERM: Duration = Duration::from_secs(30);
-/// How long a message may take on its way in or out.
+/// Timeout for sending or receiving one message.
 const MESSAGE_LIMIT: Duration = Duration::from_secs(2);
 
-/// What gossip sends and receives through the tunnel. Addresses are gossip addresses: where the
-/// peer's tunnel listens. Senders are nodes of the mesh, though not necessarily the nodes that a
-/// message speaks of.
+/// The queues through which gossip uses the tunnel. A peer's gossip address is the address of its tunnel. Senders are
+/// authenticated mesh nodes, but their messages may describe other nodes.
 #[derive(Debug)]
 pub struct GossipChannel {
-    /// To an address; `try_send`, and drop the message when it is full.
+    /// Messages to send, with their destination. Use `try_send`, and drop the message if the queue is full.
     pub outgoing: Sender<(SocketAddr, Bytes)>,
-    /// From an address, of a node.
+    /// Received messages.
     pub incoming: Receiver<Received>,
 }
 
@@ -57,7 +56,7 @@ pub(super) struct GossipEnds {
     pub incoming: Sender<Received>,
 }
 
-/// The gossip address of the sender, its node, and what it sent.
+/// A received message: the sender's gossip address, its authenticated node name, and the payload.
 pub type Received = (SocketAddr, NodeName, Bytes);
 
 pub(super) fn channel() -> (GossipChannel, GossipEnds) {
@@ -66,7 +65,7 @@ pub(super) fn channel() -> (GossipChannel, GossipEnds) {
     (GossipChannel { outgoing, incoming }, GossipEnds { outgoing: to_send, incoming: received })
 }
 
-/// Sends what gossip wants sent, until its channel closes. Its tasks end with it.
+/// Sends outgoing gossip until the channel closes, with one task for each address. The tasks end with it.
 pub(super) struct Sending {
     pub dialler: Dialler,
     pub me: SocketAddr,
@@ -122,7 +121,7 @@ impl Sending {
     }
 }
 
-/// Sends to one address over one connection, until it breaks, is silent or is not used.
+/// Sends to one address over one connection, until that connection breaks, goes silent or is idle.
 async fn connect_and_send(
     to: SocketAddr,
     me: SocketAddr,
@@ -139,7 +138,7 @@ async fn connect_and_send(
     let sending = send_all(&connection, me, messages, &metrics);
     match carrier {
         None => sending.await,
-        // Err: its term is over, the next message dials anew.
+        // On timeout the connection is dropped, and the next message dials again.
         Some(mut carrier) => drop(timeout(TCP_TERM, carrier.drive(sending)).await),
     }
 }
@@ -169,7 +168,7 @@ async fn send_all(connection: &Connection, me: SocketAddr, mut messages: Receive
     }
 }
 
-/// By UDP, or by TCP where that takes long or fails.
+/// Connects over UDP, or over TCP if UDP is slow or fails.
 async fn connect(dialler: &Dialler, to: SocketAddr) -> Option<(Connection, Option<Carrier>)> {
     let udp = async { dialler.dial(None, to, CONTROL_ALPN, Below::Udp).await.ok() };
     let tcp = async {
@@ -192,8 +191,8 @@ async fn send(connection: &Connection, me: SocketAddr, message: Bytes) -> Option
     stream.finish().ok()
 }
 
-/// The sender's gossip address, which stands before each message: what the network shows of a sender
-/// may be another one's (pods behind their node's address).
+/// Length of the sender's gossip address, which precedes each message. The packet's source address will not do, because
+/// a pod's traffic may be translated to its node's address.
 const HEAD: usize = 18;
 
 fn put_address(head: &mut BytesMut, address: SocketAddr) {
@@ -213,7 +212,7 @@ fn take_address(message: &mut Bytes) -> Option<SocketAddr> {
     Some(SocketAddr::new(ip, message.get_u16()))
 }
 
-/// Reads one message of a peer.
+/// Reads one message from a peer and queues it for gossip.
 pub(super) async fn receive(
     mut stream: RecvStream,
     node: NodeName,

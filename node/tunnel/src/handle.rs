@@ -10,29 +10,29 @@ use super::class::Class;
 use super::shared::{MAX_HOSTED, Shared};
 use super::{TunnelMetrics, TunnelStats};
 
-/// A node's tunnels, for sending. Cheap to clone; usable from any thread.
+/// A handle for opening streams to other nodes. Cheap to clone, and usable from any thread.
 #[derive(Clone)]
 pub struct Tunnel {
     pub(super) shared: Arc<Shared>,
 }
 
 impl Tunnel {
-    /// Whether a connection to the node is open and was heard from within 1.5 s.
+    /// Whether an HTTP connection to the node is open and has shown a sign of life within 1.5 s.
     pub fn alive(&self, node: &NodeName) -> bool {
         self.shared.peers.get(node).is_some_and(|peer| peer.takes(Class::Http))
     }
 
-    /// The connections to one node, if there are any.
+    /// Statistics of the connections to a node, or `None` if there are none.
     pub fn stats(&self, node: &NodeName) -> Option<TunnelStats> {
         self.shared.peers.get(node)?.stats(self.shared.gso.load(Ordering::Relaxed))
     }
 
-    /// Streams of other peers that this node serves now: what a drain waits for.
+    /// The number of inbound streams being served. A drain waits for it to reach zero.
     pub fn hosted(&self) -> usize {
         MAX_HOSTED.saturating_sub(self.shared.hosted.available_permits())
     }
 
-    /// What is counted.
+    /// The tunnel's metrics.
     pub fn metrics(&self) -> &TunnelMetrics {
         &self.shared.metrics
     }

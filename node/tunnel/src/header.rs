@@ -7,62 +7,62 @@ use meshgate_identity::Account;
 
 use super::Carriage;
 
-/// What opens a stream.
+/// The header that opens a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamHeader {
-    /// The endpoint wanted, on the receiving node.
+    /// The target endpoint, on the receiving node.
     pub endpoint: SocketAddr,
     /// The client's address, for logs.
     pub client: SocketAddr,
-    /// The head whose table chose; a host that does not know the endpoint and has not applied it
-    /// yet waits at most 2 s for it.
+    /// The snapshot version from which the sender chose the endpoint. A receiver that does not know the endpoint and
+    /// has not applied this version yet waits up to 2 s for it.
     pub chosen_by: HeadId,
-    /// What the endpoint's pod is spoken to in; `None` from peers that don't say it.
+    /// The protocol to use with the pod. `None` if the sender did not specify one.
     pub app: Option<AppProtocol>,
-    /// The endpoint is spoken to over TLS, as the host's table says.
+    /// Set if the receiver must use TLS to the endpoint. The settings come from the receiver's own table.
     pub secure: Option<Box<SecureTarget>>,
-    /// What the client dialled, where the endpoint is to be told both by a header of the PROXY protocol.
+    /// The address that the client dialled. Set if the endpoint expects a PROXY protocol header.
     pub proxied: Option<SocketAddr>,
-    /// Who speaks.
+    /// The principal on whose behalf the stream is opened.
     pub speaker: Speaker,
-    /// Told of the stream, where somebody wants to know. It stays here.
+    /// Receives the stream's ID, for the caller's logs. It is not sent to the peer.
     pub carriage: Option<Carriage>,
 }
 
-/// Who speaks on a stream, as its sender says; what of it the tunnel can prove, it has.
+/// The principal on whose behalf a stream is opened. The receiving tunnel has verified the proof of a `Pod`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Speaker {
-    /// Not said: by older peers, and where no certificate could be had in time.
+    /// Not stated: the sender is an older peer, or could not get a workload certificate in time.
     #[default]
     Unsaid,
-    /// The sending node, for a client from outside or one that is no pod.
+    /// The sending node, acting for an external client or another client that is not a pod.
     Node,
     /// A pod of this service account.
     Pod(Account),
 }
 
-/// Where the host finds how an endpoint is spoken to over TLS.
+/// The keys with which the receiver looks up an endpoint's upstream TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecureTarget {
-    /// The Service by whose port the endpoint was chosen.
+    /// The Service through which the endpoint was chosen.
     pub service: Key,
-    /// The port.
+    /// The Service port.
     pub port: u16,
-    /// The Gateway whose certificate is shown, if it has one.
+    /// The Gateway whose client certificate is presented, if it has one.
     pub gateway: Key,
 }
 
-/// The hosting peer's refusal: nothing reached the pod, another endpoint may be tried.
+/// The reason why a receiver refused a stream. Nothing reached the pod, so another endpoint may be tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refusal {
     /// No such endpoint on this node, or it does not accept connections.
     NotHere,
-    /// The endpoint is going away.
+    /// The endpoint is terminating.
     Terminating,
-    /// Policy forbids it.
+    /// A policy denies the stream.
     Denied,
-    /// This peer has no room now.
+    /// The peer is at its stream limit.
     Overloaded,
-    /// This peer is ending; its pods can still be dialled.
+    /// The peer is shutting down. Its pods can still be dialled directly.
     Draining,
 }

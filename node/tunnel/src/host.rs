@@ -12,37 +12,37 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Refusal, StreamHeader};
 
-/// What a host has connected a stream to.
+/// The upstream connection of an admitted stream.
 pub struct Admitted<T> {
-    /// The pod's end.
+    /// The connection to the pod.
     pub pod: T,
-    /// Cancelled when the stream may not go on: it is then reset.
+    /// Cancelled when access is revoked. The tunnel then resets the stream.
     pub ended: Option<CancellationToken>,
-    /// Kept for as long as the stream.
+    /// A guard that is dropped when the stream ends.
     pub held: Option<Box<dyn Any + Send>>,
 }
 
-/// A stream that may go on until it ends.
+/// Admits a stream that is never revoked.
 impl<T> From<T> for Admitted<T> {
     fn from(pod: T) -> Self {
         Admitted { pod, ended: None, held: None }
     }
 }
 
-/// What a host answers.
+/// The future that a [`Host`] returns: an upstream connection, or a refusal.
 pub type Connected<T> = BoxFuture<'static, Result<Admitted<T>, Refusal>>;
 
-/// Implemented by the proxy: reaches pods of this node for streams that come in.
+/// Connects inbound streams to this node's pods. The proxy implements it.
 pub trait Host: Send + Sync + 'static {
     /// Gets a live connection to the endpoint, or refuses. Nothing is written to the pod yet.
     fn connect(&self, peer: &NodeName, header: StreamHeader) -> Connected<Box<dyn Hosted>>;
 
-    /// Dials the endpoint for bytes that are no request, over TLS where that is asked for, or refuses.
+    /// Opens a TCP connection to the endpoint, with TLS if the header asks for it, or refuses.
     fn connect_tcp(&self, _: &NodeName, _: StreamHeader) -> Connected<Wire<Abrupt>> {
         Box::pin(async { Err(Refusal::NotHere) })
     }
 
-    /// A socket for datagrams to and from the endpoint, or refuses.
+    /// Returns a UDP socket that is connected to the endpoint, or refuses.
     fn connect_udp(&self, _: &NodeName, _: StreamHeader) -> Connected<UdpSocket> {
         Box::pin(async { Err(Refusal::NotHere) })
     }
@@ -54,17 +54,17 @@ pub trait Hosted: Send {
     fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>>;
 }
 
-/// What [`Hosted::send`] fails with where provably nothing was sent to the pod after all.
+/// Error of [`Hosted::send`]: it is certain that nothing was sent to the pod.
 #[derive(Debug, thiserror::Error)]
 #[error("nothing was sent: {0}")]
 pub struct Unsent(pub BodyError);
 
-/// What [`Hosted::send`] fails with where the pod said what is no answer.
+/// Error of [`Hosted::send`]: the pod sent an invalid response.
 #[derive(Debug, thiserror::Error)]
-#[error("no answer: {0}")]
+#[error("invalid response: {0}")]
 pub struct Garbled(pub BodyError);
 
-/// What [`Hosted::send`], or the answer's body, fails with where policies have come to forbid the request.
+/// Error of [`Hosted::send`] or of the response body: a policy change denies the request.
 #[derive(Debug, thiserror::Error)]
-#[error("policies forbid the request by now")]
+#[error("a policy change denies the request")]
 pub struct Revoked;

@@ -1,4 +1,4 @@
-//! The hosting side: takes streams of peers, and reaches pods of this node through [`Host`].
+//! The receiving side: accepts streams from peers and connects them to this node's pods through [`Host`].
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -31,13 +31,12 @@ use super::{
 };
 use crate::principals::Heard;
 
-/// How long a stream's opening may take.
+/// Timeout for reading the opening frames of a stream.
 const OPENING_LIMIT: Duration = Duration::from_secs(5);
-/// How long a connection to a pod may take, the wait for a newer head included; below the time
-/// that senders wait.
+/// Timeout for connecting to a pod, including any wait for a newer snapshot. It is below the sender's accept timeout.
 const CONNECT_LIMIT: Duration = Duration::from_millis(4500);
 
-/// The connection that a stream came on.
+/// The connection on which an inbound stream arrived.
 pub(super) struct Origin {
     pub peer: NodeName,
     pub connection: Connection,
@@ -46,7 +45,7 @@ pub(super) struct Origin {
     pub heard: Heard,
 }
 
-/// What serving a stream takes.
+/// Serves inbound streams.
 pub(super) struct Hosting {
     pub host: Arc<dyn Host>,
     pub drain: Drain,
@@ -65,7 +64,7 @@ impl Hosting {
         let mut writer = FrameWriter::new(send, GIVEN_UP);
         let reader = FrameReader::new(receive);
         let gone = async {
-            // Everything arrived, which is the end of this way only.
+            // `Ok(None)` means that the sender received everything. The other direction may still be in use.
             if let Ok(None) = stopped.await {
                 std::future::pending::<()>().await;
             }
@@ -74,7 +73,7 @@ impl Hosting {
         let result = tokio::select! {
             biased;
             result = self.exchange(&origin, &mut writer, reader) => result,
-            // The sender wants no answer: everything goes, the upstream with it.
+            // The sender cancelled. Drop everything, including the upstream connection.
             () = &mut gone => return self.metrics.hosted("client_gone"),
         };
         let Origin { peer, name: connection, .. } = &*origin;
@@ -86,7 +85,7 @@ impl Hosting {
                 self.metrics.hosted("malformed");
             }
             Err(error) => {
-                tracing::debug!(%peer, %connection, stream, %error, "stream broke");
+                tracing::debug!(%peer, %connection, stream, %error, "inbound stream failed");
                 self.metrics.hosted("broken");
             }
         }
@@ -119,7 +118,7 @@ impl Hosting {
         served.unwrap_or_else(|| Ok(cut(writer)))
     }
 
-    /// Looks at whom the peer says to speak for.
+    /// Verifies a workload identity proof, and accepts or refuses it.
     async fn hear(
         &self,
         origin: &Origin,
@@ -146,7 +145,7 @@ impl Hosting {
         let peer = &origin.peer;
         let (request, end) = match opened {
             Opened::Request(request, end) => (*request, end),
-            // In boxes, because every request would have room for them.
+            // Boxed, so that these large futures do not enlarge the future of every request.
             Opened::Connection => return Box::pin(self.connection(peer, header, writer, reader)).await,
             Opened::Flow => return Box::pin(self.flow(origin, header, (writer, reader))).await,
         };
@@ -159,7 +158,7 @@ impl Hosting {
         served.unwrap_or_else(|| Ok(cut(writer)))
     }
 
-    /// Serves a request to its end.
+    /// Forwards a request to the pod and relays the response.
     async fn answer(
         &self,
         peer: &NodeName,
@@ -173,7 +172,7 @@ impl Hosting {
         let (body, reader) = if end {
             (meshgate_http::replay::empty(), Some(reader))
         } else {
-            // The reader goes with the body, to wherever the upstream reads it.
+            // The body owns the reader, so that the upstream connection can poll it from any task.
             (Rest::new(reader, ()).boxed_unsync(), None)
         };
         let interim = request.extensions().get::<Interim>().cloned();
@@ -196,7 +195,7 @@ impl Hosting {
         respond(writer, response.into_body()).await
     }
 
-    /// Serves a connection to its end.
+    /// Relays a TCP connection until it ends.
     async fn connection(
         &self,
         peer: &NodeName,
@@ -215,7 +214,7 @@ impl Hosting {
         Ok(served.unwrap_or_else(|| cut(writer)))
     }
 
-    /// Serves a flow of datagrams to its end.
+    /// Relays a UDP flow until it ends.
     async fn flow(
         &self,
         origin: &Origin,
@@ -228,7 +227,7 @@ impl Hosting {
             Err(refusal) => return refuse(writer, refusal).await,
         };
         writer.set_drop_code(UPSTREAM_FAILED);
-        // Before the sender may send, so that nothing of it is lost here.
+        // Register the flow before accepting it, so that its first datagrams are not dropped.
         let flows = (origin.connection.clone(), origin.flows.clone());
         let mut end = End::new(flows, (&mut *writer, reader), held);
         end.accept().await?;
@@ -244,8 +243,8 @@ impl Hosting {
     }
 }
 
-/// Serves to the end, or until the stream may not go on; then `None`. What serves stays where it is: it is large, and was
-/// held three times when it was given away.
+/// Runs `serving` to completion, or returns `None` if `ended` is cancelled first. The future is passed by reference
+/// because it is large, and passing it by value would store it three times.
 async fn until<T>(ended: Option<&CancellationToken>, serving: Pin<&mut impl Future<Output = T>>) -> Option<T> {
     match ended {
         Some(ended) => ended.run_until_cancelled(serving).await,
@@ -253,27 +252,27 @@ async fn until<T>(ended: Option<&CancellationToken>, serving: Pin<&mut impl Futu
     }
 }
 
-/// Ends a stream that may not go on.
+/// Resets a stream whose identity expired or whose access was revoked.
 fn cut(writer: &mut FrameWriter) -> &'static str {
     writer.reset(ENDED);
     "cut"
 }
 
-/// What a stream is for.
+/// The kind of traffic that a stream carries.
 enum Opened {
-    /// A request, and whether nothing follows its head.
+    /// A request, and whether it has no body.
     Request(Box<Request<()>>, bool),
-    /// Bytes.
+    /// A TCP connection.
     Connection,
-    /// Datagrams.
+    /// A UDP flow.
     Flow,
 }
 
-/// How a stream begins.
+/// The opening frames of a stream, decoded.
 enum Opening {
-    /// With its header, and the number of who speaks.
+    /// A data stream, with its header and principal number.
     Stream(StreamHeader, u32, Opened),
-    /// With whom the peer may speak for.
+    /// A workload identity proof.
     Proof(Bytes),
 }
 
@@ -296,7 +295,7 @@ async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
     let (header, speaker) = codec::decode_header(content)?;
     let header = StreamHeader { proxied, ..header };
     if header.secure.is_some() != secure {
-        return Err(codec::Malformed("TLS is asked for by the kind of frame and the header, or by neither").into());
+        return Err(codec::Malformed("the frame kind and the stream header disagree about TLS").into());
     }
     match kind {
         Kind::Connect | Kind::ConnectSecure => return Ok(Opening::Stream(header, speaker, Opened::Connection)),
@@ -304,13 +303,13 @@ async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
         _ => {}
     }
     let Incoming::Frame(Kind::Head, content) = reader.next().await? else {
-        return Err(codec::Malformed("a request head must follow").into());
+        return Err(codec::Malformed("expected a request head after the stream header").into());
     };
     let (request, end) = codec::decode_request(content)?;
     Ok(Opening::Stream(header, speaker, Opened::Request(Box::new(request), end)))
 }
 
-/// Waits for the answer; what comes before it is written as it comes.
+/// Waits for the final response, and forwards 1xx responses as they arrive.
 async fn answered<T>(
     mut sent: BoxFuture<'_, T>,
     writer: &mut FrameWriter,
@@ -348,7 +347,7 @@ async fn refuse(writer: &mut FrameWriter, refusal: Refusal) -> Result<&'static s
     Ok(refusal_reason(refusal))
 }
 
-/// A frame, not a reset: a reset would overtake and discard what was sent before it.
+/// Reports an upstream failure with a frame, because a reset would overtake and discard earlier data.
 async fn failed(writer: &mut FrameWriter, error: &BodyError) -> Result<&'static str, StreamError> {
     let (content, word): (&[u8], _) = match error {
         error if error.is::<Unsent>() => (UNSENT, "upstream_failed"),
@@ -366,7 +365,7 @@ async fn respond(writer: &mut FrameWriter, mut body: Body) -> Result<&'static st
         match writer.next_of(&mut body).await? {
             Some(Ok(frame)) => writer.queue_body(frame),
             Some(Err(error)) => {
-                tracing::debug!(%error, "upstream's body broke");
+                tracing::debug!(%error, "upstream response body failed");
                 return failed(writer, &error).await;
             }
             None => break,

@@ -1,11 +1,19 @@
-//! The tunnel between two nodes: QUIC, mutually authenticated, one stream a request or connection. Where UDP is
-//! blocked, its packets travel over TCP (`tcp`).
+//! The tunnel between two nodes: mutually authenticated QUIC, with one stream for each request, TCP connection or UDP
+//! flow. Where UDP is blocked, the QUIC packets travel over TCP.
 //!
-//! A stream opens with a header; the hosting peer answers `accepted` before it writes a byte to
-//! the pod, or refuses, and then the sender picks again.
+//! A stream opens with a [`StreamHeader`]. The receiving peer accepts the stream before it writes a byte to the pod. If
+//! it refuses, the sender can safely pick another endpoint.
 //!
-//! [`Tunnel::bind`] gives a handle, gossip's channel and a runner. The runner drives every QUIC
-//! connection on a runtime of its own; handles and the streams they open work on any.
+//! [`Tunnel::bind`] returns a handle, a channel for gossip and a runner. The runner drives every QUIC connection on its
+//! own runtime. Handles and the streams that they open work on any runtime.
+//!
+//! # Modules
+//!
+//! - Sending: `handle`, `client` (HTTP), `stream` (TCP and UDP) and `prove` (workload identity).
+//! - Receiving: `inbound`, which calls the proxy through the traits in `host`, and `principals`.
+//! - Connections: `runner`, `shared`, `peers`, `class`, `dialler`, `liveness` and `gossip`.
+//! - Wire format: `header`, `frame`, `codec`, `raw` and `flow`.
+//! - Sockets: `endpoint`, `cid_filter` and `tcp` (the fallback).
 
 mod cid_filter;
 mod class;

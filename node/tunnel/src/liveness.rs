@@ -1,37 +1,37 @@
-//! Whether the other side of a connection hears us, and we hear it.
+//! Liveness detection: checks that packets get through in both directions of a connection.
 
 use std::time::Duration;
 
 use quinn::ConnectionStats;
 use tokio::sync::Notify;
 
-/// How often connections are looked at.
+/// Interval of liveness checks.
 pub(super) const TICK: Duration = Duration::from_millis(250);
-/// Ticks without a sign after which new work goes elsewhere: 1.5 s. Ticks, not time: a process
-/// that was stopped itself has heard nothing either.
+/// Silent ticks (1.5 s) after which a connection gets no new streams. Counting ticks instead of time keeps a process
+/// that was itself paused from blaming its peers.
 pub(super) const SILENT_TICKS: u32 = 6;
-/// Ticks for which a request waits for the host's answer: 5 s.
+/// Ticks (5 s) that a stream waits for the receiver to accept or refuse it.
 const ACCEPT_TICKS: u32 = 20;
-/// Ticks without a sign, though one is due every other tick, after which another way is prepared.
+/// Silent ticks after which a fallback connection is prepared. A keep-alive is due every second tick.
 pub(super) const DOUBTFUL_TICKS: u32 = 3;
 
-/// What was heard at the last tick.
+/// Detects silence on one connection by comparing its statistics between ticks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Hearing {
     datagrams: u64,
     round_trip: Duration,
-    /// What had been sent, that must be acknowledged, when something last was.
+    /// The count of sent ack-eliciting frames when the last new ACK was seen.
     answered: u64,
     silent_ticks: u32,
 }
 
 impl Hearing {
-    /// Looks; ticks without a sign. Packets alone are none while something waits for an acknowledgement: they also
-    /// come where all that we send is lost.
+    /// Checks the connection and returns the number of consecutive silent ticks. While a frame is unacknowledged,
+    /// received packets do not count as a sign of life, because they also arrive when all of ours are lost.
     pub(super) fn tick(&mut self, stats: &ConnectionStats) -> u32 {
         let (datagrams, round_trip, sent) = (stats.udp_rx.datagrams, stats.path.rtt, to_be_answered(stats));
-        // It moves, by nanoseconds at least, with each acknowledgement of something new. The count of acknowledgements
-        // does not say: old ones come again with what the other side repeats.
+        // The RTT estimate changes, at least by nanoseconds, with each ACK of new data. Counting ACK frames would not
+        // work, because the peer repeats old ACKs with its retransmissions.
         let acknowledged = round_trip != self.round_trip;
         if acknowledged {
             self.answered = sent;
@@ -43,19 +43,19 @@ impl Hearing {
     }
 }
 
-/// Resolves, with the reason, when an answer is not worth waiting for any longer. Counts ticks, so that requests need no
-/// timer each: nearly all are answered before the first.
+/// Resolves with a reason when the peer goes silent or the accept timeout passes. It counts shared ticks, so requests
+/// need no timer of their own; nearly all are accepted before the first tick.
 pub(super) async fn given_up(ticked: &Notify, silent: impl Fn() -> bool) -> &'static str {
     for _ in 0..=ACCEPT_TICKS {
         if silent() {
-            return "the peer is silent";
+            return "the peer is not responding";
         }
         ticked.notified().await;
     }
-    "no answer in time"
+    "the peer did not accept the stream in time"
 }
 
-/// Frames sent that the other side must acknowledge.
+/// The number of ack-eliciting frames sent so far.
 fn to_be_answered(stats: &ConnectionStats) -> u64 {
     let sent = &stats.frame_tx;
     [sent.ping, sent.stream, sent.datagram, sent.reset_stream, sent.stop_sending, sent.max_data, sent.max_stream_data]
@@ -75,7 +75,9 @@ mod tests {
     #[test]
     fn an_answer_is_waited_for_until_the_peer_is_silent_or_its_ticks_are_over() {
         let (ticked, silent) = (Notify::new(), Cell::new(false));
-        for (silent_after, reason) in [(3, "the peer is silent"), (u32::MAX, "no answer in time")] {
+        for (silent_after, reason) in
+            [(3, "the peer is not responding"), (u32::MAX, "the peer did not accept the stream in time")]
+        {
             silent.set(false);
             let mut given_up = pin!(given_up(&ticked, || silent.get()));
             let mut ticks = 0;

@@ -1,4 +1,4 @@
-//! What the tunnel counts.
+//! Prometheus metrics of the tunnel.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -9,13 +9,13 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::{Refusal, Transport, TunnelFailureKind, TunnelStats};
 
-/// A peer's node name: as many as there are nodes.
+/// A peer's node name. Its cardinality is the number of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct PeerLabel {
     pub peer: String,
 }
 
-/// One of a fixed set of words.
+/// A reason or result, from a fixed set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct ReasonLabel {
     pub reason: &'static str,
@@ -23,7 +23,7 @@ pub(super) struct ReasonLabel {
 
 type FloatGauge = Gauge<f64, std::sync::atomic::AtomicU64>;
 
-/// Counters of the tunnel; clones share them.
+/// The tunnel's metrics. Clones share the same series.
 #[derive(Clone, Debug)]
 pub struct TunnelMetrics {
     connections: Family<PeerLabel, Gauge>,
@@ -69,30 +69,26 @@ impl Default for TunnelMetrics {
 }
 
 impl TunnelMetrics {
-    /// Puts them into a registry whose prefix is `meshgate`.
+    /// Registers the metrics under the prefix `meshgate_tunnel`.
     pub fn register(&self, registry: &mut Registry) {
         let tunnel = registry.sub_registry_with_prefix("meshgate_tunnel");
-        tunnel.register("connections", "Connections open to a peer", self.connections.clone());
-        tunnel.register("streams_active", "Streams in use to a peer", self.streams_active.clone());
+        tunnel.register("connections", "Open tunnel connections to a peer", self.connections.clone());
+        tunnel.register("streams_active", "Active streams to a peer", self.streams_active.clone());
         tunnel.register_with_unit("rtt", "Smoothed round-trip time", Unit::Seconds, self.rtt_seconds.clone());
-        tunnel.register_with_unit("path_mtu", "Bytes in a packet", Unit::Bytes, self.path_mtu_bytes.clone());
-        tunnel.register(
-            "fallback",
-            "1 where UDP does not get through to a peer, and TCP is used",
-            self.fallback.clone(),
-        );
+        tunnel.register_with_unit("path_mtu", "Path MTU to a peer", Unit::Bytes, self.path_mtu_bytes.clone());
+        tunnel.register("fallback", "1 if UDP to a peer is blocked and the tunnel uses TCP", self.fallback.clone());
         tunnel.register_with_unit("cwnd", "Congestion window", Unit::Bytes, self.cwnd_bytes.clone());
         tunnel.register("lost_packets", "Packets lost on the way to a peer", self.lost_packets.clone());
-        tunnel.register("gso_enabled", "Whether the kernel segments packets", self.gso_enabled.clone());
+        tunnel.register("gso_enabled", "1 if UDP segmentation offload (GSO) is available", self.gso_enabled.clone());
         tunnel.register("streams_opened", "Streams opened", self.streams_opened.clone());
         let wait = self.stream_open_wait.clone();
-        tunnel.register_with_unit("stream_open_wait", "Time until a stream could be opened", Unit::Seconds, wait);
+        tunnel.register_with_unit("stream_open_wait", "Time spent waiting to open a stream", Unit::Seconds, wait);
         tunnel.register("dials", "Connections dialled, by result", self.dials.clone());
-        tunnel.register("failures", "Requests that did not get through", self.failures.clone());
-        tunnel.register("hosted", "Streams taken from peers, by result", self.hosted.clone());
-        let help = "Identities of pods shown to peers, by what came of it";
+        tunnel.register("failures", "Outbound streams that failed, by reason", self.failures.clone());
+        tunnel.register("hosted", "Inbound streams from peers, by result", self.hosted.clone());
+        let help = "Workload identity proofs sent to peers, by result";
         tunnel.register("identities_shown", help, self.shown.clone());
-        let help = "Identities of pods that peers showed: `ok`, or why they are not believed";
+        let help = "Workload identity proofs from peers: `ok`, or the reason for rejection";
         tunnel.register("identities_heard", help, self.heard.clone());
         tunnel.register("gossip_dropped", "Gossip messages dropped", self.gossip_dropped.clone());
     }

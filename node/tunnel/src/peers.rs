@@ -1,6 +1,6 @@
-//! The peers that can be dialled, their connections, and which of them are silent.
+//! The connection pool: known peers, their outgoing connections, dial backoff, and the choice between UDP and TCP.
 //!
-//! The runner is the one writer; handles on any thread read, and ask the runner to dial.
+//! Only the runner changes the pool. Handles on any thread read it and ask the runner to dial.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -22,41 +22,41 @@ use super::{ConnectionName, Transport, TunnelStats};
 use crate::liveness::{DOUBTFUL_TICKS, Hearing, SILENT_TICKS, TICK};
 use crate::principals::Proven;
 
-/// Ticks that UDP has to itself before TCP is dialled beside it.
+/// Head start of a UDP dial, in ticks, before TCP is dialled in parallel.
 const LATE_TICKS: u32 = 2;
-/// Connections of one class to one peer: room for 4,096 streams at a time.
+/// Maximum connections of one class to one peer, enough for 4,096 concurrent streams.
 const MAX_LINKS: usize = 16;
-/// Streams on the least used connection at which another one is dialled.
+/// Another connection is dialled when even the least loaded one has this many streams.
 const GROW_AT: usize = (MAX_STREAMS as usize / 4) * 3;
 const FIRST_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// All peers, swapped whole when the directory changes.
+/// All peers. The map is replaced atomically when the directory changes.
 pub(super) struct Peers {
     all: ArcSwap<HashMap<NodeName, Arc<Peer>>>,
     replaced: watch::Sender<u64>,
 }
 
-/// One peer.
+/// One peer and the connections to it.
 pub(super) struct Peer {
     pub node: NodeName,
     pub address: SocketAddr,
     links: ArcSwap<Vec<Arc<Link>>>,
-    /// Moves when a dial ends, either way.
+    /// Incremented when a dial succeeds or fails.
     pub dialled: watch::Sender<u64>,
     demand: Demand,
     udp: Dialling,
     tcp: Dialling,
-    /// New streams travel over TCP.
+    /// Whether new streams use the TCP fallback.
     on_tcp: AtomicBool,
 }
 
-/// The attempts to reach a peer in one way.
+/// The state of dialling a peer over one transport.
 #[derive(Default)]
 struct Dialling {
     backoff: ArcSwap<Backoff>,
     under_way: AtomicBool,
-    /// Ticks since the attempt under way began.
+    /// Ticks since the current attempt began.
     ticks: AtomicU32,
 }
 
@@ -73,7 +73,7 @@ pub(super) struct Link {
     pub name: ConnectionName,
     /// UDP flows on it.
     pub flows: Flows,
-    /// Whom this node may speak for on it.
+    /// The service accounts that this node has proven on it.
     pub proven: Proven,
     class: Class,
     below: Below,
@@ -85,7 +85,7 @@ pub(super) struct Link {
     closed: AtomicBool,
 }
 
-/// A stream's place on a connection.
+/// Counts one stream against a connection until it is dropped.
 pub(super) struct Slot(Arc<Link>);
 
 impl Slot {
@@ -105,7 +105,7 @@ impl Peers {
         Peers { all: ArcSwap::default(), replaced: watch::channel(0).0 }
     }
 
-    /// Moves when the directory was taken over.
+    /// Subscribes to replacements of the peer map.
     pub(super) fn replaced(&self) -> watch::Receiver<u64> {
         self.replaced.subscribe()
     }
@@ -118,8 +118,8 @@ impl Peers {
         self.all.load().values().cloned().collect()
     }
 
-    /// Takes over a directory. A peer that moved is a new peer; its streams end on the old
-    /// connections, which close when the last of them does.
+    /// Applies a new directory. A peer whose address changed counts as a new peer. Its open streams finish on the old
+    /// connections, which close after the last of them.
     pub(super) fn replace(&self, me: &NodeName, directory: &HashMap<NodeName, SocketAddr>, metrics: &TunnelMetrics) {
         let old = self.all.load_full();
         let mut new = HashMap::with_capacity(directory.len());
@@ -152,37 +152,37 @@ impl Peer {
         }
     }
 
-    /// A place on the class's connection with the fewest streams that is heard from, by UDP if possible. From now on
-    /// the runner keeps one for the class.
+    /// Takes a slot on the least loaded live connection of the class, preferring UDP. Also records the demand, so that
+    /// the runner keeps a connection of this class open.
     pub(super) fn slot(&self, class: Class) -> Option<Slot> {
         self.demand.ask(class);
         let links = self.links.load();
         let usable = links.iter().filter(|link| link.takes(class));
         let link = usable.min_by_key(|link| (link.rank(), link.streams.load(Ordering::Relaxed)))?;
         link.streams.fetch_add(1, Ordering::Relaxed);
-        // Streams may come and go between two ticks.
+        // A short stream may start and end between two ticks.
         link.spare_ticks.store(0, Ordering::Relaxed);
         Some(Slot(link.clone()))
     }
 
-    /// The connections to it.
+    /// All connections to the peer.
     pub(super) fn links(&self) -> Vec<Arc<Link>> {
         Vec::clone(&self.links.load())
     }
 
-    /// How many connections of a class there are.
+    /// The number of connections of a class.
     pub(super) fn connections(&self, class: Class) -> usize {
         self.links.load().iter().filter(|link| link.class == class).count()
     }
 
-    /// Returns once there are more connections of a class than so many.
+    /// Resolves once the class has more than `links` connections.
     pub(super) async fn grows_beyond(&self, class: Class, links: usize) {
         let mut dialled = self.dialled.subscribe();
-        // Err: never, as the sender is here.
+        // `changed` cannot fail, because `self` owns the sender.
         while self.connections(class) <= links && dialled.changed().await.is_ok() {}
     }
 
-    /// Whether a connection of the class is open and heard from.
+    /// Whether the class has an open, live connection.
     pub(super) fn takes(&self, class: Class) -> bool {
         self.links.load().iter().any(|link| link.takes(class))
     }
@@ -198,7 +198,8 @@ impl Peer {
         usable().count() < MAX_LINKS && usable().all(|link| link.streams.load(Ordering::Relaxed) >= GROW_AT)
     }
 
-    /// UDP has not proved to work for a class: nothing is heard by it, and it was waited for.
+    /// Whether UDP seems blocked for a class: no UDP connection is healthy, and one is going silent or a dial has
+    /// failed or is late.
     fn doubts_udp(&self, class: Class) -> bool {
         let links = self.links.load();
         let by_udp = || links.iter().filter(|link| (link.class, link.below) == (class, Below::Udp));
@@ -214,14 +215,14 @@ impl Peer {
         }
     }
 
-    /// Why no dial is worth waiting for now, if so: the last ones failed, by UDP and by TCP, and the peer has
-    /// not come back on the connection that it had.
+    /// Returns the dial errors if the peer counts as unreachable: the last dials over UDP and TCP both failed, and no
+    /// existing HTTP connection has recovered.
     pub(super) fn unreachable(&self) -> Option<String> {
         let failed = self.udp.failures() > 0 && self.tcp.failures() > 0 && !self.takes(Class::Http);
         failed.then(|| format!("{}; {}", self.udp.backoff.load().error, self.tcp.backoff.load().error))
     }
 
-    /// For the runner: for which class to dial now, if any; the dial then counts as begun.
+    /// Returns the class that the runner should dial now, if any, and marks the dial as started.
     pub(super) fn begin_dial(&self, below: Below) -> Option<Class> {
         let wanted = |class: &Class| self.lacks(*class, below) && (below == Below::Udp || self.doubts_udp(*class));
         let class = self.demand.classes().find(wanted)?;
@@ -233,7 +234,7 @@ impl Peer {
         begins.then_some(class)
     }
 
-    /// For the runner: the end of a dial.
+    /// Records the result of a dial.
     pub(super) fn end_dial(&self, class: Class, below: Below, result: Result<(Connection, Flows), String>) {
         let dialling = self.dialling(below);
         match result {
@@ -252,19 +253,19 @@ impl Peer {
         self.note_way();
     }
 
-    /// Notes, and tells once, in which way new streams go.
+    /// Records which transport new streams use, and logs a change.
     fn note_way(&self) {
         let (node, links) = (&self.node, self.links.load());
         let Some(best) = links.iter().filter(|link| link.usable()).map(|link| link.rank()).min() else { return };
         let tcp = best == Link::TCP_RANK;
         match (self.on_tcp.swap(tcp, Ordering::Relaxed), tcp) {
-            (false, true) => tracing::warn!(%node, "UDP does not get through: its tunnel goes over TCP"),
-            (true, false) => tracing::info!(%node, "UDP gets through again: its tunnel goes over QUIC"),
+            (false, true) => tracing::warn!(%node, "UDP to the peer is blocked; the tunnel falls back to TCP"),
+            (true, false) => tracing::info!(%node, "UDP to the peer works again; the tunnel is back on QUIC"),
             _ => {}
         }
     }
 
-    /// For the runner: looks at every connection, and lets go of those that closed or are spare.
+    /// Checks every connection, and removes those that are closed or idle. Called by the runner.
     pub(super) fn tick(&self, metrics: &TunnelMetrics) {
         self.demand.tick();
         self.udp.tick();
@@ -277,14 +278,14 @@ impl Peer {
         let best = |class| keep.iter().filter(|link| link.class == class).min_by_key(|link| link.rank()).cloned();
         let best: Vec<Arc<Link>> = self.demand.classes().filter_map(best).collect();
         for spare in keep.extract_if(.., |link| link.spare() && !best.iter().any(|best| Arc::ptr_eq(best, link))) {
-            // To let go of it is not enough: who reads its datagrams holds it, too.
+            // Dropping it would not close it, because the datagram reader holds a reference too.
             spare.connection.close(CLOSE_BYE, b"spare");
         }
         if keep.len() != links.len() {
             self.links.store(Arc::new(keep));
         }
         if silent_now && !silent_before {
-            // Who has become silent is not waited for.
+            // Count silence as a failed dial, so that requests fail fast instead of waiting for this peer.
             self.udp.lost();
             self.tcp.lost();
         }
@@ -333,10 +334,10 @@ impl Dialling {
         self.backoff.store(Arc::new(Backoff { failures, not_before, error }));
     }
 
-    /// What was reached in this way, or might have been, is silent: another dial may begin at once.
+    /// Marks the transport as failed because the peer went silent. No backoff applies, so a dial may start at once.
     fn lost(&self) {
         if self.failures() == 0 {
-            let error = "the peer is silent".to_owned();
+            let error = "the peer is not responding".to_owned();
             self.backoff.store(Arc::new(Backoff { failures: 1, not_before: None, error }));
         }
     }
@@ -368,7 +369,7 @@ impl Link {
         }
     }
 
-    /// Lower is better.
+    /// Preference for new streams. Lower is better.
     fn rank(&self) -> u8 {
         match self.below {
             Below::Udp if !self.doubtful() => 0,
@@ -389,12 +390,12 @@ impl Link {
         !self.closed.load(Ordering::Relaxed) && !self.silent()
     }
 
-    /// The peer has been silent for too long.
+    /// Whether the connection has been silent for too long to be used.
     pub(super) fn silent(&self) -> bool {
         self.silent_ticks.load(Ordering::Relaxed) >= SILENT_TICKS
     }
 
-    /// A stream could not be opened on it: no more work for it.
+    /// Takes the connection out of use, after a stream failed to open on it.
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::Relaxed);
     }
@@ -403,7 +404,7 @@ impl Link {
         self.spare_ticks.load(Ordering::Relaxed) >= SPARE_TICKS
     }
 
-    /// Whether the connection is still open.
+    /// Updates liveness and metrics. Returns whether the connection is still open.
     fn tick(&self, node: &NodeName, metrics: &TunnelMetrics) -> bool {
         if self.closed.load(Ordering::Relaxed) || self.connection.close_reason().is_some() {
             self.closed.store(true, Ordering::Relaxed);

@@ -1,5 +1,7 @@
-//! Who speaks on a connection. Its dialler proves a service account once, by a certificate and a signature over
-//! what only the two ends of the connection know; streams then quote a number.
+//! Workload identities (principals) on a connection, and the verification of their proofs.
+//!
+//! The dialling side proves a service account once, with a certificate and a signature over keying material exported
+//! from the connection's TLS session. Later streams refer to the account by number. `prove` is the sender's side.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,25 +19,25 @@ use super::Speaker;
 use super::codec::{self, Proof};
 use super::frame::StreamError;
 
-/// The number of older peers, which don't say who speaks.
+/// Principal number of a stream that states none, as from an older peer.
 pub(super) const UNSAID: u32 = 0;
-/// The number of the node itself.
+/// Principal number of the node itself.
 pub(super) const NODE: u32 = 1;
-/// The first number of a service account.
+/// The lowest principal number of a service account.
 pub(super) const FIRST: u32 = 2;
 
-/// Accounts that one connection may have proven.
+/// Maximum service accounts proven on one connection.
 const MAX_PROVEN: usize = 1024;
-/// Names what is exported from TLS (RFC 5705).
+/// The TLS exporter label (RFC 5705).
 const LABEL: &[u8] = b"EXPORTER-meshgate-workload";
 
-/// What this node has proven on a connection that it dialled.
+/// The service accounts that this node has proven on an outgoing connection.
 #[derive(Default)]
 pub(super) struct Proven {
     pub by_account: ArcSwap<HashMap<Account, Shown>>,
-    /// The last number that was used; held while an account is proven.
+    /// The highest number assigned so far. The lock is held during a proof, so proofs run one at a time.
     pub last: Mutex<u32>,
-    /// The peer is older and takes no proofs.
+    /// Set if the peer is an older version that does not support proofs.
     pub unheard: AtomicBool,
 }
 
@@ -50,21 +52,21 @@ pub(super) struct Shown {
 pub(super) fn exported(connection: &Connection, number: u32) -> Result<[u8; 32], String> {
     let mut exported = [0; 32];
     let done = connection.export_keying_material(&mut exported, LABEL, &number.to_be_bytes());
-    done.map(|()| exported).map_err(|_| "TLS exports nothing".to_owned())
+    done.map(|()| exported).map_err(|_| "cannot export TLS keying material".to_owned())
 }
 
-/// What the other side of a connection has proven here. Clones share it.
+/// The service accounts that the peer has proven on an inbound connection. Clones share them.
 #[derive(Clone)]
 pub(super) struct Heard {
     by_number: Arc<ArcSwap<HashMap<u32, Speaking>>>,
     trust: Trust,
 }
 
-/// An account for which the other side may speak.
+/// A service account for which the peer may act.
 #[derive(Clone)]
 struct Speaking {
     account: Account,
-    /// Cancelled when its certificate has ended, and no other one came.
+    /// Cancelled when the certificate expires without a renewal.
     ended: CancellationToken,
     not_after: SystemTime,
 }
@@ -74,7 +76,8 @@ impl Heard {
         Heard { by_number: Arc::default(), trust }
     }
 
-    /// Who speaks by a number, and what is cancelled when it may not any more. `None`: nobody has proven it.
+    /// Resolves a principal number, with a token that is cancelled when its certificate expires. Returns `None` if the
+    /// number has not been proven.
     pub(super) fn speaker(&self, number: u32) -> Option<(Speaker, Option<CancellationToken>)> {
         match number {
             UNSAID => Some((Speaker::Unsaid, None)),
@@ -87,23 +90,23 @@ impl Heard {
         self.by_number.load().get(&number).cloned()
     }
 
-    /// Looks at a proof; returns why it is not believed, if it is not.
+    /// Verifies and records a proof. Returns the reason, as a metric label, if it is rejected.
     pub(super) fn take(&self, connection: &Connection, content: Bytes) -> Result<Option<&'static str>, StreamError> {
         let Proof { number, chain, signature } = codec::decode_proof(content)?;
         if number < FIRST {
-            return Err(codec::Malformed("a number that is no account's").into());
+            return Err(codec::Malformed("proof uses a reserved principal number").into());
         }
         let exported = exported(connection, number).map_err(StreamError::Connection)?;
         let (account, not_after) = match self.trust.proven(&chain, &exported, &signature) {
             Ok(proven) => proven,
             Err(error) => {
-                tracing::debug!(from = %connection.remote_address(), %error, "a peer may not speak for a pod");
+                tracing::debug!(from = %connection.remote_address(), %error, "rejected a peer's workload identity proof");
                 return Ok(Some(error.reason()));
             }
         };
         let before = self.speaking(number);
         if before.as_ref().is_some_and(|before| before.account != account) {
-            return Err(codec::Malformed("the number of another account").into());
+            return Err(codec::Malformed("proof reuses the principal number of another service account").into());
         }
         if before.is_none() && self.by_number.load().len() >= MAX_PROVEN {
             return Ok(Some("too_many"));
@@ -118,7 +121,7 @@ impl Heard {
         Ok(None)
     }
 
-    /// Lets go of accounts whose certificates have ended, and ends their streams. Returns how many they were.
+    /// Removes accounts whose certificates have expired and cancels their streams. Returns the number of accounts.
     pub(super) fn expire(&self) -> usize {
         let lasts = |one: &Speaking| self.trust.lasts(one.not_after);
         if self.by_number.load().values().all(lasts) {

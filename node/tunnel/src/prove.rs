@@ -19,13 +19,13 @@ use super::principals::{FIRST, NODE, Shown, UNSAID, exported};
 use super::shared::Shared;
 use super::{Refusal, Speaker, TunnelFailureKind};
 
-/// How long an account's first certificate on this node is waited for.
+/// How long to wait for this node's first certificate of a service account.
 const CERTIFICATE_LIMIT: Duration = Duration::from_secs(2);
-/// How long a proof may take to be answered.
+/// How long to wait for the peer to accept or refuse a proof.
 const PROOF_LIMIT: Duration = Duration::from_secs(2);
 
 impl Shared {
-    /// The number by which a stream on the connection says who speaks.
+    /// Returns the principal's number on the connection. Proves a service account first if it is new there.
     pub(super) async fn number(&self, link: &Link, speaker: &Speaker) -> Result<u32, TunnelFailureKind> {
         let account = match speaker {
             Speaker::Unsaid => return Ok(UNSAID),
@@ -39,9 +39,9 @@ impl Shared {
             return Ok(UNSAID);
         }
         match self.workloads.wait(account, CERTIFICATE_LIMIT).await {
-            // Once a connection: in a box, so that requests have no room for it.
+            // Boxed: a proof is rare, and should not enlarge the future of every request.
             Some(certificate) => Box::pin(prove(link, certificate, &self.metrics)).await,
-            // The leader's word about its address is proof enough to be served, if not to everybody.
+            // The receiver can still identify the pod by its address in the snapshot, which some policies accept.
             None => {
                 self.metrics.shown("no_certificate");
                 Ok(UNSAID)
@@ -49,7 +49,7 @@ impl Shared {
         }
     }
 
-    /// Shows renewed certificates where the ones before were shown, so that streams outlive those.
+    /// Proves renewed certificates wherever their predecessors were proven, so that streams outlive the old ones.
     pub(super) async fn renew_proofs(&self) {
         let links: Vec<Arc<Link>> = self.peers.all().iter().flat_map(|peer| peer.links()).collect();
         join_all(links.iter().map(|link| self.renew_on(link))).await;
@@ -62,19 +62,19 @@ impl Shared {
             if let Some(certificate) = renewed
                 && let Err(error) = prove(link, certificate, &self.metrics).await
             {
-                tracing::warn!(%account, %error, "a peer does not take the renewed certificate");
+                tracing::warn!(%account, %error, "peer did not accept the renewed workload certificate");
             }
         }
     }
 }
 
-/// Proves an account; returns its number.
+/// Proves a service account and returns its principal number.
 async fn prove(
     link: &Link,
     certificate: Arc<WorkloadCertificate>,
     metrics: &TunnelMetrics,
 ) -> Result<u32, TunnelFailureKind> {
-    let late = |_| Err(TunnelFailureKind::Unreachable("a proof was not answered in time".to_owned()));
+    let late = |_| Err(TunnelFailureKind::Unreachable("timed out proving a workload identity".to_owned()));
     let result = timeout(PROOF_LIMIT, prove_in_turn(link, certificate)).await.unwrap_or_else(late);
     metrics.shown(match &result {
         Ok(UNSAID) => "older_peer",
@@ -89,7 +89,7 @@ async fn prove_in_turn(link: &Link, certificate: Arc<WorkloadCertificate>) -> Re
     let mut last = link.proven.last.lock().await;
     let before = link.proven.by_account.load().get(certificate.account()).cloned();
     let number = match before {
-        // Another stream's turn did it.
+        // Another stream proved it while this one waited for the lock.
         Some(shown) if Arc::ptr_eq(&shown.certificate, &certificate) => return Ok(shown.number),
         Some(shown) => shown.number,
         None => last.saturating_add(1).max(FIRST),
@@ -112,7 +112,7 @@ async fn prove_in_turn(link: &Link, certificate: Arc<WorkloadCertificate>) -> Re
             link.proven.unheard.store(true, Ordering::Relaxed);
             Ok(UNSAID)
         }
-        Ok(_) => Err(TunnelFailureKind::Unreachable("a proof was neither accepted nor refused".to_owned())),
+        Ok(_) => Err(TunnelFailureKind::Unreachable("unexpected reply to a workload identity proof".to_owned())),
         Err(error) => Err(TunnelFailureKind::Unreachable(error.to_string())),
     }
 }
@@ -125,7 +125,7 @@ async fn ask(connection: &Connection, number: u32, certificate: &WorkloadCertifi
     let (mut writer, mut reader) = (FrameWriter::new(send, GIVEN_UP), FrameReader::new(receive));
     let proof = Proof { number, chain: certificate.chain().to_vec(), signature };
     writer.queue(Kind::Prove, |buffer| buffer.extend_from_slice(&codec::encode_proof(&proof)));
-    // Who refuses or does not know it reads no more; the answer says which.
+    // A peer that refuses or does not support proofs stops reading. Its reply says which it was.
     let _ = writer.finish().await;
     reader.next().await
 }

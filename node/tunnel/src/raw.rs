@@ -1,4 +1,4 @@
-//! A tunnel's stream behind a 101, or of a connection: bytes without frames, both ways, each with an end of its own.
+//! A stream that carries unframed bytes, for TCP connections and after an HTTP 101. Each direction closes separately.
 
 use std::borrow::BorrowMut;
 use std::io;
@@ -10,16 +10,16 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
 
 use super::frame::{FrameReader, FrameWriter};
 
-/// The stream. Dropped before its own end, it is reset, so that the other side sees a break.
+/// A tunnel stream as a byte stream. Dropping it before shutdown resets it, so the other side sees an error.
 pub(super) struct Raw<W, T> {
     writer: W,
     reader: FrameReader,
-    /// Goes with the stream.
+    /// A guard that is dropped with the stream.
     _held: T,
 }
 
 impl<W, T> Raw<W, T> {
-    /// Of a stream whose frames were all written and read.
+    /// Wraps a stream whose frames have all been written and read.
     pub(super) fn new(writer: W, reader: FrameReader, held: T) -> Self {
         Raw { writer, reader, _held: held }
     }
@@ -46,8 +46,8 @@ impl<W: BorrowMut<FrameWriter> + Unpin, T: Unpin> AsyncWrite for Raw<W, T> {
     }
 }
 
-/// The hosting side's share of a connection: copies until both ways have ended; what breaks on one
-/// side is reset on the other.
+/// Relays a TCP connection between the stream and the pod until both directions end. A failure on one side resets the
+/// other. Returns the metric label.
 pub(super) async fn join(writer: &mut FrameWriter, reader: FrameReader, mut pod: Wire<Abrupt>) -> &'static str {
     let mut stream = Raw::new(writer, reader, ());
     match both_ways(&mut stream, &mut pod, &mut Moved::default(), None).await {
@@ -56,18 +56,18 @@ pub(super) async fn join(writer: &mut FrameWriter, reader: FrameReader, mut pod:
             "connection"
         }
         Err(error) => {
-            tracing::debug!(?error, "a connection broke off");
+            tracing::debug!(?error, "tunnelled TCP connection failed");
             "connection_broken"
         }
     }
 }
 
-/// The hosting side's share: copies until both ways have ended. How long silence may last is for
-/// the sender to say, whose end is seen here.
+/// Relays an upgraded connection until both directions end. The sender enforces the idle timeout, and its close is seen
+/// here.
 pub(super) async fn copy(writer: &mut FrameWriter, reader: FrameReader, upgraded: &Upgraded) {
     let Some(mut pod) = upgraded.take() else { return };
     let mut stream = Raw::new(writer, reader, ());
     if let Err(error) = copy_bidirectional(&mut stream, &mut pod).await {
-        tracing::debug!(%error, "an upgraded stream broke off");
+        tracing::debug!(%error, "upgraded stream failed");
     }
 }

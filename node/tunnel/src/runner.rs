@@ -1,4 +1,4 @@
-//! What makes a tunnel go: endpoints, dials, incoming connections, liveness, gossip.
+//! The tunnel's event loop: binds the sockets, dials peers, accepts connections, checks liveness and carries gossip.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -27,27 +27,27 @@ use crate::inbound::{Hosting, Origin};
 use crate::liveness::TICK;
 use crate::principals::Heard;
 
-/// Dials that wait for the runner.
+/// Capacity of the queue of dial requests.
 const DIAL_QUEUE: usize = 64;
-/// Streams that one connection may have under way here; QUIC's own limit, plus gossip.
+/// Maximum concurrent tasks of one inbound connection: QUIC's stream limit, plus as many for gossip.
 const MAX_CONNECTION_TASKS: usize = 2 * endpoint::MAX_STREAMS as usize;
-/// Connections that peers may hold open here.
+/// Maximum inbound connections over each transport.
 const MAX_CONNECTIONS: usize = 4096;
-/// Connections of TCP whose other side has not shown yet who it is.
+/// Maximum TCP connections that have not finished their handshake.
 const MAX_HANDSHAKES: usize = 64;
-/// After a failure to accept, which is a lack of descriptors or memory.
+/// Pause after a failed accept, which means a lack of file descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Free ports that are tried where any will do: one must be free for UDP and for TCP.
+/// Attempts to find an ephemeral port that is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 8;
-/// How long farewells may take.
+/// How long closing connections get to send their last packets.
 const FAREWELL: Duration = Duration::from_millis(500);
 /// Ticks between two updates of gauges.
 const GAUGE_TICKS: u32 = 4;
-/// How often it is looked whether peers' certificates for pods have ended.
+/// Interval of the check for expired workload certificates of peers.
 const EXPIRY_CHECK: Duration = Duration::from_secs(5);
 const CLOSE_REFUSED: VarInt = VarInt::from_u32(1);
 
-/// A tunnel that is bound and does not run yet.
+/// A tunnel whose sockets are bound. [`TunnelRunner::run`] drives it.
 pub struct TunnelRunner {
     shared: Arc<Shared>,
     config: TunnelConfig,
@@ -72,7 +72,7 @@ impl Tunnel {
     }
 }
 
-/// One port for both.
+/// Binds the same port for UDP and TCP, and writes it back to `listen`.
 fn bind_both(listen: &mut SocketAddr) -> Result<(UdpSocket, std::net::TcpListener), TunnelError> {
     let mut attempt = 1;
     loop {
@@ -90,7 +90,7 @@ fn bind_both(listen: &mut SocketAddr) -> Result<(UdpSocket, std::net::TcpListene
     }
 }
 
-/// What a connection's task is given.
+/// The context of an inbound connection's task.
 #[derive(Clone)]
 struct Serving {
     hosting: Arc<Hosting>,
@@ -99,13 +99,13 @@ struct Serving {
 }
 
 impl TunnelRunner {
-    /// Where it listens, with the port that was bound.
+    /// The listening address, with the port that was actually bound.
     pub fn listen(&self) -> SocketAddr {
         self.config.listen
     }
 
-    /// Runs the tunnel until the process is cut. Give it a current-thread runtime of its own: all
-    /// QUIC connections are driven there, and nothing else should stand in their way.
+    /// Runs the tunnel until the drain reaches [`Phase::Cut`]. Give it a current-thread runtime of its own: it drives
+    /// all QUIC connections, and other tasks would delay them.
     pub async fn run(self, host: Arc<dyn Host>, drain: Drain) -> Result<(), TunnelError> {
         let TunnelRunner { shared, config, listening, listening_tcp, dialling, mut dials, gossip } = self;
         let identity = config.identity.clone();
@@ -143,7 +143,7 @@ impl TunnelRunner {
                     shared.peers.replace(identity.node(), &peers, &shared.metrics);
                     dial_all(&shared, &dialler, &mut tasks);
                 }
-                // The sender lives in the configuration.
+                // The configuration owns the sender, so this channel stays open.
                 Ok(()) = certificates.changed() => {
                     let shared = Arc::clone(&shared);
                     tasks.spawn(async move { shared.renew_proofs().await });
@@ -175,7 +175,7 @@ fn dial_all(shared: &Shared, dialler: &Dialler, tasks: &mut JoinSet<()>) {
     }
 }
 
-/// Dials by UDP, and by TCP where UDP has not proved to work.
+/// Starts the dials that a peer needs: over UDP, and over TCP if UDP seems blocked.
 fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSet<()>) {
     for below in [Below::Udp, Below::Tcp] {
         if let Some(class) = peer.begin_dial(below) {
@@ -193,7 +193,7 @@ fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSe
                     (Err(_), Below::Tcp) => "tcp_failed",
                 });
                 if let Err(error) = &connection {
-                    tracing::debug!(peer = %peer.node, address = %peer.address, %error, "tunnel not dialled");
+                    tracing::debug!(peer = %peer.node, address = %peer.address, %error, "tunnel dial failed");
                 }
                 let (flows, dialled) = (Flows::default(), connection.as_ref().ok().cloned());
                 peer.end_dial(class, below, connection.map(|connection| (connection, flows.clone())));
@@ -212,7 +212,7 @@ fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSe
     }
 }
 
-/// Accepts connections of TCP for ever, and serves the QUIC connections that they carry.
+/// Accepts TCP connections forever, and serves the QUIC connection that each one carries.
 async fn accept_tcp(listener: TcpListener, dialler: &Dialler, serving: &Serving) {
     let room = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     let mut tasks: JoinSet<()> = JoinSet::new();
@@ -232,17 +232,17 @@ async fn accept_tcp(listener: TcpListener, dialler: &Dialler, serving: &Serving)
                 Ok(Ok((connection, mut carrier))) => {
                     drop(permit);
                     carrier.drive(serving.serve(connection)).await;
-                    // What was written last is still on its way.
+                    // Let the last packets drain.
                     let _ = timeout(FAREWELL, carrier.carry()).await;
                 }
                 Ok(Err(error)) => tracing::debug!(%from, %error, "incoming tunnel over TCP refused"),
-                Err(_) => tracing::debug!(%from, "incoming tunnel over TCP: no handshake in time"),
+                Err(_) => tracing::debug!(%from, "incoming tunnel over TCP: handshake timed out"),
             }
         });
     }
 }
 
-/// The one QUIC connection that a connection of TCP carries.
+/// Performs the TLS handshake, then accepts the one QUIC connection that the TCP connection carries.
 async fn carried(dialler: &Dialler, stream: TcpStream, from: SocketAddr) -> Result<(Connection, Carrier), TunnelError> {
     let refused = |error: String| TunnelError::Config(error);
     let (stream, _) = dialler.tls.accept(stream).await.map_err(|error| refused(error.to_string()))?;
@@ -250,10 +250,11 @@ async fn carried(dialler: &Dialler, stream: TcpStream, from: SocketAddr) -> Resu
     let mut carrier = Carrier::over(stream, from, &dialler.config, Some(server))?;
     let endpoint = carrier.endpoint();
     let accepted = async {
-        let incoming = endpoint.accept().await.ok_or_else(|| refused("no connection came".to_owned()))?;
+        let incoming = endpoint.accept().await.ok_or_else(|| refused("no QUIC connection arrived".to_owned()))?;
         incoming.await.map_err(|error| refused(error.to_string()))
     };
-    let connection = carrier.drive(accepted).await.unwrap_or_else(|| Err(refused("it was closed".to_owned())))?;
+    let connection =
+        carrier.drive(accepted).await.unwrap_or_else(|| Err(refused("the connection was closed".to_owned())))?;
     Ok((connection, carrier))
 }
 
@@ -270,7 +271,7 @@ fn accept(incoming: Incoming, serving: &Serving, tasks: &mut JoinSet<()>) {
         match timeout(CONNECT_LIMIT, connecting).await {
             Ok(Ok(connection)) => serving.serve(connection).await,
             Ok(Err(error)) => tracing::debug!(%error, "incoming tunnel refused"),
-            Err(_) => tracing::debug!("incoming tunnel: no handshake in time"),
+            Err(_) => tracing::debug!("incoming tunnel: handshake timed out"),
         }
     });
 }
@@ -288,7 +289,7 @@ impl Serving {
         }
     }
 
-    /// Takes gossip until the connection ends.
+    /// Receives gossip until the connection ends.
     async fn listen(self, connection: Connection, node: NodeName) {
         let mut tasks: JoinSet<()> = JoinSet::new();
         while let Ok(stream) = connection.accept_uni().await {
@@ -298,7 +299,7 @@ impl Serving {
         }
     }
 
-    /// Takes streams and datagrams until the connection ends.
+    /// Serves streams and datagrams until the connection ends.
     async fn host(self, connection: Connection, peer: NodeName) {
         let mut tasks: JoinSet<()> = JoinSet::new();
         let (flows, heard) = (Flows::default(), Heard::new(self.trust));
@@ -309,7 +310,7 @@ impl Serving {
             flows: flows.clone(),
             heard,
         });
-        // On its own, so that streams that come don't look for datagrams.
+        // A separate task, so that accepting a stream does not also poll for datagrams.
         tasks.spawn({
             let connection = connection.clone();
             async move { flows.receive(&connection).await }
@@ -320,7 +321,7 @@ impl Serving {
                 biased;
                 stream = connection.accept_bi() => match stream {
                     Ok((send, receive)) => {
-                        // In a box: a task is copied whole a few times in its life.
+                        // Boxed, because tokio copies a task's future several times.
                         tasks.spawn(Box::pin(Arc::clone(&self.hosting).serve(Arc::clone(&origin), send, receive)));
                     }
                     Err(_) => return,
@@ -336,7 +337,7 @@ impl Serving {
         }
     }
 
-    /// The peer's node, and whether the connection is for control.
+    /// Returns the peer's authenticated node name, and whether the connection is for gossip.
     fn who(&self, connection: &Connection) -> Option<(NodeName, bool)> {
         let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
         let node = self.trust.peer_node(&chain).ok()?;
@@ -345,8 +346,8 @@ impl Serving {
     }
 }
 
-/// Forgets tasks that have ended; waits for one where there are too many. Else none is waited for, since each that ends
-/// would wake the connection's.
+/// Reaps finished tasks, and waits for one only at the limit. Always waiting would wake the connection's task each time
+/// a stream ends.
 async fn make_room(tasks: &mut JoinSet<()>) {
     while tasks.try_join_next().is_some() {}
     if tasks.len() >= MAX_CONNECTION_TASKS {

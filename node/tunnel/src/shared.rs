@@ -10,13 +10,13 @@ use super::liveness::given_up;
 use super::peers::{Link, Peer, Peers};
 use super::{PeerDirectory, TunnelFailureKind, TunnelMetrics};
 
-/// Streams that are served at once, over all connections of the process.
+/// Maximum inbound streams served at once, over all connections of the process.
 pub(super) const MAX_HOSTED: usize = 16_384;
 
-/// A handle's wish for another connection to a peer.
+/// A handle's request for another connection to a peer.
 pub(super) struct Dial(pub Arc<Peer>);
 
-/// What handles and the runner share.
+/// State shared by the handles and the runner.
 pub(super) struct Shared {
     pub peers: Peers,
     pub directory: PeerDirectory,
@@ -24,9 +24,9 @@ pub(super) struct Shared {
     pub dial: mpsc::Sender<Dial>,
     pub metrics: TunnelMetrics,
     pub gso: AtomicBool,
-    /// A permit for each stream that may be served.
+    /// One permit for each inbound stream that may be served.
     pub hosted: Arc<Semaphore>,
-    /// Every connection was looked at once more.
+    /// Notified after each liveness check of all connections.
     pub ticked: Notify,
 }
 
@@ -42,7 +42,7 @@ impl Shared {
         self.metrics.gso_enabled.set(i64::from(gso));
     }
 
-    /// Looks at every connection.
+    /// Checks the liveness of every connection, and updates the per-peer gauges if `gauges` is set.
     pub(super) fn tick(&self, gauges: bool) {
         for peer in self.peers.all() {
             peer.tick(&self.metrics);
@@ -53,7 +53,7 @@ impl Shared {
         self.ticked.notify_waiters();
     }
 
-    /// Resolves when the host's answer on a connection is not worth waiting for any longer.
+    /// Resolves when the link goes silent or the receiver takes too long to accept a stream.
     pub(super) async fn gives_up(&self, link: &Link) -> TunnelFailureKind {
         TunnelFailureKind::Broken(given_up(&self.ticked, || link.silent()).await.to_owned())
     }

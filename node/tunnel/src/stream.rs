@@ -1,5 +1,5 @@
-//! Connections through the tunnel: a stream that carries bytes without frames once the host has
-//! accepted, each way with an end of its own.
+//! The sender's side of TCP connections and UDP flows. Each opens a stream and waits for the receiver to accept it. A
+//! TCP stream then carries unframed bytes, and each direction closes separately.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +15,15 @@ use super::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind};
 use super::raw::Raw;
 use super::{Refusal, StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind, codec};
 
-/// How long the first frame may take to be written.
+/// Timeout for writing the opening frames.
 const OPENING: Duration = Duration::from_secs(1);
 
 impl Tunnel {
-    /// Opens a connection to the endpoint on `node`, which its peer has dialled when this returns.
-    /// Dropped before its end, it is reset, and so is the pod's connection.
+    /// Opens a TCP connection to the endpoint on `node`, and returns once the receiver has connected to the pod.
+    /// Dropping the stream before shutdown resets it and the pod's connection.
     ///
     /// # Errors
-    /// Nothing was sent to the pod.
+    /// On any error, nothing was sent to the pod.
     pub async fn connect(&self, node: &NodeName, header: StreamHeader) -> Result<Stream, TunnelFailure> {
         let result = self.connected_stream(node, header).await;
         result.map_err(|kind| {
@@ -41,10 +41,10 @@ impl Tunnel {
         Ok(Box::pin(Raw::new(writer, reader, slot)))
     }
 
-    /// Opens a flow of datagrams to the endpoint on `node`.
+    /// Opens a UDP flow to the endpoint on `node`.
     ///
     /// # Errors
-    /// Nothing was sent to the pod.
+    /// On any error, nothing was sent to the pod.
     pub async fn flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailure> {
         let result = self.opened_flow(node, header).await;
         result.map_err(|kind| {
@@ -63,7 +63,7 @@ impl Tunnel {
     }
 }
 
-/// Sends the header and waits until the host accepts.
+/// Sends the header and waits until the receiver accepts.
 async fn ask(
     kind: Kind,
     (header, speaker): (&StreamHeader, u32),
@@ -88,7 +88,7 @@ async fn ask(
             Ok(refusal) => Err(TunnelFailureKind::Refused(refusal)),
             Err(error) => Err(broken(&error.to_string())),
         },
-        Ok(_) => Err(broken("neither accepted nor refused")),
+        Ok(_) => Err(broken("unexpected reply to the stream header")),
         Err(error) => Err(unanswered(error).kind),
     }
 }

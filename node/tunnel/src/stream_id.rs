@@ -5,31 +5,31 @@ use std::sync::{Arc, OnceLock};
 
 use quinn::Connection;
 
-/// Tells whoever logs something which stream carries it.
+/// A cell in which the tunnel records the stream that carries a request, for the caller's logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Carriage(Arc<OnceLock<StreamName>>);
 
-/// A stream, as both of its ends know it.
+/// Identifies a stream. Both ends see the same value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamName {
     /// Its connection.
     pub connection: ConnectionName,
-    /// Its number there.
+    /// The stream's index on that connection.
     pub number: u64,
 }
 
-/// A connection, as both of its ends know it: a number that comes from its keys, and tells nothing of them.
+/// Identifies a connection. Both ends derive the same value from the TLS session, and it reveals no key material.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionName(u32);
 
 impl Carriage {
-    /// The stream, once there is one.
+    /// The stream's ID, once the stream is open.
     pub fn stream(&self) -> Option<StreamName> {
         self.0.get().copied()
     }
 
     pub(super) fn tell(&self, stream: StreamName) {
-        // There is one for each attempt.
+        // Each attempt has its own cell, so it is set only once.
         let _ = self.0.set(stream);
     }
 }
@@ -37,7 +37,7 @@ impl Carriage {
 impl ConnectionName {
     pub(super) fn of(connection: &Connection) -> Self {
         let mut name = [0; 4];
-        // Without keys there are no streams either.
+        // This fails only before the handshake, when there are no streams to log.
         let _ = connection.export_keying_material(&mut name, b"EXPORTER-meshgate-log", &[]);
         ConnectionName(u32::from_be_bytes(name))
     }

@@ -1,8 +1,8 @@
-//! QUIC's packets over TLS over TCP, for where UDP is blocked between two nodes.
+//! The TCP fallback: carries QUIC packets over TLS over TCP when UDP is blocked between two nodes.
 //!
-//! A connection of TCP carries one QUIC connection: each packet behind two bytes of length. So streams,
-//! their flow control, datagrams, identities and gossip are the same on both ways, and only what is below
-//! differs. QUIC's own encryption stays, inside that of TLS: the price of a way that is taken seldom.
+//! One TCP connection carries one QUIC connection, with a two-byte length before each packet. Streams, flow control,
+//! datagrams, identities and gossip therefore work the same on both transports. The price is double encryption, which
+//! is acceptable for a path that is rarely used.
 
 use std::fmt;
 use std::future::Future;
@@ -27,25 +27,25 @@ use tokio_util::sync::PollSender;
 use super::endpoint::{self, Below, CONNECT_LIMIT, MAX_PACKET, SERVER_NAME};
 use super::{TunnelConfig, TunnelError};
 
-/// What such a connection speaks, by ALPN.
+/// ALPN protocol of the outer TLS connection.
 pub(super) const TCP_ALPN: &[u8] = b"meshgate-tunnel-tcp/1";
-/// Packets that wait on the way out, and on the way in.
+/// Capacity of the packet queue in each direction.
 const QUEUE: usize = 64;
-/// Connections that wait to be accepted.
+/// The listen backlog.
 const BACKLOG: i32 = 128;
 const LENGTH: usize = 2;
 
-/// A connection of TCP with a QUIC endpoint above it. Nothing moves but within [`Carrier::drive`].
+/// A TCP connection with a QUIC endpoint on top. Packets move only while [`Carrier::drive`] is polled.
 pub(super) struct Carrier {
     endpoint: Endpoint,
-    /// Gone once it has ended.
+    /// Copies packets in both directions. `None` once the TCP connection has ended.
     pump: Option<BoxFuture<'static, ()>>,
 }
 
-/// A listening socket that has no runtime yet.
+/// Binds a listener that is not yet registered with a runtime.
 pub(super) fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-    // A restarted process may listen while connections of the last one linger.
+    // Lets a restarted process listen while connections of the previous one are in TIME_WAIT.
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
@@ -53,7 +53,7 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Dials `node`, or whoever listens at the address. The connection lives as long as its carrier is driven.
+/// Dials `node`, or any mesh node at the address. The connection lives only as long as its carrier is driven.
 pub(super) async fn dial(
     config: &TunnelConfig,
     tls: &MeshTls,
@@ -71,12 +71,12 @@ pub(super) async fn dial(
         let connection = carrier.drive(connecting).await.ok_or("the connection was closed")?;
         Ok((connection.map_err(|error| error.to_string())?, carrier))
     };
-    let late = |_| format!("no answer from {address} (TCP) within {CONNECT_LIMIT:?}");
+    let late = |_| format!("no response from {address} (TCP) within {CONNECT_LIMIT:?}");
     timeout(CONNECT_LIMIT, dialling).await.map_err(late)?
 }
 
 impl Carrier {
-    /// Packets over a stream; `remote` stands for the other side.
+    /// Creates a QUIC endpoint on `stream`. `remote` is the source address that QUIC sees.
     pub(super) fn over(
         stream: impl AsyncRead + AsyncWrite + Send + 'static,
         remote: SocketAddr,
@@ -90,19 +90,20 @@ impl Carrier {
         let (endpoint, _) = endpoint::above(Arc::new(wire), config, server)?;
         let (reading, writing) = tokio::io::split(stream);
         let pump = async move {
-            // Whatever ends one way ends both.
+            // The end of either direction ends both.
             let why = tokio::select! {
                 ended = read(reading, received) => ended,
                 ended = write(writing, outgoing) => ended,
             };
             if let Err(error) = why {
-                tracing::debug!(%remote, %error, "a tunnel over TCP broke off");
+                tracing::debug!(%remote, %error, "tunnel connection over TCP failed");
             }
         };
         Ok(Carrier { endpoint, pump: Some(Box::pin(pump)) })
     }
 
-    /// Does the work while packets move; `None` if the connection ends before. Then QUIC's ends too.
+    /// Moves packets until `work` completes. Returns `None` if the TCP connection ends first, which also ends the QUIC
+    /// connection.
     pub(super) async fn drive<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         let pump = self.pump.as_mut()?;
         tokio::select! {
@@ -119,7 +120,7 @@ impl Carrier {
         self.drive(endpoint.wait_idle()).await;
     }
 
-    /// The endpoint above.
+    /// The QUIC endpoint.
     pub(super) fn endpoint(&self) -> Endpoint {
         self.endpoint.clone()
     }
@@ -131,7 +132,7 @@ impl Drop for Carrier {
     }
 }
 
-/// Hands packets to QUIC.
+/// Reads packets from the stream and queues them for QUIC.
 async fn read(mut stream: impl AsyncRead + Unpin, received: Sender<Bytes>) -> io::Result<()> {
     let mut buffer = BytesMut::new();
     loop {
@@ -147,11 +148,11 @@ async fn read(mut stream: impl AsyncRead + Unpin, received: Sender<Bytes>) -> io
     }
 }
 
-/// The next whole packet.
+/// Splits the next complete packet off the buffer.
 fn take(buffer: &mut BytesMut) -> io::Result<Option<Bytes>> {
     let Some(length) = buffer.get(..LENGTH).map(|mut length| usize::from(length.get_u16())) else { return Ok(None) };
     if length == 0 || length > MAX_PACKET {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a packet of {length} bytes")));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("invalid packet length {length}")));
     }
     if buffer.len() < LENGTH + length {
         return Ok(None);
@@ -160,13 +161,13 @@ fn take(buffer: &mut BytesMut) -> io::Result<Option<Bytes>> {
     Ok(Some(buffer.split_to(length).freeze()))
 }
 
-/// Writes what QUIC sends, as many packets at once as there are.
+/// Writes QUIC's packets to the stream, in batches.
 async fn write(mut stream: impl AsyncWrite + Unpin, mut outgoing: Receiver<Bytes>) -> io::Result<()> {
     let (mut packets, mut buffer) = (Vec::with_capacity(QUEUE), BytesMut::new());
     while outgoing.recv_many(&mut packets, QUEUE).await > 0 {
         buffer.clear();
         for packet in packets.drain(..) {
-            // `MAX_PACKET` fits.
+            // `MAX_PACKET` fits in a `u16`.
             buffer.put_u16(u16::try_from(packet.len()).unwrap_or(u16::MAX));
             buffer.put_slice(&packet);
         }
@@ -176,7 +177,7 @@ async fn write(mut stream: impl AsyncWrite + Unpin, mut outgoing: Receiver<Bytes
     Ok(())
 }
 
-/// The socket that QUIC sees.
+/// The virtual UDP socket that quinn uses, backed by the packet queues.
 struct Wire {
     to_send: Sender<Bytes>,
     incoming: Mutex<Receiver<Bytes>>,
@@ -199,7 +200,7 @@ impl AsyncUdpSocket for Wire {
         match self.to_send.try_reserve() {
             Ok(room) => room.send(Bytes::copy_from_slice(transmit.contents)),
             Err(mpsc::error::TrySendError::Full(())) => return Err(io::ErrorKind::WouldBlock.into()),
-            // Lost, as on any broken path: whoever drives the carrier closes the connection.
+            // Drop the packet, as a broken path would. The carrier's owner closes the connection.
             Err(mpsc::error::TrySendError::Closed(())) => {}
         }
         Ok(())
@@ -216,7 +217,7 @@ impl AsyncUdpSocket for Wire {
         for (buffer, meta) in buffers.iter_mut().zip(meta) {
             let packet = match incoming.poll_recv(cx) {
                 Poll::Ready(Some(packet)) => packet,
-                // No more will come; the carrier's driver says so to QUIC.
+                // If the queue is closed, the carrier's owner closes the QUIC connection.
                 Poll::Ready(None) | Poll::Pending => break,
             };
             let length = packet.len().min(buffer.len());
@@ -236,13 +237,13 @@ impl AsyncUdpSocket for Wire {
     }
 }
 
-/// Waits for room in the queue on the way out.
+/// Waits for capacity in the outgoing queue.
 #[derive(Debug)]
 struct Room(PollSender<Bytes>);
 
 impl UdpPoller for Room {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // An error means that the connection is closing: what is sent is lost.
+        // An error means that the connection is closing. Report it as writable; the packet is dropped.
         let reserved = ready!(self.0.poll_reserve(cx));
         if reserved.is_ok() {
             self.0.abort_send();

@@ -1,4 +1,4 @@
-//! What the tunnel is told and what it tells.
+//! The tunnel's configuration, errors and statistics.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -10,23 +10,23 @@ use tokio::sync::watch;
 
 use super::Refusal;
 
-/// Where each peer's tunnel listens.
+/// The tunnel address of each peer.
 pub type PeerDirectory = watch::Receiver<Arc<HashMap<NodeName, SocketAddr>>>;
 
-/// How a tunnel is set up.
+/// Configuration of a tunnel.
 #[derive(Clone, Debug)]
 pub struct TunnelConfig {
-    /// Where it listens, by UDP and by TCP; also this node's gossip address.
+    /// The UDP and TCP listening address, which is also this node's gossip address.
     pub listen: SocketAddr,
-    /// The address it dials from; its ports are never shared.
+    /// The source address of outgoing connections. They use ephemeral ports, which no other process shares.
     pub dial_from: IpAddr,
-    /// Who this node is.
+    /// This node's identity.
     pub identity: NodeIdentity,
-    /// What proves whom this node speaks for.
+    /// The workload certificates with which this node proves its pods' service accounts.
     pub workloads: Workloads,
-    /// Whom it may dial. This node's own entry is ignored.
+    /// The peers that may be dialled. This node's own entry is ignored.
     pub peers: PeerDirectory,
-    /// Keys stateless resets; the same after a restart, so that peers notice one at once.
+    /// Key of QUIC stateless resets. It must survive a restart, so that peers notice the restart at once.
     pub reset_secret: [u8; 32],
 }
 
@@ -34,84 +34,83 @@ pub struct TunnelConfig {
 #[derive(Debug, thiserror::Error)]
 #[error("tunnel: {kind}")]
 pub struct TunnelFailure {
-    /// What happened.
+    /// The cause.
     pub kind: TunnelFailureKind,
-    /// The host had said `accepted`, and did not take it back: the pod may have seen the request.
+    /// The receiver accepted the stream and did not withdraw that, so the pod may have seen the request.
     pub accepted: bool,
 }
 
-/// What happened to a request.
+/// The cause of a [`TunnelFailure`].
 #[derive(Debug, thiserror::Error)]
 pub enum TunnelFailureKind {
-    /// The host refused; it wrote nothing to the pod.
+    /// The receiver refused; it wrote nothing to the pod.
     #[error("the peer refused: {0:?}")]
     Refused(Refusal),
-    /// No connection to the peer, or no room on one; nothing was sent.
+    /// No connection to the peer could be used. Nothing was sent.
     #[error("the peer cannot be reached: {0}")]
     Unreachable(String),
     /// The stream broke after something was sent.
-    #[error("the stream broke: {0}")]
+    #[error("the stream failed: {0}")]
     Broken(String),
-    /// The pod broke off, as the host says; `heard`: what it said before is no answer.
-    #[error("the pod broke off")]
+    /// The receiver reports that its connection to the pod failed.
+    #[error("the connection to the pod failed")]
     Pod {
-        /// A byte of an answer came.
+        /// The pod sent bytes that were not a valid response.
         heard: bool,
     },
-    /// Policies have come to forbid the request, as the host knows them.
-    #[error("policies forbid the request by now")]
+    /// A policy change on the receiver denies the request.
+    #[error("a policy change denies the request")]
     Revoked,
-    /// The client's own body broke.
-    #[error("the client's body broke: {0}")]
+    /// Reading the client's request body failed.
+    #[error("reading the request body failed: {0}")]
     Client(String),
 }
 
 impl TunnelFailure {
     /// Whether the pod has certainly seen nothing, so that any request may be sent elsewhere.
     ///
-    /// `Broken` without `accepted` is not certain: the peer may have accepted while its answer was
-    /// lost. Send such a request again only if it is idempotent, or if the mesh's operator
-    /// prefers a possible repetition to a certain failure.
+    /// `Broken` without `accepted` is not certain: the receiver may have accepted, and its reply been lost. Retry such
+    /// a request only if it is idempotent, or if the operator prefers a possible duplicate to a certain failure.
     pub fn certainly_unsent(&self) -> bool {
         matches!(self.kind, TunnelFailureKind::Refused(_) | TunnelFailureKind::Unreachable(_)) && !self.accepted
     }
 }
 
-/// What a tunnel cannot start without.
+/// An error that prevents the tunnel from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum TunnelError {
-    /// A socket could not be had.
-    #[error("socket on {address}: {source}")]
+    /// A socket could not be bound.
+    #[error("cannot bind {address}: {source}")]
     Bind {
-        /// Where.
+        /// The address to bind.
         address: SocketAddr,
-        /// Why.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The TLS or QUIC configuration does not work out.
+    /// The TLS or QUIC configuration is invalid.
     #[error("tunnel configuration: {0}")]
     Config(String),
 }
 
-/// What carries a tunnel's packets.
+/// The transport of a tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
     /// QUIC over UDP.
     Quic,
-    /// The same within TLS over TCP, because UDP does not get through.
+    /// QUIC inside TLS over TCP, the fallback when UDP is blocked.
     Tcp,
 }
 
 /// The state of the connections to one peer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TunnelStats {
-    /// What carries new streams.
+    /// The transport that new streams use.
     pub transport: Transport,
     /// Smoothed round-trip time.
     pub rtt: Duration,
-    /// Packets lost, of those sent, in percent.
+    /// Lost packets, as a percentage of those sent.
     pub lost_percent: f64,
-    /// Bytes in a packet.
+    /// The path MTU, in bytes.
     pub mtu: u16,
     /// Connections that are open.
     pub connections: usize,
@@ -119,6 +118,6 @@ pub struct TunnelStats {
     pub streams: usize,
     /// Whether the kernel segments packets (UDP GSO).
     pub gso: bool,
-    /// How long nothing was heard.
+    /// Time since the last sign of life.
     pub silent_for: Duration,
 }

@@ -1,4 +1,4 @@
-//! Gossip over tunnels, with sockets: the two halves that `app` joins.
+//! Tests of gossip over real tunnels, wired together as the binary does it.
 #![allow(clippy::unwrap_used)]
 
 mod tunnel_nodes;

@@ -1,4 +1,4 @@
-//! Tunnels where UDP is blocked: a relay stands between two nodes and passes TCP, and UDP only if told.
+//! Tests of the TCP fallback. A relay between two nodes always passes TCP, and passes UDP only when enabled.
 #![allow(clippy::unwrap_used)]
 
 mod tunnel_nodes;

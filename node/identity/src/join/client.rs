@@ -1,4 +1,4 @@
-//! The joining node's side.
+//! The join client, which runs on the joining node.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,21 +17,21 @@ use tonic::transport::Endpoint;
 use super::{JOIN_WITHIN, JoinError, MAX_MESSAGE, MAX_SEEDS};
 use crate::{InstanceId, JoinTls, NodeKey, NodeName, Trust};
 
-/// What a reconciler answers.
+/// A reconciler's response to a join request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// The node that the certificate is for.
     pub node: NodeName,
     /// The certificate (DER).
     pub certificate: Bytes,
-    /// Where gossip may begin.
+    /// Gossip seed addresses.
     pub seeds: Vec<SocketAddr>,
 }
 
 /// Asks the reconciler at `address` for a certificate for this key.
 ///
 /// # Errors
-/// It can't be reached, is none that `trust` believes, or says no.
+/// The reconciler is unreachable, is not trusted by `trust`, or refuses the request.
 pub async fn join(
     address: SocketAddr,
     trust: &Trust,
@@ -42,13 +42,13 @@ pub async fn join(
     let csr = key.signing_request().map_err(|error| JoinError::Refused(error.to_string()))?;
     let request = pb::JoinRequest { csr: csr.into(), token: token.to_owned(), instance: instance.0 };
     let asked = timeout(JOIN_WITHIN, ask(address, trust, request)).await;
-    asked.unwrap_or_else(|_| Err(JoinError::Unavailable(format!("no answer from {address} within {JOIN_WITHIN:?}"))))
+    asked.unwrap_or_else(|_| Err(JoinError::Unavailable(format!("no response from {address} within {JOIN_WITHIN:?}"))))
 }
 
 async fn ask(address: SocketAddr, trust: &Trust, request: pb::JoinRequest) -> Result<Answer, JoinError> {
     let unreachable = |error: String| JoinError::Unavailable(format!("reconciler at {address}: {error}"));
     let stream = JoinTls::dial(trust, address).await.map_err(|error| unreachable(error.to_string()))?;
-    // The one stream there is: the channel can't connect again by itself.
+    // The channel gets only this stream, so it cannot reconnect by itself.
     let once = Arc::new(Mutex::new(Some(stream)));
     let connector = tower::service_fn(move |_: Uri| {
         let stream = once.lock().take();
@@ -64,7 +64,11 @@ async fn ask(address: SocketAddr, trust: &Trust, request: pb::JoinRequest) -> Re
     })?;
     let answer = answer.into_inner();
     if answer.mesh_id != trust.mesh_id() {
-        return Err(JoinError::Refused(format!("{address} is of mesh {}, not {}", answer.mesh_id, trust.mesh_id())));
+        return Err(JoinError::Refused(format!(
+            "{address} belongs to mesh {}, not {}",
+            answer.mesh_id,
+            trust.mesh_id()
+        )));
     }
     let seeds = answer.seeds.iter().take(MAX_SEEDS).filter_map(|seed| seed.parse().ok()).collect();
     Ok(Answer { node: NodeName::from(answer.node.as_str()), certificate: answer.certificate, seeds })

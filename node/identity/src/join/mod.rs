@@ -1,8 +1,8 @@
-//! How a node comes into the mesh on a cluster: it shows a reconciler its service account token, and
-//! gets a certificate for the node that the token names, and nobody else's.
+//! Joining a mesh on Kubernetes. A node presents its service account token to a reconciler, and gets a certificate for
+//! the node that the token names.
 //!
-//! Who answers is known by its certificate ([`JoinTls`]), who asks by the token alone, which the
-//! API server reviews ([`Reviewer`]). Renewal is the same call.
+//! The reconciler is authenticated by its certificate ([`JoinTls`]). The node is authenticated by the token alone,
+//! which the API server reviews ([`Reviewer`]). Renewal uses the same call.
 //!
 //! [`JoinTls`]: crate::JoinTls
 
@@ -19,37 +19,37 @@ pub use server::{Joining, serve};
 
 use crate::NodeName;
 
-/// The largest message either way: a token has at most a few KiB, seeds some dozen bytes each.
+/// Maximum message size in either direction. A token takes a few KiB, and a seed a few dozen bytes.
 const MAX_MESSAGE: usize = 64 * 1024;
 
-/// Gossip seeds in an answer: any of them leads to all.
+/// Maximum gossip seeds in a response. Any one seed leads to all members.
 pub const MAX_SEEDS: usize = 256;
 
-/// How long a review of a token may take.
+/// Timeout of a token review.
 const REVIEW_WITHIN: Duration = Duration::from_secs(5);
 
-/// How long one join may take, from its connection to its answer.
+/// Timeout of a whole join, from connecting to the response.
 const JOIN_WITHIN: Duration = Duration::from_secs(10);
 
-/// Says which node a token is from.
+/// Authenticates a service account token.
 #[async_trait]
 pub trait Reviewer: Send + Sync {
-    /// The node that the token's pod runs on.
+    /// Returns the node on which the token's pod runs.
     async fn review(&self, token: &str) -> Result<NodeName, JoinError>;
 }
 
-/// Why a node did not get in, and what to check.
+/// The reason why a node could not join.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
-    /// It may not. Trying again without a change won't help.
+    /// The request was refused. Retrying without a change will not help.
     #[error("refused: {0}")]
     Refused(String),
-    /// Nobody could say. Trying again is right.
+    /// The request could not be decided, and should be retried.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// A seed as it travels.
+/// Formats at most [`MAX_SEEDS`] seeds for a response.
 fn to_text(seeds: Vec<SocketAddr>) -> Vec<String> {
     seeds.into_iter().take(MAX_SEEDS).map(|seed| seed.to_string()).collect()
 }

@@ -1,6 +1,7 @@
-//! The reconciler's side: reviews the token, signs for the node that it names. Whoever can reach the
-//! port can ask, so every resource is bounded, and what can be checked without the API server is
-//! checked first.
+//! The join server, which runs on reconcilers: reviews the token and issues a certificate for the node that it names.
+//!
+//! Anyone who can reach the port can send a request. Every resource is therefore bounded, and checks that do not need
+//! the API server come first.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -27,23 +28,23 @@ use tracing::{debug, info, warn};
 use super::{JOIN_WITHIN, JoinError, MAX_MESSAGE, REVIEW_WITHIN, Reviewer, to_text};
 use crate::{InstanceId, JoinTls, MeshCa, pem};
 
-/// Connections at once, and how many of them from one address: a node needs one.
+/// Maximum concurrent connections, in total and from one address. A node needs only one.
 const MAX_CONNECTIONS: usize = 128;
 const MAX_CONNECTIONS_EACH: usize = 8;
-/// Reviews at once: the API server is asked for each.
+/// Maximum concurrent token reviews. Each is a request to the API server.
 const MAX_REVIEWS: usize = 8;
-/// Joins that may come at once, and how many more each second: a whole cluster that restarts.
+/// The global rate limit, sized for a restart of the whole cluster.
 const ALL: Limit = Limit { burst: 400.0, each_second: 50.0 };
-/// The same from one address, so that no pod that asks without end keeps nodes out.
+/// The rate limit of one address, so that a single pod cannot keep nodes from joining.
 const EACH: Limit = Limit { burst: 20.0, each_second: 2.0 };
-/// So many addresses are remembered at most.
+/// Maximum addresses with a token bucket.
 const MAX_ADDRESSES: usize = 4096;
-/// The longest token that is passed on.
+/// Maximum length of a token that is sent for review.
 const MAX_TOKEN: usize = 16 * 1024;
-/// How long the accepting waits when the process is out of file descriptors.
+/// Pause after a failed accept, as when the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Lets nodes join.
+/// The join service, which issues node certificates. Cheap to clone.
 #[derive(Clone)]
 pub struct Joining(Arc<Inner>);
 
@@ -57,7 +58,8 @@ struct Inner {
 }
 
 impl Joining {
-    /// Signs with this CA for whom the reviewer names; `seeds` says who is there.
+    /// Creates a service that signs with `ca` for the nodes that `reviewer` authenticates. `seeds` returns the current
+    /// gossip seeds.
     pub fn new(
         ca: MeshCa,
         reviewer: Arc<dyn Reviewer>,
@@ -65,7 +67,7 @@ impl Joining {
         registry: &mut Registry,
     ) -> Self {
         let answers = Family::default();
-        registry.register("meshgate_joins", "Nodes that asked for a certificate", Family::clone(&answers));
+        registry.register("meshgate_joins", "Join and renewal requests from nodes, by result", Family::clone(&answers));
         let (reviews, rates) = (Semaphore::new(MAX_REVIEWS), Mutex::new(Rates::new(Instant::now())));
         Joining(Arc::new(Inner { ca, reviewer, seeds: Box::new(seeds), reviews, rates, answers }))
     }
@@ -77,9 +79,9 @@ impl Joining {
             return Err(JoinError::Refused(why));
         }
         if !inner.rates.lock().take(from, Instant::now()) {
-            return Err(JoinError::Unavailable("too many nodes join at this moment; try again".into()));
+            return Err(JoinError::Unavailable("too many join requests; try again".into()));
         }
-        let busy = |_| JoinError::Unavailable(format!("the API server did not review within {REVIEW_WITHIN:?}"));
+        let busy = |_| JoinError::Unavailable(format!("the token review timed out after {REVIEW_WITHIN:?}"));
         let reviewed = timeout(REVIEW_WITHIN, async {
             let _permit = inner.reviews.acquire().await;
             inner.reviewer.review(&request.token).await
@@ -103,7 +105,7 @@ impl Joining {
     }
 }
 
-/// Who asks on one connection.
+/// The gRPC service of one connection, with the client's address.
 struct Asking {
     joining: Joining,
     from: IpAddr,
@@ -120,7 +122,7 @@ impl Join for Asking {
         };
         self.joining.0.answers.get_or_create(&[("result", word)]).inc();
         answer.map(Response::new).map_err(|error| {
-            warn!("a node did not join: {error}");
+            warn!("join request failed: {error}");
             match error {
                 JoinError::Refused(why) => Status::permission_denied(why),
                 JoinError::Unavailable(why) => Status::unavailable(why),
@@ -129,7 +131,7 @@ impl Join for Asking {
     }
 }
 
-/// Serves until the process drains.
+/// Serves join requests until the process starts to drain.
 pub async fn serve(listener: TcpListener, tls: JoinTls, joining: Joining, drain: Drain) {
     let mut connections = JoinSet::new();
     let mut seats = Seats::new(MAX_CONNECTIONS_EACH);
@@ -145,7 +147,7 @@ pub async fn serve(listener: TcpListener, tls: JoinTls, joining: Joining, drain:
             continue;
         };
         let Some(seat) = seats.take(from.ip()) else {
-            debug!(%from, "has {MAX_CONNECTIONS_EACH} connections to join already");
+            debug!(%from, "join connection refused: the address already has {MAX_CONNECTIONS_EACH}");
             continue;
         };
         let (tls, asking) = (tls.clone(), Asking { joining: joining.clone(), from: from.ip() });
@@ -153,8 +155,8 @@ pub async fn serve(listener: TcpListener, tls: JoinTls, joining: Joining, drain:
             let _seat = seat;
             match timeout(JOIN_WITHIN, connection(stream, tls, asking)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => debug!(%from, "a connection to join broke: {error}"),
-                Err(_) => debug!(%from, "a connection to join took longer than {JOIN_WITHIN:?}"),
+                Ok(Err(error)) => debug!(%from, "join connection failed: {error}"),
+                Err(_) => debug!(%from, "join connection timed out after {JOIN_WITHIN:?}"),
             }
         });
     }
@@ -174,14 +176,14 @@ async fn connection(
     Ok(())
 }
 
-/// How many joins may come.
+/// The parameters of a token bucket.
 #[derive(Clone, Copy)]
 struct Limit {
     burst: f64,
     each_second: f64,
 }
 
-/// A bucket of joins.
+/// A token bucket.
 struct Rate {
     left: f64,
     at: Instant,
@@ -207,7 +209,7 @@ impl Rate {
     }
 }
 
-/// The bucket of all, and one for each address that asked lately.
+/// The global token bucket, and one for each recent client address.
 struct Rates {
     all: Rate,
     each: HashMap<IpAddr, Rate>,

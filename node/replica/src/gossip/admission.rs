@@ -1,8 +1,10 @@
-//! Which instances gossip hears of. The library remembers every id that a message names, and passes it on; a member
-//! that makes up thousands would fill everybody's messages, and nobody's facts would get through.
+//! Member admission: limits which instance IDs enter gossip.
 //!
-//! So ids are passed on only once their node has signed for them, and each member may name a few that nobody has
-//! signed for yet: who is honest names none for long.
+//! chitchat stores and relays every ID that a message names. A member that invented thousands would fill all messages,
+//! and no real metadata would get through.
+//!
+//! An ID is therefore relayed only after its node has signed metadata for it, and each member may introduce only a few
+//! unsigned IDs. The IDs that an honest member introduces are soon signed.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -12,27 +14,27 @@ use chitchat::{ChitchatId, Deserializable as _};
 use meshgate_identity::NodeName;
 use parking_lot::{Mutex, MutexGuard};
 
-/// Ids that one member may name and nobody has signed for yet. A new node learns so many others a round.
+/// Maximum unsigned IDs that one member may introduce. A new node learns of this many members in each round.
 const UNSIGNED: usize = 128;
-/// Lives of one node that are known at once: old ones are remembered for ten minutes.
+/// Maximum known incarnations of one node. Old ones stay in gossip's state for a grace period.
 const LIVES: usize = 64;
-/// How long a message may take from here into gossip's state.
+/// How long an admitted ID may take to appear in gossip's state.
 const ON_ITS_WAY: Duration = Duration::from_secs(5);
-/// Magic number, version and type of a message.
+/// Length of a message's magic number, version and type.
 const HEADER: usize = 4;
-/// Types of messages that name ids.
+/// The message types that carry a digest of IDs.
 const WITH_DIGEST: [u8; 2] = [0, 1];
-/// What follows each id: heartbeat and two versions.
+/// Length of the heartbeat and the two versions that follow each ID in a digest.
 const NUMBERS: usize = 24;
 
-/// Shared by what reads gossip's state and what carries its messages.
+/// Filters the IDs in gossip messages. The runner and the transport share it.
 #[derive(Clone, Default)]
 pub(super) struct Guard(Arc<Mutex<Known>>);
 
 #[derive(Default)]
 struct Known {
     signed: HashSet<ChitchatId>,
-    /// With who named them first, and when.
+    /// Unsigned IDs, with the member that first named each one and the time.
     unsigned: HashMap<ChitchatId, (NodeName, Instant)>,
 }
 
@@ -41,12 +43,12 @@ impl Guard {
         self.0.lock()
     }
 
-    /// A life of gossip begins, which knows only itself.
+    /// Resets the filter for a new incarnation, which knows only its own ID.
     pub(super) fn begin(&self, own: ChitchatId) {
         *self.known() = Known { signed: HashSet::from([own]), unsigned: HashMap::new() };
     }
 
-    /// These are signed for; `held`: gossip's state has it.
+    /// Records the IDs that are signed, and forgets those that have left gossip's state, as reported by `held`.
     pub(super) fn learn<'a>(&self, signed: impl Iterator<Item = &'a ChitchatId>, held: impl Fn(&ChitchatId) -> bool) {
         let mut known = self.known();
         let Known { signed: all, unsigned } = &mut *known;
@@ -55,7 +57,8 @@ impl Guard {
         unsigned.retain(|id, (_, named)| !all.contains(id) && (held(id) || named.elapsed() < ON_ITS_WAY));
     }
 
-    /// A message of a member without the ids that it may not name, and how many those are; `None`: it is unreadable.
+    /// Removes the IDs that a member may not introduce from its message. Returns the message and the number removed, or
+    /// `None` if the message is malformed.
     pub(super) fn admit(&self, from: &NodeName, message: &[u8]) -> Option<(Vec<u8>, usize)> {
         let mut known = self.known();
         let Known { signed, unsigned } = &mut *known;
@@ -74,14 +77,14 @@ impl Guard {
         })
     }
 
-    /// A message of ours without what is not signed for.
+    /// Removes unsigned IDs from an outgoing message.
     pub(super) fn pass_on(&self, message: Vec<u8>) -> Vec<u8> {
         let known = self.known();
         sift(&message, |id| known.signed.contains(id)).map_or(message, |(sifted, _)| sifted)
     }
 }
 
-/// Takes ids out of a message's digest. The format is that of the library's version, which is pinned.
+/// Filters the IDs in a message's digest. This parses chitchat's wire format, so its version is pinned.
 fn sift(message: &[u8], mut keep: impl FnMut(&ChitchatId) -> bool) -> Option<(Vec<u8>, usize)> {
     let (header, mut rest) = message.split_at_checked(HEADER)?;
     if !header.last().is_some_and(|kind| WITH_DIGEST.contains(kind)) {
@@ -131,14 +134,14 @@ mod tests {
         let (admitted, dropped) = guard.admit(&liar, &message(&made_up)).unwrap();
         assert_eq!((admitted, dropped), (message(&made_up[..UNSIGNED]), 1000 - UNSIGNED));
         assert_eq!(guard.admit(&liar, &message(&made_up[500..])).unwrap().1, 500);
-        // Others may still.
+        // Other members can still introduce IDs.
         let real = [id("own", 1), id("real", 1)];
         assert_eq!(guard.admit(&"honest".into(), &message(&real)).unwrap(), (message(&real), 0));
-        // What is signed for is passed on, and nothing else.
+        // Only signed IDs are relayed.
         assert_eq!(guard.pass_on(message(&real)), message(&real[..1]));
         guard.learn([&real[1]].into_iter(), |_| true);
         assert_eq!(guard.pass_on(message(&[&real, &made_up[..9]].concat())), message(&real));
-        // Nor has a node thousands of lives.
+        // The incarnations of one node are limited too.
         let lives: Vec<_> = (2..1000).map(|generation| id("real", generation)).collect();
         assert_eq!(guard.admit(&"real".into(), &message(&lives)).unwrap().1, 998 - (LIVES - 1));
     }

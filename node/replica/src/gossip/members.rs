@@ -1,4 +1,4 @@
-//! Who is there, as far as it is signed.
+//! The member list, built from the gossip values whose signatures verify.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -10,15 +10,14 @@ use meshgate_identity::{NodeName, Trust};
 use super::metadata::{self, Facts, LeaderClaim, Life, Signed};
 use super::metrics::ClusterMetrics;
 
-/// Most instances that are believed to be members: the library's messages have room for about 850, and those that died
-/// lately are among them.
+/// Maximum instances in the member list. A chitchat message has space for about 850, including recently dead ones.
 pub const MAX_MEMBERS: usize = 600;
-/// Keys under which the library keeps a node's values.
+/// The gossip keys of a node's metadata and certificate.
 pub(super) const FACTS_KEY: &str = "facts";
 pub(super) const CERTIFICATE_KEY: &str = "cert";
 
-/// Drops the keys that no node has: whoever has most news is gossiped first, so a member that makes up thousands
-/// would keep the others' away.
+/// Drops unknown keys from other nodes' states. chitchat sends the node with the most pending updates first, so a
+/// member that invented thousands of keys would starve the others.
 pub(super) fn drop_surplus(chitchat: &mut Chitchat, metrics: &ClusterMetrics) {
     let own = chitchat.self_chitchat_id();
     let others = chitchat.node_states().iter().filter(|(id, _)| *id != own);
@@ -27,7 +26,7 @@ pub(super) fn drop_surplus(chitchat: &mut Chitchat, metrics: &ClusterMetrics) {
     let bloated: Vec<ChitchatId> = bloated.map(|(id, _)| id.clone()).collect();
     for id in bloated {
         let Some(state) = chitchat.node_state(&id) else { continue };
-        // A state is only replaced by one that looks newer.
+        // chitchat replaces a state only with one that looks newer.
         let Some(collected) = state.last_gc_version().checked_add(1) else { continue };
         let (version, all) = (state.max_version(), state.key_values_including_deleted().count());
         let kept = [FACTS_KEY, CERTIFICATE_KEY].into_iter();
@@ -40,45 +39,45 @@ pub(super) fn drop_surplus(chitchat: &mut Chitchat, metrics: &ClusterMetrics) {
 /// One instance of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
-    /// What it last said of itself, signed.
+    /// Its latest verified metadata.
     pub facts: Facts,
-    /// Gossip hears from it.
+    /// Whether the failure detector considers it alive.
     pub alive: bool,
-    /// When its facts or its liveness last changed here.
+    /// The local time of the last change of its metadata or liveness.
     pub last_change: Instant,
-    /// When it began to gossip, in milliseconds since 1970 by its own clock.
+    /// The start of its incarnation, in Unix milliseconds by its own clock.
     pub generation: u64,
 }
 
-/// Everyone, ordered by node, newest first.
+/// All members, ordered by node, with each node's newest instance first.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Members(Vec<Member>);
 
 impl Members {
-    /// These, in their order.
+    /// Sorts the members into a list.
     #[doc(hidden)]
     pub fn of(mut members: Vec<Member>) -> Self {
         members.sort_by(|a, b| (&a.facts.node, b.generation).cmp(&(&b.facts.node, a.generation)));
         Members(members)
     }
 
-    /// Every instance that is or recently was there.
+    /// All instances, alive or recently dead.
     pub fn all(&self) -> &[Member] {
         &self.0
     }
 
-    /// The instances that are there.
+    /// The live instances.
     pub fn alive(&self) -> impl Iterator<Item = &Member> {
         self.0.iter().filter(|member| member.alive)
     }
 
-    /// One instance a node: the one that [`Members::node`] names.
+    /// One instance of each node, chosen as by [`Members::node`].
     pub fn nodes(&self) -> impl Iterator<Item = &Member> {
         self.0.chunk_by(|a, b| a.facts.node == b.facts.node).filter_map(one)
     }
 
-    /// Who leads by its own word, the highest epoch first. Only reconcilers can lead; and others may
-    /// not have heard yet that a leader stepped down, so only a node's word about itself counts.
+    /// The live reconciler that claims leadership with the highest epoch. Only a node's claim about itself counts,
+    /// because others may not know yet that a leader has stepped down.
     pub fn leader(&self) -> Option<LeaderClaim> {
         let own_word = |member: &Member| {
             let may = member.alive && member.facts.roles.reconciler;
@@ -95,14 +94,14 @@ impl Members {
     }
 }
 
-/// The one that counts of a node's instances, of which the newest comes first.
+/// Chooses among a node's instances, given newest first: a ready one, else a live one, else the newest.
 fn one(instances: &[Member]) -> Option<&Member> {
     let ready = instances.iter().find(|member| member.alive && member.facts.ready);
     ready.or_else(|| instances.iter().find(|member| member.alive)).or(instances.first())
 }
 
-/// Leaves the dead out first, and reconcilers last: one of them leads, and the mesh can't do without. Of the others the
-/// oldest.
+/// Truncates the list to `most`. Dead members are dropped first, and older ones before newer ones. Reconcilers are
+/// dropped last, because one of them is the leader.
 fn cut(members: &mut Vec<Member>, most: usize) {
     if members.len() > most {
         members.sort_by_key(|member| (!member.alive, !member.facts.roles.reconciler, Reverse(member.generation)));
@@ -110,7 +109,7 @@ fn cut(members: &mut Vec<Member>, most: usize) {
     }
 }
 
-/// What was read of each instance, so that a signature is checked once.
+/// Builds the member list from gossip's state. It caches results, so that each signature is verified once.
 #[derive(Default)]
 pub(super) struct Reader {
     known: HashMap<ChitchatId, Known>,
@@ -118,14 +117,14 @@ pub(super) struct Reader {
 
 #[derive(Default)]
 struct Known {
-    /// The values as they were last looked at, believed or not.
+    /// The values last seen, whether or not they verified.
     raw: Option<Signed>,
     believed: Option<Member>,
     serial: u64,
 }
 
 impl Reader {
-    /// Reads what gossip holds now.
+    /// Returns the current member list.
     pub(super) fn read(&mut self, chitchat: &Chitchat, trust: &Trust, metrics: &ClusterMetrics) -> Members {
         let live: std::collections::HashSet<&ChitchatId> = chitchat.live_nodes().collect();
         self.known.retain(|id, _| chitchat.node_states().contains_key(id));
@@ -143,7 +142,7 @@ impl Reader {
         self.members(metrics)
     }
 
-    /// Instances that their nodes have signed for.
+    /// The IDs of instances with verified metadata.
     pub(super) fn signed(&self) -> impl Iterator<Item = &ChitchatId> {
         self.known.iter().filter(|(_, known)| known.believed.is_some()).map(|(id, _)| id)
     }
@@ -173,7 +172,7 @@ impl Known {
                 let generation = id.generation_id;
                 self.believed = Some(Member { facts: verified.facts, alive, last_change: Instant::now(), generation });
             }
-            // What was believed before goes on being believed.
+            // A replayed older value. The newer one stays in effect.
             Ok(_) => metrics.ignored("stale"),
             Err(error) => {
                 tracing::debug!(?id, %error, "gossip value ignored");

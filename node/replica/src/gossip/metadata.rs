@@ -1,4 +1,4 @@
-//! What a node says of itself, and how readers know that it was that node.
+//! The node metadata that gossip carries: its encoding, signing and verification.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,74 +8,74 @@ use meshgate_core::snapshot::HeadId;
 use meshgate_identity::{IdentityError, InstanceId, NodeIdentity, NodeName, Trust};
 use serde::{Deserialize, Serialize};
 
-/// Largest encoding of [`Facts`], before signature and certificate.
+/// Maximum encoded size of [`Facts`], without signature and certificate.
 pub const MAX_FACTS: usize = 1024;
 
-/// What one instance of a node says of itself.
+/// The metadata that one instance (process) of a node publishes about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
     /// The node.
     pub node: NodeName,
     /// Its process.
     pub instance: InstanceId,
-    /// Where its tunnel listens.
+    /// Its tunnel address.
     pub tunnel: SocketAddr,
     /// The node's other addresses, on which Gateways are served too.
     pub more_addresses: Vec<IpAddr>,
-    /// Where its replication listens.
+    /// The address of its replication server.
     pub sync: SocketAddr,
-    /// Where its admin API listens, for people.
+    /// The address of its admin API, for display.
     pub admin: String,
-    /// What it does.
+    /// Its roles.
     pub roles: Roles,
-    /// The head that it has applied.
+    /// The snapshot version that it has applied.
     pub head: HeadId,
-    /// Short digest of that head's roots.
+    /// A short digest of that snapshot's root hashes.
     pub roots: String,
-    /// Whom it believes to lead.
+    /// The leader, as far as this node knows.
     pub leader: Option<LeaderClaim>,
-    /// Serves traffic.
+    /// Whether it is ready to serve traffic.
     pub ready: bool,
-    /// Is about to end.
+    /// Whether it is shutting down.
     pub draining: bool,
-    /// Its version.
+    /// Its meshgate version.
     pub version: String,
-    /// When its certificate ends, in seconds since 1970.
+    /// The expiry time of its certificate, in Unix seconds.
     pub cert_not_after: u64,
-    /// Short digests of the mesh's authorities that it believes, the one that signs first; none from older peers.
+    /// Fingerprints of the CAs that it trusts, with the signing CA first. Empty from older peers.
     pub authorities: Vec<String>,
-    /// Nothing that it holds was signed by another one than the first.
+    /// Whether the signing CA issued every certificate that it holds.
     pub settled: bool,
-    /// It knows TLS hosts as resources; older peers don't.
+    /// Whether it supports TLS hosts as resources of their own. Older peers do not.
     pub tls_hosts: bool,
 }
 
-/// What a node does.
+/// The roles of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roles {
     /// Carries traffic.
     pub gateway: bool,
-    /// May lead.
+    /// May become the leader.
     pub reconciler: bool,
 }
 
-/// A leader, as one node sees it. Unsigned by the leader: a hint where to connect.
+/// One node's view of the leader. The leader has not signed it, so it is only a hint about where to connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderClaim {
     /// Its epoch.
     pub epoch: u64,
     /// Its node.
     pub node: NodeName,
-    /// Since when, in milliseconds since 1970.
+    /// The start of its leadership, in Unix milliseconds.
     pub since_ms: u64,
 }
 
-/// What is signed before the facts, so that no other signature of a node can stand for them.
+/// Domain separation prefix, so that no other signature of a node can be used for metadata.
 const CONTEXT: &[u8] = b"meshgate facts 1\0";
-/// Longest value that is looked at.
+/// Maximum length of a gossip value that is parsed.
 const MAX_VALUE: usize = 4096;
-/// Length of a node id in gossip: half a blake3 of the node's name, in hexadecimal digits. Short,
-/// because each message carries all of them.
+/// Length of a node ID in gossip: a prefix of the BLAKE3 hash of the node's name, in hexadecimal. It is short because
+/// every message lists all IDs.
 const ID_DIGITS: usize = 16;
 
 /// A node's id in gossip.
@@ -83,16 +83,16 @@ pub(super) fn gossip_id(node: &NodeName) -> String {
     blake3::hash(node.0.as_bytes()).to_hex().chars().take(ID_DIGITS).collect()
 }
 
-/// One life of a node in gossip: signed with the facts, so that they can't be replayed in another.
+/// One incarnation of a node in gossip. It is signed with the metadata, which prevents replay in another incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Life {
-    /// Its start, in milliseconds since 1970.
+    /// Its start time, in Unix milliseconds.
     pub generation: u64,
     /// The gossip address.
     pub address: SocketAddr,
 }
 
-/// Facts as they travel, with the life that they belong to; `serial` orders them within it.
+/// The JSON form of the metadata, with its incarnation. `serial` orders updates within the incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Wire {
     generation: u64,
@@ -124,20 +124,20 @@ struct Wire {
 /// A signed announcement: the two values that gossip carries for a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Signed {
-    /// Base64 of the facts, a dot, base64 of the signature.
+    /// The base64 metadata and the base64 signature, separated by a dot.
     pub facts: String,
-    /// Base64 of the certificate whose key signed; changes only when that is renewed.
+    /// The base64 certificate of the signing key. It changes only on renewal.
     pub certificate: String,
 }
 
-/// Facts that the node which they name has signed.
+/// Metadata that was signed by the node that it describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Verified {
     pub facts: Facts,
     pub serial: u64,
 }
 
-/// Why a value is not believed.
+/// The reason why a gossip value was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unverified {
     #[error("unreadable")]
@@ -146,12 +146,12 @@ pub(super) enum Unverified {
     Signature(IdentityError),
     #[error("signed by {0}, which is another node")]
     Foreign(NodeName),
-    #[error("of another life of the node")]
+    #[error("signed for another incarnation of the node")]
     Generation,
 }
 
 impl Unverified {
-    /// A word for metrics.
+    /// The metric label of this reason.
     pub(super) fn reason(&self) -> &'static str {
         match self {
             Unverified::Unreadable => "unreadable",
@@ -162,17 +162,20 @@ impl Unverified {
     }
 }
 
-/// A certificate as its value.
+/// Encodes a certificate as a gossip value.
 pub(super) fn encoded(certificate: &[u8]) -> String {
     BASE64.encode(certificate)
 }
 
-/// Signs facts for one life in gossip.
+/// Signs metadata for one incarnation.
 pub(super) fn sign(identity: &NodeIdentity, facts: &Facts, life: Life, serial: u64) -> Result<Signed, IdentityError> {
     let payload =
         serde_json::to_vec(&Wire::of(facts, life, serial)).map_err(|error| IdentityError::Issue(error.to_string()))?;
     if payload.len() > MAX_FACTS {
-        return Err(IdentityError::Issue(format!("facts of {} bytes; the limit is {MAX_FACTS}", payload.len())));
+        return Err(IdentityError::Issue(format!(
+            "node metadata has {} bytes; the limit is {MAX_FACTS}",
+            payload.len()
+        )));
     }
     sign_payload(identity, &payload)
 }
@@ -184,7 +187,7 @@ pub(super) fn sign_payload(identity: &NodeIdentity, payload: &[u8]) -> Result<Si
     Ok(Signed { facts, certificate: encoded(&certificate) })
 }
 
-/// Reads values that gossip holds under an id, if that node signed them for this life.
+/// Verifies and decodes the values stored under a gossip ID. That node must have signed them for this incarnation.
 pub(super) fn verify(trust: &Trust, id: &str, life: Life, value: &Signed) -> Result<Verified, Unverified> {
     if value.facts.len() > MAX_VALUE || value.certificate.len() > MAX_VALUE {
         return Err(Unverified::Unreadable);

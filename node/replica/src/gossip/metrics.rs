@@ -1,4 +1,4 @@
-//! What gossip counts.
+//! Prometheus metrics of gossip.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -21,7 +21,7 @@ struct ReasonLabel {
     reason: &'static str,
 }
 
-/// Counters of gossip; clones share them.
+/// Gossip's metrics. Clones share the same series.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterMetrics {
     peers: Family<StateLabel, Gauge>,
@@ -35,20 +35,28 @@ pub struct ClusterMetrics {
 }
 
 impl ClusterMetrics {
-    /// Puts them into a registry whose prefix is `meshgate`.
+    /// Registers the metrics under the prefix `meshgate_gossip`.
     pub fn register(&self, registry: &mut Registry) {
         let gossip = registry.sub_registry_with_prefix("meshgate_gossip");
-        gossip.register("peers", "Instances that gossip knows, by state", self.peers.clone());
+        gossip.register("peers", "Instances in the member list, by state", self.peers.clone());
         gossip.register_with_unit("traffic", "Gossip sent and received", Unit::Bytes, self.bytes.clone());
         gossip.register("messages", "Gossip messages sent and received", self.messages.clone());
         gossip.register("dropped", "Gossip messages dropped", self.dropped.clone());
-        gossip.register("unverified_values", "Values that their node did not sign", self.unverified.clone());
-        gossip.register("surplus", "Keys and instances dropped that a member made up", self.surplus.clone());
-        gossip.register("restarts", "Times that gossip had to start anew", self.restarts.clone());
-        gossip.register("over_limit", "Instances beyond what gossip may hold", self.over_limit.clone());
+        gossip.register(
+            "unverified_values",
+            "Gossip values ignored because they failed verification, by reason",
+            self.unverified.clone(),
+        );
+        gossip.register("surplus", "Unknown keys and unsigned instance IDs dropped", self.surplus.clone());
+        gossip.register("restarts", "Restarts of gossip after a failure", self.restarts.clone());
+        gossip.register(
+            "over_limit",
+            "Instances left out of the member list because it is full",
+            self.over_limit.clone(),
+        );
     }
 
-    /// Values that were ignored, over all reasons.
+    /// The number of values that were ignored, for any reason.
     pub fn unverified_values(&self) -> u64 {
         ["unreadable", "signature", "foreign", "generation", "stale"]
             .iter()
@@ -56,12 +64,12 @@ impl ClusterMetrics {
             .sum()
     }
 
-    /// Keys and instances that a member made up.
+    /// The number of unknown keys and unsigned instance IDs that were dropped.
     pub fn surplus(&self) -> u64 {
         self.surplus.get()
     }
 
-    /// Times that gossip had to start anew.
+    /// The number of gossip restarts.
     pub fn restarts(&self) -> u64 {
         self.restarts.get()
     }

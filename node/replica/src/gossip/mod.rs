@@ -1,7 +1,7 @@
-//! Who is there: membership and small facts by gossip.
+//! Membership and node metadata, spread by gossip with the chitchat library.
 //!
-//! A hint, never an authority: a lying member can delay, never change, what is served. Nodes sign
-//! what they say of themselves, because gossip relays values and any member may rewrite another's.
+//! Gossip is only a hint: a malicious member can delay configuration, but cannot change what is served. Each node signs
+//! its metadata, because values are relayed and any member could rewrite another's.
 
 mod admission;
 #[cfg(feature = "fuzzing")]
@@ -30,23 +30,23 @@ pub use runner::ClusterRunner;
 
 /// How often a node gossips.
 pub const INTERVAL: Duration = Duration::from_millis(200);
-/// Addresses that wait to be introduced.
+/// Capacity of the queue of [`Cluster::introduce`].
 const INTRODUCTIONS: usize = 64;
 
-/// How a node takes part in gossip.
+/// Configuration of gossip.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// Who it is; also names the mesh, and signs.
+    /// The node's identity, which names the mesh and signs the metadata.
     pub identity: NodeIdentity,
-    /// Where peers reach it: where its tunnel listens.
+    /// The address at which peers reach this node, which is that of its tunnel.
     pub gossip_addr: SocketAddr,
-    /// Peers to begin with.
+    /// The seed addresses.
     pub seeds: Vec<SocketAddr>,
-    /// How often it gossips; [`INTERVAL`] outside tests.
+    /// The gossip interval, which is [`INTERVAL`] outside tests.
     pub interval: Duration,
 }
 
-/// A node's part in the cluster. Cheap to clone.
+/// A handle for publishing this node's metadata and reading the member list. Cheap to clone.
 #[derive(Clone)]
 pub struct Cluster {
     facts: Arc<watch::Sender<Facts>>,
@@ -56,8 +56,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Sets up a node's part; the runner makes it go. Messages leave by `outgoing` and come by
-    /// `incoming`, each with the gossip address of the other side; what comes also with its node.
+    /// Creates the handle and the runner that drives it. Messages on `outgoing` and `incoming` carry the other side's
+    /// gossip address, and incoming ones also its authenticated node name.
     pub fn start(
         config: ClusterConfig,
         outgoing: mpsc::Sender<(SocketAddr, Bytes)>,
@@ -74,7 +74,7 @@ impl Cluster {
         (Cluster { facts: Arc::new(facts), members, introduce, metrics }, runner)
     }
 
-    /// Changes what this node says of itself; peers are told at once.
+    /// Updates this node's metadata. A change is pushed to peers at once.
     pub fn publish(&self, change: impl FnOnce(&mut Facts)) {
         self.facts.send_if_modified(|facts| {
             let before = facts.clone();
@@ -83,17 +83,17 @@ impl Cluster {
         });
     }
 
-    /// Everyone who is or recently was there, this node included.
+    /// Subscribes to the member list, which includes this node and recently dead instances.
     pub fn members(&self) -> watch::Receiver<Arc<Members>> {
         self.members.clone()
     }
 
-    /// Gossips with an address now: for peers that something else has found. Dropped when many wait.
+    /// Starts an exchange with a peer that was discovered some other way. The request is dropped if the queue is full.
     pub fn introduce(&self, address: SocketAddr) {
         let _ = self.introduce.try_send(address);
     }
 
-    /// What is counted.
+    /// Gossip's metrics.
     pub fn metrics(&self) -> &ClusterMetrics {
         &self.metrics
     }

@@ -1,6 +1,7 @@
-//! Which messages of gossip can be spared. An exchange tells both sides all that the other one knows, whoever began it;
-//! the library begins one from each side all the same, and ends each with a message that mostly says nothing. In a small
-//! mesh that is two thirds of what wakes an idle peer.
+//! Suppresses redundant gossip messages.
+//!
+//! One exchange synchronizes both sides, whichever starts it. chitchat still starts one from each side, and ends each
+//! with an ACK that is usually empty. In a small mesh these cause two thirds of an idle peer's wake-ups.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -10,18 +11,18 @@ use std::time::{Duration, Instant};
 use chitchat::ChitchatMessage;
 use parking_lot::{Mutex, MutexGuard};
 
-/// Shared by what carries gossip's messages and what publishes. Cheap to clone.
+/// Tracks which peers have recently started an exchange. The runner and the transport share it.
 #[derive(Clone)]
 pub(super) struct Rounds {
     own: SocketAddr,
-    /// How long a peer that has begun an exchange is left to begin the next one.
+    /// How long after a peer's SYN this node leaves the next exchange to that peer.
     patience: Duration,
-    /// Who has begun one, and when.
+    /// The time of each peer's last SYN.
     begun: Arc<Mutex<HashMap<SocketAddr, Instant>>>,
 }
 
 impl Rounds {
-    /// Of a node that gossips at an address, and so often.
+    /// Creates the tracker for a node with this gossip address and interval.
     pub(super) fn new(own: SocketAddr, interval: Duration) -> Self {
         Rounds { own, patience: interval * 3 / 2, begun: Arc::default() }
     }
@@ -30,7 +31,7 @@ impl Rounds {
         self.begun.lock()
     }
 
-    /// A message has come.
+    /// Records a received message.
     pub(super) fn came(&self, from: SocketAddr, message: &ChitchatMessage) {
         if matches!(message, ChitchatMessage::Syn { .. }) {
             let mut begun = self.begun();
@@ -39,12 +40,13 @@ impl Rounds {
         }
     }
 
-    /// There is something new to tell: nobody is waited for.
+    /// Lifts the suppression, because this node has an update to push.
     pub(super) fn news(&self) {
         self.begun().clear();
     }
 
-    /// Whether a message need not be sent. Of two peers the one with the lower address begins, for as long as it does.
+    /// Whether a message can be skipped. Of two peers, the one with the lower address starts the exchanges, as long as
+    /// it keeps doing so.
     pub(super) fn spares(&self, to: SocketAddr, message: &ChitchatMessage) -> bool {
         match message {
             ChitchatMessage::Syn { .. } => {
@@ -62,7 +64,7 @@ mod tests {
 
     use super::*;
 
-    /// A message of a kind that names nobody, as the library writes it.
+    /// Builds a message of this type, without IDs, in chitchat's wire format.
     fn message(kind: u8, rest: &[u8]) -> ChitchatMessage {
         ChitchatMessage::deserialize(&mut &[&[0x53, 0xb0, 0, kind], rest].concat()[..]).unwrap()
     }

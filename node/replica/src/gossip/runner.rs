@@ -1,4 +1,4 @@
-//! Keeps gossip going: starts it, publishes, reads, and starts it anew when it breaks.
+//! Runs chitchat: publishes this node's metadata, updates the member list, and restarts gossip when it fails.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,28 +16,28 @@ use super::metadata::{self, Facts, Life, Signed};
 use super::metrics::ClusterMetrics;
 use super::transport::Channels;
 
-/// How long dead instances and deleted keys are remembered. The digest of every message holds them for half of it, so
-/// that a rollout of all nodes must not fall into so short a time.
+/// How long dead instances and deleted keys are remembered. They stay in every message's digest for half of this time,
+/// so a rollout of all nodes must take longer than that.
 const GRACE: Duration = Duration::from_secs(120);
-/// The failure detector's guess before it has heard enough, and what it takes for an outage.
+/// The failure detector's initial heartbeat interval. `MAX_INTERVAL` is the longest interval that it samples.
 const FIRST_INTERVAL: Duration = Duration::from_millis(400);
 const MAX_INTERVAL: Duration = Duration::from_secs(2);
 const PHI_THRESHOLD: f64 = 8.0;
 const PHI_WINDOW: usize = 1000;
-/// Peers that are told of a change at once; the others hear it in the next rounds.
+/// The number of peers to which a change is pushed at once. The others get it in the next rounds.
 const TOLD_AT_ONCE: usize = 16;
-/// A new life begins at the earliest so long after the last one ended.
+/// Pause before gossip restarts after a failure.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
-/// A version of our own values that only a hostile member can have made.
+/// A version of this node's values above this can only come from a malicious member.
 const ABSURD_VERSION: u64 = 1 << 48;
-/// Keys in our own state, of which two are ours.
+/// Maximum keys in this node's own state. It sets only two itself.
 const MAX_OWN_KEYS: usize = 64;
-/// Instances in the digest of a message from which on gossip starts anew: it would soon be too long.
+/// Gossip restarts when the digest exceeds this many instances, because it would soon not fit in a message.
 const MAX_IN_DIGEST: usize = 800;
-/// How long news is collected before all of it is read: after a head every node has some.
+/// Minimum interval between rebuilds of the member list. It batches the updates that all nodes send after a snapshot.
 const READ_PAUSE: Duration = Duration::from_millis(25);
 
-/// A node's part in gossip that does not run yet.
+/// Drives gossip for one node. See [`ClusterRunner::run`].
 pub struct ClusterRunner {
     config: ClusterConfig,
     transport: Channels,
@@ -49,7 +49,7 @@ pub struct ClusterRunner {
     serial: u64,
 }
 
-/// Why one life of gossip ended.
+/// The reason why an incarnation ended.
 enum End {
     Drained,
     Broken(String),
@@ -67,15 +67,15 @@ impl ClusterRunner {
         ClusterRunner { config, transport, facts, members, introduced, metrics, generation: 0, serial: 0 }
     }
 
-    /// Gossips until the process is cut. The library's own task is watched: when it ends or holds
-    /// absurd state, gossip starts anew as a new generation. Whoever was believed stays so meanwhile.
+    /// Gossips until the drain reaches [`Phase::Cut`]. If chitchat's task ends or its state is corrupted, gossip
+    /// restarts as a new incarnation. The last member list stays published meanwhile.
     pub async fn run(mut self, drain: Drain) {
         loop {
             self.generation = now_ms().max(self.generation + 1);
             let end = self.live(&drain).await;
             let End::Broken(reason) = end else { return };
             self.metrics.restarts.inc();
-            tracing::warn!(%reason, "gossip broke; starting anew");
+            tracing::warn!(%reason, "gossip failed; restarting");
             tokio::select! {
                 () = drain.reached(Phase::Cut) => return,
                 () = tokio::time::sleep(RESTART_PAUSE) => {}
@@ -104,7 +104,7 @@ impl ClusterRunner {
             .await;
         let mut reader = Reader::default();
         let mut tick = tokio::time::interval(self.config.interval);
-        // With the library's own rounds, so that both wake the process once.
+        // Stay aligned with chitchat's own rounds, so that both wake the process only once.
         tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut terminated = std::pin::pin!(handle.termination_watcher());
         let mut introduced_open = true;
@@ -116,7 +116,7 @@ impl ClusterRunner {
                     return End::Drained;
                 }
                 ended = &mut terminated => return End::Broken(match ended {
-                    Ok(()) => "it ended".into(),
+                    Ok(()) => "the gossip task ended".into(),
                     Err(error) => error.to_string(),
                 }),
                 Ok(()) = self.facts.changed() => {
@@ -133,7 +133,7 @@ impl ClusterRunner {
                 () = changed.notified() => {}
                 () = tokio::time::sleep_until(read_next), if news => {}
                 _ = tick.tick() => {
-                    // A renewed certificate is published; a value that another member rewrote, again.
+                    // Publish a renewed certificate, and restore values that another member overwrote.
                     if published.certificate != self.certificate() {
                         published = match self.signed() {
                             Ok(signed) => signed,
@@ -151,7 +151,7 @@ impl ClusterRunner {
         }
     }
 
-    /// Of this life.
+    /// The gossip ID of this incarnation.
     fn id(&self) -> ChitchatId {
         let node = metadata::gossip_id(self.config.identity.node());
         ChitchatId::new(node, self.generation, self.config.gossip_addr)
@@ -161,7 +161,7 @@ impl ClusterRunner {
         metadata::encoded(&self.config.identity.certificate_der())
     }
 
-    /// The facts of now, signed for this life.
+    /// Signs the current metadata for this incarnation.
     fn signed(&mut self) -> Result<Signed, End> {
         self.serial += 1;
         let facts = self.facts.borrow_and_update().clone();
@@ -169,20 +169,20 @@ impl ClusterRunner {
         metadata::sign(&self.config.identity, &facts, life, self.serial).map_err(|error| End::Broken(error.to_string()))
     }
 
-    /// Puts our values where gossip reads them, unless they are there, and tells peers if it matters.
+    /// Writes this node's values to gossip's state. Pushes them to peers if `urgent` is set or they differed.
     async fn publish(&self, handle: &ChitchatHandle, signed: &Signed, urgent: bool) -> Result<(), End> {
         let peers = handle
             .with_chitchat(|chitchat| {
                 if chitchat.node_states().len() - chitchat.scheduled_for_deletion_nodes().count() > MAX_IN_DIGEST {
-                    return Err(format!("it holds more than {MAX_IN_DIGEST} instances"));
+                    return Err(format!("the gossip state has more than {MAX_IN_DIGEST} instances"));
                 }
                 let state = chitchat.self_node_state();
                 if state.max_version() > ABSURD_VERSION {
-                    // To set a value would overflow, and panic.
-                    return Err("a member has rewritten our values with an absurd version".into());
+                    // Setting a value could overflow the version and panic.
+                    return Err("a member overwrote this node's values with an implausible version".into());
                 }
                 if state.key_values_including_deleted().count() > MAX_OWN_KEYS {
-                    return Err("a member has written many keys in our name".into());
+                    return Err("a member wrote too many keys in this node's name".into());
                 }
                 let wanted = pairs(signed);
                 let rewritten = wanted.iter().any(|(key, value)| state.get(key) != Some(value));
@@ -202,7 +202,7 @@ impl ClusterRunner {
             self.transport.rounds.news();
         }
         for peer in peers {
-            // An error means that its task has ended, which is noticed by itself.
+            // An error means that chitchat's task has ended, which the main loop detects.
             let _ = handle.gossip(peer);
         }
         Ok(())

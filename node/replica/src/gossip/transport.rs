@@ -1,4 +1,4 @@
-//! Gossip's transport: messages pass through bounded channels, whose other end is authenticated.
+//! chitchat's transport: bounded channels to the tunnel, which authenticates the senders.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use super::admission::Guard;
 use super::metrics::ClusterMetrics;
 use super::rounds::Rounds;
 
-/// Largest message that the library means to send.
+/// The largest message that chitchat is designed to send.
 const MAX_MESSAGE: usize = 65_507;
 
-/// The two channels; opened again by each life of gossip.
+/// The channels to and from the tunnel. Each incarnation opens them again.
 #[derive(Clone)]
 pub(super) struct Channels {
     outgoing: Sender<(SocketAddr, Bytes)>,
@@ -58,7 +58,7 @@ struct Open {
 
 #[async_trait]
 impl Socket for Open {
-    /// Never waits: gossip's loop must not, and a lost message is made up for by the next round.
+    /// Never waits, because that would block chitchat's loop. The next round makes up for a dropped message.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         if self.rounds.spares(to, &message) {
             return Ok(());

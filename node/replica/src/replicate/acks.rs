@@ -1,4 +1,4 @@
-//! Who follows, and how far: acknowledgements as the serving side knows them.
+//! Acknowledgements: produces this peer's own, and tracks how far each follower has got.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,55 +13,55 @@ use tokio::sync::watch;
 use super::metrics::{Metrics, gauge};
 use super::types::{Applied, BindError, LiveReport};
 
-/// How long an acknowledgement waits for the edge to serve what the table has.
+/// How long an acknowledgement waits for the edge to serve the applied table.
 const LIVE_WAIT: Duration = Duration::from_secs(1);
 
-/// Nodes that are remembered; beyond, those that left first are forgotten.
+/// Maximum tracked nodes. Beyond that, disconnected followers with the oldest streams are evicted first.
 const MAX_FOLLOWERS: usize = 1024;
 
-/// Resources and listeners that one acknowledgement names; it counts them all.
+/// Maximum held resources, and bind errors, that one acknowledgement lists. `held_total` still counts all.
 pub(super) const MAX_NAMED: usize = 256;
 
-/// Where a peer says it stands.
+/// A peer's report of the configuration that it has applied and serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ack {
-    /// The head in its table.
+    /// The snapshot version in its table.
     pub applied: HeadId,
-    /// The newest head for which its listeners are bound and served, at most `applied`.
+    /// The newest version whose listeners are bound and serving. It is at most `applied`.
     pub live: HeadId,
-    /// From the receipt of the head to the swap of the table.
+    /// The time from receiving the update to swapping the table.
     pub took: Duration,
-    /// Resources whose previous version goes on serving (the first of them).
+    /// Held-back resources, whose previous version is still served. The list may be truncated.
     pub held: Vec<Held>,
-    /// How many are held back in all.
+    /// The total number of held-back resources.
     pub held_total: usize,
-    /// Listeners that are not bound (the first of them).
+    /// Listeners that could not be bound. The list may be truncated.
     pub bind_errors: Vec<BindError>,
-    /// It has a table that it can serve from.
+    /// Whether the peer has a table to serve from.
     pub table_ok: bool,
 }
 
 impl Ack {
-    /// The resource is held back there.
+    /// Whether the peer lists this resource as held back.
     pub fn holds(&self, key: &Key) -> bool {
         self.held.iter().any(|held| held.key == *key)
     }
 }
 
-/// A peer that follows this one, by its newest instance.
+/// The newest instance of a node that follows this peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Follower {
     /// The process.
     pub instance: InstanceId,
-    /// Its stream is open.
+    /// Whether its stream is open.
     pub connected: bool,
     /// The highest epoch that it has accepted.
     pub fence: u64,
-    /// What it acknowledged last; default before the first.
+    /// Its latest acknowledgement, or the default before the first.
     pub ack: Ack,
-    /// When it did.
+    /// The time of that acknowledgement.
     pub acked_at: Option<Instant>,
-    /// Which stream this is of; a later one of the same node takes over.
+    /// The stream that owns this entry. A later stream from the same node takes over.
     pub(super) session: u64,
 }
 
@@ -73,15 +73,15 @@ impl Follower {
     }
 }
 
-/// Followers by node. What is here is told by authenticated peers about themselves.
+/// Followers by node. Each entry is an authenticated peer's report about itself.
 pub type FollowerMap = BTreeMap<NodeName, Follower>;
 
-/// Reads followers, and waits for changes of them.
+/// A handle for reading and watching the followers.
 #[derive(Clone, Debug)]
 pub struct Followers(watch::Receiver<FollowerMap>);
 
 impl Followers {
-    /// All as they are now.
+    /// Returns a copy of the current entries.
     pub fn snapshot(&self) -> FollowerMap {
         self.0.borrow().clone()
     }
@@ -89,7 +89,7 @@ impl Followers {
     /// Returns as soon as `done` holds. Bound it with a timeout.
     pub async fn wait_for(&mut self, mut done: impl FnMut(&FollowerMap) -> bool) {
         if self.0.wait_for(|map| done(map)).await.is_err() {
-            // The writer is gone: the process is ending, and nothing will change any more.
+            // The sender is gone, so the process is shutting down and nothing will change.
             std::future::pending::<()>().await;
         }
     }
@@ -102,7 +102,7 @@ impl Followers {
     }
 }
 
-/// Writes followers. Each entry is written by the session of its node's newest stream only.
+/// The writing side of [`Followers`]. Only a node's newest stream can update its entry.
 #[derive(Debug)]
 pub(super) struct FollowerRegistry {
     map: watch::Sender<FollowerMap>,
@@ -119,11 +119,11 @@ impl FollowerRegistry {
         Followers(self.map.subscribe())
     }
 
-    /// A stream of `node` is open. The entry stays when it closes, as not connected.
+    /// Registers a new stream from `node`. When it closes, the entry stays and is marked as disconnected.
     pub(super) fn open(self: &Arc<Self>, node: NodeName, instance: InstanceId, fence: u64) -> FollowerSession {
         let session = self.sessions.fetch_add(1, Ordering::Relaxed);
         self.map.send_modify(|map| {
-            // The same process on a new stream: what it acknowledged still holds.
+            // If the same process reconnects, its last acknowledgement is still valid.
             let before = map.get(&node).filter(|before| before.instance == instance);
             let (ack, acked_at) = before.map_or((Ack::default(), None), |before| (before.ack.clone(), before.acked_at));
             map.insert(node.clone(), Follower { instance, connected: true, fence, ack, acked_at, session });
@@ -146,7 +146,7 @@ impl FollowerRegistry {
     }
 }
 
-/// Forgets who left first, when there are too many.
+/// Evicts entries beyond the limit, starting with the oldest disconnected ones.
 fn evict(map: &mut FollowerMap) {
     while map.len() > MAX_FOLLOWERS {
         let oldest = map.iter().min_by_key(|(_, follower)| (follower.connected, follower.session));
@@ -164,7 +164,7 @@ pub(super) struct FollowerSession {
 }
 
 impl FollowerSession {
-    /// Notes an acknowledgement.
+    /// Records an acknowledgement.
     pub(super) fn ack(&self, ack: Ack) {
         self.registry.modify(&self.node, self.session, |follower| {
             follower.fence = follower.fence.max(ack.applied.epoch);
@@ -181,13 +181,13 @@ impl Drop for FollowerSession {
     }
 }
 
-/// Makes this peer's acknowledgements: from what is applied, and what the edge serves of it.
+/// Produces this peer's acknowledgements from the applied state and the edge's report.
 #[derive(Debug)]
 pub(super) struct AckSource {
     applied: watch::Receiver<Option<Arc<Applied>>>,
     live: watch::Receiver<LiveReport>,
     last: Option<Ack>,
-    /// Since when there is something to tell that waits for the edge.
+    /// The time since which a new acknowledgement has been waiting for the edge.
     waiting: Option<Instant>,
 }
 
@@ -196,7 +196,7 @@ impl AckSource {
         AckSource { applied, live, last: None, waiting: None }
     }
 
-    /// The next acknowledgement that differs from the one before. Never ends.
+    /// Waits for the next acknowledgement that differs from the previous one.
     pub(super) async fn next(&mut self) -> Ack {
         loop {
             let ack = self.compose();
@@ -217,14 +217,14 @@ impl AckSource {
             };
             tokio::select! {
                 changed = self.applied.changed() => if changed.is_err() { std::future::pending::<()>().await },
-                // Without an edge any more, the timer tells what is known.
+                // If the edge is gone, the timer still sends the acknowledgement.
                 Ok(()) = self.live.changed() => {}
                 () = timer => {}
             }
         }
     }
 
-    /// When `ack` is to be sent: `now`, later, or never as there is nothing new.
+    /// Returns the time to send `ack`, which may be `now`, or `None` if it reports nothing new.
     fn due(&mut self, ack: Option<&Ack>, now: Instant) -> Option<Instant> {
         let ack = ack?;
         let same = |last: &Ack| Ack { took: ack.took, ..last.clone() } == *ack;

@@ -1,5 +1,5 @@
-//! From verified bytes to a table: decodes what changed, makes the next table aside, tests it. A
-//! resource that can't be used is held back alone.
+//! Builds the next table from verified changes: decodes them, updates a copy of the table and self-tests it. An
+//! unusable resource is held back, without affecting the others.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,17 +14,17 @@ use meshgate_wire::{LeafChange, decode, leaf_hash};
 
 use super::store::Pair;
 
-/// Changed routes that the self-test sends a request through.
+/// Maximum changed routes that the self-test sends a request through.
 const PROBES: usize = 64;
 
-/// Resources that are decoded at a time.
+/// The number of resources decoded in one batch.
 const STEP: usize = 128;
 
 /// A table that may be swapped in.
 #[derive(Debug)]
 pub(super) struct Built {
     pub(super) table: Table,
-    /// Of the resources that changed, those that are held back.
+    /// The changed resources that were held back.
     pub(super) held: Vec<Held>,
 }
 
@@ -38,7 +38,7 @@ pub(super) fn key_hashes(changes: &[LeafChange]) -> Vec<[u8; 32]> {
     BTreeSet::from_iter(hashes).into_iter().collect()
 }
 
-/// What is about to be applied, by content.
+/// The key and content hash of each added or changed resource, for the crash marker.
 pub(super) fn pairs(changes: &[LeafChange]) -> Vec<Pair> {
     changes
         .iter()
@@ -49,12 +49,12 @@ pub(super) fn pairs(changes: &[LeafChange]) -> Vec<Pair> {
         .collect()
 }
 
-/// Decodes changes and makes the next table. Many are taken a few at a time: decoded resources take more memory than
-/// what the table makes of them, and would leave it in holes. `None`: see [`build`].
+/// Decodes changes and builds the next table. It works in batches, because decoded resources are larger than their
+/// table entries and would fragment the heap. Returns `None` when [`build`] does.
 pub(super) fn make(table: &Table, head: HeadId, changes: &[LeafChange], quarantine: &BTreeSet<Pair>) -> Option<Built> {
     let mut order: Vec<&LeafChange> = changes.iter().collect();
     if changes.len() > STEP {
-        // Routes share the keys of Services that are there.
+        // Services go first, so that routes can share their keys.
         order.sort_by_key(|change| !matches!(change.key.kind, Kind::Service | Kind::Endpoints));
     }
     let (first, rest) = order.split_at(changes.len().min(STEP));
@@ -73,7 +73,7 @@ pub(super) fn make(table: &Table, head: HeadId, changes: &[LeafChange], quaranti
     Some(built)
 }
 
-/// Decodes changes. What can't be decoded or is quarantined is held back.
+/// Decodes changes. Resources that are undecodable or quarantined are held back.
 fn decode_changes(changes: &[&LeafChange], quarantine: &BTreeSet<Pair>) -> (Vec<Change>, Vec<Held>) {
     let mut decoded = Vec::with_capacity(changes.len());
     let mut held = Vec::new();
@@ -83,7 +83,7 @@ fn decode_changes(changes: &[&LeafChange], quarantine: &BTreeSet<Pair>) -> (Vec<
             continue;
         };
         if !quarantine.is_empty() && quarantine.contains(&(key.clone(), leaf_hash(key, value))) {
-            held.push(hold(key, "it is quarantined: two processes died while applying it"));
+            held.push(hold(key, "it is quarantined: applying it crashed the process repeatedly"));
             continue;
         }
         #[cfg(debug_assertions)]
@@ -96,7 +96,7 @@ fn decode_changes(changes: &[&LeafChange], quarantine: &BTreeSet<Pair>) -> (Vec<
     (decoded, held)
 }
 
-/// In debug builds: the process dies of applying a resource whose bytes hold this text, for tests.
+/// For tests, in debug builds only: the process aborts when it applies a resource that contains this variable's value.
 #[cfg(debug_assertions)]
 const DEADLY: &str = "MESHGATE_DEADLY";
 
@@ -107,13 +107,13 @@ fn die_of(value: &[u8]) {
     if let Some(text) = &*TEXT
         && value.windows(text.len()).any(|part| part == text.as_bytes())
     {
-        tracing::warn!("{text} kills on purpose");
+        tracing::warn!("aborting on purpose: a resource contains {text}");
         std::process::abort();
     }
 }
 
-/// Makes the next table and tests it. Whatever panics is found by halving, and held back. `None`:
-/// even nothing panics.
+/// Builds and self-tests the next table. A resource that causes a panic is found by bisection and held back. Returns
+/// `None` if even an empty change panics.
 fn build(table: &Table, head: HeadId, changes: &[Change]) -> Option<Built> {
     if let Some(built) = attempt(table, head, changes) {
         return Some(built);
@@ -138,7 +138,7 @@ fn build(table: &Table, head: HeadId, changes: &[Change]) -> Option<Built> {
 fn attempt(table: &Table, head: HeadId, changes: &[Change]) -> Option<Built> {
     let guarded = AssertUnwindSafe(|| {
         let (table, mut held) = table.update(head, changes);
-        // It names earlier ones, too.
+        // The table also reports resources that were held back earlier.
         held.retain(|held| changes.iter().any(|(key, _)| *key == held.key));
         probe(&table, changes);
         Built { table, held }
@@ -146,7 +146,7 @@ fn attempt(table: &Table, head: HeadId, changes: &[Change]) -> Option<Built> {
     catch_unwind(guarded).ok()
 }
 
-/// The self-test: asks the table what the edge will ask. It passes unless it panics.
+/// The self-test: makes the lookups that the edge will make. It passes unless it panics.
 fn probe(table: &Table, changes: &[Change]) {
     let of_listeners = changes.iter().any(|(key, _)| matches!(key.kind, Kind::Gateway | Kind::Certificate));
     for bind in if of_listeners { table.binds() } else { Vec::new() } {
@@ -161,7 +161,7 @@ fn probe(table: &Table, changes: &[Change]) {
     for route in routes.take(PROBES) {
         let path = match route.rules.first().and_then(|rule| rule.matches.first()).map(|matcher| &matcher.path) {
             Some(PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::TextPrefix(path)) => path.as_str(),
-            // No path is known that would reach it, and any other is tried against all expressions of the host.
+            // No matching path is known, and any other path would be tried against every regex of the host.
             Some(PathMatch::Regex(_) | PathMatch::RegexPrefix(_)) => continue,
             Some(PathMatch::Rpc(_)) | None => "/",
         };

@@ -1,4 +1,4 @@
-//! Keeps one Sync stream to the source that is chosen, and brings what comes to the replica.
+//! The replication client: keeps one Sync stream open to the chosen source, and passes its updates to the replica.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,11 +22,11 @@ use super::{frames, types::Origin};
 
 /// How long a source may take to accept the stream.
 const OPEN_WAIT: Duration = Duration::from_secs(2);
-/// Requests that wait for a slow source.
+/// Capacity of the request queue to the source.
 const REQUESTS: usize = 4;
 
-/// The rules of following, which the reading and the thinking of one stream share. Locked only to
-/// ask or tell.
+/// The state machine that chooses a source, shared by the stream's reader and the task that looks for a better source.
+/// The lock is never held across an await.
 #[derive(Debug, Default)]
 pub(super) struct Following(Mutex<Follow<NodeName>>);
 
@@ -51,7 +51,7 @@ pub struct ClientTask {
 }
 
 impl ClientTask {
-    /// Follows until the drain's cut.
+    /// Follows sources until the drain reaches [`Phase::Cut`].
     pub async fn run(self, drain: Drain) {
         tokio::select! {
             () = self.follow() => {}
@@ -71,7 +71,7 @@ impl ClientTask {
                 end = self.session(&source, &following) => end,
                 end = self.better_source(&following) => end,
             };
-            tracing::info!(node = %source.node, ?end, "the stream from a source ended");
+            tracing::info!(node = %source.node, ?end, "replication stream ended");
             following.lock().ended(end, Instant::now(), rand::random());
         }
     }
@@ -87,13 +87,13 @@ impl ClientTask {
         view.peers.iter().find(|peer| peer.node == node).cloned()
     }
 
-    /// Everyone but this peer.
+    /// The candidate sources: all peers but this one.
     fn sources<'a>(&self, view: &'a PeerView) -> Sources<'a, NodeName> {
         let others = view.peers.iter().filter(|peer| peer.node != self.node);
         Sources { leader: view.leader.as_ref(), peers: others.map(|peer| (&peer.node, peer.head)).collect() }
     }
 
-    /// Returns when the choice may differ: the view changed, or a source may be tried again.
+    /// Waits until the choice may differ: the view has changed, or a source's backoff has ended.
     async fn wait_for_news(&self, following: &Following) {
         let mut view = self.view.clone();
         view.mark_unchanged();
@@ -131,13 +131,13 @@ impl ClientTask {
         }
     }
 
-    /// One stream, from its start to its end.
+    /// Runs one Sync stream until it ends.
     async fn session(&self, source: &PeerInfo, following: &Following) -> End {
         let broken = End::Broken;
         let mut client = match connect(self.dialer.as_ref(), &source.node, source.address).await {
             Ok(client) => client,
             Err(error) => {
-                tracing::debug!(node = %source.node, %error, "a source can't be reached");
+                tracing::debug!(node = %source.node, %error, "cannot connect to the replication source");
                 return broken;
             }
         };
@@ -151,13 +151,13 @@ impl ClientTask {
         let frames = match opening {
             Ok(Ok(response)) => response.into_inner(),
             Ok(Err(error)) => {
-                tracing::debug!(node = %source.node, %error, "a source refuses the stream");
+                tracing::debug!(node = %source.node, %error, "the replication source refused the stream");
                 return broken;
             }
             Err(_) => return broken,
         };
         following.lock().opened();
-        tracing::info!(node = %source.node, "following a source");
+        tracing::info!(node = %source.node, "following a replication source");
         let is_leader = self.view.borrow().leader.as_ref() == Some(&source.node);
         let mut inbound = Inbound {
             source: source.node.clone(),
@@ -176,7 +176,7 @@ impl ClientTask {
         }
     }
 
-    /// Sends acknowledgements as long as the stream takes them.
+    /// Sends acknowledgements until the stream closes.
     async fn acknowledge(&self, requests: mpsc::Sender<meshgate_proto::replication::SyncRequest>) {
         let mut acks = AckSource::new(self.applied.clone(), self.live.clone());
         loop {

@@ -1,5 +1,4 @@
-//! The last deltas, for followers that are a little behind. Bounded; whoever is further behind
-//! gets a full snapshot.
+//! A bounded log of recent deltas, for followers that are slightly behind. The others get a full snapshot.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,18 +6,18 @@ use std::sync::Arc;
 use meshgate_core::snapshot::HeadId;
 use meshgate_wire::Commit;
 
-/// Deltas that are kept.
+/// Maximum deltas in the shared part of the log.
 const MAX_DELTAS: usize = 512;
-/// And fewer than so many more, which clones don't share yet.
+/// New deltas move to the shared part in batches of this size.
 const RECENT: usize = 32;
-/// Bytes of changes that are kept.
+/// Maximum total size of the logged changes.
 const MAX_BYTES: usize = 8 * 1024 * 1024;
-/// A delta of no more bytes is kept however little there is in all.
+/// A delta up to this size is logged even if the snapshot is small.
 const SMALL: usize = 256 * 1024;
-/// The largest merged delta; more goes as a full snapshot.
+/// Maximum size of a merged delta. A follower that needs more gets a full snapshot.
 pub(super) const MAX_DELTA_BYTES: usize = 4 * 1024 * 1024;
 
-/// Deltas that follow one another. Cloning copies at most [`RECENT`] pointers.
+/// Consecutive deltas. Cloning copies at most [`RECENT`] pointers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DeltaLog {
     older: Arc<VecDeque<Arc<Commit>>>,
@@ -27,8 +26,8 @@ pub(super) struct DeltaLog {
 }
 
 impl DeltaLog {
-    /// Adds the newest delta. One that is more than half of `whole`, the bytes of everything, is not worth keeping: a
-    /// snapshot costs hardly more, and goes in pieces.
+    /// Appends a delta. One that exceeds half of `whole`, the snapshot's size, clears the log instead, because a full
+    /// snapshot costs little more and is sent in chunks.
     pub(super) fn push(&mut self, commit: Arc<Commit>, whole: usize) {
         let bytes = commit.bytes();
         if bytes > SMALL.max(whole / 2) {
@@ -51,7 +50,7 @@ impl DeltaLog {
         }
     }
 
-    /// One delta from `held` to the newest head; `None` when that is not known or too large.
+    /// Merges the deltas from `held` to the newest version. Returns `None` if they are not all logged or too large.
     pub(super) fn since(&self, held: HeadId) -> Option<Commit> {
         let behind = self.deltas().rev().position(|commit| commit.base == held)?;
         let wanted = self.deltas().skip(self.older.len() + self.recent.len() - 1 - behind);
@@ -97,7 +96,7 @@ mod tests {
         assert_eq!(since(&log, 9), Some((10, 1)));
         assert_eq!(since(&log, 10), None);
         assert_eq!(since(&log, 11), None);
-        // A gap starts it anew.
+        // A gap clears the log.
         log.push(commit(20, 21, 1), WHOLE);
         assert_eq!(since(&log, 9), None);
         assert_eq!(since(&log, 20), Some((21, 1)));

@@ -1,4 +1,4 @@
-//! Which peers must serve what a leader publishes, and what they acknowledged.
+//! Determines which peers must serve a leader's snapshot before it counts as live.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,20 +7,20 @@ use meshgate_identity::NodeName;
 use super::acks::{Follower, FollowerMap};
 use crate::gossip::{Member, Members};
 
-/// The peers on which something must be live: whoever follows this peer, and every gateway that
-/// gossip hears. Not one that gossip has lost: its stream may seem open for a while. Nor one that is
-/// no gateway, or whose Node was removed from the cluster: it serves nobody.
+/// The peers on which a change must be live: connected followers, and every live gateway in gossip.
+///
+/// A peer that gossip considers dead is left out, because its stream may look open for a while. So is one that serves
+/// no traffic, because it is not a gateway or its Node was deleted.
 #[derive(Debug)]
 pub struct Expected {
-    /// What each follower acknowledged; `None` for a process that has not followed this one.
+    /// Each peer's acknowledgement state. `None` if its process has not followed this one.
     pub peers: BTreeMap<NodeName, Option<Follower>>,
-    /// Those were waited for long enough: they are only named any more.
+    /// Whether the wait for those peers has timed out. They are then only reported, and no longer waited for.
     pub settled: bool,
 }
 
 impl Expected {
-    /// From those who follow this peer, and those that gossip knows. `nodes` are the cluster's Nodes, where
-    /// there are any and they are known.
+    /// Combines the followers with the gossip members. `nodes` holds the Kubernetes Node names, if they are known.
     pub fn new(followers: &FollowerMap, members: &Members, nodes: Option<&BTreeSet<String>>, settled: bool) -> Self {
         let serves = |member: &Member| {
             let has_node = nodes.is_none_or(|nodes| nodes.contains(&*member.facts.node.0));

@@ -1,4 +1,4 @@
-//! Messages of the Sync stream to values and back.
+//! Converts the messages of the Sync stream to and from their protobuf form.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use pb::sync_response::Message as Response;
 use super::acks::{Ack, MAX_NAMED};
 use super::types::BindError;
 
-/// The longest text that a peer may put into an acknowledgement.
+/// Maximum characters of a text field in an acknowledgement.
 const MAX_TEXT: usize = 1024;
 
-/// What a follower says first.
+/// A follower's first message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
     pub(super) instance: InstanceId,
@@ -27,7 +27,7 @@ pub(super) struct Hello {
     pub(super) want_full: bool,
 }
 
-/// The first request.
+/// Encodes the first request.
 pub(super) fn hello(node: &NodeName, instance: InstanceId, held: &HeldState, want_full: bool) -> pb::SyncRequest {
     request(Request::Hello(pb::Hello {
         node: node.to_string(),
@@ -41,7 +41,7 @@ pub(super) fn hello(node: &NodeName, instance: InstanceId, held: &HeldState, wan
     }))
 }
 
-/// Reads the first request.
+/// Decodes the first request.
 pub(super) fn read_hello(message: &pb::SyncRequest) -> Option<Hello> {
     let Some(Request::Hello(hello)) = &message.message else { return None };
     Some(Hello {
@@ -61,7 +61,7 @@ fn request(message: Request) -> pb::SyncRequest {
     pb::SyncRequest { message: Some(message) }
 }
 
-/// An acknowledgement as a request.
+/// Encodes an acknowledgement.
 pub(super) fn ack(ack: &Ack) -> pb::SyncRequest {
     let bind_error = |error: &BindError| pb::BindError {
         gateway: Some(key_to_proto(&error.gateway)),
@@ -81,8 +81,7 @@ pub(super) fn ack(ack: &Ack) -> pb::SyncRequest {
     }))
 }
 
-/// Reads an acknowledgement. What is too long is cut: a follower can lie only about itself, and
-/// only so much.
+/// Decodes an acknowledgement. Long lists and texts are truncated, which bounds the memory that a follower can take.
 pub(super) fn read_ack(message: pb::Ack) -> Ack {
     let applied = head_id_from_proto(message.applied);
     let held = message
@@ -117,28 +116,28 @@ fn response(message: Response) -> pb::SyncResponse {
     pb::SyncResponse { message: Some(message) }
 }
 
-/// A delta.
+/// Encodes a delta.
 pub(super) fn delta(commit: &Commit) -> pb::SyncResponse {
     response(Response::Delta(commit.to_proto()))
 }
 
-/// A full snapshot starts.
+/// Encodes the start of a full snapshot.
 pub(super) fn start(head: &SignedHead, leaves: usize, bytes: usize) -> pb::SyncResponse {
     let start = pb::SnapshotStart { head: Some(head.to_proto()), leaves: leaves as u64, bytes: bytes as u64 };
     response(Response::Start(start))
 }
 
-/// A part of it.
+/// Encodes a chunk of a full snapshot.
 pub(super) fn chunk(data: Bytes) -> pb::SyncResponse {
     response(Response::Chunk(pb::SnapshotChunk { data }))
 }
 
-/// It is complete.
+/// Encodes the end of a full snapshot.
 pub(super) fn end() -> pb::SyncResponse {
     response(Response::End(pb::SnapshotEnd {}))
 }
 
-/// Keep-alive.
+/// Encodes a keep-alive, which carries the sender's snapshot version.
 pub(super) fn announce(head: HeadId) -> pb::SyncResponse {
     response(Response::Announce(pb::Announce { head: Some(head_id_to_proto(head)) }))
 }

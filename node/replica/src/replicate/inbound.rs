@@ -1,4 +1,4 @@
-//! The receiving end of a Sync stream: frames to offers.
+//! The receiving end of a Sync stream: decodes its frames and offers the updates to the replica.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,8 +20,8 @@ use super::replica::{Content, Offer};
 use super::transfer::{self, Assembly};
 use super::types::Origin;
 
-/// What is said of a source that sent something false.
-const AVOIDED: &str = "a source sent what can't be used; it is avoided for a while";
+/// The log message for a source that sent invalid data.
+const AVOIDED: &str = "the replication source sent invalid data; avoiding it for a while";
 
 /// One stream's state.
 pub(super) struct Inbound<'a> {
@@ -33,12 +33,12 @@ pub(super) struct Inbound<'a> {
     pub(super) requests: mpsc::Sender<pb::SyncRequest>,
     pub(super) following: &'a Following,
     pub(super) assembly: Option<Assembly>,
-    /// What is applied, as far as this stream knows.
+    /// The applied snapshot version, as far as this stream knows.
     pub(super) held: HeadId,
 }
 
 impl Inbound<'_> {
-    /// Reads until the stream ends or the source proves false.
+    /// Reads until the stream ends or the source sends invalid data.
     pub(super) async fn read(&mut self, mut frames: Streaming<pb::SyncResponse>) -> End {
         loop {
             let Ok(Ok(Some(frame))) = timeout(SILENCE, frames.message()).await else {
@@ -49,7 +49,7 @@ impl Inbound<'_> {
                 Some(Message::Start(start)) => self.start(start),
                 Some(Message::Chunk(chunk)) => self.chunk(&chunk.data),
                 Some(Message::End(_)) => self.end().await,
-                // A sign of life; `None`: of a newer version.
+                // A keep-alive. `None` is a message type of a newer version.
                 Some(Message::Announce(_)) | None => Ok(()),
             };
             if let Err(end) = taken {
@@ -68,32 +68,33 @@ impl Inbound<'_> {
     fn start(&mut self, start: pb::SnapshotStart) -> Result<(), End> {
         let head = SignedHead::from_proto(start.head.unwrap_or_default());
         let head = head.map_err(|error| self.counted(Reason::Malformed, &error))?;
-        // Before anything is gathered for it.
+        // Verify the signature before buffering any chunk.
         verify(&head, self.verifier.as_ref()).map_err(|error| self.counted(Reason::Signature, &error))?;
         let until = Instant::now() + transfer::longest(start.bytes);
         self.following.lock().transfer(head.id() > self.held, until);
         let assembly = Assembly::start(head, start.bytes);
-        self.assembly = Some(assembly.ok_or_else(|| self.counted(Reason::Limit, &"a snapshot over the limit"))?);
+        self.assembly =
+            Some(assembly.ok_or_else(|| self.counted(Reason::Limit, &"the snapshot exceeds the size limit"))?);
         Ok(())
     }
 
     fn chunk(&mut self, data: &[u8]) -> Result<(), End> {
         self.following.lock().part(Instant::now());
         let added = self.assembly.as_mut().is_some_and(|assembly| assembly.add(data));
-        if added { Ok(()) } else { Err(self.counted(Reason::Malformed, &"a chunk out of place")) }
+        if added { Ok(()) } else { Err(self.counted(Reason::Malformed, &"unexpected snapshot chunk")) }
     }
 
     async fn end(&mut self) -> Result<(), End> {
         let received = Instant::now();
         let assembly =
-            self.assembly.take().ok_or_else(|| self.counted(Reason::Malformed, &"an end without a start"))?;
+            self.assembly.take().ok_or_else(|| self.counted(Reason::Malformed, &"snapshot end without a start"))?;
         let finished = tokio::task::spawn_blocking(move || assembly.finish()).await;
         let finished = finished.map_err(|_| End::Broken)?;
         let (head, snapshot) = finished.map_err(|error| self.counted(Reason::Malformed, &error))?;
         self.offer(head, Content::Full(snapshot), received).await
     }
 
-    /// Offers a head to the replica and acts on what becomes of it.
+    /// Offers an update to the replica and acts on the outcome.
     async fn offer(&mut self, head: SignedHead, content: Content, received: Instant) -> Result<(), End> {
         let (reply, outcome) = oneshot::channel();
         let source = Some(self.source.clone());
@@ -122,7 +123,7 @@ impl Inbound<'_> {
         }
     }
 
-    /// What the replica does not get to see, and so does not count.
+    /// Counts and logs an update that is rejected before it reaches the replica, and ends the stream.
     fn counted(&self, reason: Reason, why: &dyn std::fmt::Display) -> End {
         self.metrics.rejected(reason);
         tracing::warn!(source = %self.source, %why, "{AVOIDED}");

@@ -1,5 +1,5 @@
-//! Certificates for a node's pods, asked of who holds the mesh's CA: a forwarded call, whose question and answer
-//! look alike.
+//! The forwarded call with which a node requests workload certificates from the holder of the mesh's CA. Request and
+//! response have the same format.
 
 use bytes::Bytes;
 use meshgate_identity::Account;
@@ -8,13 +8,13 @@ use prost::Message;
 
 use super::types::ForwardError;
 
-/// The call's name.
+/// The call's method name.
 pub const ISSUE: &str = "issue";
 
-/// Accounts in one call.
+/// Maximum service accounts in one call.
 pub const MAX_ISSUED: usize = 64;
 
-/// Signing requests (PKCS#10, DER) or certificates (X.509, DER) by account, as they travel.
+/// Encodes signing requests (PKCS#10, DER) or certificates (X.509, DER), each with its service account.
 pub fn encode_issue<'a>(accounts: impl IntoIterator<Item = &'a (Account, Bytes)>) -> Bytes {
     let message = |(account, der): &(Account, Bytes)| {
         let (namespace, name) = (account.namespace().to_owned(), account.name().to_owned());
@@ -23,10 +23,10 @@ pub fn encode_issue<'a>(accounts: impl IntoIterator<Item = &'a (Account, Bytes)>
     pb::Issued { accounts: accounts.into_iter().map(message).collect() }.encode_to_vec().into()
 }
 
-/// Reads them.
+/// Decodes the output of [`encode_issue`].
 ///
 /// # Errors
-/// They make no sense, or are too many.
+/// The body is malformed, or has more than [`MAX_ISSUED`] entries.
 pub fn decode_issue(body: Bytes) -> Result<Vec<(Account, Bytes)>, ForwardError> {
     let message = pb::Issued::decode(body).map_err(|error| ForwardError::Invalid(error.to_string()))?;
     if message.accounts.len() > MAX_ISSUED {

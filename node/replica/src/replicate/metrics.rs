@@ -1,4 +1,4 @@
-//! What replication counts: the truth about configuration.
+//! Prometheus metrics of replication.
 
 use std::sync::atomic::AtomicU64;
 
@@ -14,7 +14,7 @@ use super::types::Origin;
 /// Bounds of the apply histogram, in seconds.
 const APPLY_BUCKETS: [f64; 12] = [0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.1, 0.5, 2.0, 10.0];
 
-/// Why a head was refused whole, or a part of the state folder. A fixed set.
+/// The reason why an update, or a part of the state folder, was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Reason {
     Signature,
@@ -26,7 +26,7 @@ pub(super) enum Reason {
     Limit,
     Malformed,
     Panic,
-    /// What was stored is damaged.
+    /// Stored state is corrupt.
     Disk,
 }
 
@@ -62,7 +62,7 @@ struct KindLabel {
     kind: &'static str,
 }
 
-/// The handles. Clones count into the same series.
+/// Replication's metrics. Clones share the same series.
 #[derive(Clone, Debug)]
 pub(super) struct Metrics {
     applied_epoch: Gauge<u64, AtomicU64>,
@@ -97,37 +97,49 @@ impl Metrics {
             missing_keys: Gauge::default(),
         };
         let m = &metrics;
-        registry.register("meshgate_config_applied_epoch", "Epoch of the head in the table", m.applied_epoch.clone());
-        registry.register("meshgate_config_applied_rev", "Rev of the head in the table", m.applied_rev.clone());
+        registry.register("meshgate_config_applied_epoch", "Epoch of the applied snapshot", m.applied_epoch.clone());
+        registry.register("meshgate_config_applied_rev", "Revision of the applied snapshot", m.applied_rev.clone());
         registry.register(
             "meshgate_config_apply_duration_seconds",
-            "From the receipt of a head to the swap of the table",
+            "Time from receiving an update to swapping the table",
             m.apply_seconds.clone(),
         );
         registry.register(
             "meshgate_config_rejected",
-            "Heads refused whole, and damaged parts of the state folder",
+            "Rejected updates and corrupt parts of the state folder, by reason",
             m.rejected.clone(),
         );
-        registry.register("meshgate_config_held_resources", "Resources whose previous version serves", m.held.clone());
+        registry.register(
+            "meshgate_config_held_resources",
+            "Held-back resources, whose previous version is still served",
+            m.held.clone(),
+        );
         registry.register("meshgate_config_resources", "Resources in the snapshot", m.resources.clone());
-        registry.register("meshgate_config_snapshot_bytes", "Bytes of the snapshot", m.bytes.clone());
+        registry.register("meshgate_config_snapshot_bytes", "Size of the snapshot in bytes", m.bytes.clone());
         registry.register(
             "meshgate_config_persist_failed",
-            "1 while the configuration can't be kept on disk",
+            "1 while the configuration cannot be persisted",
             m.persist_failed.clone(),
         );
-        registry.register("meshgate_config_bootstrap", "Where the first head came from", m.bootstrap.clone());
+        registry.register(
+            "meshgate_config_bootstrap",
+            "Source of the first snapshot after startup",
+            m.bootstrap.clone(),
+        );
         registry.register("meshgate_config_followers", "Peers that follow this one", m.followers.clone());
         registry.register("meshgate_config_sent", "Deltas and snapshots sent to followers", m.sent.clone());
-        registry.register("meshgate_config_missing_keys", "Private keys that listeners lack", m.missing_keys.clone());
+        registry.register(
+            "meshgate_config_missing_keys",
+            "Private keys that listeners need and this peer does not have",
+            m.missing_keys.clone(),
+        );
         for reason in [Reason::Signature, Reason::Stale, Reason::Conflict, Reason::Digest, Reason::Disk] {
             let _ = metrics.rejected.get_or_create(&ReasonLabel { reason: reason.name() });
         }
         metrics
     }
 
-    /// A head is in the table.
+    /// Records an applied snapshot.
     pub(super) fn applied(&self, applied: &super::Applied, first: bool) {
         self.applied_epoch.set(applied.id().epoch);
         self.applied_rev.set(applied.id().rev);
@@ -146,18 +158,18 @@ impl Metrics {
         }
     }
 
-    /// A head was refused.
+    /// Counts a rejection.
     pub(super) fn rejected(&self, reason: Reason) {
         self.rejected.get_or_create(&ReasonLabel { reason: reason.name() }).inc();
     }
 
-    /// Something was sent to a follower.
+    /// Counts a delta or snapshot sent to a follower.
     pub(super) fn sent(&self, kind: &'static str) {
         self.sent.get_or_create(&KindLabel { kind }).inc();
     }
 }
 
-/// A size as a gauge's value.
+/// Converts a size to a gauge value.
 pub(super) fn gauge(value: usize) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }

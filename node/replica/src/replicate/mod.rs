@@ -1,9 +1,9 @@
-//! replicate: this peer's copy of the mesh's state. One task owns it ([`ReplicaTask`]); a client
-//! keeps it current from the leader or any peer that is ahead; a server passes it on; a thread
-//! keeps it on disk.
+//! Replication of the routing state. One task owns this peer's copy ([`ReplicaTask`]). A client updates it from the
+//! leader or any peer that is ahead, a server passes it on to followers, and a thread persists it.
 //!
-//! Nothing of a head is in effect before all of it is verified: signature, order, digests,
-//! limits. Then the table is made aside, swapped whole, stored, and announced.
+//! An update is a signed snapshot header with either a delta or a full snapshot. None of it takes effect until its
+//! signature, order, digests and limits are verified. The next table is then built separately, swapped in atomically,
+//! stored and announced.
 
 mod acks;
 mod apply;

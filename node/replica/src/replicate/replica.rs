@@ -1,5 +1,5 @@
-//! The one owner of this peer's replicated state. It judges every head, applies it whole, keeps it
-//! on disk and tells everyone.
+//! The single owner of this peer's replicated state. It validates each update, applies it atomically, persists it and
+//! announces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,19 +22,19 @@ use super::types::{Applied, KeyEnsurer, Origin};
 /// How long an apply waits for private keys.
 const KEYS_WAIT: Duration = Duration::from_secs(2);
 
-/// Changes of more resources than this are worked on aside, so that the runtime goes on.
+/// Updates with more changes than this are built on a blocking thread, so that they do not stall the runtime.
 const INLINE_CHANGES: usize = 256;
 
-/// What a head comes with.
+/// The payload that accompanies a snapshot header.
 #[derive(Debug)]
 pub(super) enum Content {
     /// Changes from a base.
     Delta { base: HeadId, changes: Vec<LeafChange> },
-    /// Everything.
+    /// A full snapshot.
     Full(Snapshot),
 }
 
-/// A head that someone offers.
+/// An update offered to the replica.
 #[derive(Debug)]
 pub(super) struct Offer {
     pub(super) head: SignedHead,
@@ -42,7 +42,7 @@ pub(super) struct Offer {
     pub(super) origin: Origin,
     pub(super) source: Option<NodeName>,
     pub(super) received: Instant,
-    /// Told what became of it.
+    /// Receives the outcome.
     pub(super) reply: Option<oneshot::Sender<Outcome>>,
 }
 
@@ -60,26 +60,26 @@ impl From<Refusal> for Reason {
     }
 }
 
-/// An offer on its way through the rules.
+/// The working state of an offer while it is validated and applied.
 struct Work {
     offer: Offer,
-    /// What it leads to, and from what: known when it is resolved.
+    /// The resulting snapshot. It and `changes` are set by `Replica::resolve`.
     snapshot: Snapshot,
     changes: Vec<LeafChange>,
     base: HeadId,
     marked: bool,
-    /// What there is to say of a refusal besides its reason.
+    /// Details of a rejection, for the log.
     why: Option<String>,
 }
 
-/// What servers of followers read.
+/// The state that is served to followers.
 #[derive(Clone, Debug)]
 pub(super) struct Published {
     pub(super) applied: Arc<Applied>,
     pub(super) log: DeltaLog,
 }
 
-/// What the owner tells the rest of the process.
+/// The channels through which the replica publishes its state to the rest of the process.
 #[derive(Debug)]
 pub(super) struct Outlets {
     pub(super) table: Arc<ArcSwap<Table>>,
@@ -89,7 +89,7 @@ pub(super) struct Outlets {
 }
 
 impl Outlets {
-    /// Before anything is applied.
+    /// Creates the channels, with an empty table.
     pub(super) fn new(empty: Table, fence: u64) -> Outlets {
         let (applied, published, fence) =
             (watch::Sender::new(None), watch::Sender::new(None), watch::Sender::new(fence));
@@ -97,7 +97,7 @@ impl Outlets {
     }
 }
 
-/// The state and what it takes to change it.
+/// The replicated state, and the dependencies needed to update it.
 pub(super) struct Replica {
     pub(super) rules: rules::Replica,
     pub(super) mesh_id: String,
@@ -110,8 +110,8 @@ pub(super) struct Replica {
     pub(super) metrics: Metrics,
     pub(super) current: Option<Arc<Applied>>,
     pub(super) held: BTreeMap<Key, Held>,
-    /// The bytes that serve for those that are held, as far as there were any. On disk too: the snapshot has only the
-    /// newest.
+    /// The last known good version of each held-back resource that has one. It is persisted separately, because the
+    /// snapshot has only the newest version.
     pub(super) serving: Serving,
     pub(super) log: DeltaLog,
     /// Hashes of private keys that are needed and missing.
@@ -119,7 +119,7 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    /// Takes or refuses an offer: the rules say what is next, and this does it.
+    /// Applies or rejects an offer. The state machine in `meshgate_core` decides each step, and this performs it.
     pub(super) async fn take(&mut self, offer: Offer) -> Outcome {
         let base = match &offer.content {
             Content::Delta { base, .. } => Some(*base),
@@ -162,13 +162,13 @@ impl Replica {
         verified.is_ok()
     }
 
-    /// Computes what the offer leads to.
+    /// Computes the snapshot that the offer results in.
     fn resolve(&self, work: &mut Work) -> Event {
         let now = self.snapshot();
         (work.snapshot, work.changes) = match &mut work.offer.content {
             Content::Delta { changes, .. } => {
                 let next = now.apply(changes);
-                // The difference, not the changes as sent: those may repeat keys.
+                // Unless the changes are strictly sorted they may repeat keys, so use the diff instead.
                 let sorted = changes.is_sorted_by(|a, b| a.key < b.key);
                 let changes = if sorted { std::mem::take(changes) } else { now.diff(&next) };
                 (next, changes)
@@ -180,13 +180,13 @@ impl Replica {
         Event::Resolved { roots: work.snapshot.roots(), fits: limits.is_ok() }
     }
 
-    /// The epoch is on disk, if the disk works: nothing below it is accepted any more.
+    /// Publishes the fence. By now it is on disk, unless the disk has failed.
     fn tell_fence(&self) {
         let fence = self.rules.held().fence;
         self.outlets.fence.send_if_modified(|now| std::mem::replace(now, fence) != fence);
     }
 
-    /// Keys, table, swap. False: it panicked.
+    /// Fetches private keys, builds the table and swaps it in. Returns false if building panicked.
     async fn apply(&mut self, work: &mut Work) -> bool {
         self.ensure_keys(apply::key_hashes(&work.changes), work.offer.source.as_ref()).await;
         let Some(built) = self.build(work).await else { return false };
@@ -196,7 +196,7 @@ impl Replica {
         true
     }
 
-    /// Disk and announcement.
+    /// Logs, persists and announces an applied update.
     fn keep(&mut self, work: &mut Work) {
         let changes = std::mem::take(&mut work.changes);
         let commit = Arc::new(Commit { head: work.offer.head.clone(), base: work.base, changes });
@@ -214,7 +214,7 @@ impl Replica {
             self.metrics.rejected(reason);
             let head = work.offer.head.id();
             let why = work.why.as_deref().unwrap_or_default();
-            tracing::warn!(%head, reason = reason.name(), why, "a head is refused; the state stays as it is: {refusal}");
+            tracing::warn!(%head, reason = reason.name(), why, "update rejected; the configuration is unchanged: {refusal}");
         }
         outcome
     }
@@ -228,7 +228,7 @@ impl Replica {
         self.missing_keys.extend(missing);
     }
 
-    /// The next table.
+    /// Builds the next table.
     async fn build(&self, work: &mut Work) -> Option<Built> {
         let (table, head) = (self.outlets.table.load_full(), work.offer.head.id());
         if work.changes.len() <= INLINE_CHANGES {
@@ -241,15 +241,15 @@ impl Replica {
         built
     }
 
-    /// Forgets what was held of the changed keys, and notes what is held now.
+    /// Updates the held-back resources, and their last known good versions, for the changed keys.
     pub(super) fn note_held(&mut self, changes: &[LeafChange], held: impl Iterator<Item = Held>) {
         let (before, known) = (self.snapshot(), self.serving.len());
         let gone = changes.iter().filter_map(|change| self.held.remove(&change.key));
         let mut were: BTreeSet<Key> = gone.map(|held| held.key).collect();
         let mut changed = false;
         for held in held {
-            tracing::warn!(resource = %held.key, reason = held.reason, "held back: its previous version goes on serving");
-            // What was held before has not served since.
+            tracing::warn!(resource = %held.key, reason = held.reason, "resource held back; its previous version is still served");
+            // If it was already held back, the previous snapshot's version was never served.
             if were.insert(held.key.clone())
                 && let Some(leaf) = before.get(&held.key)
             {
@@ -264,7 +264,7 @@ impl Replica {
         }
     }
 
-    /// Swaps the table: from here on requests see it.
+    /// Swaps in the table. Requests see it from here on.
     pub(super) fn publish(
         &mut self,
         head: SignedHead,
@@ -291,8 +291,8 @@ impl Replica {
         self.prune_missing_keys();
     }
 
-    /// A removed grant or Secret takes its private key with it. Here, where the next head waits, which may need
-    /// it again.
+    /// Releases the private keys that the table no longer needs, as when a Secret or its grant is removed. This runs
+    /// before the next update, which may need such a key again.
     fn release_keys(&self, before: &Table, now: &Table) {
         let released = before.listening().keys_unlike(now.listening());
         if !released.is_empty() {
@@ -300,7 +300,7 @@ impl Replica {
         }
     }
 
-    /// Tells followers and the rest of the process.
+    /// Announces the applied state to followers and the rest of the process.
     pub(super) fn announce(&self) {
         let Some(applied) = &self.current else { return };
         let published = Published { applied: Arc::clone(applied), log: self.log.clone() };
@@ -321,10 +321,10 @@ impl Replica {
         self.metrics.missing_keys.set(gauge(self.missing_keys.len()));
     }
 
-    /// What a look for keys found.
+    /// Records the result of a key check.
     pub(super) fn looked(&mut self, look: KeyLook) {
         let KeyLook { asked, missing } = look;
-        // Meanwhile others may have come to be missing.
+        // Keep the keys that went missing while the check ran.
         self.missing_keys.retain(|hash| !asked.contains(hash));
         self.missing_keys.extend(missing);
         self.prune_missing_keys();
@@ -335,14 +335,14 @@ impl Replica {
     }
 }
 
-/// Which keys a look was for, and which of them are missing.
+/// The result of a key check: the keys that were checked, and those that are missing.
 pub(super) struct KeyLook {
     asked: BTreeSet<[u8; 32]>,
     missing: Vec<[u8; 32]>,
 }
 
-/// Looks whether the keys of all certificates in the table are here, and asks for those that are
-/// not: one may have been dropped as unused just before the table that needs it was swapped in.
+/// Checks that the keys of all certificates in the table are present, and fetches those that are not. A key may have
+/// been dropped as unused just before the table that needs it was swapped in.
 pub(super) async fn look_for_keys(
     ensurer: Arc<dyn KeyEnsurer>,
     table: Arc<ArcSwap<Table>>,
@@ -356,7 +356,7 @@ pub(super) async fn look_for_keys(
     let hashes: Vec<[u8; 32]> = asked.iter().copied().collect();
     match tokio::time::timeout(KEYS_WAIT, ensurer.ensure(&hashes, None)).await {
         Ok(missing) => KeyLook { asked, missing },
-        // What was known before still holds.
+        // On timeout, leave the list of missing keys as it is.
         Err(_) => KeyLook { asked: BTreeSet::new(), missing: Vec::new() },
     }
 }

@@ -1,4 +1,4 @@
-//! Calls to the Mesh service of a peer, over a stream that is authenticated already.
+//! The client of a peer's Mesh gRPC service, over a stream that is already authenticated.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,20 +19,20 @@ use tonic::{Code, Status};
 use super::delta_log::MAX_DELTA_BYTES;
 use super::types::{BoxedIo, Dialer, ForwardError};
 
-/// How long a connection to a peer may take.
+/// Timeout for connecting to a peer.
 const DIAL_WAIT: Duration = Duration::from_secs(2);
 
-/// How long a peer may take to be reached, and for each answer with keys. Short, so that a stalled
-/// peer leaves time to ask others before an apply stops waiting.
+/// Timeout of a key fetch, for the connection and for each response. It is short, so that a stalled peer leaves time to
+/// ask others before the apply stops waiting.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
 
-/// No further keys are asked for after this long; those that came are used.
+/// No further batch of keys is requested after this long. The keys received so far are returned.
 const FETCH_TOTAL: Duration = Duration::from_secs(1);
 
-/// The largest message: a delta with room for what is around its changes.
+/// Maximum message size: the largest delta, plus space for its envelope.
 pub(super) const MAX_MESSAGE_BYTES: usize = 2 * MAX_DELTA_BYTES;
 
-/// Keys that one call asks for.
+/// Maximum keys in one call.
 pub(super) const MAX_KEYS: usize = 64;
 
 /// The largest body of a forwarded call.
@@ -42,7 +42,7 @@ pub(super) const MAX_FORWARD_BYTES: usize = MAX_DELTA_BYTES;
 pub(super) async fn connect(dialer: &dyn Dialer, node: &NodeName, addr: SocketAddr) -> io::Result<MeshClient<Channel>> {
     let connecting = async {
         let io = dialer.dial(node, addr).await?;
-        // The one stream there is: the channel can't connect again by itself.
+        // The channel gets only this stream, so it cannot reconnect by itself.
         let once = Arc::new(Mutex::new(Some(io)));
         let connector = tower::service_fn(move |_: Uri| {
             let io = once.lock().take();
@@ -57,24 +57,23 @@ pub(super) async fn connect(dialer: &dyn Dialer, node: &NodeName, addr: SocketAd
         .max_encoding_message_size(MAX_MESSAGE_BYTES))
 }
 
-/// Calls a peer's Mesh service once: keys and forwarded admin calls.
+/// Makes one-off calls to a peer's Mesh service: key fetches and forwarded calls.
 #[derive(Clone)]
 pub struct Caller {
     dialer: Arc<dyn Dialer>,
 }
 
 impl Caller {
-    /// A caller that dials by `dialer`.
+    /// Creates a client that connects through `dialer`.
     pub fn new(dialer: Arc<dyn Dialer>) -> Self {
         Caller { dialer }
     }
 
-    /// Private keys (hash, PKCS#8 DER) of those asked for that the peer has; not all of many, if
-    /// that takes long. Whether a key fits
-    /// its hash is the caller's to check.
+    /// Fetches those of the requested private keys that the peer has, as pairs of hash and PKCS#8 DER. A slow fetch may
+    /// return only some. The caller must check that each key matches its hash.
     ///
     /// # Errors
-    /// The peer can't be reached or does not answer; a retry is safe.
+    /// The peer is unreachable or does not respond. Retrying is safe.
     pub async fn fetch_keys(
         &self,
         node: &NodeName,
@@ -106,10 +105,10 @@ impl Caller {
         Ok(found)
     }
 
-    /// Hands an admin call to a peer and waits at most `within` for its answer.
+    /// Forwards a call to a peer, and waits at most `within` for the response.
     ///
     /// # Errors
-    /// The peer's, or it can't be reached in time; a retry is safe.
+    /// The peer returned an error, or did not respond in time. Retrying is safe.
     pub async fn forward(
         &self,
         node: &NodeName,
@@ -132,13 +131,13 @@ fn unreachable(node: &NodeName) -> impl Fn(io::Error) -> ForwardError {
     move |error| ForwardError::Unavailable(format!("{node} can't be reached: {error}"))
 }
 
-/// An error as a status; [`from_status`] is its mirror.
+/// Converts an error to a gRPC status. [`from_status`] is the inverse.
 pub(super) fn to_status(error: ForwardError) -> Status {
     match error {
         ForwardError::UnknownMethod(method) => Status::unimplemented(method),
         ForwardError::Unavailable(why) => Status::unavailable(why),
         ForwardError::Invalid(why) => Status::invalid_argument(why),
-        ForwardError::Timeout => Status::deadline_exceeded("no answer in time"),
+        ForwardError::Timeout => Status::deadline_exceeded("the call timed out"),
     }
 }
 
@@ -152,12 +151,12 @@ fn from_status(status: Status) -> ForwardError {
     }
 }
 
-/// A stream that came in, with the name its certificate says.
+/// An accepted stream, with the node name from its certificate.
 pub(super) struct PeerIo {
     pub(super) io: BoxedIo,
     pub(super) peer: PeerIdentity,
 }
 
-/// Who is at the other end; the server puts it into each request.
+/// The authenticated peer. The server adds it to the extensions of each request.
 #[derive(Clone, Debug)]
 pub(super) struct PeerIdentity(pub(super) NodeName);

@@ -1,4 +1,4 @@
-//! The Mesh service: passes on what is applied here, hands out keys, answers forwarded calls.
+//! The Mesh gRPC service: streams the applied state to followers, serves private keys and handles forwarded calls.
 
 use std::io;
 use std::pin::Pin;
@@ -27,19 +27,19 @@ use super::session::Session;
 use super::transfer_slots::SnapshotTurns;
 use super::types::{BoxedIo, ForwardHandler, KeyLookup};
 
-/// Followers at once.
+/// Maximum concurrent followers.
 const MAX_SESSIONS: usize = 1024;
-/// Forwarded calls at once.
+/// Maximum concurrent forwarded calls.
 const MAX_FORWARDS: usize = 64;
-/// Large deltas that are being sent at once: each follower's copy lies in memory until it has taken it.
+/// Maximum large deltas in flight. Each follower's copy stays in memory until the follower has read it.
 const LARGE_DELTAS: usize = 16;
-/// Frames that wait for a slow follower: one. What changes meanwhile is merged.
+/// Capacity of a follower's frame queue. Changes that happen while it is full are merged into one delta.
 const FRAMES: usize = 1;
-/// Streams a connection.
+/// Maximum concurrent streams on a connection.
 const MAX_STREAMS: u32 = 16;
-/// How long the end waits for sessions to end.
+/// How long shutdown waits for sessions to end.
 const END_WAIT: Duration = Duration::from_secs(1);
-/// An idle connection is pinged this often, and given up when no answer comes.
+/// Interval and timeout of HTTP/2 keep-alive pings.
 const PING_EVERY: Duration = Duration::from_secs(5);
 
 /// Serves followers.
@@ -48,14 +48,13 @@ pub struct ServerTask {
 }
 
 impl ServerTask {
-    /// Serves streams that are authenticated already, each with its peer's name, until the drain's
-    /// cut.
+    /// Serves authenticated streams, each with its peer's name, until the drain reaches [`Phase::Cut`].
     pub async fn run<S>(self, incoming: S, drain: Drain)
     where
         S: Stream<Item = (BoxedIo, NodeName)> + Send + Unpin + 'static,
     {
         let MeshService { tracker, ended, .. } = self.service.clone();
-        // Whoever drops this future ends the sessions too.
+        // Dropping this future ends the sessions too.
         let _guard = ended.clone().drop_guard();
         let incoming = incoming.map(|(io, node)| Ok::<_, io::Error>(PeerIo { io, peer: PeerIdentity(node) }));
         let service = MeshServer::new(self.service)
@@ -85,7 +84,7 @@ impl ServerTask {
     }
 }
 
-/// What all sessions share.
+/// The gRPC service, with the state that all sessions share.
 #[derive(Clone)]
 pub(super) struct MeshService {
     pub(super) published: watch::Receiver<Option<Arc<Published>>>,
@@ -94,7 +93,7 @@ pub(super) struct MeshService {
     pub(super) keys: Arc<dyn KeyLookup>,
     pub(super) forward: Arc<dyn ForwardHandler>,
     pub(super) snapshots: Arc<SnapshotTurns>,
-    /// For sending [`LARGE_DELTA`](super::session::LARGE_DELTA) and more.
+    /// Permits for sending a delta of at least [`LARGE_DELTA`](super::session::LARGE_DELTA) bytes.
     pub(super) large_deltas: Arc<Semaphore>,
     sessions: Arc<Semaphore>,
     forwards: Arc<Semaphore>,

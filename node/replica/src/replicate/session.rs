@@ -1,6 +1,5 @@
-//! The serving end of one follower's Sync stream. It remembers one thing, the head that the
-//! follower has been sent: a slow follower gets what changed since as one delta or a snapshot,
-//! never a queue.
+//! The serving end of one follower's Sync stream. It remembers only the last version sent, so a slow follower gets one
+//! merged delta or a full snapshot instead of a growing queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,20 +19,20 @@ use super::replica::Published;
 use super::server::MeshService;
 use super::transfer;
 
-/// How long a new stream may take to say hello.
+/// Timeout for a new stream's `Hello`.
 const HELLO_WAIT: Duration = Duration::from_secs(5);
-/// How often a stream shows that it lives.
+/// The keep-alive interval.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(500);
-/// A follower that takes no frame for so long is let go.
+/// A follower that reads no frame for this long is disconnected.
 const STALL: Duration = Duration::from_secs(15);
 
-/// A delta of so many bytes is not sent to all followers at once.
+/// Deltas of at least this size are sent to a limited number of followers at a time.
 pub(super) const LARGE_DELTA: usize = 256 * 1024;
 
 /// The follower is gone, or too slow.
 struct Gone;
 
-/// One follower.
+/// The server's side of one Sync stream.
 pub(super) struct Session {
     pub(super) shared: MeshService,
     pub(super) node: NodeName,
@@ -59,7 +58,7 @@ impl Session {
         tracing::info!(node = %self.node, "a follower disconnected");
     }
 
-    /// Sends whatever the follower lacks, as long as it takes it.
+    /// Sends updates and keep-alives until the follower is gone.
     async fn write(&self, hello: Hello, resend: &Notify) -> Result<(), Gone> {
         let mut published = self.shared.published.clone();
         let mut tick = interval(ANNOUNCE_EVERY);
@@ -83,7 +82,7 @@ impl Session {
         }
     }
 
-    /// Sends a delta if that will do, else everything. Returns the head that was sent.
+    /// Sends a delta if the log has one, or else a full snapshot. Returns the version that was sent.
     async fn send_delta(&self, now: &Published, held: HeadId, tick: &mut Interval) -> Result<HeadId, Gone> {
         let Some(delta) = now.log.since(held) else { return self.send_snapshot(tick).await };
         if delta.bytes() < LARGE_DELTA {
@@ -91,7 +90,8 @@ impl Session {
         } else {
             let _turn = self.meanwhile_alive(tick, self.shared.large_deltas.acquire()).await?;
             self.send(frames::delta(&delta)).await?;
-            // One frame waits at most: the second of these is taken when the connection has room behind the delta.
+            // Hold the permit until the delta has left. The queue holds one frame, so the second keep-alive is accepted
+            // only when the connection has capacity again.
             self.announce().await?;
             self.announce().await?;
         }
@@ -102,27 +102,27 @@ impl Session {
     async fn send_snapshot(&self, tick: &mut Interval) -> Result<HeadId, Gone> {
         let Some(turn) = self.shared.snapshots.ask(&self.node) else {
             let _ =
-                self.frames.try_send(Err(Status::resource_exhausted("too many wait for a snapshot; ask another peer")));
+                self.frames.try_send(Err(Status::resource_exhausted("the snapshot queue is full; ask another peer")));
             return Err(Gone);
         };
         if !self.meanwhile_alive(tick, turn.comes()).await? {
             return Err(Gone);
         }
         let begun = Instant::now();
-        // The state as it is now that it is this follower's turn.
+        // Use the latest state, which may have changed during the wait for a slot.
         let now = self.shared.published.borrow().clone().ok_or(Gone)?;
         let snapshot = now.applied.snapshot.clone();
         let compressing = tokio::task::spawn_blocking(move || transfer::compress(&snapshot));
         let chunks = self.meanwhile_alive(tick, compressing).await?.map_err(|_| Gone)?.map_err(|_| Gone)?;
         let bytes = chunks.iter().map(bytes::Bytes::len).sum();
-        // In all, so that a slow follower does not keep its turn from others.
+        // One deadline for the whole transfer, so that a slow follower cannot hold the slot.
         let deadline = begun + transfer::longest(bytes as u64);
         tokio::select! {
             sent = timeout_at(deadline, self.send_chunks(&now, chunks, bytes)) => sent.map_err(|_| {
-                tracing::info!(node = %self.node, bytes, "a follower takes a snapshot too slowly; it is let go");
+                tracing::info!(node = %self.node, bytes, "snapshot transfer timed out; disconnecting the follower");
                 Gone
             })??,
-            // The node's newer stream has the turn.
+            // A newer stream from the same node has taken the slot.
             () = turn.lost() => return Err(Gone),
         }
         self.shared.metrics.sent("snapshot");
@@ -137,7 +137,7 @@ impl Session {
         self.send(frames::end()).await
     }
 
-    /// Waits for something that takes long, and tells the follower meanwhile that the stream lives.
+    /// Awaits slow work, and sends keep-alives to the follower meanwhile.
     async fn meanwhile_alive<T>(&self, tick: &mut Interval, work: impl Future<Output = T>) -> Result<T, Gone> {
         let mut work = std::pin::pin!(work);
         loop {
@@ -167,7 +167,7 @@ async fn read(requests: &mut Streaming<pb::SyncRequest>, follower: &FollowerSess
         match request.message {
             Some(Message::Ack(ack)) => follower.ack(frames::read_ack(ack)),
             Some(Message::Resend(_)) => resend.notify_one(),
-            // A second hello means nothing; other messages are of a newer version.
+            // Ignore a second `Hello`, and message types of newer versions.
             Some(Message::Hello(_)) | None => {}
         }
     }

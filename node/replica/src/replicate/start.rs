@@ -1,4 +1,4 @@
-//! Puts the parts together, and runs the owner of the state.
+//! Wires up replication, and runs the task that owns the state.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,35 +24,35 @@ use super::server::{MeshService, ServerTask};
 use super::store::{Marker, Store};
 use super::types::{Applied, LiveReport, Origin, RefusedCommit, ReplicaConfig};
 
-/// Commits of the own reconciler that may wait.
+/// Capacity of the queue of commits from this process's reconciler.
 const COMMITS: usize = 16;
-/// Heads of sources that may wait; there is one source at a time.
+/// Capacity of the queue of updates from sources. There is one source at a time.
 const OFFERS: usize = 2;
-/// How often private keys are looked for, and missing ones asked for.
+/// Interval of the check that fetches missing private keys.
 const KEYS_RETRY: Duration = Duration::from_secs(1);
 
-/// How often it is looked whether the disk keeps up.
+/// Interval of the check for slow disk writes.
 const DISK_LOOK: Duration = Duration::from_millis(500);
 
-/// What others read, and the one way in for the reconciler.
+/// The handles through which the rest of the process reads the state and the reconciler commits to it.
 pub struct Handles {
-    /// The table that answers requests, swapped whole.
+    /// The routing table, which is replaced atomically.
     pub table: Arc<ArcSwap<Table>>,
-    /// What is applied; `None` before the first head.
+    /// The applied state, or `None` before the first snapshot.
     pub applied: watch::Receiver<Option<Arc<Applied>>>,
-    /// Commits of this process's reconciler, while it leads. `base` must be what is applied.
+    /// Takes commits from this process's reconciler while it is the leader. `base` must be the applied version.
     pub commits: mpsc::Sender<Commit>,
-    /// The last of those commits that was not applied.
+    /// The last of those commits that was rejected.
     pub refused: watch::Receiver<Option<RefusedCommit>>,
-    /// The highest epoch ever accepted (disk included): a new leader takes a higher one.
+    /// The highest epoch ever accepted, including before a restart. A new leader must take a higher one.
     pub fence: watch::Receiver<u64>,
-    /// Who follows this peer, itself included, and how far.
+    /// The progress of this peer's followers, including itself.
     pub followers: Followers,
-    /// The state can't be kept on disk (the reason); serving goes on.
+    /// The reason why the state cannot be persisted, if any. Serving continues regardless.
     pub persist_failed: watch::Receiver<Option<String>>,
 }
 
-/// Futures for `app` to spawn. Each ends on [`Phase::Cut`].
+/// The tasks for the caller to spawn. Each ends at [`Phase::Cut`].
 pub struct Tasks {
     /// Owns the state.
     pub replica: ReplicaTask,
@@ -62,7 +62,7 @@ pub struct Tasks {
     pub server: ServerTask,
 }
 
-/// Owns the state.
+/// The task that owns the replicated state.
 pub struct ReplicaTask {
     node: NodeName,
     instance: InstanceId,
@@ -74,8 +74,8 @@ pub struct ReplicaTask {
     live: watch::Receiver<LiveReport>,
 }
 
-/// Starts replication: reads the state folder (blocking: call it aside, or before the runtime is
-/// busy) and applies what it holds, so that a peer that has nobody to ask serves at once.
+/// Starts replication. Loads the state folder and applies it, so that a peer serves at once even if no source is
+/// reachable. This blocks: call it on a blocking thread, or before the runtime is busy.
 pub fn start(config: ReplicaConfig, registry: &mut Registry) -> (Handles, Tasks) {
     let metrics = Metrics::register(registry);
     let begun = Instant::now();
@@ -144,19 +144,19 @@ pub fn start(config: ReplicaConfig, registry: &mut Registry) -> (Handles, Tasks)
 }
 
 impl Replica {
-    /// Applies what was on disk; it is verified already.
+    /// Applies the stored state, which is already verified.
     fn bootstrap(&mut self, head: SignedHead, snapshot: Snapshot, begun: Instant) {
         let changes: Vec<LeafChange> = Snapshot::default().diff(&snapshot);
         let make = |table: &Table, changes: &[LeafChange]| apply::make(table, head.id(), changes, &self.quarantine);
         let Some(mut built) = make(&self.outlets.table.load(), &changes) else { return };
-        // What is held back has no previous version in an empty table: it was kept beside.
+        // An empty table has no previous version of held-back resources, so apply their last known good versions.
         let kept = |held: &Held| Some((held.key.clone(), self.serving.get(&held.key)?.clone()));
         let kept = built.held.iter().filter_map(kept).map(|(key, value)| LeafChange { key, value: Some(value) });
         let previous: Vec<LeafChange> = kept.collect();
         if let Some(with) = make(&built.table, &previous).filter(|_| !previous.is_empty()) {
             built.table = with.table;
         }
-        // Asked for by the task, so that nothing waits for them here.
+        // The task fetches these later, so that startup does not wait for them.
         self.missing_keys = apply::key_hashes(&changes);
         self.note_held(&changes, built.held.into_iter());
         let stored = Some((head.id(), snapshot.roots()));
@@ -168,7 +168,7 @@ impl Replica {
 }
 
 impl ReplicaTask {
-    /// Runs until the drain's cut; then what is not yet on disk is written.
+    /// Runs until the drain reaches [`Phase::Cut`], then flushes pending writes.
     pub async fn run(mut self, drain: Drain) {
         let acknowledging = acknowledge(
             Arc::clone(&self.registry),
@@ -183,7 +183,7 @@ impl ReplicaTask {
         self.replica.store.close().await;
     }
 
-    /// Takes what comes, one at a time. An apply that has begun is finished before the end.
+    /// Processes commits and offers one at a time. An apply in progress finishes before shutdown.
     async fn own(&mut self, drain: &Drain) {
         let mut alarm = self.replica.store.failed();
         alarm.mark_changed();
@@ -224,7 +224,7 @@ impl ReplicaTask {
             Outcome::Applied | Outcome::Same => return,
             Outcome::NeedFull => {
                 self.replica.metrics.rejected(Reason::Base);
-                format!("it starts from {}, applied is {}", commit.base, self.replica.rules.held().id)
+                format!("the commit is based on {}, but {} is applied", commit.base, self.replica.rules.held().id)
             }
             Outcome::Refused(refusal) => refusal.to_string(),
         };
@@ -236,19 +236,19 @@ impl ReplicaTask {
         let reply = offer.reply.take();
         let outcome = self.replica.take(offer).await;
         if let Some(reply) = reply {
-            // The stream may be gone meanwhile; what was applied stays applied.
+            // The stream may have ended meanwhile. The update stays applied.
             let _ = reply.send(outcome);
         }
     }
 
-    /// The next look whether every key is here.
+    /// Schedules the next check for missing private keys.
     fn next_keys(&self, delay: Duration) -> BoxFuture<'static, KeyLook> {
         let (ensurer, table) = (Arc::clone(&self.replica.ensurer), Arc::clone(&self.replica.outlets.table));
         Box::pin(look_for_keys(ensurer, table, delay))
     }
 }
 
-/// This peer's own acknowledgements, so that it is a follower of itself.
+/// Records this peer's own acknowledgements, so that it appears among its followers.
 async fn acknowledge(registry: Arc<FollowerRegistry>, node: NodeName, instance: InstanceId, mut acks: AckSource) {
     let follower = registry.open(node, instance, 0);
     loop {

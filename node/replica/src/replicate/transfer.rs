@@ -1,4 +1,4 @@
-//! Full snapshots in transit: compressed once, cut into chunks, put together again within bounds.
+//! Transfer of full snapshots: compression, chunking, and reassembly with size limits.
 
 use std::io::{self, BufReader};
 use std::time::Duration;
@@ -8,22 +8,22 @@ use meshgate_wire::{MAX_SNAPSHOT_BYTES, SignedHead, Snapshot, StreamError, read_
 
 /// The largest chunk.
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Fast, and most of what better levels give.
+/// The fast level, which gives most of the compression of higher ones.
 const ZSTD_LEVEL: i32 = 1;
-/// The largest window that a sender may ask for (8 MiB), so that it can't make us reserve more.
+/// Maximum zstd window (8 MiB), which bounds the memory that a sender can make the decoder allocate.
 const WINDOW_LOG_MAX: u32 = 23;
 
-/// How long a transfer may take, besides what its size needs.
+/// The fixed part of a transfer's timeout.
 const TRANSFER_BASE: Duration = Duration::from_secs(10);
-/// The slowest pace that is put up with, in bytes a second.
+/// The lowest acceptable transfer rate, in bytes a second.
 const TRANSFER_PACE: u64 = 4 * 1024 * 1024;
 
-/// How long the transfer of a compressed snapshot may take in all.
+/// The timeout for transferring a compressed snapshot of this size.
 pub(super) fn longest(bytes: u64) -> Duration {
     TRANSFER_BASE + Duration::from_secs(bytes.min(MAX_SNAPSHOT_BYTES as u64) / TRANSFER_PACE)
 }
 
-/// Compresses a snapshot. Takes long: call it aside.
+/// Compresses a snapshot into chunks. This is slow, so call it on a blocking thread.
 pub(super) fn compress(snapshot: &Snapshot) -> io::Result<Vec<Bytes>> {
     let mut encoder = zstd::stream::Encoder::new(Vec::new(), ZSTD_LEVEL)?;
     write_leaves(snapshot, &mut encoder)?;
@@ -35,7 +35,7 @@ pub(super) fn compress(snapshot: &Snapshot) -> io::Result<Vec<Bytes>> {
     Ok(chunks)
 }
 
-/// A full snapshot that is coming in.
+/// A full snapshot that is being received.
 #[derive(Debug)]
 pub(super) struct Assembly {
     head: SignedHead,
@@ -44,13 +44,13 @@ pub(super) struct Assembly {
 }
 
 impl Assembly {
-    /// Starts one; `None` when it is announced as too large.
+    /// Starts a transfer. Returns `None` if the announced size is over the limit.
     pub(super) fn start(head: SignedHead, bytes: u64) -> Option<Assembly> {
         let expected = usize::try_from(bytes).ok().filter(|bytes| *bytes <= MAX_SNAPSHOT_BYTES)?;
         Some(Assembly { head, expected, body: BytesMut::new() })
     }
 
-    /// Adds a chunk; false when it is more than was announced.
+    /// Adds a chunk. Returns false if it is too large or exceeds the announced size.
     #[must_use]
     pub(super) fn add(&mut self, data: &[u8]) -> bool {
         if data.len() > CHUNK_BYTES || self.body.len() + data.len() > self.expected {
@@ -60,7 +60,7 @@ impl Assembly {
         true
     }
 
-    /// Decompresses it and computes its digests. Takes long: call it aside.
+    /// Decompresses the snapshot and computes its digests. This is slow, so call it on a blocking thread.
     pub(super) fn finish(self) -> Result<(SignedHead, Snapshot), StreamError> {
         let mut decoder = zstd::stream::Decoder::with_buffer(&self.body[..])?;
         decoder.window_log_max(WINDOW_LOG_MAX)?;

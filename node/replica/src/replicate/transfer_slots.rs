@@ -1,4 +1,4 @@
-//! Turns at full snapshots, for streams that wait for theirs.
+//! Limits concurrent transfers of full snapshots, and queues the followers that wait for a slot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,8 +8,7 @@ use meshgate_identity::NodeName;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-/// Who sends a full snapshot now, and who waits: at most one stream of each node, so that no node
-/// takes the turns of others.
+/// The transfer slots and their queue. Each node has at most one entry, so that it cannot crowd out others.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotTurns {
     line: Mutex<Line>,
@@ -20,7 +19,7 @@ pub(super) struct SnapshotTurns {
 struct Line {
     turns: Turns<u64>,
     tickets: u64,
-    /// The ticket of each node that sends or waits.
+    /// The ticket of each node that holds a slot or waits for one.
     nodes: BTreeMap<NodeName, u64>,
 }
 
@@ -29,15 +28,15 @@ impl SnapshotTurns {
         self.line.lock()
     }
 
-    /// A place for `node`, to be kept until the snapshot is sent; it loses the one that it had.
-    /// `None`: too many wait.
+    /// Queues `node` for a slot, replacing its previous ticket. Hold the result until the snapshot is sent. Returns
+    /// `None` if the queue is full.
     pub(super) fn ask(self: &Arc<Self>, node: &NodeName) -> Option<Place> {
         let mut line = self.lock();
         line.tickets = line.tickets.wrapping_add(1);
         let ticket = line.tickets;
         if let Some(older) = line.nodes.remove(node) {
             line.turns.leave(&older);
-            // Also for the older one, which learns that it is none any more.
+            // This also wakes the holder of the old ticket, which learns that it was replaced.
             self.moved.send_replace(());
         }
         if line.turns.ask(ticket) == Turn::Elsewhere {
@@ -49,7 +48,7 @@ impl SnapshotTurns {
     }
 }
 
-/// A place in the line; dropping it gives it up.
+/// A slot, or a position in the queue. Dropping it releases either.
 #[derive(Debug)]
 pub(super) struct Place {
     turns: Arc<SnapshotTurns>,
@@ -58,7 +57,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Returns when it is this one's turn. False: the node asked anew, and this place is gone.
+    /// Waits for a slot. Returns false if a newer request from the same node replaced this one.
     pub(super) async fn comes(&self) -> bool {
         let mut moved = self.turns.moved.subscribe();
         loop {
@@ -73,7 +72,7 @@ impl Place {
         }
     }
 
-    /// Returns when the node asks anew.
+    /// Resolves when a newer request from the same node replaces this one.
     pub(super) async fn lost(&self) {
         let mut moved = self.turns.moved.subscribe();
         while self.now().is_some() && moved.changed().await.is_ok() {}

@@ -1,4 +1,4 @@
-//! The seams of replication: what it asks of other modules, and what it tells them.
+//! The interfaces of replication: its configuration, the traits that it needs, and the state that it reports.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,33 +17,33 @@ use meshgate_wire::{LeaderVerifier, SignedHead, Snapshot};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-/// What this peer has applied. Published after the table was swapped.
+/// The state that this peer has applied. It is published after the table is swapped.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// The head, as the leader signed it.
+    /// The snapshot header, as signed by the leader.
     pub head: SignedHead,
-    /// Every resource's bytes.
+    /// The encoded resources.
     pub snapshot: Snapshot,
-    /// The table made from them.
+    /// The table built from them.
     pub table: Arc<Table>,
-    /// Resources whose previous version goes on serving, sorted by key.
+    /// Held-back resources, whose previous version is still served, sorted by key.
     pub held: Arc<Vec<Held>>,
     /// When the table was swapped.
     pub applied_at: Instant,
-    /// From the receipt of the head to the swap.
+    /// The time from receiving the update to the swap.
     pub took: Duration,
-    /// Where it came from.
+    /// The source of the update.
     pub origin: Origin,
 }
 
 impl Applied {
-    /// The head's id.
+    /// The snapshot version.
     pub fn id(&self) -> HeadId {
         self.head.id()
     }
 }
 
-/// Where a head came from.
+/// The source of an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Origin {
     /// This process's own reconciler.
@@ -59,16 +59,16 @@ pub enum Origin {
 /// A commit of this process's own reconciler that was not applied. Nothing of it is in effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedCommit {
-    /// Its head.
+    /// The commit's snapshot version.
     pub head: HeadId,
-    /// Why, for logs.
+    /// The reason, for logs.
     pub reason: String,
 }
 
-/// What gossip tells about where configuration can be had. Made by `app` from `cluster`.
+/// The peers from which configuration can be fetched. The caller builds it from the gossip member list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerView {
-    /// Who leads, if known.
+    /// The leader, if known.
     pub leader: Option<NodeName>,
     /// The live peers, without this one.
     pub peers: Vec<PeerInfo>,
@@ -81,24 +81,23 @@ pub struct PeerInfo {
     pub node: NodeName,
     /// Where its Mesh service listens.
     pub address: SocketAddr,
-    /// The head that it says it has applied: a hint.
+    /// The snapshot version that it claims to have applied. This is only a hint.
     pub head: HeadId,
 }
 
-/// What the edge serves: comes from `edge` through `app`. A peer without an edge uses
-/// [`LiveReport::always`].
+/// The edge's report of what it serves. A peer without an edge uses [`LiveReport::always`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LiveReport {
-    /// The newest head whose listeners are bound and served.
+    /// The newest snapshot version whose listeners are bound and serving.
     pub head: HeadId,
-    /// Listeners that are wanted and not bound.
+    /// Listeners that could not be bound.
     pub bind_errors: Vec<BindError>,
-    /// What is in the table and can't be served in full: the previous version goes on.
+    /// Resources in the table that the edge cannot fully serve, so that it still serves their previous version.
     pub held: Vec<Held>,
 }
 
 impl LiveReport {
-    /// The report of a peer that has nothing to bind: every head is live as soon as it is applied.
+    /// The report of a peer that binds no listeners: every version is live as soon as it is applied.
     pub fn always() -> Self {
         let head = HeadId { epoch: u64::MAX, rev: u64::MAX };
         LiveReport { head, bind_errors: Vec::new(), held: Vec::new() }
@@ -110,11 +109,11 @@ impl LiveReport {
 pub struct BindError {
     /// The Gateway.
     pub gateway: Key,
-    /// The listener's name; empty for all on the address.
+    /// The listener's name. Empty if the error affects all listeners on the address.
     pub listener: String,
     /// The address, as far as known.
     pub address: String,
-    /// Why.
+    /// The reason.
     pub message: String,
 }
 
@@ -135,69 +134,69 @@ pub trait Dialer: Send + Sync + 'static {
 /// Gets private keys of listeners before a table that needs them is swapped in.
 #[async_trait]
 pub trait KeyEnsurer: Send + Sync + 'static {
-    /// Makes the keys with these hashes present, if it can; `source` sent the head that needs
-    /// them. Returns the hashes that are still missing. The caller stops waiting after a while.
+    /// Tries to fetch the keys with these hashes, and returns the hashes that are still missing. `source` is the peer
+    /// that sent the update that needs them. The caller applies a timeout.
     async fn ensure(&self, key_hashes: &[[u8; 32]], source: Option<&NodeName>) -> Vec<[u8; 32]>;
 
-    /// The table needed these until now: they are to be forgotten at once.
+    /// Drops keys that the table no longer needs, immediately.
     fn release(&self, key_hashes: &BTreeSet<[u8; 32]>);
 }
 
-/// Has private keys of listeners, for peers that ask.
+/// Serves the private keys of listeners to peers.
 pub trait KeyLookup: Send + Sync + 'static {
     /// The PKCS#8 DER of a key, if it is here and `peer` may have it.
     fn lookup(&self, peer: &NodeName, key_hash: &[u8; 32]) -> Option<Bytes>;
 }
 
-/// Why a forwarded call fails.
+/// The error of a forwarded call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForwardError {
     /// The callee has no such method: it is older or newer.
     #[error("the peer has no method {0}")]
     UnknownMethod(String),
-    /// The callee can't answer it (it does not lead): ask who does, then retry.
-    #[error("the peer cannot answer: {0}")]
+    /// The callee cannot handle the call, for example because it is not the leader. Find the leader and retry.
+    #[error("the peer is unavailable: {0}")]
     Unavailable(String),
-    /// The caller's message is wrong: a retry does not help.
-    #[error("the call is wrong: {0}")]
+    /// The request is invalid. Retrying will not help.
+    #[error("invalid call: {0}")]
     Invalid(String),
-    /// No answer came in time; a retry is safe, every method is read-only.
-    #[error("no answer in time")]
+    /// The call timed out. Retrying is safe, because every method is read-only.
+    #[error("the call timed out")]
     Timeout,
 }
 
-/// Answers admin calls that other peers forward. The body is `admin`'s own message.
+/// Handles calls that other peers forward. The body is opaque to replication.
 pub trait ForwardHandler: Send + Sync + 'static {
-    /// Answers one call.
+    /// Handles one call.
     fn forward(&self, peer: &NodeName, method: &str, body: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>>;
 }
 
-/// What replication is made of.
+/// The configuration and dependencies of replication.
 pub struct ReplicaConfig {
     /// This peer's node.
     pub node: NodeName,
-    /// Where this peer is.
+    /// This peer's location in the cluster.
     pub place: Place,
     /// This process.
     pub instance: InstanceId,
-    /// The mesh; heads of others are refused.
+    /// The mesh ID. Updates from other meshes are rejected.
     pub mesh_id: String,
     /// The folder of this peer's state, `state/<mesh_id>/<node>`; made if absent.
     pub state_dir: PathBuf,
-    /// Where this peer notes what it is applying, on tmpfs; made if absent.
+    /// The folder of the crash marker, on tmpfs. It is created if absent.
     pub marker_dir: PathBuf,
-    /// Whom to believe.
+    /// Verifies leader certificates.
     pub verifier: Arc<dyn LeaderVerifier>,
-    /// Gets keys for listeners.
+    /// Fetches the private keys of listeners.
     pub key_ensurer: Arc<dyn KeyEnsurer>,
-    /// Has keys for peers.
+    /// Serves private keys to peers.
     pub key_lookup: Arc<dyn KeyLookup>,
-    /// Answers forwarded admin calls.
+    /// Handles forwarded calls.
     pub forward: Arc<dyn ForwardHandler>,
-    /// Reaches peers.
+    /// Connects to peers.
     pub dialer: Arc<dyn Dialer>,
-    /// Where configuration can be had.
+    /// The peers from which configuration can be fetched.
     pub view: watch::Receiver<Arc<PeerView>>,
-    /// What the edge serves.
+    /// The edge's report of what it serves.
     pub live: watch::Receiver<LiveReport>,
 }

@@ -1,4 +1,4 @@
-//! The state folder: what survives, and what trouble with it does not stop.
+//! Tests of the state folder: the state survives a restart, and disk failures do not stop serving.
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};

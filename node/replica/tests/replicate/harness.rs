@@ -1,4 +1,4 @@
-//! Peers on loopback: real sockets, a plain dialer that says its name first, a test CA.
+//! A test harness for peers on loopback: real sockets, a test CA, and a plaintext dialer that sends its name first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

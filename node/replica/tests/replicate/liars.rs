@@ -1,4 +1,4 @@
-//! Sources that send what is not true: refused whole, and the state is kept.
+//! Tests with sources that send invalid updates. Each update is rejected as a whole, and the state is unchanged.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

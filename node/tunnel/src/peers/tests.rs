@@ -1,4 +1,4 @@
-//! Which connections there are to a peer; real ones, with ticks by hand.
+//! Tests of the connection pool, with real connections and manual ticks.
 
 use meshgate_identity::{InstanceId, NodeIdentity, RunDir, Workloads};
 

@@ -1,5 +1,5 @@
-//! A base file: a whole state. Magic, length, digest, then zstd over the signed head and all
-//! leaves.
+//! The base file, which holds a full snapshot: magic number, length and digest, then the signed header and all
+//! resources, compressed with zstd.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
@@ -16,11 +16,11 @@ use super::small_files::sync_dir;
 const MAGIC: &[u8; 8] = b"MGBASE\x001";
 const DIGEST_BYTES: usize = 32;
 const HEADER_BYTES: usize = 8 + 8 + DIGEST_BYTES;
-/// Fast, and most of what better levels give.
+/// The fast level, which gives most of the compression of higher ones.
 const ZSTD_LEVEL: i32 = 1;
-/// The largest encoded signed head.
+/// Maximum size of the encoded signed header.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
-/// Generations that are kept.
+/// The number of generations to retain.
 pub(super) const GENERATIONS: usize = 3;
 
 /// The base file of a generation.
@@ -45,7 +45,7 @@ pub(super) fn generations(dir: &Path) -> io::Result<Vec<u64>> {
     Ok(numbers)
 }
 
-/// Writes a base file: on disk when this returns. Returns its size.
+/// Writes a base file durably, and returns its size.
 pub(super) fn write(dir: &Path, generation: u64, head: &SignedHead, snapshot: &Snapshot) -> io::Result<u64> {
     let mut body = zstd::stream::Encoder::new(Vec::new(), ZSTD_LEVEL)?;
     let message = head.to_proto().encode_to_vec();
@@ -67,7 +67,7 @@ pub(super) fn write(dir: &Path, generation: u64, head: &SignedHead, snapshot: &S
     Ok((HEADER_BYTES + body.len()) as u64)
 }
 
-/// Reads a base file and checks its digest; signature and roots are the caller's to check.
+/// Reads a base file and checks its digest. The caller must check the signature and the root hashes.
 pub(super) fn read(dir: &Path, generation: u64) -> io::Result<(SignedHead, Snapshot, u64)> {
     let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
     let mut file = File::open(base_path(dir, generation))?;
@@ -76,16 +76,16 @@ pub(super) fn read(dir: &Path, generation: u64) -> io::Result<(SignedHead, Snaps
     let (magic, rest) = header.split_at(MAGIC.len());
     let (length, digest) = rest.split_at(8);
     if magic != MAGIC {
-        return Err(invalid("it is of another version".to_owned()));
+        return Err(invalid("unknown format version of the base file".to_owned()));
     }
     let length = u64::from_be_bytes(length.try_into().unwrap_or_default());
     if length > 2 * MAX_SNAPSHOT_BYTES as u64 {
-        return Err(invalid("it is too large".to_owned()));
+        return Err(invalid("the base file is too large".to_owned()));
     }
     let mut body = Vec::new();
     file.take(length).read_to_end(&mut body)?;
     if blake3::hash(&body).as_bytes() != digest {
-        return Err(invalid("its digest does not match".to_owned()));
+        return Err(invalid("the file's digest does not match".to_owned()));
     }
     let mut reader = BufReader::new(zstd::stream::Decoder::new(body.as_slice())?);
     let head = read_head(&mut reader)?;
@@ -99,7 +99,7 @@ fn read_head(reader: &mut dyn Read) -> io::Result<SignedHead> {
     reader.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length) as usize;
     if length > MAX_HEAD_BYTES {
-        return Err(invalid("its head is too large".to_owned()));
+        return Err(invalid("the snapshot header is too large".to_owned()));
     }
     let mut message = vec![0; length];
     reader.read_exact(&mut message)?;
@@ -107,7 +107,7 @@ fn read_head(reader: &mut dyn Read) -> io::Result<SignedHead> {
     SignedHead::from_proto(message).map_err(|error| invalid(error.to_string()))
 }
 
-/// Removes what is older than the generations that are kept.
+/// Removes all but the newest [`GENERATIONS`] generations.
 pub(super) fn prune(dir: &Path) -> io::Result<()> {
     for generation in generations(dir)?.into_iter().skip(GENERATIONS) {
         fs::remove_file(base_path(dir, generation))?;

@@ -1,4 +1,4 @@
-//! Reads the state folder at start: the newest generation that verifies.
+//! Loads the state folder at startup, using the newest generation that verifies.
 
 use std::path::Path;
 
@@ -8,28 +8,28 @@ use meshgate_wire::{LeaderVerifier, SignedHead, Snapshot, verify};
 use super::log::Entry;
 use super::{Loaded, base, log, small_files};
 
-/// Where the writer goes on.
+/// The position at which the writer continues a generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Resume {
     pub(super) generation: u64,
     pub(super) base_bytes: u64,
-    /// Valid bytes of the log; what follows is torn.
+    /// The length of the valid part of the log. Anything after it is discarded.
     pub(super) log_bytes: u64,
     pub(super) log_entries: usize,
     pub(super) head: HeadId,
 }
 
-/// What was found.
+/// The result of loading a state folder.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     pub(super) loaded: Loaded,
-    /// The newest generation was used and can be continued.
+    /// Set if the newest generation was loaded, so that the writer can append to it.
     pub(super) resume: Option<Resume>,
     /// The highest generation number in use.
     pub(super) newest: u64,
 }
 
-/// Loads a folder. What can't be read is skipped, with a message.
+/// Loads a state folder. Unreadable parts are logged and skipped.
 pub(super) fn load(dir: &Path, mesh_id: &str, verifier: &dyn LeaderVerifier) -> Found {
     let mut found = Found::default();
     found.loaded.damaged = small_files::count_damaged(dir);
@@ -48,7 +48,7 @@ pub(super) fn load(dir: &Path, mesh_id: &str, verifier: &dyn LeaderVerifier) -> 
             }
             Err(error) => {
                 found.loaded.damaged += 1;
-                tracing::error!(generation, error, "a stored generation can't be used; an older one is tried");
+                tracing::error!(generation, error, "cannot load a stored generation; trying an older one");
             }
         }
     }
@@ -64,7 +64,7 @@ fn load_generation(
     let (head, snapshot, base_bytes) = base::read(dir, generation).map_err(|error| error.to_string())?;
     let (entries, torn) = log::read(dir, generation, head.id()).map_err(|error| error.to_string())?;
     if torn > 0 {
-        tracing::error!(generation, bytes = torn, "the end of a stored log is torn or damaged, and left out");
+        tracing::error!(generation, bytes = torn, "skipping the torn or corrupt tail of a stored log");
     }
     let mut resume = Resume { generation, base_bytes, log_bytes: 0, log_entries: 0, head: head.id() };
     let (head, snapshot, used) = replay(head, snapshot, &entries, mesh_id, verifier)?;
@@ -76,8 +76,9 @@ fn load_generation(
     Ok((head, snapshot, resume, torn > 0 || used < entries.len()))
 }
 
-/// Applies a log. Its last head vouches for everything before it, so one signature is checked, and what is before it may
-/// be by a CA that the mesh has no more. If that does not hold, every step is checked, up to the first that fails.
+/// Replays a log. The last header covers the whole resulting snapshot, so only its signature is checked, and earlier
+/// entries may come from a CA that has been rotated out. If that check fails, each entry is checked in order, and
+/// replay stops at the first bad one.
 fn replay(
     head: SignedHead,
     snapshot: Snapshot,
@@ -97,7 +98,7 @@ fn replay(
     for (used, entry) in entries.iter().enumerate() {
         let next = snapshot.apply(&entry.commit.changes);
         if let Err(error) = check(&entry.commit.head, &next, mesh_id, verifier) {
-            tracing::error!(error, head = %entry.commit.head.id(), "the stored log can't be used from here on");
+            tracing::error!(error, head = %entry.commit.head.id(), "invalid entry in the stored log; skipping the rest");
             return Ok((head, snapshot, used));
         }
         (head, snapshot) = (entry.commit.head.clone(), next);
@@ -105,14 +106,14 @@ fn replay(
     Ok((head, snapshot, entries.len()))
 }
 
-/// The head is of this mesh, signed by its leader, and covers exactly this snapshot.
+/// Checks that the header belongs to this mesh, is signed by a leader, and covers exactly this snapshot.
 fn check(head: &SignedHead, snapshot: &Snapshot, mesh_id: &str, verifier: &dyn LeaderVerifier) -> Result<(), String> {
     if head.head().mesh_id != mesh_id {
-        return Err(format!("it is of mesh {}", head.head().mesh_id));
+        return Err(format!("the snapshot belongs to mesh {}", head.head().mesh_id));
     }
     verify(head, verifier).map_err(|error| error.to_string())?;
     if head.roots() != snapshot.roots() {
-        return Err("its roots do not match its resources".to_owned());
+        return Err("the snapshot's root hashes do not match its resources".to_owned());
     }
     snapshot.check_limits().map_err(|error| error.to_string())
 }

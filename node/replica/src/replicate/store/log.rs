@@ -1,5 +1,5 @@
-//! The log of a generation: every applied delta after the base, each framed by length and digest.
-//! A torn tail is what a crash of the machine leaves: it is left out, and counted.
+//! The log of a generation: every delta applied after the base, each framed with its length and digest. A machine crash
+//! can leave a torn tail, which is skipped and counted.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -17,13 +17,13 @@ const LENGTH_BYTES: usize = 4;
 const DIGEST_BYTES: usize = 16;
 const FRAME_HEADER: usize = LENGTH_BYTES + DIGEST_BYTES;
 
-/// The largest delta that is worth a frame; a larger one makes a new base.
+/// Maximum size of a logged delta. A larger one starts a new generation.
 pub(super) const MAX_FRAME_BYTES: usize = 4 * 1024 * 1024;
 
-/// The longest log that is read; far above what [`super::writer`] lets one grow to.
+/// Maximum bytes read from a log. [`super::writer`] compacts long before this.
 const MAX_LOG_BYTES: u64 = 1024 * 1024 * 1024;
 
-/// A frame of a commit; `None` when it is too large for one.
+/// Encodes a commit as a frame, or returns `None` if it is too large.
 pub(super) fn frame(commit: &Commit) -> Option<Vec<u8>> {
     let delta = commit.to_proto();
     let length = delta.encoded_len();
@@ -38,15 +38,15 @@ pub(super) fn frame(commit: &Commit) -> Option<Vec<u8>> {
     Some(frame)
 }
 
-/// A commit of a log, and where its frame ends.
+/// A logged commit, and the offset at which its frame ends.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) commit: Commit,
     pub(super) end: u64,
 }
 
-/// The commits of a generation's log that follow one another from `base` on, up to the first
-/// frame that is torn, damaged or out of line; and the bytes from there on.
+/// Reads the consecutive commits that follow `base`, up to the first frame that is torn, corrupt or out of order. Also
+/// returns the number of bytes left unread.
 pub(super) fn read(dir: &Path, generation: u64, base: HeadId) -> io::Result<(Vec<Entry>, u64)> {
     let file = match File::open(log_path(dir, generation)) {
         Ok(file) => file,
@@ -70,7 +70,7 @@ pub(super) fn read(dir: &Path, generation: u64, base: HeadId) -> io::Result<(Vec
     Ok((entries, length - end))
 }
 
-/// The next commit, and the bytes of its frame.
+/// Decodes the next commit, and returns it with the length of its frame.
 fn next(rest: &mut Bytes) -> Option<(Commit, u64)> {
     let (length, _) = rest.split_first_chunk::<LENGTH_BYTES>()?;
     let length = u32::from_be_bytes(*length) as usize;

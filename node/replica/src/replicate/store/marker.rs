@@ -1,7 +1,7 @@
-//! Notes what is being applied, so that the next process knows what the last one died of.
+//! The crash marker: records which resources are being applied, so that the next process can tell what caused a crash.
 //!
-//! That is to outlive a process, not the machine. So it is on tmpfs, where no write waits for a disk: an apply makes it
-//! itself, and never goes on before it is made.
+//! The marker must survive the process, but not a reboot. It therefore lives on tmpfs, where a write never waits for a
+//! disk, and each apply can write it synchronously before it starts.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -13,28 +13,28 @@ use meshgate_core::replica::{Death, Suspects};
 
 use super::{Pair, small_files};
 
-/// What is being applied, behind its length, which is 0 while nothing is. The file is written over: to make it longer and
-/// shorter would cost more than all the rest.
+/// The file that lists the resources being applied, after a length that is 0 between applies. It is overwritten in
+/// place, because resizing it would cost more than the rest of the write.
 const APPLYING: &str = "applying";
-/// What a process died of, until something is applied.
+/// The file that lists the suspects of the last crash, until an apply succeeds.
 const SUSPECTS: &str = "suspects";
 
-/// More pairs than this are no suspects: it is a first fill, not a change.
+/// An update with more resources than this is not marked, because it is an initial load and not a change.
 const MAX_PAIRS: usize = 4096;
 
-/// The marker of one peer. Its failures are logged, and stop nothing.
+/// The crash marker of one peer. Its I/O errors are logged, and never stop an apply.
 pub(in crate::replicate) struct Marker {
     dir: PathBuf,
     /// `None` where it could not be opened.
     file: Option<File>,
     suspects: Suspects,
-    /// The last write failed; that the next one does is no news.
+    /// Whether the last write failed. Repeated failures are logged once.
     failed: bool,
 }
 
 impl Marker {
-    /// Opens the one in `dir`, and counts the death that it tells of. Returns also what is quarantined, which is kept in
-    /// the state folder.
+    /// Opens the marker in `dir`, and counts the crash that it records, if any. Also returns the quarantined resources,
+    /// which are stored in the state folder.
     pub(in crate::replicate) fn open(dir: &Path, state_dir: &Path) -> (Marker, BTreeSet<Pair>) {
         let suspects = small_files::read(&dir.join(SUSPECTS)).ok().flatten().and_then(|body| decode(&body));
         let mut marker = Marker { dir: dir.into(), file: None, suspects: suspects.unwrap_or_default(), failed: false };
@@ -48,19 +48,22 @@ impl Marker {
         fs::create_dir_all(&self.dir)?;
         let file = File::options().read(true).write(true).create(true).truncate(false).open(self.dir.join(APPLYING))?;
         let Some(marked) = marked(self.file.insert(file))? else { return Ok(()) };
-        // First: a death is counted once.
+        // Clear the marker first, so that a crash is counted only once.
         self.write(&[])?;
         match marked.died(&self.suspects) {
             Death::Suspect(suspects) => {
-                tracing::warn!(resources = suspects.pairs.len(), "the last process died while applying a change");
+                tracing::warn!(
+                    resources = suspects.pairs.len(),
+                    "the previous process crashed while applying a change"
+                );
                 self.suspects = suspects;
                 small_files::replace(&self.dir, SUSPECTS, &encode(&self.suspects), false)
             }
             Death::Quarantine(pairs) => {
-                tracing::error!(resources = pairs.len(), "two processes died while applying these: they are held back");
+                tracing::error!(resources = pairs.len(), "quarantining resources that crashed the process repeatedly");
                 quarantine.extend(pairs);
                 if let Err(error) = small_files::write_quarantine(state_dir, quarantine) {
-                    tracing::warn!(folder = %state_dir.display(), %error, "the quarantine can't be written");
+                    tracing::warn!(folder = %state_dir.display(), %error, "cannot write the quarantine");
                     return Ok(());
                 }
                 self.acquit()
@@ -68,7 +71,7 @@ impl Marker {
         }
     }
 
-    /// These are about to be applied.
+    /// Records the resources that are about to be applied.
     pub(in crate::replicate) fn set(&mut self, pairs: Vec<Pair>) {
         if (1..=MAX_PAIRS).contains(&pairs.len()) {
             let written = self.write(&small_files::sealed(&encode(&self.suspects.mark(pairs))));
@@ -76,7 +79,7 @@ impl Marker {
         }
     }
 
-    /// The process has survived them.
+    /// Clears the marker and the suspects, after an apply that did not crash.
     pub(in crate::replicate) fn clear(&mut self) {
         let written = self.write(&[]).and_then(|()| self.acquit());
         self.note(written);
@@ -95,12 +98,12 @@ impl Marker {
     fn note(&mut self, result: io::Result<()>) {
         if let (false, Err(error)) = (std::mem::replace(&mut self.failed, result.is_err()), result) {
             let folder = self.dir.display();
-            tracing::warn!(%folder, %error, "what is applied can't be noted; a death while applying is not counted");
+            tracing::warn!(%folder, %error, "cannot write the crash marker; crashes will not lead to quarantine");
         }
     }
 }
 
-/// What the file says is being applied. Half of it, of a process that was killed while it wrote, says nothing.
+/// Reads the marked resources. A torn marker, from a process killed during the write, counts as none.
 fn marked(file: &File) -> io::Result<Option<Suspects>> {
     let mut all = Vec::new();
     file.take(small_files::MAX_BYTES).read_to_end(&mut all)?;
@@ -129,7 +132,7 @@ mod tests {
         names.split_whitespace().map(|name| (Key::new(Kind::Service, "shop", name), Digest([7; 32]))).collect()
     }
 
-    /// A process starts, does something, and ends without another word. Returns what it found quarantined.
+    /// Simulates a process that starts, runs `does` and ends without cleanup. Returns the quarantine that it found.
     fn process(dir: &Path, does: impl FnOnce(&mut Marker)) -> Vec<Pair> {
         let (mut marker, quarantine) = Marker::open(&dir.join("run"), dir);
         does(&mut marker);
@@ -140,7 +143,7 @@ mod tests {
     fn two_deaths_quarantine_what_they_have_in_common() {
         let dir = tempfile::tempdir().unwrap();
         process(dir.path(), |marker| marker.set(pairs("a b")));
-        // Restarts while nothing is applied are no deaths, and forget none.
+        // A restart between applies does not count as a crash, and does not clear the suspects.
         (0..3).for_each(|_| assert_eq!(process(dir.path(), |_| ()), []));
         assert_eq!(process(dir.path(), |marker| marker.set(pairs("b c"))), []);
         assert_eq!(process(dir.path(), |_| ()), pairs("b"));

@@ -1,8 +1,8 @@
-//! The state folder: the last good state survives the process.
+//! The state folder, which persists the last known good state across restarts.
 //!
-//! Three generations of a base file and a log of the deltas applied after it, and the fence (highest
-//! epoch ever accepted). One thread does all writing behind a bounded queue; trouble with the disk raises an alarm
-//! and never stops an apply.
+//! It holds three generations, each a base file with a log of later deltas, and the fence (the highest epoch ever
+//! accepted). One thread does all writing, behind a bounded queue. Disk failures raise an alarm and never stop an
+//! apply.
 
 mod base;
 #[cfg(feature = "fuzzing")]
@@ -31,35 +31,35 @@ pub(super) use marker::Marker;
 pub(super) use meshgate_core::replica::Pair;
 use writer::Writer;
 
-/// Commands that may wait for the disk. When they fill up, a fresh base is written later instead.
+/// Capacity of the writer's queue. If it overflows, the writer later starts a new generation instead.
 const QUEUE: usize = 256;
 
 /// How long the first apply of a new epoch waits for the fence to be on disk.
 const FENCE_WAIT: Duration = Duration::from_secs(2);
 
-/// Writes that take longer than this raise the alarm: a crash of the machine would lose so much.
+/// A write that takes longer than this raises the alarm, because a machine crash would lose that much.
 const LATE: Duration = Duration::from_secs(2);
 
-/// How long the end of the process waits for the last writes.
+/// How long shutdown waits for the last writes.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 
-/// The bytes that serve for resources whose newest ones are held back.
+/// The last known good version of each held-back resource.
 pub(super) type Serving = BTreeMap<Key, Bytes>;
 
-/// What the folder held at start.
+/// The contents of the state folder at startup.
 #[derive(Debug, Default)]
 pub(super) struct Loaded {
     /// The highest epoch ever accepted.
     pub(super) fence: u64,
     /// The newest state that verifies.
     pub(super) state: Option<(SignedHead, Snapshot)>,
-    /// What goes on serving for resources that are held back.
+    /// The last known good versions of held-back resources.
     pub(super) serving: Serving,
-    /// Files, and ends of logs, that can't be believed.
+    /// The number of corrupt files and log tails.
     pub(super) damaged: usize,
 }
 
-/// Commands to the thread.
+/// A command to the writer thread.
 enum Command {
     /// A commit, and when it was applied.
     Append(Arc<Commit>, Instant),
@@ -67,28 +67,28 @@ enum Command {
     Close(oneshot::Sender<()>),
 }
 
-/// What the handle and the thread share.
+/// State shared by the handle and the writer thread.
 #[derive(Debug)]
 struct Shared {
-    /// The state as it should be on disk. Held only to copy in or out.
+    /// The latest applied state. The lock is held only to copy it in or out.
     latest: Mutex<Option<(SignedHead, Snapshot)>>,
-    /// A command was lost: the log has a gap.
+    /// Set when a commit did not fit in the queue, which leaves a gap in the log.
     gap: AtomicBool,
-    /// The epoch that has to be on disk.
+    /// The fence that must be persisted.
     fence: AtomicU64,
-    /// What serves for held resources, if that is not on disk yet.
+    /// Last known good versions that have not been written yet.
     serving: Mutex<Option<Serving>>,
-    /// Why the state can't be kept, if so.
+    /// The alarm: the reason why the state cannot be persisted, if any.
     failed: watch::Sender<Option<String>>,
     work: Mutex<Work>,
 }
 
-/// What the thread is at.
+/// The progress of the writer thread.
 #[derive(Debug, Default)]
 struct Work {
-    /// Since when it, or what it writes, waits; `None` while it has nothing to do.
+    /// The time since which the current write has been pending. `None` while the thread is idle.
     since: Option<Instant>,
-    /// The alarm is raised for it, until something is written in time.
+    /// Whether the alarm was raised for a slow write. A write that finishes in time clears it.
     late: bool,
 }
 
@@ -97,19 +97,19 @@ impl Shared {
         self.work.lock()
     }
 
-    /// The thread begins to write what has waited since then.
+    /// Records the start of a write that has been pending since `since`.
     fn begins(&self, since: Instant) {
         self.work().since = Some(since);
     }
 
-    /// It is done. True: in time again, after the alarm was raised.
+    /// Records the end of a write. Returns true if it is the first timely one after a slow-write alarm.
     fn done(&self) -> bool {
         let mut work = self.work();
         let in_time = work.since.take().is_none_or(|since| since.elapsed() <= LATE);
         in_time && std::mem::take(&mut work.late)
     }
 
-    /// Raises the alarm when a write hangs, which the thread can't say itself.
+    /// Raises the alarm if a write hangs, which the blocked thread cannot do itself.
     fn look(&self, now: Instant) {
         let mut work = self.work();
         if !work.late && work.since.is_some_and(|since| now.saturating_duration_since(since) > LATE) {
@@ -136,10 +136,10 @@ impl Shared {
                 Some(reason) => {
                     tracing::error!(
                         reason,
-                        "the configuration can't be kept on disk; serving goes on, check the state folder"
+                        "cannot persist the configuration; serving continues, check the state folder"
                     );
                 }
-                None => tracing::info!("the configuration is kept on disk again"),
+                None => tracing::info!("the configuration is persisted again"),
             }
             *now = failure;
             true
@@ -147,8 +147,8 @@ impl Shared {
     }
 }
 
-/// Why nothing can be kept when the thread is gone.
-const DEAD: &str = "the thread that writes it has died; restart this process";
+/// The alarm's reason when the writer thread has died.
+const DEAD: &str = "the state writer thread has died; restart this process";
 
 /// Raises the alarm when the thread panics.
 struct AlarmOnPanic(Arc<Shared>);
@@ -161,7 +161,7 @@ impl Drop for AlarmOnPanic {
     }
 }
 
-/// The handle. Its owner is the replica.
+/// The handle of the state folder, owned by the replica.
 pub(super) struct Store {
     queue: SyncSender<Command>,
     shared: Arc<Shared>,
@@ -194,22 +194,22 @@ impl Store {
             writer.run(&commands);
         });
         if let Err(error) = spawned {
-            shared.report(Some(format!("no thread for it: {error}")));
+            shared.report(Some(format!("cannot start the state writer thread: {error}")));
         }
         (Store { queue, shared }, found.loaded)
     }
 
-    /// Why the state can't be kept, if so.
+    /// Subscribes to the alarm: the reason why the state cannot be persisted, if any.
     pub(super) fn failed(&self) -> watch::Receiver<Option<String>> {
         self.shared.failed.subscribe()
     }
 
-    /// Raises the alarm if the disk hangs. To be called about every second.
+    /// Raises the alarm if a write hangs. Call it about once a second.
     pub(super) fn look(&self) {
         self.shared.look(Instant::now());
     }
 
-    /// Stores what goes on serving for held resources, before the next commit.
+    /// Sets the last known good versions of held-back resources. They are written before the next commit.
     pub(super) fn keep_serving(&self, serving: Serving) {
         *self.shared.serving.lock() = Some(serving);
     }
@@ -224,10 +224,10 @@ impl Store {
         }
     }
 
-    /// Makes an epoch the fence and waits (not for ever) until it is on disk.
+    /// Raises the fence to `epoch`, and waits up to [`FENCE_WAIT`] for it to be on disk.
     pub(super) async fn fence(&self, epoch: u64) {
         let (done, wait) = oneshot::channel();
-        // Where the queue is full or the disk slow, the thread writes it when it can.
+        // Set it first, so that the thread writes it later even if the queue is full or the wait times out.
         self.shared.fence.fetch_max(epoch, Ordering::AcqRel);
         let queued = self.queue.try_send(Command::Fence(done)).is_ok();
         let kept = queued && matches!(tokio::time::timeout(FENCE_WAIT, wait).await, Ok(Ok(true)));
@@ -236,7 +236,7 @@ impl Store {
         }
     }
 
-    /// Waits (not for ever) until everything is on disk.
+    /// Waits up to [`CLOSE_WAIT`] for all pending writes to be on disk.
     pub(super) async fn close(&self) {
         let (done, wait) = oneshot::channel();
         if self.queue.try_send(Command::Close(done)).is_ok() {

@@ -1,5 +1,5 @@
-//! Small files that are written whole: the fence, the suspects, the quarantine, what serves instead of it.
-//! Each ends with a digest of what precedes it, so that half a file is no file.
+//! Small files that are replaced atomically: the fence, the crash suspects, the quarantine and the last known good
+//! versions. Each ends with a digest of its content, so a torn file is detected.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -16,68 +16,68 @@ use super::{Pair, Serving};
 
 /// The highest epoch ever accepted.
 const FENCE: &str = "fence";
-/// What is held back because it killed the process twice.
+/// The resources that are held back because applying them crashed the process repeatedly.
 const QUARANTINE: &str = "quarantine";
 
-/// What serves for resources that are held back.
+/// The last known good versions of held-back resources.
 const SERVING: &str = "serving";
 
-/// Resources that are quarantined at most.
+/// Maximum quarantined resources that are stored.
 const MAX_QUARANTINED: usize = 16 * 1024;
 
-/// The largest of these files.
+/// Maximum bytes read from one of these files.
 pub(super) const MAX_BYTES: u64 = 32 * 1024 * 1024;
 
-/// The largest content of one that is written with resources.
+/// Maximum content size of the [`SERVING`] file.
 const MAX_SERVING: usize = 24 * 1024 * 1024;
 
 const DIGEST_BYTES: usize = 32;
 
-/// How many of the files can't be believed; says which, and what follows.
+/// Counts the corrupt files, and logs each one with the consequence.
 pub(super) fn count_damaged(dir: &Path) -> usize {
     let files = [
-        (FENCE, "only the stored head keeps older leaders out"),
-        (QUARANTINE, "what killed two processes is applied again"),
+        (FENCE, "only the stored snapshot's epoch fences off older leaders"),
+        (QUARANTINE, "quarantined resources will be applied again"),
         (SERVING, "resources that are held back are not served"),
     ];
     let damaged = |(name, consequence): &(&str, &str)| {
         let error = read(&dir.join(name)).err()?;
-        tracing::error!(file = name, %error, "a file of the state folder can't be used: {consequence}");
+        tracing::error!(file = name, %error, "cannot read a file in the state folder: {consequence}");
         Some(())
     };
     files.iter().filter_map(damaged).count()
 }
 
-/// Reads the fence; 0 when there is none, or none that can be believed.
+/// Reads the fence. Returns 0 if the file is missing or corrupt.
 pub(super) fn read_fence(dir: &Path) -> u64 {
     let body = read(&dir.join(FENCE)).ok().flatten();
     body.and_then(|body| body.as_slice().try_into().ok()).map_or(0, u64::from_be_bytes)
 }
 
-/// Writes the fence: on disk when this returns.
+/// Writes the fence durably.
 pub(super) fn write_fence(dir: &Path, epoch: u64) -> io::Result<()> {
     replace(dir, FENCE, &epoch.to_be_bytes(), true)
 }
 
-/// The quarantine. It is by content: a resource that changes leaves it by itself. And by executable: another one may have
-/// been made because of it.
+/// Reads the quarantine. Entries are content hashes, so editing a resource releases it. The quarantine applies only to
+/// the executable that wrote it, because a new build may have fixed the crash.
 pub(super) fn read_quarantine(dir: &Path) -> BTreeSet<Pair> {
     let Some(body) = read(&dir.join(QUARANTINE)).ok().flatten() else { return BTreeSet::new() };
     let Some(pairs) = body.strip_prefix(executable().as_bytes()) else {
-        tracing::info!("what the last version of meshgate died of is tried again with this one");
+        tracing::info!("meshgate version changed; retrying quarantined resources");
         return BTreeSet::new();
     };
     decode_pairs(pairs).map(BTreeSet::from_iter).unwrap_or_default()
 }
 
-/// Tells this build from others by version, size and age: a start does not wait for all of its file to be read.
+/// Identifies this build by version, file size and modification time. Hashing the executable would slow startup.
 fn executable() -> blake3::Hash {
     let meta = fs::metadata("/proc/self/exe").ok();
     let stamp = meta.map(|meta| (meta.len(), meta.modified().ok()));
     blake3::hash(format!("{} {stamp:?}", env!("CARGO_PKG_VERSION")).as_bytes())
 }
 
-/// Writes it: on disk when this returns.
+/// Writes the quarantine durably.
 pub(super) fn write_quarantine(dir: &Path, pairs: &BTreeSet<Pair>) -> io::Result<()> {
     let mut body = executable().as_bytes().to_vec();
     // Beyond the bound the file could not be read back.
@@ -85,7 +85,7 @@ pub(super) fn write_quarantine(dir: &Path, pairs: &BTreeSet<Pair>) -> io::Result
     replace(dir, QUARANTINE, &body, true)
 }
 
-/// Reads what serves for held resources; nothing when that can't be believed.
+/// Reads the last known good versions. Returns none if the file is missing or corrupt.
 pub(super) fn read_serving(dir: &Path) -> Serving {
     let leaves = |body: Vec<u8>| {
         let (mut body, mut serving) = (Bytes::from(body), Serving::new());
@@ -98,7 +98,7 @@ pub(super) fn read_serving(dir: &Path) -> Serving {
     read(&dir.join(SERVING)).ok().flatten().and_then(leaves).unwrap_or_default()
 }
 
-/// Writes it: on disk when this returns.
+/// Writes the last known good versions durably.
 pub(super) fn write_serving(dir: &Path, serving: &Serving) -> io::Result<()> {
     let mut body = Vec::new();
     for (key, value) in serving {
@@ -129,7 +129,7 @@ pub(super) fn decode_pairs(mut body: &[u8]) -> Option<Vec<Pair>> {
     Some(pairs)
 }
 
-/// Reads such a file; `None` when there is none.
+/// Reads a file and checks its digest. Returns `None` if it does not exist.
 pub(super) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let file = match File::open(path) {
         Ok(file) => file,
@@ -141,18 +141,18 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(unsealed(&body)?.to_vec()))
 }
 
-/// What is before a digest that matches.
+/// Checks the trailing digest, and returns the content before it.
 pub(super) fn unsealed(body: &[u8]) -> io::Result<&[u8]> {
     let Some((content, digest)) = body.split_last_chunk::<DIGEST_BYTES>() else {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "it is cut off"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is truncated"));
     };
     if blake3::hash(content).as_bytes() != digest {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "its digest does not match"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the file's digest does not match"));
     }
     Ok(content)
 }
 
-/// Replaces such a file in one step; `sync`: it is on disk when this returns.
+/// Replaces a file atomically. If `sync` is set, it is on disk when this returns.
 pub(super) fn replace(dir: &Path, name: &str, content: &[u8], sync: bool) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;
@@ -164,7 +164,7 @@ pub(super) fn replace(dir: &Path, name: &str, content: &[u8], sync: bool) -> io:
     if sync { sync_dir(dir) } else { Ok(()) }
 }
 
-/// A content with its digest.
+/// Appends the digest to `content`.
 pub(super) fn sealed(content: &[u8]) -> Vec<u8> {
     [content, blake3::hash(content).as_bytes()].concat()
 }

@@ -1,4 +1,4 @@
-//! The small files, what is read back, and the alarm.
+//! Tests of the state folder: the small files, loading, and the alarm.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,7 @@ fn the_quarantine_is_not_for_another_executable() {
     assert_eq!(small_files::read_quarantine(dir.path()), BTreeSet::new());
 }
 
-/// Believes one key.
+/// A verifier that trusts one key.
 struct Believes(Vec<u8>);
 
 impl LeaderVerifier for Believes {
@@ -152,10 +152,10 @@ async fn a_write_that_hangs_raises_the_alarm_until_one_is_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = Store::open(dir.path(), "mesh", &NoLeader);
     let mut failed = store.failed();
-    // It has started, and has nothing to do.
+    // After this the writer thread is running and idle.
     store.fence(1).await;
     {
-        // The thread hangs where it takes the state to write a base of.
+        // Holding this lock blocks the thread when it reads the state for a new base.
         let _held = store.shared.latest.lock();
         assert!(store.queue.send(Command::Close(oneshot::channel().0)).is_ok());
         while failed.borrow().is_none() {

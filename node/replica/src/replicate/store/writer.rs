@@ -15,22 +15,22 @@ use super::{Command, Shared, base, log, small_files};
 
 /// The log is synced at most this often.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
-/// After an error, a fresh base is tried this much later.
+/// Delay after an error before a new generation is tried.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// A log is compacted when it is longer than this and than its base.
 const COMPACT_BYTES: u64 = 4 * 1024 * 1024;
 /// A log is compacted when it has more entries than this, because a start replays them.
 const COMPACT_ENTRIES: usize = 4096;
-/// While writes came late, how soon it is looked whether they still do.
+/// Wake-up interval during a slow-write alarm, so that the alarm clears soon after the disk recovers.
 const LATE_LOOK: Duration = Duration::from_millis(100);
-/// How long the thread sleeps with nothing due.
+/// Wake-up interval when nothing is due.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// The generation that is being written.
 struct Open {
     log: File,
     state: Resume,
-    /// Since when there is something unsynced.
+    /// The time of the oldest unsynced write.
     dirty: Option<Instant>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Writer {
     newest: u64,
     /// The highest fence that this thread has written.
     fence: u64,
-    /// After an error: when to try again.
+    /// The time of the next retry after an error.
     retry: Option<Instant>,
 }
 
@@ -52,7 +52,7 @@ impl Writer {
         if let Some(resume) = resume {
             match writer.reopen(resume) {
                 Ok(open) => writer.open = Some(open),
-                Err(error) => writer.failed("the log can't be opened", &error),
+                Err(error) => writer.failed("cannot open the log", &error),
             }
         }
         writer
@@ -84,7 +84,7 @@ impl Writer {
         self.sync();
     }
 
-    /// How long nothing is due.
+    /// The time until the next sync or retry is due.
     fn due(&self) -> Duration {
         if self.shared.work().late {
             return LATE_LOOK;
@@ -101,7 +101,7 @@ impl Writer {
                 let written = self.write_fence();
                 match &written {
                     Ok(()) => self.works(),
-                    Err(error) => self.failed("the fence can't be written", error),
+                    Err(error) => self.failed("cannot write the fence", error),
                 }
                 let _ = done.send(written.is_ok());
             }
@@ -113,7 +113,7 @@ impl Writer {
         }
     }
 
-    /// Brings the fence on disk, if it is not there.
+    /// Writes the fence if it has been raised.
     fn write_fence(&mut self) -> io::Result<()> {
         let wanted = self.shared.fence.load(Ordering::Acquire);
         if wanted > self.fence {
@@ -123,7 +123,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Brings on disk what serves for held resources, if it is not there.
+    /// Writes the last known good versions if they have changed.
     fn write_serving(&self) -> io::Result<()> {
         let waiting = || self.shared.serving.lock();
         let Some(serving) = waiting().take() else { return Ok(()) };
@@ -134,8 +134,8 @@ impl Writer {
         written
     }
 
-    /// Something was written: clears the alarm of a write that only came late. One of a failed
-    /// write stays until there is a fresh base.
+    /// Called after a successful write. Clears an alarm for a slow write. An alarm for a failed write stays until a new
+    /// generation has been written.
     fn works(&mut self) {
         let in_time = !self.shared.work().late;
         if in_time && self.retry.is_none() && self.fence >= self.shared.fence.load(Ordering::Acquire) {
@@ -154,9 +154,10 @@ impl Writer {
             self.open = None;
             return;
         };
-        // First, or a restart in between would find neither version of what is held back.
+        // Write these before the log entry. Otherwise a restart in between would find no usable version of a held-back
+        // resource.
         if let Err(error) = self.write_serving() {
-            return self.failed("what serves for held resources can't be written", &error);
+            return self.failed("cannot write the last known good versions", &error);
         }
         let Some(open) = &mut self.open else { return };
         match open.log.write_all(&frame) {
@@ -166,15 +167,15 @@ impl Writer {
                 open.state.head = commit.head.id();
                 open.dirty.get_or_insert_with(Instant::now);
             }
-            Err(error) => return self.failed("the log can't be written", &error),
+            Err(error) => return self.failed("cannot write the log", &error),
         }
         match self.write_fence() {
             Ok(()) => self.works(),
-            Err(error) => self.failed("the fence can't be written", &error),
+            Err(error) => self.failed("cannot write the fence", &error),
         }
     }
 
-    /// Whatever is due besides commands.
+    /// Performs the compaction, retry and sync that are due.
     fn maintain(&mut self) {
         let now = Instant::now();
         if self.retry.is_some_and(|at| at > now) {
@@ -210,22 +211,22 @@ impl Writer {
                 self.retry = None;
                 self.shared.report(None);
             }
-            Err(error) => self.failed("a base can't be written", &error),
+            Err(error) => self.failed("cannot write a base file", &error),
         }
     }
 
-    /// After an error, with no state to keep yet: the fence is all there is to write.
+    /// Retries after an error when no snapshot has been applied yet, so only the fence needs writing.
     fn recover(&mut self) {
         if self.retry.take().is_none() {
             return;
         }
         match std::fs::create_dir_all(&self.dir).and_then(|()| self.write_fence()) {
             Ok(()) => self.works(),
-            Err(error) => self.failed("the fence can't be written", &error),
+            Err(error) => self.failed("cannot write the fence", &error),
         }
     }
 
-    /// Opens the log of a generation and cuts off what is torn.
+    /// Opens the log of a generation, and truncates any torn tail.
     fn reopen(&self, state: Resume) -> io::Result<Open> {
         let path = base::log_path(&self.dir, state.generation);
         let log = OpenOptions::new().create(true).append(true).open(path)?;
@@ -236,16 +237,16 @@ impl Writer {
 
     fn sync(&mut self) {
         let Some(open) = &mut self.open else { return };
-        // Open files take what is written also after somebody removed them.
+        // Writes to a deleted file still succeed, so check that it exists.
         let is_there = |()| std::fs::metadata(base::log_path(&self.dir, open.state.generation));
         if open.dirty.take().is_some()
             && let Err(error) = open.log.sync_data().and_then(is_there)
         {
-            self.failed("the log can't be synced", &error);
+            self.failed("cannot sync the log", &error);
         }
     }
 
-    /// Raises the alarm; a fresh base is tried later and clears it.
+    /// Raises the alarm and schedules a new generation, which clears the alarm if it succeeds.
     fn failed(&mut self, what: &str, error: &io::Error) {
         self.open = None;
         self.retry = Some(Instant::now() + RETRY_AFTER);
