@@ -16,6 +16,78 @@ pub mod prefetch {
     pub fn whole<T>(_shared: &Arc<T>) {}
 }
 
+/// Functions over lists of filters. The proxy runs its filter pipeline instead.
+pub mod filter {
+    use http::HeaderMap;
+
+    use crate::filter::{MatchedPath, apply_rewrite, modify_headers};
+    use crate::sanitize::Refused;
+    use crate::snapshot::{BackendTarget, Cors, Filter, Redirect};
+
+    /// The mirror targets sampled for a request. `random` returns one uniformly distributed number per mirror.
+    pub fn mirrors(filters: &[Filter], mut random: impl FnMut() -> u32) -> impl Iterator<Item = &BackendTarget> {
+        filters.iter().filter_map(move |filter| match filter {
+            Filter::Mirror(mirror) => mirror.samples(random()).then_some(&mirror.target),
+            _ => None,
+        })
+    }
+
+    /// The maximum size of a request body in bytes, if there is a limit.
+    pub fn body_size(filters: &[Filter]) -> Option<u64> {
+        filters.iter().find_map(|filter| match filter {
+            Filter::BodySize(most) => Some(*most),
+            _ => None,
+        })
+    }
+
+    /// The redirect that applies to a request, if any. `tls` tells whether the client used TLS.
+    pub fn redirect(filters: &[Filter], tls: impl Fn() -> bool) -> Option<&Redirect> {
+        filters.iter().find_map(|filter| match filter {
+            Filter::Redirect(redirect) if !(redirect.unless_tls && tls()) => Some(redirect),
+            _ => None,
+        })
+    }
+
+    /// Applies the request-side filters to the headers and returns the rewritten path, if any. A rewritten host is stored
+    /// in `Host`. If there are several rewrites, each starts from `path` and the last one wins.
+    ///
+    /// # Errors
+    /// The client's path would escape a rewrite template.
+    pub fn apply_request(
+        filters: &[Filter],
+        path: &str,
+        matched: MatchedPath<'_>,
+        headers: &mut HeaderMap,
+    ) -> Result<Option<String>, Refused> {
+        let mut result = None;
+        for filter in filters {
+            match filter {
+                Filter::RequestHeaders(modifier) => modify_headers(modifier, headers),
+                Filter::Rewrite(rewrite) => result = apply_rewrite(rewrite, path, matched, headers)?.or(result),
+                _ => {}
+            }
+        }
+        Ok(result)
+    }
+
+    /// Applies the response-side filters.
+    pub fn apply_response(filters: &[Filter], headers: &mut HeaderMap) {
+        for filter in filters {
+            if let Filter::ResponseHeaders(modifier) = filter {
+                modify_headers(modifier, headers);
+            }
+        }
+    }
+
+    /// The policy of a rule, if it has one.
+    pub fn cors(filters: &[Filter]) -> Option<&Cors> {
+        filters.iter().find_map(|filter| match filter {
+            Filter::Cors(cors) => Some(cors),
+            _ => None,
+        })
+    }
+}
+
 impl Table {
     /// Does nothing: [`Table::decide`] needs no prefetch hint.
     #[doc(hidden)]

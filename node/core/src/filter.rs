@@ -6,12 +6,14 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use crate::expression::Expression;
 use crate::sanitize::Refused;
 use crate::sanitize::path::{assembled, rewritten};
-use crate::snapshot::{BackendTarget, Filter, HeaderModifier, PathRewrite, Redirect, Rewrite};
+use crate::snapshot::{HeaderModifier, PathRewrite, Redirect, Rewrite};
 
 mod cors;
 mod sign_in;
 
-pub use cors::{allow_origin, cors, preflight};
+#[doc(hidden)]
+pub use crate::compat::filter::*;
+pub use cors::{allow_origin, preflight};
 pub use sign_in::{VARIABLES, sign_in};
 
 /// The rejection for a path whose captured groups would escape the rewrite template.
@@ -44,30 +46,6 @@ pub struct RedirectContext<'a> {
     pub query: Option<&'a str>,
     /// How the path was matched.
     pub matched: MatchedPath<'a>,
-}
-
-/// The mirror targets sampled for a request. `random` returns one uniformly distributed number per mirror.
-pub fn mirrors(filters: &[Filter], mut random: impl FnMut() -> u32) -> impl Iterator<Item = &BackendTarget> {
-    filters.iter().filter_map(move |filter| match filter {
-        Filter::Mirror(mirror) => mirror.samples(random()).then_some(&mirror.target),
-        _ => None,
-    })
-}
-
-/// The maximum size of a request body in bytes, if there is a limit.
-pub fn body_size(filters: &[Filter]) -> Option<u64> {
-    filters.iter().find_map(|filter| match filter {
-        Filter::BodySize(most) => Some(*most),
-        _ => None,
-    })
-}
-
-/// The redirect that applies to a request, if any. `tls` tells whether the client used TLS.
-pub fn redirect(filters: &[Filter], tls: impl Fn() -> bool) -> Option<&Redirect> {
-    filters.iter().find_map(|filter| match filter {
-        Filter::Redirect(redirect) if !(redirect.unless_tls && tls()) => Some(redirect),
-        _ => None,
-    })
 }
 
 /// The `Location` of a redirect (HTTPRouteFilter RequestRedirect: scheme, port and path rules).
@@ -184,30 +162,6 @@ pub fn modifiable(name: &str) -> Option<HeaderName> {
     HeaderName::from_bytes(name.as_bytes()).ok().filter(|name| !OURS.contains(name))
 }
 
-/// Applies the request-side filters to the headers and returns the rewritten path, if any. A rewritten host is stored
-/// in `Host`. If there are several rewrites, each starts from `path` and the last one wins.
-///
-/// # Errors
-/// The client's path would escape a rewrite template.
-pub fn apply_request(
-    filters: &[Filter],
-    path: &str,
-    matched: MatchedPath<'_>,
-    headers: &mut HeaderMap,
-) -> Result<Option<String>, Refused> {
-    let mut result = None;
-    for filter in filters {
-        match filter {
-            Filter::RequestHeaders(modifier) => modify_headers(modifier, headers),
-            Filter::Rewrite(rewrite) => result = apply_rewrite(rewrite, path, matched, headers)?.or(result),
-            Filter::ResponseHeaders(_) | Filter::Redirect(_) | Filter::Mirror(_) | Filter::Cors(_) => {}
-            Filter::Clients(_) | Filter::Limits(_) | Filter::BodySize(_) => {}
-            Filter::BasicAuth(_) | Filter::ExternalAuth(_) => {}
-        }
-    }
-    Ok(result)
-}
-
 /// Applies a rewrite: puts a new host into `Host`, and returns the new path if there is one.
 ///
 /// # Errors
@@ -226,19 +180,11 @@ pub fn apply_rewrite(
     rewrite.path.as_ref().map_or(Ok(None), |new| rewrite_path(new, path, matched))
 }
 
-/// Applies the response-side filters.
-pub fn apply_response(filters: &[Filter], headers: &mut HeaderMap) {
-    for filter in filters {
-        if let Filter::ResponseHeaders(modifier) = filter {
-            modify_headers(modifier, headers);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::expression::{Expressions, Place};
+    use crate::snapshot::{BackendTarget, Filter};
 
     const REDIRECT: Redirect = Redirect {
         scheme: None,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::sanitize::Cidr;
 
 mod access;
+mod filter;
 mod host;
 mod key;
 mod labels;
@@ -21,6 +22,7 @@ mod tls;
 mod tls_host;
 
 pub use access::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords};
+pub use filter::*;
 pub use host::{HostPattern, Specificity};
 pub use key::{Key, Kind, Root};
 pub use labels::{LabelRequirement, LabelSelector, Labels};
@@ -30,9 +32,8 @@ pub use policy::{
     NetworkPolicy, NetworkPort, NetworkRule, PathRange,
 };
 pub use route::{
-    Attachment, Backend, BackendTarget, Cors, Filter, HeaderModifier, HttpMatch, Mirror, PathMatch, PathRewrite,
-    Redirect, Retry, Rewrite, Route, RouteHost, RpcMatch, Rule, SameSite, SessionCookie, SessionPersistence,
-    StringMatch, Timeouts, ValueMatch,
+    Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, Route, RouteHost, RpcMatch, Rule, SameSite,
+    SessionCookie, SessionPersistence, StringMatch, Timeouts, ValueMatch,
 };
 
 pub use tls::{

@@ -7,15 +7,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Method};
 
-use crate::snapshot::{Cors, Filter};
-
-/// The policy of a rule, if it has one.
-pub fn cors(filters: &[Filter]) -> Option<&Cors> {
-    filters.iter().find_map(|filter| match filter {
-        Filter::Cors(cors) => Some(cors),
-        _ => None,
-    })
-}
+use crate::snapshot::Cors;
 
 /// The headers of a preflight response, which is a local 204. Returns `None` if the request is not a preflight
 /// (`OPTIONS` with `Origin` and `Access-Control-Request-Method`).

@@ -1,8 +1,8 @@
-//! Route resources: attachments, matches, filters and backends.
+//! Route resources: attachments, matches and backends.
 
 use std::time::Duration;
 
-use super::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, HostPattern, Key};
+use super::{Filter, HostPattern, Key};
 
 /// A route: its attachments to listeners, and its rules.
 #[derive(Clone, Debug, PartialEq)]
@@ -129,132 +129,6 @@ pub enum StringMatch {
     Regex(String),
 }
 
-/// A processing step for a request or its response.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Filter {
-    /// `RequestHeaderModifier`.
-    RequestHeaders(HeaderModifier),
-    /// `ResponseHeaderModifier`.
-    ResponseHeaders(HeaderModifier),
-    /// `RequestRedirect`: responds with a local reply.
-    Redirect(Redirect),
-    /// `URLRewrite`.
-    Rewrite(Rewrite),
-    /// `RequestMirror`; may occur more than once.
-    Mirror(Mirror),
-    /// `CORS`.
-    Cors(Cors),
-    /// An IP allowlist and denylist. Rejected clients get 403.
-    Clients(ClientRanges),
-    /// Per-client rate and concurrency limits. Excess requests get 503.
-    Limits(ClientLimits),
-    /// Basic authentication. Clients without valid credentials get 401.
-    BasicAuth(BasicAuth),
-    /// External authorization. The response to a rejected client follows that of the authorization service.
-    ExternalAuth(ExternalAuth),
-    /// The maximum request body size in bytes (an Ingress's `proxy-body-size`). Larger requests get 413.
-    BodySize(u64),
-}
-
-impl Filter {
-    /// Whether this is an access filter, which may reject a request before it is forwarded.
-    pub fn is_guard(&self) -> bool {
-        match self {
-            Filter::Clients(_) | Filter::Limits(_) | Filter::BodySize(_) => true,
-            Filter::BasicAuth(_) | Filter::ExternalAuth(_) => true,
-            Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => false,
-            Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) => false,
-        }
-    }
-}
-
-/// `RequestMirror`: a copy of some requests goes to another backend, whose response is ignored.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Mirror {
-    /// The mirror backend. Nothing is mirrored if it is invalid.
-    pub target: BackendTarget,
-    /// The denominator of the mirrored fraction.
-    pub denominator: u32,
-    /// The numerator of the mirrored fraction; at most the denominator.
-    pub numerator: u32,
-}
-
-impl Mirror {
-    /// Whether a request is copied. `random` must be uniformly distributed.
-    pub fn samples(&self, random: u32) -> bool {
-        (u64::from(random) * u64::from(self.denominator)) >> 32 < u64::from(self.numerator)
-    }
-}
-
-/// `CORS` (HTTPCORSFilter; the Fetch standard, HTTP CORS protocol).
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
-pub struct Cors {
-    /// Origins as declared: `*`, or `scheme://host[:port]` where a `*` in the host stands for any
-    /// text. Lower case. Empty allows none.
-    pub allow_origins: Vec<String>,
-    /// Whether requests may carry credentials.
-    pub allow_credentials: bool,
-    /// Methods, or `*` alone.
-    pub allow_methods: Vec<String>,
-    /// Header names, or `*` alone.
-    pub allow_headers: Vec<String>,
-    /// Names of response headers that scripts may read, or `*` alone.
-    pub expose_headers: Vec<String>,
-    /// The time for which a preflight response may be cached, in seconds; 5 by default.
-    pub max_age: u32,
-}
-
-/// Changes to headers, applied in the order set, add, remove.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
-pub struct HeaderModifier {
-    /// Replace or create.
-    pub set: Vec<(String, String)>,
-    /// Append.
-    pub add: Vec<(String, String)>,
-    /// Remove by name.
-    pub remove: Vec<String>,
-}
-
-/// `RequestRedirect`. A part that is `None` is taken from the request.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
-pub struct Redirect {
-    /// `http` or `https`.
-    pub scheme: Option<String>,
-    /// Host without port.
-    pub hostname: Option<String>,
-    /// Path.
-    pub path: Option<PathRewrite>,
-    /// Port.
-    pub port: Option<u16>,
-    /// 301, 302, 303, 307 or 308.
-    pub status: u16,
-    /// The whole `Location`, in place of all other parts (an Ingress's `permanent-redirect`).
-    pub location: Option<String>,
-    /// Only for requests that came without TLS (an Ingress's `ssl-redirect`).
-    pub unless_tls: bool,
-}
-
-/// `URLRewrite`. A part that is `None` is left unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Rewrite {
-    /// Host sent to the backend.
-    pub hostname: Option<String>,
-    /// Path sent to the backend.
-    pub path: Option<PathRewrite>,
-}
-
-/// How a path is rewritten.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum PathRewrite {
-    /// Replaced whole.
-    Full(String),
-    /// The matched prefix is replaced.
-    Prefix(String),
-    /// Replaced by a template in which `$1` to `$9` are the capture groups of the matching regex (an Ingress's
-    /// `rewrite-target`).
-    Template(String),
-}
-
 /// The retry policy of a rule (`retry`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Retry {
@@ -345,4 +219,14 @@ pub enum BackendTarget {
         /// The cause, as a status reason (`BackendNotFound`, `RefNotPermitted`, `InvalidKind`).
         reason: String,
     },
+}
+
+impl BackendTarget {
+    /// The target as `meshctl routes` shows it.
+    pub(crate) fn summary(&self) -> String {
+        match self {
+            BackendTarget::Service { service, port } => format!("{}:{port}", service.name),
+            BackendTarget::Invalid { reason } => format!("({reason})"),
+        }
+    }
 }

@@ -7,7 +7,7 @@ use super::gateway::ListenerEntry;
 use super::path::Candidate;
 use super::route::{CompiledMatch, CompiledRule, Value};
 use super::{RouteLine, Table};
-use crate::snapshot::{Backend, BackendTarget, Filter, HostPattern, Key, Mirror, PathMatch, StringMatch, Timeouts};
+use crate::snapshot::{Backend, Filter, HostPattern, Key, PathMatch, StringMatch, Timeouts};
 
 impl Table {
     /// One line for each (listener, host, match), in order of precedence within a host. Sorted by
@@ -90,7 +90,7 @@ fn condition(value: &Value, equal: char) -> String {
 fn backends(backends: &[Backend]) -> String {
     let total: u64 = backends.iter().map(|backend| u64::from(backend.weight)).sum();
     let one = |backend: &Backend| {
-        let mut text = target(&backend.target);
+        let mut text = backend.target.summary();
         if backends.len() > 1 {
             // Rounded to the nearest percent; writing to a String can't fail.
             let percent = (u64::from(backend.weight) * 200 + total) / (2 * total.max(1));
@@ -101,25 +101,9 @@ fn backends(backends: &[Backend]) -> String {
     backends.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-fn target(target: &BackendTarget) -> String {
-    match target {
-        BackendTarget::Service { service, port } => format!("{}:{port}", service.name),
-        BackendTarget::Invalid { reason } => format!("({reason})"),
-    }
-}
-
-/// The mirrored fraction; empty if every request is mirrored.
-fn share(mirror: &Mirror) -> String {
-    match (mirror.numerator, mirror.denominator) {
-        (numerator, denominator) if numerator == denominator => String::new(),
-        (numerator, 100) => format!(" {numerator}%"),
-        (numerator, denominator) => format!(" {numerator}/{denominator}"),
-    }
-}
-
 fn policies(rule: &CompiledRule) -> String {
     let action = &rule.action;
-    let mut parts: Vec<String> = action.filters.iter().map(filter).collect();
+    let mut parts: Vec<String> = action.filters.iter().map(Filter::summary).collect();
     if action.backends.iter().any(|backend| !backend.filters.is_empty()) {
         parts.push("filters by backend".to_owned());
     }
@@ -146,21 +130,4 @@ fn policies(rule: &CompiledRule) -> String {
         parts.push("broken".to_owned());
     }
     parts.join(", ")
-}
-
-fn filter(filter: &Filter) -> String {
-    match filter {
-        Filter::RequestHeaders(_) => "request headers".to_owned(),
-        Filter::ResponseHeaders(_) => "response headers".to_owned(),
-        Filter::Redirect(redirect) if redirect.unless_tls => format!("redirect {} unless TLS", redirect.status),
-        Filter::Redirect(redirect) => format!("redirect {}", redirect.status),
-        Filter::Rewrite(_) => "rewrite".to_owned(),
-        Filter::Mirror(mirror) => format!("mirror {}{}", target(&mirror.target), share(mirror)),
-        Filter::Cors(_) => "CORS".to_owned(),
-        Filter::Clients(_) => "clients by address".to_owned(),
-        Filter::Limits(_) => "limits by client".to_owned(),
-        Filter::ExternalAuth(_) => "asks elsewhere".to_owned(),
-        Filter::BasicAuth(_) => "passwords".to_owned(),
-        Filter::BodySize(most) => format!("body up to {most} B"),
-    }
 }

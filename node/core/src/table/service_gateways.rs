@@ -49,14 +49,11 @@ fn ways(route: Option<&CompiledRoute>) -> BTreeSet<(&Key, &Key)> {
     let actions = || route.rules.iter().map(|rule| &rule.action);
     let backends = || actions().flat_map(|action| &action.backends);
     let filters = actions().flat_map(|action| &action.filters).chain(backends().flat_map(|backend| &backend.filters));
-    let beside = filters.filter_map(|filter| match filter {
-        Filter::Mirror(mirror) => Some(&mirror.target),
-        Filter::ExternalAuth(auth) => auth.target.as_ref(),
-        _ => None,
-    });
-    let services = backends().map(|Backend { target, .. }| target).chain(beside).filter_map(|target| match target {
-        BackendTarget::Service { service, .. } => Some(service),
-        _ => None,
-    });
+    let of_filters = filters.filter_map(Filter::target);
+    let services =
+        backends().map(|Backend { target, .. }| target).chain(of_filters).filter_map(|target| match target {
+            BackendTarget::Service { service, .. } => Some(service),
+            _ => None,
+        });
     services.flat_map(|service| gateways.iter().map(move |gateway| (service, *gateway))).collect()
 }

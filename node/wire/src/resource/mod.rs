@@ -4,6 +4,7 @@ mod decode;
 mod decode_route;
 mod encode;
 mod encode_route;
+mod filter;
 mod policy;
 
 pub use decode::{DecodeError, decode, generation};

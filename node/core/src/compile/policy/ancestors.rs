@@ -66,11 +66,7 @@ fn pairs(route: Option<&Route>) -> BTreeSet<(&Key, &Key)> {
 fn services(route: &Route) -> impl Iterator<Item = &Key> {
     let targets = route.rules.iter().flat_map(|rule| {
         let filters = rule.backends.iter().flat_map(|backend: &Backend| &backend.filters).chain(&rule.filters);
-        let mirrors = filters.filter_map(|filter| match filter {
-            Filter::Mirror(mirror) => Some(&mirror.target),
-            _ => None,
-        });
-        mirrors.chain(rule.backends.iter().map(|backend| &backend.target))
+        filters.filter_map(Filter::target).chain(rule.backends.iter().map(|backend| &backend.target))
     });
     targets.filter_map(|target| match target {
         BackendTarget::Service { service, .. } => Some(service),

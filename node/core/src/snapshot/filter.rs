@@ -1,0 +1,168 @@
+//! The filters of a rule or backend. The proxy's filter pipeline enforces them.
+
+use super::{BackendTarget, BasicAuth, ClientLimits, ClientRanges, ExternalAuth};
+
+/// A processing step for a request or its response.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Filter {
+    /// `RequestHeaderModifier`.
+    RequestHeaders(HeaderModifier),
+    /// `ResponseHeaderModifier`.
+    ResponseHeaders(HeaderModifier),
+    /// `RequestRedirect`: responds with a local reply.
+    Redirect(Redirect),
+    /// `URLRewrite`.
+    Rewrite(Rewrite),
+    /// `RequestMirror`; may occur more than once.
+    Mirror(Mirror),
+    /// `CORS`.
+    Cors(Cors),
+    /// An IP allowlist and denylist. Rejected clients get 403.
+    Clients(ClientRanges),
+    /// Per-client rate and concurrency limits. Excess requests get 503.
+    Limits(ClientLimits),
+    /// Basic authentication. Clients without valid credentials get 401.
+    BasicAuth(BasicAuth),
+    /// External authorization. The response to a rejected client follows that of the authorization service.
+    ExternalAuth(ExternalAuth),
+    /// The maximum request body size in bytes (an Ingress's `proxy-body-size`). Larger requests get 413.
+    BodySize(u64),
+}
+
+// No match here has a wildcard arm, so that a new filter must be considered in each.
+impl Filter {
+    /// Whether this is an access filter: one that may reject a request before it is forwarded.
+    pub fn is_guard(&self) -> bool {
+        match self {
+            Filter::Clients(_) | Filter::Limits(_) | Filter::BodySize(_) => true,
+            Filter::BasicAuth(_) | Filter::ExternalAuth(_) => true,
+            Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => false,
+            Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) => false,
+        }
+    }
+
+    /// The backend to which the filter sends requests of its own.
+    pub(crate) fn target(&self) -> Option<&BackendTarget> {
+        match self {
+            Filter::Mirror(mirror) => Some(&mirror.target),
+            Filter::ExternalAuth(auth) => auth.target.as_ref(),
+            Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) | Filter::Rewrite(_) => None,
+            Filter::Cors(_) | Filter::Clients(_) | Filter::Limits(_) | Filter::BasicAuth(_) => None,
+            Filter::BodySize(_) => None,
+        }
+    }
+
+    /// The filter as `meshctl routes` shows it.
+    pub(crate) fn summary(&self) -> String {
+        match self {
+            Filter::RequestHeaders(_) => "request headers".to_owned(),
+            Filter::ResponseHeaders(_) => "response headers".to_owned(),
+            Filter::Redirect(redirect) if redirect.unless_tls => format!("redirect {} unless TLS", redirect.status),
+            Filter::Redirect(redirect) => format!("redirect {}", redirect.status),
+            Filter::Rewrite(_) => "rewrite".to_owned(),
+            Filter::Mirror(mirror) => format!("mirror {}{}", mirror.target.summary(), mirror.share()),
+            Filter::Cors(_) => "CORS".to_owned(),
+            Filter::Clients(_) => "clients by address".to_owned(),
+            Filter::Limits(_) => "limits by client".to_owned(),
+            Filter::ExternalAuth(_) => "external auth".to_owned(),
+            Filter::BasicAuth(_) => "basic auth".to_owned(),
+            Filter::BodySize(most) => format!("body up to {most} B"),
+        }
+    }
+}
+
+/// `RequestMirror`: a copy of some requests goes to another backend, whose response is ignored.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Mirror {
+    /// The mirror backend. Nothing is mirrored if it is invalid.
+    pub target: BackendTarget,
+    /// The denominator of the mirrored fraction.
+    pub denominator: u32,
+    /// The numerator of the mirrored fraction; at most the denominator.
+    pub numerator: u32,
+}
+
+impl Mirror {
+    /// Whether a request is copied. `random` must be uniformly distributed.
+    pub fn samples(&self, random: u32) -> bool {
+        (u64::from(random) * u64::from(self.denominator)) >> 32 < u64::from(self.numerator)
+    }
+
+    /// The mirrored fraction; empty if every request is mirrored.
+    fn share(&self) -> String {
+        match (self.numerator, self.denominator) {
+            (numerator, denominator) if numerator == denominator => String::new(),
+            (numerator, 100) => format!(" {numerator}%"),
+            (numerator, denominator) => format!(" {numerator}/{denominator}"),
+        }
+    }
+}
+
+/// `CORS` (HTTPCORSFilter; the Fetch standard, HTTP CORS protocol).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
+pub struct Cors {
+    /// Origins as declared: `*`, or `scheme://host[:port]` where a `*` in the host stands for any
+    /// text. Lower case. Empty allows none.
+    pub allow_origins: Vec<String>,
+    /// Whether requests may carry credentials.
+    pub allow_credentials: bool,
+    /// Methods, or `*` alone.
+    pub allow_methods: Vec<String>,
+    /// Header names, or `*` alone.
+    pub allow_headers: Vec<String>,
+    /// Names of response headers that scripts may read, or `*` alone.
+    pub expose_headers: Vec<String>,
+    /// The time for which a preflight response may be cached, in seconds; 5 by default.
+    pub max_age: u32,
+}
+
+/// Changes to headers, applied in the order set, add, remove.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
+pub struct HeaderModifier {
+    /// Replace or create.
+    pub set: Vec<(String, String)>,
+    /// Append.
+    pub add: Vec<(String, String)>,
+    /// Remove by name.
+    pub remove: Vec<String>,
+}
+
+/// `RequestRedirect`. A part that is `None` is taken from the request.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
+pub struct Redirect {
+    /// `http` or `https`.
+    pub scheme: Option<String>,
+    /// Host without port.
+    pub hostname: Option<String>,
+    /// Path.
+    pub path: Option<PathRewrite>,
+    /// Port.
+    pub port: Option<u16>,
+    /// 301, 302, 303, 307 or 308.
+    pub status: u16,
+    /// The whole `Location`, in place of all other parts (an Ingress's `permanent-redirect`).
+    pub location: Option<String>,
+    /// Only for requests that came without TLS (an Ingress's `ssl-redirect`).
+    pub unless_tls: bool,
+}
+
+/// `URLRewrite`. A part that is `None` is left unchanged.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Rewrite {
+    /// Host sent to the backend.
+    pub hostname: Option<String>,
+    /// Path sent to the backend.
+    pub path: Option<PathRewrite>,
+}
+
+/// How a path is rewritten.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum PathRewrite {
+    /// Replaced whole.
+    Full(String),
+    /// The matched prefix is replaced.
+    Prefix(String),
+    /// Replaced by a template in which `$1` to `$9` are the capture groups of the matching regex (an Ingress's
+    /// `rewrite-target`).
+    Template(String),
+}

@@ -1,0 +1,261 @@
+//! Filters to messages and back. An unknown filter breaks its rule, because ignoring it could fail open.
+
+use bytes::Bytes;
+use meshgate_core::sanitize::Cidr;
+use meshgate_core::snapshot::{
+    BackendTarget, BasicAuth, ClientLimits, ClientRanges, Cors, ExternalAuth, Filter, HeaderModifier, Key, Mirror,
+    Passwords, PathRewrite, Redirect, Rewrite,
+};
+use meshgate_proto::snapshot as pb;
+
+pub(super) mod encode {
+    use super::*;
+    use crate::commit::key_to_proto;
+
+    pub(in crate::resource) fn filter(filter: &Filter) -> pb::Filter {
+        use pb::filter::Filter as Kind;
+        let filter = match filter {
+            Filter::RequestHeaders(modifier) => Kind::RequestHeaders(header_modifier(modifier)),
+            Filter::ResponseHeaders(modifier) => Kind::ResponseHeaders(header_modifier(modifier)),
+            Filter::Redirect(to) => Kind::Redirect(redirect(to)),
+            Filter::Rewrite(Rewrite { hostname, path }) => {
+                Kind::Rewrite(pb::Rewrite { hostname: hostname.clone(), path: path.as_ref().map(path_rewrite) })
+            }
+            Filter::Mirror(to) => Kind::Mirror(mirror(to)),
+            Filter::Cors(policy) => Kind::Cors(cors(policy)),
+            Filter::Clients(clients) => Kind::Clients(client_ranges(clients)),
+            Filter::BasicAuth(auth) => Kind::BasicAuth(basic_auth(auth)),
+            Filter::Limits(limits) => Kind::Limits(client_limits(limits)),
+            Filter::ExternalAuth(auth) => Kind::ExternalAuth(external_auth(auth)),
+            Filter::BodySize(most) => Kind::BodySize(*most),
+        };
+        pb::Filter { filter: Some(filter) }
+    }
+
+    fn mirror(mirror: &Mirror) -> pb::Mirror {
+        use pb::mirror::Target;
+        let target = match &mirror.target {
+            BackendTarget::Service { service, port } => Target::Service(service_ref(service, *port)),
+            BackendTarget::Invalid { reason } => Target::Invalid(reason.clone()),
+        };
+        pb::Mirror { target: Some(target), denominator: mirror.denominator, numerator: mirror.numerator }
+    }
+
+    fn cors(cors: &Cors) -> pb::Cors {
+        pb::Cors {
+            allow_origins: cors.allow_origins.clone(),
+            allow_credentials: cors.allow_credentials,
+            allow_methods: cors.allow_methods.clone(),
+            allow_headers: cors.allow_headers.clone(),
+            expose_headers: cors.expose_headers.clone(),
+            max_age: cors.max_age,
+        }
+    }
+
+    fn client_ranges(clients: &ClientRanges) -> pb::ClientRanges {
+        pb::ClientRanges { allow: texts(&clients.allow), deny: texts(&clients.deny) }
+    }
+
+    fn external_auth(auth: &ExternalAuth) -> pb::ExternalAuth {
+        use pb::auth_target::Target;
+        let target = |target: &BackendTarget| match target {
+            BackendTarget::Service { service, port } => Target::Service(service_ref(service, *port)),
+            BackendTarget::Invalid { reason } => Target::Invalid(reason.clone()),
+        };
+        pb::ExternalAuth {
+            target: auth.target.as_ref().map(|to| pb::AuthTarget { target: Some(target(to)) }),
+            host: auth.host.clone(),
+            path: auth.path.clone(),
+            method: auth.method.clone(),
+            headers: auth.headers.clone(),
+            sign_in: auth.sign_in.clone(),
+        }
+    }
+
+    fn client_limits(limits: &ClientLimits) -> pb::ClientLimits {
+        pb::ClientLimits {
+            per_second: limits.per_second,
+            per_minute: limits.per_minute,
+            burst: limits.burst,
+            concurrent: limits.concurrent,
+            exempt: texts(&limits.exempt),
+        }
+    }
+
+    fn texts(ranges: &[Cidr]) -> Vec<String> {
+        ranges.iter().map(ToString::to_string).collect()
+    }
+
+    fn basic_auth(auth: &BasicAuth) -> pb::BasicAuth {
+        let users = match &auth.users {
+            Passwords::Sealed(sealed) => sealed.clone().into(),
+            // Unsealed password files are never replicated.
+            Passwords::Plain(_) => Bytes::new(),
+        };
+        pb::BasicAuth { realm: auth.realm.clone(), users }
+    }
+
+    fn header_modifier(modifier: &HeaderModifier) -> pb::HeaderModifier {
+        let headers = |list: &[(String, String)]| {
+            list.iter().map(|(name, value)| pb::Header { name: name.clone(), value: value.clone() }).collect()
+        };
+        pb::HeaderModifier { set: headers(&modifier.set), add: headers(&modifier.add), remove: modifier.remove.clone() }
+    }
+
+    fn redirect(redirect: &Redirect) -> pb::Redirect {
+        pb::Redirect {
+            scheme: redirect.scheme.clone(),
+            hostname: redirect.hostname.clone(),
+            path: redirect.path.as_ref().map(path_rewrite),
+            port: redirect.port.map(u32::from),
+            status: u32::from(redirect.status),
+            location: redirect.location.clone(),
+            unless_tls: redirect.unless_tls,
+        }
+    }
+
+    fn path_rewrite(rewrite: &PathRewrite) -> pb::PathRewrite {
+        use pb::path_rewrite::Rewrite;
+        let rewrite = match rewrite {
+            PathRewrite::Full(path) => Rewrite::Full(path.clone()),
+            PathRewrite::Prefix(prefix) => Rewrite::Prefix(prefix.clone()),
+            PathRewrite::Template(template) => Rewrite::Template(template.clone()),
+        };
+        pb::PathRewrite { rewrite: Some(rewrite) }
+    }
+
+    pub(in crate::resource) fn service_ref(service: &Key, port: u16) -> pb::ServiceRef {
+        pb::ServiceRef { service: Some(key_to_proto(service)), port: u32::from(port) }
+    }
+}
+
+pub(super) mod decode {
+    use super::*;
+    use crate::resource::decode::{Decoded, key, malformed, port};
+
+    /// The known filters, and whether any filter is unknown.
+    pub(in crate::resource) fn filters(messages: Vec<pb::Filter>) -> Decoded<(Vec<Filter>, bool)> {
+        use pb::filter::Filter as Kind;
+        let mut known = Vec::with_capacity(messages.len());
+        let mut unknown = false;
+        for message in messages {
+            match message.filter {
+                Some(Kind::RequestHeaders(modifier)) => known.push(Filter::RequestHeaders(header_modifier(modifier))),
+                Some(Kind::ResponseHeaders(modifier)) => known.push(Filter::ResponseHeaders(header_modifier(modifier))),
+                Some(Kind::Redirect(to)) => known.push(Filter::Redirect(redirect(to, &mut unknown)?)),
+                Some(Kind::Rewrite(to)) => {
+                    let path = to.path.and_then(|path| path_rewrite(path, &mut unknown));
+                    known.push(Filter::Rewrite(Rewrite { hostname: to.hostname, path }));
+                }
+                Some(Kind::Mirror(to)) => known.push(Filter::Mirror(mirror(to)?)),
+                Some(Kind::Cors(policy)) => known.push(Filter::Cors(cors(policy))),
+                Some(Kind::Clients(clients)) => known.push(Filter::Clients(client_ranges(&clients)?)),
+                Some(Kind::BasicAuth(auth)) => {
+                    let users = Passwords::Sealed(auth.users.to_vec());
+                    known.push(Filter::BasicAuth(BasicAuth { realm: auth.realm, users }));
+                }
+                Some(Kind::Limits(limits)) => known.push(Filter::Limits(client_limits(&limits)?)),
+                Some(Kind::ExternalAuth(auth)) => known.push(Filter::ExternalAuth(external_auth(auth)?)),
+                Some(Kind::BodySize(most)) => known.push(Filter::BodySize(most)),
+                None => unknown = true,
+            }
+        }
+        Ok((known, unknown))
+    }
+
+    fn client_ranges(message: &pb::ClientRanges) -> Decoded<ClientRanges> {
+        Ok(ClientRanges { allow: ranges(&message.allow)?, deny: ranges(&message.deny)? })
+    }
+
+    fn external_auth(message: pb::ExternalAuth) -> Decoded<ExternalAuth> {
+        use pb::auth_target::Target;
+        let target = |message: pb::AuthTarget| match message.target {
+            Some(Target::Service(service)) => service_ref(service),
+            Some(Target::Invalid(reason)) => Ok(BackendTarget::Invalid { reason }),
+            None => Ok(unknown_target()),
+        };
+        Ok(ExternalAuth {
+            target: message.target.map(target).transpose()?,
+            host: message.host,
+            path: message.path,
+            method: message.method,
+            headers: message.headers,
+            sign_in: message.sign_in,
+        })
+    }
+
+    fn client_limits(message: &pb::ClientLimits) -> Decoded<ClientLimits> {
+        Ok(ClientLimits {
+            per_second: message.per_second,
+            per_minute: message.per_minute,
+            burst: message.burst,
+            concurrent: message.concurrent,
+            exempt: ranges(&message.exempt)?,
+        })
+    }
+
+    fn ranges(texts: &[String]) -> Decoded<Vec<Cidr>> {
+        texts.iter().map(|text| text.parse().map_err(|_| malformed("a CIDR range is invalid"))).collect()
+    }
+
+    fn header_modifier(message: pb::HeaderModifier) -> HeaderModifier {
+        let headers = |list: Vec<pb::Header>| list.into_iter().map(|header| (header.name, header.value)).collect();
+        HeaderModifier { set: headers(message.set), add: headers(message.add), remove: message.remove }
+    }
+
+    fn mirror(message: pb::Mirror) -> Decoded<Mirror> {
+        use pb::mirror::Target;
+        let target = match message.target {
+            Some(Target::Service(service)) => service_ref(service)?,
+            Some(Target::Invalid(reason)) => BackendTarget::Invalid { reason },
+            None => unknown_target(),
+        };
+        Ok(Mirror { target, denominator: message.denominator, numerator: message.numerator })
+    }
+
+    fn cors(message: pb::Cors) -> Cors {
+        Cors {
+            allow_origins: message.allow_origins,
+            allow_credentials: message.allow_credentials,
+            allow_methods: message.allow_methods,
+            allow_headers: message.allow_headers,
+            expose_headers: message.expose_headers,
+            max_age: message.max_age,
+        }
+    }
+
+    fn redirect(message: pb::Redirect, unknown: &mut bool) -> Decoded<Redirect> {
+        Ok(Redirect {
+            scheme: message.scheme,
+            hostname: message.hostname,
+            path: message.path.and_then(|path| path_rewrite(path, unknown)),
+            port: message.port.map(port).transpose()?,
+            status: status(message.status)?,
+            location: message.location,
+            unless_tls: message.unless_tls,
+        })
+    }
+
+    /// Sets `unknown` for a kind of rewrite that is not known.
+    fn path_rewrite(message: pb::PathRewrite, unknown: &mut bool) -> Option<PathRewrite> {
+        use pb::path_rewrite::Rewrite;
+        *unknown |= message.rewrite.is_none();
+        Some(match message.rewrite? {
+            Rewrite::Full(path) => PathRewrite::Full(path),
+            Rewrite::Prefix(prefix) => PathRewrite::Prefix(prefix),
+            Rewrite::Template(template) => PathRewrite::Template(template),
+        })
+    }
+
+    pub(in crate::resource) fn service_ref(message: pb::ServiceRef) -> Decoded<BackendTarget> {
+        Ok(BackendTarget::Service { service: key(message.service)?, port: port(message.port)? })
+    }
+
+    pub(in crate::resource) fn unknown_target() -> BackendTarget {
+        BackendTarget::Invalid { reason: "UnknownKind".to_owned() }
+    }
+
+    pub(in crate::resource) fn status(number: u32) -> Decoded<u16> {
+        u16::try_from(number).map_err(|_| malformed("a status is out of range"))
+    }
+}
