@@ -27,14 +27,20 @@ pub const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// `meshgate_node` selects the crates of a peer, and a path such as `meshgate_node::tunnel` selects that component in
 /// whichever crate it lives.
 pub fn init_logs() {
-    let configured = std::env::var("MESHGATE_LOG").ok();
-    let filter = configured.and_then(|filter| EnvFilter::builder().parse(log_targets::translate(&filter)).ok());
-    // kube_client's logs can include a response body, which may be a Secret. Its callers log the failures without it.
-    let filter = filter.unwrap_or_else(|| EnvFilter::new("info,kube_client=off"));
+    let filter = log_filter(std::env::var("MESHGATE_LOG").ok().as_deref());
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     let json = std::env::var("MESHGATE_LOG_FORMAT").is_ok_and(|format| format == "json");
     // An error means that a subscriber is already installed.
     let _ = if json { builder.json().try_init() } else { builder.with_ansi(false).try_init() };
+}
+
+/// The filter for a value of `MESHGATE_LOG`. A missing or invalid value means `info`.
+fn log_filter(configured: Option<&str>) -> EnvFilter {
+    // kube_client's logs can include a response body, which may be a Secret, so they stay off unless a directive names
+    // them. Its callers log the failures without the body.
+    let parse = |directives: &str| EnvFilter::builder().parse(format!("kube_client=off,{directives}")).ok();
+    let filter = configured.and_then(|directives| parse(&log_targets::translate(directives)));
+    filter.or_else(|| parse("info")).unwrap_or_default()
 }
 
 /// The process's metrics.
@@ -167,6 +173,15 @@ fn cpu_seconds() -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_kube_client_logs_only_when_it_is_named() {
+        for configured in [None, Some("debug"), Some("=not a filter=")] {
+            assert!(log_filter(configured).to_string().contains("kube_client=off"), "{configured:?}");
+        }
+        let named = log_filter(Some("info,kube_client=debug")).to_string();
+        assert!(named.contains("kube_client=debug") && !named.contains("kube_client=off"), "{named}");
+    }
 
     #[test]
     fn process_metrics_are_exported() {
