@@ -1,45 +1,46 @@
-//! Answers of the proxy itself: redirects and errors. An error says whose fault it is, whether
-//! the request may be repeated, and what to check.
+//! Local replies: the redirects and errors that the proxy itself generates.
+//!
+//! An error body has the form `reason: text`. The text says what failed, whether a retry is safe, and what to check.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use meshgate_core::table::Denial;
 use meshgate_http::h1;
 
-/// An answer that no backend gave.
+/// A response that the proxy generates instead of a backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Status.
+    /// The HTTP status.
     pub status: StatusCode,
-    /// For logs and metrics.
+    /// The `reason` value for logs and metrics.
     pub reason: &'static str,
-    /// Where a redirect leads.
+    /// The `Location` of a redirect.
     pub location: Option<HeaderValue>,
-    /// The connection's framing can't be trusted: close it.
+    /// Close the connection afterwards, because its framing cannot be trusted.
     pub close: bool,
-    /// Headers that only this answer has.
+    /// Additional response headers.
     pub more: Option<Box<HeaderMap>>,
     text: &'static str,
 }
 
 impl Answer {
-    /// An error.
+    /// An error reply with a plain text body.
     pub const fn error(status: StatusCode, reason: &'static str, text: &'static str) -> Self {
         Answer { status, reason, location: None, close: false, more: None, text }
     }
 
-    /// A refusal of the table.
+    /// The reply to a request that the routing table rejected.
     pub fn rejected(status: StatusCode, reason: &'static str) -> Self {
         let text = match status {
             StatusCode::NOT_FOUND => {
-                "no route matches this host and path; check the address, or the routes of this Gateway"
+                "no route matches this host and path; check the URL and the routes of this Gateway"
             }
-            StatusCode::MISDIRECTED_REQUEST => "this host is served on another connection; open a new one for it",
+            StatusCode::MISDIRECTED_REQUEST => "this connection cannot serve this host; open a new connection for it",
             StatusCode::BAD_REQUEST => {
-                "with '//' or escapes like '%2F' this path passes by what the route of the plain path asks of its clients; \
-                 write it plainly"
+                "'//' or an escape such as '%2F' in this path would bypass the route's access rules; send the \
+                 normalized path"
             }
-            _ => "this request can't be routed as configured; check the route's status",
+            _ => "this request cannot be routed as configured; check the route's status",
         };
         Answer::error(status, reason, text)
     }
@@ -54,30 +55,30 @@ impl Answer {
         }
     }
 
-    /// The client is asked who it is (RFC 7617).
+    /// A 401 that asks for Basic credentials (RFC 7617).
     pub fn unauthorized(realm: &str) -> Self {
         Answer::stranger(HeaderValue::try_from(format!("Basic realm=\"{realm}\"")).ok().as_ref())
     }
 
-    /// Somebody who was asked does not know the client, and perhaps says how it can tell who it is.
+    /// A 401 with an optional `WWW-Authenticate` challenge.
     pub fn stranger(challenge: Option<&HeaderValue>) -> Self {
-        let text = "this needs a client that is known; sign in";
+        let text = "authentication is required; sign in or send valid credentials";
         let headers = challenge.map(|challenge| (header::WWW_AUTHENTICATE, challenge.clone())).into_iter().collect();
         Answer { more: Some(Box::new(headers)), ..Answer::error(StatusCode::UNAUTHORIZED, "unauthorized", text) }
     }
 
-    /// The answer to a CORS preflight.
+    /// The reply to a CORS preflight.
     pub fn preflight(headers: HeaderMap) -> Self {
         Answer { more: Some(Box::new(headers)), ..Answer::error(StatusCode::NO_CONTENT, "preflight", "") }
     }
 
-    /// It is a fault of the mesh or of a backend, not of the client.
+    /// Whether the reply reports a failure of the mesh or of a backend, rather than a client error.
     pub fn failed(&self) -> bool {
         let clients = [StatusCode::NOT_IMPLEMENTED, StatusCode::HTTP_VERSION_NOT_SUPPORTED];
         self.status.is_server_error() && !clients.contains(&self.status) && self.reason != CLIENT_LIMITED.reason
     }
 
-    /// The response. The body is empty for redirects.
+    /// Builds the response head and body. The body is empty for redirects and preflights.
     pub fn response(&self) -> (Response<()>, Bytes) {
         let mut response = Response::new(());
         *response.status_mut() = self.status;
@@ -88,7 +89,7 @@ impl Answer {
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
             Bytes::from(format!("{}: {}\n", self.reason, self.text))
         };
-        // RFC 9110 8.6: not with a 204.
+        // RFC 9110 8.6: a 204 must not have a Content-Length.
         if self.status != StatusCode::NO_CONTENT {
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(body.len()));
         }
@@ -110,174 +111,176 @@ impl Answer {
     }
 }
 
-/// `sanitize` refused the request.
+/// The reply to a request that `sanitize` refused.
 pub fn refused(refused: meshgate_core::sanitize::Refused) -> Answer {
-    let text = "this request is not valid HTTP as the mesh understands it; repeat it only after a change";
+    let text = "the request is invalid or uses an unsupported HTTP feature; do not retry it unchanged";
     Answer { close: refused.close, ..Answer::error(refused.status, refused.reason, text) }
 }
 
-/// Policies forbid the request; `reason` says which.
+/// The reply to a request that a policy denies. `reason` names the kind of denial.
 pub fn denied(reason: &'static str) -> Answer {
     let text = match Denial::named(reason) {
         Some(Denial::UnknownPod) => {
-            "there are policies that may be for the pod behind this, of which only the name is known; repeat it, and check \
-             that the Pod exists which the EndpointSlice names"
+            "policies cannot be evaluated because the destination pod is not known yet; retry, and check that the Pod \
+             named in the EndpointSlice exists"
         }
         _ => {
-            "a policy forbids this request; check the NetworkPolicies of both sides and the AuthorizationPolicies for the \
-             one that is asked"
+            "a policy denies this request; check the NetworkPolicies of the source and the destination, and the \
+             AuthorizationPolicies of the destination"
         }
     };
     Answer::error(StatusCode::FORBIDDEN, reason, text)
 }
 
-/// The codec refused what is no request.
+/// The reply to bytes that the HTTP/1 parser refused.
 pub fn malformed(refused: h1::Refused) -> Answer {
     Answer { close: true, ..Answer::error(refused.status, refused.reason, refused.text) }
 }
 
-/// The route names the clients that it is for, and this is none of them.
+/// The client's address is outside the route's allowed ranges, or inside its denied ranges.
 pub const CLIENT_DENIED: Answer = Answer::error(
     StatusCode::FORBIDDEN,
     "client_denied",
-    "the route does not allow requests from this client's address; check its source ranges, and whether the proxies \
-     before this one are trusted",
+    "the route does not allow requests from this client address; check the route's source ranges, and that any proxies \
+     in front of the gateway are in trustedProxies",
 );
 
-/// The route limits how much a client may ask for.
+/// The client exceeded the route's rate or concurrency limit.
 pub const CLIENT_LIMITED: Answer = Answer::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "client_limited",
-    "this client asks for more than the route allows; nothing was sent, a retry after a moment is safe",
+    "this client exceeded the route's rate or concurrency limit; nothing was sent to the backend, so it is safe to \
+     retry shortly",
 );
 
-/// Whoever was asked about the client denies the request.
+/// The external authentication service returned 403.
 pub const AUTH_DENIED: Answer = Answer::error(
     StatusCode::FORBIDDEN,
     "auth_denied",
-    "the service that the route asks about its clients does not let this one in",
+    "the route's authentication service denied this request",
 );
 
-/// Whoever should be asked about the client can't be, or answers neither yes nor no.
+/// The external authentication service is unreachable or returned an unexpected status.
 pub const AUTH_FAILED: Answer = Answer::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "auth_failed",
-    "the service that the route asks about its clients can't be asked, or answers neither 2xx, 401 nor 403; check the \
+    "the route's authentication service is unreachable or returned a status other than 2xx, 401 or 403; check the \
      route's auth-url; nothing was sent to the backend",
 );
 
-/// Passwords take long to check, and too many are to be.
+/// Too many requests are waiting for a password check.
 pub const PASSWORDS_BUSY: Answer = Answer::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "passwords_busy",
-    "too many passwords are being checked; nothing was sent, a retry after a moment is safe",
+    "too many password checks are in progress; nothing was sent to the backend, so it is safe to retry shortly",
 );
 
-/// The route says how large bodies may be.
+/// The request body exceeds the route's size limit.
 pub const BODY_TOO_LARGE: Answer = Answer::error(
     StatusCode::PAYLOAD_TOO_LARGE,
     "body_too_large",
-    "the request's body is larger than the route allows; check its proxy-body-size",
+    "the request body is larger than the route allows; check the route's proxy-body-size",
 );
 
-/// A rule can't be served as declared.
+/// The rule cannot be served as configured.
 pub const RULE_BROKEN: Answer = Answer::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "rule_broken",
-    "the route's rule can't be served as declared; check the route's status",
+    "the matching route rule cannot be served as configured; check the route's status",
 );
 
-/// This share of the requests goes to a backend that does not resolve.
+/// The backend that was chosen by weight does not resolve.
 pub const BACKEND_INVALID: Answer = Answer::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "backend_invalid",
-    "the route names a backend that does not resolve; check ResolvedRefs in the route's status",
+    "the route refers to a backend that does not resolve; check ResolvedRefs in the route's status",
 );
 
-/// Nobody is trusted to be the backend.
+/// The backend requires TLS, but no usable TLS configuration exists.
 pub const BACKEND_UNTRUSTED: Answer = Answer::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "backend_untrusted",
-    "the backend is to be reached over TLS, but no authority for its certificate is known, or the Gateway's own \
-     certificate is not here; check the BackendTLSPolicy's status; nothing was sent",
+    "the backend requires TLS, but its CA certificates or the Gateway's client certificate are unavailable; check the \
+     BackendTLSPolicy's status; nothing was sent to the backend",
 );
 
-/// No backend has a weight.
+/// No backend has a weight above zero.
 pub const NO_BACKEND: Answer = Answer::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "no_backend",
-    "the route's rule has no backend with a weight above zero; check the route",
+    "the matching route rule has no backend with a weight above zero; check the route's backendRefs",
 );
 
 /// The Service has no endpoint that may be picked.
 pub const NO_ENDPOINTS: Answer = Answer::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "no_endpoints",
-    "the backend Service has no ready endpoint; nothing was sent, a retry is safe",
+    "the backend Service has no ready endpoint; nothing was sent to the backend, so it is safe to retry",
 );
 
-/// Every endpoint has as many requests as it may have.
+/// Every endpoint is at its limit of concurrent requests.
 pub const OVERLOADED: Answer = Answer::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "overloaded",
-    "every endpoint of the backend Service has as many requests as maxRequestsPerEndpoint allows; nothing was sent, \
-     a retry after a moment is safe",
+    "every endpoint of the backend Service is at its maxRequestsPerEndpoint limit; nothing was sent to the backend, so \
+     it is safe to retry shortly",
 );
 
-/// When to come back after [`OVERLOADED`], in seconds (RFC 9110 10.2.3).
+/// The `Retry-After` of [`OVERLOADED`], in seconds (RFC 9110 10.2.3).
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
-/// Every endpoint that was tried refused before it took a byte.
+/// Every endpoint that was tried refused before any byte was sent.
 pub const ALL_REFUSED: Answer = Answer::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "endpoints_refused",
-    "no endpoint of the backend Service accepted the request; nothing was sent, a retry is safe",
+    "no endpoint of the backend Service accepted the request; nothing was sent to the backend, so it is safe to retry",
 );
 
-/// The client broke off. No fault of a backend.
+/// The client aborted its request body. This is not a backend failure.
 pub const CLIENT_BROKEN: Answer = Answer {
     status: StatusCode::BAD_REQUEST,
     reason: "client_broken",
     location: None,
     close: true,
     more: None,
-    text: "the request's body broke off or is not valid HTTP; the backend may have seen its start",
+    text: "the request body was aborted or is not valid HTTP; the backend may have received part of it",
 };
 
-/// The request's time was over before all of its body had come. No fault of a backend.
+/// The request timed out before the client had sent its whole body. This is not a backend failure.
 pub const CLIENT_SLOW: Answer = Answer {
     status: StatusCode::REQUEST_TIMEOUT,
     reason: "client_slow",
     location: None,
     close: true,
     more: None,
-    text: "the request's body did not come in time; the backend may have seen its start",
+    text: "timed out waiting for the request body; the backend may have received part of it",
 };
 
-/// The backend broke off.
+/// The connection to the backend failed before a response arrived.
 pub const UPSTREAM_BROKEN: Answer = Answer::error(
     StatusCode::BAD_GATEWAY,
     "upstream_broken",
-    "the backend broke off before it answered; it may have seen the request, repeat it only if that does no harm",
+    "the connection to the backend failed before it responded; it may have received the request, so retry only if the \
+     request is idempotent",
 );
 
-/// The backend's answer must not be passed on.
+/// The backend's response is invalid and must not be forwarded.
 pub const RESPONSE_REFUSED: Answer = Answer::error(
     StatusCode::BAD_GATEWAY,
     "response_refused",
-    "the backend's answer is not valid HTTP; it has seen the request",
+    "the backend received the request, but its response is not valid HTTP",
 );
 
-/// The backend did not switch protocols as it was asked to.
+/// The backend did not switch to the requested protocol.
 pub const UPGRADE_REFUSED: Answer = Answer::error(
     StatusCode::BAD_GATEWAY,
     "upgrade_refused",
-    "the backend did not switch to the protocol asked for; over h2c it must allow extended CONNECT (RFC 8441)",
+    "the backend did not switch to the requested protocol; an h2c backend must allow extended CONNECT (RFC 8441)",
 );
 
-/// Time is over.
+/// The backend did not respond in time.
 pub const TIMEOUT: Answer = Answer::error(
     StatusCode::GATEWAY_TIMEOUT,
     "timeout",
-    "the backend did not answer in time; it may have seen the request, repeat it only if that does no harm",
+    "the backend did not respond in time; it may have received the request, so retry only if the request is idempotent",
 );

@@ -1,4 +1,4 @@
-//! The body of a client's request, whatever the client speaks.
+//! A client's request body, for every HTTP version.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,13 +12,13 @@ use super::grpc::Decoded;
 /// The body of a client's request.
 #[derive(Debug)]
 pub enum ClientBody {
-    /// Over HTTP/1.
+    /// An HTTP/1 body.
     H1(h1::Body),
-    /// Over HTTP/2.
+    /// An HTTP/2 body.
     H2(http2::Received),
-    /// Over what else there is.
+    /// Any other body, such as an HTTP/3 one.
     Other(meshgate_http::Body),
-    /// Of a browser that speaks gRPC-Web in base64.
+    /// A base64-encoded gRPC-Web body, decoded as it is read.
     Text(Box<Decoded>),
 }
 

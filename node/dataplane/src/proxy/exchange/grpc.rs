@@ -1,5 +1,5 @@
-//! gRPC calls: their deadlines, and errors of our own as their clients understand them: a status in the head
-//! and nothing behind it ("Trailers-Only" of the gRPC protocol over HTTP/2), or that of gRPC-Web.
+//! gRPC support: client deadlines, and local replies in the form that gRPC clients understand. That is a
+//! "Trailers-Only" response for gRPC over HTTP/2, and a trailers frame for gRPC-Web.
 
 mod web;
 
@@ -20,18 +20,18 @@ const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
-/// What a message of a gRPC call is written in.
+/// The gRPC variant that a content type names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Family {
     /// gRPC itself.
     Grpc,
     /// gRPC-Web.
     Web,
-    /// The same in base64.
+    /// gRPC-Web encoded in base64.
     WebText,
 }
 
-/// The family that a media type names, and what stands behind it: `+proto`.
+/// Splits a content type into its gRPC variant and its suffix, such as `+proto`.
 fn family(value: &HeaderValue) -> Option<(Family, &[u8])> {
     let (start, rest) = value.as_bytes().split_at_checked(GRPC.len())?;
     if !start.eq_ignore_ascii_case(GRPC) {
@@ -45,40 +45,40 @@ fn family(value: &HeaderValue) -> Option<(Family, &[u8])> {
     })
 }
 
-/// The fields that tell how a call ended.
+/// The headers that carry the status of a call.
 fn status_fields() -> [HeaderName; 3] {
     [GRPC_STATUS, GRPC_MESSAGE, HeaderName::from_static("grpc-status-details-bin")]
 }
 
-/// How a client calls.
+/// The protocol of a gRPC call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Call {
-    /// Over HTTP/2, and with trailers.
+    /// Native gRPC: HTTP/2 with trailers.
     Grpc,
-    /// As browsers do.
+    /// gRPC-Web, as browsers use it.
     Web(Web),
 }
 
 impl Call {
-    /// Of a request's head; `None` where that is no call.
+    /// Detects the protocol from the request headers. Returns `None` if the request is not a gRPC call.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Call> {
         let (family, _) = family(headers.get(CONTENT_TYPE)?)?;
         if family == Family::Grpc { Some(Call::Grpc) } else { Web::of(headers).map(Call::Web) }
     }
 }
 
-/// What the client's own deadline leaves of a rule's timeouts.
+/// Shortens the rule's request timeout to the client's `grpc-timeout`, if that is shorter.
 pub(crate) fn timeouts(mut timeouts: Timeouts, headers: &HeaderMap) -> Timeouts {
-    let asked = headers.get(GRPC_TIMEOUT).and_then(|value| timeout(value.as_bytes()));
-    if let Some(asked) = asked {
-        let own = timeouts.request.filter(|own| !own.is_zero());
-        timeouts.request = Some(own.map_or(asked, |own| own.min(asked)));
+    let requested = headers.get(GRPC_TIMEOUT).and_then(|value| timeout(value.as_bytes()));
+    if let Some(requested) = requested {
+        let of_rule = timeouts.request.filter(|of_rule| !of_rule.is_zero());
+        timeouts.request = Some(of_rule.map_or(requested, |of_rule| of_rule.min(requested)));
     }
     timeouts
 }
 
-/// `TimeoutValue TimeoutUnit`: at most eight digits and one letter. Zero, which would mean none, is
-/// the shortest time.
+/// Parses `TimeoutValue TimeoutUnit`: at most eight digits and one letter. Zero becomes one nanosecond, because a zero
+/// timeout would mean no timeout.
 fn timeout(text: &[u8]) -> Option<Duration> {
     let (unit, digits) = text.split_last()?;
     if digits.is_empty() || digits.len() > 8 || !digits.iter().all(u8::is_ascii_digit) {
@@ -97,20 +97,20 @@ fn timeout(text: &[u8]) -> Option<Duration> {
     Some(timeout.max(Duration::from_nanos(1)))
 }
 
-/// Makes an error of the proxy itself a gRPC status. A pod's answers stay as they are.
+/// Converts a local error reply into a gRPC status. Responses from a backend are not changed.
 pub(crate) fn shape(call: Call, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
     let status = response.status();
     if !status.is_client_error() && !status.is_server_error() {
         return response;
     }
     let Some(text) = response.body_mut().own_text() else { return response };
-    // The texts are printable ASCII without a percent sign: nothing needs to be encoded.
+    // The texts are printable ASCII, so they are valid header values as they are.
     let message = HeaderValue::from_bytes(text.trim_ascii()).ok();
-    let mut told = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(code(status)))]);
-    told.extend(message.map(|message| (GRPC_MESSAGE, message)));
+    let mut fields = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(code(status)))]);
+    fields.extend(message.map(|message| (GRPC_MESSAGE, message)));
     *text = match call {
         Call::Grpc => Bytes::new(),
-        Call::Web(web) => web.trailers(&told),
+        Call::Web(web) => web.trailers(&fields),
     };
     let length = text.len();
     *response.status_mut() = StatusCode::OK;
@@ -119,7 +119,7 @@ pub(crate) fn shape(call: Call, mut response: Response<ResponseBody>) -> Respons
         Call::Grpc => {
             headers.remove(CONTENT_LENGTH);
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-            headers.extend(told);
+            headers.extend(fields);
         }
         Call::Web(web) => {
             headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
@@ -129,8 +129,7 @@ pub(crate) fn shape(call: Call, mut response: Response<ResponseBody>) -> Respons
     response
 }
 
-/// The gRPC status that a client would take the HTTP status for, had a proxy answered with that;
-/// but for 504 and 500.
+/// Maps an HTTP status to a gRPC status as a gRPC client would, except for 504 and 500.
 fn code(status: StatusCode) -> u16 {
     match status {
         StatusCode::BAD_REQUEST => 13,
@@ -138,7 +137,7 @@ fn code(status: StatusCode) -> u16 {
         StatusCode::FORBIDDEN => 7,
         StatusCode::NOT_FOUND => 12,
         StatusCode::GATEWAY_TIMEOUT => 4,
-        // A rule that can't be served, or a backend that does not resolve: `GRPCRouteRule.backendRefs` asks for
+        // 500 means an invalid rule or an unresolved backend, for which `GRPCRouteRule.backendRefs` requires
         // UNAVAILABLE.
         StatusCode::INTERNAL_SERVER_ERROR
         | StatusCode::TOO_MANY_REQUESTS
@@ -154,10 +153,10 @@ mod tests {
 
     #[test]
     fn a_clients_deadline_shortens_the_rules() {
-        let request = |own: Option<u64>, asked: &'static str| {
-            let headers = HeaderMap::from_iter([(GRPC_TIMEOUT, HeaderValue::from_static(asked))]);
-            let own = Timeouts { request: own.map(Duration::from_millis), ..Timeouts::default() };
-            timeouts(own, &headers).request.map(|request| request.as_nanos())
+        let request = |of_rule: Option<u64>, requested: &'static str| {
+            let headers = HeaderMap::from_iter([(GRPC_TIMEOUT, HeaderValue::from_static(requested))]);
+            let of_rule = Timeouts { request: of_rule.map(Duration::from_millis), ..Timeouts::default() };
+            timeouts(of_rule, &headers).request.map(|request| request.as_nanos())
         };
         let cases = [
             (None, "1H", Some(3_600_000_000_000)),
@@ -172,8 +171,8 @@ mod tests {
             (Some(3), "4m", Some(3_000_000)),
             (Some(5), "4m", Some(4_000_000)),
         ];
-        for (own, asked, expected) in cases {
-            assert_eq!(request(own, asked), expected, "{own:?} {asked}");
+        for (of_rule, requested, expected) in cases {
+            assert_eq!(request(of_rule, requested), expected, "{of_rule:?} {requested}");
         }
         for bad in ["", "m", "4", "4x", "-4m", "123456789n", "4 m"] {
             assert_eq!((request(None, bad), request(Some(7), bad)), (None, Some(7_000_000)), "{bad}");

@@ -1,5 +1,5 @@
-//! One exchange, from a request's head to the end of its answer. Counts and logs it when it is
-//! dropped, however it ends.
+//! Tracks one request from its head to the end of its response. Metrics, the trace span and the access log line are
+//! recorded on drop, so they also cover requests that are cancelled.
 
 pub(crate) mod client_body;
 pub(crate) mod grpc;
@@ -25,52 +25,52 @@ use super::telemetry::mesh_metrics::{Call, account_of, gateway_name};
 use super::telemetry::metrics::{End, OK, Via, backend_name};
 use super::telemetry::spans::{Span, TRACEPARENT};
 
-/// Why an exchange without another reason ended before its answer.
+/// The default reason: the exchange was dropped before its response was complete.
 const CLIENT_GONE: &str = "client_gone";
 
-/// An exchange.
+/// The telemetry and timing of one request and its response.
 pub struct Exchange {
     local: Arc<Local>,
     connection: Arc<ConnectionInfo>,
     started: u64,
-    /// When the clock was last asked.
+    /// The last reading of the clock.
     now: u64,
     version: Version,
-    /// The proxy's own answer has no body: one to a HEAD over HTTP/2, whose server leaves that to us.
+    /// A local reply must have no body. Set for HEAD over HTTP/2, where the server does not strip the body itself.
     pub bare: bool,
     rule: Option<OwnedMatch>,
     status: Option<StatusCode>,
     reason: &'static str,
     failed: bool,
     via: Option<Via>,
-    /// When the attempt that counts was sent.
+    /// When the latest attempt was sent.
     sent: u64,
-    /// Time waited for backends until the answer's head.
+    /// Total time spent waiting for response heads from backends.
     upstream: u64,
-    /// When the answer's head went out.
+    /// When the response head was sent.
     answered: u64,
     retries: u32,
-    /// Bytes of the answer's body so far.
+    /// Response body bytes sent so far.
     sent_bytes: u64,
-    /// The backend that was chosen.
+    /// The index of the chosen backend.
     backend: Option<usize>,
-    /// The endpoint that was asked last.
+    /// The endpoint of the latest attempt.
     endpoint: Option<IpAddr>,
-    /// What was read of the request's body, where someone wants to know.
+    /// Request body bytes read so far. Counted only for the access log and mesh metrics.
     read: Option<BodyBytes>,
-    /// Its place among the client's requests, where their number is limited.
+    /// Counts the request against the client's concurrency limit, if there is one.
     seat: Option<Seat>,
-    /// Only where its trace is collected.
+    /// Set only if the request is sampled for tracing.
     span: Option<Box<Span>>,
-    /// Only where there is an access log.
+    /// Set only if the request is written to the access log.
     record: Option<Box<Record>>,
 }
 
-/// Counts in an endpoint's requests in flight while it lives.
+/// Counts one request as in flight at an endpoint until it is dropped.
 pub struct InFlight(Arc<EndpointState>);
 
 impl InFlight {
-    /// One more request.
+    /// Increments the endpoint's in-flight count.
     pub fn new(state: &Arc<EndpointState>) -> Self {
         state.begins();
         InFlight(Arc::clone(state))
@@ -84,7 +84,7 @@ impl Drop for InFlight {
 }
 
 impl Exchange {
-    /// A request's head came in. Boxed: it goes through many hands, and each would copy it.
+    /// Starts an exchange when a request head arrives. It is boxed because it is moved many times.
     pub fn begin(
         local: &Arc<Local>,
         connection: &Arc<ConnectionInfo>,
@@ -120,32 +120,32 @@ impl Exchange {
         })
     }
 
-    /// What is held until it ends.
-    pub fn hold(&mut self, seat: Option<Seat>) {
-        self.seat = seat;
+    /// Holds the client's concurrency permit until the exchange ends.
+    pub fn hold(&mut self, permit: Option<Seat>) {
+        self.seat = permit;
     }
 
-    /// The thread's share that serves it.
+    /// The state of the thread that serves the request.
     pub fn local(&self) -> &Local {
         &self.local
     }
 
-    /// When its head came in, in nanoseconds of the context's clock.
+    /// When the request head arrived, in nanoseconds of the context's clock.
     pub fn started(&self) -> u64 {
         self.started
     }
 
-    /// Its head came in less than so long ago.
+    /// Whether the request head arrived less than `age` ago.
     pub fn is_younger(&self, age: Duration) -> bool {
         u128::from(self.local.context().clock.now().saturating_sub(self.started)) < age.as_nanos()
     }
 
-    /// When it last went a step further: the clock costs too much to be asked at every turn.
+    /// The time of the last recorded step. It is cached because reading the clock at every use costs too much.
     pub fn now(&self) -> u64 {
         self.now
     }
 
-    /// What the request asks for, and which table decides.
+    /// Records the requested host and path, and the revision of the table that routes them.
     pub fn asks(&mut self, host: &str, path: &str, table: &Table) {
         if let Some(span) = &mut self.span {
             span.note("server.address", text(host.as_bytes()));
@@ -162,7 +162,7 @@ impl Exchange {
         }
     }
 
-    /// A rule matched.
+    /// Records the rule that matched.
     pub fn matched(&mut self, matched: &Matched<'_>) {
         self.rule = Some(matched.owned());
         if let Some(span) = &mut self.span {
@@ -175,7 +175,7 @@ impl Exchange {
         }
     }
 
-    /// A backend was chosen.
+    /// Records the chosen backend.
     pub fn chose(&mut self, index: usize, backend: &Backend) {
         self.backend = Some(index);
         if let Some(span) = &mut self.span {
@@ -186,13 +186,13 @@ impl Exchange {
         }
     }
 
-    /// Counts what is read of the request's body, where someone wants to know.
+    /// The counter for request body bytes, or `None` if nothing reports them.
     pub fn count_body(&self) -> Option<Arc<AtomicU64>> {
         self.read.as_ref().map(|read| Arc::clone(&read.0))
     }
 
-    /// Bytes of the answer went on.
-    pub fn sent_bytes(&mut self, bytes: u64) {
+    /// Adds to the count of response body bytes.
+    pub fn add_sent_bytes(&mut self, bytes: u64) {
         self.sent_bytes += bytes;
     }
 
@@ -201,13 +201,13 @@ impl Exchange {
         self.sent
     }
 
-    /// An endpoint was ejected.
+    /// Counts the ejection of one of the chosen backend's endpoints.
     pub fn ejected(&self) {
         let backend = self.rule.as_ref().and_then(|rule| rule.matched().action.backends.get(self.backend?));
         self.local.context().metrics.ejected(&backend.map(backend_name).unwrap_or_default());
     }
 
-    /// An attempt begins.
+    /// Records the start of an attempt.
     pub fn sends(&mut self, endpoint: &Endpoint, via: Via) {
         self.via = Some(via);
         self.endpoint = Some(endpoint.address.ip());
@@ -222,12 +222,12 @@ impl Exchange {
         }
     }
 
-    /// Who wants to know which stream carries it.
+    /// The slot in which the tunnel reports its stream ID, if the access log needs it.
     pub fn carriage(&self) -> Option<Carriage> {
         self.record.as_ref()?.tunnel.clone()
     }
 
-    /// The attempt ended, with an answer's head or without. Returns (now, how long it took).
+    /// Records the end of an attempt, successful or not. Returns the current time and the attempt's duration.
     pub fn waited(&mut self) -> (u64, u64) {
         let now = self.tick();
         let waited = now.saturating_sub(self.sent);
@@ -235,29 +235,29 @@ impl Exchange {
         (now, waited)
     }
 
-    /// There will be one more attempt.
-    pub fn again(&mut self, why: &'static str) {
+    /// Records that another attempt will follow.
+    pub fn again(&mut self, reason: &'static str) {
         self.retries += 1;
-        self.local.context().metrics.retried(why, "again");
+        self.local.context().metrics.retried(reason, "again");
     }
 
-    /// The answer's head goes out. `reason` is [`OK`] or what went wrong.
+    /// Records the response head. `reason` is [`OK`] or the cause of the failure.
     pub fn answers(&mut self, status: StatusCode, reason: &'static str, failed: bool) {
         self.status = Some(status);
         self.reason = reason;
         self.failed = failed;
-        // A backend's answer goes out as soon as it came, which was the last step.
+        // A backend's response is sent as soon as it arrives, so the last clock reading is still current.
         self.answered = if reason == OK { self.now } else { self.tick() };
-        // Until the body has ended, whoever drops it did not read it to its end.
+        // If the body is dropped before its end, `Exchange::abandoned` changes the reason.
     }
 
-    /// The answer broke off.
+    /// Records that the response body was aborted.
     pub fn broke(&mut self, reason: &'static str) {
         self.reason = reason;
         self.failed = true;
     }
 
-    /// The client left before the answer's end.
+    /// Records that the client left before the end of the response.
     pub fn abandoned(&mut self) {
         if self.reason == OK {
             self.reason = CLIENT_GONE;
@@ -269,7 +269,7 @@ impl Exchange {
         self.now
     }
 
-    /// What is known of it at last.
+    /// Adds the outcome to the span.
     fn shown(&self, span: &mut Span) {
         if let Some(status) = self.status {
             span.note("http.response.status_code", i64::from(status.as_u16()));

@@ -8,13 +8,13 @@ use super::response_body::ResponseBody;
 use crate::proxy::local_reply::Answer;
 use crate::proxy::state::context::ProxyContext;
 
-/// Says how a response came, where the context asks for it.
+/// Debug header that names the path a response took. Set only with [`ProxyContext::debug_headers`].
 pub(crate) const VIA: HeaderName = HeaderName::from_static("x-meshgate-via");
 
-/// An answer of the proxy itself.
-pub(crate) fn own(context: &ProxyContext, mut exchange: Box<Exchange>, answer: &Answer) -> Response<ResponseBody> {
-    exchange.answers(answer.status, answer.reason, answer.failed());
-    let (mut head, text) = answer.response();
+/// Turns a local reply into the response, and records it in the exchange.
+pub(crate) fn own(context: &ProxyContext, mut exchange: Box<Exchange>, reply: &Answer) -> Response<ResponseBody> {
+    exchange.answers(reply.status, reply.reason, reply.failed());
+    let (mut head, text) = reply.response();
     let text = if exchange.bare { Bytes::new() } else { text };
     if context.debug_headers
         && let Ok(node) = HeaderValue::try_from(format!("none node={}", context.node))

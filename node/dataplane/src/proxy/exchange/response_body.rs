@@ -1,4 +1,4 @@
-//! The answer's body on its way to the client. Its end is the end of the exchange.
+//! The response body that is sent to the client. The exchange ends when this body ends.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -22,74 +22,73 @@ use crate::proxy::reason::REVOKED;
 use crate::proxy::transport::clean;
 use crate::proxy::transport::pool::PooledBody;
 
-/// An answer's body. Small, because it goes through many hands with the answer's head.
+/// A response body. It is kept small because it is moved many times along with the response head.
 pub struct ResponseBody {
     inner: Inner,
     exchange: Option<Box<Exchange>>,
     in_flight: Option<InFlight>,
     times: Option<Box<Times>>,
-    /// Bytes that must still come, where the head said how many: whoever writes the answer does
-    /// not read on behind the last one.
+    /// Bytes still expected, if the length is known. The server stops polling after the last byte, so the end must be
+    /// detected by counting.
     left: Option<u64>,
-    /// It is written for a browser.
+    /// Set if the body is translated to gRPC-Web.
     web: Option<Box<Encoder>>,
 }
 
-/// Where the bytes come from.
+/// The source of a response body.
 pub enum Inner {
-    /// From the proxy itself.
+    /// A local reply.
     Own(Bytes),
-    /// From a pod.
+    /// A direct connection to a pod.
     Pooled(PooledBody),
-    /// Through the tunnel.
+    /// A tunnel stream.
     Remote(meshgate_http::Body),
-    /// From nowhere: behind the head is another protocol, whose bytes are counted here.
+    /// No body: the connection was upgraded to another protocol, whose bytes are counted here.
     Switched(Arc<Copied>),
 }
 
-/// What an answer's body ends when it ends.
+/// The state that a response body releases when it ends.
 pub(crate) struct Guards {
     /// The exchange.
     pub exchange: Box<Exchange>,
-    /// The endpoint's load.
+    /// The request's share of the endpoint's in-flight count.
     pub in_flight: InFlight,
-    /// Where the rule sets any.
+    /// The timeouts and the revocation watch, if any apply.
     pub times: Option<Box<Times>>,
 }
 
-/// How long a body may take.
+/// The conditions that abort a response body early.
 pub(crate) struct Times {
-    /// When it must have ended.
+    /// When the body must be complete.
     pub deadline: Option<Deadline>,
-    /// How long the backend may be silent, and until when.
+    /// The idle timeout, and when it next expires.
     pub idle: Option<(Duration, Deadline)>,
-    /// Where it may be long.
+    /// Set if the body may outlive a policy change.
     pub lasts: Option<Lasts>,
 }
 
 impl Times {
-    /// A body that gives nothing gives it too late.
+    /// Polls both timeouts while the body is pending. Returns whether one has expired.
     fn late(&mut self, cx: &mut Context<'_>) -> bool {
         let mut over = |deadline: &mut Deadline| Pin::new(deadline).poll(cx).is_ready();
         self.deadline.as_mut().is_some_and(&mut over) || self.idle.as_mut().is_some_and(|(_, silent)| over(silent))
     }
 
-    /// Also where there is always more to read.
+    /// Whether the deadline has passed. Unlike polling, this also stops a body that is never pending.
     fn over(&self) -> bool {
         self.deadline.as_ref().is_some_and(Deadline::is_over)
     }
 }
 
 impl ResponseBody {
-    /// A body of the proxy itself.
+    /// The body of a local reply.
     pub(crate) fn own(bytes: Bytes, exchange: Box<Exchange>) -> Self {
         let mut body = ResponseBody::none();
         (body.inner, body.exchange) = (Inner::Own(bytes), Some(exchange));
         body
     }
 
-    /// Of a stream that stopped speaking HTTP: empty, and the exchange lasts as long as it does. No
-    /// deadline ends it.
+    /// The empty body of an upgraded connection. The exchange lasts as long as the connection, with no deadline.
     pub(crate) fn upgraded(exchange: Box<Exchange>, in_flight: InFlight, copied: &Arc<Copied>) -> Self {
         let mut body = ResponseBody::own(Bytes::new(), exchange);
         body.inner = Inner::Switched(Arc::clone(copied));
@@ -97,7 +96,7 @@ impl ResponseBody {
         body
     }
 
-    /// What the proxy itself has to say, if it is its answer.
+    /// The text of a local reply, or `None` for a backend's body.
     pub(crate) fn own_text(&mut self) -> Option<&mut Bytes> {
         match &mut self.inner {
             Inner::Own(bytes) => Some(bytes),
@@ -105,13 +104,13 @@ impl ResponseBody {
         }
     }
 
-    /// The same answer, as `encoder` writes it.
+    /// Translates the body to gRPC-Web with `encoder`.
     pub(crate) fn for_browser(mut self, encoder: Encoder) -> Self {
         self.web = Some(Box::new(encoder));
         self
     }
 
-    /// None, of nothing.
+    /// An empty body that belongs to no exchange.
     pub fn none() -> Self {
         ResponseBody {
             inner: Inner::Own(Bytes::new()),
@@ -123,7 +122,7 @@ impl ResponseBody {
         }
     }
 
-    /// A backend's body of `length` bytes, if that is known. Zero: its head is its end.
+    /// A backend's body of `length` bytes, if that is known. With a length of zero the exchange ends at once.
     pub(crate) fn backend(inner: Inner, guards: Guards, length: Option<u64>) -> Self {
         let Guards { exchange, in_flight, times } = guards;
         let (exchange, in_flight) = (Some(exchange), Some(in_flight));
@@ -164,7 +163,7 @@ impl Body for Inner {
 }
 
 impl ResponseBody {
-    /// The next piece of what the backend says.
+    /// Polls the backend for the next frame, and enforces timeouts and revocation.
     fn poll_backend(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let over = self.times.as_ref().is_some_and(|times| times.over());
         let polled = if over { Poll::Pending } else { clean(Pin::new(&mut self.inner).poll_frame(cx)) };
@@ -175,7 +174,7 @@ impl ResponseBody {
         match &polled {
             Poll::Pending if over || self.times.as_mut().is_some_and(|times| times.late(cx)) => {
                 self.broke("timeout");
-                return Poll::Ready(Some(Err("the backend's answer took too long".into())));
+                return Poll::Ready(Some(Err("timed out reading the response body from the backend".into())));
             }
             Poll::Pending => {}
             Poll::Ready(None) => self.ended(),
@@ -185,10 +184,10 @@ impl ResponseBody {
                 }
                 let read = frame.data_ref().map_or(0, |data| data.len() as u64);
                 if let Some(exchange) = &mut self.exchange {
-                    exchange.sent_bytes(read);
+                    exchange.add_sent_bytes(read);
                 }
                 self.left = self.left.map(|left| left.saturating_sub(read));
-                // Nobody reads on behind trailers.
+                // The server does not poll again after trailers.
                 if self.left == Some(0) || frame.is_trailers() || self.inner_ended() {
                     self.ended();
                 }
@@ -235,7 +234,7 @@ impl Body for ResponseBody {
 
 impl AnswerBody for ResponseBody {
     fn poll_upload(&mut self, cx: &mut Context<'_>) {
-        // Other bodies have tasks that send their requests.
+        // Other kinds of body have their own task that sends the request.
         if let Inner::Pooled(body) = &mut self.inner {
             body.poll_upload(cx);
         }
@@ -243,7 +242,7 @@ impl AnswerBody for ResponseBody {
 }
 
 impl ResponseBody {
-    /// Whether policies forbid an answer that goes on. `idle`: there is nothing else to do.
+    /// Whether a policy change has revoked the response. `idle` means that the body is pending.
     fn is_forbidden(&mut self, idle: bool, cx: &mut Context<'_>) -> bool {
         let lasts = self.times.as_mut().and_then(|times| times.lasts.as_mut());
         match (lasts, &self.exchange) {
@@ -271,7 +270,7 @@ impl Drop for ResponseBody {
         match &self.inner {
             Inner::Own(_) => {}
             Inner::Switched(copied) => {
-                exchange.sent_bytes(copied.received.load(Ordering::Relaxed));
+                exchange.add_sent_bytes(copied.received.load(Ordering::Relaxed));
                 if let Some(count) = exchange.count_body() {
                     count.fetch_add(copied.sent.load(Ordering::Relaxed), Ordering::Relaxed);
                 }

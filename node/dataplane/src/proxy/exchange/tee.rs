@@ -1,7 +1,7 @@
-//! Request bodies that others watch: their bytes are counted for the log, and copied for mirrors.
+//! Taps a request body: counts its bytes for telemetry, and copies them for mirrors.
 //!
-//! A copy is read at its reader's own pace, behind a queue of bounded size. Who falls further
-//! behind loses the copy; the client's request never waits.
+//! Each copy has a bounded queue and is read at its own pace. A copy that falls too far behind fails, so the client's
+//! request never waits for it.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -15,17 +15,17 @@ use meshgate_http::BodyError;
 use meshgate_http::replay::PIECE;
 use parking_lot::Mutex;
 
-/// Bytes that a copy may be behind.
+/// The number of bytes that a copy may fall behind.
 pub const MAX_LAG: usize = 256 * 1024;
 
-/// A body that is watched.
+/// A body whose bytes are counted and copied as it is read.
 pub struct Watched<B> {
     inner: B,
     copies: Vec<Writer>,
     count: Option<Arc<AtomicU64>>,
 }
 
-/// The end of a copy that is written.
+/// The writing side of a copy.
 struct Writer(Arc<Mutex<State>>);
 
 /// A copy of a body.
@@ -36,7 +36,7 @@ struct State {
     queue: VecDeque<Bytes>,
     bytes: usize,
     end: Option<End>,
-    /// What is still to be read, where the body's length was known.
+    /// Bytes not yet read, if the body's length is known.
     left: Option<u64>,
     reader: Option<Waker>,
     reader_gone: bool,
@@ -44,21 +44,21 @@ struct State {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
-    /// The body ended.
+    /// The body is complete.
     Whole,
-    /// The body broke off, or was not read to its end.
+    /// The body failed or was dropped before its end.
     Broken,
     /// The reader was too slow.
     Lagged,
 }
 
 impl<B: Body> Watched<B> {
-    /// Watches `inner`: `count` grows with each byte that is read of it.
+    /// Wraps `inner`. Each byte that is read is added to `count`.
     pub fn new(inner: B, count: Option<Arc<AtomicU64>>) -> Self {
         Watched { inner, copies: Vec::new(), count }
     }
 
-    /// One more copy.
+    /// Adds a copy.
     pub fn copy(&mut self) -> Copy {
         let left = self.inner.size_hint().exact();
         let state = Arc::new(Mutex::new(State { left, ..State::default() }));
@@ -68,12 +68,12 @@ impl<B: Body> Watched<B> {
 }
 
 impl Copy {
-    /// Of a body without bytes.
+    /// A copy of an empty body.
     pub fn empty() -> Self {
         Copy(Arc::new(Mutex::new(State { end: Some(End::Whole), left: Some(0), ..State::default() })))
     }
 
-    /// Tells later whether the copy was lost because it was read too slowly.
+    /// Returns a function that reports whether the copy failed because it was read too slowly.
     pub fn lagged(&self) -> impl Fn() -> bool + Send + 'static + use<> {
         let state = Arc::clone(&self.0);
         move || state.lock().end == Some(End::Lagged)
@@ -81,7 +81,7 @@ impl Copy {
 }
 
 impl Writer {
-    /// False once nobody reads any more.
+    /// Queues `data`. Returns false once the copy is no longer read.
     fn push(&self, data: &Bytes) -> bool {
         let mut state = self.0.lock();
         if state.reader_gone || state.end.is_some() {
@@ -142,7 +142,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Watched<B> {
                     }
                     self.copies.retain(|copy| copy.push(data));
                 }
-                // Trailers are not copied: nobody reads the answer that may depend on them.
+                // Trailers are not copied: they could only affect the mirror's response, which is ignored.
                 if frame.is_trailers() || self.inner.is_end_stream() {
                     self.copies.drain(..).for_each(|copy| copy.0.lock().finish(End::Whole));
                 }
@@ -176,8 +176,8 @@ impl Body for Copy {
         }
         match state.end {
             Some(End::Whole) => Poll::Ready(None),
-            Some(End::Broken) => Poll::Ready(Some(Err("the request that is copied broke off".into()))),
-            Some(End::Lagged) => Poll::Ready(Some(Err("the copy is too far behind".into()))),
+            Some(End::Broken) => Poll::Ready(Some(Err("the mirrored request was aborted".into()))),
+            Some(End::Lagged) => Poll::Ready(Some(Err("the mirror fell too far behind the original request".into()))),
             None => {
                 state.reader = Some(cx.waker().clone());
                 Poll::Pending

@@ -1,6 +1,8 @@
-//! Asks policies about what other nodes open to pods of this one. Which pod a stream is of is the leader's word, and
-//! proven. For all else there is but the word of the node, which may be stolen: so that is allowed what the Gateways
-//! are that lead to the pod, and where none does, what any node is.
+//! Authorizes streams that other nodes open to pods of this node.
+//!
+//! A pod's identity is verified against the table that the leader signed. Any other source rests only on the claim of
+//! the sending node, which may be compromised. Such a stream gets the rights of the Gateways that route to the pod or,
+//! if there are none, the rights of a node.
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
@@ -19,24 +21,24 @@ use crate::proxy::policy::authorization::{Began, Lasting, Opener, Permits, Verdi
 use crate::proxy::policy::revocation::Lasts;
 use crate::proxy::state::context::ProxyContext;
 
-/// A stream of another node, to a pod of this one.
+/// A stream from another node to a pod of this node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival<'a> {
-    /// Who speaks.
+    /// The verified source.
     pub source: &'a Source,
-    /// The client that is named.
+    /// The client address that the stream header claims.
     pub client: IpAddr,
-    /// The pod.
+    /// The destination pod.
     pub to: SocketAddr,
-    /// What the pod is spoken to by.
+    /// TCP or UDP.
     pub transport: Transport,
 }
 
-/// What was worked out about streams of other nodes.
+/// Authorizes inbound streams and caches the verdicts.
 #[derive(Default)]
 pub(crate) struct Arrivals {
     verdicts: Verdicts<(Opener, SocketAddr, Transport)>,
-    /// Those that last.
+    /// The long-lived streams, which are checked again when policies change.
     pub permits: Permits,
 }
 
@@ -46,14 +48,15 @@ impl Arrival<'_> {
         let gateways = table.gateways_to(&context.node.0, self.to, self.transport);
         match table.workload(self.client) {
             _ if !gateways.is_empty() => Opener::Gateways(gateways),
-            // Its node did not know it yet.
+            // The sending node did not know the pod yet, so it did not name it.
             Some((_, pod)) if *pod.node == *peer.0 => Opener::Pod(self.client),
             _ => Opener::Node(Arc::clone(&peer.0), self.client),
         }
     }
 
-    /// As policies know it, where it goes on. `opener`: who it was when it came, where there were policies. By now
-    /// other routes may lead to the pod; of a pod, more may be known.
+    /// Describes the stream for later policy checks. `opener` is its initiator when it opened, if there were policies
+    /// then. Gateways are kept as they were, because other routes may lead to the pod by now. Any other initiator is
+    /// looked up again, because more may be known about a pod.
     pub fn going_on(&self, context: &ProxyContext, opener: Option<Opener>, request: Option<Began>) -> Lasting {
         let Arrival { client, to, transport, .. } = *self;
         let (gateway, port, node) = (Frontend::all(), to.port(), Some(Arc::clone(&context.node.0)));
@@ -64,29 +67,29 @@ impl Arrival<'_> {
 }
 
 impl Arrivals {
-    /// What policies say of a stream, and who opens it; `None`: there are none.
-    pub fn judge(&self, context: &ProxyContext, arrival: &Arrival<'_>) -> (Verdict, Option<Opener>) {
+    /// Returns the policy verdict for a stream, and its initiator. The initiator is `None` if there are no policies.
+    pub fn judge(&self, context: &ProxyContext, stream: &Arrival<'_>) -> (Verdict, Option<Opener>) {
         let table = context.table.load();
         if !table.has_policies(true) {
             return (Verdict::Allowed, None);
         }
-        let (opener, to, transport) = (arrival.opener(context, &table), arrival.to, arrival.transport);
+        let (opener, to, transport) = (stream.opener(context, &table), stream.to, stream.transport);
         let flow = Flow { origin: opener.origin(), to, transport, node: Some(&context.node.0), to_own_node: false };
-        let whom = (opener.clone(), to, transport);
-        let verdict = self.verdicts.ask(&table, whom, || table.judge(&flow), Verdict::clone);
+        let key = (opener.clone(), to, transport);
+        let verdict = self.verdicts.ask(&table, key, || table.judge(&flow), Verdict::clone);
         (verdict, Some(opener))
     }
 }
 
-/// What a pod says to another node; it breaks off when policies come to forbid its request.
+/// A pod's response body that is aborted when a policy change denies its request.
 pub(crate) struct Guarded {
-    /// What it says.
+    /// The pod's body.
     pub body: Body,
-    /// Looks after it.
+    /// Watches for revocation.
     pub lasts: Lasts,
-    /// Where that is known.
+    /// Holds the permits of inbound streams.
     pub arrivals: Arc<Arrivals>,
-    /// What policies are asked with.
+    /// Provides the current table.
     pub context: Arc<ProxyContext>,
 }
 

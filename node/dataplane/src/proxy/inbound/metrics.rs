@@ -1,4 +1,4 @@
-//! Counts requests of other nodes' pods for pods of this node, at their end.
+//! Mesh metrics on the destination side: counts requests from pods of other nodes to pods of this node.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
@@ -21,10 +21,10 @@ use crate::proxy::exchange::tee::Watched;
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::telemetry::mesh_metrics::{Call, Pair, Side};
 
-/// Callers and callees that are remembered; beyond, all are looked up anew.
+/// The most source and destination pairs that are cached. At the limit the cache is cleared.
 const MAX_KNOWN: usize = 4_096;
 
-/// Who is who, by the table of now.
+/// Caches the counters of each source and destination pair for the current table.
 #[derive(Default)]
 pub struct Called(Mutex<Known>);
 
@@ -35,7 +35,7 @@ struct Known {
 }
 
 impl Called {
-    /// The pod's connection, whose request is counted if the mesh knows both pods.
+    /// Wraps a pod connection so that its request is counted, if both pods are known.
     pub fn count(
         &self,
         context: &Arc<ProxyContext>,
@@ -50,13 +50,13 @@ impl Called {
 
     fn pair(&self, context: &ProxyContext, caller: IpAddr, called: SocketAddr) -> Option<Arc<Pair>> {
         let table = context.table.load();
-        let mut known = self.0.lock();
-        if known.head != table.head() || known.pairs.len() >= MAX_KNOWN {
-            // Their counters are found again by name.
-            *known = Known { head: table.head(), pairs: HashMap::new() };
+        let mut cache = self.0.lock();
+        if cache.head != table.head() || cache.pairs.len() >= MAX_KNOWN {
+            // No counts are lost: the counters are found again by their labels.
+            *cache = Known { head: table.head(), pairs: HashMap::new() };
         }
         let find = || Pair::hosted(&table, &context.node.0, caller, called).map(Arc::new);
-        known.pairs.entry((caller, called)).or_insert_with(find).clone()
+        cache.pairs.entry((caller, called)).or_insert_with(find).clone()
     }
 }
 
@@ -81,7 +81,7 @@ impl Hosted for Counted {
     }
 }
 
-/// Counts when it is dropped.
+/// Records the request's metrics on drop.
 struct Counting {
     pair: Arc<Pair>,
     context: Arc<ProxyContext>,
@@ -103,7 +103,7 @@ impl Drop for Counting {
     }
 }
 
-/// The answer's body.
+/// A response body that counts its bytes.
 struct Answer {
     body: Body,
     counting: Counting,

@@ -1,4 +1,4 @@
-//! The hosting side of the tunnel: other peers' requests for pods of this node.
+//! Serves tunnel streams from other peers: verifies the source, applies policies and connects to the local pod.
 
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -39,10 +39,10 @@ use crate::proxy::transport::pool::{Lease, Pool, PooledBody, RequestBody, SendEr
 use crate::proxy::transport::proxy_protocol::Ends;
 use crate::proxy::transport::tls::Secure;
 
-/// How long a request waits for the head that its sender decided by.
+/// How long a stream waits for this peer to reach the table revision that the sender used.
 const WAIT_FOR_HEAD: Duration = Duration::from_secs(2);
 
-/// How often idle connections are looked at.
+/// How often idle connections are swept.
 const SWEEP: Duration = Duration::from_secs(5);
 
 /// Serves other peers' requests. Cheap to clone.
@@ -54,20 +54,20 @@ pub struct PodHost {
     sources: Arc<Sources>,
     called: Arc<Called>,
     arrivals: Arc<Arrivals>,
-    /// Of the tunnel's runtime.
+    /// The timer of the tunnel's runtime.
     timer: CoarseTimer,
 }
 
 impl PodHost {
-    /// A host; `applied` says which head the context's table shows.
+    /// Creates a host. `applied` reports the revision of the context's table.
     pub fn new(context: Arc<ProxyContext>, applied: watch::Receiver<HeadId>) -> Self {
         let pool = Pool::new(context.source);
         let (sources, arrivals, called) = (Arc::default(), Arc::default(), Arc::default());
         PodHost { context, applied, pool, sources, arrivals, called, timer: CoarseTimer::default() }
     }
 
-    /// Closes idle connections, and ends streams of pods that are not who they were, or that are forbidden now,
-    /// until dropped. For the tunnel's runtime.
+    /// Runs until dropped, on the tunnel's runtime. Closes idle connections, and ends streams whose source pod has
+    /// changed or that policies now deny.
     pub fn maintain(&self) -> impl Future<Output = ()> + Send + 'static {
         let host = self.clone();
         async move {
@@ -87,12 +87,13 @@ impl PodHost {
         }
     }
 
-    /// Shows what it counts.
+    /// Registers the host's metrics.
     pub fn register(&self, registry: &mut Registry) {
         self.sources.register(registry);
     }
 
-    /// Who speaks on a stream of a peer. What the leader says of a new pod may have reached the sender first.
+    /// Verifies the source of a stream. The sender may have learned of a new pod first, so a failure is checked again
+    /// with the sender's table revision.
     async fn source(&self, peer: &NodeName, header: &StreamHeader) -> Result<Source, Refusal> {
         let verified = || self.sources.verify(&self.context.table, peer, header);
         let mut source = verified();
@@ -111,7 +112,7 @@ impl PodHost {
         let source = self.source(&peer, &header).await?;
         let (verdict, opener) = self.judged(&source, &header, Transport::Tcp).await?;
         let lease = self.pool.checkout(&target).await.map_err(|error| {
-            tracing::debug!(endpoint = %header.endpoint, %error, "a pod of this node can't be reached");
+            tracing::debug!(endpoint = %header.endpoint, %error, "cannot connect to local pod");
             Refusal::NotHere
         })?;
         let (context, called) = (Arc::clone(&self.context), Arc::clone(&self.called));
@@ -121,18 +122,19 @@ impl PodHost {
         Ok(Admitted { pod, ended, held: None })
     }
 
-    /// What policies say of a stream, and who opens it. The sender has judged, too, perhaps by newer ones.
+    /// Returns the policy verdict for a stream, and its initiator. The sender may have allowed it under newer policies,
+    /// so a denial is checked again with the sender's table revision.
     async fn judged(
         &self,
         source: &Source,
         header: &StreamHeader,
         transport: Transport,
     ) -> Result<(Verdict, Option<Opener>), Refusal> {
-        let judge = || self.arrivals.judge(&self.context, &arrival(source, header, transport));
-        let (mut verdict, mut opener) = judge();
+        let authorize = || self.arrivals.judge(&self.context, &arrival(source, header, transport));
+        let (mut verdict, mut opener) = authorize();
         if matches!(verdict, Verdict::Denied(_)) && self.context.table.load().head() < header.chosen_by {
             self.catch_up(header.chosen_by).await;
-            (verdict, opener) = judge();
+            (verdict, opener) = authorize();
         }
         match verdict {
             Verdict::Denied(denial) => Err(forbidden(header, denial)),
@@ -140,15 +142,15 @@ impl PodHost {
         }
     }
 
-    /// What goes on until policies forbid it, or its source is not who it was.
-    fn lasting<T>(&self, pod: T, arrival: &Arrival<'_>, opener: Option<Opener>) -> Admitted<T> {
-        let ended = arrival.source.ended().map_or_else(CancellationToken::new, CancellationToken::child_token);
-        let lasting = arrival.going_on(&self.context, opener, None);
-        let permit = self.arrivals.permits.grant(lasting, &self.context, ended.clone());
+    /// Admits a connection or flow until policies deny it or its source pod changes.
+    fn lasting<T>(&self, pod: T, stream: &Arrival<'_>, opener: Option<Opener>) -> Admitted<T> {
+        let ended = stream.source.ended().map_or_else(CancellationToken::new, CancellationToken::child_token);
+        let active = stream.going_on(&self.context, opener, None);
+        let permit = self.arrivals.permits.grant(active, &self.context, ended.clone());
         Admitted { pod, ended: Some(ended), held: Some(Box::new(permit)) }
     }
 
-    /// The endpoint, as the sender wants it to be spoken to.
+    /// The endpoint, with the protocol options that the sender asked for.
     async fn target(&self, header: &StreamHeader) -> Result<Target, Refusal> {
         let listed = self.known(header, Self::look_up).await?;
         let tls = self.secure(header).await?;
@@ -156,7 +158,7 @@ impl PodHost {
         Ok(Target { address: header.endpoint, app: header.app.unwrap_or(listed), tls, proxied })
     }
 
-    /// Looks the endpoint up, in a table at least as new as the sender's, if it comes in time.
+    /// Looks up the endpoint. If it is not found and the sender's table is newer, waits for that table and tries again.
     async fn known(
         &self,
         header: &StreamHeader,
@@ -178,15 +180,15 @@ impl PodHost {
         }
     }
 
-    /// Waits for a head; where it comes too late, or no more do, the answer is what is known then.
+    /// Waits for a table revision. After a timeout, or if updates have stopped, the caller uses the current table.
     async fn catch_up(&self, wanted: HeadId) {
         let mut applied = self.applied.clone();
         let newer = applied.wait_for(|head| *head >= wanted);
         let _ = tokio::time::timeout(WAIT_FOR_HEAD, newer).await;
     }
 
-    /// How an endpoint is spoken to over TLS, if it is; refused where it can't be. Never falls back to
-    /// plain text: the sender's table asks for TLS, whatever this one says.
+    /// The TLS configuration for the endpoint, if the sender asked for TLS. Refuses the stream if none is usable. It
+    /// never falls back to plain text, whatever this peer's table says.
     async fn secure(&self, header: &StreamHeader) -> Result<Option<Arc<Secure>>, Refusal> {
         let Some(target) = &header.secure else { return Ok(None) };
         let now = || {
@@ -245,21 +247,21 @@ fn arrival<'a>(source: &'a Source, header: &StreamHeader, transport: Transport) 
     Arrival { source, client: header.client.ip(), to: header.endpoint, transport }
 }
 
-/// Policies forbid what another peer asks for.
+/// Logs a policy denial and returns the refusal for the sender.
 fn forbidden(header: &StreamHeader, denial: Denial) -> Refusal {
     let StreamHeader { client, endpoint, .. } = header;
-    tracing::debug!(%client, %endpoint, reason = denial.name(), "policies forbid a stream of another node");
+    tracing::debug!(%client, %endpoint, reason = denial.name(), "inbound stream denied by policy");
     Refusal::Denied
 }
 
-/// A pod's connection.
+/// A connection to a local pod, ready for one request.
 struct Connected {
     host: PodHost,
     target: Target,
     lease: Lease<'static>,
-    /// Which requests may come.
+    /// Which requests policies allow.
     verdict: Verdict,
-    /// Who asks, where there were policies when it came.
+    /// The initiator, if there were policies when the stream opened.
     opener: Option<Opener>,
     source: Source,
     client: IpAddr,
@@ -275,22 +277,22 @@ impl Hosted for Connected {
 }
 
 impl Connected {
-    /// Sends a request that may switch protocols; what the pod switches to ends when policies forbid the request.
+    /// Sends an upgrade request. The upgraded connection ends when policies deny that request.
     async fn switch(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
         let (host, source, client, to) = (self.host.clone(), self.source.clone(), self.client, self.target.address);
         let opener = self.opener.clone();
-        let began = Began::seen(request.method(), request.uri());
+        let described = Began::seen(request.method(), request.uri());
         let mut response = self.exchange(request).await?;
         if let Some(upgraded) = response.extensions_mut().remove::<Upgraded>() {
-            let arrival = Arrival { source: &source, client, to, transport: Transport::Tcp };
-            let lasting = arrival.going_on(&host.context, opener, Some(began));
-            let permit = host.arrivals.permits.grant(lasting, &host.context, CancellationToken::new());
+            let stream = Arrival { source: &source, client, to, transport: Transport::Tcp };
+            let active = stream.going_on(&host.context, opener, Some(described));
+            let permit = host.arrivals.permits.grant(active, &host.context, CancellationToken::new());
             response.extensions_mut().insert(upgraded.until(async move { permit.revoked().await }));
         }
         Ok(response)
     }
 
-    /// Sends the request, which is forbidden as soon as policies forbid it.
+    /// Sends the request, and aborts it as soon as policies deny it.
     async fn exchange(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
         let Connected { host, target, lease, verdict, opener, source, client } = *self;
         host.context.metrics.hosted();
@@ -299,32 +301,32 @@ impl Connected {
             return Ok(denied(denial.name()));
         }
         let (context, to) = (Arc::clone(&host.context), target.address);
-        let going_on = move |context: &ProxyContext, source: &Source, (method, uri): (&Method, &Uri)| {
-            let arrival = Arrival { source, client, to, transport: Transport::Tcp };
-            arrival.going_on(context, opener.clone(), Some(Began::seen(method, uri)))
+        let describe = move |context: &ProxyContext, source: &Source, (method, uri): (&Method, &Uri)| {
+            let stream = Arrival { source, client, to, transport: Transport::Tcp };
+            stream.going_on(context, opener.clone(), Some(Began::seen(method, uri)))
         };
         let permit = || {
-            let lasting = going_on(&context, &source, (&parts.method, &parts.uri));
-            host.arrivals.permits.grant(lasting, &context, CancellationToken::new())
+            let active = describe(&context, &source, (&parts.method, &parts.uri));
+            host.arrivals.permits.grant(active, &context, CancellationToken::new())
         };
-        let answered = {
-            let asking = pin!(host.ask(&target, lease, &parts, body));
-            while_allowed(&host.timer, asking, permit).await
+        let result = {
+            let sending = pin!(host.ask(&target, lease, &parts, body));
+            while_allowed(&host.timer, sending, permit).await
         };
-        let Some(answered) = answered else { return Err(Revoked.into()) };
-        let response = answered?;
+        let Some(result) = result else { return Err(Revoked.into()) };
+        let response = result?;
         if response.body().is_end_stream() || !may_last(response.body().size_hint().exact()) {
             return Ok(response);
         }
         let request::Parts { method, uri, .. } = parts;
-        let lasts = Lasts::new(&host.timer, move |context| going_on(context, &source, (&method, &uri)));
+        let lasts = Lasts::new(&host.timer, move |context| describe(context, &source, (&method, &uri)));
         let arrivals = Arc::clone(&host.arrivals);
         Ok(response.map(|body| Guarded { body, lasts, arrivals, context }.boxed_unsync()))
     }
 }
 
 impl PodHost {
-    /// Asks a pod; once more on a new connection where the pooled one was stale and nothing was sent.
+    /// Sends a request to a pod. Retries once on a new connection if the pooled one was stale and a retry is safe.
     async fn ask(
         &self,
         target: &Target,
@@ -338,7 +340,7 @@ impl PodHost {
             return answered(lease.send(parts, RequestBody::Other(body)).await, true);
         }
         let replay = Replay::new(body, &self.context.retained);
-        let first = replay.attempt().ok_or("the request's body can't be read")?;
+        let first = replay.attempt().ok_or("cannot read the request body")?;
         let failed = match lease.send(parts, RequestBody::from(first)).await {
             Err(failed) => failed,
             sent => {
@@ -348,56 +350,56 @@ impl PodHost {
         };
         let safe = parts.method.is_safe() && replay.is_empty();
         match (may_repeat(&failed, safe), replay.attempt()) {
-            (true, Some(again)) => {
+            (true, Some(second)) => {
                 let lease = self.pool.fresh(target).await.map_err(|error| told(error.into(), failed.unsent))?;
-                answered(lease.interim(interim).send(parts, RequestBody::from(again)).await, failed.unsent)
+                answered(lease.interim(interim).send(parts, RequestBody::from(second)).await, failed.unsent)
             }
             _ => answered(Err(failed), true),
         }
     }
 }
 
-/// Tells another node that policies forbid its request.
+/// The response that tells the sending node that policies deny its request.
 fn denied(reason: &'static str) -> Response<Body> {
     let (head, text) = local_reply::denied(reason).response();
     head.map(|()| Full::new(text).map_err(|never| match never {}).boxed_unsync())
 }
 
-/// Whether policies let the pod have a request. Its peer may be stolen: where rules look at requests, a path must be as
-/// pods will read it, and nothing may follow that is not looked at.
+/// Checks a request against the verdict. The sending peer may be compromised. So if rules inspect requests, the path
+/// must be normalized, and an `h2c` upgrade is denied because the requests after it would not be inspected.
 fn judged(verdict: &Verdict, parts: &request::Parts) -> Result<(), Denial> {
     let path = parts.uri.path();
-    let looked_at = || {
+    let is_inspectable = || {
         let mut protocols =
             parts.headers.get_all(UPGRADE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b','));
         normalise(path).is_ok_and(|normal| normal == path)
             && !protocols.any(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"h2c"))
     };
     match verdict {
-        Verdict::Requests(_) if !looked_at() => Err(Denial::Authorization),
+        Verdict::Requests(_) if !is_inspectable() => Err(Denial::Authorization),
         _ => verdict.of_request(parts.method.as_str(), path),
     }
 }
 
-/// A stale connection took nothing, or took what does no harm twice.
+/// Whether a request may be retried: nothing was sent, or it is a safe request that got no response.
 fn may_repeat(failed: &SendError, safe: bool) -> bool {
     failed.unsent || failed.silent && safe
 }
 
-/// What the sender is told. `unsent`: nothing was sent before either.
+/// Converts the pod's result into the one for the sender. `unsent` means that no earlier attempt sent anything.
 fn answered(sent: Result<Response<PooledBody>, SendError>, unsent: bool) -> Result<Response<Body>, BodyError> {
     match sent {
-        // The version ends here, and without it nobody could tell that such a body has no end (RFC 9112 6.1).
-        Ok(answer) if answer.version() == Version::HTTP_10 && answer.headers().contains_key(TRANSFER_ENCODING) => {
+        // The tunnel does not carry the HTTP version, so this faulty framing can only be detected here (RFC 9112 6.1).
+        Ok(response) if response.version() == Version::HTTP_10 && response.headers().contains_key(TRANSFER_ENCODING) => {
             Err(Garbled("Transfer-Encoding in HTTP/1.0".into()).into())
         }
-        Ok(answer) => Ok(answer.map(|body| body.boxed_unsync())),
+        Ok(response) => Ok(response.map(|body| body.boxed_unsync())),
         Err(failed) if !failed.silent => Err(Garbled(failed.error).into()),
         Err(failed) => Err(told(failed.error, unsent && failed.unsent)),
     }
 }
 
-/// Says so where nothing was sent.
+/// Marks the error as [`Unsent`] if nothing reached the pod.
 fn told(error: BodyError, unsent: bool) -> BodyError {
     if unsent { Unsent(error).into() } else { error }
 }

@@ -1,4 +1,4 @@
-//! Who sends what other peers ask of this node's pods, as far as that is proven, and for how long that holds.
+//! Verifies the identity behind an inbound stream, and ends the stream when that identity no longer holds.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -14,30 +14,30 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
 
-/// Who speaks on a stream.
+/// The verified source of a stream.
 #[derive(Clone, Debug)]
 pub enum Source {
-    /// A pod on the peer's node.
+    /// A pod on the sending peer's node.
     Pod(Arc<PodSource>),
-    /// A client from outside, or one that is no pod: the peer answers for it with its own name.
+    /// An external client, or one that is not a pod. It has the identity of the sending peer's node.
     Node(NodeName),
 }
 
-/// A pod that speaks. That this address, service account and node belong together is the leader's signed word.
+/// A source pod. The table that the leader signed binds its address, service account and node together.
 #[derive(Debug)]
 pub struct PodSource {
-    /// The pod; its namespace is the key's.
+    /// The pod's namespace and name.
     pub pod: Key,
     /// Its service account, which is its identity.
     pub account: Account,
-    /// Cancelled once this is not so any more (the pod is gone, another one has its address): streams that it
-    /// opened then end. Who has further reasons to end them makes a child of it.
+    /// Cancelled when the pod is gone or another pod has its address, which ends the pod's streams. Use a child token
+    /// to end a stream for other reasons too.
     pub ended: CancellationToken,
     node: String,
 }
 
 impl Source {
-    /// Cancelled once the source is not who it was.
+    /// A token that is cancelled when the source pod's identity no longer holds.
     pub fn ended(&self) -> Option<&CancellationToken> {
         match self {
             Source::Pod(pod) => Some(&pod.ended),
@@ -60,37 +60,37 @@ impl PodSource {
         self.pod == *pod && self.account.name() == workload.service_account && self.node == workload.node
     }
 
-    /// Whether it runs on the node.
+    /// Whether the pod runs on `node`.
     pub fn on(&self, node: &NodeName) -> bool {
         *self.node == *node.0
     }
 }
 
-/// Why a peer may not speak for a pod, in a word.
+/// Why a peer may not claim a pod's identity. The value is a `reason` label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unbound(pub &'static str);
 
-/// The pods that have spoken here, by address: at most one for each pod of the mesh.
+/// The source pods seen so far, by address. There is at most one entry for each pod of the mesh.
 #[derive(Debug, Default)]
 pub struct Sources {
     pods: ArcSwap<HashMap<IpAddr, Arc<PodSource>>>,
-    /// Why somebody was not who he said.
+    /// Refused identity claims, by reason.
     refused: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
 impl Sources {
-    /// Counts refusals where a registry shows them.
+    /// Registers the counter of refused claims.
     pub fn register(&self, registry: &mut Registry) {
-        let help = "Streams refused because the peer may not speak for the pod that it names, by reason";
+        let help = "Tunnel streams refused because the sending peer may not claim the source pod's identity, by reason";
         registry.register("meshgate_sources_refused", help, self.refused.clone());
     }
 
-    /// Who speaks on a stream of a peer, or why it may not.
+    /// Verifies the identity that a peer claims for a stream.
     pub fn verify(&self, tables: &ArcSwap<Table>, peer: &NodeName, header: &StreamHeader) -> Result<Source, Unbound> {
         let pod = || self.pod(tables, header.client.ip());
         match &header.speaker {
             Speaker::Node => Ok(Source::Node(peer.clone())),
-            // A client from outside may be a pod of another node: the peer does not speak for it as such.
+            // The client may be a pod of another node, whose identity this peer may not claim.
             Speaker::Unsaid => {
                 Ok(pod().filter(|pod| pod.on(peer)).map_or_else(|| Source::Node(peer.clone()), Source::Pod))
             }
@@ -103,14 +103,14 @@ impl Sources {
         }
     }
 
-    /// Says and counts that a peer may not speak for whom it names.
+    /// Logs and counts a refused claim.
     pub fn refuse(&self, peer: &NodeName, header: &StreamHeader, Unbound(reason): Unbound) {
         let (client, speaker) = (header.client, &header.speaker);
-        tracing::debug!(%peer, %client, ?speaker, reason, "a peer may not speak for this pod");
+        tracing::debug!(%peer, %client, ?speaker, reason, "peer may not claim this pod's identity");
         self.refused.get_or_create(&[("reason", reason)]).inc();
     }
 
-    /// The pod that has an address now.
+    /// The pod that currently has `address`.
     fn pod(&self, tables: &ArcSwap<Table>, address: IpAddr) -> Option<Arc<PodSource>> {
         loop {
             let table = tables.load();
@@ -126,12 +126,12 @@ impl Sources {
                 all.entry(address).or_insert_with(|| Arc::clone(&new));
                 all
             });
-            // A newer table may have been followed before it was there.
+            // A newer table may have been applied before the entry was inserted.
             self.follow(&tables.load());
         }
     }
 
-    /// Ends what is not so any more in a new table.
+    /// Removes the pods whose identity differs in `table`, and ends their streams.
     pub fn follow(&self, table: &Table) {
         let holds = |address: &IpAddr, source: &PodSource| table.workload(*address).is_some_and(|now| source.is(now));
         if self.pods.load().iter().all(|(address, source)| holds(address, source)) {
@@ -142,7 +142,7 @@ impl Sources {
             kept.map(|(address, source)| (*address, Arc::clone(source))).collect::<HashMap<_, _>>()
         });
         for (_, source) in before.iter().filter(|(address, source)| !holds(address, source)) {
-            tracing::debug!(pod = %source.pod, account = %source.account, "a pod is not who it was: its streams end");
+            tracing::debug!(pod = %source.pod, account = %source.account, "source pod changed; closing its streams");
             source.ended.cancel();
         }
     }

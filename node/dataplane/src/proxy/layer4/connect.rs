@@ -1,4 +1,4 @@
-//! Reaches a pod: picks an endpoint, and another one where that takes no connection.
+//! Connects a layer 4 session to a pod: picks an endpoint, and tries another one if the connection fails.
 
 use std::io;
 use std::net::SocketAddr;
@@ -29,62 +29,62 @@ use crate::proxy::upstream::attempt::way;
 use crate::proxy::upstream::forward::LOOK;
 use crate::proxy::upstream::retry::RENEWAL;
 
-/// Endpoints that are asked for one connection.
+/// The most endpoints that are tried for one connection.
 const MAX_ASKED: usize = 8;
 
-/// A pod's connection.
+/// An established connection to a pod.
 pub(super) struct Reached {
     pub(super) pod: Pod,
     pub(super) in_flight: InFlight,
     pub(super) permit: Permit,
 }
 
-/// What leads to a pod.
+/// The byte stream to a pod.
 pub(super) enum Pod {
-    /// A connection of this peer.
+    /// A direct connection from this peer.
     Direct(Wire<Abrupt>),
-    /// A stream to the pod's peer, which is reset when it is dropped before its end.
+    /// A tunnel stream to the pod's peer. It is reset if it is dropped before its end.
     Tunnel(Stream),
 }
 
-/// An endpoint to ask, and how.
+/// An endpoint to try, and how to connect to it.
 pub(super) struct Next {
     pub(super) endpoint: Endpoint,
     pub(super) via: Via,
-    /// TLS, as a BackendTLSPolicy wants it.
+    /// The TLS configuration, if a BackendTLSPolicy applies.
     tls: Option<Arc<Secure>>,
-    /// It is told of the client by the PROXY protocol.
+    /// The addresses for a PROXY protocol header, if the Service wants one.
     pub(super) proxied: Option<Ends>,
-    /// The head whose table says so.
+    /// The revision of the table that chose the endpoint.
     head: HeadId,
 }
 
-/// Why an endpoint gave no connection.
+/// Why connecting to an endpoint failed.
 pub(super) enum Failure {
-    /// Its own fault.
+    /// The endpoint itself refused the connection.
     Refused,
-    /// Its peer takes nothing; it can be dialled.
+    /// The endpoint's peer is unavailable. The endpoint may still be dialled directly.
     Node,
-    /// Its peer has no room.
+    /// The endpoint's peer is overloaded.
     Full,
-    /// Policies forbid it, as its peer knows them.
+    /// The endpoint's peer denied the connection by policy.
     Denied,
 }
 
-/// Endpoints that gave nothing.
+/// The endpoints that have failed so far.
 #[derive(Default)]
 pub(super) struct Tried {
     addresses: Vec<SocketAddr>,
-    /// One whose peer takes nothing: dialled at last.
+    /// An endpoint whose peer is unavailable. It is dialled directly as a last resort.
     unreached: Option<Endpoint>,
-    /// Why policies forbid some of them.
+    /// The reason, if policies denied any of them.
     denied: Option<&'static str>,
-    /// Those of pods that policies can't judge yet.
+    /// Endpoints whose pods are not known yet, so policies cannot be evaluated.
     new: Vec<SocketAddr>,
 }
 
 impl Tried {
-    /// Looks again at pods that policies could not judge; false: there are none.
+    /// Makes the endpoints of unknown pods eligible again. Returns false if there are none.
     fn look_again(&mut self) -> bool {
         let new = std::mem::take(&mut self.new);
         self.addresses.retain(|address| !new.contains(address));
@@ -93,10 +93,10 @@ impl Tried {
 }
 
 impl Session {
-    /// A pod's connection, before a byte is sent.
+    /// Connects to a pod, before any byte is sent.
     ///
     /// # Errors
-    /// Why there is none.
+    /// Returns the `reason` value if no endpoint accepts the connection.
     pub(super) async fn connect(&mut self) -> Result<Reached, &'static str> {
         let (mut tried, begun) = (Tried::default(), Instant::now());
         loop {
@@ -105,7 +105,7 @@ impl Session {
                     tokio::time::sleep(LOOK).await;
                     continue;
                 }
-                // While pods are replaced, others may be about to be told of.
+                // During a rollout, a table with new endpoints may be about to arrive.
                 Err("all_refused") if begun.elapsed() < RENEWAL => {
                     tokio::time::sleep(LOOK).await;
                     continue;
@@ -123,7 +123,7 @@ impl Session {
         }
     }
 
-    /// The next endpoint, of the table of now, that policies let the client reach.
+    /// Picks the next endpoint in the current table that policies let the client reach.
     pub(super) fn next(&mut self, tried: &mut Tried) -> Result<Next, &'static str> {
         loop {
             let next = self.pick(tried).map_err(|why| tried.denied.unwrap_or(why))?;
@@ -142,7 +142,7 @@ impl Session {
         }
     }
 
-    /// What will last, if the endpoint takes it.
+    /// Describes a connection to `endpoint` for policy checks.
     fn lasting(&self, endpoint: &Endpoint) -> Lasting {
         let Arrived { gateway, port, client, protocol, .. } = &self.arrived;
         Lasting {
@@ -157,7 +157,7 @@ impl Session {
         }
     }
 
-    /// An endpoint took it: it goes on until policies forbid it.
+    /// Registers an established connection, so that it is revoked when policies deny it.
     pub(super) fn permit(&self, next: &Next) -> Permit {
         self.local.permits.grant(self.lasting(&next.endpoint), self.local.context(), CancellationToken::new())
     }
@@ -166,13 +166,13 @@ impl Session {
         let view = self.local.view();
         let port = self.port(&view.table).ok_or("no_endpoints")?;
         let context = self.local.context();
-        // Else nothing is added to what the client sends.
+        // Without a route, the client's bytes pass unchanged: no TLS and no PROXY header are added.
         let routed = self.arrived.gateway != self.chosen.service;
         let tls = match &port.tls {
-            // Where the client's TLS ends at the pod, there is none of ours.
+            // With TLS passthrough, the client's own TLS ends at the pod.
             Some(tls) if routed && self.arrived.protocol != Protocol::TlsPassthrough => {
-                // Nobody to trust: never in the clear.
-                Some(view.secure(&context.upstream_tls, &self.arrived.gateway, tls).ok_or("backend_tls")?)
+                // Fail if TLS is unusable. Never fall back to plain text.
+                Some(view.tls_config(&context.upstream_tls, &self.arrived.gateway, tls).ok_or("backend_tls")?)
             }
             _ => None,
         };
@@ -182,7 +182,8 @@ impl Session {
             exclude: &tried.addresses,
             wanted: None,
             client: self.arrived.client.ip(),
-            // Connections are bounded for the whole process; a request's limit would be theirs for hours.
+            // Connections are limited for the whole process. The per-endpoint request limit does not fit them, as they
+            // may last for hours.
             limit: u32::MAX,
             may_try: true,
         };
@@ -211,14 +212,14 @@ impl Session {
         }
     }
 
-    /// An endpoint took the connection.
+    /// Records that an endpoint accepted the connection.
     pub(super) fn took(&mut self, endpoint: &Endpoint) {
         let now = self.local.context().clock.now();
         endpoint.state.succeeded(now, now);
         self.reached();
     }
 
-    /// An endpoint gave none.
+    /// Records that connecting to an endpoint failed.
     pub(super) fn refused(&mut self, endpoint: Endpoint, via: Via, failure: &Failure, tried: &mut Tried) {
         let why = match failure {
             Failure::Refused => {
@@ -242,13 +243,13 @@ impl Session {
         }
     }
 
-    /// What a peer must know of the client and the endpoint.
+    /// Builds the tunnel stream header, which describes the client and the endpoint to the pod's peer.
     pub(super) fn header(&self, next: &Next) -> StreamHeader {
         let secure = next.tls.as_ref().map(|_| {
             let (service, gateway) = (self.chosen.service.clone(), self.arrived.gateway.clone());
             Box::new(SecureTarget { service, port: self.chosen.port, gateway })
         });
-        // Datagrams have their headers when they leave here.
+        // Datagrams already carry their PROXY header when they leave this peer.
         let of_connection = self.arrived.protocol != Protocol::Udp;
         let proxied = next.proxied.filter(|_| of_connection).map(|ends| ends.dialled);
         let (endpoint, client) = (next.endpoint.address, self.arrived.client);
@@ -273,7 +274,7 @@ impl Session {
     }
 }
 
-/// Nothing was sent to a pod, whatever it is.
+/// Classifies a tunnel error. In every case, nothing has been sent to a pod.
 pub(super) fn failure(error: &RemoteError) -> Failure {
     match error {
         RemoteError::Refused(Refusal::Overloaded) => Failure::Full,
@@ -284,7 +285,7 @@ pub(super) fn failure(error: &RemoteError) -> Failure {
 }
 
 impl Pod {
-    /// It came to its end, both ways.
+    /// Marks the stream as complete in both directions, so that dropping it does not reset it.
     pub(super) fn ended(&mut self) {
         if let Pod::Direct(stream) = self {
             stream.ended();

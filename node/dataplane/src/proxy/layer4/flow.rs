@@ -1,4 +1,4 @@
-//! A UDP flow: one client's datagrams, to one endpoint for as long as the flow lives.
+//! UDP flows. All datagrams of a flow go to the same endpoint.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
@@ -21,28 +21,28 @@ use crate::proxy::transport::pool::fits;
 /// The largest UDP datagram.
 const MAX_DATAGRAM: usize = 65_535;
 
-/// Datagrams of a pod that are passed on in a row.
+/// The most datagrams from a pod that are forwarded in one batch.
 const BATCH: usize = 32;
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; MAX_DATAGRAM].into_boxed_slice());
 }
 
-/// What leads to a pod.
+/// The path of a flow to a pod.
 struct Path {
     way: Way,
-    /// Comes before each datagram, in it.
+    /// The PROXY protocol header that is prepended to each datagram, or empty.
     before: Vec<u8>,
 }
 
 enum Way {
-    /// A socket that takes datagrams of this pod only.
+    /// A UDP socket that is connected to the pod.
     Direct(UdpSocket),
-    /// The pod's peer.
+    /// A tunnel flow to the pod's peer.
     Tunnel(Box<dyn Flow>),
 }
 
-/// A UDP socket that is connected to an endpoint: what is unreachable is told by its errors (ICMP).
+/// Opens a UDP socket that is connected to an endpoint, so that ICMP errors show when the endpoint is unreachable.
 pub(crate) fn dial_udp(address: SocketAddr, source: Option<IpAddr>) -> io::Result<UdpSocket> {
     let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
     let source = source.filter(|source| fits(*source, address.ip())).unwrap_or(any);
@@ -53,7 +53,7 @@ pub(crate) fn dial_udp(address: SocketAddr, source: Option<IpAddr>) -> io::Resul
 }
 
 impl Session {
-    /// Carries a client's datagrams until nobody sends any more. `back` gets what the pod sends.
+    /// Forwards a client's datagrams until `incoming` closes. `back` is called with each datagram from the pod.
     pub async fn flow(mut self, mut incoming: mpsc::Receiver<Bytes>, back: impl Fn(&[u8])) {
         let mut moved = Moved::default();
         let reason = self.carry(&mut incoming, &back, &mut moved).await;
@@ -73,7 +73,7 @@ impl Session {
         };
         self.took(&next.endpoint);
         let mut permit = self.permit(&next);
-        // Until the pod has answered, for another one.
+        // Until the pod replies, the last datagram is kept so that it can be sent to another endpoint.
         let mut last: Option<Bytes> = None;
         loop {
             let went = tokio::select! {
@@ -94,9 +94,9 @@ impl Session {
                 () = permit.revoked() => return REVOKED,
             };
             let Err(error) = went else { continue };
-            tracing::debug!(endpoint = %next.endpoint.address, %error, "a flow's endpoint takes nothing");
+            tracing::debug!(endpoint = %next.endpoint.address, %error, "UDP endpoint is unreachable");
             if moved.received > 0 {
-                // The client's next datagram begins a new flow, which is balanced anew.
+                // The client's next datagram starts a new flow, which picks an endpoint again.
                 return "upstream_broken";
             }
             self.refused(next.endpoint, next.via, &Failure::Refused, &mut tried);
@@ -113,7 +113,7 @@ impl Session {
         }
     }
 
-    /// An endpoint with a path to it.
+    /// Picks an endpoint and opens a path to it.
     async fn find(&mut self, tried: &mut Tried) -> Result<(Path, Next, InFlight), &'static str> {
         loop {
             let next = self.next(tried)?;
@@ -138,7 +138,7 @@ impl Session {
     }
 }
 
-/// What a pod is told of the client with each datagram.
+/// The PROXY protocol header for each datagram, or empty if the Service wants none.
 fn before(next: &Next) -> Vec<u8> {
     next.proxied.and_then(|ends| ends.of_datagram().ok()).unwrap_or_default()
 }
@@ -151,7 +151,7 @@ impl Path {
         };
         match &mut self.way {
             Way::Direct(socket) => match socket.send(&datagram).await {
-                // Too large for the path: lost, as datagrams may be.
+                // A datagram that is too large for the path is dropped, as UDP allows.
                 Err(error) if lost(&error) => Ok(()),
                 sent => sent.map(drop),
             },
@@ -159,7 +159,7 @@ impl Path {
         }
     }
 
-    /// Passes on what the pod has sent; returns how many bytes. May be cancelled.
+    /// Forwards datagrams from the pod and returns their total size. Cancellation is safe.
     async fn receive(&mut self, back: &impl Fn(&[u8])) -> io::Result<u64> {
         match &mut self.way {
             Way::Direct(socket) => {
@@ -189,7 +189,7 @@ impl Path {
     }
 }
 
-/// EMSGSIZE: a datagram over the path's limit.
+/// Whether the error is EMSGSIZE: the datagram is too large for the path.
 fn lost(error: &io::Error) -> bool {
     const EMSGSIZE: i32 = 90;
     error.raw_os_error() == Some(EMSGSIZE)

@@ -1,8 +1,8 @@
-//! Connections and flows that are not looked into: from a client's first byte to the end of both ways.
+//! Proxies TCP and TLS connections and UDP flows without inspecting their contents.
 //!
-//! Way in: [`Session::begin`], which finds the route and draws a backend by weight, then
-//! [`Session::relay`] or, for datagrams, [`Session::flow`]. A pod's connection is in hand before a byte is sent, so that an endpoint that takes
-//! none is left for another. What ends is counted and logged, however it ends.
+//! [`Session::begin`] finds the route and chooses a backend by weight. Then call [`Session::relay`] for a connection,
+//! or [`Session::flow`] for datagrams. The pod is connected before any byte is sent, so another endpoint can be tried
+//! if one refuses. Metrics and the access log line are recorded when the session is dropped.
 
 mod connect;
 mod flow;
@@ -13,7 +13,7 @@ pub use session::{Arrived, Session};
 
 use meshgate_core::snapshot::Protocol;
 
-/// How a protocol is shown.
+/// The value of the `protocol` metric label and of the access log's `kind` field.
 fn shown(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Udp => "udp",

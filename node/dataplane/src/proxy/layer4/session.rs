@@ -20,26 +20,26 @@ use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
 use crate::proxy::telemetry::metrics::{OK, Via, backend_name};
 use crate::proxy::telemetry::stream_metrics::StreamLabels;
 
-/// What is known of a connection or flow when it comes in.
+/// Describes a newly accepted connection or flow.
 #[derive(Clone, Debug)]
 pub struct Arrived {
     /// The Gateway whose address was dialled.
     pub gateway: Key,
     /// The listener's logical port.
     pub port: u16,
-    /// What the listener speaks.
+    /// The listener's protocol.
     pub protocol: Protocol,
     /// The client.
     pub client: SocketAddr,
-    /// What it dialled, with the logical port.
+    /// The address that the client dialled, with the logical port.
     pub dialled: SocketAddr,
-    /// Server name that the client's TLS asked for, empty for none; `None` without TLS.
+    /// The TLS server name (SNI). Empty if the client sent none, and `None` without TLS.
     pub sni: Option<String>,
-    /// Version of TLS, where it ends here.
+    /// The TLS version, if TLS is terminated here.
     pub tls_version: Option<&'static str>,
 }
 
-/// A port of a Service, chosen by the route.
+/// The Service port that the route chose.
 #[derive(Clone, Debug)]
 pub(super) struct Chosen {
     pub(super) service: Key,
@@ -51,12 +51,12 @@ pub struct Session {
     pub(super) local: Arc<Local>,
     pub(super) arrived: Arrived,
     pub(super) chosen: Chosen,
-    /// Who it speaks as to other peers.
+    /// The identity that is claimed for the client towards other peers.
     pub(super) speaker: Speaker,
     tally: Tally,
 }
 
-/// What is told of it at the end.
+/// The data for the metrics and the access log line of a session.
 struct Tally {
     started: u64,
     reached: u64,
@@ -75,14 +75,14 @@ struct Tally {
     active: Option<Gauge>,
 }
 
-/// Why a session without another reason ended.
+/// The default reason: the session was dropped before it finished.
 const CUT: &str = "cut";
 
-/// Reasons to end that are no fault of the mesh or a backend.
+/// Reasons that are not a failure of the mesh or of a backend.
 const UNBLAMED: [&str; 6] = [OK, CUT, "client_gone", "idle", "no_route", "unanswered"];
 
 impl Session {
-    /// Finds the route and draws a backend. `None`: there is none; that was counted.
+    /// Finds the route and chooses a backend. If there is none, records that and returns `None`.
     pub fn begin(local: &Arc<Local>, arrived: Arrived) -> Option<Session> {
         let context = local.context();
         let view = local.view();
@@ -113,8 +113,8 @@ impl Session {
         Some(Session { local: Arc::clone(local), arrived, chosen, speaker, tally })
     }
 
-    /// Of a connection that no route decides: it goes to the port of the Service that it was meant for, which
-    /// stands in place of the Gateway.
+    /// Starts a session without a route. It goes to the Service port that the client dialled; `arrived.gateway` names
+    /// that Service.
     pub fn unrouted(local: &Arc<Local>, arrived: Arrived) -> Session {
         let mut tally = Tally::begin(local.context().clock.now());
         let (service, port) = (arrived.gateway.clone(), arrived.port);
@@ -125,12 +125,12 @@ impl Session {
         Session { local: Arc::clone(local), arrived, chosen, speaker, tally }
     }
 
-    /// TLS ended here, in this version.
+    /// Records the TLS version after TLS was terminated here.
     pub fn speaks(&mut self, version: Option<&'static str>) {
         self.arrived.tls_version = version;
     }
 
-    /// Reaches a pod and copies until both ways have ended. True: they did.
+    /// Connects to a pod and copies bytes in both directions. Returns true if both directions ended cleanly.
     pub async fn relay<S>(mut self, client: &mut S) -> bool
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -162,7 +162,7 @@ impl Session {
         whole
     }
 
-    /// One more endpoint is asked.
+    /// Records the start of an attempt.
     pub(super) fn asks(&mut self, endpoint: &meshgate_core::table::Endpoint, via: Via) {
         let context = self.local.context();
         self.tally.carriage = (via == Via::Tunnel && context.access_log.on()).then(Carriage::default);
@@ -172,18 +172,18 @@ impl Session {
         self.tally.node.clone_from(&endpoint.node);
     }
 
-    /// Who wants to know which stream carries it.
+    /// The slot in which the tunnel reports its stream ID, if the access log needs it.
     pub(super) fn carriage(&self) -> Option<Carriage> {
         self.tally.carriage.clone()
     }
 
-    /// It took nothing.
+    /// Records that an attempt failed and another one will follow.
     pub(super) fn again(&mut self, why: &'static str) {
         self.tally.retries += 1;
         self.local.context().metrics.retried(why, "again");
     }
 
-    /// A pod is in hand.
+    /// Records that a pod is connected.
     pub(super) fn reached(&mut self) {
         let context = self.local.context();
         self.tally.reached = context.clock.now();
@@ -197,7 +197,7 @@ impl Session {
         &self.tally.backend
     }
 
-    /// How a flow ended.
+    /// Records how a flow ended.
     pub fn ends(&mut self, reason: &'static str, moved: Moved) {
         (self.tally.reason, self.tally.moved) = (reason, moved);
     }

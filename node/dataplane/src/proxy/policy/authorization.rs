@@ -1,5 +1,5 @@
-//! Asks policies. Requests are judged one by one, with what is known of the pods that their connection has asked.
-//! What carries anything else is judged when it opens, and again whenever policies change.
+//! Evaluates policies. Each HTTP request is checked on its own, using verdicts that are cached for its connection. Any
+//! other traffic is checked when it opens, and again whenever policies change.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -16,15 +16,15 @@ use tokio_util::sync::CancellationToken;
 use crate::proxy::origin::is_captured;
 use crate::proxy::state::context::{ConnectionInfo, ProxyContext};
 
-/// Verdicts that were worked out, for as long as policies stay as they are.
+/// A cache of verdicts. It is cleared when policies change.
 #[derive(Debug)]
 pub struct Verdicts<K>(Mutex<Known<K>>);
 
-/// How long anything waits until it is known whose pod somebody is: a new one may call and be called before that has
-/// come here.
+/// How long traffic waits for an unknown pod to appear in the table. A new pod may send and receive traffic before this
+/// peer has learned of it.
 pub const INTRODUCTION: Duration = Duration::from_secs(2);
 
-/// About what one connection has asked: the Gateway itself (`None`) and pods.
+/// The verdicts of one connection: for the Gateway itself (`None`), and for each pod that it has reached.
 pub type OfConnection = Verdicts<Option<SocketAddr>>;
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ struct Known<K> {
     verdicts: HashMap<K, Verdict>,
 }
 
-/// Verdicts that are remembered in one place.
+/// The most verdicts in one cache.
 const MAX_KNOWN: usize = 16_384;
 
 impl<K> Default for Verdicts<K> {
@@ -46,28 +46,28 @@ impl<K: Eq + Hash> Verdicts<K> {
     pub(crate) fn ask<T>(
         &self,
         table: &Table,
-        whom: K,
+        key: K,
         judge: impl FnOnce() -> Verdict,
         then: impl FnOnce(&Verdict) -> T,
     ) -> T {
-        let mut known = self.0.lock();
-        if !Arc::ptr_eq(&known.by, table.judges_by()) || known.verdicts.len() >= MAX_KNOWN {
-            *known = Known { by: Arc::clone(table.judges_by()), verdicts: HashMap::new() };
+        let mut cache = self.0.lock();
+        if !Arc::ptr_eq(&cache.by, table.judges_by()) || cache.verdicts.len() >= MAX_KNOWN {
+            *cache = Known { by: Arc::clone(table.judges_by()), verdicts: HashMap::new() };
         }
-        if let Some(verdict) = known.verdicts.get(&whom) {
+        if let Some(verdict) = cache.verdicts.get(&key) {
             return then(verdict);
         }
         let verdict = judge();
         let result = then(&verdict);
-        // That depends on slices, too, which may be corrected while policies stay as they are.
+        // Do not cache this verdict: it also depends on EndpointSlices, which can change while policies do not.
         if verdict != Verdict::Denied(Denial::UnknownPod) {
-            known.verdicts.insert(whom, verdict);
+            cache.verdicts.insert(key, verdict);
         }
         result
     }
 }
 
-/// Whether an address is this node's own: then the kernel answers it with itself. Nothing is sent.
+/// Whether `address` belongs to this node. The kernel then picks it as its own source address. No packet is sent.
 fn is_own(address: IpAddr) -> bool {
     let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0_u16; 8].into() };
     let source = UdpSocket::bind((any, 0)).and_then(|socket| {
@@ -77,7 +77,8 @@ fn is_own(address: IpAddr) -> bool {
     source.is_ok_and(|source| source.ip() == address)
 }
 
-/// A connection to an endpoint that slices say is on `node`. The kernel is asked only where the answer can matter.
+/// Describes a connection to an endpoint whose EndpointSlice places it on `node`. The check for a local address costs
+/// system calls, so it is made only if it can affect the verdict.
 fn flow<'a>(
     context: &ProxyContext,
     table: &Table,
@@ -90,7 +91,7 @@ fn flow<'a>(
     Flow { origin, to, transport, node, to_own_node }
 }
 
-/// Who opens a connection that came in here.
+/// The origin of a connection that this peer accepted.
 fn origin<'a>(context: &'a ProxyContext, table: &Table, gateway: &'a Key, client: IpAddr) -> Origin<'a> {
     if !is_captured(gateway) {
         Origin::Gateways(std::slice::from_ref(gateway))
@@ -102,10 +103,10 @@ fn origin<'a>(context: &'a ProxyContext, table: &Table, gateway: &'a Key, client
 }
 
 impl ConnectionInfo {
-    /// Whether policies let a request enter the Gateway. `path` is as the client asks for it.
+    /// Checks that policies let a request enter the Gateway. `path` is the path before any rewrite.
     ///
     /// # Errors
-    /// They don't.
+    /// Returns the denial.
     pub(crate) fn may_enter(&self, table: &Table, method: &Method, path: &str) -> Result<(), Denial> {
         if is_captured(&self.gateway) || !table.has_policies(false) {
             return Ok(());
@@ -114,10 +115,10 @@ impl ConnectionInfo {
         self.verdicts.ask(table, None, judge, |verdict| verdict.of_request(method.as_str(), path))
     }
 
-    /// Whether policies let a request reach a pod. `parts` are as they are sent.
+    /// Checks that policies let a request reach a pod. `parts` is the head that the pod will get.
     ///
     /// # Errors
-    /// They don't.
+    /// Returns the denial.
     pub(crate) fn may_reach(
         &self,
         context: &ProxyContext,
@@ -138,49 +139,49 @@ impl ConnectionInfo {
 }
 
 impl Began {
-    /// One that another node asked for: what its client asked, only that knows.
+    /// Describes a request from another node. Only that node knows the path before rewrites, so it is left empty.
     pub fn seen(method: &Method, uri: &Uri) -> Self {
         Began { method: method.clone(), asked: String::new(), sent: uri.path().to_owned() }
     }
 }
 
-/// What goes on without being asked for again: a connection or flow to a pod.
+/// Describes a long-lived connection, flow or request, so that it can be checked again when policies change.
 #[derive(Clone, Debug)]
 pub(crate) struct Lasting {
-    /// What it came to: a Gateway, or the Service that it was meant for.
+    /// The Gateway that it arrived at, or the Service that the client dialled.
     pub gateway: Key,
     /// The listener's port.
     pub port: u16,
     /// The client.
     pub client: IpAddr,
-    /// Who opened it, where it came by another node: its peer knows what it came to.
+    /// The initiator, if the traffic came through the tunnel. Only the sending peer knows where it first arrived.
     pub far: Option<Opener>,
-    /// What carries it.
+    /// TCP or UDP.
     pub transport: Transport,
-    /// The pod.
+    /// The destination pod.
     pub to: SocketAddr,
-    /// Its node, if known.
+    /// The pod's node, if known.
     pub node: Option<Arc<str>>,
-    /// The request that began it, where one did.
+    /// The HTTP request, if one started it.
     pub request: Option<Began>,
 }
 
-/// A request as policies know it.
+/// The parts of a request that policies inspect.
 #[derive(Clone, Debug)]
 pub(crate) struct Began {
-    /// Its method.
+    /// The method.
     pub method: Method,
-    /// The path as the client asked for it, which is what policies for Gateways look at.
+    /// The path before any rewrite, which policies for Gateways match.
     pub asked: String,
-    /// The path as the pod saw it.
+    /// The path that was sent to the pod.
     pub sent: String,
 }
 
 impl Lasting {
-    /// Whether policies allow it now.
+    /// Checks the traffic against the policies of `table`.
     ///
     /// # Errors
-    /// They don't.
+    /// Returns the denial.
     pub fn judge(&self, context: &ProxyContext, table: &Table) -> Result<(), Denial> {
         if !table.has_policies(is_captured(&self.gateway)) {
             return Ok(());
@@ -201,26 +202,26 @@ impl Lasting {
         }
     }
 
-    /// Why it may not go on. As long as nothing is known of the pod, nothing forbids what was allowed: it is judged again
-    /// as soon as the pod is known.
+    /// Why the traffic must end, if it must. An unknown pod does not revoke what was already allowed; the traffic is
+    /// checked again once the pod is known.
     fn forbidden(&self, context: &ProxyContext, table: &Table) -> Option<Denial> {
         self.judge(context, table).err().filter(|denial| *denial != Denial::UnknownPod)
     }
 }
 
-/// What lasts on one thread, until policies forbid it. Clones are the same.
+/// The long-lived traffic of one thread, which is revoked when policies deny it. Clones share the same set.
 #[derive(Clone, Default)]
 pub struct Permits(Arc<Mutex<Open>>);
 
 #[derive(Default)]
 struct Open {
-    /// By which policies all were judged last.
+    /// Identifies the policies that all entries were last checked against.
     by: Arc<()>,
     last: u64,
     all: HashMap<u64, (Lasting, CancellationToken)>,
 }
 
-/// One that lasts. It is forgotten when this is dropped.
+/// Keeps one entry in [`Permits`] until it is dropped.
 pub(crate) struct Permit {
     among: Permits,
     id: u64,
@@ -228,20 +229,20 @@ pub(crate) struct Permit {
 }
 
 impl Permits {
-    /// Takes one that was allowed; `revoked` is cancelled when it is not any more.
-    pub(crate) fn grant(&self, lasting: Lasting, context: &ProxyContext, revoked: CancellationToken) -> Permit {
+    /// Registers allowed traffic. `revoked` is cancelled when policies deny it.
+    pub(crate) fn grant(&self, stream: Lasting, context: &ProxyContext, revoked: CancellationToken) -> Permit {
         let mut open = self.0.lock();
-        // Policies may have changed since, and whoever follows them has not seen it.
-        if lasting.forbidden(context, &context.table.load()).is_some() {
+        // Policies may have changed since the first check, and `Permits::follow` would have missed this entry.
+        if stream.forbidden(context, &context.table.load()).is_some() {
             revoked.cancel();
         }
         open.last += 1;
         let id = open.last;
-        open.all.insert(id, (lasting, revoked.clone()));
+        open.all.insert(id, (stream, revoked.clone()));
         Permit { among: self.clone(), id, revoked }
     }
 
-    /// Ends what policies forbid now.
+    /// Revokes everything that the current policies deny.
     pub(crate) fn follow(&self, context: &ProxyContext) {
         let mut open = self.0.lock();
         if open.all.is_empty() {
@@ -252,10 +253,10 @@ impl Permits {
             return;
         }
         open.by = Arc::clone(table.judges_by());
-        for (lasting, revoked) in open.all.values() {
-            if let Some(denial) = lasting.forbidden(context, &table) {
-                let (client, to) = (lasting.client, lasting.to);
-                tracing::debug!(%client, %to, reason = denial.name(), "a connection is forbidden now, and ends");
+        for (stream, revoked) in open.all.values() {
+            if let Some(denial) = stream.forbidden(context, &table) {
+                let (client, to) = (stream.client, stream.to);
+                tracing::debug!(%client, %to, reason = denial.name(), "policy now denies this connection; closing it");
                 revoked.cancel();
             }
         }
@@ -263,7 +264,7 @@ impl Permits {
 }
 
 impl Permit {
-    /// Ends when policies forbid it.
+    /// Resolves when policies deny the traffic.
     pub async fn revoked(&self) {
         self.revoked.cancelled().await;
     }
@@ -275,19 +276,19 @@ impl Drop for Permit {
     }
 }
 
-/// Who opens a stream, as far as this node can tell.
+/// The initiator of an inbound stream, as far as this node can tell.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Opener {
-    /// The pod that has an address.
+    /// The pod with this address.
     Pod(IpAddr),
-    /// Something in the network of the node of this name, at an address.
+    /// A client with this address in the named node's network.
     Node(Arc<str>, IpAddr),
     /// A client of one of these Gateways.
     Gateways(Vec<Key>),
 }
 
 impl Opener {
-    /// As policies know it.
+    /// The initiator in the form that policies match.
     pub fn origin(&self) -> Origin<'_> {
         match self {
             Opener::Pod(address) => Origin::Client(*address),

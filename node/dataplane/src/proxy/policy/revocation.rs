@@ -1,4 +1,6 @@
-//! Looks after what goes on: policies may come to forbid it. Nearly every request ends before, and costs little so.
+//! Aborts long-lived requests and responses when a policy change denies them.
+//!
+//! Most requests finish within a second. Registration is deferred until then, so they pay almost nothing.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -12,18 +14,18 @@ use tokio_util::sync::CancellationToken;
 use super::authorization::{Lasting, Permit, Permits};
 use crate::proxy::state::context::ProxyContext;
 
-/// When requests and answers begin to be looked after.
+/// How long a request or response runs before it is registered for revocation.
 pub const YOUNG: Duration = Duration::from_secs(1);
 
-/// An answer of no more bytes is over before policies change.
+/// A response body up to this size finishes too quickly to need watching.
 const SOON_READ: u64 = 1024 * 1024;
 
-/// Whether an answer may go on, by the length of its body, if that is known.
+/// Whether a response body of this length may be long-lived. An unknown length may be.
 pub fn may_last(length: Option<u64>) -> bool {
     length.is_none_or(|length| length > SOON_READ)
 }
 
-/// What `future` brings, if that comes before the deadline.
+/// Returns the output of `future`, or `None` if the deadline comes first.
 pub async fn before<F: Future>(mut deadline: Deadline, mut future: Pin<&mut F>) -> Option<F::Output> {
     poll_fn(|cx| match future.as_mut().poll(cx) {
         Poll::Ready(output) => Poll::Ready(Some(output)),
@@ -32,7 +34,8 @@ pub async fn before<F: Future>(mut deadline: Deadline, mut future: Pin<&mut F>) 
     .await
 }
 
-/// What `future` brings, unless policies come to forbid it. `permit` is asked for when it goes on.
+/// Returns the output of `future`, or `None` if policies revoke it first. `permit` is called only if the future is
+/// still pending after [`YOUNG`].
 pub async fn while_allowed<F: Future>(
     timer: &CoarseTimer,
     mut future: Pin<&mut F>,
@@ -41,35 +44,35 @@ pub async fn while_allowed<F: Future>(
     if let Some(output) = before(timer.after(YOUNG), future.as_mut()).await {
         return Some(output);
     }
-    // Seldom, so that it has no place in every request's future.
-    let (permit, going_on) = (permit(), future);
+    // This path is rare, so it is boxed to keep every request's future small.
+    let (permit, pending) = (permit(), future);
     Box::pin(async move {
         tokio::select! {
             biased;
-            output = going_on => Some(output),
+            output = pending => Some(output),
             () = permit.revoked() => None,
         }
     })
     .await
 }
 
-/// An answer that goes on.
+/// Aborts a streaming response when a policy change denies it.
 pub enum Lasts {
-    /// Not looked after before this. Then somebody says what it is.
+    /// Not registered until the deadline. The closure then describes the request.
     Young(Deadline, Option<Box<GoingOn>>),
-    /// Until this ends.
+    /// Registered. The future resolves when access is revoked.
     Old(BoxFuture<'static, ()>),
 }
 
 type GoingOn = dyn FnOnce(&ProxyContext) -> Lasting + Send;
 
 impl Lasts {
-    /// Of a request whose answer's head came just now.
+    /// Starts the watch when the response head arrives.
     pub fn new(timer: &CoarseTimer, request: impl FnOnce(&ProxyContext) -> Lasting + Send + 'static) -> Self {
         Lasts::Young(timer.after(YOUNG), Some(Box::new(request)))
     }
 
-    /// There is something to do about it.
+    /// Whether the watch must be polled even though the body is making progress.
     pub fn is_due(&self) -> bool {
         match self {
             Lasts::Young(until, _) => until.is_over(),
@@ -77,7 +80,7 @@ impl Lasts {
         }
     }
 
-    /// Policies forbid it. Else it wakes whoever asks when they do.
+    /// Returns whether access is revoked. If it is not, the task is woken when that changes.
     pub fn is_forbidden(&mut self, permits: &Permits, context: &ProxyContext, cx: &mut Context<'_>) -> bool {
         if let Lasts::Young(until, request) = self {
             if Pin::new(until).poll(cx).is_pending() {

@@ -1,4 +1,4 @@
-//! Requests on captured connections that outlive the routes which they were accepted by.
+//! Handles requests on a captured connection whose Service's routes have changed since it was accepted.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use meshgate_core::table::{OwnedMatch, Table};
 
 use crate::proxy::state::context::ConnectionInfo;
 
-/// The connection as it would be accepted now, where its Service had other routes then. With nobody's routes left
-/// for its client, the request goes to the Service as without a mesh.
+/// Returns the connection as it would be accepted under the current table. If no route applies to the client any more,
+/// also returns a rule that passes the request straight to the Service.
 ///
-/// Such connections are being closed; a request may be on its way before that is done.
+/// Such connections are being closed, but a request may arrive first.
 pub fn now(table: &Table, connection: Arc<ConnectionInfo>) -> (Arc<ConnectionInfo>, Option<OwnedMatch>) {
     let is_captured = connection.gateway.kind == Kind::Frontend;
     if !is_captured || table.has_frontend(&connection.gateway, connection.port) {

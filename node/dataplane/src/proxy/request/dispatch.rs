@@ -90,6 +90,6 @@ fn sticky_session<'a>(routed: &Routed<'a>, parts: &request::Parts) -> Option<Vis
 /// The TLS configuration for the backend's pods, or `None` for plain text. Fails if TLS is required but unusable.
 fn upstream_tls<'a>(routed: &Routed<'_>, choice: &Choice<'a>) -> Result<Option<Secured<'a>>, ()> {
     let Some(tls) = &choice.port.tls else { return Ok(None) };
-    let tls = routed.view.secure(&routed.local.context().upstream_tls, &routed.connection.gateway, tls).ok_or(())?;
+    let tls = routed.view.tls_config(&routed.local.context().upstream_tls, &routed.connection.gateway, tls).ok_or(())?;
     Ok(Some(Secured { tls, service: choice.service, port: choice.number }))
 }

@@ -15,26 +15,26 @@ use crate::proxy::telemetry::mesh_metrics::{Call, Pair, Side, account, account_o
 /// The `destination` label of a pod that is not known.
 const UNKNOWN: &str = "unknown";
 
-/// Who calls a Service on one connection.
+/// The client of one captured connection to a Service.
 #[derive(Debug)]
 pub struct Caller {
-    /// The service account of the pod, by which other peers know it; none of what runs in a node's own network.
+    /// The pod's service account, which identifies it to other peers. `None` for a client in the node's own network.
     pub account: Option<Account>,
     source: String,
     service: String,
-    /// With whoever answered; few, as a Service's pods are alike.
+    /// The counters for each destination workload. There are few, because a Service's pods are alike.
     pairs: Mutex<Vec<Arc<Pair>>>,
 }
 
-/// The service account of the pod on this node that has an address.
+/// The service account of the local pod with the address `client`.
 fn own_account(local: &Local, client: IpAddr) -> Option<Account> {
     let table = local.table();
     let (pod, workload) = table.workload(client).filter(|(_, pod)| *pod.node == *local.context().node.0)?;
     Some(Account::new(&pod.namespace, &workload.service_account))
 }
 
-/// Who a connection that is not HTTP speaks as to other peers. `to` stands for what serves it: pods speak for
-/// themselves where their connection to a Service was captured.
+/// The identity to claim towards other peers for a layer 4 connection. `to` is the Gateway or Service that serves it.
+/// Only a captured connection to a Service has its pod's identity.
 pub(crate) fn speaker(local: &Local, to: &Key, client: IpAddr) -> Speaker {
     let captured = matches!(to.kind, Kind::Frontend | Kind::Service);
     match captured {
@@ -44,8 +44,8 @@ pub(crate) fn speaker(local: &Local, to: &Key, client: IpAddr) -> Speaker {
 }
 
 impl Caller {
-    /// Who a captured connection is of: a pod that is known, or, if `own` says that the address is the node's,
-    /// whatever runs in its network.
+    /// Identifies the client of a captured connection: a known pod or, if `own` says that the address is the node's,
+    /// the node itself.
     pub fn of(local: &Local, gateway: &Key, client: IpAddr, own: bool) -> Option<Arc<Caller>> {
         if gateway.kind != Kind::Frontend {
             return None;
@@ -56,7 +56,7 @@ impl Caller {
         Some(Arc::new(Caller { account, source, service: gateway_name(gateway), pairs: Mutex::default() }))
     }
 
-    /// A request came to its end. `called`: who answered, and whether that is a pod of this node.
+    /// Records a finished request. `called` is the endpoint's address, and whether it is a pod of this node.
     pub(crate) fn finished(&self, local: &Local, called: Option<(IpAddr, bool)>, call: &Call) {
         let metrics = &local.context().metrics.callers;
         let pair = self.pair(&local.table(), called.map(|(address, _)| address));

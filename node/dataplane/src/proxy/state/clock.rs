@@ -10,7 +10,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that starts now, a moment after zero: zero means never.
+    /// Starts a clock just above zero, because zero means "never".
     pub fn start() -> Self {
         let now = Instant::now();
         Clock { origin: Arc::new(now.checked_sub(Duration::from_nanos(1)).unwrap_or(now)) }
@@ -26,7 +26,7 @@ impl Clock {
         u64::try_from(instant.saturating_duration_since(*self.origin).as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// The instant of a number of nanoseconds since the start.
+    /// Converts nanoseconds since the start into an instant.
     pub fn instant(&self, nanos: u64) -> Instant {
         *self.origin + Duration::from_nanos(nanos)
     }

@@ -1,5 +1,5 @@
-//! What the proxy works with: once a process ([`ProxyContext`]), once a thread ([`Local`]), once
-//! a connection ([`ConnectionInfo`]).
+//! The proxy's state for the process ([`ProxyContext`]), for each thread ([`Local`]) and for each client connection
+//! ([`ConnectionInfo`]).
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -32,16 +32,16 @@ use crate::proxy::transport::pool::Pool;
 use crate::proxy::transport::tls::UpstreamTls;
 use crate::proxy::transport::tunnel::Remote;
 
-/// Nodes whose peer is expected: endpoints on them are reached by tunnel.
+/// The nodes that are expected to run a peer. Their endpoints are reached through the tunnel.
 pub type ExpectedPeers = Arc<ArcSwap<HashSet<NodeName>>>;
 
-/// What all threads share.
+/// The state that all threads share.
 pub struct ProxyContext {
     /// This node.
     pub node: NodeName,
-    /// Where direct dials come from (loopback mode: 127.n.0.1).
+    /// The source address of direct connections (127.n.0.1 in loopback mode).
     pub source: Option<IpAddr>,
-    /// The table; a request loads it once.
+    /// The routing table. Each request loads it once.
     pub table: Arc<ArcSwap<Table>>,
     /// The tunnel to other nodes.
     pub remote: Arc<dyn Remote>,
@@ -53,79 +53,79 @@ pub struct ProxyContext {
     pub clock: Clock,
     /// Where finished requests are written.
     pub access_log: AccessLog,
-    /// Spans of requests, where someone collects them.
+    /// The span exporter, if tracing is configured.
     pub spans: Option<Spans>,
-    /// Responses say how they came (`x-meshgate-via`). For demos and tests.
+    /// Adds debug headers such as `x-meshgate-via` to responses. For demos and tests.
     pub debug_headers: bool,
-    /// Headers of requests keep names with `_`.
+    /// Keeps request headers with `_` in their names.
     pub keep_underscores: bool,
-    /// Requests in flight that an endpoint may have from this peer.
+    /// The most concurrent requests from this peer to one endpoint.
     pub max_requests_per_endpoint: u32,
-    /// Bytes of request bodies that are kept for another attempt, in the whole process.
+    /// Request body bytes that are buffered for retries, across the process.
     pub retained: Arc<AtomicUsize>,
-    /// What clients have used of their limits.
+    /// The state of per-client rate and concurrency limits.
     pub used: Used,
-    /// TLS to pods.
+    /// TLS configurations for connections to pods.
     pub upstream_tls: UpstreamTls,
-    /// Private keys; the one that seals session tokens is among them.
+    /// Private keys, including the one that encrypts session tokens.
     pub keys: Option<Arc<KeyStore>>,
 }
 
-/// What one thread has for itself.
+/// The state of one worker thread.
 pub struct Local {
     context: Arc<ProxyContext>,
-    /// Connections to pods.
+    /// The pool of connections to pods.
     pub pool: Pool,
-    /// Deadlines.
+    /// The timer for request deadlines.
     pub timer: CoarseTimer,
-    /// Copies of requests that are on their way.
+    /// Mirrored requests in flight.
     pub(crate) mirrors: Mirrors,
-    /// Passwords that were right.
+    /// Credentials that were verified earlier.
     pub(crate) known: Known,
-    /// What lasts, as long as policies allow it.
+    /// Long-lived traffic that a policy change may revoke.
     pub(crate) permits: Permits,
     view: Mutex<Arc<View>>,
 }
 
-/// What is known of a client's connection.
+/// Describes a client's connection.
 #[derive(Clone, Debug)]
 pub struct ConnectionInfo {
     /// The Gateway whose address was dialled.
     pub gateway: Key,
     /// The listener's logical port.
     pub port: u16,
-    /// TLS ended here.
+    /// TLS is terminated here.
     pub tls: bool,
     /// The client.
     pub client: SocketAddr,
-    /// What it dialled, with the logical port.
+    /// The address that the client dialled, with the logical port.
     pub dialled: SocketAddr,
-    /// Who it is of, where it is the mesh's.
+    /// The client's identity, for a captured connection.
     pub caller: Option<Arc<Caller>>,
-    /// Server name of the TLS handshake, empty where the client named nobody; `None` without TLS.
+    /// The TLS server name (SNI). Empty if the client sent none, and `None` without TLS.
     pub sni: Option<String>,
-    /// The client's certificate, where the listener verified one.
+    /// The client's certificate, if the listener verified one.
     pub certificate: Option<Arc<ClientCertificate>>,
-    /// Version of TLS, as logs show it.
+    /// The TLS version, as logs show it.
     pub tls_version: Option<&'static str>,
-    /// What `sanitize` knows of it.
+    /// The connection details that `sanitize` needs.
     pub canonical: sanitize::Connection,
-    /// The ranges of trusted hops, where the client is one of them.
+    /// The address ranges of trusted proxies, if the client is one of them.
     pub trusted: Option<Arc<[Cidr]>>,
-    /// From the first byte of a request's head to its last.
+    /// The time allowed from the first to the last byte of a request head.
     pub header_timeout: Duration,
     /// How long the connection may be idle between requests.
     pub idle_timeout: Duration,
-    /// Its requests are written to the access log, where there is one.
+    /// Whether requests are written to the access log, if that is enabled.
     pub logged: bool,
-    /// Where else the client may ask, for `Alt-Svc`.
+    /// The `Alt-Svc` header for responses.
     pub alternative: Option<HeaderValue>,
-    /// What policies have said to it.
+    /// Cached policy verdicts.
     pub verdicts: Arc<OfConnection>,
 }
 
 impl Local {
-    /// A thread's share. Whoever owns it calls [`Local::tick`] whenever its timer is due.
+    /// Creates a thread's state. The owner must call [`Local::tick`] whenever the timer is due.
     pub fn new(context: Arc<ProxyContext>) -> Self {
         Local {
             pool: Pool::new(context.source),
@@ -138,19 +138,18 @@ impl Local {
         }
     }
 
-    /// What all threads share. Reached through the thread's share, so that requests of different
-    /// threads don't count references in one place.
+    /// The shared state. Requests borrow it from here, so threads do not contend on one reference count.
     pub fn context(&self) -> &ProxyContext {
         &self.context
     }
 
-    /// The table of now.
+    /// The current routing table.
     pub fn table(&self) -> Arc<Table> {
         Arc::clone(&self.view().table)
     }
 
-    /// Fires what is due, and closes what was idle for too long or is forbidden now. Lets go of a table that is not in
-    /// effect any more: a thread without requests would keep all of it.
+    /// Fires due timers, and closes connections that are idle or that policies now deny. Also releases a replaced
+    /// table, which a thread without requests would otherwise keep in memory.
     pub fn tick(&self) {
         self.view();
         self.permits.follow(&self.context);
@@ -158,7 +157,7 @@ impl Local {
         self.pool.sweep();
     }
 
-    /// The table for one request, with this thread's own counter of references.
+    /// The current table for one request, behind a reference count that only this thread uses.
     pub(crate) fn view(&self) -> Arc<View> {
         let current = self.context.table.load();
         let mut view = self.view.lock();
@@ -184,7 +183,7 @@ impl ConnectionInfo {
         table.decide(&self.gateway, self.port, &head)
     }
 
-    /// The client's address as trusted hops tell it, for logs and session affinity.
+    /// The client's address, as reported by trusted proxies if there are any.
     pub fn client_address(&self, headers: &HeaderMap) -> IpAddr {
         match &self.trusted {
             Some(trusted) => sanitize::client_address(self.client.ip(), headers, trusted),
@@ -192,35 +191,36 @@ impl ConnectionInfo {
         }
     }
 
-    /// Sets `X-Real-IP`, as pods that were behind ingress-nginx expect it.
+    /// Sets `X-Real-IP`, which applications behind ingress-nginx expect.
     pub(crate) fn tell_address(&self, headers: &mut HeaderMap) {
-        let told = self.trusted.as_ref().map(|_| self.client_address(headers).to_string());
-        let told = told.and_then(|address| HeaderValue::try_from(address).ok());
-        headers.insert("x-real-ip", told.unwrap_or_else(|| self.canonical.address().clone()));
+        let forwarded = self.trusted.as_ref().map(|_| self.client_address(headers).to_string());
+        let forwarded = forwarded.and_then(|address| HeaderValue::try_from(address).ok());
+        headers.insert("x-real-ip", forwarded.unwrap_or_else(|| self.canonical.address().clone()));
     }
 
-    /// Who its requests speak as to other peers. A pod that was not known when it connected may be known there, and by
-    /// now.
+    /// The identity to claim towards other peers. If a captured client's pod was unknown when it connected, none is
+    /// claimed, and the receiving peer looks the pod up itself.
     pub(crate) fn speaker(&self) -> Speaker {
         let unknown = if is_captured(&self.gateway) { Speaker::Unsaid } else { Speaker::Node };
         self.caller.as_ref().and_then(|caller| caller.account.clone()).map_or(unknown, Speaker::Pod)
     }
 
-    /// Whether the client itself speaks TLS, which may end at a trusted hop. `headers` are sanitized: only such a hop can
-    /// have said something else than this peer.
+    /// Whether the client uses TLS, which may be terminated at a trusted proxy. `headers` must be sanitized, so that
+    /// only a trusted proxy can have set `X-Forwarded-Proto`.
     pub(crate) fn is_secure(&self, headers: &HeaderMap) -> bool {
-        let Some(told) = self.trusted.as_ref().and_then(|_| headers.get("x-forwarded-proto")) else { return self.tls };
-        let first = told.as_bytes().split(|byte| *byte == b',').next().unwrap_or_default().trim_ascii();
-        // Some say what is spoken after an upgrade.
+        let Some(forwarded) = self.trusted.as_ref().and_then(|_| headers.get("x-forwarded-proto")) else { return self.tls };
+        let first = forwarded.as_bytes().split(|byte| *byte == b',').next().unwrap_or_default().trim_ascii();
+        // Some proxies report the scheme after a WebSocket upgrade.
         first.eq_ignore_ascii_case(b"https") || first.eq_ignore_ascii_case(b"wss")
     }
 
-    /// `http` or `https`: what the client speaks.
+    /// The client's scheme: `http` or `https`.
     pub(crate) fn scheme(&self, headers: &HeaderMap) -> &'static str {
         if self.is_secure(headers) { "https" } else { "http" }
     }
 
-    /// The port that the client asks, as far as that is known: where TLS ended before, it is not the listener's.
+    /// The port that the client most likely dialled. If a proxy in front changed the scheme, that is the scheme's
+    /// default port, not the listener's.
     pub(crate) fn public_port(&self, headers: &HeaderMap) -> u16 {
         match self.is_secure(headers) {
             secure if secure == self.tls => self.port,

@@ -1,5 +1,7 @@
-//! Passwords of users. Their hashes are made to take long, so they are worked out beside the threads that carry
-//! requests, a few at a time; what was right is remembered, as a digest with a key of this process.
+//! Verifies Basic credentials against htpasswd files.
+//!
+//! Password hashes are slow by design, so they are computed on blocking threads, a few at a time. Valid credentials are
+//! cached as digests under a random key.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
@@ -15,35 +17,35 @@ use meshgate_identity::{PASSWORDS, Seal};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// Hashes that are worked out at the same time.
+/// The most hashes that are computed concurrently.
 const MAX_WORK: usize = 2;
 
-/// Requests that may wait for one.
+/// The most requests that may wait for a hash.
 const MAX_WAITING: usize = 256;
 
-/// So many of them for the users of one file: who guesses passwords at one address does not use up the others' places.
+/// The most waiting requests for one htpasswd file, so that password guessing on one route cannot starve the others.
 const MAX_WAITING_OF_FILE: usize = 64;
 
-/// How long they wait.
+/// How long a request may wait for its turn.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The process's.
+/// The queue that all threads share.
 static WORKSHOP: Workshop = Workshop::new(PATIENCE);
 
-/// Digests that a thread remembers.
+/// The most digests that one thread caches.
 const MAX_KNOWN: usize = 8_192;
 
 /// The users of an htpasswd file.
 pub struct Users {
     hashes: HashMap<Box<str>, Box<str>>,
-    /// The first hash that can be worked out: what is done for a user that there is not.
+    /// The first supported hash in the file. It is computed for unknown users, so that they take as long as known ones.
     decoy: Option<Box<str>>,
-    /// Of the file: another one has other passwords.
+    /// The digest of the file, so that cached credentials apply only to this version of it.
     digest: [u8; 32],
 }
 
 impl Users {
-    /// Of a sealed file; `None`: this key does not open it.
+    /// Decrypts and parses a file. Returns `None` if the key does not decrypt it.
     pub fn open(sealed: &[u8], private: &[u8]) -> Option<Self> {
         let mut bytes = sealed.to_vec();
         let file = Seal::new(PASSWORDS, private)?.open("", &mut bytes)?;
@@ -56,7 +58,7 @@ impl Users {
     }
 }
 
-/// What a thread knows to be right.
+/// One thread's cache of valid credentials.
 pub struct Known {
     key: [u8; 32],
     right: Mutex<HashSet<[u8; 32]>>,
@@ -70,7 +72,8 @@ impl Default for Known {
 }
 
 impl Known {
-    /// Whether a request has the name and password of a user. `None`: too many wait to be told, or for too long.
+    /// Whether the request has a valid user name and password. Returns `None` if the queue is full or the wait timed
+    /// out.
     pub async fn is_right(&self, users: &Users, headers: &HeaderMap) -> Option<bool> {
         let Some(value) = headers.get(header::AUTHORIZATION) else { return Some(false) };
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
@@ -80,22 +83,22 @@ impl Known {
         }
         let Some((name, password)) = credentials(value) else { return Some(false) };
         let hash = users.hashes.get(name.as_str()).filter(|hash| Scheme::of(hash).is_some());
-        // How long it takes must not tell which users there are.
-        let Some(worked_out) = hash.or(users.decoy.as_ref()) else { return Some(false) };
-        let fits = self.workshop.fits(users.digest, worked_out.clone(), password).await?;
+        // The response time must not reveal which users exist.
+        let Some(to_check) = hash.or(users.decoy.as_ref()) else { return Some(false) };
+        let fits = self.workshop.fits(users.digest, to_check.clone(), password).await?;
         let right = fits && hash.is_some();
         if right {
-            let mut known = self.right.lock();
-            if known.len() >= MAX_KNOWN {
-                known.clear();
+            let mut cache = self.right.lock();
+            if cache.len() >= MAX_KNOWN {
+                cache.clear();
             }
-            known.insert(digest);
+            cache.insert(digest);
         }
         Some(right)
     }
 }
 
-/// Name and password (RFC 7617).
+/// Parses the user name and password (RFC 7617).
 fn credentials(value: &HeaderValue) -> Option<(String, Vec<u8>)> {
     let (scheme, encoded) = value.to_str().ok()?.split_once(' ')?;
     let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
@@ -104,15 +107,15 @@ fn credentials(value: &HeaderValue) -> Option<(String, Vec<u8>)> {
     Some((String::from_utf8(name.to_vec()).ok()?, password.get(1..)?.to_vec()))
 }
 
-/// Works hashes out on other threads.
+/// Computes password hashes on blocking threads, with a bounded queue.
 struct Workshop {
     permits: Semaphore,
-    /// Requests that wait, by the digest of their file.
+    /// The number of waiting requests, by the digest of their file.
     waiting: Mutex<BTreeMap<[u8; 32], usize>>,
     patience: Duration,
 }
 
-/// A request that waits.
+/// Holds one slot in the queue until it is dropped.
 struct Waits<'a>(&'a Workshop, [u8; 32]);
 
 impl Workshop {
@@ -120,7 +123,7 @@ impl Workshop {
         Workshop { permits: Semaphore::const_new(MAX_WORK), waiting: Mutex::new(BTreeMap::new()), patience }
     }
 
-    /// A place among those that wait; `None`: there is none.
+    /// Takes a slot in the queue, or returns `None` if it is full.
     fn wait(&self, file: [u8; 32]) -> Option<Waits<'_>> {
         let mut waiting = self.waiting.lock();
         let all: usize = waiting.values().sum();
@@ -132,7 +135,7 @@ impl Workshop {
         Some(Waits(self, file))
     }
 
-    /// Is it the password of the hash? `None`: too many wait, or it took too long.
+    /// Whether the password matches the hash. Returns `None` if the queue is full or the wait timed out.
     async fn fits(&'static self, file: [u8; 32], hash: Box<str>, password: Vec<u8>) -> Option<bool> {
         let _waits = self.wait(file)?;
         let permit = tokio::time::timeout(self.patience, self.permits.acquire()).await.ok()?.ok()?;
@@ -157,7 +160,7 @@ impl Drop for Waits<'_> {
     }
 }
 
-/// Is it the password of the hash?
+/// Whether the password matches the hash.
 fn fits(hash: &str, password: &[u8]) -> bool {
     match Scheme::of(hash) {
         Some(Scheme::Bcrypt) => bcrypt::verify(password, hash).unwrap_or(false),
@@ -173,10 +176,10 @@ fn fits(hash: &str, password: &[u8]) -> bool {
     }
 }
 
-/// Apache's variant of the MD5-based crypt (apr_md5_encode), whole: `$apr1$SALT$HASH`.
+/// Apache's variant of MD5 crypt (`apr_md5_encode`). Returns the full `$apr1$SALT$HASH` string.
 fn apr1(password: &[u8], salt: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-    /// Which bytes of the digest stand together.
+    /// The digest bytes that are encoded together.
     const GROUPS: [[usize; 3]; 5] = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5]];
     let salt = salt.get(..8).unwrap_or(salt);
     let inner = Md5::new().chain_update(password).chain_update(salt).chain_update(password).finalize();
@@ -227,7 +230,7 @@ mod tests {
             ("$apr1$s$EpqI6uEp3OR4bun9kSXHW/", "a"),
             ("$apr1$saltsalt$GqkHbe9zfHReeyZOvnx4m0", "a password that is longer than one digest"),
             ("{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=", "password"),
-            // Of the authors of bcrypt for crypt(3).
+            // A test vector from the authors of bcrypt for crypt(3).
             ("$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW", "U*U"),
         ];
         for (hash, password) in hashes {
@@ -257,21 +260,21 @@ mod tests {
             Users::open(&sealed, private).unwrap()
         };
         let (first, second) = (users("ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="), users("bob:{SHA}x"));
-        let known = Known::default();
+        let cache = Known::default();
         let value = HeaderValue::from_str(&format!("Basic {}", STANDARD.encode("ann:password"))).unwrap();
         let headers: HeaderMap = [(header::AUTHORIZATION, value)].into_iter().collect();
         for _ in 0..2 {
-            assert_eq!(known.is_right(&first, &headers).await, Some(true));
-            assert_eq!(known.right.lock().len(), 1);
+            assert_eq!(cache.is_right(&first, &headers).await, Some(true));
+            assert_eq!(cache.right.lock().len(), 1);
         }
-        assert_eq!(known.is_right(&second, &headers).await, Some(false));
-        assert_eq!(known.is_right(&first, &HeaderMap::new()).await, Some(false));
+        assert_eq!(cache.is_right(&second, &headers).await, Some(false));
+        assert_eq!(cache.is_right(&first, &HeaderMap::new()).await, Some(false));
     }
 
     #[tokio::test]
     async fn nobody_waits_for_ever_and_strangers_as_long_as_users() {
         let workshop: &'static Workshop = Box::leak(Box::new(Workshop::new(Duration::from_millis(10))));
-        let known = Known { workshop, ..Known::default() };
+        let cache = Known { workshop, ..Known::default() };
         let file = "ann:$2y$31$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\nbob:{SHA}x";
         let sealed = Seal::new(PASSWORDS, b"key").unwrap().seal("", file.into()).unwrap();
         let users = Users::open(&sealed, b"key").unwrap();
@@ -283,7 +286,7 @@ mod tests {
             let _permits = busy.then(|| workshop.permits.try_acquire_many(2).unwrap());
             for name in ["ann", "bob", "eve"] {
                 let expected = if busy { None } else { Some(false) };
-                assert_eq!(known.is_right(&users, &asks(name)).await, expected, "{name}");
+                assert_eq!(cache.is_right(&users, &asks(name)).await, expected, "{name}");
             }
         }
         assert!(workshop.waiting.lock().is_empty());

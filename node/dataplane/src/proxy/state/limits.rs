@@ -1,5 +1,5 @@
-//! What clients have used of their limits. All threads share it, because a client's connections are spread over
-//! them; only requests of rules with limits look here.
+//! The state of per-client rate and concurrency limits. All threads share it, because a client's connections are spread
+//! over them. Only rules with limits use it.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -10,15 +10,15 @@ use meshgate_core::limit::spend;
 use meshgate_core::snapshot::{ClientLimits, Key};
 use parking_lot::Mutex;
 
-/// Parts with a lock each.
+/// The number of shards, each with its own lock.
 const PARTS: usize = 64;
 
-/// Clients that one part remembers; 6 MiB in all.
+/// The most clients in one shard. All shards together take 6 MiB.
 const MAX_CLIENTS: usize = 4_096;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// What clients have used.
+/// Enforces per-client rate and concurrency limits.
 #[derive(Debug, Default)]
 pub struct Used(Arc<Inner>);
 
@@ -30,17 +30,17 @@ struct Inner {
 
 #[derive(Debug, Default)]
 struct Part {
-    /// Until when a client has used up its share of a rate.
+    /// For each client and rate, the time up to which the allowance is spent.
     rates: HashMap<u64, u64>,
-    /// Requests of a client that are not answered yet.
+    /// The number of requests in flight for each client.
     open: HashMap<u64, u32>,
 }
 
-/// A client asks for more than its share.
+/// The client exceeded a limit.
 #[derive(Debug)]
 pub struct TooMany;
 
-/// What is counted.
+/// The kind of limit that a counter belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Of {
     Second,
@@ -48,7 +48,7 @@ enum Of {
     Open,
 }
 
-/// A request that counts as not answered as long as this lives.
+/// Counts one request against its client's concurrency limit until it is dropped.
 pub struct Seat {
     used: Arc<Inner>,
     id: u64,
@@ -61,10 +61,10 @@ impl Default for Inner {
 }
 
 impl Used {
-    /// Takes one request from what a client may ask a route for. `now` is of a monotonic clock, in nanoseconds.
+    /// Charges one request to the client's limits for `route`. `now` is monotonic time in nanoseconds.
     ///
     /// # Errors
-    /// It is one too many.
+    /// The request exceeds a limit.
     pub fn take(&self, limits: &ClientLimits, route: &Key, client: IpAddr, now: u64) -> Result<Option<Seat>, TooMany> {
         if limits.exempt.iter().any(|range| range.contains(client)) {
             return Ok(None);
@@ -93,7 +93,7 @@ impl Used {
     }
 }
 
-/// Whoever has an IPv6 address has all of its network's.
+/// The key that a client is limited by. For IPv6 that is the /64, because one host can use all of its addresses.
 fn share(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
@@ -112,7 +112,7 @@ impl Part {
         if self.rates.len() >= MAX_CLIENTS && !self.rates.contains_key(&id) {
             self.rates.retain(|_, until| *until > now);
             if self.rates.len() >= MAX_CLIENTS {
-                // Too many at once: some of them begin anew.
+                // Too many clients are active. Evict a quarter of them, which resets their limits.
                 let mut turn = 0;
                 self.rates.retain(|_, _| {
                     turn += 1;

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Copies on their way at the same time on a thread.
+/// The most mirrored requests in flight on one thread.
 const MAX_COPIES: usize = 256;
 
-/// Copies on their way on a thread.
+/// Counts the mirrored requests in flight on one thread.
 #[derive(Debug, Default)]
 pub struct Mirrors {
     count: Arc<AtomicUsize>,
-    /// Bytes of their bodies that are kept. Not those of requests: a copy must never be why a
-    /// request can't be sent again. Bounded by the number of copies, too.
+    /// Buffered body bytes of mirrored requests. They have their own counter, so that a mirror never prevents the retry
+    /// of a client's request. The limit on mirrors also bounds them.
     pub(crate) retained: Arc<AtomicUsize>,
 }
 
-/// A place for one copy.
+/// Holds the slot of one mirrored request until it is dropped.
 pub(crate) struct Place(Arc<AtomicUsize>);
 
 impl Mirrors {

@@ -1,5 +1,5 @@
-//! Tokens of persistent sessions: opened where a request comes in, sealed where its answer goes out.
-//! What they mean is core's to say ([`meshgate_core::session`]).
+//! Sticky sessions: decrypts the token of a request, and encrypts a new one for the response.
+//! [`meshgate_core::session`] defines what a token contains.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,11 +11,11 @@ use meshgate_core::session::Session;
 use meshgate_core::snapshot::{BackendTarget, SessionPersistence};
 use meshgate_core::table::Endpoint;
 
-/// Seals and opens tokens. Each is good for the session's name only.
+/// Encrypts and decrypts session tokens. A token is valid only for the session name that it was made for.
 pub struct Seal(meshgate_identity::Seal);
 
 impl Seal {
-    /// With a key that is made of a private key which all peers have. `None`: the library can't.
+    /// Derives the cipher from a private key that all peers have. Returns `None` if the derivation fails.
     pub fn new(private: &[u8]) -> Option<Self> {
         Some(Seal(meshgate_identity::Seal::new("meshgate 2026-12 session tokens", private)?))
     }
@@ -30,12 +30,12 @@ impl Seal {
     }
 }
 
-/// A client at a rule with persistent sessions.
+/// The session state of one request to a rule with session persistence.
 #[derive(Clone)]
 pub struct Visit<'a> {
     rule: &'a SessionPersistence,
     seal: Arc<Seal>,
-    /// The session that it brings.
+    /// The session from the request's token, if it has a valid one.
     pub session: Option<Session>,
     /// Unix time in seconds.
     now: u64,
@@ -43,7 +43,7 @@ pub struct Visit<'a> {
 }
 
 impl<'a> Visit<'a> {
-    /// Looks for a session that has not ended in a request's head.
+    /// Looks for an unexpired session in the request headers.
     pub fn new(rule: &'a SessionPersistence, seal: Arc<Seal>, headers: &HeaderMap, tls: bool) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let open = |token| seal.open(&rule.name, token).filter(|session| rule.holds(session, now));
@@ -51,7 +51,7 @@ impl<'a> Visit<'a> {
         Visit { rule, seal, session, now, tls }
     }
 
-    /// Tells the client where it belongs, unless it knows.
+    /// Adds a token for `endpoint` to the response, unless the client's token is still current.
     pub fn answered(&self, backend: &BackendTarget, endpoint: &Endpoint, headers: &mut HeaderMap) {
         let here = Session::at(backend, endpoint, self.now);
         let Some(session) = self.rule.renewal(self.session, here) else { return };

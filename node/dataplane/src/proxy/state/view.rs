@@ -1,4 +1,4 @@
-//! A thread's view of one table.
+//! A thread's view of one routing table, with its caches.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -13,44 +13,44 @@ use super::session::Seal;
 use crate::proxy::telemetry::metrics::RuleMetrics;
 use crate::proxy::transport::tls::{Secure, UpstreamTls};
 
-/// A table and what this thread caches for it; dropped whole when the table is swapped.
+/// A table and this thread's caches for it. The whole view is dropped when the table is replaced.
 pub struct View {
     /// The table.
     pub table: Arc<Table>,
     /// Counters of requests that no rule matched.
     unrouted: Mutex<HashMap<Key, Arc<OnceLock<RuleMetrics>>>>,
-    /// TLS to pods, by address of the port's demand and Gateway.
-    secure: Mutex<HashMap<usize, Vec<SecureFor>>>,
-    /// Users of htpasswd files, by address of the sealed file.
+    /// TLS configurations, by the memory address of the port's `BackendTls` and then by Gateway.
+    tls: Mutex<HashMap<usize, Vec<SecureFor>>>,
+    /// Parsed htpasswd files, by the memory address of the encrypted file.
     users: Mutex<HashMap<usize, Arc<Users>>>,
-    /// For tokens of sessions, once its key is here.
+    /// The cipher for session tokens, once its key is available.
     seal: OnceLock<Arc<Seal>>,
 }
 
-/// TLS to pods for the requests of one Gateway.
+/// The upstream TLS configuration for one Gateway.
 type SecureFor = (Key, Arc<Secure>);
 
 impl View {
-    /// A view without cached counters.
+    /// A view with empty caches.
     pub fn new(table: Arc<Table>) -> Self {
-        let (unrouted, secure, users, seal) = Default::default();
-        View { table, unrouted, secure, users, seal }
+        let (unrouted, tls, users, seal) = Default::default();
+        View { table, unrouted, tls, users, seal }
     }
 
-    /// How a port's pods are spoken to over TLS, for the requests of a Gateway. `None`: they can't be.
-    pub fn secure(&self, made: &UpstreamTls, gateway: &Key, tls: &Arc<BackendTls>) -> Option<Arc<Secure>> {
+    /// The TLS configuration for a Gateway's connections to a port's pods. Returns `None` if none is usable.
+    pub fn tls_config(&self, cache: &UpstreamTls, gateway: &Key, tls: &Arc<BackendTls>) -> Option<Arc<Secure>> {
         let address = Arc::as_ptr(tls) as usize;
-        let mut all = self.secure.lock();
+        let mut all = self.tls.lock();
         let known = all.entry(address).or_default();
-        if let Some((_, secure)) = known.iter().find(|(known, _)| known == gateway) {
-            return Some(Arc::clone(secure));
+        if let Some((_, config)) = known.iter().find(|(known, _)| known == gateway) {
+            return Some(Arc::clone(config));
         }
-        let secure = made.get(&self.table, tls, gateway)?;
-        known.push((gateway.clone(), Arc::clone(&secure)));
-        Some(secure)
+        let config = cache.get(&self.table, tls, gateway)?;
+        known.push((gateway.clone(), Arc::clone(&config)));
+        Some(config)
     }
 
-    /// Who may come in with a password. `None`: the key that opens the file is not here (yet).
+    /// The users of a Basic authentication filter. Returns `None` while the key for the file is unavailable.
     pub fn users(&self, keys: Option<&KeyStore>, auth: &BasicAuth) -> Option<Arc<Users>> {
         let Passwords::Sealed(sealed) = &auth.users else { return None };
         let address = sealed.as_ptr() as usize;
@@ -63,7 +63,7 @@ impl View {
         Some(users)
     }
 
-    /// What seals tokens of sessions. `None`: its key is not here (yet).
+    /// The cipher for session tokens. Returns `None` while its key is unavailable.
     pub fn seal(&self, keys: Option<&KeyStore>) -> Option<Arc<Seal>> {
         if let Some(seal) = self.seal.get() {
             return Some(Arc::clone(seal));
@@ -73,7 +73,7 @@ impl View {
         Some(Arc::clone(self.seal.get_or_init(|| seal)))
     }
 
-    /// Where the counters of a Gateway's requests are kept that no rule matched.
+    /// The counters for a Gateway's requests that match no rule.
     pub fn unrouted(&self, gateway: &Key) -> Arc<OnceLock<RuleMetrics>> {
         Arc::clone(self.unrouted.lock().entry(gateway.clone()).or_default())
     }

@@ -1,5 +1,5 @@
-//! The access log: one line of JSON a request, written by a thread of its own. A slow disk drops
-//! lines, which are counted; it never makes a request wait.
+//! The access log: one JSON line for each request, connection or flow, written by a dedicated thread. If the disk is
+//! slow, lines are dropped and counted; a request never waits.
 
 use std::io::{self, BufWriter, Write};
 use std::net::{IpAddr, SocketAddr};
@@ -23,16 +23,16 @@ use serde::{Serialize, Serializer};
 use crate::proxy::origin::is_captured;
 use crate::proxy::reason::{DENIED_BY_PEER, REVOKED};
 
-/// Lines that wait for the writer.
+/// The most lines that may wait for the writer.
 const QUEUE: usize = 8_192;
 
-/// Bytes of a text that a client sent; with [`QUEUE`] this bounds what lines that wait can hold.
+/// The most bytes that are logged of one client-supplied value. With [`QUEUE`], this bounds the queue's memory.
 const MAX_TEXT: usize = 1_024;
 
-/// Where lines go.
+/// The destination of the access log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum AccessLogTarget {
-    /// Nowhere; then requests do no work for it.
+    /// Disabled. Requests do no work for the log.
     #[default]
     Off,
     /// The standard error stream.
@@ -41,119 +41,121 @@ pub enum AccessLogTarget {
     File(PathBuf),
 }
 
-/// The requests' end of the log. Cheap to clone.
+/// The sending side of the log. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct AccessLog {
     queue: Option<SyncSender<Box<Record>>>,
     dropped: Arc<AtomicU64>,
 }
 
-/// The other end; its owner gives it a thread.
+/// The receiving side of the log. Its owner runs it on a dedicated thread.
 pub struct AccessLogWriter {
     queue: Receiver<Box<Record>>,
     output: Box<dyn Write + Send>,
 }
 
-/// One request.
+/// One line of the access log: an HTTP request, a TCP or TLS connection, or a UDP flow.
 #[derive(Clone, Debug, Serialize)]
 pub struct Record {
-    /// Seconds since the epoch, with microseconds, of the request's head.
+    /// Unix time in seconds, with microseconds: when an HTTP request arrived, or when a connection or flow ended.
     pub ts: f64,
-    /// `http`.
+    /// The kind of traffic: `http`, `tcp`, `tls` or `udp`.
     pub kind: &'static str,
-    /// The node that answered.
+    /// The node that served the client and wrote this line.
     pub node: Arc<str>,
-    /// What it is to the client: `gateway`, or `source`, the client's own, for what pods send to Services.
+    /// `gateway` for traffic to a Gateway, or `source` for traffic that was captured from a pod on this node.
     pub reporter: &'static str,
-    /// Gateway.
+    /// The Gateway as `namespace/name`. For captured traffic, the Service that the client dialled.
     pub gateway: String,
-    /// Listener's name.
+    /// The name of the listener.
     pub listener: String,
-    /// Route.
+    /// The matching route as `namespace/name`. Empty if no route matched.
     pub route: String,
-    /// Index of the rule.
+    /// The index of the matching rule in the route, from 0.
     pub rule: Option<usize>,
-    /// The Service's port that the rule's backend names.
+    /// The chosen backend Service as `namespace/name:port`, or `invalid` if it does not resolve.
     pub backend: Option<String>,
-    /// Method.
+    /// The HTTP method. Empty for connections and flows.
     pub method: String,
-    /// Host.
+    /// The requested host. Empty for connections and flows.
     pub host: String,
-    /// Path, without query, which may hold secrets.
+    /// The normalized path before any rewrite. The query is left out because it may contain secrets.
     pub path: String,
-    /// Status; 0 where the client left before there was one.
+    /// The HTTP status. 0 if the client left before the response, and for connections and flows.
     pub status: u16,
-    /// From the request's head to the end of the answer.
+    /// Microseconds from the request head to the end of the response, or the lifetime of a connection or flow.
     pub dur_us: u64,
-    /// Of that until the answer's head, without the time waited for backends.
+    /// Microseconds spent in the proxy until the response head, excluding the time spent waiting for backends.
     pub proxy_us: u64,
-    /// From the request's sending to the answer's head.
+    /// Microseconds spent waiting for response heads from backends, over all attempts. For a connection or flow, the
+    /// time to reach a pod.
     pub upstream_us: u64,
-    /// From the request's head to the answer's head.
+    /// Microseconds from the request head to the response head. For a connection or flow, the time to reach a pod.
     pub ttfb_us: u64,
-    /// Bytes of the request's body that were read.
+    /// Bytes of the request body that were read, or bytes from the client on a connection or flow.
     pub req_bytes: BodyBytes,
-    /// Bytes of the answer's body.
+    /// Bytes of the response body, or bytes to the client on a connection or flow.
     pub resp_bytes: u64,
-    /// Further attempts.
+    /// The number of retries after the first attempt.
     pub retries: u32,
-    /// The client, as trusted hops tell it.
+    /// The client's IP address, as reported by trusted proxies if there are any.
     pub src_ip: IpAddr,
-    /// Its pod, where the mesh knows it.
+    /// The client's pod as `namespace/name`, if the client is a known pod.
     pub src_pod: Option<String>,
-    /// That pod's service account, which is its identity: `namespace/name`.
+    /// The service account of the client's pod as `namespace/name`. This is its mesh identity.
     pub src_workload: Option<String>,
-    /// The client's certificate, where its listener verified one.
+    /// The client's certificate, if the listener verified one.
     pub client_cert: Option<Arc<ClientCertificate>>,
-    /// The endpoint.
+    /// The address and port of the last endpoint that was tried.
     pub dst: Option<SocketAddr>,
-    /// Its pod.
+    /// The endpoint's pod.
     pub dst_pod: Option<Arc<str>>,
-    /// That pod's service account, where the mesh knows it.
+    /// The service account of the endpoint's pod as `namespace/name`, if known.
     pub dst_workload: Option<String>,
-    /// Its node.
+    /// The endpoint's node.
     pub dst_node: Option<Arc<str>>,
-    /// `local`, `tunnel`, `direct`, `fallback`.
+    /// How the endpoint was reached: `local` (on this node), `tunnel`, `direct` (its node has no peer) or `fallback`
+    /// (directly, because its peer is unavailable).
     pub via: Option<&'static str>,
-    /// The tunnel's stream, named as on the other node.
+    /// The tunnel connection (`conn`) and stream (`stream`) that carried the traffic. The other node uses the same IDs.
     #[serde(serialize_with = "stream")]
     pub tunnel: Option<Carriage>,
-    /// What the client spoke: `HTTP/1.1`, `HTTP/2.0`.
+    /// The client's protocol: `HTTP/1.1`, `HTTP/2.0` or `HTTP/3.0`. For a connection or flow, the listener's protocol.
     pub protocol: &'static str,
-    /// Version of TLS, if any.
+    /// The TLS version, if TLS is terminated here.
     pub tls_version: Option<&'static str>,
-    /// Server name of the TLS handshake.
+    /// The server name (SNI) of the TLS handshake.
     pub sni: Option<String>,
-    /// `ok` or what went wrong.
+    /// `ok`, or the cause of the failure or local reply.
     pub reason: &'static str,
-    /// What became of it.
+    /// The log level and the policy decision.
     #[serde(flatten)]
     pub judged: Judged,
-    /// Epoch of the table that decided.
+    /// The epoch of the routing table that was used.
     pub epoch: u64,
-    /// Rev of the table that decided.
+    /// The revision of the routing table that was used.
     pub rev: u64,
-    /// Trace of the request's `traceparent` (W3C Trace Context).
+    /// The trace ID from the request's `traceparent` header (W3C Trace Context).
     pub trace_id: Option<String>,
-    /// The span that the backend was told to be called by: the client's, or this request's own.
+    /// The parent span ID that was sent to the backend: the proxy's own span if it recorded one, else the client's.
     pub span_id: Option<String>,
-    /// User agent.
+    /// The `User-Agent` header.
     pub user_agent: Option<String>,
 }
 
-/// What became of it, in the words that lines are looked for by.
+/// The outcome of a request, as fields that are easy to filter by.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Judged {
-    /// `error` where the mesh or a backend failed, `warn` where policies denied it, else `info`.
+    /// `error` if the mesh or a backend failed, `warn` if a policy denied the traffic, else `info`.
     pub level: &'static str,
-    /// `allowed` or `denied`, by policies.
+    /// The policy decision: `allowed` or `denied`.
     pub decision: &'static str,
-    /// The kind of those that denied it, where this peer knows.
+    /// The kind of policy that denied the traffic, if this peer knows it.
     pub policy: Option<&'static str>,
 }
 
 impl Judged {
-    /// By the reason for which something ended. `failed`: that is nothing that its client could have avoided.
+    /// Derives the outcome from a `reason` value. `failed` means that the mesh or a backend is at fault.
     pub fn by(reason: &str, failed: bool) -> Self {
         let denial = Denial::named(reason);
         if denial.is_some() || matches!(reason, DENIED_BY_PEER | REVOKED) {
@@ -163,12 +165,12 @@ impl Judged {
     }
 }
 
-/// Which peer writes the line: there is one, that of the client's connection.
+/// The `reporter` field. Only the peer that holds the client's connection writes a line.
 pub fn reporter(gateway: &Key) -> &'static str {
     if is_captured(gateway) { "source" } else { "gateway" }
 }
 
-/// The stream that carries it to another node.
+/// Serializes the IDs of the tunnel stream.
 fn stream<S: Serializer>(carriage: &Option<Carriage>, serializer: S) -> Result<S::Ok, S::Error> {
     let Some(stream) = carriage.as_ref().and_then(Carriage::stream) else { return serializer.serialize_none() };
     let mut map = serializer.serialize_map(Some(2))?;
@@ -187,19 +189,19 @@ impl Serialize for BodyBytes {
     }
 }
 
-/// What a client sent, as it is logged: at most [`MAX_TEXT`] bytes of it, made valid UTF-8. Control
-/// characters are escaped by the encoding.
+/// Converts a client-supplied value for logging: cuts it to 1,024 bytes and makes it valid UTF-8. The JSON encoding
+/// escapes control characters.
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes.get(..MAX_TEXT).unwrap_or(bytes)).into_owned()
 }
 
-/// The pod that has an address, `namespace/name`.
+/// The pod with this address, as `namespace/name`.
 pub fn pod_of(table: &Table, address: IpAddr) -> Option<String> {
     let (pod, _) = table.workload(address)?;
     Some(format!("{}/{}", pod.namespace, pod.name))
 }
 
-/// The ids of trace and span of a `traceparent` field (W3C Trace Context 3.2.2), if that is valid.
+/// The trace ID and span ID of a `traceparent` header (W3C Trace Context 3.2.2), if it is valid.
 pub fn trace(parent: &[u8]) -> Option<(String, String)> {
     let mut parts = parent.split(|byte| *byte == b'-');
     let (version, id, span) = (parts.next()?, parts.next()?, parts.next()?);
@@ -214,7 +216,7 @@ impl AccessLog {
     /// Opens the log. The writer is `None` for [`AccessLogTarget::Off`].
     ///
     /// # Errors
-    /// The file can't be opened.
+    /// The file cannot be opened.
     pub fn open(target: &AccessLogTarget) -> io::Result<(AccessLog, Option<AccessLogWriter>)> {
         let output: Box<dyn Write + Send> = match target {
             AccessLogTarget::Off => return Ok((AccessLog::default(), None)),
@@ -226,12 +228,12 @@ impl AccessLog {
         Ok((log, Some(AccessLogWriter { queue, output })))
     }
 
-    /// Someone reads it.
+    /// Whether the log is enabled.
     pub fn on(&self) -> bool {
         self.queue.is_some()
     }
 
-    /// Writes a line, or drops it where the writer is behind.
+    /// Queues a line, or drops it if the queue is full.
     pub fn write(&self, record: Box<Record>) {
         if let Some(queue) = &self.queue
             && queue.try_send(record).is_err()
@@ -240,32 +242,32 @@ impl AccessLog {
         }
     }
 
-    /// Exports how many lines were dropped.
+    /// Registers the counter of dropped lines.
     pub fn register(&self, registry: &mut Registry) {
         registry.register_collector(Box::new(Dropped(Arc::clone(&self.dropped))));
     }
 
-    /// Lines dropped.
+    /// The number of dropped lines.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 }
 
-/// Lines dropped as a metric, read when scraped.
+/// Exports the number of dropped lines at each scrape.
 #[derive(Debug)]
 struct Dropped(Arc<AtomicU64>);
 
 impl Collector for Dropped {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let dropped = ConstCounter::new(self.0.load(Ordering::Relaxed));
-        let help = "Lines of the access log that were dropped because the disk is behind";
+        let help = "Access log lines dropped because the output could not keep up";
         let descriptor = encoder.encode_descriptor("meshgate_access_log_dropped", help, None, dropped.metric_type())?;
         dropped.encode(descriptor)
     }
 }
 
 impl AccessLogWriter {
-    /// Writes until every [`AccessLog`] is gone. Blocks: call it on a thread of its own.
+    /// Writes until every [`AccessLog`] is dropped. This blocks, so call it on a dedicated thread.
     pub fn run(self) {
         let mut output = BufWriter::new(self.output);
         while let Ok(first) = self.queue.recv() {
@@ -273,7 +275,7 @@ impl AccessLogWriter {
             while let Ok(record) = self.queue.try_recv() {
                 write_line(&mut output, &record);
             }
-            // A full disk costs lines, nothing else.
+            // Ignore errors: a full disk must only lose lines.
             let _ = output.flush();
         }
     }
@@ -286,7 +288,7 @@ fn write_line(output: &mut impl Write, record: &Record) {
     }
 }
 
-/// Seconds since the epoch.
+/// Unix time in seconds, with microseconds.
 pub fn timestamp(time: SystemTime) -> f64 {
     let micros = time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros());
     micros as f64 / 1e6

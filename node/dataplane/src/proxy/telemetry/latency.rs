@@ -1,4 +1,4 @@
-//! A histogram of durations in atomics: observing takes no lock and scraping stops nobody.
+//! A lock-free histogram of durations, so that neither observing nor scraping blocks a request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::{MetricType, TypedMetric};
 
-/// Upper bounds in nanoseconds: from 100 µs, because that is where a proxy's own time shows.
+/// Upper bucket bounds in nanoseconds. They start at 100 µs, the scale of the time spent in the proxy itself.
 const BOUNDS: [u64; 16] = [
     100_000,
     250_000,
@@ -26,7 +26,7 @@ const BOUNDS: [u64; 16] = [
     60_000_000_000,
 ];
 
-/// Nanoseconds of a second.
+/// Nanoseconds in a second.
 const SECOND: f64 = 1e9;
 
 /// A histogram of durations. Clones share it.
@@ -35,7 +35,7 @@ pub struct Latency(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// One more than the bounds: the last one is for what is above.
+    /// One bucket for each bound, and a last one for larger values.
     buckets: [AtomicU64; BOUNDS.len() + 1],
     nanos: AtomicU64,
 }

@@ -1,5 +1,5 @@
-//! Who calls whom in the mesh: requests of pods by the service accounts of both, counted by the peer of the
-//! caller's node and by that of the called pod's.
+//! Metrics of pod-to-pod requests, labelled with the service accounts of both pods. The peers on the source node and on
+//! the destination node each count a request.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
@@ -15,18 +15,18 @@ use prometheus_client::registry::Registry;
 use super::latency::Latency;
 use super::metrics::{self, Bounded, OTHER};
 
-/// Label sets of each metric; what comes later counts as `other`.
+/// The most label sets of each counter. Further ones are counted as `other`.
 const MAX_SERIES: usize = 2_000;
 
-/// Label sets of the histogram, which are dearer.
+/// The most label sets of the histogram, whose series cost more.
 const MAX_DURATIONS: usize = 400;
 
 /// The peer that counts a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// That of the caller's node.
+    /// The peer on the source pod's node.
     Source,
-    /// That of the called pod's.
+    /// The peer on the destination pod's node.
     Destination,
 }
 
@@ -75,30 +75,30 @@ macro_rules! bounded {
 
 bounded!(RequestLabels, DurationLabels, ByteLabels);
 
-/// Counters of all callers.
+/// The metric families of mesh requests.
 pub struct CallerMetrics {
     requests: Bounded<RequestLabels, Counter>,
     durations: Bounded<DurationLabels, Latency>,
     bytes: Bounded<ByteLabels, Counter>,
 }
 
-/// A request at its end.
+/// The measurements of a finished request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Call {
-    /// The answer's status; `None` where there was none.
+    /// The response status, or `None` if there was no response.
     pub status: Option<StatusCode>,
-    /// From the request's head to the answer's end, in nanoseconds.
+    /// Nanoseconds from the request head to the end of the response.
     pub duration: u64,
-    /// Bytes of the request's body.
+    /// Bytes of the request body.
     pub sent: u64,
-    /// Bytes of the answer's.
+    /// Bytes of the response body.
     pub received: u64,
 }
 
-/// The counters of a caller and a callee, by [`Side`].
+/// The counters of one source and destination, for each [`Side`].
 #[derive(Debug)]
 pub struct Pair {
-    /// `namespace/service account`, or `node/NAME` of what runs in a node's own network.
+    /// `namespace/service-account`, or `node/NAME` for a client in a node's own network.
     source: String,
     destination: String,
     /// `namespace/name` of the Service.
@@ -108,43 +108,43 @@ pub struct Pair {
 
 #[derive(Debug, Default)]
 struct Counters {
-    /// By the first digit of the status; 0 where there was none.
+    /// Indexed by the first digit of the status, or 0 if there was no response.
     requests: [OnceLock<Counter>; 6],
     duration: OnceLock<Latency>,
     sent: OnceLock<Counter>,
     received: OnceLock<Counter>,
 }
 
-/// A Gateway as operators see it; for what serves captured connections, the Service that they were meant for.
+/// The Gateway as `namespace/name`. For a captured connection, the Service that the client dialled.
 pub fn gateway_name(gateway: &Key) -> String {
     match gateway.kind {
-        // Its name is both names of the Service.
+        // A frontend's name already is the Service's `namespace/name`.
         Kind::Frontend => gateway.name.to_string(),
         _ => format!("{}/{}", gateway.namespace, gateway.name),
     }
 }
 
-/// The namespace and the service account of the pod that has an address.
+/// The namespace and service account of the pod with this address.
 pub(crate) fn account(table: &Table, address: IpAddr) -> Option<(&str, &str)> {
     table.workload(address).map(|(pod, workload)| (&*pod.namespace, workload.service_account.as_str()))
 }
 
-/// The same as it is shown.
+/// The service account of the pod with this address, as `namespace/name`.
 pub fn account_of(table: &Table, address: IpAddr) -> Option<String> {
     account(table, address).map(|(namespace, name)| format!("{namespace}/{name}"))
 }
 
 impl CallerMetrics {
-    /// Makes the metrics and registers them.
+    /// Creates and registers the metrics.
     pub(crate) fn new(registry: &mut Registry, table: &Arc<ArcSwap<Table>>) -> Self {
         let requests = Bounded::new(table, MAX_SERIES);
-        let help = "Requests of pods to Services, by the service accounts of both pods";
+        let help = "HTTP requests from pods to Services, by the service accounts of the source and destination pods";
         registry.register("meshgate_mesh_requests", help, requests.family());
         let durations = Bounded::new(table, MAX_DURATIONS);
-        let help = "From such a request's head to the end of its answer";
+        let help = "Duration of HTTP requests from pods to Services, from the request head to the end of the response";
         registry.register("meshgate_mesh_request_duration_seconds", help, durations.family());
         let bytes = Bounded::new(table, MAX_SERIES);
-        let help = "Bytes of the bodies of such requests (sent) and of their answers (received)";
+        let help = "Body bytes of HTTP requests (sent) and responses (received) between pods and Services";
         registry.register("meshgate_mesh_bytes", help, bytes.family());
         CallerMetrics { requests, durations, bytes }
     }
@@ -156,19 +156,19 @@ impl Pair {
         Pair { source, destination, service, counters: Default::default() }
     }
 
-    /// The workload that is called.
+    /// The destination workload.
     pub(crate) fn destination(&self) -> &str {
         &self.destination
     }
 
-    /// Of a caller's pod and a pod of this node, where both are known.
+    /// Counters for requests from a remote pod to a pod of this node. Returns `None` unless both are known.
     pub(crate) fn hosted(table: &Table, node: &str, caller: IpAddr, called: SocketAddr) -> Option<Pair> {
         let (source, destination) = (account_of(table, caller)?, account_of(table, called.ip())?);
         let service = table.listed_by(node, called, caller).map(gateway_name).unwrap_or_default();
         Some(Pair::new(source, destination, service))
     }
 
-    /// A request came to its end.
+    /// Records a finished request.
     pub(crate) fn finished(&self, metrics: &CallerMetrics, side: Side, call: &Call) {
         const CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
         let (reporter, counters) = match (side, &self.counters) {

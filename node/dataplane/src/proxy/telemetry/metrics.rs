@@ -1,5 +1,5 @@
-//! Metrics of requests. Label sets are bounded; the counters of a rule are resolved once and
-//! kept beside the rule, so that a request hashes no labels.
+//! Request metrics. Label sets are bounded. A rule's counters are resolved once and cached in the rule, so that a
+//! request hashes no labels.
 
 mod bounded;
 mod rule;
@@ -27,36 +27,36 @@ use super::stream_metrics::StreamMetrics;
 pub(crate) use bounded::{Bounded, Labels, OTHER};
 pub use rule::RuleMetrics;
 
-/// Label sets of `meshgate_http_requests_total`; what comes later counts as `other`.
+/// The most label sets of `meshgate_http_requests_total`. Further ones are counted as `other`.
 const MAX_REQUEST_SERIES: usize = 2_000;
 
-/// Label sets of the histogram of durations, which are dearer.
+/// The most label sets of the duration histogram, whose series cost more.
 const MAX_DURATION_SERIES: usize = 400;
 
-/// Backends that have ejections of their own.
+/// The most backends with their own series of ejections.
 const MAX_EJECTION_SERIES: usize = 500;
 
-/// What clients speak: HTTP/1, HTTP/2, HTTP/3.
+/// The values of the `protocol` label: HTTP/1, HTTP/2 and HTTP/3.
 const PROTOCOLS: [&str; 3] = ["h1", "h2", "h3"];
 
-/// The reason of a request that went as it should.
+/// The `reason` of a request that the proxy served without an error.
 pub const OK: &str = "ok";
 
-/// Where a request was sent.
+/// How an endpoint is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Via {
-    /// To a pod of this node.
+    /// Directly: the pod is on this node.
     Local,
     /// Through the tunnel.
     Tunnel,
-    /// To an address whose node has no peer.
+    /// Directly: the endpoint's node has no peer.
     Direct,
-    /// To a pod of another node whose peer is dead.
+    /// Directly: the peer on the endpoint's node is unavailable.
     Fallback,
 }
 
 impl Via {
-    /// As it is shown.
+    /// The value in metrics, logs and debug headers.
     pub fn name(self) -> &'static str {
         match self {
             Via::Local => "local",
@@ -89,13 +89,13 @@ struct DurationLabels {
     backend: String,
 }
 
-/// Labels of what happens to a backend's endpoints.
+/// Labels of an endpoint ejection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct BackendLabels {
     backend: String,
 }
 
-/// Labels of a copy.
+/// Labels of a mirrored request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct MirrorLabels {
     outcome: &'static str,
@@ -160,15 +160,15 @@ impl Labels for BackendLabels {
 /// Simple totals, for the status of a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Requests answered.
+    /// Finished requests.
     pub requests: u64,
     /// Of those, sent to a pod of this node.
     pub local: u64,
     /// Of those, sent through the tunnel.
     pub tunnel: u64,
-    /// Of those, answered with a 5xx of our own.
+    /// Of those, failed because of the mesh or a backend connection. A backend's own 5xx does not count.
     pub failed: u64,
-    /// Requests of other peers for pods of this node.
+    /// Requests from other peers to pods of this node.
     pub hosted: u64,
 }
 
@@ -176,18 +176,18 @@ pub struct Totals {
 pub struct ProxyMetrics {
     requests: Bounded<RequestLabels, Counter>,
     durations: Bounded<DurationLabels, Latency>,
-    /// Time from a request's head to its answer's, less the time that the backend took.
+    /// Time from the request head to the response head, excluding the time spent waiting for backends.
     pub own_time: Latency,
     retries: Family<RetryLabels, Counter>,
     mirrors: Family<MirrorLabels, Counter>,
     ejections: Bounded<BackendLabels, Counter>,
     picks: Family<PickLabels, Counter>,
     handshakes: Family<HandshakeLabels, Counter>,
-    /// Connections of clients.
+    /// Open client connections.
     pub connections: Gauge,
-    /// Of connections and flows that are not looked into.
+    /// Metrics of layer 4 connections and flows.
     pub streams: StreamMetrics,
-    /// Of requests of the mesh.
+    /// Metrics of pod-to-pod requests.
     pub callers: CallerMetrics,
     picked: [Counter; 4],
     total: Sums,
@@ -207,26 +207,27 @@ struct Sums {
 /// How a request ended.
 #[derive(Clone, Copy, Debug)]
 pub struct End {
-    /// The status sent; `None` where the client left before.
+    /// The response status, or `None` if the client left first.
     pub status: Option<StatusCode>,
-    /// What the client speaks.
+    /// The client's HTTP version.
     pub version: Version,
-    /// [`OK`] or what went wrong.
+    /// [`OK`] or the cause of the failure.
     pub reason: &'static str,
-    /// The proxy itself answered with a 5xx.
+    /// The proxy replied with a 5xx of its own, or the response was aborted.
     pub failed: bool,
-    /// From the request's head to the end of the answer, in nanoseconds.
+    /// Nanoseconds from the request head to the end of the response.
     pub duration: u64,
-    /// Time in the proxy until the answer's head, in nanoseconds.
+    /// Nanoseconds spent in the proxy until the response head.
     pub own: u64,
-    /// Where it was sent at last.
+    /// How the last attempt was sent.
     pub via: Option<Via>,
     /// Which of the rule's backends was chosen.
     pub backend: Option<usize>,
 }
 
 impl ProxyMetrics {
-    /// Makes the metrics and registers them. What `table` has no more makes room for what is new.
+    /// Creates and registers the metrics. At a series limit, series of objects that are no longer in `table` are
+    /// removed.
     pub fn new(registry: &mut Registry, table: &Arc<ArcSwap<Table>>) -> Self {
         let picks = Family::<PickLabels, Counter>::default();
         let pick = |via: Via| picks.get_or_create_owned(&PickLabels { via: via.name() });
@@ -258,34 +259,36 @@ impl ProxyMetrics {
         {
             registry.register(name, help, family.clone());
         }
-        family(registry, "meshgate_http_requests", "Requests answered", &self.requests.family());
+        family(registry, "meshgate_http_requests", "Finished HTTP requests", &self.requests.family());
         family(
             registry,
             "meshgate_http_request_duration_seconds",
-            "From a request's head to the end of its answer",
+            "Duration of HTTP requests, from the request head to the end of the response",
             &self.durations.family(),
         );
-        registry.register("meshgate_proxy_duration_seconds", "Time spent in the proxy itself", self.own_time.clone());
-        family(registry, "meshgate_http_retries", "Further attempts at a request", &self.retries);
-        family(registry, "meshgate_http_mirrors", "Copies of requests, by what became of them", &self.mirrors);
+        let help = "Time from the request head to the response head, excluding the time spent waiting for backends";
+        registry.register("meshgate_proxy_duration_seconds", help, self.own_time.clone());
+        let help = "Retries that were made or that the retry budget prevented, by reason and outcome";
+        family(registry, "meshgate_http_retries", help, &self.retries);
+        family(registry, "meshgate_http_mirrors", "Mirrored requests, by outcome", &self.mirrors);
         family(
             registry,
             "meshgate_endpoint_ejections",
-            "Endpoints left out for a while after failures in a row",
+            "Temporary ejections of endpoints from load balancing after consecutive failures",
             &self.ejections.family(),
         );
-        family(registry, "meshgate_picks", "Endpoints picked, by the way to them", &self.picks);
-        family(registry, "meshgate_tls_handshake_failures", "TLS handshakes of clients that failed", &self.handshakes);
-        registry.register("meshgate_connections_active", "Open connections of clients", self.connections.clone());
+        family(registry, "meshgate_picks", "Endpoints picked by the load balancer, by how they are reached", &self.picks);
+        family(registry, "meshgate_tls_handshake_failures", "Failed TLS handshakes with clients, by reason", &self.handshakes);
+        registry.register("meshgate_connections_active", "Open client connections", self.connections.clone());
     }
 
-    /// The one copy of a Gateway's name that all counters share.
+    /// Interns a Gateway's key, so that all counters share one copy.
     fn gateway(&self, key: &Key) -> Arc<Key> {
         let mut known = self.gateways.lock();
         if let Some(known) = known.iter().find(|known| ***known == *key) {
             return Arc::clone(known);
         }
-        // Those of Gateways that are gone.
+        // Drop the keys that no counter uses any more.
         known.retain(|known| Arc::strong_count(known) > 1);
         let new = Arc::new(key.clone());
         known.push(Arc::clone(&new));
@@ -297,7 +300,7 @@ impl ProxyMetrics {
         self.ejections.get(&BackendLabels { backend: backend.to_owned() }).inc();
     }
 
-    /// A request was to be copied; `outcome` says what became of it.
+    /// Counts a mirrored request with its outcome.
     pub fn mirrored(&self, outcome: &'static str) {
         self.mirrors.get_or_create(&MirrorLabels { outcome }).inc();
     }
@@ -314,42 +317,42 @@ impl ProxyMetrics {
         self.handshakes.get_or_create(&HandshakeLabels { reason }).inc();
     }
 
-    /// One more attempt was made (`outcome` `again`) or not (`outcome` says why not).
+    /// Counts a retry decision. `outcome` is `again` if a retry was made, and otherwise says why not.
     pub fn retried(&self, reason: &'static str, outcome: &'static str) {
         self.retries.get_or_create(&RetryLabels { reason, outcome }).inc();
     }
 
-    /// A request of another peer was served.
+    /// Counts a request from another peer.
     pub fn hosted(&self) {
         self.total.hosted.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A request that a rule matched came to its end. The counters are kept beside the rule itself.
+    /// Records a finished request that matched a rule. The counters are cached in the rule.
     pub fn routed(&self, gateway: &Key, rule: &Matched<'_>, end: &End) {
         let make = || RuleMetrics::new(self, gateway, Some(rule), end);
-        // Nobody else keeps anything there.
+        // Nothing else uses the rule's extension slot.
         if let Some(counters) = rule.action.beside.get_or_init(make) {
             counters.count(gateway, end, make);
         }
         self.finished(end);
     }
 
-    /// The same of one that none matched, with a place for the counters of those.
-    pub fn unrouted(&self, gateway: &Key, kept: &OnceLock<RuleMetrics>, end: &End) {
+    /// Records a finished request that matched no rule. `cache` caches the counters.
+    pub fn unrouted(&self, gateway: &Key, cache: &OnceLock<RuleMetrics>, end: &End) {
         let make = || RuleMetrics::new(self, gateway, None, end);
-        kept.get_or_init(make).count(gateway, end, make);
+        cache.get_or_init(make).count(gateway, end, make);
         self.finished(end);
     }
 
     fn finished(&self, end: &End) {
         self.total.requests.fetch_add(1, Ordering::Relaxed);
-        let way = match end.via {
+        let total = match end.via {
             Some(Via::Local) => Some(&self.total.local),
             Some(Via::Tunnel) => Some(&self.total.tunnel),
             _ => None,
         };
-        if let Some(way) = way {
-            way.fetch_add(1, Ordering::Relaxed);
+        if let Some(total) = total {
+            total.fetch_add(1, Ordering::Relaxed);
         }
         if end.failed {
             self.total.failed.fetch_add(1, Ordering::Relaxed);

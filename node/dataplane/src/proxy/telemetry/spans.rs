@@ -1,5 +1,5 @@
-//! Spans of requests, sent to an OpenTelemetry collector in the background. Off unless configured; then requests do
-//! nothing for it, and their `traceparent` goes on as it came.
+//! Exports request spans to an OpenTelemetry collector in the background. Unless tracing is configured, requests do no
+//! work for it and `traceparent` is forwarded unchanged.
 
 use std::time::Duration;
 
@@ -20,16 +20,16 @@ use super::access_log::text;
 /// The header that names a request's trace and its parent (W3C Trace Context 3.2).
 pub const TRACEPARENT: &str = "traceparent";
 
-/// Spans that wait to be sent; more are lost.
+/// The most spans that may wait for export. Further ones are dropped.
 const QUEUE: usize = 8_192;
 
-/// How often they are sent.
+/// How often spans are exported.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// How long a collector may take.
+/// The timeout of one export.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Makes spans. What still waits is sent when it is dropped.
+/// Creates spans. Queued spans are flushed on drop.
 pub struct Spans {
     tracer: SdkTracer,
     _provider: SdkTracerProvider,
@@ -52,12 +52,12 @@ impl Extractor for Fields<'_> {
 }
 
 impl Spans {
-    /// Sends spans of `node` to a collector that need not be there yet. Must be called in a runtime, which then
-    /// carries them.
+    /// Starts exporting the spans of `node`. The collector need not be reachable yet. Must be called inside the Tokio
+    /// runtime that will run the exporter.
     ///
     /// # Errors
-    /// The endpoint is none.
-    pub fn open(endpoint: &str, share: f64, node: &str) -> anyhow::Result<Spans> {
+    /// `endpoint` is not a valid URL.
+    pub fn open(endpoint: &str, sample_ratio: f64, node: &str) -> anyhow::Result<Spans> {
         let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint).with_timeout(PATIENCE).build();
         let exporter = exporter.with_context(|| format!("traces.endpoint: {endpoint}"))?;
         let config = BatchConfigBuilder::default().with_max_queue_size(QUEUE).with_scheduled_delay(EVERY).build();
@@ -65,21 +65,21 @@ impl Spans {
         let resource = Resource::builder_empty().with_service_name("meshgate");
         let provider = SdkTracerProvider::builder()
             .with_span_processor(processor)
-            .with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(share))))
+            .with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(sample_ratio))))
             .with_resource(resource.with_attribute(KeyValue::new("k8s.node.name", node.to_owned())).build())
             .build();
         Ok(Spans { tracer: provider.tracer("meshgate"), _provider: provider })
     }
 
-    /// Begins a request's span, if it is to have one; it is the parent of what follows. Without a word of the client
-    /// others are told what was decided here.
+    /// Starts a span if the request is sampled, and makes it the parent in `traceparent`. If the client sent no trace
+    /// context, the header is also set for an unsampled request, to pass the sampling decision on.
     pub fn begin(&self, parts: &mut request::Parts) -> Option<Span> {
         let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &Fields(&parts.headers));
         let builder = self.tracer.span_builder(text(parts.method.as_str().as_bytes())).with_kind(SpanKind::Server);
         let span = builder.start_with_context(&self.tracer, &parent);
         let context = span.span_context();
-        let told = parent.span().span_context().is_valid();
-        if span.is_recording() || !told {
+        let has_parent = parent.span().span_context().is_valid();
+        if span.is_recording() || !has_parent {
             let (trace, id, flags) = (context.trace_id(), context.span_id(), context.trace_flags().to_u8());
             if let Ok(value) = HeaderValue::try_from(format!("00-{trace:032x}-{id:016x}-{flags:02x}")) {
                 parts.headers.insert(TRACEPARENT, value);
@@ -93,12 +93,12 @@ impl Spans {
 }
 
 impl Span {
-    /// Notes an attribute, by the semantic conventions of OpenTelemetry where they have one.
+    /// Sets an attribute. Use the OpenTelemetry semantic conventions where they define a name.
     pub fn note(&mut self, name: &'static str, value: impl Into<Value>) {
         self.0.set_attribute(KeyValue::new(name, value));
     }
 
-    /// The mesh or the backend failed.
+    /// Marks the span as failed.
     pub fn failed(&mut self, reason: &'static str) {
         self.note("error.type", reason);
         self.0.set_status(Status::error(reason));

@@ -1,4 +1,4 @@
-//! Metrics of connections and flows. Label sets are bounded.
+//! Metrics of layer 4 connections and flows. Label sets are bounded.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 
 use super::metrics::{Bounded, Labels, OTHER};
 
-/// Label sets of each metric; what comes later counts as `other`.
+/// The most label sets of each metric. Further ones are counted as `other`.
 const MAX_SERIES: usize = 1_000;
 
 /// Labels of a connection or flow.
@@ -21,9 +21,9 @@ const MAX_SERIES: usize = 1_000;
 pub struct StreamLabels {
     /// Gateway.
     pub gateway: String,
-    /// Route; empty where none matched.
+    /// The route, or empty if none matched.
     pub route: String,
-    /// `namespace/name:port`; empty where none was chosen.
+    /// The backend as `namespace/name:port`, or empty if none was chosen.
     pub backend: String,
     /// `tcp`, `tls`, `udp`.
     pub protocol: &'static str,
@@ -81,7 +81,7 @@ pub struct StreamMetrics {
 }
 
 impl StreamMetrics {
-    /// Makes the metrics and registers them.
+    /// Creates and registers the metrics.
     pub(crate) fn new(registry: &mut Registry, table: &Arc<ArcSwap<Table>>) -> Self {
         let metrics = StreamMetrics {
             ended: Bounded::new(table, MAX_SERIES),
@@ -89,26 +89,28 @@ impl StreamMetrics {
             active: Family::default(),
             dropped: Family::default(),
         };
-        let help = "Connections and flows that ended, by how";
+        let help = "Finished TCP and TLS connections and UDP flows, by reason";
         registry.register("meshgate_streams", help, metrics.ended.family());
-        let help = "Bytes of connections and flows that ended, by direction as the client sees it";
+        let help = "Bytes that clients sent and received on finished TCP and TLS connections and UDP flows";
         registry.register("meshgate_stream_bytes", help, metrics.bytes.family());
-        registry.register("meshgate_streams_active", "Connections and flows with a pod", metrics.active.clone());
-        registry.register("meshgate_datagrams_dropped", "Datagrams that went nowhere", metrics.dropped.clone());
+        let help = "TCP and TLS connections and UDP flows that are connected to a pod";
+        registry.register("meshgate_streams_active", help, metrics.active.clone());
+        let help = "UDP datagrams from clients that were dropped instead of forwarded";
+        registry.register("meshgate_datagrams_dropped", help, metrics.dropped.clone());
         metrics
     }
 
-    /// Those with a pod now.
+    /// The gauge of connections or flows that are connected to a pod.
     pub fn active(&self, protocol: &'static str) -> Gauge {
         self.active.get_or_create_owned(&ActiveLabels { protocol })
     }
 
-    /// A datagram found no place.
+    /// Counts a dropped datagram.
     pub fn dropped(&self) {
         self.dropped.get_or_create(&ActiveLabels { protocol: "udp" }).inc();
     }
 
-    /// One came to its end.
+    /// Records a finished connection or flow.
     pub fn ended(&self, labels: StreamLabels, reason: &'static str, moved: Moved) {
         let StreamLabels { gateway, route, backend, protocol } = labels;
         for (direction, bytes) in [("sent", moved.sent), ("received", moved.received)] {

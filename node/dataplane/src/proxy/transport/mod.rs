@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http_body::Frame;
 use meshgate_core::sanitize;
 
-/// What was read of a body, without the trailers that may only stand in a head.
+/// Removes from a body's trailers the fields that are only allowed in headers.
 pub(crate) fn clean<E>(polled: Poll<Option<Result<Frame<Bytes>, E>>>) -> Poll<Option<Result<Frame<Bytes>, E>>> {
     polled.map_ok(|mut frame| {
         if let Some(trailers) = frame.trailers_mut() {

@@ -1,4 +1,4 @@
-//! The PROXY protocol, version 2: tells a pod whose connection it gets, where its Service asks for that.
+//! Builds PROXY protocol v2 headers, which give a pod the client's address if its Service asks for that.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -8,35 +8,35 @@ use proxy_header::{ProxiedAddress, ProxyHeader};
 /// Bytes of the longest header.
 pub const MAX_HEADER: usize = 52;
 
-/// The ends of a client's connection or flow.
+/// The two addresses of a client's connection or flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ends {
     /// The client.
     pub client: SocketAddr,
-    /// What it dialled.
+    /// The address that the client dialled.
     pub dialled: SocketAddr,
 }
 
 impl Ends {
-    /// What comes before a connection's first byte, that of TLS included.
+    /// The header that precedes all other bytes of a connection, including the TLS handshake.
     ///
     /// # Errors
-    /// Never, for addresses alone.
+    /// Never fails for a header that has only addresses.
     pub fn of_connection(self) -> io::Result<Vec<u8>> {
         self.header(ProxiedAddress::stream)
     }
 
-    /// What comes before every datagram, in it: whoever takes such headers over UDP keeps no state.
+    /// The header that is prepended to every datagram, because UDP receivers keep no state between datagrams.
     ///
     /// # Errors
-    /// Never, for addresses alone.
+    /// Never fails for a header that has only addresses.
     pub fn of_datagram(self) -> io::Result<Vec<u8>> {
         self.header(ProxiedAddress::datagram)
     }
 
     fn header(self, address: fn(SocketAddr, SocketAddr) -> ProxiedAddress) -> io::Result<Vec<u8>> {
         let Ends { client, dialled } = self;
-        // A header has one family.
+        // Both addresses in a header must have the same family.
         let (client, dialled) = match client.is_ipv4() == dialled.is_ipv4() {
             true => (client, dialled),
             false => (mapped(client), mapped(dialled)),
@@ -47,7 +47,7 @@ impl Ends {
     }
 }
 
-/// An address as one of IPv6.
+/// Maps an IPv4 address to IPv6.
 fn mapped(address: SocketAddr) -> SocketAddr {
     match address.ip() {
         IpAddr::V4(ip) => SocketAddr::new(ip.to_ipv6_mapped().into(), address.port()),
@@ -59,7 +59,7 @@ fn mapped(address: SocketAddr) -> SocketAddr {
 mod tests {
     use super::*;
 
-    /// The bytes of the specification (section 2.2), written by hand.
+    /// The expected bytes follow section 2.2 of the specification.
     #[test]
     fn headers_are_those_of_the_specification() {
         const START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21";

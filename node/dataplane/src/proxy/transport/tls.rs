@@ -1,8 +1,8 @@
-//! TLS to pods: what a BackendTLSPolicy asks for, ready to be spoken.
+//! Upstream TLS: builds the client configuration that a BackendTLSPolicy asks for.
 //!
-//! Equal demands share one [`Secure`], and with it connections and sessions, from table to table.
-//! A change of anything that decides whom to believe (names, authorities, the certificate shown)
-//! makes another, so that no connection made under the old one is used again.
+//! Equal settings share one [`Secure`], along with its pooled connections and TLS sessions, even across table updates.
+//! A change to the names, the CA certificates or the client certificate creates a new one, so no connection that was
+//! verified under the old settings is reused.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,58 +20,58 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootC
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
 
-/// How to speak TLS with the pods of a port.
+/// The TLS client configuration for the pods of one Service port.
 pub struct Secure {
-    /// Tells it from all others of the process; never 0.
+    /// Unique in this process, and never 0.
     pub id: u64,
     /// For HTTP/1.1.
     pub http1: Arc<ClientConfig>,
     /// For HTTP/2.
     pub http2: Arc<ClientConfig>,
-    /// For bytes that are not looked into: nothing is said of what they speak.
+    /// For layer 4 connections, without ALPN.
     pub bytes: Arc<ClientConfig>,
-    /// What the pod is called.
+    /// The server name.
     pub name: ServerName<'static>,
 }
 
 impl std::fmt::Debug for Secure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Secure").field("id", &self.id).field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("UpstreamTlsConfig").field("id", &self.id).field("name", &self.name).finish_non_exhaustive()
     }
 }
 
-/// An address is a name that TLS does not send (RFC 6066 3).
+/// A placeholder server name. TLS sends no SNI for an IP address (RFC 6066 3).
 const UNNAMED: &str = "0.0.0.0";
 
-/// How long one is kept that nobody asks for.
+/// How long an unused configuration stays cached.
 const KEPT: Duration = Duration::from_secs(300);
 
-/// One, and when it was asked for last.
+/// A cached configuration and the time of its last use.
 struct Made {
     secure: Arc<Secure>,
     used: Instant,
 }
 
-/// Makes them.
+/// Builds and caches TLS client configurations.
 pub struct UpstreamTls {
     keys: Option<Arc<KeyStore>>,
     provider: Arc<CryptoProvider>,
-    /// By a digest of what they are made of.
+    /// The cache, by a digest of the settings.
     made: Mutex<HashMap<[u8; 32], Made>>,
     system: OnceLock<Vec<CertificateDer<'static>>>,
     last: AtomicU64,
 }
 
 impl UpstreamTls {
-    /// One whose client certificates have their keys in `keys`.
+    /// Creates an empty cache. `keys` holds the private keys of client certificates.
     pub fn new(keys: Option<Arc<KeyStore>>) -> Self {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let (made, system, last) = Default::default();
         UpstreamTls { keys, provider, made, system, last }
     }
 
-    /// What a port asks for, towards which a Gateway shows its certificate. `None`: nobody can be
-    /// trusted, or the key of the Gateway's certificate is not here.
+    /// The configuration for a port, with the Gateway's client certificate if it has one. Returns `None` if there is no
+    /// trusted CA, or the client certificate's key is unavailable.
     pub fn get(&self, table: &Table, tls: &BackendTls, gateway: &Key) -> Option<Arc<Secure>> {
         let bundles: Vec<&[u8]> = match &tls.authorities {
             Authorities::System | Authorities::Anybody => Vec::new(),
@@ -80,14 +80,14 @@ impl UpstreamTls {
                 bundles.flat_map(|bundle| &bundle.certificates).map(Vec::as_slice).collect()
             }
         };
-        let shown = table.client_certificate(gateway).map(|(_, certificate)| certificate);
-        let print = print(tls, &bundles, shown.map(|certificate| certificate.chain.as_slice()));
+        let client_certificate = table.client_certificate(gateway).map(|(_, certificate)| certificate);
+        let print = print(tls, &bundles, client_certificate.map(|certificate| certificate.chain.as_slice()));
         if let Some(known) = self.made.lock().get_mut(&print) {
             known.used = Instant::now();
             return Some(Arc::clone(&known.secure));
         }
         let roots = self.roots(tls, &bundles)?;
-        let client = match shown {
+        let client = match client_certificate {
             Some(certificate) => {
                 let key = self.keys.as_ref()?.get(&certificate.key_hash)?;
                 let chain = certificate.chain.iter().map(|der| CertificateDer::from(der.clone())).collect();
@@ -99,17 +99,17 @@ impl UpstreamTls {
         let mut all = self.made.lock();
         let used = Instant::now();
         all.retain(|_, made| used.duration_since(made.used) < KEPT || Arc::strong_count(&made.secure) > 1);
-        // Threads that raced share what the first one made.
+        // If threads raced, all use the first configuration that was inserted.
         Some(Arc::clone(&all.entry(print).or_insert(Made { secure, used }).secure))
     }
 
-    /// Whom to believe; `None`: nobody.
+    /// The trust roots, or `None` if verification is required and there are none.
     fn roots(&self, tls: &BackendTls, bundles: &[&[u8]]) -> Option<RootCertStore> {
         let mut roots = RootCertStore::empty();
         match tls.authorities {
             Authorities::Anybody => return Some(roots),
             Authorities::System => {
-                // Read once; a system's list changes with its image.
+                // Read once: the system roots change only with the container image.
                 let system = self.system.get_or_init(|| rustls_native_certs::load_native_certs().certs);
                 roots.add_parsable_certificates(system.iter().cloned());
             }
@@ -122,15 +122,15 @@ impl UpstreamTls {
 
     fn make(&self, tls: &BackendTls, roots: RootCertStore, client: Option<CertifiedKey>) -> Option<Secure> {
         let anybody = tls.authorities == Authorities::Anybody;
-        // Without a name none is sent.
+        // Without a hostname, no SNI is sent.
         let hostname = if anybody && tls.hostname.is_empty() { UNNAMED } else { &tls.hostname };
         let name = ServerName::try_from(hostname.to_owned())
-            .inspect_err(|error| tracing::warn!(hostname = tls.hostname, %error, "no server name for TLS to pods"))
+            .inspect_err(|error| tracing::warn!(hostname = tls.hostname, %error, "invalid hostname for backend TLS"))
             .ok()?;
         let verifier = Verifier { anybody, roots, names: tls.names.clone(), provider: Arc::clone(&self.provider) };
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
-            .inspect_err(|error| tracing::error!(%error, "TLS to pods can't be configured"))
+            .inspect_err(|error| tracing::error!(%error, "cannot configure backend TLS"))
             .ok()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
@@ -146,7 +146,7 @@ impl UpstreamTls {
     }
 }
 
-fn print(tls: &BackendTls, bundles: &[&[u8]], shown: Option<&[Vec<u8>]>) -> [u8; 32] {
+fn print(tls: &BackendTls, bundles: &[&[u8]], client_certificate: Option<&[Vec<u8>]>) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     let mut part = |bytes: &[u8]| {
         hasher.update(&(bytes.len() as u64).to_le_bytes());
@@ -166,14 +166,15 @@ fn print(tls: &BackendTls, bundles: &[&[u8]], shown: Option<&[Vec<u8>]>) -> [u8;
     });
     bundles.iter().for_each(|der| part(der));
     part(b"shown");
-    shown.into_iter().flatten().for_each(|der| part(der));
+    client_certificate.into_iter().flatten().for_each(|der| part(der));
     *hasher.finalize().as_bytes()
 }
 
-/// Checks a pod's certificate: its chain, and that it has one of the names, or the server's.
+/// Verifies a pod's certificate chain, and that the certificate has one of `names` or, if there are none, the server
+/// name.
 #[derive(Debug)]
 struct Verifier {
-    /// No certificate is looked at.
+    /// Skips certificate verification.
     anybody: bool,
     roots: RootCertStore,
     names: Vec<SubjectName>,
@@ -187,7 +188,7 @@ impl Verifier {
         }
         self.names.iter().any(|name| match name {
             SubjectName::Uri(uri) => certificate.valid_uri_names().any(|found| found == uri),
-            // What is asked for as a wildcard must be in the certificate as one.
+            // A wildcard name must appear literally in the certificate.
             SubjectName::Dns(name) if name.starts_with("*.") => {
                 certificate.valid_dns_names().any(|found| found.eq_ignore_ascii_case(name))
             }
@@ -221,7 +222,7 @@ impl ServerCertVerifier for Verifier {
                 None,
                 None,
             )
-            .map_err(|error| Error::General(format!("a pod's certificate is not believed: {error}")))?;
+            .map_err(|error| Error::General(format!("the pod's certificate is not trusted: {error}")))?;
         if self.has_name(&certificate, server_name) {
             return Ok(ServerCertVerified::assertion());
         }

@@ -1,4 +1,4 @@
-//! The seam to the tunnel: what the proxy needs of it.
+//! The proxy's interface to the tunnel.
 
 use futures_util::future::BoxFuture;
 use http::{Response, request};
@@ -10,8 +10,8 @@ use meshgate_tunnel::{Refusal, StreamHeader, Tunnel, TunnelFailure, TunnelFailur
 
 /// Reaches pods of other nodes through their peers.
 pub trait Remote: Send + Sync + 'static {
-    /// Sends a request to the peer of `node`. `head` is only read. Of the body, at most as much as can be kept for
-    /// another attempt is read before the peer accepts.
+    /// Sends a request to the peer of `node`. Until the peer accepts it, no more of the body is read than can be
+    /// buffered for a retry.
     fn send<'a>(
         &'a self,
         node: &'a NodeName,
@@ -20,7 +20,7 @@ pub trait Remote: Send + Sync + 'static {
         body: Attempt,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>>;
 
-    /// Opens a connection to a pod of `node`; when it is there, the pod's connection is.
+    /// Opens a connection to a pod of `node`. Resolves once the remote peer has connected to the pod.
     fn connect<'a>(&'a self, _: &'a NodeName, _: StreamHeader) -> BoxFuture<'a, Result<Stream, RemoteError>> {
         Box::pin(async { Err(RemoteError::Unreachable("this tunnel carries requests only".into())) })
     }
@@ -31,21 +31,21 @@ pub trait Remote: Send + Sync + 'static {
     }
 }
 
-/// Why the tunnel brought no answer.
+/// Why the tunnel returned no response.
 #[derive(Debug)]
 pub enum RemoteError {
     /// The peer refused: nothing reached the pod.
     Refused(Refusal),
-    /// The peer can't be reached, and did not accept: nothing reached the pod.
+    /// The peer is unreachable and never accepted the stream: nothing reached the pod.
     Unreachable(BodyError),
-    /// It broke off after bytes were sent: the pod may have seen the request.
+    /// The stream failed after bytes were sent: the pod may have received the request.
     Broken(BodyError),
-    /// The pod broke off, as its peer says; `heard`: after a byte of an answer.
+    /// The peer reports that its connection to the pod failed.
     Pod {
-        /// A byte of an answer came.
+        /// At least one byte of a response had arrived.
         heard: bool,
     },
-    /// Policies have come to forbid the request, as the peer knows them.
+    /// A policy change on the peer revoked the request.
     Revoked,
 }
 

@@ -1,6 +1,7 @@
-//! Requests to switch protocols (RFC 9110 7.8) and what becomes of their answers. Inside, every
-//! such request is an `Upgrade` of HTTP/1.1, whatever the client and the pod speak: the edge and the
-//! pool translate to extended CONNECT (RFC 8441) and back.
+//! Protocol upgrades (RFC 9110 7.8): prepares the request and validates the response.
+//!
+//! Inside the proxy, every upgrade is an HTTP/1.1 `Upgrade`. The edge and the pool translate to and from extended
+//! CONNECT (RFC 8441).
 
 use aws_lc_rs::digest;
 use base64::Engine as _;
@@ -13,23 +14,23 @@ use meshgate_http::relay::Upgraded;
 
 use crate::proxy::local_reply::{self, Answer};
 
-/// The protocol that needs fields of its own.
+/// The `Upgrade` token of WebSockets, which need extra handshake headers.
 pub const WEBSOCKET: &str = "websocket";
 
-/// What a key is joined with before it is hashed (RFC 6455 1.3).
+/// The GUID that is appended to a WebSocket key before hashing (RFC 6455 1.3).
 const ACCEPT_SALT: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// Makes `parts` ask for an upgrade, if the client may and did. Otherwise it stays what it is: an
-/// `Upgrade` that is ignored is as good as none (RFC 9110 7.8).
+/// Adds the upgrade headers to `parts` if the client made a valid upgrade request. Otherwise the request is forwarded
+/// as a plain one, because a server may ignore `Upgrade` (RFC 9110 7.8).
 pub(crate) fn ask(canonical: &Canonical, parts: &mut request::Parts, no_body: bool) {
-    let bridged = !parts.extensions.is_empty() && is_bridged(parts);
-    if bridged {
+    let extended_connect = !parts.extensions.is_empty() && is_bridged(parts);
+    if extended_connect {
         let key = STANDARD.encode(rand::random::<[u8; 16]>());
         if let Ok(key) = HeaderValue::try_from(key) {
             parts.headers.insert(SEC_WEBSOCKET_KEY, key);
         }
     }
-    let protocol = if bridged { Some(WEBSOCKET) } else { canonical.upgrade.as_deref() };
+    let protocol = if extended_connect { Some(WEBSOCKET) } else { canonical.upgrade.as_deref() };
     let Some(protocol) = protocol.filter(|protocol| no_body && may(protocol, parts)) else { return };
     if let Ok(protocol) = HeaderValue::from_str(protocol) {
         parts.headers.insert(UPGRADE, protocol);
@@ -37,12 +38,12 @@ pub(crate) fn ask(canonical: &Canonical, parts: &mut request::Parts, no_body: bo
     }
 }
 
-/// The client came by extended CONNECT.
+/// Whether the client used extended CONNECT.
 fn is_bridged(parts: &request::Parts) -> bool {
     parts.extensions.get::<Protocol>().is_some()
 }
 
-/// A WebSocket without its fields would be none (RFC 6455 4.1).
+/// Whether the upgrade request is valid. A WebSocket needs GET and its handshake headers (RFC 6455 4.1).
 fn may(protocol: &str, parts: &request::Parts) -> bool {
     let once = |name| {
         let mut lines = parts.headers.get_all(name).iter();
@@ -52,24 +53,24 @@ fn may(protocol: &str, parts: &request::Parts) -> bool {
     protocol != WEBSOCKET || websocket()
 }
 
-/// Judges an answer before it is sanitized. The stream, if the pod switched to what it was asked
-/// for.
+/// Validates a response before it is sanitized. Returns the upgraded stream if the pod switched to the requested
+/// protocol.
 ///
 /// # Errors
-/// It switched to something else, or unasked; or it took an extended CONNECT for a plain request,
-/// and a 2xx would tell the client that it had switched.
-pub(crate) fn judge(asked: &request::Parts, parts: &mut response::Parts) -> Result<Option<Upgraded>, Answer> {
+/// The pod switched to another protocol, or without being asked. Or it sent a 2xx for an extended CONNECT, which the
+/// client would mistake for a successful upgrade.
+pub(crate) fn judge(request: &request::Parts, parts: &mut response::Parts) -> Result<Option<Upgraded>, Answer> {
     if parts.status != StatusCode::SWITCHING_PROTOCOLS {
-        let switches = parts.status.is_success() && !asked.extensions.is_empty() && is_bridged(asked);
+        let switches = parts.status.is_success() && !request.extensions.is_empty() && is_bridged(request);
         return if switches { Err(local_reply::UPGRADE_REFUSED) } else { Ok(None) };
     }
-    let Some(protocol) = asked.headers.get(UPGRADE) else {
-        tracing::debug!("a backend switched protocols unasked");
+    let Some(protocol) = request.headers.get(UPGRADE) else {
+        tracing::debug!("backend switched protocols without an upgrade request");
         return Err(local_reply::RESPONSE_REFUSED);
     };
     let same = only(&parts.headers)
         .is_some_and(|switched| switched.as_bytes().trim_ascii().eq_ignore_ascii_case(protocol.as_bytes()));
-    let accepted = !is_bridged(asked) || accepts(&asked.headers, &parts.headers);
+    let accepted = !is_bridged(request) || accepts(&request.headers, &parts.headers);
     match parts.extensions.remove::<Upgraded>() {
         Some(upgraded) if same && accepted => Ok(Some(upgraded)),
         _ => Err(local_reply::UPGRADE_REFUSED),
@@ -81,11 +82,11 @@ fn only(headers: &HeaderMap) -> Option<&HeaderValue> {
     lines.next().filter(|_| lines.next().is_none())
 }
 
-fn accepts(asked: &HeaderMap, answered: &HeaderMap) -> bool {
-    asked.get(SEC_WEBSOCKET_KEY).and_then(accept) == answered.get(SEC_WEBSOCKET_ACCEPT).cloned()
+fn accepts(request: &HeaderMap, response: &HeaderMap) -> bool {
+    request.get(SEC_WEBSOCKET_KEY).and_then(accept) == response.get(SEC_WEBSOCKET_ACCEPT).cloned()
 }
 
-/// What a server answers to a key (RFC 6455 4.2.2).
+/// The `Sec-WebSocket-Accept` value for a key (RFC 6455 4.2.2).
 pub(crate) fn accept(key: &HeaderValue) -> Option<HeaderValue> {
     let mut hash = digest::Context::new(&digest::SHA1_FOR_LEGACY_USE_ONLY);
     hash.update(key.as_bytes());

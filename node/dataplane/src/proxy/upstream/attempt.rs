@@ -1,4 +1,4 @@
-//! One attempt: a request to one endpoint, by whatever way leads there.
+//! One attempt: sends a request to one endpoint, directly or through the tunnel, and waits for the response head.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -28,44 +28,47 @@ use crate::proxy::transport::proxy_protocol::Ends;
 use crate::proxy::transport::tls::Secure;
 use crate::proxy::transport::tunnel::RemoteError;
 
-/// What an attempt brought.
+/// The result of an attempt.
 pub type Attempted = Result<(response::Parts, Inner), Failed>;
 
-/// Why an attempt brought no answer.
+/// Why an attempt got no response.
 #[derive(Clone, Copy)]
 pub enum Failed {
-    /// Nothing was taken: another endpoint may be tried.
+    /// The endpoint refused before anything was sent. Another one may be tried.
     Refused(&'static str),
-    /// The endpoint's peer takes nothing, for whatever pod of its node; nothing was taken.
+    /// The endpoint's peer is unavailable for all pods of its node. Nothing was sent.
     Node(NodeFailure),
     /// The pooled connection was stale, and nothing was sent: the endpoint itself may be fine.
     Stale,
-    /// Something was sent. `silent`: no byte of an answer came; `reused`: on a connection that had
-    /// served before, so that the endpoint itself may be fine; `lost`: it was its peer that broke off.
+    /// The attempt failed after bytes were sent.
+    ///
+    /// - `silent`: no byte of a response arrived.
+    /// - `reused`: the connection had been used before, so the endpoint itself may be healthy.
+    /// - `lost`: the endpoint's peer failed, not the pod.
     Broken { silent: bool, reused: bool, lost: bool },
-    /// Policies forbid the request there; nothing was taken.
+    /// Policies deny the request at this endpoint. Nothing was sent.
     Denied(&'static str),
-    /// Policies can't judge yet: too little is known of the pod. Nothing was taken.
+    /// The pod is not known yet, so policies cannot be evaluated. Nothing was sent.
     New,
-    /// Time is over.
+    /// The attempt timed out.
     Late,
-    /// Policies have come to forbid it while it was waited for.
+    /// A policy change revoked the request while it was waiting for the response.
     Revoked,
 }
 
-/// Why a peer takes nothing.
+/// Why a peer is unavailable.
 #[derive(Clone, Copy)]
 pub enum NodeFailure {
-    /// It can't be reached, and its node may be gone as well.
+    /// The peer is unreachable, and its node may be down too.
     Dead,
-    /// It is ending, its node's pods are not.
+    /// The peer is shutting down, but its node's pods keep running.
     Draining,
-    /// It has no room. To dial its pods would go around its limit.
+    /// The peer is overloaded. Dialling its pods directly would bypass its limit.
     Full,
 }
 
 impl NodeFailure {
-    /// For metrics.
+    /// The `reason` label of the retry.
     pub fn name(self) -> &'static str {
         match self {
             NodeFailure::Dead => "peer_dead",
@@ -78,28 +81,28 @@ impl NodeFailure {
 /// Sends requests of one client to the endpoints of one port.
 #[derive(Clone)]
 pub struct Sender<'a> {
-    /// The thread's share.
+    /// The state of this thread.
     pub local: &'a Local,
     /// The client's connection.
     pub connection: &'a ConnectionInfo,
-    /// Where interim responses go, if anywhere.
+    /// The receiver of interim (1xx) responses, if any.
     pub interim: Option<&'a Interim>,
-    /// The table that decided.
+    /// The table that routed the request.
     pub table: &'a Table,
-    /// The path as the client asks for it.
+    /// The path before any rewrite.
     pub asked: &'a str,
-    /// What the port's pods speak.
+    /// The application protocol of the port.
     pub app: AppProtocol,
-    /// How, if over TLS.
+    /// The TLS settings, or `None` for plain text.
     pub secure: Option<Secured<'a>>,
-    /// They are told of the client by the PROXY protocol.
+    /// Whether the pods expect a PROXY protocol header.
     pub proxied: bool,
 }
 
-/// TLS to the pods of a Service's port.
+/// The TLS settings for the pods of a Service port.
 #[derive(Clone)]
 pub struct Secured<'a> {
-    /// How.
+    /// The client configuration.
     pub tls: Arc<Secure>,
     /// The Service.
     pub service: &'a Key,
@@ -108,12 +111,12 @@ pub struct Secured<'a> {
 }
 
 impl Sender<'_> {
-    /// The way to an endpoint.
+    /// How the endpoint is reached.
     pub fn via(&self, endpoint: &Endpoint) -> Via {
         way(self.local.context(), endpoint)
     }
 
-    /// Sends a request. `dial`: not on an idle connection. `carriage` is told of a tunnel's stream.
+    /// Sends a request. `dial` forces a new connection. `carriage` receives the ID of the tunnel stream.
     pub async fn send(
         &self,
         (endpoint, via): (&Endpoint, Via),
@@ -121,8 +124,8 @@ impl Sender<'_> {
         parts: &request::Parts,
         body: Attempt,
     ) -> Attempted {
-        let judged = self.connection.may_reach(self.local.context(), self.table, endpoint, parts);
-        judged.map_err(|denial| match denial {
+        let authorized = self.connection.may_reach(self.local.context(), self.table, endpoint, parts);
+        authorized.map_err(|denial| match denial {
             Denial::UnknownPod => Failed::New,
             denial => Failed::Denied(denial.name()),
         })?;
@@ -134,19 +137,19 @@ impl Sender<'_> {
         }
     }
 
-    /// What an endpoint has switched to ends when policies forbid the request that asked for it.
+    /// Makes an upgraded connection end when policies deny the request that opened it.
     pub fn lasting(&self, endpoint: &Endpoint, parts: &request::Parts, upgraded: Upgraded) -> Upgraded {
         let permit = self.permit(endpoint, parts);
         upgraded.until(async move { permit.revoked().await })
     }
 
-    /// For a request that goes on.
+    /// Registers a long-lived request for revocation.
     pub fn permit(&self, endpoint: &Endpoint, parts: &request::Parts) -> Permit {
-        let going_on = self.going_on(endpoint, parts);
-        self.local.permits.grant(going_on, self.local.context(), CancellationToken::new())
+        let stream = self.going_on(endpoint, parts);
+        self.local.permits.grant(stream, self.local.context(), CancellationToken::new())
     }
 
-    /// A request as policies know it, where it goes on.
+    /// Describes the request for later policy checks.
     pub fn going_on(&self, endpoint: &Endpoint, parts: &request::Parts) -> Lasting {
         let ConnectionInfo { gateway, port, client, .. } = self.connection;
         Lasting {
@@ -182,7 +185,7 @@ impl Sender<'_> {
             Err(SendError { unsent: true, reused: true, .. }) => Err(Failed::Stale),
             Err(SendError { unsent: true, .. }) => Err(Failed::Refused("unsent")),
             Err(SendError { silent, reused, error, .. }) => {
-                tracing::debug!(endpoint = %endpoint.address, %error, "a backend broke off");
+                tracing::debug!(endpoint = %endpoint.address, %error, "backend connection failed before the response");
                 Err(Failed::Broken { silent, reused, lost: false })
             }
         }
@@ -219,7 +222,7 @@ impl Sender<'_> {
             Err(RemoteError::Refused(_)) => Err(Failed::Refused("refused")),
             Err(RemoteError::Unreachable(_)) => Err(Failed::Node(NodeFailure::Dead)),
             Err(RemoteError::Broken(error)) => {
-                tracing::debug!(%node, endpoint = %endpoint.address, %error, "a tunnelled request broke off");
+                tracing::debug!(%node, endpoint = %endpoint.address, %error, "tunnel stream failed before the response");
                 Err(Failed::Broken { silent: true, reused: false, lost: true })
             }
             Err(RemoteError::Revoked) => Err(Failed::Revoked),
@@ -228,23 +231,23 @@ impl Sender<'_> {
     }
 }
 
-/// How long an attempt's answer may be waited for.
+/// The timeouts of one attempt, up to the response head.
 pub struct Patience<'a> {
-    /// Deadlines are made of it.
+    /// The thread's timer.
     pub timer: &'a CoarseTimer,
     /// When the attempt was sent.
     pub sent: Instant,
-    /// Not longer than this.
+    /// The absolute deadline.
     pub deadline: Option<Instant>,
-    /// Nor for so long without a sign of life. Fires between one and two times later.
+    /// The idle timeout. It is checked once per period, so it fires after one to two periods without progress.
     pub silence: Option<Duration>,
-    /// Silence counts only while the client is to send more.
+    /// The idle timeout applies only while the proxy is waiting for more of the client's body.
     pub of_client: bool,
-    /// The request's body: that it is read on is a sign of life.
+    /// The request body. Reading more of it counts as progress.
     pub body: &'a Replay,
 }
 
-/// The way to an endpoint.
+/// Decides how an endpoint is reached.
 pub fn way(context: &ProxyContext, endpoint: &Endpoint) -> Via {
     match &endpoint.node {
         Some(node) if **node == *context.node.0 => Via::Local,
@@ -254,17 +257,17 @@ pub fn way(context: &ProxyContext, endpoint: &Endpoint) -> Via {
 }
 
 impl Patience<'_> {
-    /// What the attempt brings in time. `permit` is asked for when it goes on.
+    /// Waits for the attempt within the timeouts. `permit` is called only if the attempt becomes long-lived.
     pub async fn wait<F>(self, mut attempt: Pin<&mut F>, permit: impl FnOnce() -> Permit) -> Attempted
     where
         F: Future<Output = Attempted>,
     {
-        // Nearly every answer comes before any of these, and costs one deadline.
+        // Nearly every response arrives before the earliest of these, so one timer entry is enough.
         let silence = self.silence.map(|silence| self.sent + silence);
         let first = [self.deadline, silence].into_iter().flatten().fold(self.sent + YOUNG, Instant::min);
         match before(self.timer.at(first), attempt.as_mut()).await {
             Some(attempted) => attempted,
-            // Seldom, so that it has no place in every request's future.
+            // This path is rare, so it is boxed to keep every request's future small.
             None => Box::pin(self.go_on(attempt, permit())).await,
         }
     }

@@ -1,4 +1,4 @@
-//! Sends a request to one of a Service's endpoints, and to another one where nothing was taken.
+//! The retry loop: sends a request to an endpoint of a Service, and to other endpoints where a retry is allowed.
 
 mod timeout;
 
@@ -29,10 +29,10 @@ use crate::proxy::transport::upgrade;
 
 pub(crate) use timeout::{DEFAULT_HEAD_TIMEOUT, positive};
 
-/// Says how many attempts a response took, where the context asks for it.
+/// Debug header with the number of attempts. Set only with [`ProxyContext::debug_headers`].
 const ATTEMPTS: HeaderName = HeaderName::from_static("x-meshgate-attempts");
 
-/// How often a newer table is looked for then.
+/// How often a request that waits for a newer table checks for one.
 pub(crate) const LOOK: Duration = Duration::from_millis(10);
 
 /// Changes the headers of a backend's response.
@@ -41,23 +41,23 @@ pub type ResponseHeadHook<'a> = Box<dyn Fn(&mut HeaderMap) + Send + Sync + 'a>;
 /// A request on its way to a Service.
 #[derive(Clone)]
 pub struct Forward<'a> {
-    /// The process's share.
+    /// The shared state of the process.
     pub context: &'a ProxyContext,
-    /// Sends it.
+    /// Sends each attempt.
     pub sender: Sender<'a>,
-    /// Where to.
+    /// The Service port and its endpoints.
     pub port: &'a ServicePort,
     /// The backend that the port belongs to.
     pub backend: &'a BackendTarget,
-    /// The client's session, where the rule has any.
+    /// The client's session, if the rule has session persistence.
     pub visit: Option<Visit<'a>>,
     /// The filters' changes to the backend's response.
     pub response_hooks: &'a [ResponseHeadHook<'a>],
     /// Timeouts of the rule.
     pub timeouts: Timeouts,
-    /// That of the request is the client's own (`grpc-timeout`).
+    /// The request timeout comes from the client's `grpc-timeout`, not from the rule.
     pub hurried: bool,
-    /// When to try again.
+    /// The retry policy.
     pub policy: Policy<'a>,
     /// The request's head, in origin form.
     pub parts: &'a request::Parts,
@@ -65,25 +65,25 @@ pub struct Forward<'a> {
     pub body: Replay,
 }
 
-/// What follows a failure.
+/// The next step after a failed attempt.
 enum Then {
-    /// This answer.
+    /// Give up with this local reply.
     Answer(Answer),
-    /// One more attempt, after a pause.
+    /// Retry after this pause.
     Again(Duration),
 }
 
-/// Forwards the request and returns the answer, a backend's or our own.
+/// Forwards the request. Returns the backend's response, or a local reply.
 pub async fn forward(forward: &Forward<'_>, exchange: Box<Exchange>) -> Response<ResponseBody> {
     go_on(forward, Tried::default(), exchange).await
 }
 
-/// Goes on with the endpoints of a newer table, if one comes in time: so long after the request's head, and before its
-/// own time is over.
+/// Waits for a newer table and continues with its endpoints. Gives up with `reply` once the request is older than
+/// `time`, or with a timeout at the request's deadline.
 fn renew<'f>(
     forward: &'f Forward<'_>,
     (tried, time): (Tried<'static>, Duration),
-    answer: Answer,
+    reply: Answer,
     exchange: Box<Exchange>,
 ) -> BoxFuture<'f, Response<ResponseBody>> {
     Box::pin(async move {
@@ -105,7 +105,7 @@ fn renew<'f>(
             BackendTarget::Service { service, port } => Some((view, view.table.service(service, *port)?)),
             BackendTarget::Invalid { .. } => None,
         });
-        let Some((view, port)) = port else { return own(forward.context, exchange, &answer) };
+        let Some((view, port)) = port else { return own(forward.context, exchange, &reply) };
         let mut newer = forward.clone();
         (newer.port, newer.sender.table) = (port, &view.table);
         go_on(&newer, tried, exchange).await
@@ -116,22 +116,23 @@ async fn go_on<'f>(forward: &Forward<'f>, mut tried: Tried<'f>, mut exchange: Bo
     loop {
         let (endpoint, via) = match forward.next(&mut tried, &exchange) {
             Ok(next) => next,
-            Err(answer) => match tried.waits(forward.policy).filter(|time| exchange.is_younger(*time)) {
-                Some(time) => return renew(forward, (tried.renewed(forward.policy), time), answer, exchange).await,
-                None => return own(forward.context, exchange, &answer),
+            Err(reply) => match tried.waits(forward.policy).filter(|time| exchange.is_younger(*time)) {
+                Some(time) => return renew(forward, (tried.renewed(forward.policy), time), reply, exchange).await,
+                None => return own(forward.context, exchange, &reply),
             },
         };
         let Some(body) = forward.body.attempt() else {
-            // Its start is gone, which is no harm where everyone has refused it.
+            // The body can no longer be replayed. If every endpoint refused it, report that rather than a broken
+            // request.
             let refused = tried.last.filter(|_| !forward.body.broke());
             return own(forward.context, exchange, &refused.unwrap_or_else(|| forward.broken()));
         };
         exchange.sends(endpoint, via);
         let in_flight = InFlight::new(&endpoint.state);
-        let patience = forward.patience(&exchange);
+        let timeouts = forward.patience(&exchange);
         let how = (tried.dial, exchange.carriage());
         let attempt = pin!(forward.sender.send((endpoint, via), how, forward.parts, body));
-        let attempted = patience.wait(attempt, || forward.sender.permit(endpoint, forward.parts)).await;
+        let attempted = timeouts.wait(attempt, || forward.sender.permit(endpoint, forward.parts)).await;
         let (now, waited) = exchange.waited();
         let then = match attempted {
             Ok((parts, inner)) => {
@@ -152,9 +153,9 @@ async fn go_on<'f>(forward: &Forward<'f>, mut tried: Tried<'f>, mut exchange: Bo
         };
         drop(in_flight);
         match then {
-            Then::Answer(answer) => return own(forward.context, exchange, &answer),
+            Then::Answer(reply) => return own(forward.context, exchange, &reply),
             Then::Again(pause) if pause.is_zero() => {}
-            // Seldom, so that it has no place in every request's future; shorter than a tick of the
+            // Boxed because it is rare. It uses Tokio's timer, because the pause may be shorter than a tick of the
             // thread's timer.
             Then::Again(pause) => Box::pin(tokio::time::sleep(pause)).await,
         }
@@ -162,10 +163,10 @@ async fn go_on<'f>(forward: &Forward<'f>, mut tried: Tried<'f>, mut exchange: Bo
 }
 
 impl<'a> Forward<'a> {
-    /// The next endpoint. At last, and where none is left, one whose peer takes nothing is dialled.
+    /// Picks the next endpoint. As a last resort, an endpoint whose peer is unavailable is dialled directly.
     fn next(&self, tried: &mut Tried<'a>, exchange: &Exchange) -> Result<(&'a Endpoint, Via), Answer> {
         let now = exchange.now();
-        // That a pod's peer takes nothing is no reason to take the client's session from the pod.
+        // Keep a sticky session on its pod even if the pod's peer is unavailable.
         if let Some(endpoint) = tried.unreached.take_if(|endpoint| Some(endpoint.id) == self.wanted()) {
             return Ok((endpoint, Via::Fallback));
         }
@@ -181,7 +182,7 @@ impl<'a> Forward<'a> {
         if let Some(endpoint) = tried.unreached.take() {
             return Ok((endpoint, Via::Fallback));
         }
-        // All were asked, and the rule wants more: once more from the start.
+        // Every endpoint has been tried and the rule allows more attempts, so start over.
         if !over && !full && self.policy.asked() && tried.attempts > 0 {
             tried.refused.clear();
             if let Picked::Endpoint(endpoint) = self.pick(tried, now) {
@@ -196,7 +197,7 @@ impl<'a> Forward<'a> {
         Err(tried.last.take().unwrap_or(none))
     }
 
-    /// The endpoint that the client belongs to.
+    /// The ID of the endpoint that the client's session is pinned to.
     fn wanted(&self) -> Option<u64> {
         Some(self.visit.as_ref()?.session?.endpoint)
     }
@@ -214,7 +215,7 @@ impl<'a> Forward<'a> {
         pick(self.port, &asked)
     }
 
-    /// Says of an endpoint that answered whether it is well.
+    /// Updates the endpoint's health from its response status.
     fn judge(&self, status: StatusCode, endpoint: &Endpoint, exchange: &Exchange) {
         match status {
             StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
@@ -226,13 +227,13 @@ impl<'a> Forward<'a> {
 
     fn blame(&self, endpoint: &Endpoint, exchange: &Exchange) {
         if balance::failed(self.port, endpoint, exchange.now()) {
-            tracing::debug!(endpoint = %endpoint.address, "an endpoint failed too often and is left out for a while");
+            tracing::debug!(endpoint = %endpoint.address, "endpoint ejected after consecutive failures");
             exchange.ejected();
         }
     }
 
-    /// What follows where the rule wants another attempt after this status and one can be made. When
-    /// the request's time ends before, it is over: no answer came in time that the rule takes for one.
+    /// Decides whether to retry after this status. Returns `None` to forward the response. If the request's deadline
+    /// would pass during the backoff, the result is a timeout, because no acceptable response came in time.
     fn wants_other(
         &self,
         status: StatusCode,
@@ -260,7 +261,7 @@ impl<'a> Forward<'a> {
         Some(Then::Again(pause))
     }
 
-    /// The retry budget has room for one more.
+    /// Takes one retry from the retry budget. Returns false if the budget is spent.
     fn affords(&self, reason: &'static str, exchange: &Exchange) -> bool {
         let affords = self.port.retries.withdraw(self.port, exchange.now());
         if !affords {
@@ -269,7 +270,7 @@ impl<'a> Forward<'a> {
         affords
     }
 
-    /// What becomes of a failed attempt.
+    /// Decides the next step after a failed attempt.
     fn failed(
         &self,
         failed: Failed,
@@ -280,10 +281,9 @@ impl<'a> Forward<'a> {
         let repeats = self.policy.repeats(&self.parts.method, !self.body.is_empty());
         let mut pause = Duration::ZERO;
         match failed {
-            // Says nothing of the endpoint.
+            // The client's body failed, which says nothing about the endpoint.
             _ if self.body.broke() => return Then::Answer(self.broken()),
-            // A stale connection says nothing of its endpoint; the next attempt dials, so that there
-            // is one such failure at most.
+            // A stale connection says nothing about its endpoint. The next attempt dials, so this happens at most once.
             Failed::Stale => {
                 tried.redial(endpoint, via);
                 exchange.again("stale");
@@ -295,7 +295,7 @@ impl<'a> Forward<'a> {
             Failed::Refused(why) => {
                 self.blame(endpoint, exchange);
                 tried.attempts += 1;
-                tried.refused(endpoint, exchange.now());
+                tried.record_refusal(endpoint, exchange.now());
                 pause = self.pause_after_refusal(tried);
                 exchange.again(why);
             }
@@ -319,13 +319,13 @@ impl<'a> Forward<'a> {
                 return Then::Again(Duration::ZERO);
             }
             Failed::Revoked => return Then::Answer(local_reply::denied(REVOKED)),
-            // Nobody can answer what has not come.
+            // The backend was still waiting for the client's body.
             Failed::Late if self.body.awaited() => return Then::Answer(local_reply::CLIENT_SLOW),
-            // Else any client could have endpoints ejected for all others.
+            // Do not blame the endpoint, or any client could eject endpoints with a short deadline.
             Failed::Late if self.is_clients_time(exchange) => return Then::Answer(local_reply::TIMEOUT),
             Failed::Late => {
                 self.blame(endpoint, exchange);
-                // Without a rule's word nobody wants to wait as long again.
+                // Waiting as long again is only worthwhile if the rule asks for retries.
                 if !(repeats && self.policy.asked() && self.may_repeat("timeout", tried, exchange)) {
                     return Then::Answer(local_reply::TIMEOUT);
                 }
@@ -337,9 +337,9 @@ impl<'a> Forward<'a> {
         self.again(pause, matches!(failed, Failed::Broken { .. }), tried, exchange)
     }
 
-    /// One more attempt after a pause, if there is time for it.
+    /// Retries after `pause`, if the request's deadline allows it.
     fn again(&self, pause: Duration, broken: bool, tried: &mut Tried<'a>, exchange: &Exchange) -> Then {
-        // Once something may have been seen, the answer must not say that a retry is safe.
+        // Once a pod may have received the request, the reply must not say that a retry is safe.
         if broken || tried.last.is_none() {
             tried.last = Some(if broken { local_reply::UPSTREAM_BROKEN } else { local_reply::ALL_REFUSED });
         }
@@ -347,18 +347,19 @@ impl<'a> Forward<'a> {
         if again { Then::Again(pause) } else { Then::Answer(tried.last.take().unwrap_or(local_reply::TIMEOUT)) }
     }
 
-    /// Policies forbid the request to reach an endpoint; others of the Service may have other labels.
+    /// Handles a policy denial at one endpoint. Other endpoints are still tried, because their pods may have other
+    /// labels.
     fn denied(&self, why: &'static str, endpoint: &Endpoint, tried: &mut Tried<'a>, exchange: &mut Exchange) -> Then {
-        tried.denied(endpoint);
-        let answer = tried.last.get_or_insert(local_reply::denied(why));
+        tried.record_denial(endpoint);
+        let reply = tried.last.get_or_insert(local_reply::denied(why));
         if tried.refused.len() >= self.port.endpoints.len() {
-            return Then::Answer(answer.clone());
+            return Then::Answer(reply.clone());
         }
         exchange.again(why);
         Then::Again(Duration::ZERO)
     }
 
-    /// Counts an attempt that may have reached a pod, and says whether another one may follow.
+    /// Counts an attempt that may have reached a pod, and returns whether a retry may follow.
     fn may_repeat(&self, reason: &'static str, tried: &mut Tried<'a>, exchange: &mut Exchange) -> bool {
         tried.attempts += 1;
         let may = tried.attempts < self.policy.attempts()
@@ -372,9 +373,9 @@ impl<'a> Forward<'a> {
     }
 
     fn pause_after_refusal(&self, tried: &Tried<'_>) -> Duration {
-        // Who has not been asked need not wait.
-        let all_asked = tried.refused.len() >= self.port.endpoints.len();
-        let pauses = self.policy.has_backoff() || self.policy.asked() && all_asked;
+        // By default there is no pause while untried endpoints remain.
+        let all_tried = tried.refused.len() >= self.port.endpoints.len();
+        let pauses = self.policy.has_backoff() || self.policy.asked() && all_tried;
         if pauses { self.policy.pause(tried.attempts, rand::random()) } else { Duration::ZERO }
     }
 
@@ -382,7 +383,7 @@ impl<'a> Forward<'a> {
         if self.policy.asked() { self.policy.pause(tried.attempts, rand::random()) } else { Duration::ZERO }
     }
 
-    /// Says who broke off.
+    /// The reply to an aborted attempt, depending on whether the client or the backend caused it.
     fn broken(&self) -> Answer {
         match self.body.broke() {
             true if self.body.is_too_large() => local_reply::BODY_TOO_LARGE,
@@ -405,7 +406,7 @@ impl<'a> Forward<'a> {
             Err(refused) => return own(self.context, exchange, &refused),
         };
         if let Err(refused) = sanitize::response(&mut parts) {
-            tracing::debug!(reason = refused.reason, "a backend's answer was refused");
+            tracing::debug!(reason = refused.reason, "invalid response from backend");
             return own(self.context, exchange, &local_reply::RESPONSE_REFUSED);
         }
         self.response_hooks.iter().for_each(|hook| hook(&mut parts.headers));
@@ -429,11 +430,11 @@ impl<'a> Forward<'a> {
         let deadline = self.ends(&exchange).map(|at| timer.at(at));
         let idle = self.timeouts.idle.and_then(positive).map(|idle| (idle, timer.at(Instant::now() + idle)));
         let length = self.length(&parts);
-        // In HTTP/2 a pod can send a body where there must be none.
+        // Over HTTP/2, a pod can send a body where none is allowed. Drop it.
         let inner = if self.is_bare(parts.status) { Inner::Pooled(PooledBody::none()) } else { inner };
         let lasts = may_last(length).then(|| {
-            let going_on = self.sender.going_on(endpoint, self.parts);
-            Lasts::new(timer, |_| going_on)
+            let stream = self.sender.going_on(endpoint, self.parts);
+            Lasts::new(timer, |_| stream)
         });
         let times = deadline.is_some() || idle.is_some() || lasts.is_some();
         let times = times.then(|| Box::new(Times { deadline, idle, lasts }));
@@ -441,13 +442,13 @@ impl<'a> Forward<'a> {
         Response::from_parts(parts, ResponseBody::backend(inner, guards, length))
     }
 
-    /// Bytes of the answer's body, if that is known.
+    /// The length of the response body, if it is known.
     fn length(&self, parts: &response::Parts) -> Option<u64> {
         let length = parts.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         if self.is_bare(parts.status) { Some(0) } else { length }
     }
 
-    /// Whether an answer ends with its head, whatever that says (RFC 9112 6.3).
+    /// Whether the response has no body, whatever its headers say (RFC 9112 6.3).
     fn is_bare(&self, status: StatusCode) -> bool {
         self.parts.method == Method::HEAD || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
     }

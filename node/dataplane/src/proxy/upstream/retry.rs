@@ -1,10 +1,11 @@
-//! Which attempts are followed by another one, and after what pause.
+//! The retry policy: which failures are retried, and after what pause.
 //!
-//! Without a rule's own `retry`, only what no pod has seen goes elsewhere, and a request that
-//! changes nothing and has no body once more where a connection broke off without an answer. With
-//! it (HTTPRoute `retry`, GEP-1731 as of v1.7), `attempts` bounds all further attempts: those that
-//! the rule's codes ask for, whatever the method; and after lost connections and timeouts of one
-//! attempt, where no answer came and the method is idempotent (RFC 9110 9.2.2).
+//! By default, a request is retried only if no pod has received it, or if it has a safe method and no body and the
+//! connection failed before any response.
+//!
+//! With an HTTPRoute `retry` (GEP-1731 as of v1.7), `attempts` bounds all retries. The listed status codes are retried
+//! for every method. Lost connections and per-attempt timeouts are retried if no response arrived and the method is
+//! idempotent (RFC 9110 9.2.2).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,61 +19,60 @@ use crate::proxy::local_reply::Answer;
 use crate::proxy::policy::authorization::INTRODUCTION;
 use crate::proxy::telemetry::metrics::Via;
 
-/// Endpoints that are tried for one request where the rule does not say.
+/// The most attempts for one request if the rule has no `retry`.
 const OWN_ATTEMPTS: u32 = 3;
 
-/// Endpoints that may refuse one request where the rule does not say, as long as that is quick: while pods are replaced,
-/// several may have gone of which nobody has told yet.
+/// The most endpoints that may refuse one request within [`RENEWAL`] if the rule has no `retry`. During a rollout,
+/// several pods may be gone before the table shows it.
 const OWN_REFUSALS: usize = 8;
 
-/// Further attempts at most, whatever a rule says.
+/// The most retries, whatever a rule says.
 const MAX_RETRIES: u32 = 32;
 
-/// How long after a request's head, or a connection's begin, other endpoints are looked for where all that were asked
-/// have refused.
+/// How long after its start a request or connection keeps looking for other endpoints when all have refused.
 pub(crate) const RENEWAL: Duration = Duration::from_millis(500);
 
-/// The first pause where the rule does not say.
+/// The first pause if the rule sets no backoff.
 const BACKOFF: Duration = Duration::from_millis(25);
 
-/// The longest pause, where the first is not longer.
+/// The longest pause, unless the rule's backoff is longer.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// As how slow an endpoint counts that refused, in nanoseconds. A refusal is quick; without this,
-/// it would make its endpoint the best one.
+/// The latency that is recorded for a refusal, in nanoseconds. Refusals are fast, so without a penalty the load
+/// balancer would prefer their endpoint.
 const PENALTY: u64 = 1_000_000_000;
 
-/// When a rule wants a request to be tried again.
+/// The retry policy of a rule.
 #[derive(Clone, Copy)]
 pub struct Policy<'a>(Option<&'a Retry>);
 
 impl<'a> Policy<'a> {
-    /// The rule's, or the peer's own.
+    /// The rule's policy, or the default one for `None`.
     pub fn new(rule: Option<&'a Retry>) -> Self {
         Policy(rule)
     }
 
-    /// It is the peer's own: the rule does not say.
+    /// Whether this is the default policy.
     pub fn is_own(self) -> bool {
         self.0.is_none()
     }
 
-    /// Attempts at most.
+    /// The most attempts, including the first.
     pub fn attempts(self) -> u32 {
         self.0.map_or(OWN_ATTEMPTS, |retry| retry.attempts.min(MAX_RETRIES) + 1)
     }
 
-    /// The rule itself asks for retries.
+    /// Whether the rule asks for retries.
     pub fn asked(self) -> bool {
         self.0.is_some_and(|retry| retry.attempts > 0)
     }
 
-    /// The rule asks for it after this status.
+    /// Whether the rule asks for a retry after this status.
     pub fn covers(self, status: u16) -> bool {
         self.asked() && self.0.is_some_and(|retry| retry.codes.contains(&status))
     }
 
-    /// A request with this method may be sent again though a pod may have seen it.
+    /// Whether a request may be retried even though a pod may have received it.
     pub fn repeats(self, method: &Method, has_body: bool) -> bool {
         match self.0 {
             Some(_) => self.asked() && method.is_idempotent(),
@@ -80,8 +80,8 @@ impl<'a> Policy<'a> {
         }
     }
 
-    /// The pause before the next attempt, after so many. `random` is uniform over all of its values.
-    /// At least the base, doubled each time, and up to half more.
+    /// The pause after `attempts` attempts: exponential backoff plus up to 50 % jitter. `random` must be uniform over
+    /// `u32`.
     pub fn pause(self, attempts: u32, random: u32) -> Duration {
         let base = self.0.and_then(|retry| retry.backoff).unwrap_or(BACKOFF);
         let doubled = base.saturating_mul(1u32.checked_shl(attempts.saturating_sub(1)).unwrap_or(u32::MAX));
@@ -89,50 +89,51 @@ impl<'a> Policy<'a> {
         pause.saturating_add(pause.mul_f64(f64::from(random) / f64::from(u32::MAX) / 2.0))
     }
 
-    /// The rule says how long to pause.
+    /// Whether the rule sets a backoff.
     pub fn has_backoff(self) -> bool {
         self.0.is_some_and(|retry| retry.backoff.is_some())
     }
 }
 
-/// Endpoints that were tried, and what the next attempt may do.
+/// The retry state of one request: the endpoints tried so far, and what the next attempt may do.
 #[derive(Default)]
 pub struct Tried<'a> {
-    /// Attempts that count.
+    /// The attempts that count against the policy's limit.
     pub attempts: u32,
-    /// Endpoints that shall not be asked again.
+    /// Endpoints to exclude from the next pick.
     pub refused: Vec<SocketAddr>,
-    /// Its peer takes nothing, but it may be reached without it.
+    /// An endpoint whose peer is unavailable, but which may be dialled directly.
     pub unreached: Option<&'a Endpoint>,
-    /// Why there must be another attempt: the answer, if none succeeds.
+    /// The reply to send if no further attempt succeeds.
     pub last: Option<Answer>,
-    /// An idle connection was of no use: the next attempt dials.
+    /// A pooled connection was stale, so the next attempt dials.
     pub dial: bool,
-    /// Peers that took nothing.
+    /// The number of unavailable peers.
     nodes: u32,
-    /// Endpoints that took nothing.
+    /// The number of endpoints that refused.
     refusals: usize,
-    /// A pod may have seen the request.
+    /// A pod may have received the request.
     pub seen: bool,
-    /// Policies forbid it at an endpoint: others than those that refuse because they end.
+    /// Policies denied the request at an endpoint. Unlike a refusal, that is no sign of a rollout.
     denied: bool,
-    /// Endpoints of pods that policies can't judge yet.
+    /// Endpoints whose pods are not known yet, so policies cannot be evaluated.
     new: Vec<SocketAddr>,
 }
 
 impl<'a> Tried<'a> {
-    /// No more attempts, but for one at an endpoint whose peer takes nothing. `soon`: the request has only just come.
+    /// Whether the attempts are used up, except for a direct dial past an unavailable peer. `soon` means that the
+    /// request is younger than [`RENEWAL`].
     pub fn over(&self, policy: Policy<'_>, soon: bool) -> bool {
         let refused = soon && policy.is_own() && self.only_refused() && self.refusals < OWN_REFUSALS;
         self.attempts >= policy.attempts() && !refused || self.nodes >= OWN_ATTEMPTS || self.new.len() >= OWN_REFUSALS
     }
 
-    /// Endpoints were asked, and not one of them took anything.
+    /// Whether endpoints were tried and all of them refused.
     pub fn only_refused(&self) -> bool {
         !self.seen && !self.denied && !self.refused.is_empty()
     }
 
-    /// How long after its head a request may wait for a newer table, which may have an endpoint for it.
+    /// How long after its start the request may wait for a newer table, which may have a usable endpoint.
     pub fn waits(&self, policy: Policy<'_>) -> Option<Duration> {
         let refused = policy.is_own() && self.only_refused();
         let goes_on = policy.is_own() || self.attempts < policy.attempts();
@@ -142,8 +143,8 @@ impl<'a> Tried<'a> {
         }
     }
 
-    /// What of it holds by a newer table, too, for a request that only endpoints have refused so far: that may not have
-    /// them any more. A rule's attempts are as many as it says.
+    /// The state to carry over to a newer table. The endpoints that refused stay excluded. The attempt count is reset,
+    /// unless the rule sets its own limit.
     pub fn renewed(mut self, policy: Policy<'_>) -> Tried<'static> {
         self.refused.retain(|address| !self.new.contains(address));
         let attempts = if policy.is_own() { 0 } else { self.attempts };
@@ -151,7 +152,7 @@ impl<'a> Tried<'a> {
         Tried { refused: self.refused, attempts, last, ..Tried::default() }
     }
 
-    /// An idle connection to the endpoint was of no use.
+    /// Records a stale pooled connection to the endpoint.
     pub fn redial(&mut self, endpoint: &'a Endpoint, via: Via) {
         self.dial = true;
         if via == Via::Fallback {
@@ -159,7 +160,8 @@ impl<'a> Tried<'a> {
         }
     }
 
-    /// Something was sent, and no answer came. `lost`: its peer broke off, the pod may be well.
+    /// Records an attempt that was sent but got no response. `lost` means that the peer failed, so the pod may be
+    /// healthy.
     pub fn broke(&mut self, endpoint: &'a Endpoint, lost: bool) {
         if lost {
             self.unreached = self.unreached.or(Some(endpoint));
@@ -167,40 +169,40 @@ impl<'a> Tried<'a> {
         self.refused.push(endpoint.address);
     }
 
-    /// The endpoint is not asked again, and others are preferred for a while.
-    pub fn refused(&mut self, endpoint: &Endpoint, now: u64) {
+    /// Excludes the endpoint from this request, and makes the load balancer prefer others for a while.
+    pub fn record_refusal(&mut self, endpoint: &Endpoint, now: u64) {
         endpoint.state.observe(now, PENALTY);
         self.refusals += 1;
         self.refused.push(endpoint.address);
     }
 
-    /// Policies forbid the request there, which says nothing of the endpoint.
-    pub fn denied(&mut self, endpoint: &Endpoint) {
+    /// Records a policy denial, which does not count against the endpoint's health.
+    pub fn record_denial(&mut self, endpoint: &Endpoint) {
         self.denied = true;
         self.attempts += 1;
         self.refused.push(endpoint.address);
     }
 
-    /// Too little is known of the pod for policies: others are asked first, and then it once more is.
+    /// Records an endpoint whose pod is not known yet. Others are tried first, and this one again with a newer table.
     pub fn is_new(&mut self, endpoint: &Endpoint) {
         self.new.push(endpoint.address);
         self.refused.push(endpoint.address);
-        // Where a pod may have seen the request, the answer must not say that a retry is safe.
+        // If a pod may have received the request, the reply must not suggest a retry.
         if !self.seen {
             self.last = Some(crate::proxy::local_reply::denied(Denial::UnknownPod.name()));
         }
     }
 
-    /// The peer takes nothing: no endpoint on its node is asked through it again. No pod was asked,
-    /// so this is no attempt.
+    /// Records an unavailable peer, and excludes all endpoints on its node. No pod was tried, so this does not count as
+    /// an attempt.
     pub fn node(&mut self, why: NodeFailure, endpoint: &'a Endpoint, port: &ServicePort, now: u64) {
         self.nodes += 1;
         for other in port.endpoints.iter().filter(|other| other.node == endpoint.node) {
-            self.refused(other, now);
+            self.record_refusal(other, now);
         }
         match why {
             NodeFailure::Draining => self.unreached = Some(endpoint),
-            // What is known to run is dialled rather than what may be gone.
+            // Prefer a node that is known to be up over one that may be down.
             NodeFailure::Dead => self.unreached = self.unreached.or(Some(endpoint)),
             NodeFailure::Full => {}
         }

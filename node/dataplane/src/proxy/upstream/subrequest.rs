@@ -16,44 +16,44 @@ use crate::proxy::exchange::response_body::Inner;
 use crate::proxy::state::context::{ConnectionInfo, Local};
 use crate::proxy::state::view::View;
 
-/// Bytes of an answer that are read, so that its connection can be used again.
+/// The most response bytes that are read and discarded in order to reuse the connection.
 const MAX_ANSWER: usize = 1024 * 1024;
 
-/// A request beside the client's own: a copy, or a question about it.
+/// A request that a filter sends in addition to the client's.
 pub(crate) struct Errand {
-    /// The thread's share.
+    /// The state of this thread.
     pub local: Arc<Local>,
     /// The client's connection.
     pub connection: Arc<ConnectionInfo>,
-    /// The table that decided.
+    /// The table that routed the client's request.
     pub view: Arc<View>,
-    /// The Service that gets it.
+    /// The destination Service.
     pub service: Key,
-    /// Its port.
+    /// The Service port.
     pub port: u16,
-    /// Its pods speak HTTP/2, whatever their port says.
+    /// The pods speak HTTP/2, whatever their Service's port says.
     pub rpc: bool,
-    /// The head, as it is sent.
+    /// The request head, ready to send.
     pub parts: request::Parts,
     /// The body.
     pub body: Replay,
 }
 
 impl Errand {
-    /// Sends it to an endpoint, and to others where nothing was taken. Returns the answer, which counts as in
-    /// flight until it was read; or what became of it, in one word.
+    /// Sends the request, and retries where the default retry policy allows. Returns the response and its in-flight
+    /// guard, or the `outcome` label of the failure.
     pub async fn run(&self) -> Result<(response::Parts, Inner, InFlight), &'static str> {
         let port = self.view.table.service(&self.service, self.port).ok_or("invalid")?;
         let (local, connection) = (&self.local, &self.connection);
         let secure = match &port.tls {
             Some(tls) => {
-                let made = &local.context().upstream_tls;
-                let tls = self.view.secure(made, &connection.gateway, tls).ok_or("invalid")?;
+                let cache = &local.context().upstream_tls;
+                let tls = self.view.tls_config(cache, &connection.gateway, tls).ok_or("invalid")?;
                 Some(Secured { tls, service: &self.service, port: self.port })
             }
             None => None,
         };
-        // Interim responses are as little read as the answer.
+        // Interim responses are dropped.
         let (app, proxied) = (port.spoken(self.rpc), port.proxy_protocol);
         let (table, asked) = (&self.view.table, self.parts.uri.path());
         let sender = Sender { local, connection, interim: None, table, asked, app, secure, proxied };
@@ -76,11 +76,11 @@ impl Errand {
                 Err(Failed::Node(why)) => tried.node(why, endpoint, port, clock.now()),
                 Err(Failed::Refused(_)) => {
                     tried.attempts += 1;
-                    tried.refused(endpoint, clock.now());
+                    tried.record_refusal(endpoint, clock.now());
                 }
-                Err(Failed::Denied(_)) => tried.denied(endpoint),
+                Err(Failed::Denied(_)) => tried.record_denial(endpoint),
                 Err(Failed::New) => tried.is_new(endpoint),
-                // The pod closed it while it was idle, as it seems: once more on a new one, which is none.
+                // The pod probably closed the idle connection. Retry on a new one, where this cannot happen again.
                 Err(Failed::Broken { silent: true, reused: true, .. }) if self.repeats() => tried.redial(endpoint, via),
                 Err(Failed::Broken { .. } | Failed::Late | Failed::Revoked) => return Err("failed"),
             }
@@ -88,7 +88,7 @@ impl Errand {
         Err("refused")
     }
 
-    /// It may be sent again though a pod may have seen it.
+    /// Whether the request may be retried even though a pod may have received it.
     fn repeats(&self) -> bool {
         Policy::new(None).repeats(&self.parts.method, !self.body.is_empty())
     }
@@ -102,7 +102,7 @@ impl Errand {
             wanted: None,
             client: self.connection.client_address(&self.parts.headers),
             limit: context.max_requests_per_endpoint,
-            // A copy says nothing of how its endpoint fares.
+            // A subrequest does not report endpoint health, so it must not be the probe of an ejected endpoint.
             may_try: false,
         };
         match pick(port, &asked) {
@@ -112,7 +112,7 @@ impl Errand {
     }
 }
 
-/// Reads an answer to its end, if that is not far.
+/// Reads and discards a response body, up to [`MAX_ANSWER`] bytes.
 pub(crate) async fn discard(mut inner: Inner) {
     let mut read = 0;
     while let Some(Ok(frame)) = inner.frame().await {

@@ -1,5 +1,5 @@
-//! gRPC-Web, which browsers speak because they see no trailers: a call becomes a gRPC call where the pod
-//! speaks HTTP/2, and its answer's trailers a last frame of the body (`PROTOCOL-WEB.md` of gRPC).
+//! Translates gRPC-Web, which browsers use because they cannot read trailers. If the pod speaks HTTP/2, the request
+//! becomes a native gRPC call, and the response trailers become the last frame of the body (gRPC's `PROTOCOL-WEB.md`).
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -19,20 +19,20 @@ use crate::proxy::exchange::response_body::ResponseBody;
 /// Flag of a frame that holds trailers.
 const TRAILERS: u8 = 0x80;
 
-/// Characters that encode three bytes.
+/// The length of a base64 group, which encodes three bytes.
 const GROUP: usize = 4;
 
-/// How a browser calls.
+/// The encodings that a gRPC-Web client uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Web {
-    /// Its body is base64.
+    /// The request body is base64.
     sends_text: bool,
-    /// It reads base64.
+    /// The response body must be base64.
     wants_text: bool,
 }
 
 impl Web {
-    /// Of a request's head; `None` for any other request.
+    /// Reads the encodings from the request headers. Returns `None` if the request is not gRPC-Web.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Web> {
         let (sent, _) = family(headers.get(CONTENT_TYPE)?)?;
         let sends_text = match sent {
@@ -49,7 +49,7 @@ impl Web {
         Some(Web { sends_text, wants_text })
     }
 
-    /// Makes it a gRPC call.
+    /// Converts the request into a native gRPC call.
     pub(crate) fn translate(self, parts: &mut request::Parts, body: ClientBody) -> ClientBody {
         let format = format_of(&parts.headers);
         parts.headers.insert(CONTENT_TYPE, named(b"application/grpc", &format));
@@ -61,10 +61,10 @@ impl Web {
         ClientBody::Text(Box::new(Decoded { inner: body, rest: BytesMut::new() }))
     }
 
-    /// Makes a pod's gRPC answer one that the browser understands. What is no gRPC stays as it is.
+    /// Converts a pod's gRPC response into gRPC-Web. Any other response is returned unchanged.
     pub(crate) fn answer(self, response: Response<ResponseBody>) -> Response<ResponseBody> {
-        let answered = response.headers().get(CONTENT_TYPE).and_then(family);
-        if !matches!(answered, Some((Family::Grpc, _))) {
+        let variant = response.headers().get(CONTENT_TYPE).and_then(family);
+        if !matches!(variant, Some((Family::Grpc, _))) {
             return response;
         }
         let (mut parts, body) = response.into_parts();
@@ -72,8 +72,8 @@ impl Web {
         parts.headers.insert(CONTENT_TYPE, self.content_type(&format));
         parts.headers.remove(CONTENT_LENGTH);
         parts.headers.remove(TRAILER);
-        // An answer without messages has its status in the head, which a browser shows to a page of another
-        // origin only where it is told to.
+        // A response without messages has its status in the headers. Move it into the body, because a browser hides
+        // headers from a cross-origin page unless CORS exposes them.
         let mut status = HeaderMap::new();
         for name in status_fields() {
             if let Some(value) = parts.headers.remove(&name) {
@@ -87,13 +87,13 @@ impl Web {
         named(if self.wants_text { b"application/grpc-web-text" } else { b"application/grpc-web" }, format)
     }
 
-    /// Bytes of a body, as the browser wants them.
+    /// Encodes body bytes in base64 if the client expects that.
     fn written(self, bytes: Bytes) -> Bytes {
-        // Each piece is padded: what has come can be read before the next one comes.
+        // Each chunk is padded, so the client can decode it before the next one arrives.
         if self.wants_text { Bytes::from(STANDARD.encode(&bytes)) } else { bytes }
     }
 
-    /// The frame that holds trailers.
+    /// Builds the frame that carries the trailers.
     pub(super) fn trailers(self, trailers: &HeaderMap) -> Bytes {
         let length = trailers.iter().map(|(name, value)| name.as_str().len() + value.len() + 3).sum::<usize>();
         let mut frame = BytesMut::with_capacity(5 + length);
@@ -109,7 +109,7 @@ impl Web {
     }
 }
 
-/// What stands behind the family in a message's type: `+proto`.
+/// Returns the suffix of the content type, such as `+proto`.
 fn format_of(headers: &HeaderMap) -> Vec<u8> {
     let kind = headers.get(CONTENT_TYPE).and_then(family);
     kind.map(|(_, format)| format.to_vec()).unwrap_or_default()
@@ -117,31 +117,31 @@ fn format_of(headers: &HeaderMap) -> Vec<u8> {
 
 fn named(family: &[u8], format: &[u8]) -> HeaderValue {
     let name = [family, format].concat();
-    // Both are parts of valid values.
+    // Both parts come from valid header values.
     HeaderValue::from_bytes(&name).unwrap_or_else(|_| HeaderValue::from_static("application/grpc"))
 }
 
-/// Writes an answer's body for a browser.
+/// Encodes a gRPC response body as gRPC-Web.
 #[derive(Debug)]
 pub(crate) struct Encoder {
     web: Web,
-    /// The status that stood in the head.
+    /// The status fields that were taken from the response headers.
     status: HeaderMap,
     ended: bool,
 }
 
 impl Encoder {
-    /// The last frame was given.
+    /// Whether the last frame has been produced.
     pub(crate) fn ended(&self) -> bool {
         self.ended
     }
 
-    /// What becomes of a piece, and of the end.
+    /// Encodes one frame of the backend's body. Trailers, or the end of the body, become the trailers frame.
     pub(crate) fn encode(
         &mut self,
-        piece: Option<Result<Frame<Bytes>, BodyError>>,
+        frame: Option<Result<Frame<Bytes>, BodyError>>,
     ) -> Option<Result<Frame<Bytes>, BodyError>> {
-        let trailers = match piece.transpose() {
+        let trailers = match frame.transpose() {
             Err(error) => {
                 self.ended = true;
                 return Some(Err(error));
@@ -156,7 +156,7 @@ impl Encoder {
         let mut last = std::mem::take(&mut self.status);
         last.extend(trailers);
         if !last.contains_key(GRPC_STATUS) {
-            // As a gRPC client would take it: UNKNOWN.
+            // A gRPC client treats a missing status as UNKNOWN.
             last.insert(GRPC_STATUS, HeaderValue::from_static("2"));
             last.insert(GRPC_MESSAGE, HeaderValue::from_static("the backend ended the call without a status"));
         }
@@ -164,21 +164,21 @@ impl Encoder {
     }
 }
 
-/// A request's body that came as base64, in groups of which each may be padded.
+/// Decodes a base64 request body. Any group may be padded, not only the last.
 #[derive(Debug)]
 pub struct Decoded {
     inner: ClientBody,
-    /// The start of a group.
+    /// An incomplete base64 group, kept until more data arrives.
     rest: BytesMut,
 }
 
 impl Decoded {
-    /// The next piece.
+    /// Polls for the next decoded frame.
     pub(crate) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         loop {
             let data = match ready!(Pin::new(&mut self.inner).poll_frame(cx)?) {
                 None if self.rest.is_empty() => return Poll::Ready(None),
-                None => return Poll::Ready(Some(Err("the body is no whole base64".into()))),
+                None => return Poll::Ready(Some(Err("request body ends in an incomplete base64 group".into()))),
                 Some(frame) => match frame.into_data() {
                     Ok(data) => data,
                     Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
@@ -198,14 +198,14 @@ impl Decoded {
         let mut left = &groups[..];
         while !left.is_empty() {
             let padded = memchr::memchr(b'=', left).map_or(left.len(), |at| at / GROUP * GROUP + GROUP);
-            let (part, behind) = left.split_at(padded);
-            STANDARD.decode_vec(part, &mut decoded).map_err(|_| "the body is no base64")?;
-            left = behind;
+            let (part, after) = left.split_at(padded);
+            STANDARD.decode_vec(part, &mut decoded).map_err(|_| "request body is not valid base64")?;
+            left = after;
         }
         Ok(decoded.into())
     }
 
-    /// Nothing more will come.
+    /// Whether the whole body has been read.
     pub(crate) fn is_end_stream(&self) -> bool {
         self.rest.is_empty() && self.inner.is_end_stream()
     }

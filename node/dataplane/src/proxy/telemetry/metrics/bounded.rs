@@ -1,4 +1,4 @@
-//! Metric families whose label sets are bounded. Those of what is gone make room for new ones.
+//! Metric families with a bounded number of label sets. At the limit, series of deleted objects are removed.
 
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -10,23 +10,23 @@ use meshgate_core::table::Table;
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
 
-/// The label value of what is over a limit.
+/// The label value for series over the limit.
 pub(crate) const OTHER: &str = "other";
 
-/// What a route may be.
+/// The kinds that a `route` label may name.
 const ROUTES: [Kind; 6] =
     [Kind::HttpRoute, Kind::GrpcRoute, Kind::Ingress, Kind::TlsRoute, Kind::TcpRoute, Kind::UdpRoute];
 
-/// A label set that names objects of users.
+/// A label set that names Kubernetes objects.
 pub(crate) trait Labels: Clone + Eq + Hash {
-    /// What stands in for those over the limit.
+    /// The label set to use instead when the limit is reached.
     fn overflow(&self) -> Self;
 
-    /// Gateway, route and backend, as they are shown.
+    /// The values of the gateway, route and backend labels.
     fn names(&self) -> [&str; 3];
 }
 
-/// A family with at most `limit` label sets, and stand-ins.
+/// A family with at most `limit` label sets, plus the overflow sets.
 pub(crate) struct Bounded<L, M> {
     family: Family<L, M>,
     known: Mutex<Known<L>>,
@@ -36,7 +36,7 @@ pub(crate) struct Bounded<L, M> {
 
 struct Known<L> {
     labels: HashSet<L>,
-    /// By which table it was last looked for those that are gone.
+    /// The table revision of the last sweep.
     swept: HeadId,
 }
 
@@ -46,7 +46,7 @@ impl<L: Labels, M: Clone + Default> Bounded<L, M> {
         Bounded { family: Family::default(), known, table: Arc::clone(table), limit }
     }
 
-    /// All of it, for the registry.
+    /// The underlying family, for the registry.
     pub(crate) fn family(&self) -> Family<L, M> {
         self.family.clone()
     }
@@ -66,7 +66,8 @@ impl<L: Labels, M: Clone + Default> Bounded<L, M> {
         self.family.get_or_create_owned(&labels.overflow())
     }
 
-    /// Drops the label sets of what is in the table no more. Once a table: it costs a look at each.
+    /// Drops the label sets of objects that are no longer in the table. It scans all sets, so it runs at most once for
+    /// each table.
     fn sweep(&self, known: &mut Known<L>) {
         let table = self.table.load();
         if std::mem::replace(&mut known.swept, table.head()) == table.head() {
@@ -82,7 +83,7 @@ impl<L: Labels, M: Clone + Default> Bounded<L, M> {
     }
 }
 
-/// Whether the table still has what is named. Names without a namespace are words of our own.
+/// Whether the table still has all named objects. A value without a namespace, such as `other`, names no object.
 fn all_there(table: &Table, [gateway, route, backend]: [&str; 3]) -> bool {
     let there = |name: &str, kinds: &[Kind]| {
         let Some((namespace, name)) = name.split_once('/') else { return true };

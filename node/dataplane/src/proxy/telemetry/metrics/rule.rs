@@ -1,4 +1,4 @@
-//! The counters of one rule, made once and kept beside it.
+//! The counters of one rule, created once and cached in the rule.
 
 use std::sync::{Arc, OnceLock};
 
@@ -11,9 +11,8 @@ use super::{DurationLabels, End, OTHER, PROTOCOLS, ProxyMetrics, RequestLabels, 
 use crate::proxy::telemetry::latency::Latency;
 use crate::proxy::telemetry::mesh_metrics::gateway_name;
 
-/// Where a rule's requests are counted that came by one Gateway and ended in one way, and behind it those of the other
-/// ways that there have been. Most rules have one, and it is one line of a cache: with many routes each request meets
-/// one that no cache holds.
+/// A linked list of a rule's counters, with one entry for each Gateway and outcome seen so far. Most rules have one
+/// entry. It fits one cache line, because with many routes each request misses the CPU cache here.
 #[repr(align(64))]
 pub struct RuleMetrics {
     /// Shared by all rules.
@@ -24,11 +23,11 @@ pub struct RuleMetrics {
     next: OnceLock<Box<RuleMetrics>>,
 }
 
-/// What tells the series of a rule apart.
+/// The labels that distinguish the series of one rule.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Way {
     backend: Option<u16>,
-    /// Of the status.
+    /// The first digit of the status.
     class: u8,
     protocol: u8,
     reason: &'static str,
@@ -37,7 +36,7 @@ struct Way {
 impl Way {
     fn of(end: &End) -> Way {
         Way {
-            // No rule has so many backends.
+            // No rule has more backends than fit a `u16`.
             backend: end.backend.map(|index| u16::try_from(index).unwrap_or(u16::MAX)),
             class: end.status.map_or(0, |status| (status.as_u16() / 100).min(5) as u8),
             protocol: match end.version {
@@ -51,7 +50,7 @@ impl Way {
 }
 
 impl RuleMetrics {
-    /// For requests like this one; without a rule, for those that none matched.
+    /// Creates the counters for requests like `end`. `rule` is `None` for requests that matched no rule.
     pub(super) fn new(metrics: &ProxyMetrics, of: &Key, rule: Option<&Matched<'_>>, end: &End) -> Self {
         const CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
         let (way, gateway) = (Way::of(end), gateway_name(of));
@@ -74,10 +73,11 @@ impl RuleMetrics {
         RuleMetrics { gateway: metrics.gateway(of), way, requests, duration, next: OnceLock::new() }
     }
 
-    /// Counts a request here or further behind; `make` makes the counters for the first of its kind.
+    /// Counts a request in the matching entry. If there is none, appends the one that `make` creates.
     pub(super) fn count(&self, gateway: &Key, end: &End, make: impl Fn() -> RuleMetrics) {
         let (way, mut found) = (Way::of(end), self);
-        // Ends: what is made fits, and a rule has few Gateways, backends and ways to end.
+        // The loop ends because a new entry always matches. The list is short: a rule has few Gateways, backends and
+        // outcomes.
         while found.way != way || *found.gateway != *gateway {
             found = found.next.get_or_init(|| Box::new(make()));
         }

@@ -1,4 +1,4 @@
-//! Bodies on their way to a pod and back.
+//! Request and response bodies of pooled connections.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -15,11 +15,11 @@ use crate::proxy::transport::clean;
 
 /// A request's body.
 pub enum RequestBody {
-    /// None.
+    /// No body.
     Empty,
-    /// Of a client.
+    /// A body that can be replayed for a retry.
     Attempt(Attempt),
-    /// Of another peer.
+    /// A body from another peer that is sent only once.
     Other(meshgate_http::Body),
 }
 
@@ -58,12 +58,12 @@ impl Body for RequestBody {
     }
 }
 
-/// An answer's body. Holds its connection until its end: then an HTTP/1 connection goes back to
-/// its pool, if it may be used again. Dropped before, it is closed.
+/// A response body that holds its connection. At the end of the body, a reusable HTTP/1 connection returns to its pool.
+/// If the body is dropped earlier, the connection is closed.
 pub struct PooledBody(Inner);
 
 enum Inner {
-    /// All of it, which came with the head: its connection has gone back already.
+    /// The whole body arrived with the head, and the connection is already back in the pool.
     Whole(Bytes),
     H1(Box<Pieces>),
     H2 {
@@ -72,7 +72,7 @@ enum Inner {
     },
 }
 
-/// What comes over an HTTP/1 connection.
+/// A body that is still being read from an HTTP/1 connection.
 struct Pieces {
     incoming: h1::Incoming<Wire, RequestBody>,
     pool: Pool,
@@ -80,7 +80,7 @@ struct Pieces {
 }
 
 impl Pieces {
-    /// The answer was read to its end.
+    /// Returns the connection to the pool if it can be reused.
     fn ended(&mut self) {
         if let Some(connection) = self.incoming.into_idle() {
             self.pool.checkin(self.place, connection);
@@ -107,7 +107,7 @@ impl PooledBody {
         body
     }
 
-    /// No body, of no connection.
+    /// An empty body without a connection.
     pub(crate) fn none() -> Self {
         PooledBody(Inner::Whole(Bytes::new()))
     }
@@ -120,8 +120,8 @@ impl PooledBody {
         }
     }
 
-    /// Goes on with sending the request, where the answer came before its end and is not asked for
-    /// more just now.
+    /// Continues to send the request body while the response body is not being polled. A pod may respond before it has
+    /// read the whole request.
     pub fn poll_upload(&mut self, cx: &mut Context<'_>) {
         if let Inner::H1(pieces) = &mut self.0 {
             pieces.incoming.poll_upload(cx);

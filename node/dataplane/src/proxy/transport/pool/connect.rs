@@ -1,4 +1,4 @@
-//! Dials a pod and shakes hands.
+//! Opens connections to pods: TCP, the PROXY protocol header, and the TLS and HTTP/2 handshakes.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -23,29 +23,29 @@ use tokio_rustls::TlsConnector;
 use super::{H1, H2_STREAMS, Target};
 use crate::proxy::transport::tls::Secure;
 
-/// How long a dial may take.
+/// The timeout of a TCP connect.
 const CONNECT: Duration = Duration::from_secs(2);
 
 /// How long a TLS handshake may take.
 const HANDSHAKE: Duration = Duration::from_secs(2);
 
-/// How long a pod may take to say what it allows.
+/// How long to wait for a pod's HTTP/2 SETTINGS.
 const SETTINGS: Duration = Duration::from_secs(1);
 
-/// Bytes of an answer's head.
+/// The largest HTTP/2 response head, in bytes.
 const MAX_HEAD: usize = 64 * 1024;
 
-/// Unread bytes of a stream over HTTP/2; and of a connection: enough for all of its streams, whose clients are not one,
-/// so that those who read slowly never stop others' answers.
+/// The HTTP/2 receive window of a stream. The connection window covers all streams, so a slow client never stalls the
+/// responses of other clients.
 const STREAM_WINDOW: u32 = 128 * 1024;
 const CONNECTION_WINDOW: u32 = STREAM_WINDOW * H2_STREAMS as u32;
 
-/// How long an HTTP/2 connection may be silent before TCP asks whether its other end is there, and how long that may take
-/// to answer.
+/// How long an HTTP/2 connection may be idle before TCP keepalive probes start, and how long a probe or PING may go
+/// unanswered.
 const PROBE: Duration = Duration::from_secs(10);
 
-/// How often the pod's process is asked, too. Servers of gRPC close a connection that gets more than one PING in five
-/// minutes while they have nothing to say (gRFC A8).
+/// The interval of HTTP/2 PINGs, which check the pod's process too. gRPC servers close an idle connection that gets
+/// more than one PING in five minutes (gRFC A8).
 const PING: Duration = Duration::from_secs(6 * 60);
 
 /// A new HTTP/1 connection.
@@ -59,7 +59,7 @@ pub(super) async fn http2(target: &Target, source: Option<IpAddr>) -> io::Result
     Ok(drive(target.address, sender, connection))
 }
 
-/// A new HTTP/2 connection to a pod that allows extended CONNECT. `None`: it does not say so in time.
+/// A new HTTP/2 connection for extended CONNECT. Returns `None` if the pod does not enable that in time.
 pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io::Result<Option<Client>> {
     let (sender, mut connection) = shake_hands(target, source).await?;
     let settled = poll_fn(|cx| {
@@ -71,7 +71,7 @@ pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io
     Ok(allows.then(|| drive(target.address, sender, connection)))
 }
 
-/// What must be polled.
+/// The future that drives an HTTP/2 connection.
 type H2Connection = h2::client::Connection<Wire>;
 
 async fn shake_hands(target: &Target, source: Option<IpAddr>) -> io::Result<(SendRequest<Bytes>, H2Connection)> {
@@ -87,20 +87,20 @@ async fn shake_hands(target: &Target, source: Option<IpAddr>) -> io::Result<(Sen
         .map_err(io::Error::other)
 }
 
-/// Keeps a connection going until nobody has a client or a stream of it.
+/// Spawns a task that drives the connection until its last client and stream are dropped.
 fn drive(address: SocketAddr, sender: SendRequest<Bytes>, mut connection: H2Connection) -> Client {
     let lost = lost(connection.ping_pong(), PING, PROBE);
     tokio::spawn(async move {
         tokio::select! {
             biased;
             ended = connection => tracing::trace!(%address, ?ended, "upstream connection ended"),
-            () = lost => tracing::debug!(%address, "a pod does not answer a PING"),
+            () = lost => tracing::debug!(%address, "HTTP/2 PING to pod timed out"),
         }
     });
     Client::new(sender)
 }
 
-/// A stream to speak on: the pod's own, or TLS on it.
+/// Opens the stream for an HTTP connection, with TLS if the target requires it.
 async fn reach(target: &Target, source: Option<IpAddr>) -> io::Result<Wire> {
     let stream = introduced(target, source).await?;
     if target.app == AppProtocol::H2c {
@@ -116,10 +116,10 @@ async fn reach(target: &Target, source: Option<IpAddr>) -> io::Result<Wire> {
     secured(target.address, stream, tls, config).await
 }
 
-/// A connection for bytes that are not looked into; reset when it is dropped before its end.
+/// Opens a layer 4 connection. It is reset if it is dropped before its end.
 ///
 /// # Errors
-/// As of [`dial`], or the pod is not whom TLS asks for.
+/// [`dial`] fails, or the TLS handshake does.
 pub(crate) async fn connect(target: &Target, source: Option<IpAddr>) -> io::Result<Wire<Abrupt>> {
     let stream = Abrupt::new(introduced(target, source).await?);
     match &target.tls {
@@ -128,17 +128,17 @@ pub(crate) async fn connect(target: &Target, source: Option<IpAddr>) -> io::Resu
     }
 }
 
-/// A new connection that has said whose it is, where that is wanted.
+/// Dials the target, and sends the PROXY protocol header if it wants one.
 async fn introduced(target: &Target, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let mut stream = dial(target.address, source).await?;
     if let Some(ends) = target.proxied {
-        // Short enough for any new socket.
+        // The header fits the send buffer of any new socket, so this needs no timeout.
         stream.write_all(&ends.of_connection()?).await?;
     }
     Ok(stream)
 }
 
-/// TLS on a stream.
+/// Performs the TLS handshake on `stream`.
 async fn secured<S: AsyncRead + AsyncWrite + Unpin>(
     address: SocketAddr,
     stream: S,
@@ -149,17 +149,17 @@ async fn secured<S: AsyncRead + AsyncWrite + Unpin>(
     match tokio::time::timeout(HANDSHAKE, handshake).await {
         Ok(Ok(stream)) => Ok(Wire::Tls(Box::new(stream))),
         Ok(Err(error)) => {
-            tracing::debug!(%address, %error, "no TLS with a pod");
+            tracing::debug!(%address, %error, "TLS handshake with pod failed");
             Err(error)
         }
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no end to the TLS handshake")),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out")),
     }
 }
 
-/// A new connection.
+/// Opens a TCP connection.
 ///
 /// # Errors
-/// It was refused, or there was no answer in time.
+/// The connection was refused or timed out.
 async fn dial(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_nodelay(true)?;
@@ -168,11 +168,11 @@ async fn dial(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStre
     }
     match tokio::time::timeout(CONNECT, socket.connect(address)).await {
         Ok(connected) => connected,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "no answer to the dial")),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connect timed out")),
     }
 }
 
-/// A loopback source reaches loopback addresses only.
+/// Whether `source` can reach `target`: both have the same IP family, and both or neither are loopback addresses.
 pub(crate) fn fits(source: IpAddr, target: IpAddr) -> bool {
     source.is_ipv4() == target.is_ipv4() && source.is_loopback() == target.is_loopback()
 }

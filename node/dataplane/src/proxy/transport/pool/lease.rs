@@ -1,4 +1,4 @@
-//! A connection for one request.
+//! A connection that is checked out of the pool for one request.
 
 use std::fmt;
 
@@ -22,17 +22,17 @@ enum Way {
     H2(Pool, Target, Stream),
 }
 
-/// A request that got no answer.
+/// A request that got no response.
 #[derive(Debug)]
 pub struct SendError {
-    /// Provably no byte of the request was sent (HTTP/1), or the pod says that it did not look
-    /// at it (HTTP/2): it may be sent again, whatever it is.
+    /// No byte of the request was sent (HTTP/1), or the pod reports that it did not process it (HTTP/2). Any request
+    /// may be retried.
     pub unsent: bool,
-    /// No byte of an answer came: a request that changes nothing may be sent again.
+    /// No byte of a response arrived. A request with a safe method may be retried.
     pub silent: bool,
     /// The connection had served requests before.
     pub reused: bool,
-    /// What happened.
+    /// The underlying error.
     pub error: BodyError,
 }
 
@@ -57,23 +57,23 @@ impl<'a> Lease<'a> {
         Lease { way: Way::H2(pool, target, stream), reused, interim: None }
     }
 
-    /// The connection had served requests before, and may be closed at its other end by now.
+    /// Whether the connection has served requests before. If so, the pod may have closed it by now.
     pub fn reused(&self) -> bool {
         self.reused
     }
 
-    /// Where interim responses go; without a place they are dropped.
+    /// Sets the receiver of interim (1xx) responses. Without one they are dropped.
     #[must_use]
     pub fn interim(mut self, interim: Option<&'a Interim>) -> Self {
         self.interim = interim;
         self
     }
 
-    /// Sends a request in origin form with a `Host` field; returns the answer's head and body.
-    /// The head stays with the caller, who may need it again.
+    /// Sends a request in origin form with a `Host` header, and returns the response. The head is borrowed because the
+    /// caller may need it for a retry.
     ///
     /// # Errors
-    /// There was no answer.
+    /// No response arrived.
     pub async fn send(self, head: &request::Parts, body: RequestBody) -> Result<Response<PooledBody>, SendError> {
         let reused = self.reused;
         match self.way {
@@ -87,7 +87,7 @@ impl<'a> Lease<'a> {
                 Box::pin(websocket::send(pool.0.source, &target, stream, head)).await
             }
             Way::H2(_, target, stream) => {
-                // Boxed, so that requests over HTTP/1 don't carry its size.
+                // Boxed, to keep the future of HTTP/1 requests small.
                 let sent =
                     Box::pin(stream.client().send(absolute(head, target.tls.is_some()), body, self.interim)).await;
                 let response = sent.map_err(|failure| SendError::of_h2(failure, reused))?;
@@ -97,7 +97,7 @@ impl<'a> Lease<'a> {
     }
 }
 
-/// From origin form and `Host` to what HTTP/2 wants.
+/// Converts a head in origin form with `Host` into the absolute form that HTTP/2 needs.
 pub(super) fn absolute(head: &request::Parts, tls: bool) -> Request<()> {
     let mut request = Request::new(());
     *request.method_mut() = head.method.clone();

@@ -1,8 +1,7 @@
-//! Connections to pods: idle HTTP/1 connections, last used first, and shared HTTP/2 ones.
+//! The pool of connections to pods: idle HTTP/1 connections, most recently used first, and shared HTTP/2 connections.
 //!
-//! One pool a thread at the edge, one for the hosting side of the tunnel. An HTTP/1 connection is
-//! driven by whoever uses it; an HTTP/2 connection's task runs on the runtime that dialled it and
-//! ends with the connection.
+//! Each edge thread has its own pool, and the inbound side of the tunnel has one. An HTTP/1 connection is driven by the
+//! request that uses it. An HTTP/2 connection has a task on the runtime that dialled it.
 
 mod body;
 mod connect;
@@ -30,23 +29,23 @@ use meshgate_http::h1::Connection;
 use meshgate_http::http2;
 use meshgate_http::relay::Wire;
 
-/// Idle HTTP/1 connections kept an endpoint: as many as a thread's clients use at once, or each
-/// burst would dial anew.
+/// The most idle HTTP/1 connections for one endpoint. It must cover a thread's concurrent requests, or every burst
+/// would dial again.
 const MAX_IDLE: usize = 512;
 
-/// How long a connection stays idle before it is closed. Below the 60 s and more that servers use.
+/// How long a connection may stay idle. Servers typically wait 60 s or more, so the proxy closes first.
 const IDLE: Duration = Duration::from_secs(30);
 
-/// How often idle connections are looked at.
+/// How often idle connections are swept.
 const SWEEP: Duration = Duration::from_secs(1);
 
-/// Streams on an HTTP/2 connection before another one is opened; fewer where the pod allows fewer.
+/// Streams on one HTTP/2 connection before another is opened, unless the pod allows fewer.
 const H2_STREAMS: usize = 100;
 
-/// Streams an endpoint for which connections are opened: where there are as many, they share what is there,
+/// Once an endpoint's HTTP/2 connections can carry this many streams, no more are opened and requests share them.
 const H2_STREAMS_IN_ALL: usize = 4 * H2_STREAMS;
 
-/// and also where there are so many connections.
+/// The most HTTP/2 connections to one endpoint.
 const MAX_H2_CONNECTIONS: usize = 64;
 
 /// Where to connect to.
@@ -54,25 +53,25 @@ const MAX_H2_CONNECTIONS: usize = 64;
 pub struct Target {
     /// The endpoint.
     pub address: SocketAddr,
-    /// What it speaks.
+    /// The endpoint's application protocol.
     pub app: AppProtocol,
-    /// How, if over TLS.
+    /// The TLS configuration, or `None` for plain text.
     pub tls: Option<Arc<Secure>>,
-    /// Whose connection it is told to be by the PROXY protocol. Such a connection serves one request.
+    /// The addresses for a PROXY protocol header. Such a connection belongs to one client, so it is not pooled.
     pub proxied: Option<Ends>,
 }
 
-/// Whose connections are alike: the endpoint's, and those of one way to speak TLS (0 for none).
+/// Identifies interchangeable connections: the endpoint, and the ID of the TLS configuration (0 for none).
 type Place = (SocketAddr, u64);
 
 impl Target {
-    /// Where its connections are kept, if they may serve others.
+    /// The pool key, or `None` if connections to this target must not be reused.
     fn place(&self) -> Option<Place> {
         self.proxied.is_none().then(|| (self.address, self.tls.as_ref().map_or(0, |tls| tls.id)))
     }
 }
 
-/// A pool. Clones are the same pool.
+/// A connection pool. Clones share it.
 #[derive(Clone)]
 pub struct Pool(Arc<Inner>);
 
@@ -117,7 +116,7 @@ impl Pool {
     pub async fn checkout(&self, target: &Target) -> io::Result<Lease<'static>> {
         match self.idle(target) {
             Some(lease) => Ok(lease),
-            // Boxed: a dial costs more than that, and an idle connection needs none.
+            // Boxed, to keep the future small. The allocation is cheap next to a dial.
             None => Box::pin(self.fresh(target)).await,
         }
     }
@@ -143,7 +142,7 @@ impl Pool {
         }
     }
 
-    /// Closes what was idle for too long; does nothing where it was called a moment ago.
+    /// Closes connections that have been idle for too long. Does nothing if it ran within the last second.
     pub fn sweep(&self) {
         let now = Instant::now();
         let mut state = self.0.state.lock();
@@ -179,7 +178,7 @@ impl Pool {
         }
     }
 
-    /// The connection used last that is still good for a request.
+    /// Takes the most recently used connection that is still usable.
     fn idle_h1(&self, place: Place) -> Option<H1> {
         let mut state = self.0.state.lock();
         let idle = state.h1.get_mut(&place)?;
@@ -191,7 +190,7 @@ impl Pool {
         None
     }
 
-    /// A stream of the connection with the fewest, where that is few or no more may be opened.
+    /// Opens a stream on the least loaded connection. Returns `None` if that one is full and another may be opened.
     fn shared_h2(&self, place: Place) -> Option<http2::Stream> {
         let mut state = self.0.state.lock();
         let shared = state.h2.get_mut(&place)?;
@@ -208,13 +207,13 @@ impl Pool {
     fn share(&self, place: Place, connection: Shared) {
         let mut state = self.0.state.lock();
         let shared = state.h2.entry(place).or_default();
-        // Dials that raced: the surplus connection serves the request it was made for.
+        // After concurrent dials, a surplus connection serves only the request that dialled it.
         if !is_full(shared) {
             shared.push(connection);
         }
     }
 
-    /// Takes an HTTP/1 connection back; closes it where it has no place.
+    /// Returns an HTTP/1 connection to the pool, or closes it if it must not be reused.
     fn checkin(&self, place: Option<Place>, connection: H1) {
         let Some(place) = place else { return };
         let mut state = self.0.state.lock();
@@ -223,18 +222,19 @@ impl Pool {
         if idle.len() >= MAX_IDLE {
             idle.remove(0);
         }
-        // As of the last look at all of them: it may be closed that much earlier, and no clock is asked.
+        // The time of the last sweep saves a clock read. The connection may be closed that much earlier.
         idle.push(Idle { connection, since });
     }
 }
 
-/// No more connections are opened beside these.
+/// Whether no more HTTP/2 connections may be opened to this endpoint.
 fn is_full(shared: &[Shared]) -> bool {
     shared.len() >= MAX_H2_CONNECTIONS || shared.iter().map(Shared::room).sum::<usize>() >= H2_STREAMS_IN_ALL
 }
 
 impl Shared {
-    /// Streams that it may have before another one is opened. One that allows none for now is as good as any.
+    /// The streams that this connection carries before another is opened. A pod that allows none for now counts as
+    /// allowing one.
     fn room(&self) -> usize {
         self.sender.max_streams().clamp(1, H2_STREAMS)
     }

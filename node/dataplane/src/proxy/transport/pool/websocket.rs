@@ -1,5 +1,5 @@
-//! WebSockets to pods that speak HTTP/2: extended CONNECT (RFC 8441), each on a connection of its
-//! own, since only a new one is sure to tell whether the pod allows it.
+//! WebSockets to HTTP/2 pods, by extended CONNECT (RFC 8441). Each uses a new connection, because only there can the
+//! proxy reliably learn whether the pod allows it.
 
 use std::net::IpAddr;
 
@@ -13,13 +13,13 @@ use super::lease::absolute;
 use super::{PooledBody, SendError, Target, connect};
 use crate::proxy::transport::upgrade::{WEBSOCKET, accept};
 
-/// The head asks for a WebSocket.
+/// Whether the request asks for a WebSocket.
 pub(super) fn wanted(head: &request::Parts) -> bool {
     head.headers.get(UPGRADE).is_some_and(|protocol| protocol == WEBSOCKET)
 }
 
-/// Opens a WebSocket; the answer is that of an upgrade over HTTP/1.1. A 101 without a stream: the
-/// pod does not allow extended CONNECT.
+/// Opens a WebSocket, and returns the response in the form of an HTTP/1.1 upgrade. A 101 without an upgraded stream
+/// means that the pod does not allow extended CONNECT.
 pub(super) async fn send(
     source: Option<IpAddr>,
     target: &Target,
