@@ -154,11 +154,8 @@ pub const CLIENT_LIMITED: Answer = Answer::error(
 );
 
 /// The external authentication service returned 403.
-pub const AUTH_DENIED: Answer = Answer::error(
-    StatusCode::FORBIDDEN,
-    "auth_denied",
-    "the route's authentication service denied this request",
-);
+pub const AUTH_DENIED: Answer =
+    Answer::error(StatusCode::FORBIDDEN, "auth_denied", "the route's authentication service denied this request");
 
 /// The external authentication service is unreachable or returned an unexpected status.
 pub const AUTH_FAILED: Answer = Answer::error(

@@ -1,4 +1,4 @@
-//! A backend that says what it got.
+//! An echo backend that reports the request it received.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

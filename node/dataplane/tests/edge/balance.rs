@@ -1,4 +1,4 @@
-//! Which endpoints get requests: ejection, limits, affinity, topology.
+//! Load balancing: ejection, limits, affinity and topology.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -11,10 +11,10 @@ use meshgate_core::snapshot::{AppProtocol, Resource, Service, SessionAffinity, T
 
 use crate::backend::Backend;
 use crate::client::{Client, get, until};
+use crate::flaky_backend::{Act, Shaky};
 use crate::http::{one, one_with};
 use crate::mesh::{Mesh, Options};
 use crate::resources::{prefix, service_key};
-use crate::shaky::{Act, Shaky};
 
 /// Changes what is declared of Service `a`.
 fn declare(mesh: &mut Mesh, change: impl FnOnce(&mut Service)) {

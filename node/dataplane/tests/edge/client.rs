@@ -1,4 +1,4 @@
-//! Clients: hyper's for what is well-formed, bytes for what is not.
+//! Test clients: hyper for well-formed requests, raw bytes for malformed ones.
 
 use std::net::SocketAddr;
 use std::time::Duration;

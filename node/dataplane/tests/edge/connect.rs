@@ -1,4 +1,4 @@
-//! WebSockets over HTTP/2 (RFC 8441), at the client's end and at the pod's.
+//! WebSockets over HTTP/2 (RFC 8441), from the client and to the pod.
 
 use std::net::SocketAddr;
 
@@ -11,8 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::backend::{Backend, Speaks};
 use crate::client::{PATIENCE, until};
 use crate::h2c::{Pod, connect, exactly, next, send};
+use crate::paths::Way;
 use crate::upgrade::{WEBSOCKET, ask, rest, switching};
-use crate::ways::Way;
 
 /// Opens a WebSocket over HTTP/2.
 async fn open(address: SocketAddr, path: &str, protocol: &'static str) -> (Response<RecvStream>, SendStream<Bytes>) {

@@ -1,4 +1,4 @@
-//! CORS: preflights are answered here, other responses say what the rule allows.
+//! CORS: local replies to preflights, and CORS headers on other responses.
 
 use bytes::Bytes;
 use http::Method;

@@ -1,4 +1,4 @@
-//! The end of an edge.
+//! Graceful shutdown of the edge.
 
 use std::sync::Arc;
 

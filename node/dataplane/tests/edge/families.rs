@@ -1,4 +1,4 @@
-//! Pods with IPv6 addresses, behind a Gateway with one of IPv4: requests, connections and datagrams.
+//! IPv6 pods behind an IPv4 Gateway: requests, connections and datagrams.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use crate::backend::{Backend, Speaks};
 use crate::client::Client;
 use crate::layer4::{self, exchanged};
 use crate::mesh::Options;
+use crate::paths::Way;
 use crate::tunnel::{Wire, host_of};
 use crate::udp;
-use crate::ways::Way;
 
 const SIX: &str = "[::1]:0";
 

@@ -1,4 +1,4 @@
-//! HTTP/2 clients that attack with frames, each written by hand.
+//! HTTP/2 flood limits, tested with raw frames.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use crate::backend::Backend;
 use crate::client::{Client, PATIENCE, until};
 use crate::mesh::{Options, impatient};
-use crate::ways::Way;
+use crate::paths::Way;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;

@@ -1,5 +1,5 @@
-//! HTTP/2 pods that end their connections under load, as they do when they are rolled out or have served
-//! enough: no request fails, not even those that may not be repeated.
+//! HTTP/2 pods that send GOAWAY under load, as in a rollout or at a request limit. No request may fail, not even one
+//! that is not idempotent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,8 +10,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::client::Client;
+use crate::paths::Way;
 use crate::serving::{Serving, serving};
-use crate::ways::Way;
 
 /// Requests that a connection serves.
 const SERVED: usize = 25;

@@ -9,8 +9,8 @@ use meshgate_core::snapshot::{
 
 use crate::client::{PATIENCE, until};
 use crate::h2c::{Pod, STREAMS, connect, exactly, next, send};
+use crate::paths::Way;
 use crate::resources::{Resources, prefix, route_key, rule};
-use crate::ways::Way;
 
 pub fn call(path: &str) -> Request<()> {
     Request::builder()

@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use crate::client::{Answer, Client, PATIENCE, until};
 use crate::grpc::grpc_route;
 use crate::h2c::Pod;
+use crate::paths::Way;
 use crate::resources::{filtered, prefix};
-use crate::ways::Way;
 
 const BINARY: &str = "application/grpc-web+proto";
 const TEXT: &str = "application/grpc-web-text+proto";

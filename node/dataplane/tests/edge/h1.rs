@@ -13,9 +13,9 @@ use crate::backend::Backend;
 use crate::client::{PATIENCE, raw, read_to_end, until};
 use crate::http::{one, one_with};
 use crate::mesh::{Mesh, Options, impatient};
+use crate::paths::Way;
 use crate::resources::prefix;
 use crate::serving::serving;
-use crate::ways::Way;
 
 /// Reads until what was read ends so.
 async fn read_until(stream: &mut TcpStream, end: &str) -> String {

@@ -1,4 +1,4 @@
-//! HTTP/2 frame by frame: a client, and a pod that speaks gRPC's share of it.
+//! A client and a minimal gRPC pod that work with single HTTP/2 frames.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! What well-behaved clients and backends see.
+//! Basic proxying between well-behaved clients and backends.
 
 use std::net::SocketAddr;
 use std::time::Duration;

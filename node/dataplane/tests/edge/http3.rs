@@ -1,4 +1,4 @@
-//! HTTP/3 at the edge, with a client that speaks it.
+//! HTTP/3 at the edge, tested with a real client.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use rustls_pki_types::CertificateDer;
 
 use crate::backend::Backend;
 use crate::client::{Answer, Client, PATIENCE, until};
+use crate::flaky_backend::{Act, Shaky};
 use crate::interim::Hinting;
 use crate::log::{Log, lines};
 use crate::mesh::Options;
-use crate::shaky::{Act, Shaky};
 use crate::tls::{client, connect as over_tcp, two_hosts};
 use crate::tls_clients::{Authority, start, trust};
 

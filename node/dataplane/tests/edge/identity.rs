@@ -1,4 +1,4 @@
-//! Who speaks on the streams of other peers, through the real tunnel.
+//! Verification of the source identity of inbound streams, through the real tunnel.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

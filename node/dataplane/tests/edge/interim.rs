@@ -1,4 +1,4 @@
-//! What comes before an answer: interim responses, and the 100 that a client waits for.
+//! Interim (1xx) responses and `Expect: 100-continue`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use crate::backend::{Backend, Speaks};
 use crate::client::{Client, PATIENCE, raw, read_to_end};
 use crate::grpc::answer;
 use crate::h2c::{Pod, connect, exactly, send};
+use crate::paths::Way;
 use crate::serving::{Serving, serving};
 use crate::upgrade::read_head;
-use crate::ways::Way;
 
 /// A pod that says hints before it answers; the answer to `/wait` waits to be asked for.
 pub struct Hinting {

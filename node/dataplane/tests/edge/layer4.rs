@@ -1,4 +1,4 @@
-//! TCP connections: both ways, their ends, their weights, and pods that take none.
+//! TCP routes: relaying, closing, backend weights, and pods that refuse connections.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Listeners come and go with the table.
+//! Listeners open and close as the table changes.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;

@@ -1,20 +1,22 @@
-//! The edge and the proxy on real sockets of the loopback: clients of our own on one side,
-//! backends of our own on the other.
+//! Integration tests of the edge and the proxy, with test clients and backends on loopback sockets.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod access_filters;
 mod backend;
+mod backend_tls;
+mod backend_tls_streams;
 mod balance;
 mod client;
 mod connect;
 mod cors;
 mod drain;
 mod families;
+mod flaky_backend;
 mod flood;
 mod goaway;
 mod grpc;
 mod grpc_web;
-mod guards;
 mod h1;
 mod h2c;
 mod hostile;
@@ -27,17 +29,15 @@ mod listeners;
 mod log;
 mod mesh;
 mod mirror;
+mod paths;
 mod policy;
-mod proxied;
+mod proxy_protocol;
 mod resources;
 mod retries;
 mod retry;
 mod revoked;
-mod secure;
-mod secure_streams;
 mod serving;
 mod sessions;
-mod shaky;
 mod stream;
 mod timeouts;
 mod tls;
@@ -47,9 +47,8 @@ mod tls_routes;
 mod tls_sessions;
 mod tls_wire;
 mod traces;
-mod trusted;
+mod trusted_proxies;
 mod tunnel;
 mod udp;
 mod upgrade;
-mod ways;
 mod wire;

@@ -1,4 +1,4 @@
-//! One node's edge with its table in the test's hand.
+//! The test harness: one node's edge, with a table that the test controls.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,4 +1,4 @@
-//! Copies of requests for other Services.
+//! Request mirroring.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,10 +9,10 @@ use meshgate_core::snapshot::{AppProtocol, BackendTarget, Filter, HeaderModifier
 
 use crate::backend::Backend;
 use crate::client::{Client, until};
+use crate::flaky_backend::{Act, Shaky};
 use crate::http::{one, one_with};
 use crate::mesh::{Direct, Options};
 use crate::resources::{prefix, service_key};
-use crate::shaky::{Act, Shaky};
 use crate::tunnel::host;
 
 fn to(service: &str, numerator: u32, denominator: u32) -> Filter {

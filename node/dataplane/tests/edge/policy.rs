@@ -1,4 +1,4 @@
-//! AuthorizationPolicies for what comes through a Gateway: requests, connections, and what lasts.
+//! AuthorizationPolicies for traffic through a Gateway: requests, connections, and revocation of long-lived streams.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,16 +20,16 @@ use tokio::net::TcpStream;
 
 use crate::backend::Backend;
 use crate::client::{Client, PATIENCE};
+use crate::flaky_backend::{Act, Shaky};
 use crate::http::one_with;
 use crate::identity::{Far, echoes, header};
 use crate::layer4::{self, Echo};
 use crate::log::{Log, lines};
 use crate::mesh::{Direct, Mesh, Options};
+use crate::paths::Way;
 use crate::resources::{Resources, prefix};
-use crate::shaky::{Act, Shaky};
 use crate::tunnel::Wire;
 use crate::upgrade::{WEBSOCKET, ask, switching};
-use crate::ways::Way;
 use crate::{grpc, h2c, udp};
 
 pub fn allow(mesh: &mut Mesh, name: &str, target: AuthorizationTarget, rules: Vec<AuthorizationRule>) {
@@ -131,7 +131,7 @@ async fn what_is_for_a_new_pod_waits_until_policies_can_judge_it() {
     let mut client = Client::h1(address).await;
     let answer = client.get("http://s/").await;
     assert_eq!((answer.status.as_u16(), a.requests()), (403, 0), "it never came to be known");
-    assert!(answer.text().starts_with("denied_unknown_pod: ") && answer.text().contains("the Pod exists"));
+    assert!(answer.text().starts_with("denied_unknown_pod: ") && answer.text().contains("the EndpointSlice exists"));
     let begun = Instant::now();
     let answer = client.get("http://s/soon").await;
     assert!(answer.status == 504 && begun.elapsed() < Duration::from_secs(1), "{}", answer.text());

@@ -1,4 +1,4 @@
-//! Resources made by hand.
+//! Builders for test resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,4 @@
-//! What a rule's `retry` does.
+//! Retries that a rule's `retry` configures.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use meshgate_core::snapshot::{AppProtocol, Retry, Rule, Timeouts};
 
 use crate::backend::Backend;
 use crate::client::{Answer, Client, until};
+use crate::flaky_backend::{Act, Shaky};
 use crate::http::{one, one_with};
 use crate::mesh::{Direct, Mesh, Options};
 use crate::resources::prefix;
-use crate::shaky::{Act, Shaky};
 use crate::tunnel::host_of;
 
 fn retry(attempts: u32, codes: &[u16]) -> Retry {

@@ -1,4 +1,4 @@
-//! What happens when endpoints refuse or break off.
+//! Default retries when endpoints refuse or abort a request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What is said of requests that the peer of a pod's node ends.
+//! Reporting of requests that the destination pod's peer revokes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 
 use crate::backend::Backend;
 use crate::client::PATIENCE;
+use crate::flaky_backend::{Act, Shaky};
 use crate::http::one_with;
 use crate::identity::Far;
 use crate::layer4::Echo;
@@ -16,7 +17,6 @@ use crate::log::{Log, lines};
 use crate::mesh::Options;
 use crate::policy::{lead, pods};
 use crate::resources::prefix;
-use crate::shaky::{Act, Shaky};
 use crate::tunnel::Wire;
 
 #[tokio::test]

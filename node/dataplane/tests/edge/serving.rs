@@ -1,4 +1,4 @@
-//! Pods of the tests: a socket that hands each connection to a function.
+//! A test pod: a listener that passes each connection to a function.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,4 @@
-//! Persistent sessions: clients come back to the endpoint that answered them first.
+//! Session persistence: clients return to the endpoint that served them first.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

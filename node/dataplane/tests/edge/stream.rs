@@ -1,4 +1,4 @@
-//! Bodies as streams: nothing is kept of what is not taken, and what is cut off does not look whole.
+//! Streaming bodies: backpressure works, and a truncated body never looks complete.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -19,9 +19,9 @@ use tokio::sync::Notify;
 
 use crate::client::{Client, PATIENCE, raw, until};
 use crate::h2c::{connect, next, send};
+use crate::paths::Way;
 use crate::serving::{Serving, serving};
 use crate::upgrade::read_head;
-use crate::ways::Way;
 
 /// Bytes of a large body.
 const LARGE: usize = 256 * 1024 * 1024;

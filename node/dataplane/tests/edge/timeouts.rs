@@ -1,4 +1,4 @@
-//! What a rule's timeouts do.
+//! The timeouts of a rule.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -10,10 +10,10 @@ use tokio::net::TcpStream;
 
 use crate::backend::Backend;
 use crate::client::{Client, get, read_to_end, until};
+use crate::flaky_backend::{Act, Shaky};
 use crate::http::one;
 use crate::mesh::Mesh;
 use crate::resources::prefix;
-use crate::shaky::{Act, Shaky};
 
 async fn timed(request: Option<u64>, backend_request: Option<u64>, act: Act) -> (Mesh, SocketAddr, Shaky) {
     let (a, shaky) = (Backend::start("a").await, Shaky::start(&[act]).await);

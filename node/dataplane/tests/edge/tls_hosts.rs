@@ -1,4 +1,4 @@
-//! The TLS hosts of an IngressClass come, change and go one by one, while their Gateway stays.
+//! TLS hosts of an IngressClass are added, changed and removed while their Gateway stays.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! TLS listeners: one port for HTTPS, TLS that ends here, and TLS that ends at the pod.
+//! TLS listeners: HTTPS, TLS termination and TLS passthrough on one port.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Which certificate, which version, which session: what a listener offers, and when it changes.
+//! Certificate selection, TLS versions and session resumption, also across listener changes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

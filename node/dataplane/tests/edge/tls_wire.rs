@@ -1,4 +1,4 @@
-//! What clients send in place of a good ClientHello.
+//! Malformed and unusual ClientHello messages.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Spans, as a collector gets them.
+//! Trace spans, as an OpenTelemetry collector receives them.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Requests for pods of other nodes, through a tunnel without a wire and through the real one.
+//! Requests to pods of other nodes, through an in-memory tunnel and through the real one.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

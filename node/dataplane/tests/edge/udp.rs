@@ -1,4 +1,4 @@
-//! UDP flows: by client, by weight, to pods that are gone, and through the tunnel.
+//! UDP flows: client affinity, backend weights, unreachable pods, and the tunnel.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Connections that stop speaking HTTP, directly and through the tunnel.
+//! Protocol upgrades, directly and through the tunnel.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use tokio::net::TcpStream;
 use crate::client::{PATIENCE, raw, until};
 use crate::http::one_with;
 use crate::mesh::Options;
+use crate::paths::Way;
 use crate::resources::prefix;
 use crate::serving::{Serving, serving};
-use crate::ways::Way;
 
 /// A pod that switches protocols. What is sent is echoed, and `bye` follows the end; where the path
 /// ends in `first`, it speaks and ends first, and then reads on.

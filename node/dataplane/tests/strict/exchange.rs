@@ -1,5 +1,4 @@
-//! A client of bytes: sends a case, then an ordinary request on the same connection, and reads all
-//! answers.
+//! A raw client: sends a test case, then an ordinary request on the same connection, and reads all responses.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the edge does not refuse yet, or refuses in another way than it should.
+//! Known gaps: input that the edge does not refuse yet, or refuses in the wrong way.
 
 const DROPPED: &str = "the URI drops a fragment before anyone sees it; what is matched is what is forwarded";
 

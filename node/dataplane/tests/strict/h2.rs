@@ -1,4 +1,4 @@
-//! Malformed HTTP/2 requests (RFC 9113 8.1.1, 8.2, 8.3), and what becomes of good ones in HTTP/1.1.
+//! Malformed HTTP/2 requests (RFC 9113 8.1.1, 8.2, 8.3), and the translation of valid ones to HTTP/1.1.
 
 use crate::h2_wire::{Reply, Request, send};
 use crate::run::{Bench, Way, compare, has_all, unknown_gaps};

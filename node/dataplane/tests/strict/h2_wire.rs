@@ -1,4 +1,4 @@
-//! HTTP/2 by hand: frames and field blocks with whatever bytes (RFC 9113, RFC 7541).
+//! Builds raw HTTP/2 frames and field blocks with arbitrary bytes (RFC 9113, RFC 7541).
 
 use std::net::SocketAddr;
 use std::time::Duration;

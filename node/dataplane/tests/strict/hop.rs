@@ -1,4 +1,4 @@
-//! What belongs to one connection only (RFC 9110 7.6).
+//! Hop-by-hop headers (RFC 9110 7.6).
 
 use crate::run::{Want, case, run};
 use Want::{Closed, One, Refused};

@@ -1,4 +1,4 @@
-//! One authority a request (RFC 9110 7.2, RFC 9112 3.2).
+//! Each request has exactly one authority (RFC 9110 7.2, RFC 9112 3.2).
 
 use crate::run::{Want, case, run};
 use Want::{One, Refused};

@@ -1,5 +1,5 @@
-//! How strictly the edge reads HTTP: bytes of our own on one side, a backend that records the
-//! bytes that it gets on the other. A case is refused, or arrives as exactly one clean request.
+//! Strictness of HTTP parsing. A raw client sends each case, and a backend records the bytes that it receives. A case
+//! must be refused, or arrive as exactly one clean request.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 

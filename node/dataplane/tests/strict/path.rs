@@ -1,4 +1,4 @@
-//! What is matched is what is forwarded (RFC 3986 6.2.2).
+//! Path normalization: the path that is matched is the path that is forwarded (RFC 3986 6.2.2).
 
 use crate::run::{Want, case, run};
 use Want::{One, Refused};

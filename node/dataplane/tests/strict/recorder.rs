@@ -1,4 +1,4 @@
-//! A backend that records what it gets, byte by byte, and reads it more strictly than any server.
+//! A backend that records the bytes it receives, and parses them more strictly than any real server.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

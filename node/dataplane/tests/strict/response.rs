@@ -1,5 +1,4 @@
-//! What a backend must not be able to do to clients: framing of responses, and connections that
-//! are used again (RFC 9112 6.3 and 9.2, RFC 9110 15.2).
+//! A faulty backend must not harm clients: response framing and connection reuse (RFC 9112 6.3 and 9.2, RFC 9110 15.2).
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! What a backend that speaks HTTP/2 must not be able to do to clients (RFC 9113 8.1 and 8.2), frame by
-//! frame. Whatever it does, the next request on the client's connection is answered right.
+//! A faulty HTTP/2 backend must not harm clients (RFC 9113 8.1 and 8.2). Whatever frames it sends, the next request on
+//! the client's connection gets the correct response.
 
 use std::net::SocketAddr;
 

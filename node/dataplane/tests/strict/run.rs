@@ -1,4 +1,4 @@
-//! Runs the cases of a class against an edge, to a backend of its own node and through a tunnel.
+//! Runs a set of cases against an edge, both to a local backend and through a tunnel.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

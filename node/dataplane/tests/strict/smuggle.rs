@@ -1,4 +1,4 @@
-//! Request framing: who reads it another way sees another request (RFC 9112 6, RFC 9110 10.1.1).
+//! Request smuggling: framing that two parsers could read differently (RFC 9112 6, RFC 9110 10.1.1).
 
 use crate::run::{Case, Want, case, run};
 use Want::{Closed, One, Refused};

@@ -390,7 +390,9 @@ fn may_repeat(failed: &SendError, safe: bool) -> bool {
 fn answered(sent: Result<Response<PooledBody>, SendError>, unsent: bool) -> Result<Response<Body>, BodyError> {
     match sent {
         // The tunnel does not carry the HTTP version, so this faulty framing can only be detected here (RFC 9112 6.1).
-        Ok(response) if response.version() == Version::HTTP_10 && response.headers().contains_key(TRANSFER_ENCODING) => {
+        Ok(response)
+            if response.version() == Version::HTTP_10 && response.headers().contains_key(TRANSFER_ENCODING) =>
+        {
             Err(Garbled("Transfer-Encoding in HTTP/1.0".into()).into())
         }
         Ok(response) => Ok(response.map(|body| body.boxed_unsync())),

@@ -277,8 +277,18 @@ impl ProxyMetrics {
             "Temporary ejections of endpoints from load balancing after consecutive failures",
             &self.ejections.family(),
         );
-        family(registry, "meshgate_picks", "Endpoints picked by the load balancer, by how they are reached", &self.picks);
-        family(registry, "meshgate_tls_handshake_failures", "Failed TLS handshakes with clients, by reason", &self.handshakes);
+        family(
+            registry,
+            "meshgate_picks",
+            "Endpoints picked by the load balancer, by how they are reached",
+            &self.picks,
+        );
+        family(
+            registry,
+            "meshgate_tls_handshake_failures",
+            "Failed TLS handshakes with clients, by reason",
+            &self.handshakes,
+        );
         registry.register("meshgate_connections_active", "Open client connections", self.connections.clone());
     }
 

@@ -1,4 +1,4 @@
-//! The same pod, reached directly and through a real tunnel: nothing may depend on the way.
+//! Reaches one pod both directly and through a real tunnel, so tests can check that the path makes no difference.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A backend that fails as it is told: a script of answers, the last one for ever.
+//! A backend that follows a script of responses and failures, and repeats the last step.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Proxies in front of the edge: whom it believes about clients.
+//! Trusted proxies: whose forwarding headers the edge accepts.
 
 use std::time::Duration;
 

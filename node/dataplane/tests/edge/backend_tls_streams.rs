@@ -13,11 +13,11 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
+use crate::backend_tls::{Authority, acceptor, bundle_key, policy, secure, show};
 use crate::client::until;
 use crate::layer4::{exchanged, listening, stream_route};
 use crate::mesh::{Mesh, Options, context};
 use crate::resources::{Resources, listener};
-use crate::secure::{Authority, acceptor, bundle_key, policy, secure, show};
 use crate::serving::{Serving, serving};
 use crate::tls::{certificate, connect, keep};
 use crate::tunnel::Wire;

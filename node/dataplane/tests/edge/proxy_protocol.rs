@@ -14,12 +14,12 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use crate::backend::Backend;
+use crate::backend_tls::{Authority, acceptor, bundle_key, policy, secure};
 use crate::client::{Client, raw};
 use crate::http::one_with;
 use crate::layer4::{self, exchanged};
 use crate::mesh::{Mesh, Options, context};
 use crate::resources::{Resources, prefix, service_key};
-use crate::secure::{Authority, acceptor, bundle_key, policy, secure};
 use crate::serving::{Serving, serving};
 use crate::tunnel::Wire;
 use crate::udp;

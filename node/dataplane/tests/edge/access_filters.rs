@@ -1,4 +1,4 @@
-//! What a rule asks of requests before they are sent anywhere.
+//! Access filters: the checks that a request must pass before it is forwarded.
 
 use std::net::SocketAddr;
 
