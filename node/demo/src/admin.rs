@@ -1,4 +1,4 @@
-//! The peers' admin API as the demo asks it: every call bounded, a dead peer is an answer too.
+//! A client for the peers' admin API. Every call has a timeout, because a peer may be down.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use tonic::transport::{Channel, Endpoint};
 use super::client::Ask;
 use super::fleet::Node;
 
-/// A call that takes longer is a peer that does not answer.
+/// The timeout of one call.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// What a peer may add to the time that a `Wait` asks for.
+/// Extra time for a `Wait` call, beyond the timeout in its request.
 const WAIT_SLACK: Duration = Duration::from_secs(2);
 
 /// The admin API of one node.
@@ -31,11 +31,11 @@ impl Admin {
     /// Connects at the first call, and again after a failure.
     ///
     /// # Errors
-    /// None that depends on the peer.
+    /// The node's address is not a valid URL.
     pub fn new(node: Node, ports: Ports) -> anyhow::Result<Self> {
         let address = node.at(ports.admin);
         let channel = Endpoint::from_shared(format!("http://{address}"))
-            .with_context(|| format!("{address} is no address"))?
+            .with_context(|| format!("{address} is not a valid address"))?
             .connect_timeout(TIMEOUT)
             .connect_lazy();
         Ok(Admin { node, ports, client: AdminClient::new(channel) })
@@ -46,7 +46,7 @@ impl Admin {
         self.node
     }
 
-    /// Does the peer call itself ready?
+    /// Whether the peer reports that it is ready.
     pub async fn ready(&self) -> bool {
         let ask = Ask::get(self.node.at(self.ports.metrics), self.node.name, "/readyz");
         matches!(tokio::time::timeout(TIMEOUT, ask.send()).await, Ok(Ok(answer)) if answer.status.is_success())
@@ -59,53 +59,53 @@ impl Admin {
     ) -> anyhow::Result<T> {
         let answer = tokio::time::timeout(limit, call)
             .await
-            .with_context(|| format!("{} does not answer within {limit:?}", self.node.name))?;
+            .with_context(|| format!("{} did not respond within {limit:?}", self.node.name))?;
         match answer {
             Ok(answer) => Ok(answer.into_inner()),
             Err(status) => anyhow::bail!("{}: {} ({})", self.node.name, status.message(), status.code()),
         }
     }
 
-    /// The peer in short.
+    /// The peer's status summary.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The call fails or times out.
     pub async fn status(&self) -> anyhow::Result<GetStatusResponse> {
         let mut client = self.client.clone();
         self.bounded(TIMEOUT, client.get_status(GetStatusRequest {})).await
     }
 
-    /// Who leads, as the peer knows it.
+    /// The current leader, as this peer knows it.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The call fails or times out.
     pub async fn leader(&self) -> anyhow::Result<GetLeaderResponse> {
         let mut client = self.client.clone();
         self.bounded(TIMEOUT, client.get_leader(GetLeaderRequest {})).await
     }
 
-    /// The routes it serves.
+    /// The routes that the peer serves.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The call fails or times out.
     pub async fn routes(&self) -> anyhow::Result<Vec<Route>> {
         let mut client = self.client.clone();
         Ok(self.bounded(TIMEOUT, client.list_routes(ListRoutesRequest::default())).await?.routes)
     }
 
-    /// What is wrong with which object.
+    /// The findings for all objects.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The call fails or times out.
     pub async fn findings(&self) -> anyhow::Result<Vec<Finding>> {
         let mut client = self.client.clone();
         Ok(self.bounded(TIMEOUT, client.list_findings(ListFindingsRequest::default())).await?.findings)
     }
 
-    /// Waits until what the source holds now is live everywhere.
+    /// Waits until the current version of an object is live on all peers.
     ///
     /// # Errors
-    /// No answer, or a refusal; a timeout is a result.
+    /// The call fails. A wait that times out is reported in the response instead.
     pub async fn wait(&self, request: WaitRequest) -> anyhow::Result<WaitResponse> {
         let limit = Duration::from_millis(request.timeout_ms) + WAIT_SLACK;
         let mut client = self.client.clone();

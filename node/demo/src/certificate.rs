@@ -1,4 +1,4 @@
-//! A fresh certificate for the examples: no private key is worth keeping in a repository.
+//! Generates a certificate for the examples at each start, so that the demo needs no stored private key.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -8,9 +8,9 @@ use base64::engine::general_purpose::STANDARD;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, date_time_ymd};
 use rustls_pki_types::CertificateDer;
 
-/// Allowance for clocks that differ.
+/// Allowance for clock skew.
 const BEFORE: Duration = Duration::from_secs(3600);
-/// How long a certificate is good for; the demo ends earlier.
+/// The certificate's lifetime, which is longer than any run of the demo.
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// A self-signed certificate (EC P-256) with its key.
@@ -24,10 +24,10 @@ pub struct Fresh {
 }
 
 impl Fresh {
-    /// A certificate for these names; the first one is its subject as well.
+    /// Generates a certificate for `names`. The first name is also its subject.
     ///
     /// # Errors
-    /// A name that is none, or a clock before 1970.
+    /// A name is invalid, or the clock is before 1970.
     pub fn new(names: &[&str]) -> anyhow::Result<Self> {
         let key = KeyPair::generate()?;
         let all: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();

@@ -1,4 +1,4 @@
-//! A small HTTP client: one connection a request, every step bounded.
+//! A small HTTP client with a timeout, which opens one connection for each request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use super::echo::Echo;
 use super::via::Via;
 
-/// Everything from connect to the body's last byte.
+/// The timeout from connecting to the last byte of the body.
 const TIMEOUT: Duration = Duration::from_secs(6);
 /// The longest body that is read.
 const MAX_BODY: usize = 1 << 20;
@@ -25,14 +25,14 @@ const MAX_BODY: usize = 1 << 20;
 /// How a request reaches its address.
 #[derive(Clone, Debug, Default)]
 pub enum Transport {
-    /// HTTP/1.1 in the clear.
+    /// HTTP/1.1 without TLS.
     #[default]
     Plain,
     /// TLS with the host as server name; ALPN offers what the configuration lists.
     Tls(Arc<ClientConfig>),
 }
 
-/// A request to be made.
+/// A request to send.
 #[derive(Clone, Debug)]
 pub struct Ask {
     /// Where to connect.
@@ -43,7 +43,7 @@ pub struct Ask {
     pub path: String,
     /// Further headers.
     pub headers: Vec<(String, String)>,
-    /// In the clear or not.
+    /// Plain text or TLS.
     pub transport: Transport,
 }
 
@@ -67,22 +67,22 @@ impl Ask {
         self
     }
 
-    /// `shop.example/cart` or `https://shop.example/cart`, as it is shown.
+    /// The URL for display: `shop.example/cart` or `https://shop.example/cart`.
     pub fn shown(&self) -> String {
         let scheme = if matches!(self.transport, Transport::Tls(_)) { "https://" } else { "" };
         format!("{scheme}{}{}", self.host, self.path)
     }
 
-    /// Makes the request.
+    /// Sends the request and reads the whole response.
     ///
     /// # Errors
-    /// No connection, no valid certificate, no answer in time.
+    /// The connection fails, the certificate is invalid, or the request times out.
     pub async fn send(&self) -> anyhow::Result<Answer> {
         let start = Instant::now();
         let work = self.exchange();
         let mut answer = tokio::time::timeout(TIMEOUT, work)
             .await
-            .with_context(|| format!("no answer within {} s", TIMEOUT.as_secs()))??;
+            .with_context(|| format!("no response within {} s", TIMEOUT.as_secs()))??;
         answer.took = start.elapsed();
         Ok(answer)
     }
@@ -90,12 +90,13 @@ impl Ask {
     async fn exchange(&self) -> anyhow::Result<Answer> {
         let stream =
             TcpStream::connect(self.address).await.with_context(|| format!("cannot connect to {}", self.address))?;
-        // Only latency suffers without it.
+        // An error here only costs latency.
         let _ = stream.set_nodelay(true);
         match &self.transport {
             Transport::Plain => self.http1(stream).await,
             Transport::Tls(config) => {
-                let name = ServerName::try_from(self.host.clone()).context("host is no server name")?;
+                let name =
+                    ServerName::try_from(self.host.clone()).context("the host is not a valid TLS server name")?;
                 let connector = tokio_rustls::TlsConnector::from(Arc::clone(config));
                 let stream = connector.connect(name, stream).await.context("TLS handshake")?;
                 if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
@@ -134,7 +135,7 @@ impl Ask {
     }
 }
 
-/// Runs the connection until the exchange is through; no task outlives the request.
+/// Drives the connection until the exchange is complete, so that no task outlives the request.
 async fn drive<E: std::error::Error + Send + Sync + 'static>(
     connection: impl Future<Output = Result<(), E>>,
     exchange: impl Future<Output = anyhow::Result<Answer>>,
@@ -143,13 +144,13 @@ async fn drive<E: std::error::Error + Send + Sync + 'static>(
     tokio::select! {
         biased;
         answer = &mut exchange => answer,
-        // The connection may end just before its last answer is read.
+        // The connection may close just before its response is read.
         ended = &mut connection => match tokio::time::timeout(TIMEOUT, exchange).await {
             Ok(Ok(answer)) => Ok(answer),
             Ok(Err(error)) => Err(error),
             Err(_) => match ended {
                 Err(error) => Err(error.into()),
-                Ok(()) => bail!("the connection was closed without an answer"),
+                Ok(()) => bail!("the connection was closed without a response"),
             },
         },
     }
@@ -164,18 +165,18 @@ async fn read(response: http::Response<hyper::body::Incoming>) -> anyhow::Result
     Ok(Answer { status: head.status, version: head.version, headers: head.headers, body, took: Duration::ZERO })
 }
 
-/// An answer, read to its end.
+/// A complete response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// Status.
     pub status: StatusCode,
-    /// Version of HTTP that was spoken.
+    /// The HTTP version.
     pub version: Version,
     /// Headers.
     pub headers: HeaderMap,
     /// Body.
     pub body: Bytes,
-    /// From before the connect to after the last byte.
+    /// The time from connecting to the last byte.
     pub took: Duration,
 }
 
@@ -185,18 +186,19 @@ impl Answer {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
-    /// What the peer says about the way; `None` without a valid header.
+    /// The parsed `x-meshgate-via` header, or `None` if it is missing or invalid.
     pub fn via(&self) -> Option<Via> {
         self.header("x-meshgate-via").parse().ok()
     }
 
-    /// What the echo backend saw.
+    /// Parses the body as the report of an echo backend.
     ///
     /// # Errors
-    /// Any other status than 200, or a body that no echo backend wrote.
+    /// The status is not 200, or the body is not from an echo backend.
     pub fn echo(&self) -> anyhow::Result<Echo> {
-        ensure!(self.status == StatusCode::OK, "answered {}: {}", self.status, self.excerpt());
-        serde_json::from_slice(&self.body).with_context(|| format!("no echo backend wrote this: {}", self.excerpt()))
+        ensure!(self.status == StatusCode::OK, "got status {}: {}", self.status, self.excerpt());
+        serde_json::from_slice(&self.body)
+            .with_context(|| format!("not a response of an echo backend: {}", self.excerpt()))
     }
 
     /// The body's first line, shortened.
@@ -209,7 +211,7 @@ impl Answer {
 /// A TLS configuration that trusts one certificate and offers these protocols.
 ///
 /// # Errors
-/// The certificate can't be a trust anchor.
+/// The certificate cannot be used as a trust anchor.
 pub fn trusting(certificate: &CertificateDer<'static>, alpn: &[&[u8]]) -> anyhow::Result<Arc<ClientConfig>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.clone())?;

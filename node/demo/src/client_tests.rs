@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use super::super::certificate::Fresh;
 use super::*;
 
-/// A server for one connection that answers with what it was asked.
+/// A server for one connection that echoes the request.
 async fn server(tls: Option<ServerConfig>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -1,7 +1,7 @@
-//! Echo backends: they say what reached them, and accept connections of their own node's peer only.
+//! Echo backends. They report the request that they received, and accept connections only from their own node's peer.
 //!
-//! The refusal is the demo's proof: a request that is answered by a pod of another node can only
-//! have come through that node's peer, so through the tunnel.
+//! That restriction is what the demo's proof rests on: a response from a pod of another node can only have come through
+//! that node's peer, and so through the tunnel.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -29,7 +29,7 @@ const MAX_CONNECTIONS: usize = 512;
 const MAX_BODY: usize = 1 << 20;
 /// The longest delay that a request may ask for with `?delay-ms=`.
 const MAX_DELAY: Duration = Duration::from_secs(5);
-/// Pause after an accept error (out of file descriptors), so that it can't spin.
+/// The pause after an accept error, such as running out of file descriptors, so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 /// One backend: a pod's port.
@@ -37,20 +37,20 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 pub struct Backend {
     /// Where it listens.
     pub address: SocketAddr,
-    /// The pod that it plays.
+    /// The pod that it simulates.
     pub pod: String,
     /// Its Service, `namespace/name`.
     pub service: String,
     /// The node it runs on, by name.
     pub node: String,
-    /// The same by number: only 127.n.0.1 may connect.
+    /// The node's number n. Only 127.n.0.1 may connect.
     pub number: u8,
 }
 
-/// What a backend answers.
+/// The response body of an echo backend.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Echo {
-    /// The pod that answered.
+    /// The pod that responded.
     pub pod: String,
     /// Its node.
     pub node: String,
@@ -66,7 +66,7 @@ pub struct Echo {
     pub headers: BTreeMap<String, String>,
     /// Bytes of the request's body.
     pub body_bytes: usize,
-    /// Who connected: the address of the node's own peer.
+    /// The address of the connecting peer.
     pub client: String,
 }
 
@@ -75,15 +75,15 @@ pub struct Echo {
 pub struct Counters {
     /// Connections that were accepted.
     pub accepted: AtomicU64,
-    /// Connections from elsewhere than the backend's own node, closed unread.
+    /// Connections from other nodes, which were closed unread.
     pub refused: AtomicU64,
     /// Requests that arrived.
     pub requests: AtomicU64,
-    /// Those of them that asked for a delay.
+    /// Requests that asked for a delay.
     pub slow: AtomicU64,
 }
 
-/// Running backends. They end when this is dropped.
+/// The running backends. They stop when this is dropped.
 #[derive(Debug)]
 pub struct Echoes {
     counters: Arc<Counters>,
@@ -95,7 +95,7 @@ impl Echoes {
     /// Binds and starts all backends.
     ///
     /// # Errors
-    /// An address that is in use, by name.
+    /// An address cannot be bound. The error names it.
     pub async fn start(backends: Vec<Backend>) -> anyhow::Result<Self> {
         let counters = Arc::new(Counters::default());
         let mut tasks = JoinSet::new();
@@ -108,7 +108,7 @@ impl Echoes {
         Ok(Echoes { counters, tasks, backends })
     }
 
-    /// What happened so far.
+    /// The counters so far.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
@@ -148,7 +148,7 @@ async fn accept(listener: TcpListener, backend: Arc<Backend>, counters: Arc<Coun
 }
 
 async fn serve(stream: TcpStream, from: SocketAddr, backend: Arc<Backend>, counters: Arc<Counters>) {
-    // Only latency suffers without it.
+    // An error here only costs latency.
     let _ = stream.set_nodelay(true);
     let service = service_fn(move |request: Request<Incoming>| {
         counters.requests.fetch_add(1, Ordering::Relaxed);
@@ -157,7 +157,7 @@ async fn serve(stream: TcpStream, from: SocketAddr, backend: Arc<Backend>, count
         }
         answer(request, from, Arc::clone(&backend))
     });
-    // A connection that the peer cuts is its own affair.
+    // The peer may abort a connection, which is not an error here.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
@@ -195,7 +195,7 @@ async fn answer(
         body_bytes: body.to_bytes().len(),
         client: from.to_string(),
     };
-    // One line that ends in a line feed, so that a shell's prompt starts on a new one.
+    // End with a newline, so that the shell's prompt starts on a new line.
     let Ok(mut text) = serde_json::to_vec(&echo) else {
         return Ok(respond(StatusCode::INTERNAL_SERVER_ERROR, Bytes::new()));
     };
@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     async fn echoes() -> (Echoes, SocketAddr) {
-        // An address of its own, so that tests don't meet: the port is the kernel's choice.
+        // The kernel chooses the port, so that tests do not collide.
         let free = std::net::TcpListener::bind("127.9.9.9:0").unwrap();
         let address = free.local_addr().unwrap();
         drop(free);

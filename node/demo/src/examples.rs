@@ -1,5 +1,4 @@
-//! The examples of manifests/examples/demo, carried in the program, so that a binary that was
-//! moved finds them too.
+//! The manifests of `manifests/examples/demo`. They are embedded, so the binary works outside the repository.
 
 use std::fs;
 
@@ -33,7 +32,7 @@ const FILES: [(&str, &str); 7] = [
 /// Copies the examples into the demo's own source, with a fresh certificate.
 ///
 /// # Errors
-/// A file can't be written.
+/// A file cannot be written.
 pub fn unpack(layout: &Layout) -> anyhow::Result<Fresh> {
     let fresh = Fresh::new(&[TLS_HOST])?;
     for (name, text) in FILES {
@@ -78,7 +77,7 @@ mod tests {
         let nodes = |service: &str| {
             backends.iter().filter(|one| one.service == service).map(|one| one.node.clone()).collect::<Vec<_>>()
         };
-        // The promises of `--check` count on these.
+        // The checks of `--check` rely on these.
         assert_eq!(nodes("shop/cart"), ["node-b"]);
         assert_eq!(nodes("shop/checkout"), ["node-c"]);
         assert_eq!(nodes("shop/checkout-canary"), ["node-a"]);

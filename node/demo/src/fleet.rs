@@ -1,4 +1,4 @@
-//! The three peers as three real processes: started, watched, killed, started again, ended.
+//! Supervises the three peer processes: starts, kills, restarts and stops them.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom};
@@ -42,40 +42,40 @@ impl Node {
 pub const NODES: [Node; 3] =
     [Node { name: "node-a", number: 1 }, Node { name: "node-b", number: 2 }, Node { name: "node-c", number: 3 }];
 
-/// How long running requests may go on at the end of the demo.
+/// How long requests in flight may continue when the demo stops.
 const CUT: Duration = Duration::from_secs(1);
-/// How long a peer may take to end before it is killed.
+/// How long a peer may take to exit before it is killed.
 const STOP: Duration = Duration::from_secs(3);
-/// How long a peer that died by itself stays away, so that a crash loop does not burn a core and
-/// the screen can show it.
+/// The pause before a crashed peer is restarted, so that a crash loop does not use a whole core and the screen can show
+/// the crash.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
-/// Orders that wait for one supervisor.
+/// The length of a supervisor's command queue.
 const ORDERS: usize = 4;
-/// How much of a log's end is shown.
+/// How much of the end of a log is shown.
 const TAIL_BYTES: u64 = 4096;
 const TAIL_LINES: usize = 12;
 
-/// What a supervisor is told.
+/// A command for a supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// SIGKILL; the peer stays away until [`Order::Start`].
+    /// Send SIGKILL. The peer stays down until [`Order::Start`].
     Kill,
-    /// SIGTERM; the peer stays away until [`Order::Start`].
+    /// Send SIGTERM. The peer stays down until [`Order::Start`].
     Terminate,
-    /// Start it again, at once.
+    /// Restart the peer at once.
     Start,
 }
 
 /// A peer's process as its supervisor sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
-    /// `None` while it is away.
+    /// `None` while the peer is down.
     pub pid: Option<u32>,
     /// When this process, or the last one, was started.
     pub started: Instant,
-    /// How often one was started.
+    /// The number of starts.
     pub starts: u32,
-    /// How the last one ended, in words: `signal 9`, `exit code 0`.
+    /// How the last process exited, such as `signal 9` or `exit code 0`.
     pub ended: Option<String>,
 }
 
@@ -87,7 +87,7 @@ struct Peer {
     process: watch::Receiver<Process>,
 }
 
-/// All peers. Their processes end when this is dropped, and when this process dies.
+/// All peers. Their processes stop when this is dropped, and when the demo's process dies.
 #[derive(Debug)]
 pub struct Fleet {
     peers: Vec<Peer>,
@@ -99,7 +99,7 @@ impl Fleet {
     /// Starts a process for each node.
     ///
     /// # Errors
-    /// The program can't be started, or a log can't be opened.
+    /// The program cannot be started, or a log cannot be opened.
     pub fn start(binary: &Path, layout: &Layout) -> anyhow::Result<Self> {
         let stop = CancellationToken::new();
         let (mut peers, mut supervisors) = (Vec::new(), JoinSet::new());
@@ -119,28 +119,28 @@ impl Fleet {
         self.peers.iter().find(|peer| peer.node == node).with_context(|| format!("no peer {}", node.name))
     }
 
-    /// The process of a node, now.
+    /// The current state of a node's process.
     pub fn process(&self, node: Node) -> Option<Process> {
         self.peer(node).ok().map(|peer| peer.process.borrow().clone())
     }
 
-    /// Gives an order, and returns once it is carried out: the process is gone, or a new one runs.
+    /// Sends a command, and waits until the process has exited or a new one is running.
     ///
     /// # Errors
-    /// It was not carried out in time.
+    /// That takes longer than `limit`.
     pub async fn order(&self, node: Node, order: Order, limit: Duration) -> anyhow::Result<Process> {
         let peer = self.peer(node)?;
         let mut process = peer.process.clone();
-        peer.orders.send(order).await.context("the supervisor has ended")?;
+        peer.orders.send(order).await.context("the supervisor has stopped")?;
         let wanted = order == Order::Start;
         let reached = process.wait_for(|process| process.pid.is_some() == wanted);
         let reached = tokio::time::timeout(limit, reached).await.with_context(|| {
-            format!("{}: {} took longer than {limit:?}", node.name, if wanted { "the start" } else { "its end" })
+            format!("{}: {} took longer than {limit:?}", node.name, if wanted { "starting" } else { "stopping" })
         })?;
-        Ok(reached.context("the supervisor has ended")?.clone())
+        Ok(reached.context("the supervisor has stopped")?.clone())
     }
 
-    /// Ends all peers: SIGTERM, and SIGKILL after [`STOP`].
+    /// Stops all peers with SIGTERM, and with SIGKILL after [`STOP`].
     pub async fn stop(mut self) {
         self.stop.cancel();
         while self.supervisors.join_next().await.is_some() {}
@@ -159,7 +159,7 @@ struct Launch {
 #[derive(Debug)]
 struct Running {
     child: Child,
-    /// The peer ends when its standard input does, which is when this process dies.
+    /// The peer exits when its standard input closes, which happens if the demo's process dies.
     alive: ChildStdin,
 }
 
@@ -178,7 +178,7 @@ impl Launch {
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // A terminal's Ctrl-C is for the demo, which then ends its peers in order.
+            // Only the demo gets the terminal's Ctrl-C. It then shuts its peers down gracefully.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -205,7 +205,7 @@ impl Supervisor {
                     Some(held) => held,
                     None => return end(process).await,
                 },
-                // It could not be started again; the next attempt follows.
+                // The restart failed, so try again.
                 None => false,
             };
             tokio::select! {
@@ -227,8 +227,8 @@ impl Supervisor {
         }
     }
 
-    /// Returns when the process has ended: true when that was ordered, so that it stays away.
-    /// `None` when the demo ends and the process is still there.
+    /// Waits for the process to exit. Returns true if a command caused that, so the peer must stay down. Returns `None`
+    /// if the demo stops first.
     async fn watch(&mut self, process: &mut Running) -> Option<bool> {
         let mut held = false;
         loop {
@@ -258,19 +258,20 @@ impl Supervisor {
     }
 }
 
-/// Returns at the next order to start.
+/// Waits for the next [`Order::Start`].
 async fn started(inbox: &mut mpsc::Receiver<Order>) {
     loop {
         match inbox.recv().await {
             Some(Order::Start) => return,
             Some(_) => {}
-            // Nobody gives orders any more: the demo is ending.
+            // The command channel is closed, so the demo is stopping.
             None => std::future::pending().await,
         }
     }
 }
 
-/// SIGTERM and the end of its standard input; SIGTERM again, which cuts what still runs; SIGKILL.
+/// Stops a process in three steps: SIGTERM and closing its standard input, a second SIGTERM that aborts requests in
+/// flight, and SIGKILL.
 async fn end(mut process: Running) {
     signal(&process.child, Signal::TERM);
     drop(process.alive);
@@ -279,15 +280,15 @@ async fn end(mut process: Running) {
     }
     signal(&process.child, Signal::TERM);
     if tokio::time::timeout(STOP - CUT, process.child.wait()).await.is_err() {
-        // An error means that it has just ended.
+        // An error means that the process has just exited.
         let _ = process.child.kill().await;
     }
 }
 
-/// The child is not reaped yet, so its id can't belong to another process.
+/// Sends a signal. The child has not been reaped, so its ID cannot belong to another process.
 fn signal(child: &Child, signal: Signal) {
     if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-        // An error means that it has just ended.
+        // An error means that the process has just exited.
         let _ = kill_process(pid, signal);
     }
 }
@@ -301,10 +302,10 @@ fn words(status: ExitStatus) -> String {
     }
 }
 
-/// The end of a log, for messages.
+/// The last lines of a log, for error messages.
 ///
 /// # Errors
-/// The log can't be read.
+/// The log cannot be read.
 pub fn tail(path: &Path) -> anyhow::Result<String> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
@@ -317,17 +318,17 @@ pub fn tail(path: &Path) -> anyhow::Result<String> {
 }
 
 impl Fleet {
-    /// Fails when a peer has ended, with the end of its log.
+    /// Checks that no peer has exited.
     ///
     /// # Errors
-    /// As said.
+    /// A peer has exited. The error includes the last lines of its log.
     pub fn all_alive(&self, layout: &Layout) -> anyhow::Result<()> {
         for peer in &self.peers {
             let process = peer.process.borrow().clone();
             if let Some(ended) = process.ended {
                 let log = layout.log(peer.node);
                 bail!(
-                    "{} ended while starting ({ended}); the end of its log:\n{}",
+                    "{} exited during startup ({ended}); last lines of its log:\n{}",
                     peer.node.name,
                     tail(&log).unwrap_or_else(|error| format!("(cannot read {}: {error:#})", log.display()))
                 );

@@ -1,10 +1,10 @@
-//! Tests of the supervisors, with a shell script in the place of a peer.
+//! Tests of the supervisors, with a shell script in place of a peer.
 
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
-/// A "peer" that ends at SIGTERM with code 0 and when its standard input ends with code 7.
+/// A fake peer that exits with code 0 on SIGTERM, and with code 7 when its standard input closes.
 const PATIENT: &str = "#!/bin/sh\necho started $*\ntrap 'exit 0' TERM\nwhile read -r line; do :; done\nexit 7\n";
 
 fn script(layout: &Layout, text: &str) -> PathBuf {

@@ -1,4 +1,4 @@
-//! The demo's folder: on tmpfs where there is one, gone at the end.
+//! The demo's temporary directory. It is on tmpfs if possible, and is removed at exit.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -13,18 +13,18 @@ use super::fleet::{NODES, Node};
 
 /// What the folder's name starts with.
 const PREFIX: &str = "meshgate-demo-";
-/// Held for as long as the demo lives; its absence of an owner marks a folder as left over.
+/// The lock file that a running demo holds. A directory whose lock is free is stale.
 const LOCK: &str = "lock";
 /// A younger folder may belong to a demo that has not locked it yet.
 const LEFT_OVER_AGE: Duration = Duration::from_secs(60);
-/// Edge threads a peer: three peers share the machine.
+/// Edge threads for each peer. Few, because three peers share the machine.
 const THREADS: usize = 2;
-/// Listener ports below 1024 are bound this much higher without the capability.
+/// Without `CAP_NET_BIND_SERVICE`, listener ports below 1024 are bound this much higher.
 pub const LOW_PORT_OFFSET: u16 = 10_000;
-/// Seconds that running requests may take when a peer is told to end.
+/// Seconds that requests in flight may take when a peer shuts down.
 const DRAIN_SECONDS: u32 = 5;
 
-/// The folder and what is where in it.
+/// The demo's directory and the paths in it.
 #[derive(Debug)]
 pub struct Layout {
     root: TempDir,
@@ -34,29 +34,30 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Makes the folder. With `source` that directory is served as it is, and never written to.
+    /// Creates the directory. If `source` is given, its manifests are served in place and never modified.
     ///
     /// # Errors
-    /// The folder can't be made, or `source` is not a directory.
+    /// The directory cannot be created, or `source` is not a directory.
     pub fn create(source: Option<&Path>) -> anyhow::Result<Self> {
         let base = base();
         sweep(&base, LEFT_OVER_AGE);
         let root = tempfile::Builder::new()
             .prefix(PREFIX)
             .tempdir_in(&base)
-            .with_context(|| format!("cannot make a folder in {}", base.display()))?;
-        let lock = File::create(root.path().join(LOCK)).context("cannot make the demo's lock file")?;
-        lock.try_lock().context("cannot lock the demo's folder")?;
+            .with_context(|| format!("cannot create a directory in {}", base.display()))?;
+        let lock = File::create(root.path().join(LOCK)).context("cannot create the demo's lock file")?;
+        lock.try_lock().context("cannot lock the demo's directory")?;
         for name in ["source", "run", "state", "logs"] {
             let path = root.path().join(name);
-            fs::create_dir(&path).with_context(|| format!("cannot make {}", path.display()))?;
+            fs::create_dir(&path).with_context(|| format!("cannot create {}", path.display()))?;
             fs::set_permissions(&path, Permissions::from_mode(0o700))?;
         }
         let own_source = source.is_none();
         let source = match source {
             None => root.path().join("source"),
             Some(given) => {
-                let path = fs::canonicalize(given).with_context(|| format!("no directory {}", given.display()))?;
+                let path = fs::canonicalize(given)
+                    .with_context(|| format!("cannot open the directory {}", given.display()))?;
                 ensure!(path.is_dir(), "{} is not a directory", given.display());
                 path
             }
@@ -64,7 +65,7 @@ impl Layout {
         Ok(Layout { root, source, own_source, _lock: lock })
     }
 
-    /// The folder itself.
+    /// The directory itself.
     pub fn root(&self) -> &Path {
         self.root.path()
     }
@@ -74,7 +75,7 @@ impl Layout {
         &self.source
     }
 
-    /// Is the source the demo's own copy?
+    /// Whether the source is the demo's own copy of the examples.
     pub fn own_source(&self) -> bool {
         self.own_source
     }
@@ -129,7 +130,7 @@ impl Layout {
     /// Writes the configuration of every peer.
     ///
     /// # Errors
-    /// A file can't be written.
+    /// A file cannot be written.
     pub fn write_configs(&self) -> anyhow::Result<()> {
         for node in NODES {
             let text = serde_saphyr::to_string(&self.config(node)).context("cannot write a configuration")?;
@@ -139,49 +140,49 @@ impl Layout {
         Ok(())
     }
 
-    /// Puts a file into the copied source, whole or not at all, as editors do.
+    /// Writes a file into the copied source, by an atomic rename as editors do.
     ///
     /// # Errors
-    /// The source is the user's own, or the file can't be written.
+    /// The source is the user's directory, or the file cannot be written.
     pub fn put(&self, name: &str, text: &str) -> anyhow::Result<()> {
         ensure!(self.own_source, "the demo does not write to a directory that is not its own");
         let (aside, path) = (self.root.path().join(format!("{name}.new")), self.source.join(name));
         fs::write(&aside, text).and_then(|()| fs::rename(&aside, &path)).with_context(|| format!("cannot write {name}"))
     }
 
-    /// Takes a file out of the copied source.
+    /// Removes a file from the copied source.
     ///
     /// # Errors
-    /// The source is the user's own, or there is no such file.
+    /// The source is the user's directory, or the file does not exist.
     pub fn remove(&self, name: &str) -> anyhow::Result<()> {
         ensure!(self.own_source, "the demo does not write to a directory that is not its own");
         fs::remove_file(self.source.join(name)).with_context(|| format!("cannot remove {name}"))
     }
 
-    /// Removes the folder.
+    /// Removes the directory.
     ///
     /// # Errors
-    /// Something in it can't be removed.
+    /// Something in it cannot be removed.
     pub fn close(self) -> anyhow::Result<()> {
         let path = self.root.path().to_owned();
         self.root.close().with_context(|| format!("cannot remove {}", path.display()))
     }
 }
 
-/// tmpfs where there is one: private keys lie in `run`.
+/// The parent directory. tmpfs is preferred, because `run` holds private keys.
 fn base() -> PathBuf {
     let shared = PathBuf::from("/dev/shm");
     let writable = tempfile::tempfile_in(&shared).is_ok();
     if writable { shared } else { std::env::temp_dir() }
 }
 
-/// Removes what a demo left that was killed: own folders of some age whose lock nobody holds.
+/// Removes the directories of killed demos: those of this user that are older than `age` and not locked.
 fn sweep(base: &Path, age: Duration) {
     let Ok(entries) = fs::read_dir(base) else { return };
     let own = rustix::process::geteuid().as_raw();
     for entry in entries.flatten() {
         let named = entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX));
-        // Not followed: a link is not a folder of ours.
+        // Symbolic links are not followed: the demo creates none.
         let ours = entry.metadata().is_ok_and(|meta| {
             let old = meta.modified().is_ok_and(|at| at.elapsed().is_ok_and(|passed| passed >= age));
             meta.is_dir() && meta.uid() == own && old
@@ -191,7 +192,7 @@ fn sweep(base: &Path, age: Duration) {
         }
         let Ok(lock) = File::open(entry.path().join(LOCK)) else { continue };
         if lock.try_lock().is_ok() {
-            // Whatever can't be removed stays as it was.
+            // Ignore what cannot be removed.
             let _ = fs::remove_dir_all(entry.path());
         }
     }

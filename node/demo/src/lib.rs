@@ -1,23 +1,23 @@
 //! The demo: three peers as three processes on this machine, with echo backends and the examples.
 //!
-//! `meshgate demo` shows what runs and what to try, and stays live; `--check` makes the requests
-//! itself and says for each promise whether it holds; `--dir` serves the user's own directory.
+//! `meshgate demo` shows what is running and which requests to try, then a live status. With `--check` it sends the
+//! requests itself and reports each result. With `--dir` it serves the user's own manifests.
 
 mod admin;
 mod certificate;
 mod check;
 mod client;
 mod echo;
+mod environment;
 mod examples;
 mod fleet;
 mod layout;
+mod listeners;
 mod live;
 mod manifest;
-mod places;
 mod preflight;
 mod screen;
-mod stage;
-mod tries;
+mod suggestions;
 mod via;
 mod view;
 
@@ -26,32 +26,32 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use environment::Stage;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use layout::Layout;
 use screen::Screen;
-use stage::Stage;
 
 /// Threads for the echo backends, the requests and the screen.
 const THREADS: usize = 2;
-/// How long tasks may take to end once everything was stopped.
+/// How long tasks may take to finish after everything has been stopped.
 const LAST: Duration = Duration::from_secs(1);
 
 /// Flags of `meshgate demo`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
-    /// Make the requests, print one line a promise, kill the leader, and exit with 0 or 1.
+    /// Run automatic checks of routing, live edits and failover, then exit with 0 if all pass or 1 if not.
     #[arg(long, conflicts_with = "dir")]
     pub check: bool,
-    /// Serve a directory of Kubernetes YAML of your own instead of the examples.
+    /// Serve the Kubernetes manifests in this directory instead of the examples.
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }
 
-/// Runs the demo to its end.
+/// Runs the demo until it is interrupted, or until the checks have finished.
 ///
 /// # Errors
-/// What keeps it from starting; nothing is left behind in any case.
+/// The demo cannot start. Processes and files are cleaned up in any case.
 pub fn run(options: Options) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(THREADS)
@@ -64,7 +64,7 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
 }
 
 async fn session(options: &Options) -> anyhow::Result<ExitCode> {
-    // First of all, so that Ctrl-C cleans up at any time.
+    // Install the handlers first, so that Ctrl-C always cleans up.
     let mut signals = Signals::new()?;
     let layout = Layout::create(options.dir.as_deref())?;
     let mut stage = Stage::default();
@@ -79,7 +79,7 @@ async fn session(options: &Options) -> anyhow::Result<ExitCode> {
     Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Starts everything, then shows or checks it. True when all is well.
+/// Starts everything, then shows the live screen or runs the checks. Returns false if a check failed.
 async fn play(options: &Options, layout: &Layout, stage: &mut Stage) -> anyhow::Result<bool> {
     let mut screen = Screen::stdout();
     screen.print(&["meshgate demo: starting node-a, node-b and node-c ...".to_owned()])?;
@@ -91,7 +91,7 @@ async fn play(options: &Options, layout: &Layout, stage: &mut Stage) -> anyhow::
     }
 }
 
-/// The signals that end the demo.
+/// The signals that stop the demo.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,

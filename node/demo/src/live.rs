@@ -1,4 +1,4 @@
-//! The demo as people see it: the scene once, then the live part until Ctrl-C.
+//! The interactive demo: prints the overview once, then updates the live status until Ctrl-C.
 
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
@@ -8,27 +8,27 @@ use anyhow::Context;
 use super::fleet::{Fleet, NODES};
 use super::layout::Layout;
 use super::screen::{Scene, Screen};
-use super::stage::{Access, Stage};
-use super::tries;
 use super::view::look;
+use crate::environment::{Access, Stage};
+use crate::suggestions;
 
-/// Between two looks at the peers.
+/// How often the peers are polled.
 const REFRESH: Duration = Duration::from_millis(500);
 
-/// Shows the demo; returns only when nobody reads any more.
+/// Shows the demo. Returns only when standard output is closed.
 ///
 /// # Errors
-/// The screen can't be written to.
+/// Writing to the screen fails.
 pub async fn run<W: Write>(
     layout: &Layout,
     stage: &Stage,
     access: &Access,
     screen: &mut Screen<W>,
 ) -> anyhow::Result<()> {
-    let fleet = stage.fleet.as_ref().context("no peers run")?;
+    let fleet = stage.fleet.as_ref().context("no peers are running")?;
     let (mut tries, mut routes) = (Vec::new(), Vec::new());
     if layout.own_source() {
-        tries = tries::all(&access.places, &layout.certificate());
+        tries = suggestions::all(&access.places, &layout.certificate());
     } else if let Some(first) = access.admins.first() {
         routes = first.routes().await?;
     }
@@ -44,7 +44,7 @@ pub async fn run<W: Write>(
     ignore_closed(shown)
 }
 
-/// A line for each peer that was started again since the last look.
+/// One line for each peer that was restarted since the last poll.
 fn restarts(fleet: &Fleet, known: &mut [u32; NODES.len()]) -> Vec<String> {
     let mut lines = Vec::new();
     for (node, known) in NODES.iter().zip(known) {
@@ -52,13 +52,13 @@ fn restarts(fleet: &Fleet, known: &mut [u32; NODES.len()]) -> Vec<String> {
         if let (true, Some(pid)) = (process.starts > *known, process.pid) {
             *known = process.starts;
             let ended = process.ended.unwrap_or_default();
-            lines.push(format!("  {} had ended ({ended}); started again, pid {pid}", node.name));
+            lines.push(format!("  {} exited ({ended}) and was restarted, pid {pid}", node.name));
         }
     }
     lines
 }
 
-/// A reader that went away (`| head`) ends the demo; that is no failure.
+/// A closed pipe, as with `| head`, stops the demo without an error.
 fn ignore_closed(shown: io::Result<()>) -> anyhow::Result<()> {
     match shown {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),

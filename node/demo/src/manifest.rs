@@ -1,7 +1,7 @@
-//! The little that the demo itself must know of the manifests: which echo backends they need,
-//! which ports they use, and where a TLS Secret takes a fresh certificate.
+//! Reads the few things that the demo needs from the manifests: the echo backends to start, the listener ports, and the
+//! TLS Secrets that get a generated certificate.
 //!
-//! The peers read the same files by their own, complete way; nothing here decides a route.
+//! The peers parse the same files in full. Nothing here affects routing.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::certificate::Fresh;
 use super::echo::Backend;
 use super::fleet::NODES;
 
-/// One YAML document, as far as it matters here.
+/// The fields of a YAML document that the demo uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Document {
@@ -62,7 +62,7 @@ struct Port {
 /// The documents of one file.
 ///
 /// # Errors
-/// Text that is not YAML, by line.
+/// The text is not valid YAML.
 pub fn documents(text: &str) -> anyhow::Result<Vec<Document>> {
     split(text)
         .into_iter()
@@ -71,7 +71,7 @@ pub fn documents(text: &str) -> anyhow::Result<Vec<Document>> {
         .collect()
 }
 
-/// Cuts a file at its `---` lines.
+/// Splits a file at its `---` lines.
 fn split(text: &str) -> Vec<&str> {
     let (mut parts, mut start, mut at) = (Vec::new(), 0, 0);
     for line in text.split_inclusive('\n') {
@@ -88,7 +88,7 @@ fn split(text: &str) -> Vec<&str> {
 /// Echo backends for every endpoint of the documents.
 ///
 /// # Errors
-/// An endpoint on a node that the demo does not run.
+/// An endpoint is on a node that the demo does not run.
 pub fn backends(documents: &[Document]) -> anyhow::Result<Vec<Backend>> {
     let mut all: Vec<Backend> = Vec::new();
     for slice in documents.iter().filter(|document| document.kind == "EndpointSlice") {
@@ -96,7 +96,7 @@ pub fn backends(documents: &[Document]) -> anyhow::Result<Vec<Backend>> {
         for endpoint in &slice.endpoints {
             let name = endpoint.node_name.as_deref().unwrap_or_default();
             let Some(node) = NODES.iter().find(|node| node.name == name) else {
-                bail!("EndpointSlice {}: the demo runs no node {name:?}", slice.metadata.name);
+                bail!("EndpointSlice {}: nodeName {name:?} is not a node of the demo", slice.metadata.name);
             };
             for (address, port) in endpoint.addresses.iter().flat_map(|a| slice.ports.iter().map(move |p| (a, p))) {
                 let address = SocketAddr::new(*address, port.port);
@@ -117,7 +117,7 @@ pub fn backends(documents: &[Document]) -> anyhow::Result<Vec<Backend>> {
     Ok(all)
 }
 
-/// Ports that the Gateways listen on, and 80 and 443 where an Ingress is; ascending.
+/// The sorted listener ports of all Gateways, plus 80 and 443 if there is an Ingress.
 pub fn ports(documents: &[Document]) -> Vec<u16> {
     let mut ports: Vec<u16> = documents
         .iter()
@@ -137,7 +137,7 @@ pub fn ports(documents: &[Document]) -> Vec<u16> {
 /// The text with every TLS Secret's content replaced by the fresh certificate.
 ///
 /// # Errors
-/// Text that is not YAML.
+/// The text is not valid YAML.
 pub fn with_certificate(text: &str, fresh: &Fresh) -> anyhow::Result<String> {
     let mut parts = Vec::new();
     for part in split(text) {
@@ -152,10 +152,11 @@ pub fn with_certificate(text: &str, fresh: &Fresh) -> anyhow::Result<String> {
     Ok(parts.join("---\n"))
 }
 
-/// All documents of the YAML files of a folder, by name of the file.
+/// The documents of all YAML files in a directory, ordered by file name. Invalid files are skipped, because the peers
+/// report them.
 ///
 /// # Errors
-/// The folder or a file can't be read. A file that is no YAML is left out: the peers report it.
+/// The directory or a file cannot be read.
 pub fn of_folder(folder: &Path) -> anyhow::Result<Vec<Document>> {
     let mut paths: Vec<_> = std::fs::read_dir(folder)
         .with_context(|| format!("cannot read the directory {}", folder.display()))?

@@ -1,4 +1,4 @@
-//! Is every address free that the demo needs? Said before anything starts, by address.
+//! Checks before startup that every address the demo needs is free.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
@@ -12,16 +12,16 @@ use super::layout::LOW_PORT_OFFSET;
 /// An address that the demo is going to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
-    /// Where.
+    /// The address.
     pub address: SocketAddr,
     /// UDP instead of TCP.
     pub udp: bool,
-    /// What for, for the message.
+    /// Its purpose, for the error message.
     pub purpose: String,
 }
 
-/// What the peers themselves listen on, and where their first Gateway will: a wildcard socket of
-/// another program on a listener's port shows on any address.
+/// The peers' own addresses, and the listener ports on the first Gateway's address. One Gateway is enough, because
+/// another program's wildcard socket blocks its port on every address.
 pub fn needs(ports: Ports, listeners: &[u16]) -> Vec<Need> {
     let mut all = Vec::new();
     for node in NODES {
@@ -45,11 +45,11 @@ pub fn needs(ports: Ports, listeners: &[u16]) -> Vec<Need> {
 /// Checks that each address can be bound now.
 ///
 /// # Errors
-/// The first one that can't, with what it is for and what to do.
+/// Names the first address that cannot be bound, its purpose, and what to do.
 pub fn check(needs: &[Need]) -> anyhow::Result<()> {
     for need in needs {
         let (mut tried, mut bound) = (need.address, bind(need.address, need.udp));
-        // Without the capability the peer goes to port + 10000.
+        // Without the capability to bind low ports, the peer uses port + 10000.
         if need.address.port() < 1024 && matches!(&bound, Err(error) if error.kind() == ErrorKind::PermissionDenied) {
             tried.set_port(tried.port() + LOW_PORT_OFFSET);
             bound = bind(tried, need.udp);
@@ -58,7 +58,7 @@ pub fn check(needs: &[Need]) -> anyhow::Result<()> {
         let (address, purpose) = (tried, &need.purpose);
         match error.kind() {
             ErrorKind::AddrInUse => bail!(
-                "{address} ({purpose}) is in use: does another demo run? `ss -lnp 'sport = :{}'` shows who listens",
+                "{address} ({purpose}) is in use: is another demo running? `ss -lnp 'sport = :{}'` shows the process",
                 address.port()
             ),
             ErrorKind::AddrNotAvailable => {

@@ -1,5 +1,5 @@
-//! The screen: what runs where and what to try, printed once; below it the live part, drawn again
-//! in place on a terminal, and as one line a change anywhere else.
+//! The demo's output: an overview that is printed once, and a live status below it. On a terminal the status is redrawn
+//! in place; otherwise one line is printed for each change.
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
@@ -9,21 +9,21 @@ use meshgate_proto::admin::Route;
 use super::echo::Backend;
 use super::fleet::NODES;
 use super::layout::Layout;
-use super::places::Places;
-use super::tries::Try;
 use super::view::View;
+use crate::listeners::Places;
+use crate::suggestions::Try;
 
-/// The widest line.
+/// The maximum line width.
 pub const WIDTH: usize = 100;
-/// Routes of a user's directory that are listed; `meshctl routes` has them all.
+/// The most routes of a user's directory that are listed. `meshctl routes` shows all of them.
 const MAX_ROUTES: usize = 20;
 
-/// What does not change while the demo runs.
+/// The overview: everything that does not change while the demo runs.
 #[derive(Clone, Debug)]
 pub struct Scene {
     /// Where the manifests are.
     pub source: PathBuf,
-    /// Are they the demo's own copy?
+    /// Whether the manifests are the demo's own copy.
     pub own_source: bool,
     /// Where the logs are.
     pub logs: PathBuf,
@@ -33,12 +33,12 @@ pub struct Scene {
     pub backends: Vec<Backend>,
     /// Requests to try.
     pub tries: Vec<Try>,
-    /// Routes, where there is nothing to try.
+    /// The routes to list if there are no requests to try.
     pub routes: Vec<Route>,
 }
 
 impl Scene {
-    /// From the parts.
+    /// Collects the contents of the overview.
     pub fn new(layout: &Layout, places: Places, backends: Vec<Backend>, tries: Vec<Try>, routes: Vec<Route>) -> Self {
         Scene {
             source: layout.source().to_owned(),
@@ -53,9 +53,10 @@ impl Scene {
 
     /// The part that is printed once.
     pub fn lines(&self) -> Vec<String> {
-        let mut lines =
-            vec!["meshgate demo: three peers on this machine, each gateway and reconciler. Ctrl-C ends it.".to_owned()];
-        lines.extend([String::new(), "WHAT RUNS WHERE".to_owned()]);
+        let mut lines = vec![
+            "meshgate demo: three peers on this machine, each a gateway and a reconciler. Ctrl-C to stop.".to_owned(),
+        ];
+        lines.extend([String::new(), "NODES".to_owned()]);
         self.where_lines(&mut lines);
         lines.extend([String::new(), "GATEWAYS (n is 1, 2 or 3 for node-a, node-b or node-c)".to_owned()]);
         let summaries = self.places.summaries();
@@ -75,12 +76,12 @@ impl Scene {
         } else {
             self.try_lines(&mut lines)
         }
-        lines.extend([String::new(), "LOOK AND CHANGE".to_owned()]);
+        lines.extend([String::new(), "INSPECT AND EDIT".to_owned()]);
         lines.push("  cargo run --release -p meshctl -- routes     (or: peers, verify, leader, analyze)".to_owned());
-        let copied = if self.own_source { " (a copy; edit it and watch rev)" } else { "" };
+        let copied = if self.own_source { " (a copy; edit it and watch the revision)" } else { "" };
         lines.push(format!("  manifests  {}{copied}", self.source.display()));
         lines.push(format!("  logs       {}", self.logs.display()));
-        lines.push("  kill -9 PID of the leader and see the next one; a peer that dies is started again".to_owned());
+        lines.push("  kill -9 the leader's PID to see a failover; the demo restarts a peer that exits".to_owned());
         lines.push(String::new());
         lines
     }
@@ -102,10 +103,12 @@ impl Scene {
             }
         }
         if self.backends.is_empty() {
-            lines.push("  No echo backends: your EndpointSlices say where the pods are.".to_owned());
+            lines.push("  No echo backends: requests go to the addresses in your EndpointSlices.".to_owned());
         } else {
-            lines
-                .push("  The pods accept connections from their own node's peer only: all else is refused.".to_owned());
+            lines.push(
+                "  Pods accept connections only from their own node's peer, so other nodes must use the tunnel."
+                    .to_owned(),
+            );
         }
     }
 
@@ -118,7 +121,7 @@ impl Scene {
 
     fn route_lines(&self, lines: &mut Vec<String>) {
         if self.routes.is_empty() {
-            lines.push("  no routes (yet): `meshctl analyze` says what is wrong with which object".to_owned());
+            lines.push("  no routes yet; `meshctl analyze` lists the problems in your manifests".to_owned());
         }
         for route in self.routes.iter().take(MAX_ROUTES) {
             let host = if route.host.is_empty() { "*" } else { &route.host };
@@ -138,7 +141,7 @@ impl Scene {
     }
 }
 
-/// Appends words separated by two blanks, on as many lines as they need.
+/// Appends words separated by two spaces, wrapping them at [`WIDTH`].
 fn wrap(lines: &mut Vec<String>, first: String, indent: usize, words: &[String]) {
     let mut line = first;
     let mut fresh = true;
@@ -160,9 +163,9 @@ fn wrap(lines: &mut Vec<String>, first: String, indent: usize, words: &[String])
 pub struct Screen<W: Write> {
     out: W,
     terminal: bool,
-    /// Lines of the live part that stand above the cursor.
+    /// The number of status lines that are currently drawn above the cursor.
     drawn: usize,
-    /// What was last said, without a terminal.
+    /// The last status line that was printed, if the output is not a terminal.
     last: String,
 }
 
@@ -180,10 +183,10 @@ impl<W: Write> Screen<W> {
         Screen { out, terminal, drawn: 0, last: String::new() }
     }
 
-    /// Prints lines that stay.
+    /// Prints permanent lines.
     ///
     /// # Errors
-    /// Nobody reads any more.
+    /// The output cannot be written.
     pub fn print(&mut self, lines: &[String]) -> io::Result<()> {
         self.erase()?;
         for line in lines {
@@ -192,10 +195,10 @@ impl<W: Write> Screen<W> {
         self.out.flush()
     }
 
-    /// Shows the live part anew.
+    /// Redraws the live status.
     ///
     /// # Errors
-    /// Nobody reads any more.
+    /// The output cannot be written.
     pub fn draw(&mut self, view: &View) -> io::Result<()> {
         if !self.terminal {
             let brief = view.brief();
@@ -207,7 +210,7 @@ impl<W: Write> Screen<W> {
         }
         self.erase()?;
         let lines = view.lines();
-        // A wrapped line would make more lines of it than are counted.
+        // A wrapped line would take more rows than `drawn` counts.
         let width = width();
         for line in &lines {
             writeln!(self.out, "{}", cut(line, width))?;
@@ -216,7 +219,7 @@ impl<W: Write> Screen<W> {
         self.out.flush()
     }
 
-    /// Takes the live part away, so that what follows stands in its place.
+    /// Erases the live status, so that the next output replaces it.
     fn erase(&mut self) -> io::Result<()> {
         if self.drawn > 0 {
             write!(self.out, "\x1b[{}A\x1b[J", self.drawn)?;
@@ -226,13 +229,13 @@ impl<W: Write> Screen<W> {
     }
 }
 
-/// Columns of the terminal; many where it does not say.
+/// The width of the terminal, or no limit if it is unknown.
 fn width() -> usize {
     let size = rustix::termios::tcgetwinsize(io::stdout());
     size.map_or(usize::MAX, |size| if size.ws_col == 0 { usize::MAX } else { size.ws_col.into() })
 }
 
-/// At most `width` visible characters of a line; escape sequences take no room.
+/// Cuts a line to `width` visible characters. Escape sequences do not count.
 fn cut(line: &str, width: usize) -> String {
     let mut kept = String::with_capacity(line.len());
     let (mut room, mut escape) = (width, false);

@@ -5,7 +5,7 @@ use meshgate_proto::admin::Bound;
 use super::super::view::tests::view;
 use super::*;
 
-/// What is printed, not on a terminal.
+/// Captures the output as it is written to a pipe.
 pub fn captured(print: impl FnOnce(&mut Screen<Vec<u8>>)) -> String {
     let mut screen = Screen::new(Vec::new(), false);
     print(&mut screen);
@@ -56,13 +56,13 @@ fn scene() -> Scene {
 #[test]
 fn the_scene_is_as_drawn() {
     let expected = "\
-meshgate demo: three peers on this machine, each gateway and reconciler. Ctrl-C ends it.
+meshgate demo: three peers on this machine, each a gateway and a reconciler. Ctrl-C to stop.
 
-WHAT RUNS WHERE
+NODES
   node-a  admin 127.1.0.1:15000  metrics :15020  pods cart-1  shop-1
   node-b  admin 127.2.0.1:15000  metrics :15020  pods cart-2
   node-c  admin 127.3.0.1:15000  metrics :15020
-  The pods accept connections from their own node's peer only: all else is refused.
+  Pods accept connections only from their own node's peer, so other nodes must use the tunnel.
 
 GATEWAYS (n is 1, 2 or 3 for node-a, node-b or node-c)
   edge/web    127.n.1.1:8080 http  127.n.1.1:8443 https
@@ -73,11 +73,11 @@ TRY
   # plain
   curl http://127.1.1.1:8080/
 
-LOOK AND CHANGE
+INSPECT AND EDIT
   cargo run --release -p meshctl -- routes     (or: peers, verify, leader, analyze)
-  manifests  /tmp/demo/source (a copy; edit it and watch rev)
+  manifests  /tmp/demo/source (a copy; edit it and watch the revision)
   logs       /tmp/demo/logs
-  kill -9 PID of the leader and see the next one; a peer that dies is started again
+  kill -9 the leader's PID to see a failover; the demo restarts a peer that exits
 ";
     assert_eq!(scene().lines().join("\n"), expected);
 }

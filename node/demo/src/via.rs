@@ -1,4 +1,4 @@
-//! The `x-meshgate-via` header: which way a request took.
+//! Parses the `x-meshgate-via` header, which describes the path of a request.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,7 +6,7 @@ use std::str::FromStr;
 /// How a request reached its pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// The pod runs on the node that took the request.
+    /// The pod is on the node that received the request.
     Local,
     /// Through the tunnel to the peer of the pod's node.
     Tunnel,
@@ -30,19 +30,19 @@ impl fmt::Display for Way {
 /// `<way> node=<node> route=<namespace/name>#<rule> rev=<epoch>/<rev>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Via {
-    /// How.
+    /// How the pod was reached.
     pub way: Way,
-    /// The node whose peer took the request.
+    /// The node whose peer received the request.
     pub node: String,
-    /// Route and rule that decided, `namespace/name#0`.
+    /// The matching route and rule, as `namespace/name#0`.
     pub route: String,
-    /// Epoch and rev that decided.
+    /// The epoch and revision of the routing table.
     pub head: (u64, u64),
 }
 
-/// The header is not as peers write it.
+/// The header does not have the expected format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("x-meshgate-via is not as peers write it")]
+#[error("malformed x-meshgate-via header")]
 pub struct Malformed;
 
 impl FromStr for Via {
@@ -63,7 +63,7 @@ impl FromStr for Via {
                 Some(("node", value)) => node = Some(value.to_owned()),
                 Some(("route", value)) => route = Some(value.to_owned()),
                 Some(("rev", value)) => head = pair(value),
-                // Later peers may say more.
+                // Newer peers may add fields.
                 _ => {}
             }
         }

@@ -1,4 +1,4 @@
-//! What the demo knows at one moment, and its live lines.
+//! Polls the peers and renders the live status.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,31 +10,31 @@ use super::admin::Admin;
 use super::echo::Echoes;
 use super::fleet::{Fleet, NODES, Node, Process};
 
-/// One node at one moment.
+/// The status of one node.
 #[derive(Clone, Debug)]
 pub struct Row {
     /// The node.
     pub node: Node,
     /// Its process.
     pub process: Option<Process>,
-    /// What it says of itself; `None` when it does not answer.
+    /// The peer's own status, or `None` if it does not respond.
     pub status: Option<GetStatusResponse>,
 }
 
-/// Everything at one moment.
+/// The status of the whole demo at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct View {
-    /// One a node.
+    /// One row for each node.
     pub rows: Vec<Row>,
-    /// Who leads, by the highest epoch that any peer knows.
+    /// The leader with the highest epoch that any peer knows.
     pub leader: Option<GetLeaderResponse>,
-    /// How long it leads, if it says so.
+    /// How long it has been the leader, if known.
     pub leads_for: Option<Duration>,
-    /// Requests that the echo backends answered, and connections that they refused.
+    /// Requests that the echo backends served, and connections that they refused.
     pub echoed: Option<(u64, u64)>,
 }
 
-/// Asks every peer, all at once.
+/// Queries all peers concurrently.
 pub async fn look(admins: &[Admin], fleet: &Fleet, echoes: Option<&Echoes>) -> View {
     let asked = join_all(admins.iter().map(|admin| async {
         let (status, leader) = tokio::join!(admin.status(), admin.leader());
@@ -56,15 +56,15 @@ pub async fn look(admins: &[Admin], fleet: &Fleet, echoes: Option<&Echoes>) -> V
 }
 
 impl Row {
-    /// `ready`, `not ready: no snapshot`, `dead (signal 9)`.
+    /// The peer's state, such as `ready` or `down (signal 9), restarting`.
     pub fn state(&self) -> String {
         match (&self.status, &self.process) {
             (_, Some(Process { pid: None, ended, .. })) => {
-                format!("dead ({}), comes back", ended.as_deref().unwrap_or("not started"))
+                format!("down ({}), restarting", ended.as_deref().unwrap_or("not started"))
             }
             (Some(status), _) if status.ready => "ready".to_owned(),
             (Some(status), _) => format!("not ready: {}", status.not_ready_reason),
-            (None, _) => "starting, no answer yet".to_owned(),
+            (None, _) => "starting, no response yet".to_owned(),
         }
     }
 
@@ -106,7 +106,7 @@ impl View {
         lines.extend(self.rows.iter().map(Row::line));
         if let Some((requests, refused)) = self.echoed {
             lines.push(format!(
-                "  echo backends answered {requests} requests; connections refused from other nodes: {refused}"
+                "  echo backends served {requests} requests; connections refused from other nodes: {refused}"
             ));
         }
         lines
@@ -114,7 +114,7 @@ impl View {
 
     fn headline(&self) -> String {
         let Some(leader) = &self.leader else {
-            return "LIVE  nobody leads; what is configured goes on being served".to_owned();
+            return "LIVE  no leader; the peers keep serving their current configuration".to_owned();
         };
         let since = self.leads_for.map_or_else(String::new, |time| format!(" for {}", human(time)));
         let findings = self.rows.iter().filter_map(|row| row.status.as_ref()).map(|status| status.findings).max();
@@ -128,7 +128,7 @@ impl View {
         )
     }
 
-    /// What changes rarely enough for one line a change: no counters.
+    /// A one-line summary. It has no counters, so it changes rarely.
     pub fn brief(&self) -> String {
         let leader = self.leader.as_ref().map_or_else(
             || "leader none".to_owned(),
@@ -139,7 +139,7 @@ impl View {
     }
 }
 
-/// `42 s`, `3 min`, `2 h`.
+/// Formats a duration as `42 s`, `3 min` or `2 h`.
 fn human(time: Duration) -> String {
     match time.as_secs() {
         seconds @ 0..120 => format!("{seconds} s"),
@@ -193,9 +193,9 @@ pub(super) mod tests {
 LIVE  leader node-a for 42 s   epoch 3   rev 17   findings 1 (see `meshctl analyze`)
   NODE         PID  STATE  EPOCH/REV  PEERS  ROUTES   REQUESTS    LOCAL   TUNNEL   FAILED
   node-a   4194303  ready       3/17    2/3      12    1234567  1000000   234560        7
-  node-b         -  dead (signal 9), comes back
+  node-b         -  down (signal 9), restarting
   node-c        77  ready       3/17    2/3      12    1234567  1000000   234560        7
-  echo backends answered 1234560 requests; connections refused from other nodes: 0";
+  echo backends served 1234560 requests; connections refused from other nodes: 0";
         assert_eq!(view().lines().join("\n"), expected);
     }
 
@@ -204,9 +204,9 @@ LIVE  leader node-a for 42 s   epoch 3   rev 17   findings 1 (see `meshctl analy
         let text = view().brief();
         assert_eq!(
             text,
-            "leader node-a epoch 3 rev 17; node-a ready, node-b dead (signal 9), comes back, node-c ready"
+            "leader node-a epoch 3 rev 17; node-a ready, node-b down (signal 9), restarting, node-c ready"
         );
         assert!(View::default().brief().starts_with("leader none"));
-        assert!(View::default().lines()[0].contains("nobody leads"));
+        assert!(View::default().lines()[0].contains("no leader"));
     }
 }

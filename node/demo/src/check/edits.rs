@@ -1,4 +1,4 @@
-//! Promises about configuration: an edit is live on every node, a broken file harms only itself.
+//! Checks configuration changes: an edit goes live on every node, and a broken file affects only itself.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -9,17 +9,17 @@ use meshgate_proto::admin::{Finding, WaitRequest};
 
 use super::super::fleet::NODES;
 use super::LIMIT;
-use super::bench::{Bench, shown, until};
+use super::context::{Bench, shown, until};
 use super::report::{Detail, Report};
 
 /// The file that is added, changed and removed, and its route's path.
 const FILE: &str = "90-live-edit.yaml";
 const PATH: &str = "/live-edit";
-/// Requests by which a moved weight is proven on each node.
+/// The number of requests to each node that confirm a changed weight.
 const PROOF: usize = 10;
-/// What a `Wait` is given.
+/// The timeout of a `Wait` call, in milliseconds.
 const WAIT_MS: u64 = 5000;
-/// A file that is no YAML, and one with a mistake in one field.
+/// A file that is not valid YAML, and one with a mistake in one field.
 const UNPARSABLE: (&str, &str) = ("91-unparsable.yaml", "apiVersion: v1\nkind: Service\nmetadata: {name: [broken\n");
 const MISTAKEN: (&str, &str) = (
     "92-mistaken.yaml",
@@ -28,21 +28,21 @@ const MISTAKEN: (&str, &str) = (
      - matches: [{path: {type: PathPrefix, value: /mistaken}}]\n    backendRefs: [{name: nowhere, port: 80}]\n",
 );
 
-/// All promises of this group.
+/// Runs the checks of this group.
 ///
 /// # Errors
-/// Nobody reads any more.
+/// The report cannot be written.
 pub async fn check<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
-    report.group("EDITS  in the copied manifests, live on every node")?;
+    report.group("EDITS  changes to the copied manifests go live on every node")?;
     report.record("add a route", edit(bench, 100, 0).await)?;
-    report.record("move a weight", edit(bench, 0, 100).await)?;
+    report.record("change a weight", edit(bench, 0, 100).await)?;
     report.record("remove a route", remove(bench).await)?;
-    report.record("file is no YAML", broken(bench, UNPARSABLE, names_file).await)?;
-    report.record("mistake in a field", broken(bench, MISTAKEN, names_field).await)?;
+    report.record("invalid YAML file", broken(bench, UNPARSABLE, names_file).await)?;
+    report.record("invalid field", broken(bench, MISTAKEN, names_field).await)?;
     Ok(())
 }
 
-/// The route of [`PATH`], to the cart and the checkout by weight.
+/// An HTTPRoute that splits [`PATH`] between the cart and the checkout by weight.
 fn route(cart: u32, checkout: u32) -> String {
     format!(
         "apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata:\n  name: live-edit\n  namespace: shop\n\
@@ -52,7 +52,7 @@ fn route(cart: u32, checkout: u32) -> String {
     )
 }
 
-/// Writes the route with these weights; all requests must go to the Service that has one.
+/// Writes the route with these weights. All requests must then go to the Service whose weight is not zero.
 async fn edit(bench: &Bench<'_>, cart: u32, checkout: u32) -> anyhow::Result<Detail> {
     let service = if checkout == 0 { "shop/cart" } else { "shop/checkout" };
     let start = Instant::now();
@@ -62,19 +62,19 @@ async fn edit(bench: &Bench<'_>, cart: u32, checkout: u32) -> anyhow::Result<Det
     for node in NODES {
         let ask = bench.shop(node, PATH)?;
         for echo in try_join_all((0..PROOF).map(|_| async { ask.send().await?.echo() })).await? {
-            ensure!(echo.service == service, "{}: {} still answers", node.name, echo.service);
+            ensure!(echo.service == service, "{}: requests still go to {}", node.name, echo.service);
         }
     }
     Ok(format!("shop.example{PATH} goes to {service} on all nodes {} after the write; {said}", shown(slowest)).into())
 }
 
-/// Waits until all nodes serve a path of the shop by this Service; returns the slowest one's time.
+/// Waits until all nodes send a path of the shop to `service`. Returns the time of the slowest node.
 pub(super) async fn live_on(bench: &Bench<'_>, path: &str, service: &str, start: Instant) -> anyhow::Result<Duration> {
     let times = NODES.iter().map(|node| async move {
         let ask = bench.shop(*node, path)?;
         until(LIMIT, || async {
             let echo = ask.send().await?.echo()?;
-            ensure!(echo.service == service, "{} still answers", echo.service);
+            ensure!(echo.service == service, "requests still go to {}", echo.service);
             Ok(())
         })
         .await
@@ -84,7 +84,7 @@ pub(super) async fn live_on(bench: &Bench<'_>, path: &str, service: &str, start:
     Ok(try_join_all(times).await?.into_iter().max().unwrap_or_default())
 }
 
-/// Asks a peer to wait for a route of the shop: `Wait` says 3/3 in 4.2 ms.
+/// Calls `Wait` for a route of the shop, and returns a summary of the response.
 async fn wait(bench: &Bench<'_>, name: &str, deleted: bool) -> anyhow::Result<String> {
     let request = WaitRequest {
         kind: "HTTPRoute".to_owned(),
@@ -93,20 +93,20 @@ async fn wait(bench: &Bench<'_>, name: &str, deleted: bool) -> anyhow::Result<St
         timeout_ms: WAIT_MS,
         deleted,
     };
-    // The source may not have been read again yet: then the leader knows no such route.
+    // Retry, because the leader does not know the route until it has read the source again.
     let (said, _) = until(LIMIT, || async {
         let said = bench.admin(NODES[2])?.wait(request.clone()).await?;
         let head = said.head.unwrap_or_default();
         let gone = deleted && said.result == "not_found";
         if gone {
-            return Ok("wait: no longer known".to_owned());
+            return Ok("wait: the route is gone".to_owned());
         }
         let text = format!(
             "wait: {}/{} peers at {}/{}, {:.1} ms from read to last ack",
             said.live, said.expected, head.epoch, head.rev, said.took_ms
         );
-        ensure!(said.result == "live", "wait says {}: {}", said.result, said.reasons.join(", "));
-        ensure!(deleted || said.generation > 0, "wait names no generation of {name}");
+        ensure!(said.result == "live", "wait returned {}: {}", said.result, said.reasons.join(", "));
+        ensure!(deleted || said.generation > 0, "wait returned no generation for {name}");
         ensure!(said.live == said.expected && said.expected > 0, "{text}");
         Ok(text)
     })
@@ -114,7 +114,7 @@ async fn wait(bench: &Bench<'_>, name: &str, deleted: bool) -> anyhow::Result<St
     Ok(said)
 }
 
-/// Takes the file away again; the storefront answers instead.
+/// Removes the file, after which the storefront serves the path.
 async fn remove(bench: &Bench<'_>) -> anyhow::Result<Detail> {
     let start = Instant::now();
     bench.layout.remove(FILE)?;
@@ -123,7 +123,7 @@ async fn remove(bench: &Bench<'_>) -> anyhow::Result<Detail> {
     Ok(format!("shop.example{PATH} goes to shop/storefront again after {}; {said}", shown(slowest)).into())
 }
 
-/// Adds a broken file: a finding must name it, and everything else goes on.
+/// Adds a broken file. A finding must name it, and all other routes must keep working.
 async fn broken(
     bench: &Bench<'_>,
     (file, text): (&str, &str),
@@ -137,22 +137,22 @@ async fn broken(
     for node in NODES {
         let echo = bench.shop(node, "/cart/items")?.send().await?.echo();
         served = served.and(echo.map(|echo| echo.service == before.service).and_then(|same| {
-            ensure!(same, "{}: another service answers the cart", node.name);
+            ensure!(same, "{}: another Service now serves the cart", node.name);
             Ok(())
         }));
     }
-    // Gone again whatever came of it: what follows needs whole manifests.
+    // Remove the file whatever the result, because later checks need valid manifests.
     bench.layout.remove(file)?;
     let (text, took) = found?;
     served?;
     let gone = until(LIMIT, || async {
         match named(&bench.admin(NODES[1])?.findings().await?) {
-            Ok(still) => bail!("still found after the file is gone: {still}"),
+            Ok(still) => bail!("the finding remains after the file was removed: {still}"),
             Err(_) => Ok(()),
         }
     });
     gone.await?;
-    Ok(format!("{text} (found after {}; the rest was served)", shown(took)).into())
+    Ok(format!("{text} (reported after {}; other routes kept working)", shown(took)).into())
 }
 
 fn names_file(findings: &[Finding]) -> anyhow::Result<String> {

@@ -1,5 +1,5 @@
-//! Promises about deaths: the leader is killed with SIGKILL, another peer ends in order; requests
-//! to the others go on without a failure.
+//! Checks failover: the leader is killed with SIGKILL, and another peer shuts down gracefully. Requests to the other
+//! nodes must not fail meanwhile.
 
 use std::io::Write;
 use std::sync::atomic::Ordering;
@@ -11,34 +11,34 @@ use meshgate_proto::admin::GetLeaderResponse;
 
 use super::super::fleet::{NODES, Node, Order};
 use super::LIMIT;
-use super::bench::{Bench, shown, until};
+use super::context::{Bench, shown, until};
 use super::edits::live_on;
 use super::probe::Probe;
 use super::report::{Detail, Report};
 
-/// The next leader must be there after this.
+/// The time allowed for a new leader to take over.
 const TAKEOVER: Duration = Duration::from_secs(2);
-/// A peer must be ready again after this.
+/// The time allowed for a restarted peer to become ready.
 const RESTART: Duration = Duration::from_secs(2);
-/// A process must be gone after this.
+/// The time allowed for a process to start or exit.
 const END: Duration = Duration::from_secs(10);
 /// The host that has a pod on each node.
 pub const HOST: &str = "v1.api.example";
-/// How long the request takes that runs while its peer ends.
+/// The duration of the requests that are in flight while a peer shuts down.
 const SLOW: Duration = Duration::from_millis(1500);
-/// With nothing left to do, a peer must be gone this long after that request.
+/// The time allowed for a peer to exit after its last request.
 const IDLE_END: Duration = Duration::from_secs(1);
-/// The file that is edited while a peer is away.
+/// The file that is added while a peer is down.
 const FILE: &str = "93-after-takeover.yaml";
-/// The file with the route of requests that run while a peer ends.
+/// The file with the route for the requests that are in flight during a shutdown.
 const DRAIN_FILE: &str = "94-drain.yaml";
 
-/// All promises of this group.
+/// Runs the checks of this group.
 ///
 /// # Errors
-/// Nobody reads any more.
+/// The report cannot be written.
 pub async fn check<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
-    report.group("FAILOVER  kill -9 of the leader, then an orderly end of another peer")?;
+    report.group("FAILOVER  kill -9 of the leader, then graceful shutdown of another peer")?;
     match leader(bench, &NODES).await {
         Ok(first) => {
             let killed = Bench::node(&first.node)?;
@@ -59,9 +59,12 @@ async fn leader(bench: &Bench<'_>, nodes: &[Node]) -> anyhow::Result<GetLeaderRe
 
 async fn agreed(bench: &Bench<'_>, nodes: &[Node]) -> anyhow::Result<GetLeaderResponse> {
     let all = try_join_all(nodes.iter().map(|node| async { bench.admin(*node)?.leader().await })).await?;
-    let first = all.first().context("no node was asked")?.clone();
-    ensure!(!first.node.is_empty(), "nobody leads");
-    ensure!(all.iter().all(|one| (&one.node, one.epoch) == (&first.node, first.epoch)), "the peers disagree who leads");
+    let first = all.first().context("no nodes to query")?.clone();
+    ensure!(!first.node.is_empty(), "there is no leader");
+    ensure!(
+        all.iter().all(|one| (&one.node, one.epoch) == (&first.node, first.epoch)),
+        "the peers disagree on the leader"
+    );
     Ok(first)
 }
 
@@ -71,19 +74,19 @@ async fn kill<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>, killed: N
     probe.running().await?;
     let start = Instant::now();
     let died = bench.fleet.order(killed, Order::Kill, END).await;
-    let was = format!("kill -9 {} (it led at epoch {epoch})", killed.name);
+    let was = format!("kill -9 {} (the leader at epoch {epoch})", killed.name);
     report.record("kill the leader", died.map(|_| Detail::Text(was)))?;
-    report.record("next leader", takeover(bench, &others, killed, epoch, start).await)?;
+    report.record("new leader", takeover(bench, &others, killed, epoch, start).await)?;
     report.record("edit after takeover", edited(bench, &others).await)?;
     report.record("killed peer is back", back(bench, killed).await)?;
     report.record("serves the edit", serves_edit(bench, killed).await)?;
     let counted = probe.stop().await;
-    report.record("others, meanwhile", counted.map(Detail::Text))?;
+    report.record("traffic to other nodes", counted.map(Detail::Text))?;
     report.record(
-        "all agree again",
+        "peers agree on leader",
         leader(bench, &NODES)
             .await
-            .map(|one| Detail::Text(format!("{} leads at epoch {}, rev {}", one.node, one.epoch, one.rev))),
+            .map(|one| Detail::Text(format!("{} is the leader at epoch {}, rev {}", one.node, one.epoch, one.rev))),
     )?;
     Ok(())
 }
@@ -97,15 +100,21 @@ async fn takeover(
 ) -> anyhow::Result<Detail> {
     let (next, _) = until(LIMIT, || async {
         let next = agreed(bench, others).await?;
-        ensure!(next.node != killed.name, "{} is still taken for the leader", killed.name);
+        ensure!(next.node != killed.name, "{} is still reported as the leader", killed.name);
         Ok(next)
     })
     .await?;
     let took = start.elapsed();
-    ensure!(next.epoch > epoch, "{} leads, but at epoch {} after {epoch}", next.node, next.epoch);
-    ensure!(took <= TAKEOVER, "{} leads only after {}, the bar is {}", next.node, shown(took), shown(TAKEOVER));
+    ensure!(next.epoch > epoch, "{} is the leader, but its epoch {} is not above {epoch}", next.node, next.epoch);
+    ensure!(
+        took <= TAKEOVER,
+        "{} took {} to become the leader; the limit is {}",
+        next.node,
+        shown(took),
+        shown(TAKEOVER)
+    );
     Ok(format!(
-        "{} leads {} after the kill (bar {}); epoch {epoch} -> {}",
+        "{} became the leader {} after the kill (limit {}); epoch {epoch} -> {}",
         next.node,
         shown(took),
         shown(TAKEOVER),
@@ -114,8 +123,8 @@ async fn takeover(
     .into())
 }
 
-/// An edit goes live on the nodes that are left. The cart and the checkout may be on the dead
-/// node, so the proof is the route that decided, not the pod that answered.
+/// Checks that an edit goes live on the remaining nodes. The cart and the checkout may be on the killed node, so this
+/// checks which route matched, not which pod responded.
 async fn edited(bench: &Bench<'_>, others: &[Node]) -> anyhow::Result<Detail> {
     let start = Instant::now();
     bench.layout.put(FILE, &echo_route())?;
@@ -141,7 +150,7 @@ async fn serves(bench: &Bench<'_>, node: Node) -> anyhow::Result<Duration> {
         let answer = ask.send().await?;
         answer.echo()?;
         let route = answer.via().map(|via| via.route).unwrap_or_default();
-        ensure!(route.starts_with("team-b/after-takeover"), "{}: route {route:?} decides", node.name);
+        ensure!(route.starts_with("team-b/after-takeover"), "{}: route {route:?} matched instead", node.name);
         Ok(())
     })
     .await?;
@@ -154,10 +163,9 @@ async fn back(bench: &Bench<'_>, killed: Node) -> anyhow::Result<Detail> {
     let process = bench.fleet.order(killed, Order::Start, END).await?;
     ready(bench, killed).await?;
     let took = start.elapsed();
-    ensure!(took <= RESTART, "{} is ready only after {}, the bar is {}", killed.name, shown(took), shown(RESTART));
+    ensure!(took <= RESTART, "{} took {} to become ready; the limit is {}", killed.name, shown(took), shown(RESTART));
     let pid = process.pid.unwrap_or_default();
-    Ok(format!("{} started again (pid {pid}), ready after {} (bar {})", killed.name, shown(took), shown(RESTART))
-        .into())
+    Ok(format!("{} restarted (pid {pid}), ready after {} (limit {})", killed.name, shown(took), shown(RESTART)).into())
 }
 
 async fn ready(bench: &Bench<'_>, node: Node) -> anyhow::Result<Duration> {
@@ -170,14 +178,14 @@ async fn ready(bench: &Bench<'_>, node: Node) -> anyhow::Result<Duration> {
     Ok(took)
 }
 
-/// Ready means as new as the others: the first answer already knows the edit it missed.
+/// A peer that reports ready must be up to date, so it must serve the edit that it missed.
 async fn serves_edit(bench: &Bench<'_>, killed: Node) -> anyhow::Result<Detail> {
     let took = serves(bench, killed).await?;
-    Ok(format!("{} serves the route that was added while it was dead, {} after it was ready", killed.name, shown(took))
+    Ok(format!("{} serves the route that was added while it was down, {} after it was ready", killed.name, shown(took))
         .into())
 }
 
-/// SIGTERM to a peer that does not lead, with a request running.
+/// Sends SIGTERM to a peer that is not the leader, while requests are in flight.
 async fn orderly<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     let leads = leader(bench, &NODES).await.map(|leader| leader.node).unwrap_or_default();
     let Some(ended) = NODES.into_iter().find(|node| node.name != leads) else { return Ok(()) };
@@ -187,19 +195,19 @@ async fn orderly<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>) -> any
     report.record("SIGTERM drains", drained(bench, ended, &others).await)?;
     report.record("drained peer is back", back(bench, ended).await)?;
     let counted = probe.stop().await;
-    report.record("others, meanwhile", counted.map(Detail::Text))?;
-    // Edits of this group are no part of the examples; the folder goes away in any case.
+    report.record("traffic to other nodes", counted.map(Detail::Text))?;
+    // These files are not part of the examples. Errors do not matter, as the directory is removed anyway.
     let _ = bench.layout.remove(FILE);
     let _ = bench.layout.remove(DRAIN_FILE);
     let _ = join_all(NODES.iter().map(|node| ready(bench, *node))).await;
     Ok(())
 }
 
-/// Slow requests to each other node's edge.
+/// The number of slow requests to each of the other nodes.
 const SLOW_EACH: usize = 8;
 
-/// Leads `/drain` of the shop to a Service that has pods on this node only. Given a choice, peers avoid a node that was
-/// slow to answer when it was killed.
+/// Routes `/drain` of the shop to a Service whose pods are all on `node`. Given a choice, peers would avoid a node that
+/// was slow to respond when it was killed.
 async fn lead_to(bench: &Bench<'_>, node: Node) -> anyhow::Result<()> {
     let pods = bench.echoes.backends();
     let only_there = |service: &&String| pods.iter().all(|pod| pod.service != **service || pod.node == node.name);
@@ -222,11 +230,11 @@ async fn drained(bench: &Bench<'_>, ended: Node, others: &[Node]) -> anyhow::Res
     let running = slow.len() as u64;
     let before = bench.echoes.counters().slow.load(Ordering::Relaxed);
     let order = async {
-        // Told to end only once the requests have reached their pods.
+        // Send SIGTERM only once all requests have reached their pods.
         until(LIMIT, || async {
             ensure!(
                 bench.echoes.counters().slow.load(Ordering::Relaxed) >= before + running,
-                "a slow request reached no pod"
+                "a slow request did not reach its pod"
             );
             Ok(())
         })
@@ -238,15 +246,15 @@ async fn drained(bench: &Bench<'_>, ended: Node, others: &[Node]) -> anyhow::Res
     let (answers, order) = tokio::join!(join_all(slow.iter().map(|ask| ask.send())), order);
     let (process, took) = order?;
     for answer in answers {
-        let echo = answer.context("a running request was cut")?.echo().context("a running request failed")?;
-        ensure!(echo.node == ended.name, "a request ran on {}: the drain proves too little", echo.node);
+        let echo = answer.context("an in-flight request was aborted")?.echo().context("an in-flight request failed")?;
+        ensure!(echo.node == ended.name, "a request was served on {}, so it did not test the drain", echo.node);
     }
     let how = process.ended.unwrap_or_default();
-    ensure!(how == "exit code 0", "{} ended with {how}", ended.name);
+    ensure!(how == "exit code 0", "{} exited with {how}", ended.name);
     let bar = SLOW + IDLE_END;
-    ensure!(took <= bar, "{} drained, but took {} to end; the bar is {}", ended.name, shown(took), shown(bar));
+    ensure!(took <= bar, "{} drained, but took {} to exit; the limit is {}", ended.name, shown(took), shown(bar));
     Ok(format!(
-        "{} let {running} requests of {} finish in its pod and ended with {how} after {}",
+        "{} finished {running} in-flight requests of {} each, then stopped with {how} after {}",
         ended.name,
         shown(SLOW),
         shown(took)

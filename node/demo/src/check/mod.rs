@@ -1,6 +1,6 @@
-//! `demo --check`: makes the requests itself and says for each promise whether it holds.
+//! `demo --check`: sends requests to the demo and reports whether each check passes.
 
-mod bench;
+mod context;
 mod edits;
 mod failover;
 mod probe;
@@ -10,20 +10,21 @@ mod routing;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use context::{Bench, shown};
+
 use super::fleet::NODES;
 use super::layout::Layout;
 use super::screen::Screen;
-use super::stage::{Access, Stage, log_end};
-use bench::{Bench, shown};
+use crate::environment::{Access, Stage, log_end};
 use report::Report;
 
 /// The longest wait for any one condition.
 const LIMIT: Duration = Duration::from_secs(8);
 
-/// Checks every promise. True when all hold.
+/// Runs all checks. Returns true if all pass.
 ///
 /// # Errors
-/// Nobody reads any more.
+/// The report cannot be written.
 pub async fn run<W: Write>(
     layout: &Layout,
     stage: &Stage,
@@ -38,7 +39,7 @@ pub async fn run<W: Write>(
     failover::check(&bench, &mut report).await?;
     let passed = report.finish(&shown(start.elapsed()))?;
     if !passed {
-        let logs = NODES.map(|node| format!("the end of {}'s log:\n{}", node.name, log_end(&layout.log(node))));
+        let logs = NODES.map(|node| format!("last lines of the log of {}:\n{}", node.name, log_end(&layout.log(node))));
         screen.print(&logs)?;
     }
     Ok(passed)

@@ -1,4 +1,4 @@
-//! Requests without a break to some nodes, to count what fails while something else happens.
+//! Sends continuous background traffic to some nodes, to count the requests that fail during a check.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,17 +11,17 @@ use tokio_util::sync::CancellationToken;
 use super::super::client::Ask;
 use super::super::fleet::Node;
 use super::LIMIT;
-use super::bench::{Bench, shown};
+use super::context::{Bench, shown};
 use super::failover::HOST;
 
-/// Sequences for each node: one alone would stand still while a request finds its peer dead.
+/// Concurrent request loops for each node. A single loop would stall while one request waits for a dead peer.
 const SEQUENCES: usize = 4;
-/// Pause between two requests of a sequence.
+/// The pause between two requests of a loop.
 const PACE: Duration = Duration::from_millis(5);
-/// Failures that are quoted.
+/// The most failures that are quoted in the report.
 const QUOTED: usize = 3;
 
-/// What happened so far.
+/// The results so far.
 #[derive(Debug, Default)]
 struct Count {
     requests: u64,
@@ -30,7 +30,7 @@ struct Count {
     quoted: Vec<String>,
 }
 
-/// Requests that run until they are stopped.
+/// Background traffic that runs until it is stopped.
 pub struct Probe {
     stop: CancellationToken,
     count: Arc<watch::Sender<Count>>,
@@ -39,7 +39,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// Starts sequences of requests for each node, to the service that has a pod on each node.
+    /// Starts request loops for each node, to the Service that has a pod on every node.
     ///
     /// # Errors
     /// A listener is not bound.
@@ -58,19 +58,22 @@ impl Probe {
         Probe { stop, count, tasks, nodes }
     }
 
-    /// Returns once the first requests are through.
+    /// Waits until the first requests have finished.
     ///
     /// # Errors
-    /// None is in time.
+    /// They do not finish in time.
     pub async fn running(&self) -> anyhow::Result<()> {
         let mut seen = self.count.subscribe();
         let enough = u64::try_from(self.nodes)?.saturating_mul(20);
         let reached = seen.wait_for(|count| count.requests >= enough);
-        tokio::time::timeout(LIMIT, reached).await.context("no probe gets through")?.context("the probes ended")?;
+        tokio::time::timeout(LIMIT, reached)
+            .await
+            .context("probe requests timed out")?
+            .context("the probes stopped")?;
         Ok(())
     }
 
-    /// Stops, after the requests that run.
+    /// Stops once the requests in flight have finished, and returns a summary.
     ///
     /// # Errors
     /// Some requests failed.
@@ -122,7 +125,7 @@ mod tests {
 
     #[tokio::test]
     async fn failures_are_counted_and_quoted() {
-        // Nobody listens there.
+        // Nothing listens on this address.
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = free.local_addr().unwrap();
         drop(free);

@@ -1,4 +1,4 @@
-//! One line a promise, and the count at the end.
+//! The report of `--check`: one line for each check, and the totals at the end.
 
 use std::io::Write;
 use std::time::Duration;
@@ -7,23 +7,23 @@ use super::super::fleet::Node;
 use super::super::screen::Screen;
 use super::super::via::Via;
 
-/// What is said about a promise that holds.
+/// The details of a check that passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// A request and the way it took.
+    /// A request and the path that it took.
     Request {
-        /// `shop.example/cart`.
+        /// The URL, such as `shop.example/cart`.
         asked: String,
-        /// The node that took it.
+        /// The node that received it.
         from: Node,
-        /// What the peer says; none for answers without a route.
+        /// The `x-meshgate-via` header, or `None` if no route matched.
         via: Option<Via>,
-        /// The pod that answered, `cart-b@node-b`; empty when the peer itself did.
+        /// The pod that responded, such as `cart-b@node-b`. Empty for a local reply.
         pod: String,
-        /// From before the connect to after the last byte.
+        /// The time from connecting to the last byte.
         took: Duration,
     },
-    /// Anything else.
+    /// Free text.
     Text(String),
 }
 
@@ -33,7 +33,7 @@ impl From<String> for Detail {
     }
 }
 
-/// Prints promises and counts them.
+/// Prints the results of checks and counts them.
 pub struct Report<'a, W: Write> {
     screen: &'a mut Screen<W>,
     passed: u32,
@@ -41,23 +41,23 @@ pub struct Report<'a, W: Write> {
 }
 
 impl<'a, W: Write> Report<'a, W> {
-    /// Nothing was checked yet.
+    /// An empty report.
     pub fn new(screen: &'a mut Screen<W>) -> Self {
         Report { screen, passed: 0, failed: 0 }
     }
 
-    /// Starts a group of promises.
+    /// Starts a group of checks.
     ///
     /// # Errors
-    /// Nobody reads any more.
+    /// The output cannot be written.
     pub fn group(&mut self, title: &str) -> anyhow::Result<()> {
         Ok(self.screen.print(&[String::new(), title.to_owned()])?)
     }
 
-    /// Says what came of a promise. True when it holds.
+    /// Prints the result of a check. Returns true if it passed.
     ///
     /// # Errors
-    /// Nobody reads any more.
+    /// The output cannot be written.
     pub fn record(&mut self, what: &str, outcome: anyhow::Result<Detail>) -> anyhow::Result<bool> {
         let passed = outcome.is_ok();
         if passed {
@@ -69,10 +69,10 @@ impl<'a, W: Write> Report<'a, W> {
         Ok(passed)
     }
 
-    /// Prints the count. True when every promise holds.
+    /// Prints the totals. Returns true if checks ran and all passed.
     ///
     /// # Errors
-    /// Nobody reads any more.
+    /// The output cannot be written.
     pub fn finish(self, took: &str) -> anyhow::Result<bool> {
         self.screen.print(&[String::new(), format!("{} passed, {} failed in {took}", self.passed, self.failed)])?;
         Ok(self.failed == 0 && self.passed > 0)

@@ -1,4 +1,4 @@
-//! Promises about requests: which route decides, which node answers, which way it went.
+//! Checks routing: which rule matches, which pod responds, and whether the request uses the tunnel.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -13,29 +13,29 @@ use super::super::client::{Answer, Ask};
 use super::super::echo::Echo;
 use super::super::fleet::{NODES, Node};
 use super::super::via::Way;
-use super::bench::Bench;
+use super::context::Bench;
 use super::report::{Detail, Report};
 
 const A: Node = NODES[0];
 const B: Node = NODES[1];
 const C: Node = NODES[2];
 
-/// Requests for the weighted promise, how many at once, and the share of the canary in percent.
+/// For the weighted check: the number of requests, their concurrency, and the canary's share in percent.
 const WEIGHTED: usize = 200;
 const AT_ONCE: usize = 10;
 const CANARY: f64 = 20.0;
 /// Percentage points that the share may be off.
 const TOLERANCE: f64 = 10.0;
 
-/// What a request must come to.
+/// The expected outcome of a request.
 struct Want {
     /// `namespace/name` of the Service.
     service: &'static str,
     /// Route and rule, or a prefix of them.
     route: &'static str,
-    /// The way, where the pods' nodes decide it.
+    /// The path to the pod, if the placement of the pods determines it.
     way: Option<Way>,
-    /// Anything more.
+    /// Further assertions.
     also: fn(&Answer, &Echo) -> anyhow::Result<()>,
 }
 
@@ -46,12 +46,12 @@ const fn want(service: &'static str, route: &'static str, way: Option<Way>) -> W
 const LOCAL: Option<Way> = Some(Way::Local);
 const TUNNEL: Option<Way> = Some(Way::Tunnel);
 
-/// All promises of this group.
+/// Runs the checks of this group.
 ///
 /// # Errors
-/// Nobody reads any more.
+/// The report cannot be written.
 pub async fn check<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
-    report.group("ROUTES  what was asked, the rule that decided, who answered, which way, time")?;
+    report.group("ROUTES  request, matching rule, node -> pod, path, time")?;
     let refused = bench.echoes.counters().refused.load(Ordering::Relaxed);
     for (what, node, ask, want) in served(bench) {
         report.record(what, served_as(ask, node, want).await)?;
@@ -60,13 +60,13 @@ pub async fn check<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>) -> a
     for (what, node, ask, status, location) in answered(bench) {
         report.record(what, answered_as(ask, node, status, location).await)?;
     }
-    report.record("pods refuse others", refuses(bench, refused).await)?;
+    report.record("tunnel is not bypassed", refuses(bench, refused).await)?;
     Ok(())
 }
 
 type Served = (&'static str, Node, anyhow::Result<Ask>, Want);
 
-/// Requests that a pod answers.
+/// Requests that a pod serves.
 fn served(bench: &Bench<'_>) -> Vec<Served> {
     let mut all = ways(bench);
     all.extend(paths_and_values(bench));
@@ -77,7 +77,7 @@ fn served(bench: &Bench<'_>) -> Vec<Served> {
 
 const CART: &str = "shop/cart#1";
 
-/// The same node and across, with each node as the edge.
+/// Same-node and cross-node requests, with each node as the edge.
 fn ways(bench: &Bench<'_>) -> Vec<Served> {
     let canary = bench.shop(B, "/checkout").map(asks_for_canary);
     vec![
@@ -92,7 +92,7 @@ fn asks_for_canary(ask: Ask) -> Ask {
     ask.header("x-canary", "always")
 }
 
-/// Which rule decides.
+/// Matching by path, header and query.
 fn paths_and_values(bench: &Bench<'_>) -> Vec<Served> {
     let front = |way| want("shop/storefront", "shop/storefront#0", way);
     let canary = |rule| want("shop/checkout-canary", rule, LOCAL);
@@ -106,7 +106,7 @@ fn paths_and_values(bench: &Bench<'_>) -> Vec<Served> {
     ]
 }
 
-/// What filters do to the request and the answer.
+/// Filters that change the request or the response.
 fn filters(bench: &Bench<'_>) -> Vec<Served> {
     let exact = Want {
         also: |answer, _| {
@@ -156,24 +156,24 @@ fn other_doors(bench: &Bench<'_>) -> Vec<Served> {
 }
 
 fn spoken(answer: &Answer, version: Version) -> anyhow::Result<()> {
-    ensure!(answer.version == version, "spoke {:?} instead of {version:?}", answer.version);
+    ensure!(answer.version == version, "the response used {:?} instead of {version:?}", answer.version);
     Ok(())
 }
 
-/// Asks, and compares what the pod saw with what the peer says.
+/// Sends a request, and compares the pod's echo with the peer's `x-meshgate-via` header.
 async fn served_as(ask: anyhow::Result<Ask>, from: Node, want: Want) -> anyhow::Result<Detail> {
     let ask = ask?;
     let answer = ask.send().await.with_context(|| ask.shown())?;
     let echo = answer.echo().with_context(|| ask.shown())?;
     let via = answer.via().with_context(|| format!("x-meshgate-via is {:?}", answer.header("x-meshgate-via")))?;
-    ensure!(echo.service == want.service, "{} answered instead of {}", echo.service, want.service);
-    ensure!(via.route.starts_with(want.route), "route {} decided instead of {}", via.route, want.route);
-    ensure!(via.node == from.name, "{} says that it took it instead of {}", via.node, from.name);
-    // The pod's own words are the proof: it accepts nobody but its node's peer.
+    ensure!(echo.service == want.service, "{} responded instead of {}", echo.service, want.service);
+    ensure!(via.route.starts_with(want.route), "route {} matched instead of {}", via.route, want.route);
+    ensure!(via.node == from.name, "x-meshgate-via names {} instead of {}", via.node, from.name);
+    // The pod's node proves the path, because a pod accepts connections only from its own node's peer.
     let way = if echo.node == from.name { Way::Local } else { Way::Tunnel };
-    ensure!(via.way == way, "the peer says {}, but {} took it and {} answered", via.way, from.name, echo.node);
+    ensure!(via.way == way, "the peer reports {}, but the request went from {} to {}", via.way, from.name, echo.node);
     if let Some(wanted) = want.way {
-        ensure!(way == wanted, "went {way} instead of {wanted}");
+        ensure!(way == wanted, "the path was {way} instead of {wanted}");
     }
     (want.also)(&answer, &echo)?;
     Ok(Detail::Request {
@@ -187,13 +187,13 @@ async fn served_as(ask: anyhow::Result<Ask>, from: Node, want: Want) -> anyhow::
 
 type Answered = (&'static str, Node, anyhow::Result<Ask>, u16, &'static str);
 
-/// Requests that the peer itself answers.
+/// Requests that get a local reply.
 fn answered(bench: &Bench<'_>) -> Vec<Answered> {
     vec![
         ("redirect", A, bench.shop(A, "/old/chairs"), 301, "http://shop.example:8080/chairs"),
         ("redirect to HTTPS", C, bench.shop(C, "/account/me"), 308, "https://shop.example:8443/account/me"),
         ("unknown host", A, bench.shop(A, "/").map(|ask| Ask { host: "nobody.example".to_owned(), ..ask }), 404, ""),
-        ("Gateways apart", B, bench.team_b(B, "shop.example", "/"), 404, ""),
+        ("Gateways are isolated", B, bench.team_b(B, "shop.example", "/"), 404, ""),
         ("wildcard, bare domain", C, bench.team_b(C, "api.example", "/"), 404, ""),
     ]
 }
@@ -201,7 +201,7 @@ fn answered(bench: &Bench<'_>) -> Vec<Answered> {
 async fn answered_as(ask: anyhow::Result<Ask>, from: Node, status: u16, location: &str) -> anyhow::Result<Detail> {
     let ask = ask?;
     let answer = ask.send().await.with_context(|| ask.shown())?;
-    ensure!(answer.status == status, "{}: answered {} instead of {status}", ask.shown(), answer.status);
+    ensure!(answer.status == status, "{}: got status {} instead of {status}", ask.shown(), answer.status);
     let said = answer.header("location");
     ensure!(said == location, "location is {said:?} instead of {location:?}");
     let arrow = if location.is_empty() { String::new() } else { format!(" -> {location}") };
@@ -209,7 +209,7 @@ async fn answered_as(ask: anyhow::Result<Ask>, from: Node, status: u16, location
         .into())
 }
 
-/// The share of each backend over many requests, some at once.
+/// Checks each backend's share of many requests.
 async fn weighted(bench: &Bench<'_>) -> anyhow::Result<Detail> {
     let ask = bench.shop(A, "/checkout")?;
     let mut pods: BTreeMap<String, usize> = BTreeMap::new();
@@ -227,21 +227,21 @@ async fn weighted(bench: &Bench<'_>) -> anyhow::Result<Detail> {
     Ok(format!("{WEIGHTED} x {}: {}", ask.shown(), shares.join(", ")).into())
 }
 
-/// No pod was asked by another node's peer so far, and a direct connection is closed unread.
+/// Checks that no pod was contacted directly from another node, and that a pod closes such a connection unread.
 async fn refuses(bench: &Bench<'_>, before: u64) -> anyhow::Result<Detail> {
     let counters = bench.echoes.counters();
     let meanwhile = counters.refused.load(Ordering::Relaxed) - before;
-    ensure!(meanwhile == 0, "{meanwhile} connections came from another node, past the tunnel");
+    ensure!(meanwhile == 0, "{meanwhile} connections from other nodes bypassed the tunnel");
     let backend = bench.echoes.backends().first().context("no backend")?;
     let mut stream = tokio::net::TcpStream::connect(backend.address).await?;
     let mut byte = [0];
     match tokio::time::timeout(super::LIMIT, stream.read(&mut byte)).await {
         Ok(Ok(0) | Err(_)) => {}
-        Ok(Ok(_)) => bail!("{} answered a stranger", backend.pod),
-        Err(_) => bail!("{} keeps a stranger's connection open", backend.pod),
+        Ok(Ok(_)) => bail!("{} responded to a direct connection", backend.pod),
+        Err(_) => bail!("{} kept a direct connection open", backend.pod),
     }
     Ok(format!(
-        "{} requests came by their own node's peer, 0 past it; a direct connection to {} was closed",
+        "all {} requests reached their pod through its node's peer; a direct connection to {} was closed",
         counters.requests.load(Ordering::Relaxed),
         backend.pod
     )

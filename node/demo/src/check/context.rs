@@ -1,4 +1,4 @@
-//! What all promises need: the peers, where to ask them, and waiting on a condition.
+//! Helpers that all checks share: request builders, the admin clients, and polling for a condition.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,15 +12,15 @@ use super::super::echo::Echoes;
 use super::super::examples::TLS_HOST;
 use super::super::fleet::{Fleet, NODES, Node};
 use super::super::layout::Layout;
-use super::super::stage::{Access, POLL, Stage};
+use crate::environment::{Access, POLL, Stage};
 
-/// The demo as the promises see it.
+/// The running demo, as the checks see it.
 pub struct Bench<'a> {
-    /// Files.
+    /// The demo's directory.
     pub layout: &'a Layout,
-    /// Processes.
+    /// The peer processes.
     pub fleet: &'a Fleet,
-    /// Backends.
+    /// The echo backends.
     pub echoes: &'a Echoes,
     /// Admin APIs and addresses.
     pub access: &'a Access,
@@ -29,16 +29,16 @@ pub struct Bench<'a> {
 }
 
 impl<'a> Bench<'a> {
-    /// From the parts.
+    /// Borrows the parts of the running demo.
     ///
     /// # Errors
-    /// Something that `--check` needs does not run.
+    /// A part that `--check` needs is not running.
     pub fn new(layout: &'a Layout, stage: &'a Stage, access: &'a Access) -> anyhow::Result<Self> {
-        let fresh = access.fresh.as_ref().context("no fresh certificate")?;
+        let fresh = access.fresh.as_ref().context("no certificate was generated")?;
         Ok(Bench {
             layout,
-            fleet: stage.fleet.as_ref().context("no peers run")?,
-            echoes: stage.echoes.as_ref().context("no echo backends run")?,
+            fleet: stage.fleet.as_ref().context("no peers are running")?,
+            echoes: stage.echoes.as_ref().context("no echo backends are running")?,
             access,
             http1: trusting(&fresh.der, &[b"http/1.1"])?,
             http2: trusting(&fresh.der, &[b"h2"])?,
@@ -71,7 +71,7 @@ impl<'a> Bench<'a> {
         Ok(Ask::get(self.access.places.entry(node, "team-b/api", 8080)?, host, path))
     }
 
-    /// A request to what Ingresses share.
+    /// A request to the listener that all Ingresses share.
     ///
     /// # Errors
     /// The listener is not bound.
@@ -96,10 +96,10 @@ impl<'a> Bench<'a> {
     }
 }
 
-/// Looks until it succeeds; returns what was seen and how long that took.
+/// Polls `look` until it succeeds. Returns its result and the time that it took.
 ///
 /// # Errors
-/// What the last look said, once the limit is over.
+/// Returns the last error if `limit` passes first.
 pub async fn until<T, F>(limit: Duration, mut look: impl FnMut() -> F) -> anyhow::Result<(T, Duration)>
 where
     F: Future<Output = anyhow::Result<T>>,
@@ -109,14 +109,14 @@ where
         match look().await {
             Ok(seen) => return Ok((seen, start.elapsed())),
             Err(error) if start.elapsed() > limit => {
-                return Err(error.context(format!("not within {:.1} s", limit.as_secs_f64())));
+                return Err(error.context(format!("timed out after {:.1} s", limit.as_secs_f64())));
             }
             Err(_) => tokio::time::sleep(POLL).await,
         }
     }
 }
 
-/// `1.2 ms` or `1.23 s`.
+/// Formats a duration as `1.2 ms` or `1.23 s`.
 pub fn shown(time: Duration) -> String {
     if time < Duration::from_secs(1) {
         format!("{:.1} ms", time.as_secs_f64() * 1000.0)
@@ -150,7 +150,7 @@ mod tests {
         let outcome: anyhow::Result<((), Duration)> =
             until(Duration::from_millis(30), || async { bail!("still on rev 7") }).await;
         let message = format!("{:#}", outcome.unwrap_err());
-        assert!(message.contains("still on rev 7") && message.contains("not within"), "{message}");
+        assert!(message.contains("still on rev 7") && message.contains("timed out after"), "{message}");
     }
 
     #[test]

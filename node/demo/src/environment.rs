@@ -1,4 +1,4 @@
-//! Everything that the demo starts, and its orderly end.
+//! Starts the demo's backends and peers, waits until they are ready, and shuts them down.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,17 +12,17 @@ use super::certificate::Fresh;
 use super::echo::Echoes;
 use super::fleet::{Fleet, NODES, tail};
 use super::layout::Layout;
-use super::places::Places;
 use super::{examples, manifest, preflight};
+use crate::listeners::Places;
 
 /// How long the peers may take until all are ready.
 const READY: Duration = Duration::from_secs(20);
-/// How long they may take to agree on one head after that.
+/// How long the peers may then take to agree on one revision.
 const AGREE: Duration = Duration::from_secs(10);
-/// Between two looks at a condition.
+/// The interval at which conditions are polled.
 pub const POLL: Duration = Duration::from_millis(20);
 
-/// What runs.
+/// The running backends and peers.
 #[derive(Default)]
 pub struct Stage {
     /// The echo backends; none with the user's own directory.
@@ -31,13 +31,13 @@ pub struct Stage {
     pub fleet: Option<Fleet>,
 }
 
-/// What is needed to talk to it.
+/// The clients and addresses for talking to the running demo.
 pub struct Access {
     /// Admin APIs, in the order of the nodes.
     pub admins: Vec<Admin>,
     /// Where Gateways listen.
     pub places: Places,
-    /// The fresh certificate; none with the user's own directory.
+    /// The generated certificate, or `None` with the user's own directory.
     pub fresh: Option<Fresh>,
 }
 
@@ -45,7 +45,7 @@ impl Stage {
     /// Starts everything and waits until it serves.
     ///
     /// # Errors
-    /// An address in use, a peer that ends or is not ready in time, with the end of its log.
+    /// An address is in use, or a peer exits or is not ready in time. The error includes the last lines of its log.
     pub async fn start(&mut self, layout: &Layout) -> anyhow::Result<Access> {
         let fresh = if layout.own_source() { Some(examples::unpack(layout)?) } else { None };
         let documents = manifest::of_folder(layout.source())?;
@@ -62,7 +62,7 @@ impl Stage {
         Ok(Access { admins, places, fresh })
     }
 
-    /// Ends everything; returns once nothing runs.
+    /// Stops everything and waits until it has exited.
     pub async fn stop(self) {
         if let Some(fleet) = self.fleet {
             fleet.stop().await;
@@ -73,9 +73,9 @@ impl Stage {
     }
 }
 
-/// This program: the peers are other processes of it.
+/// The path of this program, which also runs the peers.
 fn binary() -> anyhow::Result<std::path::PathBuf> {
-    std::env::current_exe().context("cannot tell which program this is")
+    std::env::current_exe().context("cannot find the path of this program")
 }
 
 async fn all_ready(admins: &[Admin], fleet: &Fleet, layout: &Layout) -> anyhow::Result<()> {
@@ -94,7 +94,7 @@ async fn all_ready(admins: &[Admin], fleet: &Fleet, layout: &Layout) -> anyhow::
                     Err(error) => format!("{error:#}"),
                 };
                 let end = log_end(&layout.log(admin.node()));
-                message.push_str(&format!("\n{}: {reason}; the end of its log:\n{end}", admin.node().name));
+                message.push_str(&format!("\n{}: {reason}; last lines of its log:\n{end}", admin.node().name));
             }
             bail!(message);
         }
@@ -102,12 +102,12 @@ async fn all_ready(admins: &[Admin], fleet: &Fleet, layout: &Layout) -> anyhow::
     }
 }
 
-/// The end of a log, or why there is none.
+/// The last lines of a log, or the reason why it cannot be read.
 pub fn log_end(path: &Path) -> String {
     tail(path).unwrap_or_else(|error| format!("(cannot read {}: {error:#})", path.display()))
 }
 
-/// Waits until all peers serve one head of one leader, and says where they listen.
+/// Waits until all peers serve the same revision from the same leader, and returns their listener addresses.
 async fn agreed(admins: &[Admin]) -> anyhow::Result<Places> {
     let start = Instant::now();
     loop {
@@ -132,7 +132,13 @@ async fn agreed(admins: &[Admin]) -> anyhow::Result<Places> {
                 .map(|(admin, status)| match status {
                     Ok(status) => {
                         let head = status.head.unwrap_or_default();
-                        format!("{} serves {}/{} of {:?}", admin.node().name, head.epoch, head.rev, status.leader)
+                        format!(
+                            "{} serves {}/{} from leader {:?}",
+                            admin.node().name,
+                            head.epoch,
+                            head.rev,
+                            status.leader
+                        )
                     }
                     Err(error) => format!("{error:#}"),
                 })

@@ -1,21 +1,21 @@
-//! Requests to try, ready to be copied: what `manifests/examples/demo` makes of them.
+//! The `curl` commands that the demo suggests for the manifests in `manifests/examples/demo`.
 
 use std::path::Path;
 
 use super::examples::TLS_HOST;
 use super::fleet::NODES;
-use super::places::Places;
+use crate::listeners::Places;
 
 /// One request to try.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Try {
-    /// What it shows.
+    /// What the request demonstrates.
     pub what: String,
-    /// The command; lines but the last end in a backslash.
+    /// The command. Every line except the last ends in a backslash.
     pub command: String,
 }
 
-/// All requests to try. Those to a listener that is not bound are left out: the screen names it.
+/// All suggested requests. Those for an unbound listener are left out; the screen reports that listener.
 pub fn all(places: &Places, certificate: &Path) -> Vec<Try> {
     let [a, b, _] = NODES;
     let web = |node| places.entry(node, "edge/web", 8080).ok();
@@ -26,19 +26,19 @@ pub fn all(places: &Places, certificate: &Path) -> Vec<Try> {
         })
     };
     [
-        plain("plain: the storefront, at node-a", a, "/"),
+        plain("plain HTTP: the storefront, through node-a", a, "/"),
         tls(places, certificate),
-        plain("prefix, cross-node: node-a takes it, cart-b on node-b answers, through the tunnel", a, "/cart/items"),
-        plain("same node: node-b takes it and answers, see x-meshgate-via", b, "/cart/items"),
+        plain("cross-node: node-a forwards the request through the tunnel to cart-b on node-b", a, "/cart/items"),
+        plain("same node: node-b forwards the request to its own pod; see x-meshgate-via", b, "/cart/items"),
         web(a).map(|address| Try {
-            what: "weighted: 80 to checkout on node-c, 20 to checkout-canary on node-a".to_owned(),
+            what: "weighted: 80% to checkout on node-c, 20% to checkout-canary on node-a".to_owned(),
             command: format!(
                 "for i in $(seq 100); do curl -s -H 'Host: shop.example' http://{address}/checkout; \\\n\
                  done | grep -o '\"pod\":\"[^\"]*\"' | sort | uniq -c"
             ),
         }),
         places.entry(a, "team-b/api", 8080).ok().map(|address| Try {
-            what: "the same port, another team's Gateway with an address of its own".to_owned(),
+            what: "another team's Gateway, on the same port but its own address".to_owned(),
             command: format!("curl -i -H 'Host: v1.api.example' http://{address}/"),
         }),
         places.entry_of_port(a, 80).ok().map(|address| Try {
@@ -55,7 +55,7 @@ fn tls(places: &Places, certificate: &Path) -> Option<Try> {
     let address = places.entry(NODES[0], "edge/web", 8443).ok()?;
     let (port, ip) = (address.port(), address.ip());
     Some(Try {
-        what: "TLS and HTTP/2, with the certificate that was made a moment ago".to_owned(),
+        what: "TLS and HTTP/2, with the certificate that the demo generated".to_owned(),
         command: format!(
             "curl -i --cacert {} \\\n  --resolve {TLS_HOST}:{port}:{ip} https://{TLS_HOST}:{port}/cart/items",
             certificate.display()

@@ -1,4 +1,4 @@
-//! Where Gateways listen, as the peers themselves say.
+//! The addresses that Gateways listen on, as the peers report them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -22,7 +22,7 @@ pub struct Summary {
 }
 
 impl Places {
-    /// From what each node's status says. A Gateway may be named with its kind, `Gateway edge/web`.
+    /// Takes the listeners from each node's status. A kind before the name, as in `Gateway edge/web`, is removed.
     pub fn new(mut nodes: Vec<(Node, Vec<Bound>)>) -> Self {
         for bound in nodes.iter_mut().flat_map(|(_, bounds)| bounds) {
             if let Some((_, name)) = bound.gateway.rsplit_once(' ') {
@@ -35,16 +35,16 @@ impl Places {
     /// Where a node listens for a Gateway's (logical) port.
     ///
     /// # Errors
-    /// The node has not bound it, with its reason.
+    /// The node has not bound that port.
     pub fn entry(&self, node: Node, gateway: &str, port: u16) -> anyhow::Result<SocketAddr> {
         self.find(node, port, |bound| bound.gateway == gateway)
             .with_context(|| format!("{} does not listen on port {port} of Gateway {gateway}", node.name))?
     }
 
-    /// Where a node listens for a (logical) port that one Gateway only has: those of Ingress.
+    /// Where a node listens for a logical port that only one Gateway uses, such as the ports of Ingresses.
     ///
     /// # Errors
-    /// The node has not bound it, with its reason.
+    /// The node has not bound that port.
     pub fn entry_of_port(&self, node: Node, port: u16) -> anyhow::Result<SocketAddr> {
         self.find(node, port, |_| true).with_context(|| format!("{} does not listen on port {port}", node.name))?
     }
@@ -55,7 +55,7 @@ impl Places {
         if !bound.error.is_empty() {
             return Some(Err(anyhow::anyhow!("port {port} of {}: {}", bound.gateway, bound.error)));
         }
-        Some(bound.address.parse().with_context(|| format!("{:?} is no address", bound.address)))
+        Some(bound.address.parse().with_context(|| format!("{:?} is not a valid address", bound.address)))
     }
 
     /// Listeners that a node could not bind: `node-a edge/web:8080: address in use`.
@@ -69,7 +69,7 @@ impl Places {
         all
     }
 
-    /// All Gateways, by name; the same listener on several nodes is one, with `n` in its address.
+    /// All Gateways, sorted by name. A listener on several nodes appears once, with `n` for the node in its address.
     pub fn summaries(&self) -> Vec<Summary> {
         let mut gateways: BTreeMap<String, Vec<(u32, String)>> = BTreeMap::new();
         for (node, bounds) in &self.0 {
@@ -91,12 +91,12 @@ impl Places {
     }
 }
 
-/// A Gateway's name; what the Ingresses of a class share has no namespace.
+/// A Gateway's display name. The Gateway that the Ingresses of a class share has no namespace.
 fn named(gateway: &str) -> String {
     gateway.strip_prefix('/').map_or_else(|| gateway.to_owned(), |class| format!("Ingress class {class}"))
 }
 
-/// `127.n.1.1:10080 http (port 80)`
+/// Formats a listener, such as `127.n.1.1:10080 http (port 80)`.
 fn shown(node: Node, bound: &Bound) -> String {
     let protocol = bound.protocol.to_lowercase();
     let Ok(address) = bound.address.parse::<SocketAddr>() else {
