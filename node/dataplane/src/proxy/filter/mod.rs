@@ -1,7 +1,7 @@
 //! The filter pipeline: one list says which code enforces each filter, and in which order.
 //!
-//! A filter is a function `async fn(&Config, &mut FilteredRequest) -> Result<(), Answer>`. That is its request phase: it
-//! may change the request head, wait, or end the request with a local reply. To act on the request body or on the
+//! A filter is a function `async fn(&Config, &mut FilteredRequest) -> Result<(), Answer>`. That is its request phase:
+//! it may change the request head, wait, or end the request with a local reply. To act on the request body or on the
 //! response, it registers a hook on [`FilteredRequest::hooks`]. A rule without filters allocates nothing.
 //!
 //! Filters run in the order of the list below, not in the order in which a route declares them.

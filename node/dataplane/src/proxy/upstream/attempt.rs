@@ -222,7 +222,7 @@ impl Sender<'_> {
             Err(RemoteError::Refused(_)) => Err(Failed::Refused("refused")),
             Err(RemoteError::Unreachable(_)) => Err(Failed::Node(NodeFailure::Dead)),
             Err(RemoteError::Broken(error)) => {
-                tracing::debug!(%node, endpoint = %endpoint.address, %error, "tunnel stream failed before the response");
+                tracing::debug!(%node, endpoint = %endpoint.address, %error, "tunnel stream failed");
                 Err(Failed::Broken { silent: true, reused: false, lost: true })
             }
             Err(RemoteError::Revoked) => Err(Failed::Revoked),
