@@ -1,5 +1,7 @@
-//! Capture with a real process and real rules, in network namespaces of the test's own: a node with a stand-in
-//! for kube-proxy, and a pod on it that calls a Service with a route.
+//! Tests traffic capture with a real meshgate process and real nftables rules, in private network namespaces: a node
+//! with a stand-in for kube-proxy, and a pod on it that calls a Service with a route.
+//!
+//! The tests need root and are ignored by default. Run them with `cargo test --workspace --test capture -- --ignored`.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 
@@ -15,23 +17,23 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// What must hold at last, on however busy a machine.
+/// Timeout for conditions that must eventually hold. Generous, for busy machines.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// After it, nothing is led to a peer that does not serve.
+/// After this long, no connection is redirected to a peer that has stopped serving.
 const FALLS_THROUGH: Duration = Duration::from_millis(2_500);
-/// The node's and the pod's end of the cable between them.
+/// The node's and the pod's end of their veth pair.
 const NODE: &str = "10.99.0.1";
 const POD: &str = "10.99.0.2";
 /// Has an HTTPRoute.
 const SHOP: &str = "10.96.0.10:80";
 /// The same by IPv6.
 const SHOP6: &str = "[fd00:10:96::10]:80";
-/// Has one that holds in another namespace than the pod's.
+/// Has an HTTPRoute that applies to clients in another namespace than the pod's.
 const BANK: &str = "10.96.0.11:80";
-/// What kube-proxy's stand-in leads to.
+/// Where the stand-in for kube-proxy sends connections.
 const PLAIN: &str = "10.99.0.1:9090";
 
-/// A node and a pod on it, gone with this value.
+/// A node and a pod on it, removed on drop.
 struct Nodes {
     name: String,
     folder: tempfile::TempDir,
@@ -40,12 +42,12 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// `None` where this can't be tried.
-    fn make(number: u8, options: &str) -> Option<Nodes> {
-        let has_nft = Command::new("nft").arg("--version").stdout(Stdio::null()).status().is_ok();
-        if !rustix::process::geteuid().is_root() || !has_nft {
-            eprintln!("SKIPPED: capture is tried as root and with the programs nft and ip only");
-            return None;
+    /// Creates the network namespaces. Panics unless the test runs as root, with `nft` and `ip` installed.
+    fn make(number: u8, options: &str) -> Nodes {
+        assert!(rustix::process::geteuid().is_root(), "this test creates network namespaces and must run as root");
+        for (program, package) in [("nft", "nftables"), ("ip", "iproute2")] {
+            let found = Command::new(program).arg("-V").stdout(Stdio::null()).status().is_ok();
+            assert!(found, "this test needs the program {program}: apt-get install {package}");
         }
         let name = format!("meshgate-{}-{number}", std::process::id());
         let nodes = Nodes { name, folder: tempfile::tempdir().unwrap(), number, peer: None };
@@ -75,7 +77,7 @@ impl Nodes {
         nodes.nft(&kube_proxy);
         nodes.serve(PLAIN, "plain");
         nodes.describe(options);
-        Some(nodes)
+        nodes
     }
 
     fn node(&self) -> String {
@@ -153,7 +155,7 @@ impl Nodes {
         self.peer.take().unwrap().wait().unwrap();
     }
 
-    /// Answers every request on an address of the node with a name and who the client was said to be.
+    /// Starts a backend on the node that responds with `name` and the request's `X-Forwarded-For`.
     fn serve(&self, address: &str, name: &'static str) {
         let listener = within(&self.node(), || TcpListener::bind(address)).unwrap();
         thread::spawn(move || {
@@ -172,7 +174,7 @@ impl Nodes {
         Ok(stream)
     }
 
-    /// The body that the pod gets; what went wrong else.
+    /// Returns the response body that the pod gets, or the kind of error.
     fn get(&self, to: &str) -> String {
         self.dial(to).and_then(|mut stream| ask(&mut stream)).unwrap_or_else(|error| format!("{:?}", error.kind()))
     }
@@ -196,7 +198,7 @@ impl Nodes {
         });
     }
 
-    /// The pod is answered that this kind of policy forbids it.
+    /// Waits until the pod's requests are denied with this reason.
     fn is_denied(&self, to: &str, reason: &str) {
         self.eventually(&format!("{to} is forbidden: {reason}"), || self.get(to).starts_with(&format!("{reason}: ")));
     }
@@ -245,7 +247,7 @@ fn run(program: &str, arguments: &str, input: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// What is done within a network namespace; sockets stay there.
+/// Runs a closure in a network namespace. Sockets that it creates stay there.
 fn within<T: Send>(namespace: &str, what: impl FnOnce() -> T + Send) -> T {
     let namespace = File::open(Path::new("/run/netns").join(namespace)).unwrap();
     let inside = || {
@@ -276,7 +278,7 @@ fn answer(stream: TcpStream, name: &str) -> std::io::Result<()> {
     }
 }
 
-/// One request on a connection that stays open; the answer's body.
+/// One request on a connection that stays open; returns the response body.
 fn ask(stream: &mut TcpStream) -> std::io::Result<String> {
     stream.write_all(b"GET / HTTP/1.1\r\nhost: any.test\r\n\r\n")?;
     read(stream)
@@ -340,8 +342,9 @@ fn route(service: &str, namespace: &str) -> String {
 const SERVED: &str = "shop for 10.99.0.2";
 
 #[test]
+#[ignore = "needs root, nft and ip"]
 fn connections_are_captured_and_fall_through_while_the_peer_stands_still() {
-    let Some(mut nodes) = Nodes::make(221, "{}") else { return };
+    let mut nodes = Nodes::make(221, "{}");
     assert_eq!(nodes.get(SHOP), "plain", "without a peer there is no mesh");
     nodes.start();
     nodes.gets(SHOP, SERVED);
@@ -390,8 +393,9 @@ fn greet(namespace: &str, address: &str, name: &'static str) {
 }
 
 #[test]
+#[ignore = "needs root, nft and ip"]
 fn what_the_mesh_is_not_asked_for_goes_on_as_before() {
-    let Some(mut nodes) = Nodes::make(230, "{}") else { return };
+    let mut nodes = Nodes::make(230, "{}");
     let (node, pod) = (nodes.node(), nodes.pod());
     // The Service with the route has a database, too.
     let database = nodes.backend(3306);
@@ -420,8 +424,9 @@ fn what_the_mesh_is_not_asked_for_goes_on_as_before() {
 }
 
 #[test]
+#[ignore = "needs root, nft and ip"]
 fn what_a_killed_peer_left_is_replaced_and_a_stopped_one_leaves_nothing() {
-    let Some(mut nodes) = Nodes::make(222, "{}") else { return };
+    let mut nodes = Nodes::make(222, "{}");
     nodes.start();
     nodes.gets(SHOP, SERVED);
     nodes.signal(Signal::KILL);
@@ -449,8 +454,9 @@ fn what_a_killed_peer_left_is_replaced_and_a_stopped_one_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs root, nft and ip"]
 fn fail_closed_leaves_no_way_around_the_mesh() {
-    let Some(mut nodes) = Nodes::make(223, "{failClosed: true}") else { return };
+    let mut nodes = Nodes::make(223, "{failClosed: true}");
     nodes.start();
     nodes.gets(SHOP, SERVED);
     nodes.signal(Signal::KILL);
@@ -465,8 +471,9 @@ fn fail_closed_leaves_no_way_around_the_mesh() {
 }
 
 #[test]
+#[ignore = "needs root, nft and ip"]
 fn a_request_that_outlives_its_routes_goes_to_the_service() {
-    let Some(mut nodes) = Nodes::make(224, "{}") else { return };
+    let mut nodes = Nodes::make(224, "{}");
     nodes.start();
     nodes.gets(SHOP, SERVED);
     let mut open = nodes.dial(SHOP).unwrap();
@@ -481,8 +488,9 @@ fn a_request_that_outlives_its_routes_goes_to_the_service() {
 }
 
 #[test]
+#[ignore = "needs root, nft and ip"]
 fn a_new_pod_is_served_by_the_routes_of_its_namespace_from_its_first_connection_on() {
-    let Some(mut nodes) = Nodes::make(225, "{}") else { return };
+    let mut nodes = Nodes::make(225, "{}");
     let filter = "filters: [{type: RequestRedirect, requestRedirect: {statusCode: 302}}]";
     nodes.declare(
         "consumer",
@@ -490,7 +498,7 @@ fn a_new_pod_is_served_by_the_routes_of_its_namespace_from_its_first_connection_
     );
     nodes.start();
     nodes.gets(BANK, "");
-    // Each pod has one chance: who was waited for in vain is not waited for again.
+    // The grace period for an unknown pod is granted once, so each attempt uses a new address.
     let mut number = 9;
     nodes.eventually("a pod is served that was not known when it called", || {
         number += 1;
@@ -506,8 +514,9 @@ fn a_new_pod_is_served_by_the_routes_of_its_namespace_from_its_first_connection_
 }
 
 #[test]
+#[ignore = "needs root, nft and ip"]
 fn clients_in_the_nodes_own_network_are_captured_by_option() {
-    let Some(mut nodes) = Nodes::make(226, "{hostNetwork: true}\nmoreAddresses: [10.99.0.1]") else { return };
+    let mut nodes = Nodes::make(226, "{hostNetwork: true}\nmoreAddresses: [10.99.0.1]");
     nodes.start();
     nodes.gets(SHOP, SERVED);
     let mut stream = nodes.dial_in(&nodes.node(), SHOP).unwrap();
@@ -517,8 +526,9 @@ fn clients_in_the_nodes_own_network_are_captured_by_option() {
 }
 
 #[test]
+#[ignore = "needs root, nft and ip"]
 fn a_pod_network_that_goes_past_netfilter_is_told_until_a_connection_comes() {
-    let Some(mut nodes) = Nodes::make(227, "{}") else { return };
+    let mut nodes = Nodes::make(227, "{}");
     run("ip", &format!("-n {} link add cilium_host type veth peer name cilium_net", nodes.node()), "");
     nodes.start();
     nodes.eventually("it is told", || nodes.metric("meshgate_capture_broken").as_deref() == Some("1"));
@@ -537,8 +547,9 @@ fn network_policy(namespace: &str, rest: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root, nft and ip"]
 fn policies_hold_for_captured_connections_as_they_are_now() {
-    let Some(mut nodes) = Nodes::make(228, "{}") else { return };
+    let mut nodes = Nodes::make(228, "{}");
     let pod = nodes.backend(0).ip();
     let ports = "[{name: web, containerPort: 8080}]";
     nodes.declare(
@@ -593,7 +604,7 @@ fn policies_hold_for_captured_connections_as_they_are_now() {
     assert!(log.contains(r#""reason":"denied_ingress""#) && log.contains(r#""reason":"denied_egress""#), "{log}");
 }
 
-/// Ends with the test.
+/// A second peer, killed on drop.
 struct Other(Child);
 
 impl Drop for Other {
@@ -604,8 +615,9 @@ impl Drop for Other {
 }
 
 #[test]
+#[ignore = "needs root, nft and ip"]
 fn a_pod_speaks_for_itself_on_another_node() {
-    let Some(mut nodes) = Nodes::make(229, "{}") else { return };
+    let mut nodes = Nodes::make(229, "{}");
     // The shop's pod is on a node whose peer shares this one's network.
     let folder = nodes.folder.path().to_owned();
     let edit = |from: &str, to: &str, edits: &[(&str, &str)]| {

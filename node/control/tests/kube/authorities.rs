@@ -7,8 +7,9 @@ use serde_json::json;
 use super::server::{Server, UP};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn an_operators_word_brings_another_ca_which_every_reconciler_reads() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("ca").await;
     let config = Kubernetes { namespace: objects.namespace.clone(), ..server.config(server.port) };

@@ -25,8 +25,9 @@ const SEEN: Duration = Duration::from_secs(1);
 const TRIED: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_secret_that_is_denied_stays_as_it_was() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _alone = UP.write().await;
     let objects = server.namespace("denied").await;
     objects.let_reader(everything()).await;
@@ -56,8 +57,9 @@ async fn a_secret_that_is_denied_stays_as_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn nothing_is_captured_before_policies_are_known() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _alone = UP.write().await;
     let objects = server.namespace("early").await;
     let verbs = ["get", "list", "watch"];

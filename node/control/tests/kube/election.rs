@@ -57,8 +57,9 @@ impl Running {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_killed_leader_is_followed_in_5_s_and_a_released_lease_in_1_s() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("lead").await;
     let mut one = candidate(server, server.port, &objects, "a", 41).await;
@@ -96,8 +97,9 @@ async fn a_killed_leader_is_followed_in_5_s_and_a_released_lease_in_1_s() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn the_next_leader_reads_ahead_and_misses_nothing() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     // Nobody else lists meanwhile.
     let _alone = UP.write().await;
     let objects = server.namespace("ahead").await;
@@ -128,8 +130,9 @@ async fn the_next_leader_reads_ahead_and_misses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn only_who_is_next_has_read_everything_and_it_believes_no_watch_that_hangs() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     // Nobody else lists meanwhile.
     let _alone = UP.write().await;
     let objects = server.namespace("next").await;
@@ -169,8 +172,9 @@ async fn only_who_is_next_has_read_everything_and_it_believes_no_watch_that_hang
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn no_epoch_is_led_twice_whatever_is_deleted() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("epochs").await;
     let mut running = Vec::new();
@@ -199,8 +203,9 @@ async fn no_epoch_is_led_twice_whatever_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_deleted_epoch_is_stored_again_and_a_damaged_one_is_no_zero() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("epoch").await;
     let mut one = candidate(server, server.port, &objects, "a", 6).await;
@@ -225,8 +230,9 @@ async fn a_deleted_epoch_is_stored_again_and_a_damaged_one_is_no_zero() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_leader_steps_down_where_the_api_server_is_slow_and_leads_again_in_10_s() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("slow").await;
     let proxy = Proxy::to(server.port).await;

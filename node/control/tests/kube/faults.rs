@@ -11,8 +11,9 @@ use super::seen::{Seen, watching};
 use super::server::{Server, UP};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_watch_that_is_cut_misses_nothing() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("cut").await;
     let proxy = Proxy::to(server.port).await;
@@ -30,8 +31,9 @@ async fn a_watch_that_is_cut_misses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_watch_that_is_cut_now_and_then_is_taken_up_at_once() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("again").await;
     let proxy = Proxy::to(server.port).await;
@@ -54,8 +56,9 @@ async fn a_watch_that_is_cut_now_and_then_is_taken_up_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_list_whose_revision_is_compacted_between_two_pages_begins_anew() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("pages").await;
     objects
@@ -93,8 +96,9 @@ const CHANGED: usize = 1_000;
 const MORE_THAN_A_PAGE: usize = 510;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn an_api_server_that_starts_anew_is_listed_anew() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _alone = UP.write().await;
     let objects = server.namespace("anew").await;
     objects.create("httproutes", "goes", route("a.example")).await;

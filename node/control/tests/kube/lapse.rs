@@ -48,8 +48,9 @@ fn contains(bytes: &[u8], text: &[u8]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_term_that_lapses_costs_no_list() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     // Nobody else lists meanwhile.
     let _alone = UP.write().await;
     let objects = server.namespace("lapse").await;
@@ -82,8 +83,9 @@ async fn a_term_that_lapses_costs_no_list() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn who_leads_after_others_believes_nothing_of_before() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("others").await;
     site(&objects).await;

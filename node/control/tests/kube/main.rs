@@ -1,7 +1,12 @@
-//! The Kubernetes source and the election on a real API server and etcd, started here.
+//! Tests the Kubernetes source and leader election against a real API server and etcd, which the tests start.
 //!
-//! `MESHGATE_KUBE_BIN` names the program that is etcd and kube-apiserver in one (`conformance/`
-//! builds it); without it these tests say that they are skipped.
+//! The tests are ignored by default, because they need the program that contains both servers:
+//!
+//! ```sh
+//! conformance/cluster build
+//! export MESHGATE_KUBE_BIN=~/.cache/meshgate/conformance/bin/meshgate-lab
+//! cargo test --workspace --test kube -- --ignored
+//! ```
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 

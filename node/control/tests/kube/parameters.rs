@@ -7,8 +7,9 @@ use super::seen::{Seen, watching};
 use super::server::{Server, UP};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn parameters_are_read_and_what_they_may_not_say_is_refused_at_once() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("parameters").await;
     let crd: Value = serde_saphyr::from_str(include_str!("../../../../manifests/base/crds.yaml")).unwrap();

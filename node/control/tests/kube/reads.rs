@@ -33,8 +33,9 @@ pub fn certificate() -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn everything_is_read_and_followed_and_a_later_term_sees_the_present() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("reads").await;
     objects.create("httproutes", "one", route("one.example")).await;
@@ -85,8 +86,9 @@ async fn everything_is_read_and_followed_and_a_later_term_sees_the_present() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn who_asks_for_one_object_has_nothing_listed() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     // Nobody else lists meanwhile.
     let _alone = UP.write().await;
     let objects = server.namespace("asks").await;
@@ -117,8 +119,9 @@ async fn who_asks_for_one_object_has_nothing_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn an_undecodable_object_harms_itself_only_and_keeps_its_last_good_version() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("bad").await;
     objects.create("httproutes", "bad-from-the-start", json!({"spec": "nothing that a route could be"})).await;
@@ -143,8 +146,9 @@ async fn an_undecodable_object_harms_itself_only_and_keeps_its_last_good_version
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn secrets_are_read_while_somebody_refers_to_them() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("secrets").await;
     for name in ["first", "second"] {
@@ -173,8 +177,9 @@ async fn secrets_are_read_while_somebody_refers_to_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn pods_are_read_while_a_route_is_for_the_mesh() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     // A route for the mesh in any namespace has them read.
     let _alone = UP.write().await;
     let objects = server.namespace("mesh").await;

@@ -1,7 +1,6 @@
 //! One etcd and one API server for all tests of this program, in a folder of their own.
 
 use std::fs;
-use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -19,7 +18,7 @@ use tokio::sync::RwLock;
 
 const TOKEN: &str = "a-token-for-tests";
 
-/// Of somebody who may do what a test says.
+/// Token and name of a user whose permissions each test sets.
 const READER: &str = "reader";
 
 /// The CRDs that tests need, in the one version and with any content: what an API server would
@@ -43,16 +42,16 @@ pub struct Server {
 }
 
 impl Server {
-    /// The server, started at first use; `None`, said aloud, where there is no program for it.
-    pub fn get() -> Option<&'static Server> {
-        static SERVER: OnceLock<Option<Server>> = OnceLock::new();
-        let server = SERVER.get_or_init(|| std::env::var_os("MESHGATE_KUBE_BIN").map(|bin| start(bin.into())));
-        if server.is_none() {
-            // Past the capture of output: a skip must be seen.
-            let text = "\nSKIPPED: needs MESHGATE_KUBE_BIN (conformance/cluster builds it: bin/meshgate-lab)\n";
-            std::io::stderr().write_all(text.as_bytes()).unwrap();
-        }
-        server.as_ref()
+    /// Returns the server, starting it on first use. Panics if `MESHGATE_KUBE_BIN` does not name its program.
+    pub fn get() -> &'static Server {
+        const HOW: &str =
+            "run `conformance/cluster build`, then set it to ~/.cache/meshgate/conformance/bin/meshgate-lab";
+        static SERVER: OnceLock<Server> = OnceLock::new();
+        let Some(bin) = std::env::var_os("MESHGATE_KUBE_BIN").map(PathBuf::from) else {
+            panic!("this test needs MESHGATE_KUBE_BIN: {HOW}");
+        };
+        assert!(bin.is_file(), "MESHGATE_KUBE_BIN is {}, which is not a file: {HOW}", bin.display());
+        SERVER.get_or_init(|| start(bin))
     }
 
     /// Stops the API server and starts it again: its watch cache begins anew.
@@ -79,12 +78,12 @@ impl Server {
         serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap()
     }
 
-    /// A process's configuration; through a proxy where a port is given.
+    /// Returns an administrator's configuration for `port`, which is the server's or that of a proxy in front of it.
     pub fn config(&self, port: u16) -> meshgate_config::Kubernetes {
         self.config_of(TOKEN, port)
     }
 
-    /// The same of somebody who may only do what [`Objects::let_reader`] says.
+    /// Returns the configuration of a user who has only the permissions granted by [`Objects::let_reader`].
     pub fn config_of_reader(&self) -> meshgate_config::Kubernetes {
         self.config_of(READER, self.port)
     }
@@ -100,14 +99,14 @@ impl Server {
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
         });
         let path = self.folder.join(format!("kubeconfig-{token}-{port}"));
-        // Whole at any time: tests run side by side.
+        // Written atomically, because tests run concurrently.
         let temporary = self.folder.join(format!("kubeconfig-{token}-{port}-{:016x}", rand::random::<u64>()));
         fs::write(&temporary, kubeconfig.to_string()).unwrap();
         fs::rename(&temporary, &path).unwrap();
         serde_json::from_value(json!({"kubeconfig": path})).unwrap()
     }
 
-    /// A client of it, and a new namespace.
+    /// Creates a namespace and returns a client for it.
     pub async fn namespace(&self, prefix: &str) -> Objects {
         let client = client::requests(&self.config(self.port)).await.unwrap();
         let namespace = format!("{prefix}-{:08x}", rand::random::<u32>());
@@ -120,7 +119,7 @@ impl Server {
 }
 
 fn start(bin: PathBuf) -> Server {
-    // Always the same, so that nothing piles up: nobody is left to delete it at the end.
+    // A fixed path, cleared at the start: nothing runs after the last test to delete it.
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("kube");
     if folder.exists() {
         fs::remove_dir_all(&folder).unwrap();
@@ -197,7 +196,8 @@ fn child(bin: &Path, folder: &Path, program: &str, flags: &[String]) -> Child {
     let log = || fs::File::options().create(true).append(true).open(folder.join(format!("{program}.log"))).unwrap();
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL"]).arg(bin).arg(program).args(flags);
-    command.stdin(Stdio::null()).stdout(log()).stderr(log()).spawn().unwrap()
+    command.stdin(Stdio::null()).stdout(log()).stderr(log());
+    command.spawn().expect("this test needs the program setpriv: apt-get install util-linux")
 }
 
 fn wait_ready(port: u16, folder: &Path) {
@@ -253,7 +253,7 @@ impl Objects {
         }
     }
 
-    /// Sends a request; the answer as text.
+    /// Sends a request and returns the response body.
     pub async fn send(&self, method: &str, path: &str, body: Value) -> kube::Result<String> {
         let kind = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let request = http::Request::builder().method(method).uri(path).header("content-type", kind);
@@ -307,7 +307,7 @@ impl Objects {
         self.put(&self.folder(plural), rest).await;
     }
 
-    /// From now on, or a moment later, the reader may do this (rules of a ClusterRole).
+    /// Sets the rules of the reader's ClusterRole. They take effect shortly afterwards.
     pub async fn let_reader(&self, rules: Value) {
         const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1";
         let metadata = json!({"name": READER});

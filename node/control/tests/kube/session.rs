@@ -129,8 +129,9 @@ pub async fn class(objects: &Objects) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn what_is_refused_at_a_takeover_goes_on_as_it_was_published() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("terms").await;
     class(&objects).await;
@@ -164,8 +165,9 @@ async fn what_is_refused_at_a_takeover_goes_on_as_it_was_published() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_secret_that_is_spoiled_before_a_takeover_keeps_its_listener() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("spoiled").await;
     class(&objects).await;
@@ -201,8 +203,9 @@ async fn a_secret_that_is_spoiled_before_a_takeover_keeps_its_listener() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_gateway_that_is_spoiled_before_a_takeover_keeps_its_routes() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("routes").await;
     class(&objects).await;
@@ -249,8 +252,9 @@ async fn a_gateway_that_is_spoiled_before_a_takeover_keeps_its_routes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn a_leader_with_an_empty_disk_gives_gateways_the_ports_that_their_services_lead_to() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("ports").await;
     class(&objects).await;
@@ -277,8 +281,9 @@ async fn a_leader_with_an_empty_disk_gives_gateways_the_ports_that_their_service
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn an_ingress_that_is_spoiled_before_a_takeover_keeps_its_tls() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let (objects, rival) = (server.namespace("secure").await, server.namespace("rival").await);
     let class = json!({"metadata": {"name": "secure"}, "spec": {"controller": "meshgate.dev/ingress-controller"}});
@@ -333,8 +338,9 @@ async fn an_ingress_that_is_spoiled_before_a_takeover_keeps_its_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn an_ingress_that_is_spoiled_before_a_takeover_keeps_its_hosts_closed_and_no_others() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     let _up = UP.read().await;
     let objects = server.namespace("closed").await;
     let class = json!({"metadata": {"name": "closed"}, "spec": {"controller": "meshgate.dev/ingress-controller"}});

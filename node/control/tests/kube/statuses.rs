@@ -108,8 +108,9 @@ async fn class(objects: &Objects) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn what_can_not_be_used_says_so_and_what_was_before_goes_on() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     // Two leaders would undo what the other one says.
     let _alone = UP.write().await;
     let objects = server.namespace("refused").await;
@@ -142,8 +143,9 @@ async fn what_can_not_be_used_says_so_and_what_was_before_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn statuses_are_written_kept_and_taken_back() {
-    let Some(server) = Server::get() else { return };
+    let server = Server::get();
     // Two leaders would undo what the other one says.
     let _alone = UP.write().await;
     let objects = server.namespace("status").await;
