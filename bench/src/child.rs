@@ -1,4 +1,4 @@
-//! A program that is measured: started in a process group of its own, and ended whatever happens.
+//! Runs a program under test in its own process group, and stops it on drop.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -11,14 +11,14 @@ use std::os::unix::process::CommandExt as _;
 use anyhow::{Context, bail};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-/// How long it may take to end before it is killed.
+/// Time between SIGTERM and SIGKILL.
 const STOP: Duration = Duration::from_secs(3);
-/// Between two looks whether it has ended.
+/// Poll interval while waiting for the process to exit.
 const LOOK: Duration = Duration::from_millis(5);
-/// How much of a log's end is shown.
+/// Lines from the end of the log that an error includes.
 const TAIL_LINES: usize = 12;
 
-/// A running program. Dropping it ends it: SIGTERM, then SIGKILL to all of its group.
+/// A running program. Dropping it sends SIGTERM, then SIGKILL to its process group.
 #[derive(Debug)]
 pub struct Running {
     name: String,
@@ -27,7 +27,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts it; its output goes to the file `log`. Its standard input ends when this process does.
+    /// Starts the program with its output in the file `log`. Its standard input closes when this process exits.
     ///
     /// # Errors
     /// It can't be started.
@@ -37,7 +37,7 @@ impl Running {
             .stdin(Stdio::piped())
             .stdout(output.try_clone()?)
             .stderr(output)
-            // A terminal's Ctrl-C is for the measurement, which then ends its children.
+            // Ctrl-C must reach only the benchmark, which then stops its children.
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {}", command.get_program().display()))?;
@@ -52,41 +52,43 @@ impl Running {
     /// Writes a line to its standard input.
     ///
     /// # Errors
-    /// It reads no more.
+    /// The program has closed its input.
     pub fn say(&mut self, line: &str) -> anyhow::Result<()> {
-        let input = self.child.stdin.as_mut().with_context(|| format!("{} is about to end", self.name))?;
-        writeln!(input, "{line}").with_context(|| format!("{} does not listen", self.name))
+        let input = self.child.stdin.as_mut().with_context(|| format!("{} is shutting down", self.name))?;
+        writeln!(input, "{line}").with_context(|| format!("cannot write to the standard input of {}", self.name))
     }
 
-    /// What it has written.
+    /// Returns the program's output so far.
     pub fn output(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Whether it has ended, and well.
+    /// Returns `None` while the program runs, then whether it exited successfully.
     ///
     /// # Errors
-    /// Nobody can tell.
+    /// The exit status cannot be read.
     pub fn ended(&mut self) -> anyhow::Result<Option<bool>> {
-        let status = self.child.try_wait().with_context(|| format!("cannot look after {}", self.name))?;
+        let status = self.child.try_wait().with_context(|| format!("cannot read the exit status of {}", self.name))?;
         Ok(status.map(|status| status.success()))
     }
 
-    /// Fails when it has ended, with the end of its log.
+    /// Checks that the program is still running.
     ///
     /// # Errors
-    /// As said.
+    /// It has exited. The error includes the end of its log.
     pub fn is_alive(&mut self) -> anyhow::Result<()> {
-        let Some(status) = self.child.try_wait().with_context(|| format!("cannot look after {}", self.name))? else {
+        let Some(status) =
+            self.child.try_wait().with_context(|| format!("cannot read the exit status of {}", self.name))?
+        else {
             return Ok(());
         };
         let log = self.output();
         let lines: Vec<&str> = log.lines().collect();
         let tail = lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n");
-        bail!("{} ended ({status}); the end of its log:\n{tail}", self.name)
+        bail!("{} exited ({status}); the end of its log:\n{tail}", self.name)
     }
 
-    /// Asks it to end, and does not wait.
+    /// Sends SIGTERM without waiting.
     pub fn terminate(&mut self) {
         // Not reaped yet, so the id can't belong to another process; an error means that it has just ended.
         if let (Ok(None), Some(pid)) = (self.child.try_wait(), self.group()) {
@@ -107,11 +109,11 @@ impl Drop for Running {
         while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
             std::thread::sleep(LOOK);
         }
-        // Its own children too, which a kill of it alone would leave.
+        // Kill the whole group, so that no grandchild survives.
         if let (Ok(None), Some(group)) = (self.child.try_wait(), self.group()) {
             let _ = kill_process_group(group, Signal::KILL);
         }
-        // Fails only for what has ended.
+        // Fails only if the child was already reaped.
         let _ = self.child.wait();
     }
 }

@@ -1,4 +1,4 @@
-//! The folder of one measurement: on tmpfs where there is one, gone at the end.
+//! The scratch folder of one measurement, on tmpfs if available.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::Context;
 use tempfile::TempDir;
 
-/// What the folder's name starts with.
+/// Prefix of the folder's name.
 const PREFIX: &str = "meshgate-bench-";
-/// Held while the measurement runs.
+/// A file that stays locked while the measurement runs.
 const LOCK: &str = "lock";
-/// A younger folder may not be locked yet.
+/// Minimum age of a folder that may be swept. A younger one may not be locked yet.
 const LEFT_OVER_AGE: Duration = Duration::from_secs(60);
 
 /// The folder. Dropping it removes it.
@@ -23,7 +23,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Makes it, with `source`, `run`, `state` and `logs` in it. With `keep` it stays.
+    /// Creates the folder with `source`, `run`, `state` and `logs` in it. With `keep`, it is not removed on drop.
     ///
     /// # Errors
     /// It can't be made.
@@ -32,12 +32,12 @@ impl Folder {
         let base = if tempfile::tempfile_in(&shared).is_ok() { shared } else { std::env::temp_dir() };
         sweep(&base);
         let made = tempfile::Builder::new().prefix(PREFIX).disable_cleanup(keep).tempdir_in(&base);
-        let root = made.with_context(|| format!("cannot make a folder in {}", base.display()))?;
-        let lock = File::create(root.path().join(LOCK)).context("cannot make a lock file")?;
+        let root = made.with_context(|| format!("cannot create a folder in {}", base.display()))?;
+        let lock = File::create(root.path().join(LOCK)).context("cannot create a lock file")?;
         lock.try_lock().context("cannot lock the folder")?;
         for name in ["source", "run", "state", "logs"] {
             let path = root.path().join(name);
-            fs::create_dir(&path).with_context(|| format!("cannot make {}", path.display()))?;
+            fs::create_dir(&path).with_context(|| format!("cannot create {}", path.display()))?;
             fs::set_permissions(&path, Permissions::from_mode(0o700))?;
         }
         if keep {
@@ -46,7 +46,7 @@ impl Folder {
         Ok(Folder { root, _lock: lock })
     }
 
-    /// Something in it.
+    /// Returns the path of an entry in the folder.
     pub fn path(&self, name: &str) -> PathBuf {
         self.root.path().join(name)
     }
@@ -59,7 +59,7 @@ impl Folder {
         fs::write(self.path("source").join(name), text).with_context(|| format!("cannot write {name}"))
     }
 
-    /// Writes a manifest beside the source; [`Staged::rename`] puts it in place.
+    /// Writes a manifest outside the source folder; [`Staged::rename`] moves it in.
     ///
     /// # Errors
     /// It can't be written.
@@ -87,13 +87,13 @@ impl Staged {
     }
 }
 
-/// Removes what a killed measurement left: own folders of some age whose lock nobody holds.
+/// Removes the leftovers of killed runs: this user's folders that are old enough and not locked.
 fn sweep(base: &Path) {
     let Ok(entries) = fs::read_dir(base) else { return };
     let own = rustix::process::geteuid().as_raw();
     for entry in entries.flatten() {
         let named = entry.file_name().to_str().is_some_and(|name| name.starts_with(PREFIX));
-        // Not followed: a link is not a folder of ours.
+        // Symbolic links are not followed.
         let ours = entry.metadata().is_ok_and(|meta| {
             let old = meta.modified().is_ok_and(|at| at.elapsed().is_ok_and(|passed| passed >= LEFT_OVER_AGE));
             meta.is_dir() && meta.uid() == own && old
@@ -103,7 +103,7 @@ fn sweep(base: &Path) {
             && let Ok(lock) = File::open(entry.path().join(LOCK))
             && lock.try_lock().is_ok()
         {
-            // Whatever can't be removed stays as it was.
+            // Best effort.
             let _ = fs::remove_dir_all(entry.path());
         }
     }

@@ -1,4 +1,4 @@
-//! What the measurements share: a certificate, a folder, child processes, what /proc says, randomness.
+//! Helpers shared by the benchmarks: a certificate, a scratch folder, child processes, `/proc` statistics and a PRNG.
 
 pub mod certificate;
 pub mod child;

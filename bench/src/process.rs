@@ -1,4 +1,4 @@
-//! What a process costs and what the machine is, from /proc.
+//! Reads CPU time, memory use and a description of the machine from `/proc`.
 
 use std::fs;
 
@@ -26,8 +26,8 @@ fn ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// CPU time of a process and of all that it started, in nanoseconds, since their starts. What ended
-/// is not counted.
+/// Total CPU time of a process and its descendants, in nanoseconds. Threads and children that have exited are not
+/// counted.
 ///
 /// # Errors
 /// The process is gone.
@@ -46,7 +46,7 @@ pub fn run_ns(pid: u32) -> anyhow::Result<u64> {
     Ok(total)
 }
 
-/// Resident memory of a process and of all that it started, in MiB.
+/// Resident memory of a process and its descendants, in MiB.
 ///
 /// # Errors
 /// The process is gone.
@@ -61,7 +61,7 @@ pub fn resident_mib_of_all(pid: u32) -> anyhow::Result<f64> {
     Ok(total)
 }
 
-/// Lets the calling thread, and what it starts from now on, run on these cores only.
+/// Pins the calling thread to these cores. Threads and processes that it starts later inherit the affinity.
 ///
 /// # Errors
 /// There is no such core.
@@ -78,7 +78,8 @@ pub fn pin(cores: &[usize]) -> anyhow::Result<()> {
 pub fn resident_mib(pid: u32) -> anyhow::Result<f64> {
     let path = format!("/proc/{pid}/statm");
     let statm = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
-    let pages: u64 = statm.split_whitespace().nth(1).and_then(|pages| pages.parse().ok()).context("no field 2")?;
+    let pages: u64 =
+        statm.split_whitespace().nth(1).and_then(|pages| pages.parse().ok()).context("statm has no resident size")?;
     #[allow(clippy::cast_precision_loss, reason = "bytes of memory are far below 2^52")]
     Ok((pages * rustix::param::page_size() as u64) as f64 / f64::from(1 << 20))
 }
@@ -88,7 +89,7 @@ pub fn machine() -> String {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let kernel = read("/proc/sys/kernel/osrelease");
     let cpus = read("/proc/cpuinfo");
-    // Not what this thread may use: it may be pinned.
+    // Count the machine's cores, not this thread's affinity: it may be pinned.
     let cores = cpus.lines().filter(|line| line.starts_with("processor")).count();
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
     let model = model.map_or("unknown CPU", |(_, model)| model.trim());

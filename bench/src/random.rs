@@ -1,6 +1,6 @@
 //! Repeatable randomness (SplitMix64).
 
-/// A generator.
+/// A seeded pseudo-random generator.
 #[derive(Debug)]
 pub struct Random {
     seed: u64,
@@ -8,12 +8,12 @@ pub struct Random {
 }
 
 impl Random {
-    /// From a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Random { seed, state: seed }
     }
 
-    /// The seed that repeats it.
+    /// The seed that reproduces the sequence.
     pub fn seed(&self) -> u64 {
         self.seed
     }

@@ -1,6 +1,6 @@
-//! A bare reverse proxy on hyper: threads with a pool each, no routing, metrics, limits or
-//! timeouts. It shows what the machine and the library cost, so that the rest is ours; and what
-//! each way to accept connections costs.
+//! A bare reverse proxy on hyper, with one connection pool per thread and no routing, metrics, limits or timeouts. As
+//! the experiment's control, it shows what the machine and hyper alone cost. It also compares two ways of accepting
+//! connections.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -29,32 +29,32 @@ use tokio::sync::mpsc;
 use tokio::task::{LocalSet, spawn_local};
 use tokio_rustls::TlsAcceptor;
 
-/// A bare reverse proxy, to compare with.
+/// A bare reverse proxy, used as a reference in benchmarks.
 #[derive(Debug, Parser)]
 struct Options {
-    /// Where it listens.
+    /// Address to listen on.
     #[arg(long)]
     listen: SocketAddr,
-    /// Where it sends all requests.
+    /// Address of the backend.
     #[arg(long)]
     backend: SocketAddr,
-    /// Certificate and key in one PEM file: it speaks TLS.
+    /// Serve TLS with the certificate and key in this PEM file.
     #[arg(long)]
     tls: Option<PathBuf>,
-    /// Threads that serve.
+    /// Number of worker threads.
     #[arg(long, default_value_t = 1)]
     threads: usize,
-    /// How they get their connections.
+    /// How connections are distributed to the workers.
     #[arg(long, value_enum, default_value_t = Accept::Each)]
     accept: Accept,
 }
 
-/// How connections come to the threads that serve them.
+/// How connections are distributed to the worker threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Accept {
-    /// Each has a socket of its own, and the kernel chooses (`SO_REUSEPORT`).
+    /// Each worker has its own socket, and the kernel chooses (`SO_REUSEPORT`).
     Each,
-    /// A thread of its own accepts, and gives each connection to who has the fewest.
+    /// A dedicated thread accepts, and hands each connection to the worker with the fewest.
     One,
 }
 
@@ -63,14 +63,14 @@ fn main() -> anyhow::Result<()> {
     let workers: Vec<Worker> = (0..options.threads).map(|_| Worker::start(&options)).collect::<Result<_, _>>()?;
     if options.accept == Accept::One {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-        // A socket of tokio wants one, even where it is given away at once.
+        // Creating a tokio socket needs a runtime, even if it is converted to a std socket at once.
         let listener = runtime.block_on(async { listen(options.listen) })?;
         accept_for(&workers, listener)?;
     }
     workers.into_iter().try_for_each(|worker| worker.thread.join().map_err(|_| anyhow::anyhow!("a thread panicked"))?)
 }
 
-/// A thread that serves.
+/// A worker thread.
 struct Worker {
     queue: mpsc::Sender<std::net::TcpStream>,
     open: Arc<AtomicUsize>,
@@ -90,7 +90,7 @@ impl Worker {
     }
 }
 
-/// Accepts for all. It blocks: it has nothing else to do.
+/// Accepts connections for all workers, with blocking calls.
 fn accept_for(workers: &[Worker], listener: std::net::TcpListener) -> anyhow::Result<()> {
     listener.set_nonblocking(false)?;
     loop {
@@ -101,7 +101,7 @@ fn accept_for(workers: &[Worker], listener: std::net::TcpListener) -> anyhow::Re
     }
 }
 
-/// A socket that others may listen beside.
+/// Binds a socket with `SO_REUSEPORT`.
 fn listen(address: SocketAddr) -> anyhow::Result<std::net::TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;
@@ -124,7 +124,7 @@ async fn run(
     loop {
         let stream = match &own {
             Some(listener) => listener.accept().await?.0,
-            None => TcpStream::from_std(given.recv().await.context("nobody accepts any more")?)?,
+            None => TcpStream::from_std(given.recv().await.context("the acceptor thread has stopped")?)?,
         };
         stream.set_nodelay(true)?;
         open.fetch_add(1, Ordering::Relaxed);
@@ -138,7 +138,7 @@ async fn run(
 
 async fn serve_client(stream: TcpStream, acceptor: Option<TlsAcceptor>, pool: Rc<Pool>) {
     let Some(acceptor) = acceptor else { return serve(stream, false, pool).await };
-    // Who breaks off in the handshake is gone.
+    // A failed handshake just drops the connection.
     let Ok(stream) = acceptor.accept(stream).await else { return };
     let is_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     serve(stream, is_h2, pool).await;
@@ -169,7 +169,7 @@ impl<F: Future<Output: 'static> + 'static> hyper::rt::Executor<F> for OnThisThre
 async fn serve<S: AsyncRead + AsyncWrite + Unpin + 'static>(stream: S, is_h2: bool, pool: Rc<Pool>) {
     let service = service_fn(move |request| answer(Rc::clone(&pool), request));
     let stream = TokioIo::new(stream);
-    // Clients go when they like.
+    // Clients may disconnect at any time.
     let _ = if is_h2 {
         hyper::server::conn::http2::Builder::new(OnThisThread).serve_connection(stream, service).await
     } else {
@@ -212,7 +212,7 @@ impl Pool {
             None => self.connect().await?,
         };
         let response = sender.send_request(request).await?;
-        // In use until the body was read; `take` looks.
+        // The connection is busy until the body has been read; `take` checks for that.
         self.idle.borrow_mut().push_back(sender);
         Ok(response)
     }

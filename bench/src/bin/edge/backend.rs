@@ -1,5 +1,5 @@
-//! The backend: answers every request with a fixed number of bytes, and reads no more of it than
-//! its end and the beginning of its path. Its thread is the load's too.
+//! The backend: responds to every request with a body of fixed size. It looks only at the start of the path and for the
+//! end of the head. It shares its thread with the load generator.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,35 +11,35 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
-/// What a path begins with that asks for the large answer.
+/// Path prefix that selects the large response.
 pub const LARGE_PATH: &str = "/10k";
-/// Body bytes of the two answers.
+/// Body sizes of the two responses.
 const SMALL: usize = 128;
 const LARGE: usize = 10 * 1024;
-/// The largest head.
+/// Maximum size of a request head.
 const MAX_HEAD: usize = 8192;
 
 /// The running backend.
 #[derive(Clone, Debug)]
 pub struct Backend {
-    /// Where it listens.
+    /// The listening address.
     pub address: SocketAddr,
-    /// Its runtime, for the load to run beside it: two threads would cost the core they share more.
+    /// The backend's runtime. The load generator runs on it too, because two threads on one core would cost more.
     pub runtime: Handle,
     accepted: Arc<AtomicU64>,
 }
 
 impl Backend {
-    /// Connections so far. Who keeps them alive needs few.
+    /// Connections accepted so far.
     pub fn connections(&self) -> u64 {
         self.accepted.load(Ordering::Relaxed)
     }
 }
 
-/// Starts it on the core of the load, for as long as this process lives.
+/// Starts the backend on `core`. It runs until the process exits.
 ///
 /// # Errors
-/// No port or thread can be had.
+/// The socket or the thread cannot be created.
 pub fn start(core: usize) -> anyhow::Result<Backend> {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").context("no port for the backend")?;
     listener.set_nonblocking(true)?;
@@ -52,7 +52,7 @@ pub fn start(core: usize) -> anyhow::Result<Backend> {
         pin(&[core])?;
         runtime.block_on(accept(listener, &counted))
     };
-    let reported = move || run().unwrap_or_else(|error| eprintln!("bench/run: the backend ended: {error:#}"));
+    let reported = move || run().unwrap_or_else(|error| eprintln!("bench/run: the backend stopped: {error:#}"));
     std::thread::Builder::new().name("backend".into()).spawn(reported)?;
     Ok(Backend { address, runtime: handle, accepted })
 }
@@ -69,12 +69,12 @@ async fn accept(listener: std::net::TcpListener, accepted: &AtomicU64) -> anyhow
         let (stream, _) = listener.accept().await?;
         accepted.fetch_add(1, Ordering::Relaxed);
         stream.set_nodelay(true)?;
-        // Ends with its connection. Who breaks off is gone.
+        // The task ends with its connection; errors are ignored.
         tokio::spawn(serve(stream, Arc::clone(&answers)));
     }
 }
 
-/// Answers until the other side closes, or sends what is no request without a body.
+/// Serves bodiless requests until the client closes the connection or a head exceeds the buffer.
 async fn serve(mut stream: TcpStream, answers: Arc<[Vec<u8>; 2]>) -> std::io::Result<()> {
     let (mut buffer, mut filled) = ([0; MAX_HEAD], 0);
     let [small, large] = &*answers;

@@ -1,4 +1,4 @@
-//! HTTP/2: `h2load` of nghttp2 asks.
+//! Generates HTTP/2 load with nghttp2's `h2load`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,13 +9,13 @@ use anyhow::{Context, ensure};
 use meshgate_bench::certificate::HOST;
 use meshgate_bench::child::Running;
 
-/// Whether it is installed.
+/// Whether `h2load` is installed.
 pub fn is_there() -> bool {
     let run = Command::new("h2load").arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).status();
     run.is_ok_and(|status| status.success())
 }
 
-/// Asks for some time, over 8 connections with 32 streams each, after a warm-up.
+/// Starts `h2load` with 8 connections of 32 streams each. It runs for `warm_up`, then for `duration`.
 ///
 /// # Errors
 /// It can't be started.
@@ -27,17 +27,17 @@ pub fn start(address: SocketAddr, warm_up: Duration, duration: Duration, log: Pa
     Running::start("h2load", &mut command, log)
 }
 
-/// Requests a second, and requests that failed, from what it says at its end.
+/// Parses the request rate and the number of failed requests from `h2load`'s summary.
 ///
 /// # Errors
-/// It says something else.
+/// The output has an unexpected format, or no request succeeded.
 pub fn parse(output: &str) -> anyhow::Result<(f64, u64)> {
     let line = |start: &str| {
         let found = output.lines().find_map(|line| line.trim().strip_prefix(start));
-        found.with_context(|| format!("h2load does not say {start:?}:\n{output}"))
+        found.with_context(|| format!("h2load printed no line that starts with {start:?}:\n{output}"))
     };
     let rate = line("finished in ")?.split(", ").find_map(|part| part.strip_suffix(" req/s"));
-    let rate: f64 = rate.and_then(|rate| rate.parse().ok()).context("h2load says no rate")?;
+    let rate: f64 = rate.and_then(|rate| rate.parse().ok()).context("h2load printed no rate")?;
     let count = |text: &str, what: &str| -> u64 {
         let part = text.split(", ").find_map(|part| part.strip_suffix(what));
         part.and_then(|count| count.trim().parse().ok()).unwrap_or_default()
@@ -46,7 +46,7 @@ pub fn parse(output: &str) -> anyhow::Result<(f64, u64)> {
     let codes = line("status codes: ")?;
     let failed = count(requests, " failed") + count(requests, " errored") + count(requests, " timeout");
     let other = [" 3xx", " 4xx", " 5xx"].iter().map(|class| count(codes, class)).sum::<u64>();
-    ensure!(count(codes, " 2xx") > 0, "h2load got no answer:\n{output}");
+    ensure!(count(codes, " 2xx") > 0, "h2load got no 2xx response:\n{output}");
     Ok((rate, failed + other))
 }
 

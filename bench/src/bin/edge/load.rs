@@ -1,4 +1,4 @@
-//! The load: clients that ask again as soon as they have their answer, on the backend's thread.
+//! The load generator: closed-loop clients that run on the backend's thread.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,16 +21,16 @@ use tokio_rustls::TlsConnector;
 
 use crate::scenario::{Asks, MANY_HOSTS, Shape};
 
-/// Connections that ask at the same time.
+/// Concurrent keep-alive connections.
 const CONNECTIONS: u64 = 64;
-/// The same, where each request has a connection of its own.
+/// Concurrent connections when each request opens its own.
 const HANDSHAKES: u64 = 16;
-/// The largest head of an answer; a buffer also holds a whole body.
+/// Size of the read buffer, which must hold a whole response.
 const BUFFER: usize = 16 * 1024;
-/// One answer may take this long.
+/// Timeout of one request.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What is asked, and of whom.
+/// The requests to send, and their destination.
 #[derive(Debug)]
 pub struct Plan {
     address: SocketAddr,
@@ -40,10 +40,10 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// All requests of a shape.
+    /// Builds all requests for a workload.
     ///
     /// # Errors
-    /// TLS can't be had.
+    /// The TLS client cannot be configured.
     pub fn new(address: SocketAddr, shape: Shape) -> anyhow::Result<Self> {
         let start = if shape.body > 128 { crate::backend::LARGE_PATH } else { "" };
         let end = if shape.asks == Asks::Handshakes { "\r\nConnection: close\r\n\r\n" } else { "\r\n\r\n" };
@@ -51,8 +51,8 @@ impl Plan {
             format!("GET {start}{path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: bench\r\nAccept: */*{end}").into_bytes()
         };
         let prefixed = |host: u32| ["/a/x", "/b/x"].map(|path| request(path, &host_name(host)));
-        // With few hosts, too, as many as with many: what no cache holds slows the load down, and a peer that waits
-        // for it more often does more for each request.
+        // Use as many distinct requests with few hosts as with many. Cache misses slow the load generator down, and a
+        // proxy that waits for it more often spends more CPU per request.
         let requests = match shape.hosts {
             0 => vec![request("/", HOST)],
             hosts => (0..MANY_HOSTS).map(|number| number % hosts).flat_map(prefixed).collect(),
@@ -60,17 +60,17 @@ impl Plan {
         Ok(Plan { address, shape, requests, config: Arc::new(client_config()?) })
     }
 
-    /// Asks once, on a connection of its own, as all others will be asked.
+    /// Sends one of the requests on a new connection, as a readiness probe.
     ///
     /// # Errors
-    /// Nothing listens there, or the answer is not the backend's.
+    /// The connection fails, or the response is not the backend's.
     pub async fn ask(&self) -> anyhow::Result<()> {
         let asked = async {
             let mut stream = self.connect().await?;
-            let request = self.requests.last().context("nothing to ask")?;
+            let request = self.requests.last().context("the plan has no requests")?;
             exchange(&mut stream, request, &mut [0; BUFFER], self.shape.body).await
         };
-        tokio::time::timeout(PATIENCE, asked).await.context("no answer in time")?
+        tokio::time::timeout(PATIENCE, asked).await.context("the request timed out")?
     }
 
     async fn connect(&self) -> anyhow::Result<Box<dyn Stream>> {
@@ -79,9 +79,9 @@ impl Plan {
         if !self.shape.tls {
             return Ok(Box::new(stream));
         }
-        let name = ServerName::try_from(HOST).context("a bad server name")?;
+        let name = ServerName::try_from(HOST).context("invalid server name")?;
         let stream = TlsConnector::from(Arc::clone(&self.config)).connect(name, stream).await;
-        Ok(Box::new(stream.context("no TLS")?))
+        Ok(Box::new(stream.context("the TLS handshake failed")?))
     }
 }
 
@@ -95,7 +95,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// What the clients have seen.
+/// Response and error counts of all clients.
 #[derive(Debug, Default)]
 struct Seen {
     answers: AtomicU64,
@@ -103,7 +103,7 @@ struct Seen {
     first_error: Mutex<Option<String>>,
 }
 
-/// Clients that are connected, and ask while they may. Dropping it ends them.
+/// A set of clients that can be paused and resumed. Dropping it stops them.
 #[derive(Debug)]
 pub struct Load {
     seen: Arc<Seen>,
@@ -112,7 +112,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Clients at rest, on a runtime's thread.
+    /// Spawns the clients on a runtime, paused.
     pub fn start(plan: &Arc<Plan>, on: &Handle) -> Self {
         let seen = Arc::new(Seen::default());
         let count = if plan.shape.asks == Asks::Handshakes { HANDSHAKES } else { CONNECTIONS };
@@ -130,12 +130,12 @@ impl Load {
         Load { seen, may_ask, _clients: clients }
     }
 
-    /// Lets the clients ask, or rest as soon as they have their answers.
+    /// Resumes the clients, or pauses them after their current request.
     pub fn ask(&self, ask: bool) {
         self.may_ask.send_replace(ask);
     }
 
-    /// Answers so far.
+    /// Responses received so far.
     pub fn answers(&self) -> u64 {
         self.seen.answers.load(Ordering::Relaxed)
     }
@@ -156,14 +156,14 @@ impl Seen {
     }
 }
 
-/// One client. It ends with its first error: all must be well.
+/// Runs one client. It stops at its first error, since any error fails the benchmark.
 async fn follow(plan: &Plan, seen: &Seen, seed: u64, mut may_ask: watch::Receiver<bool>) -> anyhow::Result<()> {
     let mut random = Random::new(seed);
     let mut buffer = [0; BUFFER];
     let last = (plan.requests.len() - 1) as u64;
     let mut stream = plan.connect().await?;
     loop {
-        // Err: the load ends, and this task with it.
+        // An error means that the load was dropped, which also aborts this task.
         let _ = may_ask.wait_for(|may| *may).await;
         let index = usize::try_from(random.between(0, last))?;
         exchange(&mut stream, &plan.requests[index], &mut buffer, plan.shape.body).await?;
@@ -174,15 +174,15 @@ async fn follow(plan: &Plan, seen: &Seen, seed: u64, mut may_ask: watch::Receive
     }
 }
 
-/// One request and its answer, which must be 200 with a body of so many bytes.
+/// Sends one request. The response must be a 200 with a body of `body` bytes.
 async fn exchange(stream: &mut Box<dyn Stream>, request: &[u8], buffer: &mut [u8], body: usize) -> anyhow::Result<()> {
     stream.write_all(request).await.context("cannot send")?;
     stream.flush().await.context("cannot send")?;
     let mut filled = 0;
     let mut expected = None;
     while expected.is_none_or(|expected| filled < expected) {
-        ensure!(filled < buffer.len(), "an answer of over {} bytes", buffer.len());
-        let read = stream.read(&mut buffer[filled..]).await.context("no answer")?;
+        ensure!(filled < buffer.len(), "the response exceeds {} bytes", buffer.len());
+        let read = stream.read(&mut buffer[filled..]).await.context("cannot read the response")?;
         ensure!(read > 0, "the connection was closed");
         filled += read;
         if expected.is_none()
@@ -192,11 +192,11 @@ async fn exchange(stream: &mut Box<dyn Stream>, request: &[u8], buffer: &mut [u8
             expected = Some(head + 4 + body);
         }
     }
-    ensure!(expected == Some(filled), "an answer of {filled} bytes instead of {expected:?}");
+    ensure!(expected == Some(filled), "a response of {filled} bytes instead of {expected:?}");
     Ok(())
 }
 
-/// The head of an answer must be as expected.
+/// Checks the status and `Content-Length` of a response head.
 fn check(head: &[u8], body: usize) -> anyhow::Result<()> {
     const LENGTH: &[u8] = b"content-length:";
     if !head.starts_with(b"HTTP/1.1 200 ") {
@@ -210,8 +210,8 @@ fn check(head: &[u8], body: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// TLS 1.3 with X25519, as all peers offer it, and without a look at the certificate, so that a
-/// handshake costs the client little.
+/// TLS 1.3 with X25519, which all proxies offer. The certificate is not verified, to keep handshakes cheap for the
+/// client.
 fn client_config() -> anyhow::Result<ClientConfig> {
     let provider = CryptoProvider { kx_groups: vec![aws_lc_rs::kx_group::X25519], ..aws_lc_rs::default_provider() };
     let builder = ClientConfig::builder_with_provider(Arc::new(provider));
@@ -222,7 +222,7 @@ fn client_config() -> anyhow::Result<ClientConfig> {
     Ok(config)
 }
 
-/// Believes everybody.
+/// Accepts any server certificate.
 #[derive(Debug)]
 struct AnyCertificate;
 

@@ -1,5 +1,5 @@
-//! What does a request cost the edge? Runs meshgate, nginx, haproxy and a bare proxy, asks them in turns, each
-//! at saturation on the same core, and compares their CPU time a request round by round.
+//! Measures the CPU time per request of meshgate, nginx, haproxy and a bare hyper proxy. The proxies take turns at
+//! saturation on the same core and are compared within each round. See `bench/README.md`.
 
 mod backend;
 mod h2load;
@@ -7,7 +7,7 @@ mod load;
 mod manifests;
 mod measure;
 mod options;
-mod peers;
+mod proxies;
 mod report;
 mod scenario;
 
@@ -28,7 +28,7 @@ fn main() -> ExitCode {
     match start(&options) {
         Ok(failures) if failures.is_empty() => ExitCode::SUCCESS,
         Ok(failures) => {
-            eprintln!("bench/run: not as it must be:\n  {}", failures.join("\n  "));
+            eprintln!("bench/run: failed:\n  {}", failures.join("\n  "));
             ExitCode::FAILURE
         }
         Err(error) => {
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Measures on a runtime of this thread. Whatever ends it, the programs end and the folders go.
+/// Runs the benchmark on this thread. A signal or timeout drops it, which stops the proxies and removes their folders.
 fn start(options: &Options) -> anyhow::Result<Vec<String>> {
     pin(&[options.load_core])?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -46,7 +46,7 @@ fn start(options: &Options) -> anyhow::Result<Vec<String>> {
         let mut terminate = signal(SignalKind::terminate())?;
         tokio::select! {
             done = tokio::time::timeout(options.limit(), run(options)) => {
-                done.with_context(|| format!("not done within {:?}", options.limit()))?
+                done.with_context(|| format!("timed out after {:?}", options.limit()))?
             }
             _ = tokio::signal::ctrl_c() => bail!("interrupted"),
             _ = terminate.recv() => bail!("terminated"),
@@ -55,8 +55,8 @@ fn start(options: &Options) -> anyhow::Result<Vec<String>> {
 }
 
 async fn run(options: &Options) -> anyhow::Result<Vec<String>> {
-    let (present, absent) = peers::find(options)?;
-    let mut results = Results::new(options, peers::versions(&present), absent);
+    let (present, absent) = proxies::find(options)?;
+    let mut results = Results::new(options, proxies::versions(&present), absent);
     println!("{}\n{}", machine(), results.heading());
     let bench = Bench::new(options, present)?;
     for &name in options.scenarios() {
@@ -68,7 +68,7 @@ async fn run(options: &Options) -> anyhow::Result<Vec<String>> {
     Ok(results.failures())
 }
 
-/// All rounds of a scenario, in the other order every second time.
+/// Runs all rounds of a scenario, reversing the order of the proxies every second round.
 async fn measure_all(
     bench: &Bench,
     scenario: &Scenario,

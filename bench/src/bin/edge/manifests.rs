@@ -1,4 +1,4 @@
-//! What meshgate serves: a Gateway, one route or a route a host, and a Service with the backend.
+//! Generates meshgate's manifests: a Gateway, one route in all or one per host, and a Service for the backend.
 
 use std::net::SocketAddr;
 

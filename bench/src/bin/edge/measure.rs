@@ -1,4 +1,4 @@
-//! One round: peers, started afresh, at saturation one after the other.
+//! Runs one round: starts fresh proxies, then saturates them in turn and samples their CPU time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,64 +15,64 @@ use tokio::time::sleep;
 use crate::backend::Backend;
 use crate::load::{Load, Plan};
 use crate::options::Options;
-use crate::peers::{Kind, Present, Setup};
+use crate::proxies::{Kind, Present, Setup};
 use crate::scenario::{Asks, Cell};
 use crate::{backend, h2load};
 
-/// Before the window.
+/// Warm-up before the first measurement.
 const WARM_UP: Duration = Duration::from_millis(400);
-/// With many hosts it goes on for so many requests a host, until all but one in 20,000 rules were asked for, however slow the
-/// machine is. What a first request costs is another question.
+/// With many hosts, warm-up continues for this many requests per host, so that all but one in 20,000 rules have been
+/// hit however slow the machine is. The cost of a rule's first request is not measured.
 const WARM_UP_EACH: u64 = 20;
-/// But no longer than this.
+/// Upper bound of the warm-up.
 const WARM_UP_LIMIT: Duration = Duration::from_secs(15);
-/// Turns of each peer in a round.
+/// Measurement slices per proxy in a round.
 const TURNS: u32 = 8;
-/// Before a turn is measured.
+/// Ramp-up before each slice.
 const RAMP: Duration = Duration::from_millis(20);
-/// The time that is measured in a turn.
+/// Length of a slice.
 const TURN: Duration = Duration::from_millis(200);
-/// The same of the only turn with `h2load`.
+/// Length of the single slice when `h2load` generates the load.
 const WINDOW: Duration = Duration::from_millis(1400);
-/// After the window, with `h2load`, whose clock is not ours.
+/// Extra run time for `h2load`, whose clock is not synchronized with the window.
 const RUN_OUT: Duration = Duration::from_millis(200);
-/// How long a peer may take until it serves; with 10,000 routes it has something to read.
+/// Timeout for a proxy to start serving, which may include loading 10,000 routes.
 const START: Duration = Duration::from_secs(60);
-/// What is still to be done after the first answer (disks, first elections) has this long.
+/// Pause after the first response, for startup work such as disk writes and the first election.
 const SETTLE: Duration = Duration::from_millis(500);
-/// The same with many hosts: meshgate looks after its memory 1 s and 3 s after its start.
+/// The same with many hosts. A `--baseline` binary may also move its heap to huge pages in its first 3 s.
 const SETTLE_HOSTS: Duration = Duration::from_millis(3000);
-/// Between two looks.
+/// Poll interval.
 const LOOK: Duration = Duration::from_millis(20);
-/// Below this share of its core a peer waited for the load.
+/// A proxy that uses less than this share of its core was waiting for the load generator.
 const BUSY: f64 = 0.9;
 
-/// What was measured of a cell in one round.
+/// The measurements of one cell in one round.
 #[derive(Clone, Debug)]
 pub struct Sample {
-    /// CPU time a request, in microseconds.
+    /// CPU time per request, in microseconds.
     pub us: f64,
-    /// Requests a second.
+    /// Requests per second.
     pub rate: f64,
     /// Resident memory under load, in MiB.
     pub resident_mib: f64,
-    /// The peer's CPU time as a share of all that it may use.
+    /// The proxy's CPU time as a share of the time available to its threads.
     pub busy: f64,
     /// CPU time of load and backend as a share of their core.
     pub load_busy: f64,
-    /// Connections to the backend that were opened for 1,000 requests.
+    /// Backend connections opened per 1,000 requests.
     pub dials: f64,
     /// Requests that failed, and why the first did.
     pub errors: (u64, String),
 }
 
 impl Sample {
-    /// The peer waited for the load.
+    /// Whether the load generator, not the proxy, limited the rate.
     pub fn is_limited(&self) -> bool {
         self.busy < BUSY
     }
 
-    /// On a line.
+    /// Formats the sample as one line.
     pub fn text(&self) -> String {
         let Sample { us, rate, resident_mib, busy, load_busy, dials, errors } = self;
         let limited = if self.is_limited() { ", generator-limited" } else { "" };
@@ -83,7 +83,7 @@ impl Sample {
         )
     }
 
-    /// For programs.
+    /// Formats the sample as JSON.
     pub fn json(&self) -> Value {
         json!({
             "us": self.us, "rate": self.rate, "resident_mib": self.resident_mib, "busy": self.busy,
@@ -92,7 +92,7 @@ impl Sample {
     }
 }
 
-/// What is the same for all cells.
+/// The setup that all cells share.
 #[derive(Debug)]
 pub struct Bench {
     present: Vec<Present>,
@@ -102,10 +102,10 @@ pub struct Bench {
     number: u8,
 }
 
-/// A peer that is up, and what asks it.
+/// A running proxy and its load.
 #[derive(Debug)]
 struct Stand {
-    /// None before the warm-up, and where `h2load` asks.
+    /// `None` before the warm-up, and when `h2load` generates the load.
     load: Option<Load>,
     running: Running,
     plan: Arc<Plan>,
@@ -115,7 +115,7 @@ struct Stand {
     errors: (u64, String),
 }
 
-/// What was spent in all turns; CPU times in nanoseconds.
+/// Totals over all slices. CPU times are in nanoseconds.
 #[derive(Clone, Copy, Debug, Default)]
 struct Spent {
     time: Duration,
@@ -125,7 +125,7 @@ struct Spent {
     dials: u64,
 }
 
-/// CPU times and requests at a moment.
+/// A reading of the CPU and request counters.
 #[derive(Debug)]
 struct Moment {
     at: Instant,
@@ -136,26 +136,26 @@ struct Moment {
 }
 
 impl Bench {
-    /// With the backend running.
+    /// Starts the backend and generates the certificate.
     ///
     /// # Errors
-    /// No backend can be had.
+    /// Either of them fails.
     pub fn new(options: &Options, present: Vec<Present>) -> anyhow::Result<Self> {
         let backend = backend::start(options.load_core)?;
         let cores = [options.proxy_core, options.load_core];
         Ok(Bench { present, backend, certificate: Certificate::new()?, cores, number: options.number })
     }
 
-    /// Who is there.
+    /// The proxies that are installed.
     pub fn peers(&self) -> Vec<Kind> {
         self.present.iter().map(|peer| peer.kind).collect()
     }
 
-    /// Measures cells once, in turns: all peers are up, one at a time is asked for [`TURN`], and so on. A machine that
-    /// is slower for a while is so for each of them.
+    /// Measures each cell once. All proxies run throughout, but only one at a time gets load, for [`TURN`]. A temporary
+    /// slowdown of the machine therefore affects all of them alike.
     ///
     /// # Errors
-    /// A peer does not start or does not answer, with the end of its log.
+    /// A proxy does not start or does not respond. The error includes the end of its log.
     pub async fn measure(&self, cells: &[&Cell]) -> anyhow::Result<Vec<Sample>> {
         let mut stands = Vec::new();
         for (number, cell) in (self.number..).zip(cells) {
@@ -164,7 +164,7 @@ impl Bench {
         let many = cells.iter().any(|cell| cell.shape.hosts > 0);
         sleep(if many { SETTLE_HOSTS } else { SETTLE }).await;
         for (stand, cell) in stands.iter_mut().zip(cells).filter(|(_, cell)| cell.shape.asks != Asks::H2Load) {
-            // Not before: who connects and asks nothing for long is sent away.
+            // Connect only now, because proxies close connections that stay idle before their first request.
             let load = stand.load.insert(Load::start(&stand.plan, &self.backend.runtime));
             load.ask(true);
             let (began, enough) = (Instant::now(), WARM_UP_EACH * u64::from(cell.shape.hosts));
@@ -186,7 +186,7 @@ impl Bench {
                         load.ask(false);
                         stand.errors = load.errors();
                     }
-                    // It warms up each time, so it has one long turn.
+                    // h2load warms up on every start, so it gets one long slice.
                     None if turn == 0 => self.by_h2load(stand).await?,
                     None => {}
                 }
@@ -195,10 +195,10 @@ impl Bench {
         stands.into_iter().zip(cells).map(|(stand, cell)| stand.sample(cell)).collect()
     }
 
-    /// Starts a peer and waits until it serves.
+    /// Starts a proxy and waits until it serves.
     async fn stand(&self, cell: &Cell, number: u8) -> anyhow::Result<Stand> {
         let [own, beside] = self.cores;
-        let peer = self.present.iter().find(|peer| peer.kind == cell.peer).context("that peer is not here")?;
+        let peer = self.present.iter().find(|peer| peer.kind == cell.peer).context("the proxy is not installed")?;
         let folder = Folder::create(false)?;
         let (backend, certificate, shape) = (self.backend.address, &self.certificate, &cell.shape);
         let setup = Setup { folder: &folder, backend, certificate, shape, number };
@@ -216,7 +216,7 @@ impl Bench {
         Ok(Moment { at: Instant::now(), peer: run_ns(peer.pid())?, own, answers, dials })
     }
 
-    /// The window is ours, the rate is its. It is pinned as this thread is.
+    /// Measures CPU time over our own window and takes the rate from `h2load`, which inherits this thread's core.
     async fn by_h2load(&self, stand: &mut Stand) -> anyhow::Result<()> {
         let log = stand.folder.path("logs/h2load");
         let mut load = h2load::start(stand.address, WARM_UP, WINDOW + RUN_OUT, log)?;
@@ -227,7 +227,7 @@ impl Bench {
         after.own += load_after.saturating_sub(load_before);
         let begun = Instant::now();
         while load.ended()?.is_none() {
-            ensure!(begun.elapsed() < START, "h2load does not end");
+            ensure!(begun.elapsed() < START, "h2load did not exit");
             sleep(LOOK).await;
         }
         let (rate, failed) = h2load::parse(&load.output())?;
@@ -235,7 +235,7 @@ impl Bench {
         let answers = (rate * (after.at - before.at).as_secs_f64()) as u64;
         after.answers = answers;
         stand.spent.add(&before, &after);
-        stand.errors = (failed, format!("h2load counts {failed}"));
+        stand.errors = (failed, format!("h2load reports {failed} failed requests"));
         Ok(())
     }
 }
@@ -255,7 +255,7 @@ impl Stand {
     fn sample(mut self, cell: &Cell) -> anyhow::Result<Sample> {
         self.running.is_alive()?;
         let (Spent { time, peer, own, answers, dials }, errors) = (self.spent, self.errors);
-        ensure!(answers > 0, "{}: no answer at all; {} errors: {}", cell.label, errors.0, errors.1);
+        ensure!(answers > 0, "{}: no response at all; {} errors: {}", cell.label, errors.0, errors.1);
         let (seconds, peer, own, answers) = (time.as_secs_f64(), peer as f64 / 1e9, own as f64 / 1e9, answers as f64);
         Ok(Sample {
             us: peer * 1e6 / answers,
@@ -269,20 +269,20 @@ impl Stand {
     }
 }
 
-/// Waits until a peer serves what it shall, while it is alive.
+/// Waits until a proxy serves the backend's response. Fails if the proxy exits.
 async fn ready(plan: &Plan, running: &mut Running) -> anyhow::Result<()> {
     let begun = Instant::now();
     while let Err(error) = plan.ask().await {
         running.is_alive()?;
         if begun.elapsed() > START {
-            bail!("it does not serve after {START:?}: {error:#}; its log:\n{}", running.output());
+            bail!("the proxy is not serving after {START:?}: {error:#}; its log:\n{}", running.output());
         }
         sleep(LOOK).await;
     }
     Ok(())
 }
 
-/// Load, backend and this thread; not the peer, which is a child.
+/// CPU time of this process (load generator and backend), without its children.
 fn run_ns_of_self() -> anyhow::Result<u64> {
     let mut total = 0;
     for thread in std::fs::read_dir("/proc/self/task").context("cannot read /proc/self/task")?.flatten() {

@@ -4,45 +4,50 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
+use clap::builder::ArgPredicate;
 
-use crate::peers::Kind;
+use crate::proxies::Kind;
 use crate::scenario::Name;
 
 /// Rounds of a quick run.
 const QUICK_ROUNDS: usize = 3;
 
-/// Compares what a request costs meshgate's edge with what it costs nginx and haproxy.
+/// Compares meshgate's CPU time per request with that of nginx, haproxy or another meshgate binary.
 #[derive(Debug, Parser)]
 #[command(name = "bench/run", version, about)]
 pub struct Options {
-    /// How often each peer is measured in each scenario (default: 5; with --quick: 3).
+    /// Rounds per scenario (default: 5; with --quick: 3).
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000))]
     rounds: Option<u16>,
-    /// Which scenarios (default: all; with --quick: h1-128 and tls).
+    /// Scenarios to run (default: all; with --quick: h1-128 and tls).
     #[arg(long, value_delimiter = ',', value_enum)]
     scenario: Vec<Name>,
-    /// Whom to compare meshgate with.
+    /// Proxies to compare meshgate with (with --baseline, the default is none).
     #[arg(long, value_delimiter = ',', value_enum, default_value = "nginx,haproxy,control")]
+    #[arg(default_value_if("baseline", ArgPredicate::IsPresent, "meshgate"))]
     pub peers: Vec<Kind>,
-    /// For CI: few rounds of the scenarios that matter most.
+    /// Run a few rounds of the most important scenarios.
     #[arg(long)]
     quick: bool,
-    /// Writes all samples there after every round.
+    /// Write all samples to this file after every round.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// The meshgate binary (default: the one beside this binary).
+    /// The meshgate binary (default: the one next to this binary).
     #[arg(long, value_name = "PATH")]
     pub meshgate: Option<PathBuf>,
-    /// Core of what is measured.
+    /// A second meshgate binary to measure in the same rounds. Reports the ratio meshgate / baseline.
+    #[arg(long, value_name = "FILE")]
+    pub baseline: Option<PathBuf>,
+    /// Core for the proxies.
     #[arg(long, value_name = "CORE", default_value_t = 0)]
     pub proxy_core: usize,
-    /// Core of the requests and of the backend.
+    /// Core for the load generator and the backend.
     #[arg(long, value_name = "CORE", default_value_t = 1)]
     pub load_core: usize,
-    /// Number n of meshgate's node: it has the addresses 127.n.0.1 and 127.n.1.1.
+    /// First node number n. meshgate uses the addresses 127.n.0.1 and 127.n.1.1, and further instances count up.
     #[arg(long, default_value_t = 240, value_parser = clap::value_parser!(u8).range(4..=254))]
     pub number: u8,
-    /// Gives up after this many seconds.
+    /// Give up after this many seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
     limit: u64,
 }
@@ -62,7 +67,7 @@ impl Options {
         }
     }
 
-    /// All of it must be done by then.
+    /// Timeout of the whole run.
     pub fn limit(&self) -> Duration {
         Duration::from_secs(self.limit)
     }
@@ -83,5 +88,12 @@ mod tests {
         assert_eq!((named.rounds(), named.scenarios()), (2, [Name::H1Small, Name::Routes].as_slice()));
         assert_eq!(named.peers, [Kind::Nginx]);
         assert_eq!(Options::parse_from(["run"]).scenarios(), Name::ALL);
+    }
+
+    #[test]
+    fn a_baseline_replaces_the_default_proxies() {
+        assert_eq!(Options::parse_from(["run"]).peers, [Kind::Nginx, Kind::Haproxy, Kind::Control]);
+        assert_eq!(Options::parse_from(["run", "--baseline", "old"]).peers, [Kind::Meshgate]);
+        assert_eq!(Options::parse_from(["run", "--baseline", "old", "--peers", "nginx"]).peers, [Kind::Nginx]);
     }
 }

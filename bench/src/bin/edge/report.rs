@@ -1,4 +1,4 @@
-//! The result for people and for programs.
+//! Reports the samples as tables and JSON, and checks the median ratios against their thresholds.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use crate::measure::Sample;
 use crate::options::Options;
 use crate::scenario::{Compared, Scenario};
 
-/// All that was measured.
+/// The samples of all scenarios so far.
 #[derive(Debug)]
 pub struct Results {
     versions: Vec<String>,
@@ -44,12 +44,12 @@ impl Spread {
         Some(Spread { median: (low + high) / 2.0, min: *values.first()?, max: *values.last()? })
     }
 
-    /// Two decimals.
+    /// Formats with two decimals.
     fn fine(self) -> String {
         format!("{:.2} [{:.2}-{:.2}]", self.median, self.min, self.max)
     }
 
-    /// Thousands.
+    /// Formats in thousands.
     fn thousands(self) -> String {
         format!("{:.1}k [{:.1}-{:.1}]", self.median / 1e3, self.min / 1e3, self.max / 1e3)
     }
@@ -60,7 +60,7 @@ impl Measured {
         Spread::of(self.samples.get(cell)?.iter().map(value))
     }
 
-    /// CPU time of one cell divided by the other's, within each round.
+    /// The spread of the paired ratios: one cell's CPU time divided by the other's in the same round.
     fn ratios(&self, compared: &Compared) -> Option<Spread> {
         let (cell, base) = (self.samples.get(compared.cell)?, self.samples.get(compared.base)?);
         Spread::of(cell.iter().zip(base).map(|(cell, base)| cell.us / base.us))
@@ -85,9 +85,9 @@ impl Measured {
         let label = |index: usize| Some(&self.scenario.cells.get(index)?.label);
         let ratios = self.ratios(compared)?;
         let verdict = match compared.bar {
-            Some(bar) if ratios.min > bar => format!("bar {bar}: EXCEEDED"),
-            Some(bar) => format!("bar {bar}: held"),
-            None => "no bar".to_owned(),
+            Some(bar) if ratios.median > bar => format!("threshold {bar}: EXCEEDED"),
+            Some(bar) => format!("threshold {bar}: met"),
+            None => "no threshold".to_owned(),
         };
         Some(format!("{} / {}: {} ({verdict})", label(compared.cell)?, label(compared.base)?, ratios.fine()))
     }
@@ -95,7 +95,7 @@ impl Measured {
     fn failures(&self) -> Vec<String> {
         let name = self.scenario.name.as_str();
         let exceeded = self.scenario.compared.iter().filter(|compared| {
-            self.ratios(compared).is_some_and(|ratios| compared.bar.is_some_and(|bar| ratios.min > bar))
+            self.ratios(compared).is_some_and(|ratios| compared.bar.is_some_and(|bar| ratios.median > bar))
         });
         let exceeded = exceeded.filter_map(|compared| self.comparison(compared));
         let mut failures: Vec<String> = exceeded.map(|text| format!("{name}: {text}")).collect();
@@ -129,19 +129,19 @@ impl Measured {
 }
 
 impl Results {
-    /// Nothing measured yet.
+    /// Creates an empty set of results.
     pub fn new(options: &Options, versions: Vec<String>, absent: Vec<String>) -> Self {
         let (rounds, json) = (options.rounds(), options.json.clone());
         Results { versions, absent, rounds, json, scenarios: Vec::new() }
     }
 
-    /// What the numbers are of.
+    /// Lists the versions measured, the proxies skipped and the number of rounds.
     pub fn heading(&self) -> String {
         let lines = self.versions.iter().chain(&self.absent).map(String::as_str);
         lines.chain([format!("{} rounds", self.rounds).as_str()]).collect::<Vec<_>>().join("\n")
     }
 
-    /// The samples that follow are of this scenario.
+    /// Starts a scenario. Later samples are added to it.
     pub fn begin(&mut self, scenario: &Scenario) {
         let samples = vec![Vec::new(); scenario.cells.len()];
         self.scenarios.push(Measured { scenario: scenario.clone(), samples });
@@ -161,7 +161,7 @@ impl Results {
         // Writing to a string never fails.
         let _ = writeln!(
             text,
-            "| peer | CPU us/req | req/s | RSS MiB | busy | dials/k | load busy |\n|---|---|---|---|---|---|---|"
+            "| proxy | CPU us/req | req/s | RSS MiB | busy | dials/k | load busy |\n|---|---|---|---|---|---|---|"
         );
         let rows = (0..last.scenario.cells.len()).filter_map(|index| last.row(index));
         let comparisons = last.scenario.compared.iter().filter_map(|compared| last.comparison(compared));
@@ -174,7 +174,7 @@ impl Results {
         text
     }
 
-    /// Writes all samples where the options say.
+    /// Writes all samples to the `--json` file, if there is one.
     ///
     /// # Errors
     /// The file can't be written.
@@ -188,7 +188,7 @@ impl Results {
         std::fs::write(path, format!("{all:#}\n")).with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Bars that were exceeded, and requests that failed.
+    /// Describes every exceeded threshold and every cell with failed requests.
     pub fn failures(&self) -> Vec<String> {
         self.scenarios.iter().flat_map(Measured::failures).collect()
     }
@@ -197,7 +197,7 @@ impl Results {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::Kind;
+    use crate::proxies::Kind;
     use crate::scenario::Name;
 
     fn measured(us: &[(f64, f64)]) -> Measured {
@@ -217,12 +217,16 @@ mod tests {
     }
 
     #[test]
-    fn only_the_smallest_paired_ratio_fails() {
-        let held = measured(&[(13.0, 10.0), (20.0, 10.0), (12.0, 10.0)]);
+    fn the_median_paired_ratio_is_judged() {
+        // One slow round does not fail a run.
+        let held = measured(&[(12.4, 10.0), (20.0, 10.0), (12.0, 10.0)]);
         assert_eq!(held.failures(), Vec::<String>::new());
-        let exceeded = measured(&[(13.0, 10.0), (20.0, 10.0), (12.6, 10.0)]);
+        // One fast round does not pass it.
+        let exceeded = measured(&[(13.0, 10.0), (20.0, 10.0), (12.0, 10.0)]);
         assert_eq!(exceeded.failures().len(), 1);
-        assert!(exceeded.failures()[0].contains("1.30 [1.26-2.00]"), "{:?}", exceeded.failures());
+        assert!(exceeded.failures()[0].contains("1.30 [1.20-2.00]"), "{:?}", exceeded.failures());
+        // Rounds are paired: the ratio of the two medians would be 1.2.
+        assert_eq!(measured(&[(13.0, 10.0), (24.0, 30.0), (26.0, 20.0)]).failures().len(), 1);
         let mut broken = held;
         broken.samples[1][2].errors = (1, "cut".into());
         assert!(broken.failures()[0].contains("nginx: 1 errors: cut"));

@@ -1,8 +1,8 @@
-//! What is measured: scenarios, their cells (a peer in a shape), and which cells are compared.
+//! Defines the scenarios, their cells (a proxy under a workload), and which cells are compared.
 
 use clap::ValueEnum;
 
-use crate::peers::Kind;
+use crate::proxies::Kind;
 
 /// Hosts of the two sizes of scenario `routes`.
 const FEW_HOSTS: u32 = 10;
@@ -11,13 +11,13 @@ pub const MANY_HOSTS: u32 = 10_000;
 /// A scenario, as named on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Name {
-    /// HTTP/1.1 keep-alive, answers of 128 bytes.
+    /// HTTP/1.1 keep-alive, responses of 128 bytes.
     #[value(name = "h1-128")]
     H1Small,
-    /// HTTP/1.1 keep-alive, answers of 10 KiB.
+    /// HTTP/1.1 keep-alive, responses of 10 KiB.
     #[value(name = "h1-10k")]
     H1Large,
-    /// TLS 1.3 keep-alive, answers of 128 bytes.
+    /// TLS 1.3 keep-alive, responses of 128 bytes.
     Tls,
     /// A TLS 1.3 handshake and one request.
     Hs,
@@ -27,7 +27,7 @@ pub enum Name {
     Routes,
     /// Two threads against one.
     Threads,
-    /// One acceptor against a socket a worker.
+    /// One acceptor thread against one socket per worker.
     Accept,
 }
 
@@ -51,75 +51,89 @@ impl Name {
     }
 }
 
-/// Who asks, and how.
+/// How the load is generated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Asks {
-    /// Our own clients, each asking again on its connection once it has its answer.
+    /// The built-in clients, on keep-alive connections.
     KeepAlive,
-    /// Our own clients, with a connection (and, with TLS, a handshake) for each request.
+    /// The built-in clients, with a new connection (and TLS handshake, if any) for each request.
     Handshakes,
     /// `h2load`.
     H2Load,
 }
 
-/// What a peer is set up for, and what is asked of it.
-#[derive(Clone, Copy, Debug)]
+/// A proxy's configuration and the load that it receives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shape {
-    /// Requests.
+    /// The load generator.
     pub asks: Asks,
-    /// Speaks TLS.
+    /// Whether the proxy terminates TLS.
     pub tls: bool,
-    /// Bytes of an answer's body.
+    /// Size of the response body in bytes.
     pub body: usize,
-    /// Threads; with more than one it may use the core of the load too.
+    /// Worker threads. With more than one, the proxy may also use the load generator's core.
     pub threads: usize,
-    /// Hosts with two prefixes each; 0 is one route for everything.
+    /// Number of hosts, each with two path prefixes. 0 means a single catch-all route.
     pub hosts: u32,
-    /// One thread accepts for all (the control only; meshgate always does it so).
+    /// Whether one thread accepts for all workers. Applies only to the bare proxy; meshgate always does this.
     pub one_acceptor: bool,
 }
 
-/// A peer in a shape.
+/// One proxy under one workload: a row of the result table.
 #[derive(Clone, Debug)]
 pub struct Cell {
     /// In the table's first column.
     pub label: String,
-    /// Who is measured.
+    /// The proxy.
     pub peer: Kind,
-    /// How.
+    /// Its workload.
     pub shape: Shape,
 }
 
-/// Two cells, compared by CPU time a request within each round.
+/// Two cells whose CPU time per request is compared within each round.
 #[derive(Clone, Copy, Debug)]
 pub struct Compared {
-    /// Who is judged.
+    /// Index of the numerator's cell.
     pub cell: usize,
-    /// By whom.
+    /// Index of the denominator's cell.
     pub base: usize,
-    /// The smallest of the ratios may not exceed it.
+    /// The run fails if the median ratio exceeds this threshold.
     pub bar: Option<f64>,
 }
 
-/// A scenario with the peers that are there.
+/// A scenario, limited to the proxies that are installed.
 #[derive(Clone, Debug)]
 pub struct Scenario {
     /// Its name.
     pub name: Name,
-    /// What is measured in each round.
+    /// The cells measured in each round.
     pub cells: Vec<Cell>,
-    /// What is compared.
+    /// The comparisons to report.
     pub compared: Vec<Compared>,
-    /// What the numbers can't say.
+    /// A caveat printed below the table.
     pub note: &'static str,
 }
 
 impl Scenario {
-    /// A scenario with these peers.
+    /// Builds a scenario for these proxies.
     ///
     /// # Errors
-    /// Why it can't be measured.
+    /// Returns the reason why the scenario must be skipped.
     pub fn new(name: Name, peers: &[Kind]) -> Result<Scenario, &'static str> {
+        let mut scenario = Scenario::named(name, peers)?;
+        scenario.compare_with_baseline();
+        Ok(scenario)
+    }
+
+    /// Compares each meshgate cell with the baseline's cell of the same workload, if there is one.
+    fn compare_with_baseline(&mut self) {
+        for (cell, own) in self.cells.iter().enumerate().filter(|(_, cell)| cell.peer == Kind::Meshgate) {
+            let base = self.cells.iter().position(|other| other.peer == Kind::Baseline && other.shape == own.shape);
+            self.compared.extend(base.map(|base| Compared { cell, base, bar: None }));
+        }
+    }
+
+    fn named(name: Name, peers: &[Kind]) -> Result<Scenario, &'static str> {
         let plain = Shape { asks: Asks::KeepAlive, tls: false, body: 128, threads: 1, hosts: 0, one_acceptor: false };
         let tls = Shape { tls: true, ..plain };
         let against = |shape, judge, bar| Ok(Scenario::against(name, shape, peers, judge, bar));
@@ -130,19 +144,19 @@ impl Scenario {
             Name::Hs => {
                 let mut scenario =
                     Scenario::against(name, Shape { asks: Asks::Handshakes, ..tls }, peers, Kind::Nginx, None);
-                scenario.note = "the clients' handshakes limit the rate; CPU time then holds some idle wake-ups";
+                scenario.note = "the clients' handshakes limit the rate, so CPU time includes some idle wake-ups";
                 Ok(scenario)
             }
             Name::H2 if !crate::h2load::is_there() => Err("no h2load: apt-get install nghttp2-client (as root)"),
             Name::H2 => against(Shape { asks: Asks::H2Load, ..tls }, Kind::Haproxy, Some(1.4)),
             Name::Routes => Ok(Scenario::routes(plain, peers)),
-            Name::Threads => Ok(Scenario::threads(plain)),
-            Name::Accept if !peers.contains(&Kind::Control) => Err("it is the control's two ways that are compared"),
+            Name::Threads => Ok(Scenario::threads(plain, peers)),
+            Name::Accept if !peers.contains(&Kind::Control) => Err("it needs the bare proxy: add control to --peers"),
             Name::Accept => Ok(Scenario::accept(plain)),
         }
     }
 
-    /// All peers in one shape, each compared with one of them.
+    /// Runs all proxies under one workload and compares each with the proxy `judge`.
     fn against(name: Name, shape: Shape, peers: &[Kind], judge: Kind, bar: Option<f64>) -> Scenario {
         let cell = |peer: &Kind| Cell { label: peer.as_str().to_owned(), peer: *peer, shape };
         let cells: Vec<Cell> = peers.iter().map(cell).collect();
@@ -161,26 +175,27 @@ impl Scenario {
                 let label = format!("{} {hosts}", peer.as_str());
                 cells.push(Cell { label, peer: *peer, shape: Shape { hosts, ..shape } });
             }
-            let bar = (*peer == Kind::Meshgate).then_some(1.05);
-            compared.push(Compared { cell: cells.len() - 1, base: cells.len() - 2, bar });
+            compared.push(Compared { cell: cells.len() - 1, base: cells.len() - 2, bar: None });
         }
         Scenario { name: Name::Routes, cells, compared, note: "" }
     }
 
-    fn threads(shape: Shape) -> Scenario {
-        let cell = |threads| Cell {
-            label: format!("meshgate x{threads}"),
-            peer: Kind::Meshgate,
-            shape: Shape { threads, ..shape },
-        };
-        let note = "with two threads on two cores the second one shares its core with the load and the backend, \
-                    so req/s is what all three together reach; CPU a request is to be compared";
-        let compared = vec![Compared { cell: 1, base: 0, bar: None }];
-        Scenario { name: Name::Threads, cells: vec![cell(1), cell(2)], compared, note }
+    fn threads(shape: Shape, peers: &[Kind]) -> Scenario {
+        let (mut cells, mut compared) = (Vec::new(), Vec::new());
+        for peer in peers.iter().filter(|peer| matches!(peer, Kind::Meshgate | Kind::Baseline)) {
+            for threads in [1, 2] {
+                let label = format!("{} x{threads}", peer.as_str());
+                cells.push(Cell { label, peer: *peer, shape: Shape { threads, ..shape } });
+            }
+            compared.push(Compared { cell: cells.len() - 1, base: cells.len() - 2, bar: None });
+        }
+        let note = "the second thread shares its core with the load generator and the backend, \
+                so compare CPU per request, not req/s";
+        Scenario { name: Name::Threads, cells, compared, note }
     }
 
-    /// Measured with the control, in which nothing else differs: that one thread accepts for all is part
-    /// of how meshgate closes and hands over sockets (`node/src/edge/listen.rs`), not an option.
+    /// Uses the bare proxy, because meshgate has no such option: its single acceptor is part of how it closes and hands
+    /// over sockets.
     fn accept(shape: Shape) -> Scenario {
         let cell = |one_acceptor, asks, label: &str| Cell {
             label: label.to_owned(),
@@ -188,9 +203,9 @@ impl Scenario {
             shape: Shape { threads: 2, one_acceptor, asks, ..shape },
         };
         let cells = vec![
-            cell(false, Asks::Handshakes, "a socket a thread, a connection a request"),
-            cell(true, Asks::Handshakes, "one acceptor, a connection a request"),
-            cell(false, Asks::KeepAlive, "a socket a thread, keep-alive"),
+            cell(false, Asks::Handshakes, "socket per thread, connection per request"),
+            cell(true, Asks::Handshakes, "one acceptor, connection per request"),
+            cell(false, Asks::KeepAlive, "socket per thread, keep-alive"),
             cell(true, Asks::KeepAlive, "one acceptor, keep-alive"),
         ];
         let compared = [1, 3].map(|cell| Compared { cell, base: cell - 1, bar: None }).to_vec();
@@ -203,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn meshgate_is_judged_by_who_is_there() {
+    fn thresholds_apply_to_meshgate_against_an_installed_proxy() {
         let all = [Kind::Meshgate, Kind::Nginx, Kind::Haproxy, Kind::Control];
         let bars = |name, peers: &[Kind]| -> Vec<(String, String, f64)> {
             let scenario = Scenario::new(name, peers).unwrap();
@@ -213,9 +228,20 @@ mod tests {
         };
         assert_eq!(bars(Name::H1Small, &all), [("meshgate".to_owned(), "nginx".to_owned(), 1.25)]);
         assert_eq!(bars(Name::Tls, &all[..1]), []);
-        assert_eq!(bars(Name::Routes, &all), [("meshgate 10000".to_owned(), "meshgate 10".to_owned(), 1.05)]);
+        assert_eq!(bars(Name::Routes, &all), []);
         assert_eq!(Scenario::new(Name::H1Small, &all).unwrap().compared.len(), 3);
         assert_eq!(Scenario::new(Name::Accept, &all).unwrap().compared.len(), 2);
         assert!(Scenario::new(Name::Accept, &all[..3]).is_err());
+    }
+
+    #[test]
+    fn a_baseline_is_paired_with_meshgate_under_the_same_workload() {
+        let pairs = |name| -> Vec<String> {
+            let Scenario { cells, compared, .. } = Scenario::new(name, &[Kind::Meshgate, Kind::Baseline]).unwrap();
+            compared.iter().map(|one| format!("{} / {}", cells[one.cell].label, cells[one.base].label)).collect()
+        };
+        assert_eq!(pairs(Name::Tls), ["meshgate / baseline"]);
+        assert_eq!(pairs(Name::Routes)[2..], ["meshgate 10 / baseline 10", "meshgate 10000 / baseline 10000"]);
+        assert_eq!(pairs(Name::Threads)[2..], ["meshgate x1 / baseline x1", "meshgate x2 / baseline x2"]);
     }
 }

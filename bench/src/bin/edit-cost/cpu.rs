@@ -1,4 +1,4 @@
-//! CPU time, and many samples of it.
+//! Reads CPU clocks and collects their samples.
 
 use std::time::Duration;
 

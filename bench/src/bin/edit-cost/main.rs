@@ -1,10 +1,10 @@
-//! How much CPU does a change of one route cost, on the leader and on each peer? Prints every stage,
-//! and the whole, against a start from scratch.
+//! Measures the CPU time of one route edit on the leader and on a peer. Prints each stage and the total, next to the
+//! cost of a start from scratch.
 
 mod cpu;
+mod manifests;
 mod stages;
 mod whole;
-mod world;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,21 +12,21 @@ use std::time::Duration;
 use clap::Parser;
 
 use crate::cpu::Line;
-use crate::world::Size;
+use crate::manifests::Size;
 
-/// As the peer itself has.
+/// The allocator that meshgate uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Measures what a change of one route costs.
+/// Measures the CPU time of one route edit.
 #[derive(Debug, Parser)]
 struct Options {
     #[command(flatten)]
     size: Size,
-    /// How many edits are made.
+    /// Number of edits.
     #[arg(long, default_value_t = 200)]
     edits: u32,
-    /// Fail if an edit costs the leader or a peer more than this, in the median.
+    /// Fail if the median edit costs the leader or a peer more than this.
     #[arg(long, value_name = "MICROSECONDS")]
     limit: Option<u64>,
 }
@@ -48,17 +48,17 @@ fn main() -> ExitCode {
 fn run(options: &Options) -> anyhow::Result<bool> {
     let Options { size, edits, limit } = *options;
     let Size { routes, services, endpoints, one_host, ingress, .. } = size;
-    // On tmpfs where there is one, so that the disk is not what is measured.
+    // Use tmpfs if available, to keep the disk out of the measurement.
     let memory = std::path::Path::new("/dev/shm");
     let folder = if memory.is_dir() { tempfile::tempdir_in(memory)? } else { tempfile::tempdir()? };
-    world::write(&folder.path().join("manifests"), size)?;
+    manifests::write(&folder.path().join("manifests"), size)?;
     let hosts = if one_host { "one host" } else { "a host each" };
     let kind = if ingress { "Ingresses with TLS" } else { "routes" };
     println!("{routes} {kind} ({hosts}), {services} Services, {} endpoints; {edits} edits", services * endpoints);
     println!("CPU, microseconds\n");
 
     let stages = stages::measure(folder.path(), size, edits)?;
-    // Whatever the stages hold would be freed meanwhile, or not: they are gone by now.
+    // The stages have freed their state by now, so that does not count towards the totals.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (leader, commits) = runtime.block_on(whole::leader(folder.path(), size, edits))?;
     let peer = runtime.block_on(whole::peer(folder.path(), &commits))?;

@@ -1,4 +1,4 @@
-//! What each stage costs, by the libraries' own functions, on one thread.
+//! Measures each stage of an edit by calling the library functions directly, on one thread.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use meshgate_wire::{Commit, LeafChange, Snapshot, decode, encode, sign, verify};
 use prost::Message;
 
 use crate::cpu::{self, Line};
-use crate::world::{self, Size};
+use crate::manifests::{self, Size};
 
 /// The leader's stages, then a peer's.
 pub struct Stages {
@@ -43,7 +43,7 @@ const LEADER: [&str; 6] =
 const PEER: [&str; 6] =
     ["bytes to commit", "verify the signature", "digests, roots", "decode", "next table", "drop the last one"];
 
-/// Measures so many edits of one route after a start from scratch.
+/// Measures a start from scratch, then `edits` edits of one route each.
 ///
 /// # Errors
 /// A file can't be read or written, or nothing was published.
@@ -69,7 +69,7 @@ pub fn measure(folder: &Path, size: Size, edits: u32) -> anyhow::Result<Stages> 
         line.scratch = line.edits.pop().unwrap_or_default();
     }
     for number in 1..=edits {
-        let file = world::edit(&manifests, size, number)?;
+        let file = manifests::edit(&manifests, size, number)?;
         let (batch, read) = cpu::of(|| bench.source.read_paths(&[file]));
         bench.step(batch?, read)?;
     }
@@ -101,7 +101,7 @@ impl Bench {
             statuses,
         };
         let (new, enter) = cpu::of(|| self.book.enter(entry));
-        anyhow::ensure!(new.is_empty(), "the manifests are not without fault: {:?}", new.first());
+        anyhow::ensure!(new.is_empty(), "the manifests have findings: {:?}", new.first());
         let ((snapshot, changes), digest) = cpu::of(|| {
             let changes: Vec<LeafChange> = resources
                 .into_iter()

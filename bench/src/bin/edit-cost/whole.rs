@@ -1,5 +1,5 @@
-//! What a whole leader and a whole peer cost: the real session on a watched directory, and the real
-//! replica with its state folder, each alone in this process.
+//! Measures the total cost of an edit: the real reconciler on a watched directory, then the real replica with its state
+//! folder. Each runs alone in this process.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +10,6 @@ use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use meshgate_control;
 use meshgate_control::elect::Term;
 use meshgate_control::source::SourceConfig;
 use meshgate_control::{ReconcileConfig, ReplicaView};
@@ -28,16 +27,16 @@ use prost::Message;
 use tokio::sync::{mpsc, watch};
 
 use crate::cpu::{self, Line};
-use crate::world::{self, Size};
+use crate::manifests::{self, Size};
 
-/// How long everything may take that an edit sets off.
+/// Time allowed for the background work that an edit triggers.
 const SETTLE: Duration = Duration::from_millis(15);
-/// How long the first commit may take.
+/// Timeout for a commit, including the first.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A term that outlasts the measurement.
 const TERM: Duration = Duration::from_secs(3600);
 
-/// Stands for the leader's replica: whatever was published is held.
+/// A stand-in for the leader's replica that applies every published commit.
 #[derive(Default)]
 struct Published(Mutex<(HeadId, Snapshot)>);
 
@@ -62,7 +61,7 @@ impl ReplicaView for Published {
     }
 }
 
-/// Nobody to ask: a peer alone.
+/// A stub for the dependencies of a replica that has no other peers.
 struct Alone;
 
 impl Dialer for Alone {
@@ -92,8 +91,8 @@ impl ForwardHandler for Alone {
     }
 }
 
-/// CPU time of the process while `work` and what it sets off run. This thread's own share is left out
-/// when `others_only`.
+/// Returns the process's CPU time during `work` and the background work that it triggers. With `others_only`, this
+/// thread's share is excluded.
 async fn cost<T>(others_only: bool, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<(T, Duration)> {
     let (process, own) = (cpu::process(), cpu::thread());
     let result = work.await?;
@@ -102,7 +101,7 @@ async fn cost<T>(others_only: bool, work: impl Future<Output = anyhow::Result<T>
     Ok((result, cpu::process().saturating_sub(process).saturating_sub(mine)))
 }
 
-/// Runs a session on the manifests; returns what an edit costs, and all commits as bytes.
+/// Runs the reconciler on the manifests. Returns the cost of each edit and the encoded commits.
 ///
 /// # Errors
 /// A file can't be written, or nothing is published.
@@ -137,8 +136,8 @@ pub async fn leader(folder: &Path, size: Size, edits: u32) -> anyhow::Result<(Li
     let mut all = vec![first];
     for number in 1..=edits {
         let edit = async {
-            // The stages have made the first ones.
-            world::edit(&manifests, size, edits + number)?;
+            // The stage measurements have already made the first `edits` edits.
+            manifests::edit(&manifests, size, edits + number)?;
             next().await
         };
         let (bytes, time) = cost(true, edit).await?;
@@ -151,7 +150,7 @@ pub async fn leader(folder: &Path, size: Size, edits: u32) -> anyhow::Result<(Li
     Ok((line, all))
 }
 
-/// Gives commits to a replica; returns what each costs it, from the message to the disk.
+/// Feeds commits to a replica. Returns the cost of each, from the message to the disk.
 ///
 /// # Errors
 /// A commit is refused.

@@ -1,4 +1,4 @@
-//! The peers' admin API, every call bounded.
+//! A client for the peers' admin API, with a timeout on every call.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -11,13 +11,13 @@ use tonic::transport::{Channel, Endpoint};
 use crate::fleet::{Does, Fleet, Node};
 use crate::manifests::{NAMESPACE, PORT, PROBE};
 
-/// A call that takes longer is a peer that does not answer.
+/// Timeout of a call.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long one `Wait` may wait.
+/// Timeout passed to `Wait`.
 const WAIT: Duration = Duration::from_secs(5);
-/// How long the peers may take to read everything and to agree.
+/// Timeout for the peers to load all manifests and converge.
 const START: Duration = Duration::from_secs(180);
-/// Between two looks while they start.
+/// Poll interval during startup.
 const LOOK: Duration = Duration::from_millis(50);
 
 /// The admin API of one peer.
@@ -28,35 +28,35 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Connects at the first call.
+    /// Creates a client that connects on its first call.
     ///
     /// # Errors
-    /// None that depends on the peer.
+    /// The address is invalid. An unreachable peer is not an error yet.
     pub fn new(node: Node) -> anyhow::Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{}", node.admin()))?.connect_timeout(TIMEOUT);
         Ok(Admin { node, client: AdminClient::new(endpoint.connect_lazy()) })
     }
 
-    /// Does it carry traffic?
+    /// Whether the peer carries traffic.
     pub fn serves(&self) -> bool {
         self.node.does != Does::Leads
     }
 
-    /// The peer in short.
+    /// Returns the peer's status.
     ///
     /// # Errors
-    /// No answer, or a refusal.
+    /// The call times out or fails.
     pub async fn status(&self) -> anyhow::Result<GetStatusResponse> {
         let mut client = self.client.clone();
         let answer = tokio::time::timeout(TIMEOUT, client.get_status(GetStatusRequest {})).await;
-        let answer = answer.with_context(|| format!("{} does not answer", self.node.name()))?;
+        let answer = answer.with_context(|| format!("{} does not respond", self.node.name()))?;
         Ok(answer.with_context(|| format!("status of {}", self.node.name()))?.into_inner())
     }
 
     /// Waits until the edited route, as it is now, is live everywhere.
     ///
     /// # Errors
-    /// No answer, or a refusal; a timeout is a result.
+    /// The call times out or fails. If `Wait` itself times out, the response says so.
     pub async fn wait(&self) -> anyhow::Result<WaitResponse> {
         let request = WaitRequest {
             kind: "HTTPRoute".to_owned(),
@@ -67,15 +67,15 @@ impl Admin {
         };
         let mut client = self.client.clone();
         let answer = tokio::time::timeout(WAIT + TIMEOUT, client.wait(request)).await;
-        let answer = answer.with_context(|| format!("{} does not answer a Wait", self.node.name()))?;
+        let answer = answer.with_context(|| format!("{} does not respond to Wait", self.node.name()))?;
         Ok(answer.with_context(|| format!("Wait at {}", self.node.name()))?.into_inner())
     }
 }
 
-/// Returns when every peer is ready and all serve the same: the statuses, in the nodes' order.
+/// Waits until every peer is ready and serves the same revision. Returns their statuses in node order.
 ///
 /// # Errors
-/// A peer ended, or it took too long.
+/// A peer exits, or the timeout passes.
 pub async fn all_live(admins: &[Admin], fleet: &mut Fleet) -> anyhow::Result<Vec<GetStatusResponse>> {
     let deadline = Instant::now() + START;
     loop {
@@ -98,21 +98,21 @@ async fn agreed(admins: &[Admin]) -> anyhow::Result<Vec<GetStatusResponse>> {
     }
     let first = admins.first().context("no peers")?;
     let answer = first.wait().await?;
-    ensure!(answer.result == "live", "Wait says {} {:?}", answer.result, answer.reasons);
+    ensure!(answer.result == "live", "Wait returned {} {:?}", answer.result, answer.reasons);
     let serving = admins.iter().filter(|admin| admin.serves()).count();
     ensure!(answer.live as usize == serving, "live on {} of {serving} peers", answer.live);
-    ensure!(statuses.iter().all(|status| status.head == statuses[0].head), "not all peers have the same head");
-    ensure!(statuses.iter().filter(|status| status.is_leader).count() == 1, "there is not one leader");
+    ensure!(statuses.iter().all(|status| status.head == statuses[0].head), "not all peers have the same revision");
+    ensure!(statuses.iter().filter(|status| status.is_leader).count() == 1, "expected exactly one leader");
     Ok(statuses)
 }
 
-/// Where a peer listens for the Gateway.
+/// The address of a peer's listener for the Gateway.
 ///
 /// # Errors
-/// It does not, with its reason.
+/// The listener is not bound.
 pub fn listener(status: &GetStatusResponse) -> anyhow::Result<SocketAddr> {
     let bound = status.bound.iter().find(|bound| bound.port == u32::from(PORT));
     let bound = bound.with_context(|| format!("{} does not listen on port {PORT}", status.node))?;
     ensure!(bound.error.is_empty(), "{}: port {PORT}: {}", status.node, bound.error);
-    bound.address.parse().with_context(|| format!("{:?} is no address", bound.address))
+    bound.address.parse().with_context(|| format!("{:?} is not an address", bound.address))
 }

@@ -1,4 +1,4 @@
-//! The peers as processes of their own: started, and ended whatever happens.
+//! Runs the peers as child processes, and stops them on drop.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,17 +15,17 @@ use crate::options::Options;
 
 /// Port of the admin API, the configuration's default.
 const ADMIN_PORT: u16 = 15000;
-/// Edge threads a peer, as in the demo: all peers share the machine.
+/// Edge threads per peer. As in the demo, all peers share the machine.
 const THREADS: usize = 2;
 
-/// What a peer does.
+/// A peer's roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Does {
-    /// Lead, if it is elected, and serve.
+    /// Reconciler and gateway.
     Both,
-    /// Lead.
+    /// Reconciler only.
     Leads,
-    /// Serve.
+    /// Gateway only.
     Serves,
 }
 
@@ -34,12 +34,12 @@ pub enum Does {
 pub struct Node {
     /// Number n: its base address is 127.n.0.1.
     pub number: u8,
-    /// What it does.
+    /// Its roles.
     pub does: Does,
 }
 
 impl Node {
-    /// Those that the options ask for.
+    /// The nodes that the options describe.
     pub fn all(options: &Options) -> Vec<Node> {
         let does = |index| match (options.separate, index) {
             (false, _) => Does::Both,
@@ -54,18 +54,18 @@ impl Node {
         format!("bench-{}", self.number)
     }
 
-    /// Where its admin API listens.
+    /// The address of its admin API.
     pub fn admin(self) -> SocketAddr {
         (Ipv4Addr::new(127, self.number, 0, 1), ADMIN_PORT).into()
     }
 }
 
-/// All peers. Dropping it ends them.
+/// All peers. Dropping it stops them.
 #[derive(Debug)]
 pub struct Fleet(Vec<Running>);
 
 impl Fleet {
-    /// Starts a process for each node; `apart`: each in a network namespace of its own.
+    /// Starts a process for each node. With `apart`, each gets its own network namespace.
     ///
     /// # Errors
     /// The program can't be started.
@@ -92,17 +92,17 @@ impl Fleet {
         self.0.iter().map(Running::pid).collect()
     }
 
-    /// Fails when a peer has ended, with the end of its log.
+    /// Checks that all peers are still running.
     ///
     /// # Errors
-    /// As said.
+    /// A peer has exited. The error includes the end of its log.
     pub fn all_alive(&mut self) -> anyhow::Result<()> {
         self.0.iter_mut().try_for_each(Running::is_alive)
     }
 }
 
 impl Drop for Fleet {
-    /// All are asked at once; then each is waited for.
+    /// Signals all peers first, so that they shut down in parallel.
     fn drop(&mut self) {
         self.0.iter_mut().for_each(Running::terminate);
     }

@@ -1,5 +1,5 @@
-//! How long does an edited route take until every peer serves it? Starts peers, edits one route
-//! again and again, and asks each peer by HTTP until it answers as edited.
+//! Measures how long a route edit takes to go live on every peer. Starts the peers, edits one route repeatedly, and
+//! polls each peer over HTTP until its response shows the edit.
 
 mod admin;
 mod fleet;
@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     match entered.and_then(|()| start(&options)) {
         Ok(faults) if faults.is_empty() => ExitCode::SUCCESS,
         Ok(faults) => {
-            eprintln!("propagation: what was served was wrong:\n  {}", faults.join("\n  "));
+            eprintln!("propagation: peers served wrong responses:\n  {}", faults.join("\n  "));
             ExitCode::FAILURE
         }
         Err(error) => {
@@ -37,14 +37,14 @@ fn main() -> ExitCode {
     }
 }
 
-/// Measures on a runtime of this thread. Whatever ends it, the peers end and the folder goes.
+/// Runs the benchmark on this thread. A signal or timeout drops it, which stops the peers and removes the folder.
 fn start(options: &Options) -> anyhow::Result<Vec<String>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         tokio::select! {
             done = tokio::time::timeout(options.limit(), run(options)) => {
-                done.with_context(|| format!("not done within {:?}", options.limit()))?
+                done.with_context(|| format!("timed out after {:?}", options.limit()))?
             }
             _ = tokio::signal::ctrl_c() => bail!("interrupted"),
             _ = terminate.recv() => bail!("terminated"),

@@ -1,4 +1,4 @@
-//! What the peers serve: a Gateway, Services with endpoints, routes, and the route that is edited.
+//! Generates the manifests: a Gateway, Services with endpoints, routes, and the probe route that is edited.
 
 use std::fmt::Write as _;
 
@@ -10,18 +10,18 @@ use meshgate_bench::folder::Folder;
 pub const NAMESPACE: &str = "bench";
 /// The route that is edited.
 pub const PROBE: &str = "probe";
-/// The host that only it serves.
+/// The probe route's host.
 pub const PROBE_HOST: &str = "probe.bench.example";
 /// File of the route that is edited.
 pub const PROBE_FILE: &str = "probe.yaml";
-/// What its redirects start with; the counter follows.
+/// Prefix of the probe's redirect target. The edit counter follows it.
 pub const PROBE_PATH: &str = "/v/";
 /// Port of the Gateway.
 pub const PORT: u16 = 8080;
 
-/// Endpoint addresses of a node start there: 127.n.0.10. Nothing listens there.
+/// A node's endpoint addresses start at 127.n.0.10. Nothing listens on them.
 const FIRST_POD: u32 = 10;
-/// How many there are with the same third byte.
+/// Endpoint addresses per value of the third byte.
 const PODS: u32 = 240;
 
 /// Writes everything; the edited route is one of `routes`.
@@ -89,7 +89,7 @@ spec:
     )
 }
 
-/// A route, as it is after so many edits.
+/// The manifest of a route after `edits` edits.
 pub fn route(index: u32, service: u32, edits: u32) -> String {
     format!(
         "apiVersion: gateway.networking.k8s.io/v1

@@ -1,4 +1,4 @@
-//! One measurement: a mesh of some size, edits timed by requests, edits timed by `Wait`.
+//! Measures a mesh of one size: first edits timed by requests, then edits timed by `Wait`.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -15,38 +15,38 @@ use meshgate_bench::folder::Folder;
 use meshgate_bench::process::{cpu_ms, resident_mib};
 use meshgate_bench::random::Random;
 
-/// What the peers cost without any edit is measured for this long.
+/// How long the peers' idle CPU use is measured.
 const IDLE: Duration = Duration::from_secs(2);
-/// Faults that are shown in words; all are counted.
+/// Number of faults that are printed. All are counted.
 const SHOWN: usize = 5;
 
-/// What was measured of one peer.
+/// The measurements of one peer.
 #[derive(Debug, Default)]
 pub struct PeerOutcome {
     /// Its node.
     pub node: String,
-    /// It led.
+    /// Whether it was the leader.
     pub leads: bool,
-    /// It carries traffic.
+    /// Whether it carries traffic.
     pub serves: bool,
     /// From the edit to the first request that saw it, in milliseconds.
     pub live: Samples,
     /// Resident memory at the end, in MiB.
     pub resident_mib: f64,
-    /// CPU time an edit, in milliseconds: with the requests and all else that it did meanwhile.
+    /// CPU time per edit, in milliseconds, including the polling requests and background work.
     pub cpu_ms_per_edit: f64,
-    /// CPU time a second without edits, in milliseconds.
+    /// CPU time per second without edits, in milliseconds.
     pub idle_cpu_ms_per_second: f64,
-    /// Cores that it took while routes were edited without a pause.
+    /// Cores used during `--churn`.
     pub churn_cores: Option<f64>,
 }
 
-/// What was measured with one number of routes.
+/// The measurements for one number of routes.
 #[derive(Debug, Default)]
 pub struct Outcome {
     /// HTTPRoutes.
     pub routes: u32,
-    /// From the start of the processes to all ready and the same, in milliseconds.
+    /// From the start of the processes until all are ready and have converged, in milliseconds.
     pub start_ms: f64,
     /// From the edit until requests see it on all peers.
     pub live: Samples,
@@ -54,9 +54,9 @@ pub struct Outcome {
     pub edited_at_us: Vec<u64>,
     /// Time between two requests to a peer: the resolution of the above.
     pub request_interval_ms: f64,
-    /// What `Wait` says it took, from the leader's read to the last acknowledgement.
+    /// The duration that `Wait` reports, from the leader's read to the last acknowledgement.
     pub wait_took: Samples,
-    /// From the edit to `Wait`'s answer, `Wait` being called at once.
+    /// From the edit to the response of a `Wait` that is called right after it.
     pub wait_answer: Samples,
     /// The peers.
     pub peers: Vec<PeerOutcome>,
@@ -72,12 +72,12 @@ impl Outcome {
         }
     }
 
-    /// How much was wrong.
+    /// The number of wrong responses.
     pub fn fault_count(&self) -> usize {
         self.fault_count
     }
 
-    /// What was wrong, in words.
+    /// Descriptions of the first wrong responses.
     pub fn faults(&self) -> Vec<String> {
         let hidden = self.fault_count - self.shown.len();
         let more = (hidden > 0).then(|| format!("and {hidden} more"));
@@ -85,7 +85,7 @@ impl Outcome {
     }
 }
 
-/// Measures with so many routes.
+/// Runs the measurement with `routes` routes.
 ///
 /// # Errors
 /// The mesh does not come up, or an edit is never served.
@@ -109,7 +109,7 @@ pub async fn measure(options: &Options, meshgate: &Path, routes: u32, random: &m
     }
     let mut bench = Bench { folder: &folder, random, pause: options.pause(), pollers, counter: 0, outcome };
     bench.idle(&fleet.pids()).await?;
-    // First, so that the edits behind it show that all of it was applied.
+    // Churn comes first, so that the later edits prove that all of it was applied.
     if let Some(rate) = options.churn {
         bench.churn((rate, options.churn_seconds), options.services(routes), &fleet.pids()).await?;
     }
@@ -129,7 +129,7 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    /// What the peers cost when nothing happens.
+    /// Measures the peers' idle CPU use.
     async fn idle(&mut self, pids: &[u32]) -> anyhow::Result<()> {
         // The first request of each connection is not measured.
         for poller in &self.pollers {
@@ -160,7 +160,7 @@ impl Bench<'_> {
         Ok(all)
     }
 
-    /// Edits that requests time.
+    /// Times edits by polling with requests.
     async fn edits(&mut self, edits: u32, pids: &[u32]) -> anyhow::Result<()> {
         let before = cpu(pids)?;
         let (mut requests, mut polled) = (0, Duration::ZERO);
@@ -196,7 +196,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Edits that `Wait` times, asked of each peer in turn. What it calls live must be served.
+    /// Times edits with `Wait`, called on each peer in turn. An edit that it reports as live must be served.
     async fn waits(&mut self, waits: u32, admins: &[Admin]) -> anyhow::Result<()> {
         for (_, admin) in (0..waits).zip(admins.iter().cycle()) {
             self.pause().await;
@@ -216,13 +216,13 @@ impl Bench<'_> {
                 self.outcome.wait_answer.add(ms(answered));
             } else {
                 let (result, live) = (answer.result, answer.live);
-                self.outcome.fault(format!("Wait says {result} on {live} peers; {early} did not serve it then"));
+                self.outcome.fault(format!("Wait returned {result} on {live} peers; {early} did not serve it then"));
             }
         }
         Ok(())
     }
 
-    /// Edits one route after the other, `rate` a second.
+    /// Edits one route after another, `rate` per second.
     async fn churn(&mut self, (rate, seconds): (u32, u32), services: u32, pids: &[u32]) -> anyhow::Result<()> {
         let others = self.outcome.routes.saturating_sub(1).max(1);
         let before = cpu(pids)?;

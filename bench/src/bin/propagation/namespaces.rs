@@ -1,5 +1,5 @@
-//! A network namespace for each peer, joined by a bridge in one of this program's own: links with queues and
-//! frames in place of the loopback device. Addresses stay what they are, 127.n.*, and are routed to the link.
+//! Gives each peer its own network namespace, joined by a bridge in this program's namespace. Traffic then crosses
+//! links with queues and frames instead of the loopback device. The addresses stay 127.n.*, routed to the link.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
@@ -9,16 +9,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use meshgate_bench::child::Running;
 
-/// Set inside.
+/// Environment variable that marks the re-executed process.
 const INSIDE: &str = "PROPAGATION_INSIDE";
 /// Joins the peers' links.
 const BRIDGE: &str = "mesh";
 /// Number in this program's own address: no peer has it.
 const OWN: u8 = 250;
-/// How long a process may take to be in its namespace.
+/// Timeout for a child to enter its namespace.
 const ENTERS: Duration = Duration::from_secs(5);
 
-/// Runs this program again in a namespace of its own; returns there. It is gone when nobody is in it any more.
+/// Re-executes this program in a new network namespace, where this function returns. The namespace disappears with its
+/// last process.
 ///
 /// # Errors
 /// Not root, or a tool is missing.
@@ -27,13 +28,13 @@ pub fn enter() -> anyhow::Result<()> {
         return shell(None, &format!("ip link add {BRIDGE} type bridge\n{}", addresses(OWN, BRIDGE)));
     }
     ensure!(rustix::process::geteuid().is_root(), "--namespaces makes network namespaces: run it as root");
-    let program = std::env::current_exe().context("cannot tell where this binary is")?;
+    let program = std::env::current_exe().context("cannot locate this binary")?;
     let mut command = Command::new("unshare");
     command.args(["--net", "--"]).arg(program).args(std::env::args_os().skip(1)).env(INSIDE, "1");
     Err(command.exec()).context("cannot run unshare (util-linux)")
 }
 
-/// A program that begins in a namespace of its own, when [`join`] has connected that.
+/// Wraps a program so that it starts in its own namespace, once [`join`] has connected that.
 pub fn command(program: &Path) -> Command {
     let mut command = Command::new("unshare");
     // The rest of its input stays the program's.
@@ -41,7 +42,7 @@ pub fn command(program: &Path) -> Command {
     command
 }
 
-/// Connects the namespace of peer `number`, and lets the program begin.
+/// Connects the namespace of peer `number` and lets the program start.
 ///
 /// # Errors
 /// The kernel refuses, or `ip` or `nsenter` is missing.
@@ -51,7 +52,7 @@ pub fn join(number: u8, process: &mut Running) -> anyhow::Result<()> {
     let (own, begun) = (namespace("self")?, Instant::now());
     while namespace(&pid.to_string())? == own {
         process.is_alive()?;
-        ensure!(begun.elapsed() < ENTERS, "unshare does not get to a namespace of its own");
+        ensure!(begun.elapsed() < ENTERS, "unshare did not enter a new namespace in time");
         std::thread::sleep(Duration::from_millis(1));
     }
     let link = format!("peer{number}");
@@ -63,7 +64,7 @@ pub fn join(number: u8, process: &mut Running) -> anyhow::Result<()> {
     process.say("go on")
 }
 
-/// Commands that give a namespace the addresses of a number, and lead to all others by a link.
+/// Commands that assign the addresses of node `number` and route all others over `link`.
 fn addresses(number: u8, link: &str) -> String {
     format!(
         "ip link set lo up

@@ -10,43 +10,43 @@ use clap::Parser;
 #[derive(Debug, Parser)]
 #[command(version, about)]
 pub struct Options {
-    /// Sizes: how many HTTPRoutes there are.
+    /// Numbers of HTTPRoutes to measure with.
     #[arg(long, value_delimiter = ',', default_value = "10,5000", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub routes: Vec<u32>,
-    /// Edits that are timed by requests.
+    /// Number of edits timed by HTTP requests.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub edits: u32,
-    /// Further edits that are timed by the admin API's `Wait` (default: as many).
+    /// Number of further edits timed by the admin API's `Wait` (default: same as --edits).
     #[arg(long)]
     pub waits: Option<u32>,
-    /// Peers.
+    /// Number of peers.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=20))]
     pub peers: u8,
-    /// The first peer only leads and the others only serve, as on a cluster.
+    /// Run the first peer as a reconciler only and the others as gateways only, as on a cluster.
     #[arg(long)]
     pub separate: bool,
-    /// Each peer is in a network namespace of its own, joined by a bridge: needs root.
+    /// Put each peer in its own network namespace, joined by a bridge. Needs root.
     #[arg(long)]
     pub namespaces: bool,
-    /// Services, each with one EndpointSlice (default: one for five routes).
+    /// Number of Services, each with one EndpointSlice (default: one per five routes).
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub services: Option<u32>,
-    /// Endpoints of each Service (default: one a peer).
+    /// Endpoints of each Service (default: one per peer).
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub endpoints: Option<u32>,
-    /// Before that, edits so many routes a second, and says what it costs each peer.
+    /// First edit this many routes per second, and report the CPU use of each peer.
     #[arg(long, value_name = "EDITS", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub churn: Option<u32>,
-    /// For so many seconds.
+    /// Duration of --churn.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=3_600))]
     pub churn_seconds: u32,
-    /// The meshgate binary (default: the one beside this binary).
+    /// The meshgate binary (default: the one next to this binary).
     #[arg(long, value_name = "PATH")]
     pub meshgate: Option<PathBuf>,
-    /// Writes everything there as JSON.
+    /// Write all samples to this file as JSON.
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
-    /// Seed of the pauses between edits (default: by the clock; it is printed).
+    /// Seed of the pauses between edits (default: from the clock; it is printed).
     #[arg(long)]
     pub seed: Option<u64>,
     /// Shortest pause between two edits, in milliseconds.
@@ -58,24 +58,24 @@ pub struct Options {
     /// Pause between two requests to the same peer while an edit is under way, in microseconds.
     #[arg(long, default_value_t = 200)]
     pub poll_us: u64,
-    /// Number n of the first peer: it has the address 127.n.0.1. Not the demo's 1 to 3.
+    /// Number n of the first peer, which has the address 127.n.0.1. The demo uses 1 to 3.
     #[arg(long, default_value_t = 201, value_parser = clap::value_parser!(u8).range(1..=230))]
     pub first_number: u8,
-    /// Gives up after this many seconds.
+    /// Give up after this many seconds.
     #[arg(long, default_value_t = 900)]
     pub limit: u64,
-    /// Leaves the folder with logs and manifests, and says where it is.
+    /// Keep the folder with logs and manifests, and print its path.
     #[arg(long)]
     pub keep: bool,
 }
 
 impl Options {
-    /// All of it must be done by then.
+    /// Timeout of the whole run.
     pub fn limit(&self) -> Duration {
         Duration::from_secs(self.limit)
     }
 
-    /// Services for so many routes.
+    /// The number of Services for this many routes.
     pub fn services(&self, routes: u32) -> u32 {
         self.services.unwrap_or(routes.div_ceil(5)).max(1)
     }
@@ -95,7 +95,7 @@ impl Options {
         Duration::from_micros(self.poll_us)
     }
 
-    /// The seed as given, or else one by the clock.
+    /// The given seed, or one taken from the clock.
     pub fn seed(&self) -> u64 {
         let by_clock = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().subsec_nanos().into();
         self.seed.unwrap_or_else(by_clock)
@@ -104,15 +104,15 @@ impl Options {
     /// The binary that runs peers.
     ///
     /// # Errors
-    /// There is none.
+    /// The binary does not exist.
     pub fn meshgate(&self) -> anyhow::Result<PathBuf> {
         let path = match &self.meshgate {
             Some(path) => path.clone(),
-            None => std::env::current_exe().context("cannot tell where this binary is")?.with_file_name("meshgate"),
+            None => std::env::current_exe().context("cannot locate this binary")?.with_file_name("meshgate"),
         };
         ensure!(
             path.is_file(),
-            "no {}: build it (cargo build --release -p meshgate-node) or name one (--meshgate PATH)",
+            "{} does not exist: build it (cargo build --profile dist -p meshgate-node) or pass --meshgate PATH",
             path.display()
         );
         // A relative path would be looked up in PATH if it had no slash.

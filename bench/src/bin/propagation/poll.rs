@@ -1,6 +1,6 @@
-//! Asks one peer over one connection, from a thread of its own, until it answers as edited.
+//! Polls one peer over one connection, from a dedicated thread, until its response shows the edit.
 //!
-//! Blocking sockets and a thread's own sleep: the timers of tokio are no finer than a millisecond.
+//! It uses blocking sockets and `thread::sleep`, because tokio's timers have a resolution of one millisecond.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -12,29 +12,29 @@ use tokio::sync::mpsc;
 
 use crate::manifests::{PROBE_HOST, PROBE_PATH};
 
-/// Connect, or one request, may take this long.
+/// Timeout for connecting and for one request.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// How long an edit may take until it is served.
+/// Timeout for an edit to go live.
 const GIVE_UP: Duration = Duration::from_secs(10);
-/// The largest answer.
+/// Maximum size of a response.
 const MAX_ANSWER: usize = 8192;
-/// Orders under way, and answers that nobody has taken yet.
+/// Capacity of the channels to and from the thread.
 const QUEUE: usize = 1;
 
-/// What a thread saw from an order to the answer that was asked for.
+/// The result of polling for one edit.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// When the answer was there.
+    /// When the expected response arrived.
     pub at: Instant,
     /// Requests made.
     pub requests: u32,
-    /// What was wrong on the way: no answer, not a redirect, an older value than before.
+    /// Errors on the way: no response, not a redirect, or an older counter than before.
     pub faults: Vec<String>,
-    /// The answer was never seen.
+    /// Whether polling timed out.
     pub gave_up: bool,
 }
 
-/// A thread that asks one peer.
+/// A thread that polls one peer.
 #[derive(Debug)]
 pub struct Poller {
     orders: SyncSender<u64>,
@@ -45,7 +45,7 @@ impl Poller {
     /// Starts the thread; it ends when this is dropped.
     ///
     /// # Errors
-    /// No thread can be had.
+    /// The thread cannot be spawned.
     pub fn start(address: SocketAddr, pause: Duration) -> anyhow::Result<Self> {
         let (orders, inbox) = sync_channel(QUEUE);
         let (outbox, seen) = mpsc::channel(QUEUE);
@@ -55,7 +55,7 @@ impl Poller {
         Ok(Poller { orders, seen })
     }
 
-    /// Asks from now on until the answer is `counter`.
+    /// Starts polling until the response carries `counter`.
     ///
     /// # Errors
     /// The thread is gone.
@@ -63,7 +63,7 @@ impl Poller {
         self.orders.send(counter).context("a polling thread ended")
     }
 
-    /// What was seen.
+    /// Waits for the result.
     ///
     /// # Errors
     /// The thread is gone.
@@ -114,7 +114,7 @@ impl Client {
         }
     }
 
-    /// One request; the counter in the answer.
+    /// Sends one request and returns the counter in the response.
     fn ask(&mut self) -> anyhow::Result<u64> {
         let stream = match &mut self.connection {
             Some(stream) => stream,
@@ -130,8 +130,8 @@ impl Client {
         stream.write_all(request.as_bytes()).context("cannot send")?;
         let (mut buffer, mut filled) = ([0; MAX_ANSWER], 0);
         loop {
-            ensure!(filled < MAX_ANSWER, "an answer of over {MAX_ANSWER} bytes");
-            let read = stream.read(&mut buffer[filled..]).context("no answer")?;
+            ensure!(filled < MAX_ANSWER, "the response exceeds {MAX_ANSWER} bytes");
+            let read = stream.read(&mut buffer[filled..]).context("cannot read the response")?;
             ensure!(read > 0, "the connection was closed");
             filled += read;
             if let Some(counter) = parse(&buffer[..filled])? {
@@ -141,18 +141,18 @@ impl Client {
     }
 }
 
-/// The counter of a whole answer; `None` while some of it is missing.
+/// Parses the counter from a response. Returns `None` while the response is incomplete.
 fn parse(bytes: &[u8]) -> anyhow::Result<Option<u64>> {
     let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else { return Ok(None) };
-    let head = std::str::from_utf8(&bytes[..end]).context("an answer that is not text")?;
+    let head = std::str::from_utf8(&bytes[..end]).context("the response head is not UTF-8")?;
     let mut lines = head.split("\r\n");
     let status = lines.next().unwrap_or_default();
     let (mut location, mut length) = (None, 0);
     for (name, value) in lines.filter_map(|line| line.split_once(':')) {
         match name.to_ascii_lowercase().as_str() {
             "location" => location = Some(value.trim()),
-            "content-length" => length = value.trim().parse().context("a wrong Content-Length")?,
-            "transfer-encoding" => bail!("an answer in chunks"),
+            "content-length" => length = value.trim().parse().context("invalid Content-Length")?,
+            "transfer-encoding" => bail!("unexpected chunked response"),
             _ => {}
         }
     }

@@ -1,4 +1,4 @@
-//! The result for people and for programs.
+//! Reports the results as tables and JSON.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use crate::options::Options;
 use crate::statistics::Samples;
 use meshgate_bench::process::machine;
 
-/// What the numbers are of.
+/// Describes the machine and the setup.
 pub fn heading(options: &Options, seed: u64) -> String {
     format!(
         "{}\n{} peers on this machine, all files on tmpfs where there is one; seed {seed}",
@@ -40,8 +40,8 @@ fn write_live(text: &mut String, outcomes: &[Outcome]) -> std::fmt::Result {
 }
 
 fn write_waits(text: &mut String, outcomes: &[Outcome]) -> std::fmt::Result {
-    writeln!(text, "\nWAIT (ms): TOOK is from the leader's read to the last acknowledgement, as Wait says;")?;
-    writeln!(text, "ANSWER from the edit to its answer, when it is called at once")?;
+    writeln!(text, "\nWAIT (ms): TOOK is from the leader's read to the last acknowledgement, as reported by Wait;")?;
+    writeln!(text, "ANSWER is from the edit to the response of a Wait that is called right after it")?;
     writeln!(text, "  ROUTES  WAITS  TOOK P50     P90     P99     MAX  ANSWER P50     P90     P99     MAX")?;
     for one in outcomes {
         let (routes, waits) = (one.routes, one.wait_took.len());
@@ -55,7 +55,7 @@ fn write_waits(text: &mut String, outcomes: &[Outcome]) -> std::fmt::Result {
 fn write_peers(text: &mut String, outcomes: &[Outcome]) -> std::fmt::Result {
     writeln!(
         text,
-        "\nPEERS: LIVE in ms; CPU in ms an edit, with requests and gossip; IDLE in ms a second without edits; CHURN in cores"
+        "\nPEERS: LIVE in ms; CPU in ms per edit, with requests and gossip; IDLE in ms per second; CHURN in cores"
     )?;
     writeln!(text, "  ROUTES  PEER        ROLE      LIVE P50     P90     P99  RSS MiB     CPU    IDLE   CHURN")?;
     for one in outcomes {
@@ -79,7 +79,7 @@ fn percentiles(samples: &Samples, percents: &[f64]) -> String {
     text
 }
 
-/// Everything, with all samples.
+/// The full results, with all samples.
 pub fn json(options: &Options, seed: u64, outcomes: &[Outcome]) -> Value {
     let sizes: Vec<Value> = outcomes.iter().map(size).collect();
     json!({

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 pub struct Samples(Vec<f64>);
 
 impl Samples {
-    /// Adds one.
+    /// Adds a sample.
     pub fn add(&mut self, ms: f64) {
         self.0.push(ms);
     }
 
-    /// How many there are.
+    /// The number of samples.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -31,7 +31,7 @@ impl Samples {
         sorted.get(rank.max(1) - 1).copied().unwrap_or_default()
     }
 
-    /// Everything of it.
+    /// The percentiles and all samples.
     pub fn json(&self) -> Value {
         json!({
             "p50": self.percentile(50.0), "p90": self.percentile(90.0), "p99": self.percentile(99.0),

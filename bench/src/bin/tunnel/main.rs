@@ -1,8 +1,8 @@
-//! What does the tunnel between nodes cost? The same requests to the same host, by QUIC and by HTTP/2 over TLS, in turn in
-//! one process; see bench/README.md.
+//! Compares the cost of the QUIC tunnel with HTTP/2 over TLS. The transports take turns carrying the same requests to
+//! the same backend, in one process. See `bench/README.md`.
 
-mod host;
-mod way;
+mod backend;
+mod transport;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use clap::Parser;
 use futures_util::future::try_join_all;
 use meshgate_bench::process;
 
-use way::{Nodes, Way};
+use transport::{Nodes, Way};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -21,32 +21,32 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Measures the tunnel between nodes against HTTP/2 over TLS.
 #[derive(Parser)]
 struct Options {
-    /// Rounds; ways take turns in each
-    #[arg(long, default_value_t = 5)]
+    /// Number of rounds; each measures every transport once
+    #[arg(long, default_value_t = 5, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
     rounds: usize,
     /// Seconds of each measurement
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
-    /// Requests at a time
+    /// Concurrent requests
     #[arg(long, default_value_t = 64)]
     streams: usize,
-    /// The exit code is 1 if QUIC's smallest share of the CPU time of HTTP/2 over TLS, for requests of 1 KiB, is more
+    /// Exit with 1 if the median ratio of CPU time per 1 KiB request, QUIC to HTTP/2 over TLS, exceeds this
     #[arg(long, default_value_t = 0.6)]
     bar: f64,
 }
 
-/// One way in one round.
+/// The measurements of one transport in one round.
 #[derive(Clone, Copy, Debug)]
 struct Round {
-    /// CPU time of a request of 1 KiB with its answer, both ends, in microseconds.
+    /// CPU time of a 1 KiB request and its response, at both ends, in microseconds.
     request_us: f64,
-    /// Such requests a second.
+    /// Requests per second.
     rate: f64,
-    /// From sending one to its answer, where it is the only one; the median in microseconds.
+    /// Median latency with one request at a time, in microseconds.
     latency_us: f64,
     /// CPU time of a gigabyte, both ends, in seconds.
     gigabyte_s: f64,
-    /// Gigabytes a second on one stream.
+    /// Gigabytes per second on one stream.
     speed: f64,
 }
 
@@ -91,19 +91,20 @@ async fn run(options: &Options) -> anyhow::Result<ExitCode> {
     };
     let requests = shares(1, |round| round.request_us);
     let smallest = requests.iter().copied().fold(f64::INFINITY, f64::min);
+    let largest = requests.iter().copied().fold(0.0, f64::max);
+    let ratio = median(requests);
     println!(
-        "QUIC / HTTP/2 over TLS, CPU: {:.2} for requests (smallest {smallest:.2}, bar {}), {:.2} for gigabytes",
-        median(requests),
+        "QUIC / HTTP/2 over TLS, median CPU: {ratio:.2} [{smallest:.2}-{largest:.2}] per request (threshold {}), {:.2} per GB",
         options.bar,
         median(shares(1, |round| round.gigabyte_s)),
     );
-    println!("QUIC / the same, not shared, CPU: {:.2} for requests", median(shares(2, |round| round.request_us)));
+    println!("QUIC / HTTP/2 unshared, median CPU: {:.2} per request", median(shares(2, |round| round.request_us)));
     // Last, because it leaves the tunnel with more connections.
     beside_a_stalled_reader(&nodes, &ways[0], options).await?;
-    Ok(if smallest > options.bar { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    Ok(if ratio > options.bar { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Tells how long the slowest of 999 streams' requests take, with and without a thousandth whose reader stands still.
+/// Prints the p99 latency of 999 streams, with and without one more stream whose reader has stalled.
 async fn beside_a_stalled_reader(nodes: &Nodes, tunnel: &Way, options: &Options) -> anyhow::Result<()> {
     const OTHERS: usize = 999;
     let (limit, body) = (Duration::from_secs_f64(options.seconds), Bytes::from(vec![7; 1024]));
@@ -128,7 +129,7 @@ async fn beside_a_stalled_reader(nodes: &Nodes, tunnel: &Way, options: &Options)
 async fn round(way: &Way, options: &Options) -> anyhow::Result<Round> {
     let limit = Duration::from_secs_f64(options.seconds);
     let body = Bytes::from(vec![7; 1024]);
-    // Warms up, and dials.
+    // Warm up, which also opens the connections.
     requests(way, options.streams, limit / 5, &body).await?;
     let (before, begun) = (process::run_ns(std::process::id())?, Instant::now());
     let answered = requests(way, options.streams, limit, &body).await?.len();
@@ -151,7 +152,7 @@ async fn round(way: &Way, options: &Options) -> anyhow::Result<Round> {
     })
 }
 
-/// Sends requests for a while, so many at a time; how long each took.
+/// Sends requests on `streams` concurrent streams for `limit`. Returns each request's latency.
 async fn requests(way: &Way, streams: usize, limit: Duration, body: &Bytes) -> anyhow::Result<Vec<Duration>> {
     let end = Instant::now() + limit;
     let stream = async || {
@@ -159,7 +160,7 @@ async fn requests(way: &Way, streams: usize, limit: Duration, body: &Bytes) -> a
         while took.is_empty() || Instant::now() < end {
             let begun = Instant::now();
             let read = way.ask("/echo", body.clone()).await?;
-            ensure!(read == body.len() as u64, "{} bytes came back by {}", read, way.name());
+            ensure!(read == body.len() as u64, "{} bytes came back over {}", read, way.name());
             took.push(begun.elapsed());
         }
         anyhow::Ok(took)
@@ -169,5 +170,5 @@ async fn requests(way: &Way, streams: usize, limit: Duration, body: &Bytes) -> a
 
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
+    (values[(values.len() - 1) / 2] + values[values.len() / 2]) / 2.0
 }

@@ -1,5 +1,5 @@
-//! The ways to another node's host: the tunnel; HTTP/2 over TLS with the same certificates; and HTTP/1.1 without anything,
-//! as one pod asks another.
+//! The transports under test: the tunnel, HTTP/2 over TLS with the same certificates, and plain HTTP/1.1 as between two
+//! pods without a mesh.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -26,12 +26,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 
-use super::host::Echo;
+use super::backend::Echo;
 
-/// Where the nodes are.
+/// The address of both nodes.
 const IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 79, 0, 1));
 
-/// As the tunnel's: of a stream, of a connection, and how many streams that has.
+/// The tunnel's stream window, connection window and stream limit, applied to HTTP/2 too.
 const WINDOWS: (u32, u32, u32) = (256 << 10, 64 << 20, 256);
 
 type Directory = Arc<HashMap<NodeName, SocketAddr>>;
@@ -45,14 +45,14 @@ pub struct Nodes {
     _directory: watch::Sender<Directory>,
 }
 
-/// A way to the far node's host.
+/// A transport to the far node's backend.
 pub enum Way {
     /// The tunnel.
     Quic(Box<Tunnel>),
-    /// HTTP/2 over TLS. `shared`: a thread of its own drives the connection, as it does the tunnel's, so that a node's
-    /// threads can share it; else it is the requests' own thread.
+    /// HTTP/2 over TLS. If `shared`, a dedicated thread drives the connection, as for the tunnel, so that all threads
+    /// of a node could use it. Otherwise the requesting thread drives it.
     H2 { sender: http2::SendRequest<Body>, shared: bool },
-    /// HTTP/1.1: where it listens, and connections that are idle.
+    /// Plain HTTP/1.1: the server's address and the idle connections.
     Pod(SocketAddr, Mutex<Vec<http1::SendRequest<Body>>>),
 }
 
@@ -73,12 +73,12 @@ impl Nodes {
         Ok(Nodes { run, near, far, _folder: folder, _directory: directory })
     }
 
-    /// A large answer through the tunnel, of which nothing is read yet.
+    /// Requests a large response through the tunnel and returns its unread body.
     pub async fn unread(&self) -> anyhow::Result<Body> {
         Ok(self.near.http(&"far".into(), header(), &head("/bulk")?, Attempt::empty()).await?.into_body())
     }
 
-    /// All ways: the tunnel, its like over TLS, the others.
+    /// Returns all transports: the tunnel, shared HTTP/2, unshared HTTP/2, and HTTP/1.1.
     pub async fn ways(&self) -> anyhow::Result<Vec<Way>> {
         let identity = NodeIdentity::issue(&self.run, "near".into(), InstanceId::random())?;
         let tls = MeshTls::speaking(identity, b"h2")?;
@@ -99,19 +99,19 @@ impl Nodes {
 }
 
 impl Way {
-    /// As it is shown.
+    /// The label in the result table.
     pub fn name(&self) -> &'static str {
         match self {
             Way::Quic(_) => "the tunnel (QUIC)",
             Way::H2 { shared: true, .. } => "HTTP/2 over TLS",
-            Way::H2 { shared: false, .. } => "the same, not shared",
-            Way::Pod(..) => "a pod itself",
+            Way::H2 { shared: false, .. } => "HTTP/2 unshared",
+            Way::Pod(..) => "plain HTTP/1.1",
         }
     }
 
-    /// Sends a request and reads the answer; its length.
+    /// Sends a request, reads the response and returns its length.
     pub async fn ask(&self, path: &str, body: Bytes) -> anyhow::Result<u64> {
-        // Whichever way a proxy sends it, it may have to send it again.
+        // A proxy buffers the body for retries on any transport, so all of them pay for that.
         let body = Replay::new(Full::new(body).map_err(|never| match never {}), &Arc::default());
         let (body, head) = (body.attempt().context("a new body")?, head(path)?);
         let answer = match self {
@@ -141,7 +141,7 @@ fn received(answer: Response<Incoming>) -> Body {
     answer.into_body().map_err(BodyError::from).boxed_unsync()
 }
 
-/// Reads an answer; its length.
+/// Reads a body to its end and returns its length.
 async fn read(mut answer: Body) -> anyhow::Result<u64> {
     let mut read = 0;
     while let Some(frame) = answer.frame().await {
@@ -151,7 +151,7 @@ async fn read(mut answer: Body) -> anyhow::Result<u64> {
     Ok(read)
 }
 
-/// As a proxy has it, with the headers that browsers send least of.
+/// A request head as a proxy would forward it, with a minimal set of headers.
 fn head(path: &str) -> anyhow::Result<request::Parts> {
     let request = Request::builder().method(Method::POST).uri(format!("http://shop.example{path}"));
     let request = request.header("user-agent", "bench/1").header("accept", "*/*").header("x-forwarded-for", "10.0.0.1");
@@ -191,7 +191,7 @@ fn node(
     Ok((tunnel, listen))
 }
 
-/// The same host behind HTTP/2 over TLS with an identity, or behind HTTP/1.1.
+/// Serves the backend over HTTP/2 and TLS if given an identity, otherwise over plain HTTP/1.1.
 async fn serve(identity: Option<NodeIdentity>) -> anyhow::Result<SocketAddr> {
     let listener = std::net::TcpListener::bind((IP, 0))?;
     listener.set_nonblocking(true)?;
@@ -245,7 +245,7 @@ async fn dial(address: SocketAddr) -> anyhow::Result<http1::SendRequest<Body>> {
     Ok(sender)
 }
 
-/// Drives a future to its end on a thread of its own; what goes wrong is told.
+/// Runs a future on a new thread and prints its error, if any.
 fn on_its_own<F: Future<Output = anyhow::Result<()>>>(work: impl FnOnce() -> F + Send + 'static) {
     thread::spawn(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

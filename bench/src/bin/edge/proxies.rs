@@ -1,4 +1,4 @@
-//! Who is compared: how each is found, set up with the same features, and started.
+//! Finds the proxies under test, configures them with equivalent features, and starts them.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -21,16 +21,19 @@ use crate::scenario::Shape;
 /// Port of meshgate's Gateway.
 const PORT: u16 = 18080;
 
-/// Who is measured.
+/// A proxy under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
-    /// Ours; always measured.
+    /// meshgate, which is always measured.
     Meshgate,
+    /// The second meshgate binary of `--baseline`.
+    #[value(skip)]
+    Baseline,
     /// nginx.
     Nginx,
     /// haproxy.
     Haproxy,
-    /// The bare proxy of `src/bin/control`.
+    /// The bare hyper proxy.
     Control,
 }
 
@@ -39,49 +42,54 @@ impl Kind {
     pub fn as_str(self) -> &'static str {
         match self {
             Kind::Meshgate => "meshgate",
+            Kind::Baseline => "baseline",
             Kind::Nginx => "nginx",
             Kind::Haproxy => "haproxy",
             Kind::Control => "control",
         }
     }
 
-    /// It can tell hosts apart.
+    /// Whether the proxy can route by host.
     pub fn has_routes(self) -> bool {
         self != Kind::Control
     }
 
-    /// How to get it where it is missing.
+    /// The command that installs or builds the proxy.
     fn how(self) -> &'static str {
         match self {
-            Kind::Meshgate => "cargo build --release -p meshgate-node",
+            Kind::Meshgate | Kind::Baseline => "cargo build --profile dist -p meshgate-node",
             Kind::Nginx => "apt-get install nginx (as root; its service may stay off)",
             Kind::Haproxy => "apt-get install haproxy (as root; its service may stay off)",
-            Kind::Control => "cargo build --release -p meshgate-bench",
+            Kind::Control => "cargo build --profile dist -p meshgate-bench",
         }
     }
 }
 
-/// A peer that is there.
+/// An installed proxy.
 #[derive(Clone, Debug)]
 pub struct Present {
-    /// Who.
+    /// Which proxy it is.
     pub kind: Kind,
     /// Its program.
     pub program: PathBuf,
 }
 
-/// Who is there, and who was asked for and is not, with how to get it.
+/// Returns the requested proxies that are installed, and a message for each one that is not.
 ///
 /// # Errors
-/// meshgate itself is missing.
+/// The meshgate binary or the baseline is missing.
 pub fn find(options: &Options) -> anyhow::Result<(Vec<Present>, Vec<String>)> {
     let beside = |name| std::env::current_exe().map(|own| own.with_file_name(name));
     let meshgate = match &options.meshgate {
         Some(path) => std::path::absolute(path)?,
         None => beside("meshgate")?,
     };
-    ensure!(meshgate.is_file(), "no {}: {}", meshgate.display(), Kind::Meshgate.how());
+    ensure!(meshgate.is_file(), "{} does not exist: {}", meshgate.display(), Kind::Meshgate.how());
     let mut present = vec![Present { kind: Kind::Meshgate, program: meshgate }];
+    if let Some(path) = &options.baseline {
+        ensure!(path.is_file(), "--baseline: {} is not a file", path.display());
+        present.push(Present { kind: Kind::Baseline, program: std::path::absolute(path)? });
+    }
     let mut absent = Vec::new();
     for kind in options.peers.iter().copied().filter(|kind| *kind != Kind::Meshgate) {
         let program = match kind {
@@ -90,25 +98,26 @@ pub fn find(options: &Options) -> anyhow::Result<(Vec<Present>, Vec<String>)> {
         };
         match program {
             Some(program) => present.push(Present { kind, program }),
-            None => absent.push(format!("{} is not here and skipped: {}", kind.as_str(), kind.how())),
+            None => absent.push(format!("skipping {}, which is not installed: {}", kind.as_str(), kind.how())),
         }
     }
     Ok((present, absent))
 }
 
-/// A program in `PATH`, or where the system keeps its servers.
+/// Looks for a program in `PATH` and the `sbin` folders.
 fn in_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/local/sbin".into()]);
     folders.map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
-/// What each says about its version.
+/// Returns the version line of each proxy.
 pub fn versions(present: &[Present]) -> Vec<String> {
     let version = |peer: &Present| {
         let flag = match peer.kind {
             Kind::Nginx | Kind::Haproxy => "-v",
             Kind::Meshgate => "--version",
+            Kind::Baseline => return format!("baseline {}", peer.program.display()),
             Kind::Control => return "control (hyper)".to_owned(),
         };
         let output = Command::new(&peer.program).arg(flag).stdin(Stdio::null()).output();
@@ -119,16 +128,16 @@ pub fn versions(present: &[Present]) -> Vec<String> {
     present.iter().map(version).collect()
 }
 
-/// What a peer is set up with.
+/// The inputs to a proxy's configuration.
 #[derive(Debug)]
 pub struct Setup<'a> {
-    /// Its files.
+    /// The folder for its files.
     pub folder: &'a Folder,
-    /// Where it sends requests.
+    /// The backend's address.
     pub backend: SocketAddr,
-    /// What it shows.
+    /// The certificate that it presents.
     pub certificate: &'a Certificate,
-    /// What for.
+    /// The workload.
     pub shape: &'a Shape,
     /// Number of meshgate's node.
     pub number: u8,
@@ -141,18 +150,18 @@ impl Setup<'_> {
         Ok(path)
     }
 
-    /// Starts a peer on the cores of the calling thread. Returns where it will listen.
+    /// Starts a proxy on the cores of the calling thread. Returns the address that it will listen on.
     ///
     /// # Errors
     /// It can't be started.
     pub fn start(&self, peer: &Present) -> anyhow::Result<(Running, SocketAddr)> {
         let address = match peer.kind {
-            Kind::Meshgate => SocketAddr::from((Ipv4Addr::new(127, self.number, 1, 1), PORT)),
+            Kind::Meshgate | Kind::Baseline => SocketAddr::from((Ipv4Addr::new(127, self.number, 1, 1), PORT)),
             _ => free_port()?,
         };
         let mut command = dying_with_us(&peer.program);
         match peer.kind {
-            Kind::Meshgate => command.args(["run", "--with-parent", "--config"]).arg(self.meshgate()?),
+            Kind::Meshgate | Kind::Baseline => command.args(["run", "--with-parent", "--config"]).arg(self.meshgate()?),
             Kind::Nginx => {
                 let (config, folder) = (self.nginx(address)?, self.folder.path(""));
                 command.arg("-p").arg(folder).arg("-e").arg(self.folder.path("logs/errors")).arg("-c").arg(config)
@@ -187,7 +196,7 @@ impl Setup<'_> {
     }
 
     fn nginx(&self, listen: SocketAddr) -> anyhow::Result<PathBuf> {
-        // As root it would else give its worker another user, who may not enter the folder.
+        // When started as root, nginx runs its worker as another user, who cannot enter the folder.
         let user = if rustix::process::geteuid().is_root() { "user root;" } else { "" };
         let folder = self.folder.path("");
         let folder = folder.display();
@@ -251,13 +260,13 @@ impl Setup<'_> {
     }
 }
 
-/// A port of 127.0.0.1 that nobody else is given before long.
+/// Picks a free port on 127.0.0.1. The kernel is unlikely to hand it out again soon.
 fn free_port() -> anyhow::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0").context("no free port")?;
     listener.local_addr().context("no free port")
 }
 
-/// A program that the kernel ends when this process dies, where `setpriv` of util-linux is there.
+/// Wraps a program in `setpriv`, if installed, so that the kernel terminates it when this process dies.
 fn dying_with_us(program: &Path) -> Command {
     match in_path("setpriv") {
         Some(setpriv) => {

@@ -1,4 +1,4 @@
-//! What stands in for the pods of a node: gives back what it gets, or much.
+//! A stand-in for a node's pods: echoes the request body, or streams a large response from memory.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -10,10 +10,10 @@ use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
 use meshgate_tunnel::{Connected, Host, Hosted, StreamHeader};
 
-/// Bytes of a large answer, and of its pieces.
+/// Size of the large response, and of its chunks.
 const BULK: (usize, usize) = (256 << 20, 64 << 10);
 
-/// The host.
+/// The in-memory backend.
 #[derive(Clone, Copy)]
 pub struct Echo;
 

@@ -1,5 +1,5 @@
-//! The manifests: a Gateway, routes with a host each, Services with their endpoints. A tenth as many
-//! GRPCRoutes, which are rivals of HTTPRoutes, and a policy for every tenth Service.
+//! Generates the manifests: a Gateway, routes with one host each, and Services with endpoints. It adds one GRPCRoute
+//! per ten routes, since those can conflict with HTTPRoutes, and a policy for every tenth Service.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 
 use meshgate_bench::certificate::Certificate;
 
-/// How large it is.
+/// The size and shape of the generated configuration.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Size {
-    /// HTTPRoutes.
+    /// Number of routes.
     #[arg(long, default_value_t = 10_000)]
     pub routes: u32,
-    /// Services.
+    /// Number of Services.
     #[arg(long, default_value_t = 2_000)]
     pub services: u32,
     /// Endpoints of each Service.
@@ -22,10 +22,10 @@ pub struct Size {
     /// Give all routes one host, so that they differ by path only.
     #[arg(long)]
     pub one_host: bool,
-    /// Make the routes Ingresses with TLS, beside one with a default backend.
+    /// Generate Ingresses with TLS instead of HTTPRoutes, plus one with a default backend.
     #[arg(long)]
     pub ingress: bool,
-    /// Give the route another host with every edit; with --ingress a TLS host goes, and one comes.
+    /// Change the route's host with every edit. With --ingress, this also replaces a TLS host.
     #[arg(long)]
     pub new_host: bool,
     /// Write the routes as JSON, as an API server sends them, instead of YAML.
@@ -34,15 +34,15 @@ pub struct Size {
     /// Give the Ingresses a rewrite-target with a capture group, so that their paths are regular expressions.
     #[arg(long, requires = "ingress")]
     pub rewrite: bool,
-    /// Let each expression end as no other does, so that every edit has one compiled.
+    /// Give each regex a unique suffix, so that every edit compiles one.
     #[arg(long, requires = "rewrite")]
     pub unique: bool,
-    /// Let each HTTPRoute match a header by an expression that no other has, so that every edit has one compiled.
+    /// Give each HTTPRoute a header match with a unique regex, so that every edit compiles one.
     #[arg(long, conflicts_with = "ingress")]
     pub header: bool,
 }
 
-/// Writes all manifests, a file an object.
+/// Writes all manifests, one file per object.
 ///
 /// # Errors
 /// A file can't be written.
@@ -67,7 +67,7 @@ pub fn write(folder: &Path, size: Size) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Makes the edit of a number, from 1; returns its file. Each is of another route, which no cache holds.
+/// Makes edit `number` (from 1) and returns its file. Each edit changes a different route, so caches are cold.
 ///
 /// # Errors
 /// The file can't be written.
@@ -78,7 +78,7 @@ pub fn edit(folder: &Path, size: Size, number: u32) -> anyhow::Result<PathBuf> {
 
 fn write_route(folder: &Path, size: Size, index: u32, edits: u32) -> anyhow::Result<PathBuf> {
     let path = folder.join(format!("route-{index:05}.{}", if size.json { "json" } else { "yaml" }));
-    // Aside and renamed, so that nobody reads half a file.
+    // Write and rename, so that the watcher never reads a partial file.
     let aside = folder.join(".new");
     let host = if size.one_host { "all".to_owned() } else { format!("r{index:05}") };
     let host = if size.new_host { format!("{host}-{edits}") } else { host };
