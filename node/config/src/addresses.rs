@@ -1,4 +1,4 @@
-//! How Gateways get addresses on a cluster: what an operator chooses.
+//! The `kubernetes.gatewayAddresses` section: how Gateways get addresses on a cluster.
 
 use anyhow::{anyhow, bail, ensure};
 use meshgate_core::compile::{AddressMode, TARGET_PORTS};
@@ -10,30 +10,29 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields, tag = "mode")]
 pub enum GatewayAddresses {
-    /// A Service for each Gateway, whose LoadBalancer or cluster address is the Gateway's.
+    /// Each Gateway gets a Service, and uses its load balancer address or cluster IP.
     Service {
-        /// The type of the Services.
+        /// Type of the Services: `LoadBalancer` or `ClusterIP`.
         #[serde(default)]
         service_type: ServiceType,
-        /// Ports of the nodes that Gateways' ports lead to, `20000-29999`. Nothing else on the nodes
-        /// may bind them.
+        /// Range of ports on the nodes that the Services forward to. Nothing else on the nodes may bind them.
         #[serde(default = "target_ports")]
         target_ports: String,
-        /// Addresses that a Gateway asks for become `externalIPs` of its Service too. With them,
-        /// whoever may write Gateways can take any address's traffic within the cluster.
+        /// Adds the addresses that a Gateway requests to the `externalIPs` of its Service. This lets anyone who can
+        /// edit a Gateway intercept traffic to any address within the cluster.
         #[serde(default, rename = "externalIPs")]
         external_ips: bool,
     },
-    /// An address of a range of virtual ones for each Gateway, bound on every node.
+    /// Each Gateway gets a virtual address from a pool, which every node binds.
     Pool {
-        /// The ranges, `10.97.1.0/24`.
+        /// CIDR ranges of the pool, such as `10.97.1.0/24`.
         ranges: Vec<String>,
-        /// The operator's word that the network brings the addresses to the nodes. Without it no
-        /// Gateway is programmed: nobody could reach it.
+        /// Declares that the network routes the ranges to the nodes. Until it is set, no Gateway is reported as
+        /// programmed, because clients could not reach it.
         #[serde(default)]
         announced: bool,
     },
-    /// The nodes' own addresses; Gateways that want the same port conflict.
+    /// Gateways use the nodes' own addresses, so two Gateways cannot have the same port.
     Host,
 }
 
@@ -45,10 +44,10 @@ impl Default for GatewayAddresses {
 }
 
 impl GatewayAddresses {
-    /// As the compiler takes it.
+    /// Converts the settings for the compiler.
     ///
     /// # Errors
-    /// A range is none; the message names the field.
+    /// A range is malformed or missing. The message names the key.
     pub fn mode(&self) -> anyhow::Result<AddressMode> {
         Ok(match self {
             GatewayAddresses::Service { target_ports, .. } => {
@@ -57,11 +56,11 @@ impl GatewayAddresses {
                 });
                 match ends {
                     Some((first, last)) if 0 < first && first <= last => AddressMode::Service { ports: first..=last },
-                    _ => bail!("targetPorts: {target_ports:?} is no range of ports; write for instance 20000-29999"),
+                    _ => bail!("targetPorts: {target_ports:?} is not a port range such as 20000-29999"),
                 }
             }
             GatewayAddresses::Pool { ranges, announced } => {
-                ensure!(!ranges.is_empty(), "ranges: at least one range of addresses");
+                ensure!(!ranges.is_empty(), "ranges: at least one address range is required");
                 let parse = |(i, range): (usize, &String)| range.parse().map_err(|e| anyhow!("ranges[{i}]: {e}"));
                 let ranges: Vec<Cidr> = ranges.iter().enumerate().map(parse).collect::<anyhow::Result<_>>()?;
                 AddressMode::Pool { ranges, announced: *announced }

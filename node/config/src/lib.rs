@@ -1,4 +1,7 @@
-//! Configuration of a peer: one YAML file, and flags that override it.
+//! The configuration of a peer: one YAML file, and flags that override it.
+//!
+//! The doc comments of the keys are written for users, because `docs/reference/configuration.md` is generated from
+//! them.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -16,18 +19,18 @@ pub use addresses::{GatewayAddresses, ServiceType};
 pub use capture::Capture;
 pub use traces::Traces;
 
-/// What a process does. One binary, one or both roles.
+/// A role of a peer. One process can have one role or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// Serves traffic.
     Gateway,
-    /// May lead: reads the source, compiles, signs.
+    /// Reads the source, and compiles and signs the configuration while it is the leader.
     Reconciler,
 }
 
 impl Role {
-    /// As written in configuration and shown by `meshctl peers`.
+    /// The name used in the configuration file and in `meshctl peers`.
     pub fn name(self) -> &'static str {
         match self {
             Role::Gateway => "gateway",
@@ -40,156 +43,160 @@ impl Role {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Config {
-    /// Name of the node, as EndpointSlices write it in `nodeName`.
+    /// Name of the node, as it appears in the `nodeName` of EndpointSlices. It has 1 to 63 lowercase letters, digits,
+    /// `-` or `.`, and must be set here or with `--node`.
     #[serde(default)]
     pub node: String,
-    /// What this process does.
+    /// Roles of this process: `gateway`, `reconciler` or both.
     #[serde(default = "both_roles")]
     pub roles: Vec<Role>,
-    /// Directory mode: number of the node, 1 to 254. Its base address is 127.n.0.1, and Gateway g
-    /// listens on 127.n.g.1 (mode `loopback`).
+    /// Number of the node, from 1 to 254 and different on each node. Required in directory mode, and not allowed on a
+    /// cluster. Node n has the base address 127.n.0.1, and its Gateway g listens on 127.n.g.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u8>,
-    /// On a cluster: the address of the node (of the pod, for a reconciler), at which others reach it.
+    /// Base address on a cluster, at which other peers reach this one: the node's address for a gateway, the pod's for
+    /// a reconciler. Required on a cluster, and not allowed in directory mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<IpAddr>,
-    /// The node's other addresses, for instance of the other family on a cluster with two. Gateways that have
-    /// ports of the node listen on them too.
+    /// Further addresses of the node, such as that of the other IP family on a dual-stack cluster. Gateways that listen
+    /// on the node's address listen on these too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub more_addresses: Vec<IpAddr>,
-    /// The node's zone; where it is not given, the one that endpoints on this node have. Services
-    /// that prefer near endpoints are served from it.
+    /// Zone of the node, used for Services that prefer nearby endpoints. If unset, it is taken from the endpoints on
+    /// this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// Directory mode: the directory with the Kubernetes YAML; only reconcilers read it.
+    /// Directory of Kubernetes manifests to serve. Selects directory mode. Only reconcilers read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<PathBuf>,
-    /// On a cluster: where everything is. Takes the place of `source`.
+    /// Settings for running on a cluster. Set either this or `source`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Kubernetes>,
-    /// Folder on tmpfs, mode 0700. Directory mode: shared by all processes of the mesh (mesh id, CA,
-    /// lease, epoch, listener keys). On a cluster: this node's certificate and listener keys, so that
-    /// a restarted process needs nobody. In both: what the process is applying, should it die of it.
+    /// Directory for secrets and runtime state, on tmpfs with mode 0700. In directory mode all peers share it, and it
+    /// holds the mesh ID, CA, lease, epoch and listener keys. On a cluster it holds this node's certificate and
+    /// listener keys, so that the peer can restart without a reconciler. It also records the resources being applied,
+    /// for quarantine after a crash.
     pub run: PathBuf,
-    /// Folder for snapshots; a node writes below `<state>/<mesh id>/<node>/`.
+    /// Directory for stored snapshots. A peer writes under `<state>/<mesh ID>/<node>/`.
     pub state: PathBuf,
-    /// Numbers of nodes to greet at start; nodes found by gossip need not be here.
+    /// In directory mode, the numbers of the nodes to contact at startup. Gossip discovers the others.
     #[serde(default)]
     pub seeds: Vec<u8>,
-    /// Ports on the base address.
+    /// Ports that the peer itself listens on.
     #[serde(default)]
     pub ports: Ports,
-    /// Where the admin API listens. It shows routes and peers to whoever asks, so on a cluster it is
-    /// loopback, where `kubectl port-forward` comes in; in directory mode the base address.
+    /// Address of the admin API, which shows routes and peers without authentication. If unset, it is 127.0.0.1 on a
+    /// cluster, which `kubectl port-forward` can reach, and the base address in directory mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub admin_address: Option<IpAddr>,
-    /// Edge threads; 0 is one a core.
+    /// Number of worker threads for client traffic. `0` starts one for each CPU core.
     #[serde(default)]
     pub threads: usize,
-    /// Listener ports below 1024 are bound at port + this when the process may not bind them; 0
-    /// reports them as bind errors instead.
+    /// If the process may not bind a listener port below 1024, it binds that port plus this offset instead. `0` reports
+    /// a bind error.
     #[serde(default)]
     pub low_port_offset: u16,
-    /// Proxies in front of this one, as ranges of addresses (`10.0.0.0/8`): their `X-Forwarded-*`
-    /// headers are believed and continued, everybody else's are removed.
+    /// CIDR ranges of the proxies in front of this peer, such as `10.0.0.0/8`. Their `X-Forwarded-*` headers are
+    /// trusted and extended. Those of all other clients are removed.
     #[serde(default)]
     pub trusted_proxies: Vec<String>,
-    /// Load balancers in front of this peer that begin every TCP connection with a header of the PROXY
-    /// protocol (version 1 or 2), as ranges of addresses. Their connections without one are closed; from
-    /// everybody else a header is none.
+    /// CIDR ranges of the load balancers that start every TCP connection with a PROXY protocol header (version 1 or 2).
+    /// A connection from these ranges without the header is closed. The header is not recognized from any other
+    /// address.
     #[serde(default)]
     pub proxy_protocol_from: Vec<String>,
-    /// The mesh: connections of this node's pods to Services that have routes end here and are served by
-    /// these. Without it (the default) such routes do nothing on this node; `capture: {}` turns it on.
+    /// Captures connections from this node's pods to Services that have routes, and applies those routes. `capture: {}`
+    /// enables it with the defaults. If unset, Service routes have no effect on this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capture: Option<Capture>,
-    /// Access log: `off`, `stderr` or a file's path.
+    /// Destination of the access log: `off`, `stderr` or the path of a file to append to.
     #[serde(default = "access_log_off")]
     pub access_log: String,
-    /// Spans of requests for an OpenTelemetry collector; none without it.
+    /// Exports request spans to an OpenTelemetry collector. If unset, no spans are exported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traces: Option<Traces>,
-    /// Requests that an endpoint may have at a time from this peer; others are picked above it, and
-    /// where all are full the answer is 503. 0 is no limit.
+    /// Maximum concurrent requests from this peer to one endpoint. Full endpoints are skipped; if all are full, the
+    /// client gets 503. `0` disables the limit.
     #[serde(default = "max_requests_per_endpoint")]
     pub max_requests_per_endpoint: u32,
-    /// Adds `x-meshgate-via` and `x-meshgate-attempts` to responses: which way the request took, and
-    /// how often it was tried.
+    /// Adds the response headers `x-meshgate-via` (how the request reached its endpoint) and `x-meshgate-attempts` (the
+    /// number of attempts).
     #[serde(default)]
     pub debug_headers: bool,
-    /// Speaks HTTP/3 on the UDP port beside each HTTPS port, and tells clients so (`Alt-Svc`). Off, because the
-    /// codec is young: a request may meet an error in it. The same for all processes of a mesh.
+    /// Serves HTTP/3 on the UDP port with the same number as each HTTPS port, and advertises it with `Alt-Svc`. It is
+    /// off by default because the HTTP/3 library is not yet mature. Use the same value on all peers.
     #[serde(default)]
     pub http3: bool,
-    /// Keeps headers of requests whose names have `_`, but for those that a backend could take for one
-    /// that is ours to set (`x_forwarded_for`). gRPC metadata keeps them always.
+    /// Forwards request headers whose names contain `_`, except those that a backend could mistake for a header that
+    /// meshgate sets, such as `x_forwarded_for`. gRPC metadata is always forwarded.
     #[serde(default)]
     pub underscores_in_headers: bool,
-    /// Seconds between "not ready" and "not accepting" at the end.
+    /// At shutdown, the seconds for which the peer keeps accepting connections after it reports that it is not ready.
     #[serde(default)]
     pub drain_lead_seconds: u32,
-    /// Seconds that running requests may take at the end.
+    /// At shutdown, the seconds that requests in progress may take to finish before they are aborted.
     #[serde(default = "drain_seconds")]
     pub drain_seconds: u32,
 }
 
-/// What flags and environment say in place of the file: one file serves all pods of a kind.
+/// Values from flags and environment variables that override the file, so that all pods of a workload can share one
+/// file.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
-    /// In place of `node`.
+    /// Overrides `node`.
     pub node: Option<String>,
-    /// In place of `address` (the first) and `moreAddresses`, if there is any.
+    /// If not empty, the first overrides `address` and the rest override `moreAddresses`.
     pub addresses: Vec<IpAddr>,
-    /// `capture`, if the file does not have it.
+    /// Enables `capture` with its defaults if the file does not set it.
     pub capture: bool,
-    /// `capture.failClosed`.
+    /// Enables `capture` and sets `capture.failClosed`.
     pub fail_closed: bool,
-    /// `capture.hostNetwork`.
+    /// Enables `capture` and sets `capture.hostNetwork`.
     pub host_network: bool,
 }
 
-/// What a process on a cluster must know. Of these only reconcilers speak with the API server.
+/// Settings for running on a cluster. Only reconcilers contact the API server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Kubernetes {
-    /// The namespace that meshgate runs in: Lease, epoch, CA and trust are there.
+    /// Namespace that meshgate runs in. It holds the Lease, the epoch, the CA and the trust ConfigMap.
     #[serde(default = "system_namespace")]
     pub namespace: String,
-    /// How a reconciler reaches the API server; without it, as a pod does.
+    /// Kubeconfig file with which a reconciler reaches the API server. If unset, it uses its pod's service account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubeconfig: Option<PathBuf>,
-    /// The trust ConfigMap as the kubelet mounts it: a folder with the mesh's id and roots. Only for
-    /// those that are no reconcilers.
+    /// Directory where the trust ConfigMap is mounted, with the mesh ID and root certificates. Reconcilers do not use
+    /// it.
     #[serde(default = "trust_folder")]
     pub trust: PathBuf,
-    /// The projected service account token with which a node joins.
+    /// File with the projected service account token that a node presents to join the mesh.
     #[serde(default = "join_token")]
     pub token: PathBuf,
-    /// Where reconcilers answer those who join, `address:port`; without it, the Service
-    /// `meshgate-reconciler` as the kubelet tells it in the environment.
+    /// Address of the reconcilers' join server. If unset, it is the address of the Service `meshgate-reconciler`, taken
+    /// from the environment variables that the kubelet sets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub join: Option<SocketAddr>,
     /// How Gateways get addresses.
     #[serde(default)]
     pub gateway_addresses: GatewayAddresses,
-    /// Routes whose parent is a Service are this mesh's. `false` leaves them, and pods, to another one.
+    /// Serves routes whose parent is a Service. `false` leaves those routes to another mesh.
     #[serde(default = "our_mesh")]
     pub mesh: bool,
 }
 
-/// Ports on a node's base address.
+/// The ports that a peer listens on, apart from those of Gateways.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Ports {
-    /// Tunnel and gossip (UDP; TCP where that is blocked).
+    /// Tunnel and gossip, over UDP. Peers fall back to TCP on the same port where UDP is blocked.
     pub tunnel: u16,
-    /// Replication (TCP).
+    /// Replication of the configuration (TCP, gRPC).
     pub sync: u16,
-    /// Admin API (TCP, gRPC).
+    /// Admin API, used by `meshctl` (TCP, gRPC).
     pub admin: u16,
-    /// `/metrics`, `/healthz`, `/readyz` (TCP, HTTP).
+    /// The paths `/metrics`, `/healthz` and `/readyz` (TCP, HTTP).
     pub metrics: u16,
-    /// On a cluster, where reconcilers let nodes join (TCP, gRPC).
+    /// Join server of a reconciler on a cluster, which issues node certificates (TCP, gRPC).
     pub join: u16,
 }
 
@@ -236,14 +243,14 @@ fn drain_seconds() -> u32 {
     30
 }
 
-/// The longest node name: it must fit into a gossip digest entry and a DNS label.
+/// Maximum length of a node name. It must fit into a gossip digest entry and a DNS label.
 pub const MAX_NODE_NAME: usize = 63;
 
 impl Config {
-    /// Reads and checks a file, with `overrides` in place of what it says.
+    /// Reads a configuration file, applies `overrides` and validates the result.
     ///
     /// # Errors
-    /// The operator's fault; the message names the file and the field.
+    /// The file is unreadable or invalid. The message names the file and the key.
     pub fn load(path: &Path, overrides: Overrides) -> anyhow::Result<Self> {
         let text =
             std::fs::read_to_string(path).with_context(|| format!("cannot read configuration {}", path.display()))?;
@@ -272,42 +279,43 @@ impl Config {
         if let Some(bad) =
             self.node.chars().find(|c| !(c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(*c)))
         {
-            bail!("node: {bad:?} is not allowed; lower-case letters, digits, '-' and '.' are");
+            bail!("node: {bad:?} is not allowed; use lowercase letters, digits, '-' and '.'");
         }
         match (&self.source, &self.kubernetes) {
             (Some(_), None) => {
-                let number = self.number.context("number: needed with `source`; 1 to 254, another on each node")?;
+                let number =
+                    self.number.context("number: required with `source`; use 1 to 254, different on each node")?;
                 ensure!((1..=254).contains(&number), "number: must be 1 to 254, is {number}");
-                ensure!(self.address.is_none(), "address: is that of a cluster's node; with `source` give `number`");
+                ensure!(self.address.is_none(), "address: not allowed with `source`; set `number` instead");
             }
             (None, Some(kubernetes)) => {
-                ensure!(self.number.is_none(), "number: belongs to `source`; with `kubernetes` give `address`");
-                let address = self.address.context("address: needed with `kubernetes`; the node's own address")?;
-                ensure!(!address.is_unspecified(), "address: {address} is none that others could reach");
+                ensure!(self.number.is_none(), "number: not allowed with `kubernetes`; set `address` instead");
+                let address = self.address.context("address: required with `kubernetes`; use the node's address")?;
+                ensure!(!address.is_unspecified(), "address: other peers cannot reach {address}");
                 for (i, more) in self.more_addresses.iter().enumerate() {
                     let other = !more.is_unspecified() && *more != address;
-                    ensure!(other, "moreAddresses[{i}]: {more} is `address`, or none that others could reach");
+                    ensure!(other, "moreAddresses[{i}]: {more} repeats `address` or is not reachable");
                 }
                 kubernetes.check()?;
             }
-            (Some(_), Some(_)) => bail!("source: give either `source` or `kubernetes`"),
-            (None, None) => bail!("source: give a directory here, or `kubernetes`"),
+            (Some(_), Some(_)) => bail!("source: set either `source` or `kubernetes`, not both"),
+            (None, None) => bail!("source: required unless `kubernetes` is set"),
         }
         self.trusted_proxies()?;
         self.proxy_protocol_from()?;
         if let Some(capture) = &self.capture {
             capture.check()?;
-            ensure!(self.has(Role::Gateway), "capture: needs the role gateway");
+            ensure!(self.has(Role::Gateway), "capture: requires the role gateway");
         }
         self.traces.as_ref().map_or(Ok(()), Traces::check)?;
-        ensure!(!self.roles.is_empty(), "roles: at least one of gateway, reconciler");
+        ensure!(!self.roles.is_empty(), "roles: must contain gateway, reconciler or both");
         Ok(())
     }
 
     /// The ranges of `trustedProxies`.
     ///
     /// # Errors
-    /// One is none; the message names it.
+    /// A range is malformed. The message names it.
     pub fn trusted_proxies(&self) -> anyhow::Result<Vec<Cidr>> {
         ranges("trustedProxies", &self.trusted_proxies)
     }
@@ -315,37 +323,37 @@ impl Config {
     /// The ranges of `proxyProtocolFrom`.
     ///
     /// # Errors
-    /// One is none; the message names it.
+    /// A range is malformed. The message names it.
     pub fn proxy_protocol_from(&self) -> anyhow::Result<Vec<Cidr>> {
         ranges("proxyProtocolFrom", &self.proxy_protocol_from)
     }
 
-    /// Does this process have the role?
+    /// Whether this process has the role.
     pub fn has(&self, role: Role) -> bool {
         self.roles.contains(&role)
     }
 
-    /// The node's own address: 127.n.0.1 in directory mode.
+    /// The base address: `address` on a cluster, 127.n.0.1 in directory mode.
     pub fn base(&self) -> IpAddr {
-        // `check` has seen to it that one of the two is there.
+        // `check` ensures that one of the two is set.
         self.address.unwrap_or_else(|| base_address(self.number.unwrap_or_default()))
     }
 
-    /// All addresses of a cluster's node.
+    /// All addresses of the node on a cluster.
     pub fn node_addresses(&self) -> Vec<IpAddr> {
         self.address.into_iter().chain(self.more_addresses.iter().copied()).collect()
     }
 
-    /// Where the admin API listens.
+    /// The socket address of the admin API.
     pub fn admin(&self) -> SocketAddr {
-        let usual = if self.kubernetes.is_some() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { self.base() };
-        SocketAddr::new(self.admin_address.unwrap_or(usual), self.ports.admin)
+        let default = if self.kubernetes.is_some() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { self.base() };
+        SocketAddr::new(self.admin_address.unwrap_or(default), self.ports.admin)
     }
 
-    /// What the compiler must know besides the objects.
+    /// The settings that the compiler needs in addition to the objects.
     ///
     /// # Errors
-    /// As of [`GatewayAddresses::mode`].
+    /// See [`GatewayAddresses::mode`].
     pub fn compile_settings(&self) -> anyhow::Result<Settings> {
         let addresses = match &self.kubernetes {
             Some(kubernetes) => kubernetes.gateway_addresses.mode()?,
@@ -369,7 +377,7 @@ impl Kubernetes {
     }
 }
 
-/// The base address of node n in mode `loopback`: 127.n.0.1.
+/// The base address of node n in directory mode: 127.n.0.1.
 pub fn base_address(number: u8) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(127, number, 0, 1))
 }

@@ -1,21 +1,22 @@
-//! Spans of requests.
+//! The `traces` section: export of request spans.
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 
-/// Where spans go, and of which requests there are any. Whether a request has one is its client's to say, if that sent
-/// a `traceparent` (W3C Trace Context).
+/// The destination of spans and the sampling rate.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Traces {
-    /// An OpenTelemetry collector that speaks OTLP over gRPC: `http://HOST:4317`.
+    /// URL of an OpenTelemetry collector that accepts OTLP over gRPC, such as `http://10.96.0.50:4317`. Only `http` is
+    /// supported.
     pub endpoint: String,
-    /// Share of the other requests that have one, 0 to 1.
+    /// Fraction of requests to sample, from 0 to 1. A request with a `traceparent` header (W3C Trace Context) follows
+    /// the client's sampling decision instead.
     #[serde(default = "one_in_a_hundred")]
     pub share: f64,
 }
 
-// What is checked to be a number is equal to itself.
+// `check` rejects a `share` of NaN, so equality is reflexive.
 impl Eq for Traces {}
 
 fn one_in_a_hundred() -> f64 {
@@ -26,7 +27,7 @@ impl Traces {
     pub(super) fn check(&self) -> anyhow::Result<()> {
         let endpoint = &self.endpoint;
         let uri = endpoint.parse::<http::Uri>().ok().filter(|uri| uri.scheme_str() == Some("http"));
-        ensure!(uri.is_some(), "traces.endpoint: {endpoint:?} is no http://HOST:PORT");
+        ensure!(uri.is_some(), "traces.endpoint: {endpoint:?} must have the form http://HOST:PORT");
         ensure!((0.0..=1.0).contains(&self.share), "traces.share: must be 0 to 1, is {}", self.share);
         Ok(())
     }
