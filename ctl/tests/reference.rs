@@ -1,0 +1,135 @@
+//! Keeps `meshctl.md` and `gateway-api.md` in `docs/reference` in step with the code.
+//! `UPDATE=1 cargo test --workspace --test reference` rewrites their generated parts.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
+
+#[path = "../../node/tests/reference/page.rs"]
+mod page;
+
+use std::process::Command;
+
+use meshgate_core::compile::features;
+use meshgate_core::intent::ObjectKind;
+use serde_json::{Value, json};
+
+use page::{Page, code_list, help, table};
+
+const MESHCTL: &str = env!("CARGO_BIN_EXE_meshctl");
+const V1: &str = "gateway.networking.k8s.io/v1";
+
+#[test]
+fn the_meshctl_page_matches_the_help() {
+    let overview = help(MESHCTL, None);
+    let commands = overview.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    // Lines that continue a description are indented further.
+    let commands = commands.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
+    let sections = Vec::from_iter(commands.map(|command| {
+        format!("## meshctl {command}\n\n{}", without_global_options(&help(MESHCTL, Some(command)), &overview))
+    }));
+    assert!(!sections.is_empty(), "{overview}");
+    let mut page = Page::open("meshctl.md");
+    page.fill("overview", &overview);
+    page.fill("commands", &sections.join("\n\n"));
+    page.assert_current();
+}
+
+/// Removes the options that `overview` has too, so that the page shows them once.
+fn without_global_options(help: &str, overview: &str) -> String {
+    let mut kept = Vec::new();
+    let mut is_global = false;
+    for line in help.lines() {
+        // An option's description is indented further than its name, and may have several paragraphs.
+        if !line.is_empty() && !line.starts_with("        ") {
+            is_global = line.trim_start().starts_with('-') && overview.lines().any(|other| other == line);
+        }
+        if !is_global {
+            kept.push(line);
+        }
+    }
+    kept.join("\n").replace("\nOptions:\n```", "```").replace("\n\n```", "\n```")
+}
+
+/// A valid class, Gateway, route and Service, by kind.
+fn valid_objects() -> Value {
+    let object = |version: &str, kind: &str, spec: Value| json!({"apiVersion": version, "kind": kind, "metadata": {"name": "a"}, "spec": spec});
+    json!({
+        "GatewayClass": object(V1, "GatewayClass", json!({"controllerName": "meshgate.dev/gateway-controller"})),
+        "Gateway": object(V1, "Gateway", json!({
+            "gatewayClassName": "a", "listeners": [{"name": "a", "port": 80, "protocol": "HTTP"}],
+        })),
+        "HTTPRoute": object(V1, "HTTPRoute", json!({
+            "parentRefs": [{"name": "a"}], "rules": [{"backendRefs": [{"name": "a", "port": 80}]}],
+        })),
+        "Service": object("v1", "Service", json!({"clusterIP": "10.96.0.9", "ports": [{"port": 80}]})),
+    })
+}
+
+/// Each gap on the page, with an edit of the valid objects that uses it: a JSON pointer and the fields to set there.
+fn gaps() -> Vec<(&'static str, &'static str, Value)> {
+    const RULE: &str = "/HTTPRoute/spec/rules/0";
+    const BACKEND: &str = "/HTTPRoute/spec/rules/0/backendRefs/0";
+    let auth = json!({"protocol": "HTTP", "backendRef": {"name": "a", "port": 80}, "http": {}});
+    let extension = json!({"group": "example.com", "kind": "Filter", "name": "a"});
+    let experimental = |kind: &'static str| {
+        let version = "gateway.networking.x-k8s.io/v1alpha1";
+        (kind, "", json!({kind: {"apiVersion": version, "kind": kind, "metadata": {"name": "a"}, "spec": {}}}))
+    };
+    let tcp_route = json!({"apiVersion": V1, "kind": "TCPRoute", "metadata": {"name": "a"}, "spec": {
+        "parentRefs": [{"group": "", "kind": "Service", "name": "a", "port": 80}],
+        "rules": [{"backendRefs": [{"name": "a", "port": 80}]}],
+    }});
+    vec![
+        ("ExternalAuth filter", RULE, json!({"filters": [{"type": "ExternalAuth", "externalAuth": auth}]})),
+        ("ExtensionRef filter", RULE, json!({"filters": [{"type": "ExtensionRef", "extensionRef": extension}]})),
+        ("Listener filters", "/Gateway/spec/listeners/0", json!({"filters": {"requests": []}})),
+        ("Custom listener protocols", "/Gateway/spec/listeners/0", json!({"protocol": "example.com/sctp"})),
+        experimental("XBackendTrafficPolicy"),
+        experimental("XBackend"),
+        experimental("XTelemetryPolicy"),
+        ("Backends other than Services", BACKEND, json!({"group": "multicluster.x-k8s.io", "kind": "ServiceImport"})),
+        (
+            "ExternalName Services as backends",
+            "/Service",
+            json!({"spec": {
+                "type": "ExternalName", "externalName": "a.example", "ports": [{"port": 80}],
+            }}),
+        ),
+        ("TCPRoute, TLSRoute or UDPRoute with a Service as parent", "", json!({"TCPRoute": tcp_route})),
+    ]
+}
+
+/// The codes that `meshctl analyze` reports for the objects.
+fn finding_codes(objects: &Value) -> Vec<String> {
+    let directory = tempfile::tempdir().unwrap();
+    for (kind, object) in objects.as_object().unwrap() {
+        std::fs::write(directory.path().join(format!("{kind}.yaml")), object.to_string()).unwrap();
+    }
+    let output = Command::new(MESHCTL).args(["analyze", "-o", "json", "-f"]).arg(directory.path()).output().unwrap();
+    let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
+    report["findings"].as_array().unwrap().iter().map(|finding| finding["code"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn the_gateway_api_page_matches_the_kinds_features_and_gaps() {
+    let mut page = Page::open("gateway-api.md");
+    let kinds = ObjectKind::ALL.iter().map(|kind| {
+        let group = if kind.group().is_empty() { "core".to_owned() } else { format!("`{}`", kind.group()) };
+        [kind.name().to_owned(), group, code_list(kind.versions())]
+    });
+    page.fill("kinds", &table(["Kind", "API group", "Versions"], kinds));
+    for (name, features) in [("class features", features::SUPPORTED), ("mesh features", features::MESH)] {
+        page.fill(name, &String::from_iter(features.iter().map(|feature| format!("- `{feature}`\n"))));
+    }
+    page.assert_current();
+
+    assert_eq!(finding_codes(&valid_objects()), [""; 0]);
+    page.assert_lists("Gap", gaps().iter().map(|(gap, ..)| *gap));
+    let rows = page.rows("Gap");
+    for (gap, pointer, fields) in gaps() {
+        let mut objects = valid_objects();
+        objects.pointer_mut(pointer).unwrap().as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        let documented = &rows.iter().find(|row| row[0] == gap).unwrap()[1];
+        let reported = finding_codes(&objects);
+        assert!(reported.contains(documented), "{gap}: the page says {documented}, meshctl reports {reported:?}");
+    }
+}

@@ -1,0 +1,153 @@
+//! `limits.md`. The Value column is generated from the constants and defaults in the code.
+
+use std::time::Duration;
+
+use meshgate_core::replica::KUBERNETES_TIMES;
+use meshgate_dataplane::edge::EdgeConfig;
+
+use crate::page::Page;
+use crate::source;
+
+/// Formats a value. Times are in nanoseconds.
+type Unit = fn(u64) -> String;
+
+/// A row of the page, its unit, and the file under `node/` and name of its constant. `A.b` is a field of a constant,
+/// and `A * B` is a product. Most of these constants are private, so their values are read from the source.
+#[rustfmt::skip]
+const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
+    ("Client connections", count, "dataplane/src/edge/config.rs", "MAX_CONNECTIONS"),
+    ("Concurrent HTTP/2 or HTTP/3 streams", count, "dataplane/src/edge/streams.rs", "MAX_STREAMS"),
+    ("HTTP/1.1 request target", size, "http/src/h1/mod.rs", "MAX_TARGET"),
+    ("Size of headers", size, "core/src/sanitize/mod.rs", "HEADER_BYTES"),
+    ("Number of headers", count, "core/src/sanitize/mod.rs", "HEADER_COUNT"),
+    ("HTTP/1.1 trailers", size, "http/src/h1/mod.rs", "MAX_TRAILERS"),
+    ("TLS ClientHello", size, "core/src/client_hello.rs", "MAX_HELLO"),
+    ("Idle WebSocket, TCP or TLS stream", time, "http/src/relay/upgrade.rs", "IDLE"),
+    ("UDP flows", count, "dataplane/src/edge/config.rs", "MAX_FLOWS"),
+    ("Idle UDP flow", time, "dataplane/src/edge/flows.rs", "IDLE"),
+    ("Age of an established UDP flow", time, "dataplane/src/edge/flows.rs", "CONVERSATION"),
+    ("Idle established UDP flow", time, "dataplane/src/edge/flows.rs", "CONVERSATION_IDLE"),
+    ("Connecting to a pod", time, "dataplane/src/proxy/transport/pool/connect.rs", "CONNECT"),
+    ("TLS handshake with a pod", time, "dataplane/src/proxy/transport/pool/connect.rs", "HANDSHAKE"),
+    ("Waiting for a response", time, "dataplane/src/proxy/upstream/forward/timeout.rs", "DEFAULT_HEAD_TIMEOUT"),
+    ("Idle connection to a pod", time, "dataplane/src/proxy/transport/pool/mod.rs", "IDLE"),
+    ("Idle HTTP/1.1 connections", count, "dataplane/src/proxy/transport/pool/mod.rs", "MAX_IDLE"),
+    ("Retries of one request", count, "dataplane/src/proxy/upstream/retry.rs", "MAX_RETRIES"),
+    ("First retry backoff", time, "dataplane/src/proxy/upstream/retry.rs", "BACKOFF"),
+    ("Longest retry backoff", time, "dataplane/src/proxy/upstream/retry.rs", "MAX_BACKOFF"),
+    ("Requests that earn one retry", count, "core/src/balance/budget.rs", "SHARE"),
+    ("Retries that are always allowed", count, "core/src/balance/budget.rs", "MINIMUM"),
+    ("Retry budget window", time, "core/src/balance/budget.rs", "WINDOW"),
+    ("Request body buffered for a retry", size, "http/src/replay.rs", "RETAIN_BODY"),
+    ("Consecutive failures of an endpoint", count, "core/src/balance/state.rs", "FAILURES"),
+    ("First ejection", time, "core/src/balance/state.rs", "EJECTION"),
+    ("Longest ejection", time, "core/src/balance/state.rs", "EJECTION_MAX"),
+    ("Concurrent mirrored requests", count, "dataplane/src/proxy/state/mirrors.rs", "MAX_COPIES"),
+    ("Lag of a mirrored body", size, "dataplane/src/proxy/exchange/tee.rs", "MAX_LAG"),
+    ("One resource", size, "wire/src/lib.rs", "MAX_VALUE_BYTES"),
+    ("Number of resources", count, "wire/src/lib.rs", "MAX_LEAVES"),
+    ("Size of all resources", size, "wire/src/lib.rs", "MAX_SNAPSHOT_BYTES"),
+    ("Private keys of certificates", count, "identity/src/keys.rs", "MAX_KEYS"),
+    ("Certificates in a chain", count, "api/src/translate/secret.rs", "MAX_CHAIN"),
+    ("Certificates in a CA bundle", count, "api/src/translate/secret.rs", "MAX_BUNDLE"),
+    ("Compiled regular expression", size, "core/src/expression.rs", "SIZE_LIMIT"),
+    ("Paths that server-alias adds to an Ingress", count, "core/src/intent/ingress.rs", "MAX_ALIASED"),
+    ("Cost of a bcrypt password", count, "core/src/htpasswd.rs", "MAX_COST"),
+    ("Manifest file", size, "api/src/source/mod.rs", "MAX_FILE"),
+    ("Manifest files", count, "api/src/source/mod.rs", "MAX_FILES"),
+    ("Object in a manifest", size, "api/src/source/mod.rs", "MAX_OBJECT"),
+    ("Objects in the directory", count, "api/src/source/mod.rs", "MAX_OBJECTS"),
+    ("Gossip members", count, "replica/src/gossip/members.rs", "MAX_MEMBERS"),
+    ("Time until a dead member is forgotten", time, "replica/src/gossip/runner.rs", "GRACE"),
+    ("Silence of a peer in the tunnel", time, "tunnel/src/liveness.rs", "TICK * SILENT_TICKS"),
+    ("Inbound tunnel streams", count, "tunnel/src/shared.rs", "MAX_HOSTED"),
+    ("Waiting for an unknown pod", time, "dataplane/src/proxy/policy/authorization.rs", "INTRODUCTION"),
+    ("Join connections from one address", count, "identity/src/join/server.rs", "MAX_CONNECTIONS_EACH"),
+    ("Burst of joins from one address", count, "identity/src/join/server.rs", "EACH.burst"),
+    ("Joins a second from one address", count, "identity/src/join/server.rs", "EACH.each_second"),
+    ("Lifetime of a node certificate", time, "identity/src/authority.rs", "NODE_LIFE"),
+    ("Grace for expired node certificates", time, "identity/src/trust.rs", "EXPIRED_GRACE"),
+    ("Lifetime of the mesh CA", time, "identity/src/authority.rs", "CA_LIFE"),
+    ("Stall of a peer", time, "runtime/src/watchdog.rs", "LOOK * STALLED_LOOKS"),
+    ("Crashes while applying a resource", count, "core/src/replica/quarantine.rs", "DEATHS"),
+    ("Crashes while applying a large change", count, "core/src/replica/quarantine.rs", "DEATHS_OF_MANY"),
+    ("Resources in a small change", count, "core/src/replica/quarantine.rs", "FEW"),
+    ("Series of HTTP requests", count, "dataplane/src/proxy/telemetry/metrics.rs", "MAX_REQUEST_SERIES"),
+    ("Series of HTTP durations", count, "dataplane/src/proxy/telemetry/metrics.rs", "MAX_DURATION_SERIES"),
+    ("Series of ejections", count, "dataplane/src/proxy/telemetry/metrics.rs", "MAX_EJECTION_SERIES"),
+    ("Series of mesh requests or bytes", count, "dataplane/src/proxy/telemetry/mesh_metrics.rs", "MAX_SERIES"),
+    ("Series of mesh durations", count, "dataplane/src/proxy/telemetry/mesh_metrics.rs", "MAX_DURATIONS"),
+    ("Series of streams or their bytes", count, "dataplane/src/proxy/telemetry/stream_metrics.rs", "MAX_SERIES"),
+    ("Queued access log lines", count, "dataplane/src/proxy/telemetry/access_log.rs", "QUEUE"),
+    ("Client text in an access log field", size, "dataplane/src/proxy/telemetry/access_log.rs", "MAX_TEXT"),
+];
+
+/// The rows whose values are fields of public defaults.
+fn defaults() -> [(&'static str, Duration); 4] {
+    let edge = EdgeConfig::default();
+    [
+        ("TLS handshake with a client", edge.handshake_timeout),
+        ("Reading request headers", edge.header_timeout),
+        ("Idle client connection", edge.idle_timeout),
+        ("Leader's Lease", KUBERNETES_TIMES.lease),
+    ]
+}
+
+fn count(value: u64) -> String {
+    if value < 1000 { value.to_string() } else { format!("{},{:03}", count(value / 1000), value % 1000) }
+}
+
+fn size(bytes: u64) -> String {
+    let (unit, name) = if bytes < 1 << 20 { (1024.0, "KiB") } else { (1024.0 * 1024.0, "MiB") };
+    format!("{} {name}", bytes as f64 / unit)
+}
+
+fn time(nanoseconds: u64) -> String {
+    let milliseconds = nanoseconds / 1_000_000;
+    let units = [(365 * 24 * 3_600_000, "years"), (3_600_000, "h"), (1000, "s")];
+    let (unit, name) = units.into_iter().find(|(unit, _)| milliseconds >= *unit).unwrap_or((1, "ms"));
+    format!("{} {name}", milliseconds as f64 / unit as f64)
+}
+
+/// Evaluates products and shifts of numbers, durations and the constants of `file`.
+fn evaluate(expression: &str, file: &str) -> Option<u64> {
+    let expression = expression.trim();
+    for (function, nanoseconds) in [("Duration::from_secs(", 1_000_000_000), ("Duration::from_millis(", 1_000_000)] {
+        if let Some(argument) = expression.strip_prefix(function) {
+            return Some(evaluate(argument.strip_suffix(')')?, file)? * nanoseconds);
+        }
+    }
+    if let Some((left, right)) = expression.split_once("<<") {
+        return Some(evaluate(left, file)? << evaluate(right, file)?);
+    }
+    if let Some((left, right)) = expression.split_once('*') {
+        return Some(evaluate(left, file)? * evaluate(right, file)?);
+    }
+    if let Ok(number) = expression.trim_end_matches(".0").replace('_', "").parse() {
+        return Some(number);
+    }
+    let (name, field) = expression.split_once('.').unwrap_or((expression, ""));
+    let definition = file.split_once(&format!("const {name}: "))?.1.split_once('=')?.1.split_once(';')?.0;
+    match field {
+        "" => evaluate(definition, file),
+        _ => evaluate(definition.split_once(&format!("{field}: "))?.1.split([',', '}']).next()?, file),
+    }
+}
+
+#[test]
+fn the_page_matches_the_constants() {
+    let mut values = Vec::from(defaults().map(|(row, value)| (row, time(value.as_nanos().try_into().unwrap()))));
+    for &(row, unit, path, name) in CONSTANTS {
+        let value = evaluate(name, &source::read(format!("node/{path}")));
+        values.push((row, unit(value.unwrap_or_else(|| panic!("cannot evaluate {name} in node/{path}")))));
+    }
+    let mut page = Page::open("limits.md");
+    page.assert_lists("Limit", values.iter().map(|(row, _)| *row));
+    for (row, value) in values {
+        let first_cell = format!("\n| {row} |");
+        let start = page.text.find(&first_cell).unwrap() + first_cell.len();
+        let end = start + page.text[start..].find('|').unwrap();
+        page.text.replace_range(start..end, &format!(" {value} "));
+    }
+    page.assert_current();
+}
