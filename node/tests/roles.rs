@@ -3,15 +3,16 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 
+mod support;
+
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use meshgate_identity::{InstanceId, MeshTls, NodeIdentity, RunDir};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use support::{Process, TIMEOUT, eventually, get, pod};
 
 /// Numbers of the nodes: loopback addresses that no other test uses.
 const RECONCILER: u8 = 181;
@@ -19,92 +20,10 @@ const GATEWAYS: [u8; 2] = [182, 183];
 const PORT: u16 = 18_080;
 /// Of replication.
 const SYNC_PORT: u16 = 15_444;
-/// On a machine that is busy a pod may be left out for a while first.
-const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A process; killed when it goes.
-struct Process(Child);
-
-impl Process {
-    fn start(folder: &Path, number: u8, role: &str) -> Process {
-        let seeds: Vec<u8> = [RECONCILER].into_iter().chain(GATEWAYS).filter(|other| *other != number).collect();
-        let root = folder.display();
-        let text = format!(
-            "node: n{number}\nnumber: {number}\nroles: [{role}]\nsource: {root}/source\nrun: {root}/run\n\
-             state: {root}/state\nseeds: {seeds:?}\nthreads: 1\n"
-        );
-        let path = folder.join(format!("{number}.yaml"));
-        fs::write(&path, text).unwrap();
-        let log = fs::OpenOptions::new().create(true).append(true).open(folder.join(format!("{number}.log"))).unwrap();
-        let child = Command::new(env!("CARGO_BIN_EXE_meshgate"))
-            .args(["run", "--with-parent", "--config"])
-            .arg(&path)
-            .stdin(Stdio::piped())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        Process(child)
-    }
-
-    fn kill(mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-/// Answers every request with its own name.
-fn pod(name: &'static str) -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let mut reader = BufReader::new(stream.unwrap());
-            std::thread::spawn(move || {
-                let mut line = String::new();
-                while reader.read_line(&mut line).is_ok_and(|read| read > 0) {
-                    if line == "\r\n" {
-                        let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{name}", name.len());
-                        if reader.get_mut().write_all(answer.as_bytes()).is_err() {
-                            return;
-                        }
-                    }
-                    line.clear();
-                }
-            });
-        }
-    });
-    address
-}
-
-/// The answer's status and body, if there is one.
-fn get(address: &str, path: &str) -> Option<(u16, String)> {
-    let mut stream = TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(1)).ok()?;
-    stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
-    stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n\r\n").as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let status = answer.split(' ').nth(1)?.parse().ok()?;
-    Some((status, answer.split_once("\r\n\r\n")?.1.to_owned()))
-}
-
-fn eventually(folder: &Path, what: &str, mut holds: impl FnMut() -> bool) -> Duration {
-    let started = Instant::now();
-    while !holds() {
-        if started.elapsed() > PATIENCE {
-            let log = |number| fs::read_to_string(folder.join(format!("{number}.log"))).unwrap_or_default();
-            let logs: Vec<String> = [RECONCILER, GATEWAYS[0], GATEWAYS[1]].map(log).into();
-            panic!("not within {PATIENCE:?}: {what}\n{}", logs.join("\n---\n"));
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    started.elapsed()
+fn start(folder: &Path, number: u8, role: &str) -> Process {
+    let seeds: Vec<u8> = [RECONCILER].into_iter().chain(GATEWAYS).filter(|other| *other != number).collect();
+    Process::start(folder, number, &format!("roles: [{role}]\nseeds: {seeds:?}\n"))
 }
 
 fn manifests(pods: [(u8, SocketAddr); 2]) -> String {
@@ -166,7 +85,7 @@ fn changes_its_ca(folder: &Path) {
                 // Who does not believe this side's certificate says so only now, where others speak HTTP/2.
                 stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
                 let mut byte = [0];
-                anyhow::Ok(tokio::time::timeout(PATIENCE, stream.read_exact(&mut byte)).await??)
+                anyhow::Ok(tokio::time::timeout(TIMEOUT, stream.read_exact(&mut byte)).await??)
             });
             greeted.unwrap_or_else(|error| panic!("after {connections} connections, {number}: {error:#}"));
             connections += 1;
@@ -183,12 +102,16 @@ fn a_reconciler_alone_leads_and_gateways_alone_serve_even_without_it() {
     let folder = temporary.path();
     fs::create_dir(folder.join("source")).unwrap();
     let [one, two] = GATEWAYS;
-    fs::write(folder.join("source/all.yaml"), manifests([(one, pod("first")), (two, pod("second"))])).unwrap();
+    fs::write(
+        folder.join("source/all.yaml"),
+        manifests([(one, pod("127.0.0.1:0", "first")), (two, pod("127.0.0.1:0", "second"))]),
+    )
+    .unwrap();
 
-    let gateway = |number| Process::start(folder, number, "gateway");
+    let gateway = |number| start(folder, number, "gateway");
     let first = gateway(one);
     let _second = gateway(two);
-    let reconciler = Process::start(folder, RECONCILER, "reconciler");
+    let reconciler = start(folder, RECONCILER, "reconciler");
     let served = |number: u8| get(&format!("127.{number}.1.1:{PORT}"), "/");
     let ready =
         |number: u8| get(&format!("127.{number}.0.1:15020"), "/readyz").is_some_and(|(status, _)| status == 200);
