@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 /// Time between SIGTERM and SIGKILL.
 const STOP: Duration = Duration::from_secs(3);
 /// Poll interval while waiting for the process to exit.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Lines from the end of the log that an error includes.
 const TAIL_LINES: usize = 12;
 
@@ -107,7 +107,7 @@ impl Drop for Running {
         self.terminate();
         let deadline = Instant::now() + STOP;
         while matches!(self.child.try_wait(), Ok(None)) && Instant::now() < deadline {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         // Kill the whole group, so that no grandchild survives.
         if let (Ok(None), Some(group)) = (self.child.try_wait(), self.group()) {
@@ -137,7 +137,7 @@ mod tests {
         let deadline = Instant::now() + STOP;
         while running.ended().unwrap().is_none() {
             assert!(Instant::now() < deadline);
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let error = running.is_alive().unwrap_err().to_string();
         assert!(error.contains("because"), "{error}");

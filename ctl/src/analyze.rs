@@ -8,7 +8,7 @@ use meshgate_core::compile::{Allocations, Change, Compiled, Compiler, Settings};
 use meshgate_core::intent::{IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
 use meshgate_proto::admin::ListFindingsRequest;
 
-use crate::connect::{ANSWER, Mesh};
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
@@ -129,7 +129,7 @@ fn adopted(settings: &Settings, name: String) -> [Change; 2] {
 /// Fetches the leader's findings.
 async fn live(mesh: &Mesh, namespace: String) -> Result<Vec<Finding>, Failure> {
     let request = ListFindingsRequest { namespace };
-    let answer = mesh.call(ANSWER, async |mut peer| peer.list_findings(request.clone()).await).await?;
+    let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_findings(request.clone()).await).await?;
     Ok(answer.findings.into_iter().map(Finding::from).collect())
 }
 

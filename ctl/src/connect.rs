@@ -18,18 +18,18 @@ use tonic::{Code, Response, Status};
 
 use crate::failure::{Attempt, Failure};
 use crate::flags::Global;
-use crate::port_forward::{Cluster, Forward};
+use crate::port_forward::{Forward, Kubectl};
 
 /// Default path of a peer's admin socket.
 const SOCKET: &str = "/run/meshgate/admin.sock";
 /// Default admin addresses: that of a peer on this node, then those of the demo's peers.
-const HERE: [&str; 4] = ["127.0.0.1:15000", "127.1.0.1:15000", "127.2.0.1:15000", "127.3.0.1:15000"];
+const DEFAULT_ADDRESSES: [&str; 4] = ["127.0.0.1:15000", "127.1.0.1:15000", "127.2.0.1:15000", "127.3.0.1:15000"];
 /// Default timeout for connecting to one peer; `--timeout` overrides it.
 const CONNECT: Duration = Duration::from_secs(3);
 /// Timeout for one peer's response, after which the next peer is tried.
-pub const ANSWER: Duration = Duration::from_secs(5);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size, enough for 100,000 routes.
-const MAX_ANSWER: usize = 64 << 20;
+const MAX_RESPONSE_SIZE: usize = 64 << 20;
 /// The HTTP/2 flow-control window, large enough for several thousand routes without a window update.
 const WINDOW: u32 = 4 << 20;
 
@@ -91,7 +91,7 @@ fn endpoint(uri: String) -> Result<Endpoint, tonic::transport::Error> {
 pub struct Mesh {
     servers: Vec<Server>,
     /// The kubectl fallback, used when none of `servers` responds.
-    cluster: Option<Cluster>,
+    cluster: Option<Kubectl>,
     forward: Rc<OnceCell<Forward>>,
     connect: Duration,
     /// Index of the server that responded last, which is tried first.
@@ -106,15 +106,15 @@ impl Mesh {
         let named = !servers.is_empty();
         let by_kubectl = global.context.is_some() || global.kubeconfig.is_some();
         if !named && !by_kubectl {
-            servers = usual(Path::new(SOCKET));
+            servers = default_servers(Path::new(SOCKET));
         }
-        let cluster = (!named).then(|| Cluster::new(global));
+        let cluster = (!named).then(|| Kubectl::new(global));
         let connect = global.timeout.unwrap_or(CONNECT);
         Ok(Self { servers, cluster, forward: Rc::default(), connect, first: Cell::new(0) })
     }
 
     /// A copy that uses the default connect timeout, regardless of `--timeout`.
-    pub fn with_usual_connect(&self) -> Self {
+    pub fn with_default_connect_timeout(&self) -> Self {
         let (servers, cluster, forward) = (self.servers.clone(), self.cluster.clone(), Rc::clone(&self.forward));
         Self { servers, cluster, forward, connect: CONNECT, first: self.first.clone() }
     }
@@ -135,7 +135,7 @@ impl Mesh {
                     self.first.set(index);
                     return Ok(answer);
                 }
-                Err(Failure::Unreachable(failed)) if failed.iter().all(|attempt| attempt.elsewhere) => {
+                Err(Failure::Unreachable(failed)) if failed.iter().all(|attempt| attempt.retryable) => {
                     attempts.extend(failed);
                 }
                 Err(failure) => return Err(failure),
@@ -150,7 +150,7 @@ impl Mesh {
             Ok(forward) => self.ask(&Server::Tcp(forward.address.clone()), limit, &ask).await,
             Err(problem) => {
                 let server = "kubectl".to_owned();
-                attempts.push(Attempt { server, problem, silent: false, elsewhere: true });
+                attempts.push(Attempt { server, problem, timed_out: false, retryable: true });
                 Err(Failure::Unreachable(attempts))
             }
         }
@@ -164,7 +164,7 @@ impl Mesh {
         ask: &impl AsyncFn(AdminClient<Channel>) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
         let failed = |problem, silent| {
-            let attempt = Attempt { server: server.to_string(), problem, silent, elsewhere: true };
+            let attempt = Attempt { server: server.to_string(), problem, timed_out: silent, retryable: true };
             Err(Failure::Unreachable(vec![attempt]))
         };
         let channel = match timeout(self.connect, server.connect()).await {
@@ -172,10 +172,10 @@ impl Mesh {
             Ok(Err(error)) => return failed(root_cause(&*error), false),
             Err(_) => return failed(format!("no connection within {:?}", self.connect), false),
         };
-        let client = AdminClient::new(channel).max_decoding_message_size(MAX_ANSWER);
+        let client = AdminClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
         match timeout(limit, ask(client)).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) if is_elsewhere_better(&status) => failed(describe(&status), false),
+            Ok(Err(status)) if should_try_next_peer(&status) => failed(describe(&status), false),
             Ok(Err(status)) => Err(refusal(server, &status)),
             Err(_) => failed(format!("connected, but no response within {limit:?}"), true),
         }
@@ -183,15 +183,15 @@ impl Mesh {
 }
 
 /// The default servers: the local admin socket if it exists, otherwise the default TCP addresses.
-fn usual(socket: &Path) -> Vec<Server> {
+fn default_servers(socket: &Path) -> Vec<Server> {
     if socket.exists() {
         return vec![Server::Unix(socket.to_owned())];
     }
-    HERE.iter().map(|address| Server::Tcp((*address).to_owned())).collect()
+    DEFAULT_ADDRESSES.iter().map(|address| Server::Tcp((*address).to_owned())).collect()
 }
 
 /// Whether to try another peer, because this one is unavailable or is not meshgate at all.
-fn is_elsewhere_better(status: &Status) -> bool {
+fn should_try_next_peer(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Cancelled) || status.source().is_some()
 }
 
@@ -201,8 +201,8 @@ fn refusal(server: &Server, status: &Status) -> Failure {
         Code::DeadlineExceeded => Failure::Unreachable(vec![Attempt {
             server: server.to_string(),
             problem: describe(status),
-            silent: true,
-            elsewhere: false,
+            timed_out: true,
+            retryable: false,
         }]),
         _ => Failure::Refused { server: server.to_string(), problem: describe(status) },
     }
@@ -249,8 +249,8 @@ mod tests {
     fn the_local_socket_comes_before_the_demo() {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("admin.sock");
-        assert_eq!(usual(&socket).len(), HERE.len());
+        assert_eq!(default_servers(&socket).len(), DEFAULT_ADDRESSES.len());
         std::fs::write(&socket, "").unwrap();
-        assert_eq!(usual(&socket), [Server::Unix(socket)]);
+        assert_eq!(default_servers(&socket), [Server::Unix(socket)]);
     }
 }

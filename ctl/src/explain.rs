@@ -3,20 +3,19 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use meshgate_core::snapshot::{HeadId, Key, Resource};
+use meshgate_core::snapshot::{Key, Resource, SnapshotId};
 use meshgate_core::table::Table as Routing;
 use meshgate_proto::admin::{ExplainRequest, Header};
-use meshgate_wire::answers;
+use meshgate_wire::admin_messages;
 
 use crate::analyze::Manifests;
-use crate::connect::{ANSWER, Mesh};
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
-use crate::human;
-use crate::kinds;
 use crate::output::{Explained, Explanation, ObjectName, Tried};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
+use crate::{human, kinds};
 
 /// Flags of `meshctl explain`.
 #[derive(clap::Args)]
@@ -47,9 +46,9 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     let url = if args.url.contains("://") { args.url } else { format!("http://{}", args.url) };
     let request = ExplainRequest { method: args.method, url, headers: args.headers, gateway: args.gateway };
     let answer = match &args.file {
-        Some(directory) => answers::explain(&offline(directory)?, &request)
+        Some(directory) => admin_messages::explain(&offline(directory)?, &request)
             .map_err(|error| Failure::Usage(format!("invalid request: {error}")))?,
-        None => mesh.call(ANSWER, async |mut peer| peer.explain(request.clone()).await).await?,
+        None => mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.explain(request.clone()).await).await?,
     };
     let explanation = Explanation::from(answer);
     print(screen, &request, &explanation)?;
@@ -65,7 +64,7 @@ fn offline(directory: &std::path::Path) -> Result<Routing, Failure> {
         .iter()
         .map(|(key, resource)| (key.clone(), Arc::new(resource.clone())))
         .collect();
-    Ok(Routing::build(HeadId::default(), resources.iter().map(|(key, resource)| (key, resource))).0)
+    Ok(Routing::build(SnapshotId::default(), resources.iter().map(|(key, resource)| (key, resource))).0)
 }
 
 fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Success: exit 0.
-    Fine,
+    Success,
     /// The mesh or an object has a problem, which was printed: exit 1.
     Finding,
     /// The awaited condition was not met in time: exit 4.
@@ -17,13 +17,13 @@ pub enum Outcome {
 impl Outcome {
     /// `Finding` if there is a problem.
     pub fn finding_if(problem: bool) -> Self {
-        if problem { Outcome::Finding } else { Outcome::Fine }
+        if problem { Outcome::Finding } else { Outcome::Success }
     }
 
     /// The exit code.
     pub fn code(self) -> ExitCode {
         ExitCode::from(match self {
-            Outcome::Fine => 0,
+            Outcome::Success => 0,
             Outcome::Finding => 1,
             Outcome::TimedOut => 4,
         })
@@ -38,9 +38,9 @@ pub struct Attempt {
     /// The reason for the failure.
     pub problem: String,
     /// The peer accepted the connection but did not respond in time.
-    pub silent: bool,
+    pub timed_out: bool,
     /// The request may succeed on another peer.
-    pub elsewhere: bool,
+    pub retryable: bool,
 }
 
 /// An error that kept a subcommand from completing.
@@ -68,7 +68,7 @@ impl Failure {
     pub fn code(&self) -> ExitCode {
         ExitCode::from(match self {
             Failure::Usage(_) => 2,
-            Failure::Unreachable(attempts) if attempts.iter().any(|attempt| attempt.silent) => 4,
+            Failure::Unreachable(attempts) if attempts.iter().any(|attempt| attempt.timed_out) => 4,
             Failure::Unreachable(_) | Failure::Refused { .. } | Failure::NoLeader | Failure::Local(_) => 3,
         })
     }
@@ -83,7 +83,7 @@ impl fmt::Display for Failure {
                 for attempt in attempts {
                     writeln!(f, "  {}: {}", attempt.server, attempt.problem)?;
                 }
-                let whose = if attempts.iter().any(|attempt| attempt.silent) {
+                let whose = if attempts.iter().any(|attempt| attempt.timed_out) {
                     "a peer accepted the request but did not respond; it may be stopped, overloaded, or not meshgate"
                 } else {
                     "the admin API is unreachable; traffic uses other ports and may be unaffected"

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use meshgate_proto::admin::GetLeaderRequest;
 
-use crate::connect::{ANSWER, Mesh};
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
@@ -13,7 +13,7 @@ use crate::table::{Cell, Table, Tint, plain};
 
 /// Prints the leader. The exit code is 1 if there is none.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
-    let answer = mesh.call(ANSWER, async |mut peer| peer.get_leader(GetLeaderRequest {}).await).await?;
+    let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.get_leader(GetLeaderRequest {}).await).await?;
     let leader = Leader::from(answer);
     match screen.format {
         Format::Json | Format::Yaml => screen.document(&leader)?,

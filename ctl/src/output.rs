@@ -9,7 +9,7 @@
 //! | `peers` | [`Peers`] |
 //! | `verify` | [`Verification`] |
 //! | `leader` | [`Leader`] |
-//! | `wait` | [`Waited`] |
+//! | `wait` | [`WaitReport`] |
 //! | `analyze` | [`Findings`] |
 //! | `status` | [`Status`] |
 //! | `version` | [`Version`] |
@@ -24,7 +24,7 @@ use jiff::Timestamp;
 use meshgate_proto::admin as proto;
 use serde::Serialize;
 
-pub use check::{Finding, Findings, Leader, ObjectRef, PeerDigest, Verification, Waited};
+pub use check::{Finding, Findings, Leader, ObjectRef, PeerDigest, Verification, WaitReport};
 pub use explain::{Explained, Explanation, Tried};
 pub use status::{Bound, PeerVersion, Status, Version};
 

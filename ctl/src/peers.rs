@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use meshgate_proto::admin::ListPeersRequest;
 
-use crate::connect::{ANSWER, Mesh};
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
@@ -17,14 +17,14 @@ const MORE_COLUMNS: [&str; 5] = ["LEADER", "ROLES", "ADDRESS", "INSTANCE", "CA"]
 
 /// Prints the peers known to the queried peer.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
-    let answer = mesh.call(ANSWER, async |mut peer| peer.list_peers(ListPeersRequest {}).await).await?;
+    let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_peers(ListPeersRequest {}).await).await?;
     let peers = Peers::from(answer);
     match screen.format {
         Format::Json | Format::Yaml => screen.document(&peers)?,
         Format::Name => screen.names(peers.peers.iter().map(|peer| format!("peer/{}", peer.node)))?,
         Format::Table | Format::Wide => screen.table(&table(&peers, screen.is_wide(), Timestamp::now()))?,
     }
-    Ok(Outcome::Fine)
+    Ok(Outcome::Success)
 }
 
 fn table(peers: &Peers, wide: bool, now: Timestamp) -> Table {

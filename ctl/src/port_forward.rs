@@ -20,7 +20,7 @@ const TRIES: usize = 5;
 
 /// The settings with which kubectl is run.
 #[derive(Clone, Debug)]
-pub struct Cluster {
+pub struct Kubectl {
     context: Option<String>,
     kubeconfig: Option<String>,
     namespace: String,
@@ -35,11 +35,11 @@ pub struct Forward {
     _output: Lines<BufReader<ChildStdout>>,
 }
 
-impl Cluster {
+impl Kubectl {
     /// Takes the settings from the global flags.
     pub fn new(global: &Global) -> Self {
         let (context, kubeconfig) = (global.context.clone(), global.kubeconfig.clone());
-        Cluster { context, kubeconfig, namespace: global.system_namespace.clone() }
+        Kubectl { context, kubeconfig, namespace: global.system_namespace.clone() }
     }
 
     fn kubectl(&self) -> Command {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use meshgate_proto::admin::ListRoutesRequest;
 
-use crate::connect::{ANSWER, Mesh};
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
@@ -55,11 +55,11 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         let filtered = request != ListRoutesRequest::default();
         eprintln!("No routes{}.", if filtered { " match; try without --host, -n and --gateway" } else { "" });
     }
-    Ok(Outcome::Fine)
+    Ok(Outcome::Success)
 }
 
 async fn fetch(mesh: &Mesh, request: &ListRoutesRequest) -> Result<Routes, Failure> {
-    let answer = mesh.call(ANSWER, async |mut peer| peer.list_routes(request.clone()).await).await?;
+    let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(request.clone()).await).await?;
     Ok(Routes::from(answer))
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshgate_proto::admin::GetStatusRequest;
 
-use crate::connect::{ANSWER, Mesh};
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
@@ -15,7 +15,7 @@ use crate::table::{Cell, Table, Tint, plain};
 /// Prints the status of the queried peer. The exit code is 1 if it is not ready.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     screen.refuse_names("status")?;
-    let answer = mesh.call(ANSWER, async |mut peer| peer.get_status(GetStatusRequest {}).await).await?;
+    let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.get_status(GetStatusRequest {}).await).await?;
     let status = Status::from(answer);
     if matches!(screen.format, Format::Json | Format::Yaml) {
         screen.document(&status)?;

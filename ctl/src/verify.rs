@@ -2,7 +2,7 @@
 
 use meshgate_proto::admin::{GetStatusRequest, VerifyRequest};
 
-use crate::connect::{ANSWER, Mesh};
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
@@ -15,7 +15,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     screen.refuse_names("verify")?;
     // Both calls must go to the same peer: its name is needed to tell whether the digests include it.
     let (answer, node) = mesh
-        .call(ANSWER, async |mut peer| {
+        .call(RESPONSE_TIMEOUT, async |mut peer| {
             let answer = peer.verify(VerifyRequest {}).await?.into_inner();
             let status = peer.get_status(GetStatusRequest {}).await?;
             Ok(tonic::Response::new((answer, status.into_inner().node)))

@@ -2,7 +2,7 @@
 
 use meshgate_proto::admin::ListPeersRequest;
 
-use crate::connect::{ANSWER, Mesh};
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::output::{PeerVersion, Version};
@@ -25,7 +25,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     let asked = if args.client {
         Ok(None)
     } else {
-        mesh.call(ANSWER, async |mut peer| peer.list_peers(ListPeersRequest {}).await).await.map(Some)
+        mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_peers(ListPeersRequest {}).await).await.map(Some)
     };
     let (peers, failure) = match asked {
         Ok(answer) => (answer.map(|answer| answer.peers), None),
@@ -38,7 +38,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     } else {
         screen.table(&table(&version))?;
     }
-    failure.map_or(Ok(Outcome::Fine), Err)
+    failure.map_or(Ok(Outcome::Success), Err)
 }
 
 fn peer_version(peer: meshgate_proto::admin::Peer) -> PeerVersion {

@@ -10,12 +10,12 @@ use crate::failure::{Attempt, Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
 use crate::kinds::{self, Object};
-use crate::output::{self, ObjectRef, Waited};
+use crate::output::{self, ObjectRef, WaitReport};
 use crate::screen::Screen;
 use crate::table::{Cell, Tint, plain};
 
 /// Default total wait; `--timeout` overrides it.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum wait in one request, which bounds the time lost if the peer dies during it.
 const SLICE: Duration = Duration::from_secs(5);
 /// Extra time allowed for the round trip.
@@ -58,7 +58,7 @@ impl Condition {
 /// Waits and prints the result.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Duration>) -> Result<Outcome, Failure> {
     screen.refuse_names("wait")?;
-    let patience = patience.unwrap_or(PATIENCE);
+    let patience = patience.unwrap_or(DEFAULT_TIMEOUT);
     let object = match &args.object {
         Some(text) => Some(Object::parse(text, args.namespace.as_deref())?),
         None if args.namespace.is_some() || args.condition == Condition::Deleted => {
@@ -69,11 +69,11 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Dura
         None => None,
     };
     let request = request(object.as_ref(), args.condition);
-    let answer = until(&mesh.with_usual_connect(), request, patience).await?;
+    let answer = until(&mesh.with_default_connect_timeout(), request, patience).await?;
     let object = object.map(|it| ObjectRef { kind: it.kind.to_owned(), namespace: it.namespace, name: it.name });
-    let waited = Waited::new(object, args.condition.name(), answer);
+    let waited = WaitReport::new(object, args.condition.name(), answer);
     let outcome = match (waited.result.as_str(), args.condition) {
-        ("live", _) | ("not_found", Condition::Deleted) => Outcome::Fine,
+        ("live", _) | ("not_found", Condition::Deleted) => Outcome::Success,
         ("timeout", _) => Outcome::TimedOut,
         ("no_leader", _) => return Err(Failure::NoLeader),
         _ => Outcome::Finding,
@@ -108,7 +108,8 @@ async fn until(mesh: &Mesh, request: WaitRequest, patience: Duration) -> Result<
         let timeout_ms = u64::try_from(slice.as_millis()).unwrap_or(u64::MAX);
         let request = WaitRequest { timeout_ms, ..request.clone() };
         let asked = mesh.call(slice + SLACK, async |mut peer| peer.wait(request.clone()).await);
-        let answer = tokio::time::timeout(left + SLACK, asked).await.unwrap_or_else(|_| Err(silence(left + SLACK)));
+        let answer =
+            tokio::time::timeout(left + SLACK, asked).await.unwrap_or_else(|_| Err(timeout_failure(left + SLACK)));
         let over = start.elapsed() + PAUSE >= patience;
         match answer {
             Ok(answer) if over || !matches!(answer.result.as_str(), "timeout" | "no_leader") => return Ok(answer),
@@ -121,13 +122,13 @@ async fn until(mesh: &Mesh, request: WaitRequest, patience: Duration) -> Result<
     }
 }
 
-fn silence(limit: Duration) -> Failure {
+fn timeout_failure(limit: Duration) -> Failure {
     let problem = format!("no response within {limit:?}");
-    Failure::Unreachable(vec![Attempt { server: "all peers".to_owned(), problem, silent: true, elsewhere: false }])
+    Failure::Unreachable(vec![Attempt { server: "all peers".to_owned(), problem, timed_out: true, retryable: false }])
 }
 
 /// `httproute/shop/cart gen 7 → rev 2/18233: live on 3/3 nodes in 21ms (slowest node-c 19ms)`
-fn report(waited: &Waited, patience: Duration) -> Vec<Vec<Cell>> {
+fn report(waited: &WaitReport, patience: Duration) -> Vec<Vec<Cell>> {
     let object = waited.object.as_ref();
     let mut what = object.map_or("everything".to_owned(), |it| kinds::reference(&it.kind, &it.namespace, &it.name));
     if waited.generation > 0 {

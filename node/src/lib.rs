@@ -4,3 +4,10 @@
 
 pub mod admin;
 pub mod app;
+mod compat;
+
+#[doc(hidden)]
+pub use compat::{
+    capture, cluster, config, demo, drain, edge, h1, http2, huge_pages, identity, join, proxy, reconcile, relay,
+    replicate, seats, telemetry, timer, tunnel, turn, watchdog,
+};

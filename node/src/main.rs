@@ -6,7 +6,6 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use meshgate_config::{Config, Overrides};
-use meshgate_demo;
 use meshgate_node::app;
 use rustix::process::DumpableBehavior;
 

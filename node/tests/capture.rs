@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// Timeout for conditions that must eventually hold. Generous, for busy machines.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// After this long, no connection is redirected to a peer that has stopped serving.
 const FALLS_THROUGH: Duration = Duration::from_millis(2_500);
 /// The node's and the pod's end of their veth pair.
@@ -182,9 +182,9 @@ impl Nodes {
     fn eventually(&self, what: &str, mut holds: impl FnMut() -> bool) {
         let started = Instant::now();
         while !holds() {
-            if started.elapsed() > PATIENCE {
+            if started.elapsed() > TIMEOUT {
                 let log = fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
-                panic!("not within {PATIENCE:?}: {what}\n{}\n{log}", self.rules());
+                panic!("not within {TIMEOUT:?}: {what}\n{}\n{log}", self.rules());
             }
             thread::sleep(Duration::from_millis(20));
         }
@@ -569,7 +569,7 @@ fn policies_hold_for_captured_connections_as_they_are_now() {
     nodes.declare("ingress", &network_policy("shop", ""));
     nodes.is_denied(SHOP, "denied_ingress");
     assert!(ask(&mut http).unwrap().starts_with("denied_ingress: "), "also on a connection that was open");
-    raw.set_read_timeout(Some(PATIENCE)).unwrap();
+    raw.set_read_timeout(Some(TIMEOUT)).unwrap();
     let end = raw.read(&mut [0]).map_err(|error| error.kind());
     assert_eq!(end, Err(std::io::ErrorKind::ConnectionReset), "what is not HTTP ends");
     assert_eq!(nodes.get(BANK), "ConnectionReset");

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use meshgate_identity::{
-    Account, IdentityError, InstanceId, KeyStore, LeaderKey, MeshCa, MeshTls, NodeIdentity, NodeKey, NodeName, RunDir,
-    Unproven, WORKLOAD_LIFE, WorkloadCertificate, Workloads,
+    Account, IdentityError, InstanceId, KeyStore, LeaderKey, MeshCa, MeshTls, NodeIdentity, NodeKey, NodeName,
+    ProofError, RunDir, WORKLOAD_LIFE, WorkloadCertificate, Workloads,
 };
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::process::{Pid, Signal, kill_process};
@@ -117,12 +117,12 @@ fn a_service_account_is_proven_for_one_connection_and_outlives_the_process() {
     let (proven, _) = run.trust().proven(certificate.chain(), b"one connection", &signature).unwrap();
     assert_eq!(proven, account);
     let replayed = run.trust().proven(certificate.chain(), b"another one", &signature).unwrap_err();
-    assert!(matches!(replayed, Unproven::Signature(_)), "{replayed}");
+    assert!(matches!(replayed, ProofError::Signature(_)), "{replayed}");
     assert!(run.trust().peer_node(certificate.chain()).is_err(), "it is no node");
     let node = issue(&run, "n1");
     let signature = node.sign(b"one connection").unwrap();
     let node = run.trust().proven(&[node.certificate_der()], b"one connection", &signature).unwrap_err();
-    assert!(matches!(node, Unproven::Untrusted(_)), "{node}");
+    assert!(matches!(node, ProofError::Untrusted(_)), "{node}");
 
     let kept = || Workloads::new(run.trust(), Some(folder.path().join("run")));
     let (accounts, before) = ([account.clone()].into(), kept());

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use meshgate_identity::join::{JoinError, Joining, Reviewer, join, serve};
+use meshgate_identity::join::{JoinError, JoinService, Reviewer, join, serve};
 use meshgate_identity::{
-    Authorities, CaFiles, InstanceId, JoinTls, Joined, MeshCa, MeshTls, NodeIdentity, NodeKey, NodeName, Trust,
-    TrustFile, pem,
+    Authorities, CaFiles, InstanceId, JoinTls, MeshCa, MeshTls, NodeCredentials, NodeIdentity, NodeKey, NodeName,
+    Trust, TrustFile, pem,
 };
 use meshgate_runtime::drain::{self, DrainControl, Phase};
 use prometheus_client::registry::Registry;
@@ -55,7 +55,7 @@ async fn reconciler(ca: MeshCa) -> Reconciler {
     let address = listener.local_addr().unwrap();
     let (control, drain) = drain::channel();
     let seeds = || vec!["10.0.0.1:15443".parse().unwrap()];
-    let joining = Joining::new(ca.clone(), Arc::new(ByName), seeds, &mut Registry::default());
+    let joining = JoinService::new(ca.clone(), Arc::new(ByName), seeds, &mut Registry::default());
     let tls = JoinTls::server(ca.clone(), "reconciler-0".into()).unwrap();
     let serving = tokio::spawn(serve(listener, tls, joining, drain));
     Reconciler { ca, address, control, serving }
@@ -79,11 +79,11 @@ async fn a_node_gets_a_certificate_for_what_its_token_names() {
     let (key, node, certificate) = ask(address, ca.trust(), "token-n1").await.unwrap();
     let folder = tempfile::tempdir().unwrap();
     let run = folder.path().join("run");
-    assert!(Joined::read(&run).unwrap().is_none());
-    let joined = Joined::new(&trust_of(&ca), &node, &certificate, &key, None).unwrap();
+    assert!(NodeCredentials::read(&run).unwrap().is_none());
+    let joined = NodeCredentials::new(&trust_of(&ca), &node, &certificate, &key, None).unwrap();
     joined.write(&run).unwrap();
     assert_eq!(fs::metadata(run.join("identity.json")).unwrap().mode() & 0o777, 0o600);
-    let kept = Joined::read(&run).unwrap().unwrap();
+    let kept = NodeCredentials::read(&run).unwrap().unwrap();
     assert!(kept == joined);
     let identity = NodeIdentity::joined(&kept, InstanceId(2)).unwrap();
     let (certificate, signature) = identity.sign_with_certificate(b"x").unwrap();
@@ -91,19 +91,19 @@ async fn a_node_gets_a_certificate_for_what_its_token_names() {
 
     // Renewed: the same node and the same secret, another certificate.
     let (key, node, certificate) = ask(address, ca.trust(), "token-n1").await.unwrap();
-    let renewed = Joined::new(&trust_of(&ca), &node, &certificate, &key, Some(&kept)).unwrap();
+    let renewed = NodeCredentials::new(&trust_of(&ca), &node, &certificate, &key, Some(&kept)).unwrap();
     assert_eq!(renewed.reset_secret(), kept.reset_secret());
     let before = identity.certificate_der();
     identity.replace(&renewed).unwrap();
     assert_ne!(identity.certificate_der(), before);
     assert!(identity.spent() < 0.1, "{}", identity.spent());
     let (key, node, certificate) = ask(address, ca.trust(), "token-n2").await.unwrap();
-    let other = Joined::new(&trust_of(&ca), &node, &certificate, &key, None).unwrap();
+    let other = NodeCredentials::new(&trust_of(&ca), &node, &certificate, &key, None).unwrap();
     assert!(identity.replace(&other).unwrap_err().to_string().contains("n2"));
 
     // What belongs together by nobody's word but the asker's is not taken.
     let strange = NodeKey::generate().unwrap();
-    let mixed = Joined::new(&trust_of(&ca), &node, &certificate, &strange, None).unwrap();
+    let mixed = NodeCredentials::new(&trust_of(&ca), &node, &certificate, &strange, None).unwrap();
     assert!(NodeIdentity::joined(&mixed, InstanceId(3)).is_err(), "the key is another one");
     control.advance(Phase::Draining);
     serving.await.unwrap();
@@ -237,7 +237,7 @@ async fn a_gateway_waits_joins_and_restarts_without_anybody() {
     let (new, _) = new.step(Some("once"), &[]).unwrap().unwrap();
     ca.follow(&new).unwrap();
     mount_roots(folder, &ca);
-    let joined = Joined::read(&folder.join("run")).unwrap().unwrap();
+    let joined = NodeCredentials::read(&folder.join("run")).unwrap().unwrap();
     assert!(joined.is_known_to(&trust_of(&ca)), "by the new CA alone");
 
     // A whole change that it misses: at once there is one that it does not know.
@@ -247,7 +247,7 @@ async fn a_gateway_waits_joins_and_restarts_without_anybody() {
         ca.follow(&last).unwrap();
     }
     mount_roots(folder, &ca);
-    let renewed = || Joined::read(&folder.join("run")).unwrap().unwrap().is_known_to(&trust_of(&ca));
+    let renewed = || NodeCredentials::read(&folder.join("run")).unwrap().unwrap().is_known_to(&trust_of(&ca));
     let started = Instant::now();
     while !renewed() {
         assert!(started.elapsed() < Duration::from_secs(20), "it keeps a certificate that nobody believes");
@@ -271,5 +271,5 @@ async fn a_gateway_waits_joins_and_restarts_without_anybody() {
     fs::write(folder.join("trust/mesh_id"), new.mesh_id()).unwrap();
     fs::write(folder.join("trust/roots.pem"), pem(new.certificate())).unwrap();
     logged(folder, "started in").await;
-    assert_eq!(Joined::read(&folder.join("run")).unwrap().unwrap().mesh_id(), new.mesh_id());
+    assert_eq!(NodeCredentials::read(&folder.join("run")).unwrap().unwrap().mesh_id(), new.mesh_id());
 }

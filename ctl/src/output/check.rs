@@ -108,7 +108,7 @@ impl From<proto::GetLeaderResponse> for Leader {
 
 /// Output of `wait`.
 #[derive(Debug, PartialEq, Serialize)]
-pub struct Waited {
+pub struct WaitReport {
     /// The awaited object; `null` for the whole configuration.
     pub object: Option<ObjectRef>,
     /// `live` or `deleted`
@@ -154,7 +154,7 @@ pub struct Slowest {
     pub ms: f64,
 }
 
-impl Waited {
+impl WaitReport {
     /// Builds the document from the leader's response about `object`.
     pub fn new(object: Option<ObjectRef>, condition: &'static str, answer: proto::WaitResponse) -> Self {
         let slowest = some(answer.slowest_node).map(|node| Slowest { node, ms: answer.slowest_ms });

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use meshgate_api::translate::translate;
 use meshgate_core::compile::{Allocations, Compiler, INGRESS_CONTROLLER, Settings};
-use meshgate_core::snapshot::{Filter, HeadId, Key, Kind, SessionAffinity};
-use meshgate_core::table::{Decision, Place, RequestHead, Table};
+use meshgate_core::snapshot::{Filter, Key, Kind, SessionAffinity, SnapshotId};
+use meshgate_core::table::{Decision, Locality, RequestHead, Table};
 use serde_json::{Map, Value, json};
 
 /// `namespace/name`, with one path on a.example.
@@ -26,11 +26,11 @@ fn ingress(name: &str, path: &str, annotations: &[(&str, &str)]) -> Value {
 }
 
 fn serve(objects: impl IntoIterator<Item = Value>) -> Table {
-    serve_at(Place::default(), objects)
+    serve_at(Locality::default(), objects)
 }
 
 /// With a class and a Service, unless the objects have others of their names.
-fn serve_at(place: Place, objects: impl IntoIterator<Item = Value>) -> Table {
+fn serve_at(place: Locality, objects: impl IntoIterator<Item = Value>) -> Table {
     let class = json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "meshgate"},
         "spec": {"controller": INGRESS_CONTROLLER},
@@ -43,7 +43,7 @@ fn serve_at(place: Place, objects: impl IntoIterator<Item = Value>) -> Table {
     let mut compiler = Compiler::new(Settings::default(), Allocations::new());
     compiler.apply(objects.map(|object| (object.meta.object.clone(), Some(object))).collect());
     let resources = compiler.resources().iter().map(|(key, resource)| (key.clone(), Some(Arc::new(resource.clone()))));
-    Table::at(place).update(HeadId::default(), &resources.collect::<Vec<_>>()).0
+    Table::at(place).update(SnapshotId::default(), &resources.collect::<Vec<_>>()).0
 }
 
 /// The Ingress that matches a plain HTTP request for `host/path`, and its action.
@@ -194,7 +194,7 @@ fn a_service_says_which_pods_come_first_and_whether_clients_stay() {
             "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": pods,
         });
         let service = json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec});
-        let table = serve_at(Place { node: Some("n1".into()), zone: None }, [service, slice]);
+        let table = serve_at(Locality { node: Some("n1".into()), zone: None }, [service, slice]);
         let port = table.service(&Key::new(Kind::Service, "shop", "web"), 80).unwrap();
         let first: Vec<_> = port.endpoints[..port.preferred].iter().map(|pod| pod.node.clone().unwrap()).collect();
         (first.join(" "), port.affinity != SessionAffinity::None)

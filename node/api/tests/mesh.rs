@@ -8,7 +8,7 @@ use std::sync::Arc;
 use http::{HeaderMap, Method};
 use meshgate_api::load_directory;
 use meshgate_core::compile::{Allocations, Compiler, Settings};
-use meshgate_core::snapshot::{Filter, HeadId};
+use meshgate_core::snapshot::{Filter, SnapshotId};
 use meshgate_core::table::{Change, Decision, RequestHead, Table};
 
 const SERVICES: &str = "
@@ -80,7 +80,7 @@ fn table(manifests: &str) -> Table {
     assert_eq!(compiled.findings, []);
     let changes: Vec<Change> =
         compiled.resources.into_iter().map(|(key, resource)| (key, resource.map(Arc::new))).collect();
-    let (table, held) = Table::default().update(HeadId::default(), &changes);
+    let (table, held) = Table::default().update(SnapshotId::default(), &changes);
     assert_eq!(held, []);
     table
 }

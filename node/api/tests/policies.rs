@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meshgate_api::translate::{Translated, translate};
 use meshgate_core::intent::Filter::{Mirror, Plain};
-use meshgate_core::intent::{Canary, HttpsRedirect, Ingress, PodTls, Severity, Spec};
+use meshgate_core::intent::{Canary, HttpsRedirect, Ingress, Severity, Spec, UpstreamTlsOptions};
 use meshgate_core::snapshot::{
     AppProtocol, ClientRanges, ClientValidationMode, Filter, HeaderModifier, PathRewrite, Redirect, Rewrite, SameSite,
     SessionCookie, StringMatch, TlsVersion,
@@ -235,8 +235,8 @@ fn pods_that_speak_tls_or_grpc() {
         (made.options.app, made.options.pods, findings)
     };
     let (http, grpc) = (Some(AppProtocol::Http1), Some(AppProtocol::H2c));
-    assert_eq!(speak(&[("backend-protocol", "grpcs")]), (grpc, Some(PodTls::default()), vec![]));
-    let named = PodTls { name: Some("pods.local".into()), authorities: None };
+    assert_eq!(speak(&[("backend-protocol", "grpcs")]), (grpc, Some(UpstreamTlsOptions::default()), vec![]));
+    let named = UpstreamTlsOptions { name: Some("pods.local".into()), authorities: None };
     let more = [("backend-protocol", "HTTPS"), ("proxy-ssl-name", "Pods.local"), ("proxy-ssl-server-name", "on")];
     assert_eq!(speak(&more), (http, Some(named), vec![]));
     let (_, pods, findings) =

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
-use meshgate_core::replica::{Attempt, DIRECTORY_TIMES, Election as Rules, LeaseTimes, Record, next_epoch};
+use meshgate_core::replica::{DIRECTORY_TIMES, Election as Rules, LeaseAction, LeaseRecord, LeaseTimes, next_epoch};
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
@@ -24,7 +24,7 @@ pub struct Term {
     pub epoch: u64,
     /// Start of the term, as Unix time in milliseconds. For display only.
     pub since_ms: u64,
-    deadline: Arc<Deadline>,
+    deadline: Arc<SharedDeadline>,
 }
 
 impl Term {
@@ -36,7 +36,7 @@ impl Term {
 
     /// A term that is valid for `lasting` without a lease, for tests and offline tools.
     pub fn fixed(epoch: u64, lasting: Duration) -> Self {
-        let deadline = Arc::new(Deadline::new());
+        let deadline = Arc::new(SharedDeadline::new());
         deadline.set(Instant::now() + lasting);
         Term { epoch, since_ms: now_ms(), deadline }
     }
@@ -44,14 +44,14 @@ impl Term {
 
 /// An instant that one task updates while others read it.
 #[derive(Debug)]
-struct Deadline {
+struct SharedDeadline {
     base: Instant,
     after_us: AtomicU64,
 }
 
-impl Deadline {
+impl SharedDeadline {
     fn new() -> Self {
-        Deadline { base: Instant::now(), after_us: AtomicU64::new(0) }
+        SharedDeadline { base: Instant::now(), after_us: AtomicU64::new(0) }
     }
 
     fn get(&self) -> Instant {
@@ -71,7 +71,7 @@ impl Deadline {
 
 /// A candidate's configuration.
 #[derive(Debug)]
-pub struct Candidate {
+pub struct FileCandidate {
     /// The run folder, which holds the lease and epoch files.
     pub run: PathBuf,
     /// This node.
@@ -109,8 +109,8 @@ impl fmt::Debug for KnownEpochs {
 ///
 /// # Errors
 /// The run folder is unusable.
-pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain: Drain) -> anyhow::Result<()> {
-    let mut election = Election {
+pub async fn run(candidate: FileCandidate, terms: watch::Sender<Option<Term>>, drain: Drain) -> anyhow::Result<()> {
+    let mut election = FileElection {
         file: LeaseFile::open(&candidate.run)?,
         tenure: Tenure::new(&candidate.node.0, &candidate.instance.to_string(), DIRECTORY_TIMES, candidate.epochs),
     };
@@ -152,17 +152,17 @@ pub(super) fn publish(terms: &watch::Sender<Option<Term>>, term: Option<Term>) {
 /// The election rules, plus the deadline shared by all clones of the current [`Term`].
 pub(super) struct Tenure {
     pub(super) rules: Rules,
-    deadline: Arc<Deadline>,
+    deadline: Arc<SharedDeadline>,
     epochs: KnownEpochs,
 }
 
 impl Tenure {
     pub(super) fn new(node: &str, instance: &str, times: LeaseTimes, epochs: KnownEpochs) -> Self {
-        Tenure { rules: Rules::new(node, instance, times), deadline: Arc::new(Deadline::new()), epochs }
+        Tenure { rules: Rules::new(node, instance, times), deadline: Arc::new(SharedDeadline::new()), epochs }
     }
 
     /// Decides whether to take, renew or leave the lease `current`. `stored` is the highest stored epoch read so far.
-    pub(super) fn decide(&mut self, started: Instant, current: Option<Record>, stored: u64) -> Attempt {
+    pub(super) fn decide(&mut self, started: Instant, current: Option<LeaseRecord>, stored: u64) -> LeaseAction {
         let seen = *self.epochs.seen.borrow();
         self.rules.decide(started, current, stored.max(seen))
     }
@@ -180,7 +180,7 @@ impl Tenure {
     /// Begins a term. Call this once the epoch is stored.
     pub(super) fn open(&mut self, epoch: u64) {
         self.rules.opened(epoch);
-        self.deadline = Arc::new(Deadline::new());
+        self.deadline = Arc::new(SharedDeadline::new());
     }
 
     /// The term, if this process is the leader after an attempt that began at `started`.
@@ -195,12 +195,12 @@ impl Tenure {
     }
 }
 
-struct Election {
+struct FileElection {
     file: LeaseFile,
     tenure: Tenure,
 }
 
-impl Election {
+impl FileElection {
     /// Tries once to renew or acquire the lease. Returns the term if this process is now the leader.
     fn step(&mut self, current: Option<Term>) -> Option<Term> {
         match self.attempt(current.clone()) {
@@ -218,12 +218,12 @@ impl Election {
         let lease = locked.lease().context("cannot read the lease")?;
         let stored = locked.epoch()?;
         match self.tenure.decide(started, lease, stored) {
-            Attempt::Leave => {}
-            Attempt::Renew(record) => {
+            LeaseAction::Leave => {}
+            LeaseAction::Renew(record) => {
                 locked.put_lease(&record).context("cannot write the lease")?;
                 self.tenure.rules.written(started, record);
             }
-            Attempt::Take(record) => {
+            LeaseAction::Take(record) => {
                 let epoch = self.tenure.next_epoch(stored);
                 self.tenure.end();
                 locked.put_lease(&record).context("cannot write the lease")?;
@@ -257,8 +257,8 @@ fn now_ms() -> u64 {
 mod tests {
     use super::*;
 
-    fn candidate(run: &std::path::Path, node: &str, instance: u64, seen: u64) -> Candidate {
-        Candidate {
+    fn candidate(run: &std::path::Path, node: &str, instance: u64, seen: u64) -> FileCandidate {
+        FileCandidate {
             run: run.to_owned(),
             node: node.into(),
             instance: InstanceId(instance),

@@ -8,23 +8,23 @@ mod ingress;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::Batch;
-use meshgate_core::compile::{Change, is_for_older_peers, recall};
+use meshgate_core::compile::{Change, is_for_older_peers, restore_certificates};
 use meshgate_core::intent::{Object, ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::{Key, Kind, Resource};
 use meshgate_wire::{Snapshot, decode};
 
 use crate::status_store::resource_key;
-use ingress::Secrets;
+use ingress::RetainedSecrets;
 
 /// Resources that stay as the previous leader published them.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct LastGood {
     /// Each retained resource, with the rejected object that causes its retention.
     resources: BTreeMap<Key, ObjectRef>,
     /// Objects that the compiler received as reconstructed from the published snapshot.
     recalled: BTreeSet<ObjectRef>,
     /// The Secrets of the reconstructed Ingresses.
-    secrets: Secrets,
+    secrets: RetainedSecrets,
     /// Retained Ingresses that were compiled for older peers.
     older: Vec<Key>,
 }
@@ -42,18 +42,18 @@ fn refused_parameters(refused: &BTreeSet<ObjectRef>, gateway: &Object) -> Option
     refused.contains(&parameters).then_some(parameters)
 }
 
-impl Kept {
+impl LastGood {
     /// Inspects the first read of a term. Adds to `batch` the published versions of rejected Secrets and ConfigMaps,
     /// and the published TLS settings of rejected Ingresses.
-    pub(super) fn first(batch: &mut Batch, published: &Snapshot) -> Kept {
-        let mut kept = Kept::default();
+    pub(super) fn from_first_read(batch: &mut Batch, published: &Snapshot) -> LastGood {
+        let mut kept = LastGood::default();
         let mut gateways: BTreeMap<Key, ObjectRef> = BTreeMap::new();
         for (object, now) in &batch.changes {
             let because = now.as_ref().and_then(|gateway| refused_parameters(&batch.refused, gateway));
             gateways.extend(resource_key(object).zip(because));
         }
         for object in &batch.refused {
-            if let Some(was) = recall(object, |key| resource(published, key)) {
+            if let Some(was) = restore_certificates(object, |key| resource(published, key)) {
                 batch.changes.push((object.clone(), Some(was)));
                 kept.recalled.insert(object.clone());
             }
@@ -68,19 +68,19 @@ impl Kept {
             }
             kept.resources.insert(key, object.clone());
         }
-        for stand_in in ingress::stand_ins(batch, published) {
+        for stand_in in ingress::placeholders(batch, published) {
             kept.secrets.keep_for(&stand_in, published);
             kept.recalled.insert(stand_in.meta.object.clone());
             batch.changes.push((stand_in.meta.object.clone(), Some(stand_in)));
         }
         if !gateways.is_empty() {
-            kept.depend(&gateways, published);
+            kept.retain_dependents(&gateways, published);
         }
         kept
     }
 
     /// Retains `gateways`, their routes, and the resources that their listeners reference.
-    fn depend(&mut self, gateways: &BTreeMap<Key, ObjectRef>, published: &Snapshot) {
+    fn retain_dependents(&mut self, gateways: &BTreeMap<Key, ObjectRef>, published: &Snapshot) {
         let mut keep = |key: &Key, because: &ObjectRef| {
             self.resources.entry(key.clone()).or_insert_with(|| because.clone());
         };
@@ -102,7 +102,7 @@ impl Kept {
 
     /// Releases and returns the resources that no longer need to be retained. Adds to `changes` the reconstructed
     /// objects that appear or disappear.
-    pub(super) fn free(&mut self, refused: &BTreeSet<ObjectRef>, changes: &mut Vec<Change>) -> Vec<Key> {
+    pub(super) fn release(&mut self, refused: &BTreeSet<ObjectRef>, changes: &mut Vec<Change>) -> Vec<Key> {
         for object in self.recalled.extract_if(.., |object| !refused.contains(object)) {
             // If it is among the changes, it has been fixed.
             if !changes.iter().any(|(changed, _)| *changed == object) {
@@ -121,7 +121,7 @@ impl Kept {
 
     /// Restores the attachments of compiled routes to retained Gateways, and cancels the deletion of resources that
     /// only those Gateways need.
-    pub(super) fn complete(&self, resources: &mut Vec<(Key, Option<Resource>)>, published: &Snapshot) {
+    pub(super) fn restore_attachments(&self, resources: &mut Vec<(Key, Option<Resource>)>, published: &Snapshot) {
         resources.retain_mut(|(key, now)| {
             if !self.has(key) || key.kind == Kind::Gateway {
                 return true;
@@ -153,6 +153,6 @@ impl Kept {
 
     /// Whether the compiler has the reconstructed version of the object instead of the source's.
     pub(super) fn is_recalled(&self, object: &ObjectRef) -> bool {
-        self.recalled.contains(object) || self.secrets.stands_in(object)
+        self.recalled.contains(object) || self.secrets.is_substituted(object)
     }
 }

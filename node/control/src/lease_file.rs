@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use meshgate_core::replica::Record;
+use meshgate_core::replica::LeaseRecord;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
@@ -76,7 +76,7 @@ impl Locked<'_> {
     ///
     /// # Errors
     /// The file exists and can't be read.
-    pub fn lease(&self) -> io::Result<Option<Record>> {
+    pub fn lease(&self) -> io::Result<Option<LeaseRecord>> {
         match fs::read(self.file.folder.join(LEASE)) {
             Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -88,7 +88,7 @@ impl Locked<'_> {
     ///
     /// # Errors
     /// The file can't be written; the old lease is then still there.
-    pub fn put_lease(&self, record: &Record) -> io::Result<()> {
+    pub fn put_lease(&self, record: &LeaseRecord) -> io::Result<()> {
         self.replace(LEASE, &serde_json::to_vec(record)?, false)
     }
 
@@ -146,7 +146,7 @@ mod tests {
         let locked = file.lock().unwrap();
         assert_eq!(locked.epoch().unwrap(), 0);
         assert_eq!(locked.lease().unwrap(), None);
-        let record = Record { node: "a".into(), instance: "1".into(), renewals: 1, transitions: 1 };
+        let record = LeaseRecord { node: "a".into(), instance: "1".into(), renewals: 1, transitions: 1 };
         locked.put_lease(&record).unwrap();
         locked.put_epoch(7).unwrap();
         assert_eq!(locked.lease().unwrap(), Some(record));

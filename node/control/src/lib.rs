@@ -22,12 +22,12 @@ use std::time::Duration;
 
 use meshgate_core::compile::Settings;
 use meshgate_core::intent::ObjectRef;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::{Drain, Phase};
-use meshgate_wire::{Commit, HeadSigner, Snapshot};
+use meshgate_wire::{Commit, HeaderSigner, Snapshot};
 use parking_lot::Mutex;
-use status_store::{Book, BookReader};
+use status_store::{StatusReader, StatusStore};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::warn;
 
@@ -35,10 +35,10 @@ use self::elect::Term;
 use self::source::{Nodes, SourceConfig, Wake};
 
 /// Timeout for a requested read of the source.
-const READ_WITHIN: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval for checking whether a lapsed term is valid again.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const LAPSED_TERM_POLL: Duration = Duration::from_millis(50);
 
 /// Maximum pending requests to read the source.
 const READ_REQUESTS: usize = 64;
@@ -46,11 +46,11 @@ const READ_REQUESTS: usize = 64;
 /// The state of this process's replica, from which a new leader continues.
 pub trait ReplicaView: Send + Sync {
     /// The last applied head and its snapshot.
-    fn held(&self) -> (HeadId, Snapshot);
+    fn held(&self) -> (SnapshotId, Snapshot);
     /// The last applied head.
-    fn head(&self) -> HeadId;
+    fn head(&self) -> SnapshotId;
     /// The newest head that any live peer announces, including this one. It is unverified, so only a hint.
-    fn newest(&self) -> HeadId;
+    fn newest(&self) -> SnapshotId;
     /// Whether some peer is too old to support TLS hosts as separate resources.
     fn has_older_peers(&self) -> bool {
         false
@@ -58,7 +58,7 @@ pub trait ReplicaView: Send + Sync {
 }
 
 /// Makes the signing key of an epoch.
-pub type SignerFactory = Arc<dyn Fn(u64) -> anyhow::Result<Box<dyn HeadSigner>> + Send + Sync>;
+pub type SignerFactory = Arc<dyn Fn(u64) -> anyhow::Result<Box<dyn HeaderSigner>> + Send + Sync>;
 
 /// The settings and dependencies of a reconciler.
 #[derive(Clone)]
@@ -80,7 +80,7 @@ pub struct ReconcileConfig {
 }
 
 /// A request to read the source now. The reply is the head that reflects the read.
-type ReadNow = oneshot::Sender<Result<HeadId, String>>;
+type ReadNow = oneshot::Sender<Result<SnapshotId, String>>;
 
 /// Ends the session's wait for changes of the source.
 type SharedWaker = Arc<Mutex<Option<Wake>>>;
@@ -90,11 +90,11 @@ type SharedWaker = Arc<Mutex<Option<Wake>>>;
 pub struct LeaderHandle {
     requests: mpsc::Sender<ReadNow>,
     /// Limits concurrent callers of [`LeaderHandle::read_now`].
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     source: SourceConfig,
     waker: SharedWaker,
     terms: watch::Receiver<Option<Term>>,
-    book: BookReader,
+    book: StatusReader,
 }
 
 impl LeaderHandle {
@@ -112,7 +112,7 @@ impl LeaderHandle {
     }
 
     /// The status store. Its content is meaningful only while this process is the leader.
-    pub fn book(&self) -> &BookReader {
+    pub fn book(&self) -> &StatusReader {
         &self.book
     }
 
@@ -125,13 +125,13 @@ impl LeaderHandle {
     ///
     /// # Errors
     /// This process is not the leader, or the source cannot be read.
-    pub async fn read_now(&self, object: Option<&ObjectRef>) -> Result<HeadId, String> {
+    pub async fn read_now(&self, object: Option<&ObjectRef>) -> Result<SnapshotId, String> {
         let unavailable = || "this peer is not the leader".to_owned();
         if self.term().is_none() {
             return Err(unavailable());
         }
         let busy = "too many pending requests to read the source; retry";
-        let _place = self.places.try_acquire().map_err(|_| busy.to_owned())?;
+        let _place = self.permits.try_acquire().map_err(|_| busy.to_owned())?;
         let read = async {
             self.source.refresh(object).await?;
             let (answer, answered) = oneshot::channel();
@@ -142,16 +142,16 @@ impl LeaderHandle {
             }
             answered.await.map_err(|_| unavailable())?
         };
-        let read = tokio::time::timeout(READ_WITHIN, read).await;
-        read.map_err(|_| format!("the source was not read within {READ_WITHIN:?}"))?
+        let read = tokio::time::timeout(READ_TIMEOUT, read).await;
+        read.map_err(|_| format!("the source was not read within {READ_TIMEOUT:?}"))?
     }
 }
 
 /// Leader state that outlives a session.
-struct Desk {
+struct LeaderState {
     /// Ensures that no revision is signed twice, even if its commit was lost.
     last_rev: u64,
-    book: Book,
+    store: StatusStore,
     waiting: mpsc::Receiver<ReadNow>,
     waker: SharedWaker,
 }
@@ -162,24 +162,24 @@ pub fn start(
     terms: watch::Receiver<Option<Term>>,
     drain: Drain,
 ) -> (LeaderHandle, impl Future<Output = anyhow::Result<()>> + Send) {
-    let book = Book::default();
+    let book = StatusStore::default();
     let (requests, waiting) = mpsc::channel(READ_REQUESTS);
     let waker = SharedWaker::default();
     let handle = LeaderHandle {
         requests,
-        places: Arc::new(Semaphore::new(READ_REQUESTS)),
+        permits: Arc::new(Semaphore::new(READ_REQUESTS)),
         source: config.source.clone(),
         waker: Arc::clone(&waker),
         terms: terms.clone(),
         book: book.reader(),
     };
-    (handle, run(config, Desk { last_rev: 0, book, waiting, waker }, terms, drain))
+    (handle, run(config, LeaderState { last_rev: 0, store: book, waiting, waker }, terms, drain))
 }
 
 /// Runs a session for every term, until the process drains.
 async fn run(
     config: ReconcileConfig,
-    mut desk: Desk,
+    mut desk: LeaderState,
     mut terms: watch::Receiver<Option<Term>>,
     drain: Drain,
 ) -> anyhow::Result<()> {
@@ -195,7 +195,7 @@ async fn run(
             let epoch = term.epoch;
             if let Err(error) = session::lead(&config, &term, &mut desk, &session_drain) {
                 warn!(epoch, "the leader session failed: {error:#}");
-                desk.book.complain(&config.source.name(), &format!("{error:#}"));
+                desk.store.complain(&config.source.name(), &format!("{error:#}"));
                 // The term may still be valid, and an immediate retry would spin on a persistent error.
                 std::thread::sleep(session::AFTER_FAULT);
             }
@@ -216,7 +216,7 @@ async fn next_term(terms: &mut watch::Receiver<Option<Term>>) -> Option<Term> {
         let changed = match term {
             None => terms.changed().await,
             Some(term) if term.holds() => return Some(term),
-            Some(_) => tokio::time::timeout(LOOK_AGAIN, terms.changed()).await.unwrap_or(Ok(())),
+            Some(_) => tokio::time::timeout(LAPSED_TERM_POLL, terms.changed()).await.unwrap_or(Ok(())),
         };
         changed.ok()?;
     }

@@ -22,7 +22,7 @@ pub(super) struct PrivateKeys {
 
 impl PrivateKeys {
     /// Updates the key store from the keys and resources that changed in one pass.
-    pub(super) fn hand_out(
+    pub(super) fn update_store(
         &mut self,
         store: &KeyStore,
         keys: Vec<PrivateKeyChange>,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use meshgate_core::intent::{Finding, Severity};
-use meshgate_core::snapshot::{Head, HeadId, Key, Resource};
-use meshgate_wire::{Commit, HeadSigner, LeafChange, LeafError, Snapshot, encode, generation, sign};
+use meshgate_core::snapshot::{Key, Resource, SnapshotHeader, SnapshotId};
+use meshgate_wire::{Commit, HeaderSigner, LeafChange, LeafError, Snapshot, encode, generation, sign};
 
 use crate::quota::{MESH, Waiting, admit};
 use crate::status_store::object;
@@ -13,7 +13,7 @@ use crate::status_store::object;
 /// Code of the finding about a resource that is too large.
 const TOO_LARGE: &str = "MG0501";
 /// Code of the finding about a resource that exceeds a quota.
-const NO_ROOM: &str = "MG0505";
+const OVER_QUOTA: &str = "MG0505";
 
 /// The new state of resources; `None` for deleted ones.
 pub type Resources = BTreeMap<Key, Option<Resource>>;
@@ -21,9 +21,9 @@ pub type Resources = BTreeMap<Key, Option<Resource>>;
 /// The leader's view of what it has published in its term.
 pub struct Publisher<'a> {
     mesh_id: String,
-    signer: &'a dyn HeadSigner,
-    head: HeadId,
-    next: HeadId,
+    signer: &'a dyn HeaderSigner,
+    head: SnapshotId,
+    next: SnapshotId,
     snapshot: Snapshot,
     refused: BTreeMap<Key, LeafError>,
     waiting: Waiting,
@@ -31,7 +31,7 @@ pub struct Publisher<'a> {
 
 impl<'a> Publisher<'a> {
     /// Continues from `held`. `next` is the first head of the term.
-    pub fn new(mesh_id: &str, signer: &'a dyn HeadSigner, next: HeadId, held: (HeadId, Snapshot)) -> Self {
+    pub fn new(mesh_id: &str, signer: &'a dyn HeaderSigner, next: SnapshotId, held: (SnapshotId, Snapshot)) -> Self {
         let (head, snapshot) = held;
         let (refused, waiting) = Default::default();
         Publisher { mesh_id: mesh_id.to_owned(), signer, head, next, snapshot, refused, waiting }
@@ -53,14 +53,14 @@ impl<'a> Publisher<'a> {
         let waiting = self.waiting.iter();
         refused.chain(waiting.map(move |(key, (_, why))| {
             finding(
-                NO_ROOM,
+                OVER_QUOTA,
                 key,
                 format!("{key} is over quota: {why}; it will be published when other resources are removed"),
             )
         }))
     }
 
-    /// See [`HeadSigner::outdated`].
+    /// See [`HeaderSigner::outdated`].
     pub fn outdated(&self) -> bool {
         self.signer.outdated()
     }
@@ -71,7 +71,7 @@ impl<'a> Publisher<'a> {
     }
 
     /// The head last published, or the initial one.
-    pub fn head(&self) -> HeadId {
+    pub fn head(&self) -> SnapshotId {
         self.head
     }
 
@@ -93,7 +93,7 @@ impl<'a> Publisher<'a> {
         let snapshot = self.snapshot.apply(&changes);
         snapshot.check_limits().map_err(|error| error.to_string())?;
         let (routes_root, endpoints_root) = snapshot.roots();
-        let head = Head { mesh_id: self.mesh_id.clone(), id: self.next, routes_root, endpoints_root };
+        let head = SnapshotHeader { mesh_id: self.mesh_id.clone(), id: self.next, routes_root, endpoints_root };
         let signed = sign(&head, self.signer).map_err(|error| error.to_string())?;
         let commit = Commit { head: signed, base: self.head, changes };
         self.snapshot = snapshot;
@@ -177,7 +177,7 @@ mod tests {
     fn generations_move_with_content_and_survive_a_takeover() {
         let key = Key::new(Kind::HttpRoute, "shop", "cart");
         let signer = signer();
-        let mut first = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
+        let mut first = Publisher::new("m", &signer, SnapshotId { epoch: 1, rev: 1 }, Default::default());
         assert!(first.commit(&mut [(key.clone(), Some(route(vec![])))].into(), true).unwrap().is_some());
         assert_eq!(generation(&first, &key), 1);
         assert!(first.commit(&mut [(key.clone(), Some(route(vec![])))].into(), false).unwrap().is_none(), "unchanged");
@@ -185,9 +185,9 @@ mod tests {
         assert_eq!(generation(&first, &key), 2);
 
         let held = (first.head(), first.snapshot().clone());
-        let mut second = Publisher::new("m", &signer, HeadId { epoch: 2, rev: 41 }, held);
+        let mut second = Publisher::new("m", &signer, SnapshotId { epoch: 2, rev: 41 }, held);
         let commit = second.commit(&mut [(key.clone(), Some(route(vec![7])))].into(), true).unwrap().unwrap();
-        assert_eq!(commit.head.id(), HeadId { epoch: 2, rev: 41 });
+        assert_eq!(commit.head.id(), SnapshotId { epoch: 2, rev: 41 });
         assert!(commit.changes.is_empty(), "the takeover itself changes nothing");
         assert_eq!(generation(&second, &key), 2);
     }
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn resources_are_left_as_they_were_for_another_try() {
         let signer = signer();
-        let mut publisher = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
+        let mut publisher = Publisher::new("m", &signer, SnapshotId { epoch: 1, rev: 1 }, Default::default());
         let before = Resources::from([(Key::new(Kind::HttpRoute, "shop", "cart"), Some(route(vec![])))]);
         let mut resources = before.clone();
         assert!(publisher.commit(&mut resources, false).unwrap().is_some());
@@ -206,7 +206,7 @@ mod tests {
     fn what_is_gone_is_deleted_once() {
         let key = Key::new(Kind::HttpRoute, "shop", "cart");
         let signer = signer();
-        let mut publisher = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
+        let mut publisher = Publisher::new("m", &signer, SnapshotId { epoch: 1, rev: 1 }, Default::default());
         publisher.commit(&mut [(key.clone(), Some(route(vec![])))].into(), true).unwrap();
         let commit = publisher.commit(&mut [(key.clone(), None)].into(), false).unwrap().unwrap();
         assert_eq!(commit.changes, [LeafChange { key: key.clone(), value: None }]);
@@ -216,14 +216,14 @@ mod tests {
     #[test]
     fn what_waits_for_room_is_published_once_there_is_some() {
         let signer = signer();
-        let mut publisher = Publisher::new("m", &signer, HeadId { epoch: 1, rev: 1 }, Default::default());
+        let mut publisher = Publisher::new("m", &signer, SnapshotId { epoch: 1, rev: 1 }, Default::default());
         let key = |name: usize| Key::new(Kind::HttpRoute, "greedy", &format!("{name:02}"));
         // 1.5 MB each, of which a namespace may have 120 MiB.
         let large = Some(route(vec![u32::MAX; 300_000]));
         publisher.commit(&mut (0..90).map(|name| (key(name), large.clone())).collect(), true).unwrap();
         let waiting = 90 - publisher.snapshot().len();
         let found: Vec<Finding> = publisher.refused().collect();
-        assert_eq!((waiting, found.len(), found[0].code), (7, 7, NO_ROOM));
+        assert_eq!((waiting, found.len(), found[0].code), (7, 7, OVER_QUOTA));
         assert!(found[0].message.contains("HTTPRoute greedy/83 is over quota: namespace greedy"), "{found:?}");
 
         let of_others = Key::new(Kind::HttpRoute, "shop", "cart");

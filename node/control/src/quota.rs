@@ -24,16 +24,16 @@ impl Size {
     }
 
     /// The part of this capacity that a priority class may use.
-    fn limit(self, need: Need) -> Size {
+    fn limit(self, need: QuotaClass) -> Size {
         let parts = match need {
-            Need::Forbids => 32,
-            Need::GoesOn => 31,
-            Need::New => 30,
+            QuotaClass::Policy => 32,
+            QuotaClass::Existing => 31,
+            QuotaClass::New => 30,
         };
         Size { resources: self.resources / 32 * parts, bytes: self.bytes / 32 * parts }
     }
 
-    fn holds(self, other: Size) -> bool {
+    fn fits(self, other: Size) -> bool {
         other.resources <= self.resources && other.bytes <= self.bytes
     }
 
@@ -48,7 +48,7 @@ impl Size {
 
 /// Why a valid resource is not published.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum NoRoom {
+pub(super) enum QuotaExceeded {
     /// Its namespace has reached its quota.
     #[error(
         "namespace {0} has reached its limit of half the mesh's capacity ({resources} resources, {mebibytes} MiB)",
@@ -61,7 +61,7 @@ pub(super) enum NoRoom {
 }
 
 /// The changes that are over quota, with the reason.
-pub(super) type Waiting = BTreeMap<Key, (LeafChange, NoRoom)>;
+pub(super) type Waiting = BTreeMap<Key, (LeafChange, QuotaExceeded)>;
 
 /// Keeps in `changes` those that fit on top of `published`, and returns the rest. Their keys must be distinct.
 pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: Size) -> Waiting {
@@ -69,7 +69,7 @@ pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: S
     let at_most = Size { resources: published.len() + changes.len(), bytes: published.bytes() + added };
     let mut waiting = Waiting::new();
     // The common case: if the total fits in one namespace's quota, no quota can be exceeded.
-    if mesh.share().limit(Need::New).holds(at_most) {
+    if mesh.share().limit(QuotaClass::New).fits(at_most) {
         return waiting;
     }
     let mut all = Size { resources: published.len(), bytes: published.bytes() };
@@ -82,22 +82,22 @@ pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: S
     // Apply changes that free space first, then the others by priority.
     changes.sort_by_cached_key(|change| {
         let (before, after) = (before(&change.key), change.value.as_ref().map(|_| change.bytes()));
-        (after > before, Need::of(&change.key, before), change.key.clone())
+        (after > before, QuotaClass::of(&change.key, before), change.key.clone())
     });
     changes.retain(|change| {
         let (before, after) = (before(&change.key), change.value.as_ref().map(|_| change.bytes()));
         let of = namespaces.entry(Arc::clone(&change.key.namespace)).or_default();
         let (next, next_of) = (all.with(before, after), of.with(before, after));
-        let limit = |size: Size| size.limit(Need::of(&change.key, before));
+        let limit = |size: Size| size.limit(QuotaClass::of(&change.key, before));
         let grows = after > before;
         // Cluster-scoped resources count toward no namespace's quota.
-        if grows && !change.key.namespace.is_empty() && !limit(mesh.share()).holds(next_of) {
-            let why = NoRoom::Namespace(Arc::clone(&change.key.namespace));
+        if grows && !change.key.namespace.is_empty() && !limit(mesh.share()).fits(next_of) {
+            let why = QuotaExceeded::Namespace(Arc::clone(&change.key.namespace));
             waiting.insert(change.key.clone(), (change.clone(), why));
             return false;
         }
-        if grows && !limit(mesh).holds(next) {
-            waiting.insert(change.key.clone(), (change.clone(), NoRoom::Mesh));
+        if grows && !limit(mesh).fits(next) {
+            waiting.insert(change.key.clone(), (change.clone(), QuotaExceeded::Mesh));
             return false;
         }
         (all, *of) = (next, next_of);
@@ -108,21 +108,21 @@ pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: S
 
 /// The priority class of a resource, highest first. Each class leaves headroom for those above it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Need {
+enum QuotaClass {
     /// A policy, or labels that policies select by.
-    Forbids,
+    Policy,
     /// An update of a published resource, or a pod or its endpoints, so that rollouts can continue.
-    GoesOn,
+    Existing,
     New,
 }
 
-impl Need {
+impl QuotaClass {
     fn of(key: &Key, before: Option<usize>) -> Self {
         match key.kind {
-            Kind::NetworkPolicy | Kind::AuthorizationPolicy | Kind::Namespace => Need::Forbids,
-            Kind::Workload | Kind::Endpoints => Need::GoesOn,
-            _ if before.is_some() => Need::GoesOn,
-            _ => Need::New,
+            Kind::NetworkPolicy | Kind::AuthorizationPolicy | Kind::Namespace => QuotaClass::Policy,
+            Kind::Workload | Kind::Endpoints => QuotaClass::Existing,
+            _ if before.is_some() => QuotaClass::Existing,
+            _ => QuotaClass::New,
         }
     }
 }
@@ -157,7 +157,7 @@ mod tests {
         let waiting = publish(&mut published, [routes("greedy", 0..100), routes("shop", 0..5)].concat());
         assert!(waiting.keys().all(|key| &*key.namespace == "greedy"), "{:?}", waiting.keys());
         assert_eq!((published.len(), waiting.len()), (30 + 5, 70));
-        assert!(waiting.values().all(|(_, why)| *why == NoRoom::Namespace("greedy".into())));
+        assert!(waiting.values().all(|(_, why)| *why == QuotaExceeded::Namespace("greedy".into())));
         assert!(publish(&mut published, routes("shop", 5..20)).is_empty());
     }
 
@@ -178,7 +178,7 @@ mod tests {
         }
         assert_eq!(published.len(), 60);
         let waiting = publish(&mut published, routes("d", 0..1));
-        assert_eq!(waiting.values().next().unwrap().1, NoRoom::Mesh);
+        assert_eq!(waiting.values().next().unwrap().1, QuotaExceeded::Mesh);
         assert!(publish(&mut published, vec![change(Kind::HttpRoute, "a", 0, 1000)]).is_empty(), "one that there is");
         let pods = (0..5).map(|name| change(Kind::Workload, "a", name, 10)).collect();
         assert_eq!(publish(&mut published, pods).len(), 3);

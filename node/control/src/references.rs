@@ -16,7 +16,7 @@ pub(super) struct References {
     /// The permitted references of each object.
     of: HashMap<ObjectRef, Vec<ObjectRef>>,
     /// All references, permitted or not, of the objects that have a cross-namespace reference.
-    abroad: HashMap<ObjectRef, Vec<ObjectRef>>,
+    cross_namespace: HashMap<ObjectRef, Vec<ObjectRef>>,
     grants: HashMap<ObjectRef, ReferenceGrant>,
     /// The reference count of each target.
     to: HashMap<ObjectRef, usize>,
@@ -42,8 +42,8 @@ impl References {
         let by_name = |target: &ObjectRef| TARGETS.contains(&target.kind);
         let now: Vec<ObjectRef> = now.into_iter().flat_map(Object::refers_to).filter(by_name).collect();
         match now.iter().any(|target| target.namespace != object.namespace) {
-            true => drop(self.abroad.insert(object.clone(), now.clone())),
-            false => drop(self.abroad.remove(object)),
+            true => drop(self.cross_namespace.insert(object.clone(), now.clone())),
+            false => drop(self.cross_namespace.remove(object)),
         }
         self.count(object, now);
     }
@@ -55,7 +55,7 @@ impl References {
             _ => drop(self.grants.remove(grant)),
         }
         let concerned = |targets: &[ObjectRef]| targets.iter().any(|target| target.namespace == grant.namespace);
-        let concerned = self.abroad.iter().filter(|(_, targets)| concerned(targets));
+        let concerned = self.cross_namespace.iter().filter(|(_, targets)| concerned(targets));
         let concerned: Vec<_> = concerned.map(|(object, targets)| (object.clone(), targets.clone())).collect();
         concerned.into_iter().for_each(|(object, targets)| self.count(&object, targets));
     }
@@ -98,22 +98,22 @@ impl References {
     }
 
     /// Queues a target that may have changed for fetching, if it is referenced.
-    pub(super) fn look(&mut self, target: &ObjectRef) {
+    pub(super) fn refetch(&mut self, target: &ObjectRef) {
         if self.has(target) {
             self.waiting.insert(target.clone());
         }
     }
 
     /// Marks a target as deleted and fetches it again, so that a replacement takes over without a gap.
-    pub(super) fn lose(&mut self, target: &ObjectRef) {
+    pub(super) fn mark_deleted(&mut self, target: &ObjectRef) {
         if self.has(target) {
             self.lost.insert(target.clone());
-            self.look(target);
+            self.refetch(target);
         }
     }
 
     /// Marks a target as existing.
-    pub(super) fn find(&mut self, target: &ObjectRef) {
+    pub(super) fn mark_found(&mut self, target: &ObjectRef) {
         self.lost.remove(target);
     }
 
@@ -122,7 +122,7 @@ impl References {
         self.lost.contains(target)
     }
 
-    /// The next target to fetch. Report the result with [`References::got`] or [`References::failed`]. A target is
+    /// The next target to fetch. Report the result with [`References::fetched`] or [`References::failed`]. A target is
     /// never fetched twice at once, because an old response could overtake a new one.
     pub(super) fn next(&mut self) -> Option<ObjectRef> {
         let next = self.due()?.clone();
@@ -141,14 +141,14 @@ impl References {
     }
 
     /// Records that a target was fetched or does not exist.
-    pub(super) fn got(&mut self, target: &ObjectRef) {
+    pub(super) fn fetched(&mut self, target: &ObjectRef) {
         self.underway.remove(target);
     }
 
     /// Queues a target again after a failed fetch.
     pub(super) fn failed(&mut self, target: &ObjectRef) {
-        self.got(target);
-        self.look(target);
+        self.fetched(target);
+        self.refetch(target);
     }
 
     /// Takes the targets that can be dropped.
@@ -218,11 +218,11 @@ mod tests {
         let mut references = References::default();
         references.refer(&web, Some(&gateway));
         let own = references.next().unwrap();
-        references.look(&own);
+        references.refetch(&own);
         assert_eq!((references.next(), references.is_complete()), (None, false));
-        references.got(&own);
+        references.fetched(&own);
         assert_eq!((references.next(), references.next()), (Some(own.clone()), None));
-        references.got(&own);
+        references.fetched(&own);
         assert!(references.is_complete());
     }
 
@@ -233,15 +233,15 @@ mod tests {
         let mut references = References::default();
         references.count(&gateway, vec![secret(0)]);
         assert_eq!(references.next(), Some(secret(0)));
-        references.look(&secret(0));
+        references.refetch(&secret(0));
         assert!(!references.is_waiting() && !references.is_complete(), "it is being got");
-        references.got(&secret(0));
+        references.fetched(&secret(0));
         assert!(references.is_waiting());
 
         references.count(&gateway, (0..=References::AT_ONCE).map(secret).collect());
         assert_eq!(std::iter::from_fn(|| references.next()).count(), References::AT_ONCE);
         assert!(!references.is_waiting(), "there is no room");
-        references.got(&secret(3));
+        references.fetched(&secret(3));
         assert!(references.is_waiting());
     }
 }

@@ -8,7 +8,7 @@ use meshgate_api::Batch;
 use meshgate_core::compile::{Allocations, Compiled, Compiler};
 use meshgate_core::intent::{Finding, ObjectRef};
 use meshgate_core::replica::first_rev;
-use meshgate_core::snapshot::{Gateway, GatewayAddress, HeadId, Key, Kind, Resource};
+use meshgate_core::snapshot::{Gateway, GatewayAddress, Key, Kind, Resource, SnapshotId};
 use meshgate_identity::{PASSWORDS, Seal};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_wire::{Snapshot, decode};
@@ -19,52 +19,52 @@ use super::elect::Term;
 use super::private_keys::PrivateKeys;
 use super::publish::{Publisher, Resources};
 use super::source::Source;
-use super::{Desk, ReadNow, ReconcileConfig, passwords};
-use crate::last_good::Kept;
-use crate::status_store::{Book, Entry};
+use super::{LeaderState, ReadNow, ReconcileConfig, passwords};
+use crate::last_good::LastGood;
+use crate::status_store::{PassRecord, StatusStore};
 
 /// Pause after an error.
 pub(super) const AFTER_FAULT: Duration = Duration::from_millis(200);
 
 /// How long to wait for changes before checking for requests, the end of the term and a drain.
-const LOOK_AROUND: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Interval of full reads, which retry an unreadable source and pick up changes that inotify missed.
-const READ_AGAIN: Duration = Duration::from_secs(5);
+const RESCAN_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a new leader may take to discover the older peers that the previous leader published for.
-const HEAR_ALL: Duration = Duration::from_secs(10);
+const DISCOVERY_TIME: Duration = Duration::from_secs(10);
 
 /// Leads until the term ends or the process drains.
 ///
 /// # Errors
 /// The source cannot be opened or signing fails. No partial state was published.
-pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut Desk, drain: &Drain) -> anyhow::Result<()> {
+pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState, drain: &Drain) -> anyhow::Result<()> {
     let signer = (config.signer)(term.epoch).context("cannot create the leader's signing key")?;
-    desk.book.begin(term.epoch, term.since_ms);
+    desk.store.begin(term.epoch, term.since_ms);
     let mut source = config.source.open()?;
     *desk.waker.lock() = Some(source.wake());
     catch_up(config, term);
-    let mut trouble = Trouble::default();
-    let Some(mut batch) = first(config, term, &desk.book, source.as_mut(), &mut trouble, drain) else {
+    let mut trouble = LastReadError::default();
+    let Some(mut batch) = first(config, term, &desk.store, source.as_mut(), &mut trouble, drain) else {
         source.leave(Batch::default());
         return Ok(());
     };
     let held = config.replica.held();
     let rev = first_rev(held.0, config.replica.newest(), desk.last_rev);
-    let allocations = earlier(held_allocations(&held.1), source.allocations());
-    let kept = Kept::first(&mut batch, &held.1);
-    let older_until = was_for_older_peers(&held.1).then(|| Instant::now() + HEAR_ALL);
-    let publisher = Publisher::new(&config.mesh_id, signer.as_ref(), HeadId { epoch: term.epoch, rev }, held);
-    let mut session = Session {
+    let allocations = merge_allocations(held_allocations(&held.1), source.allocations());
+    let kept = LastGood::from_first_read(&mut batch, &held.1);
+    let older_until = was_for_older_peers(&held.1).then(|| Instant::now() + DISCOVERY_TIME);
+    let publisher = Publisher::new(&config.mesh_id, signer.as_ref(), SnapshotId { epoch: term.epoch, rev }, held);
+    let mut session = LeaderSession {
         config,
         term,
-        book: &desk.book,
+        store: &desk.store,
         publisher,
         compiler: Compiler::new(config.settings.clone(), allocations),
         private_keys: PrivateKeys::default(),
         first: true,
-        kept,
+        last_good: kept,
         older_until,
         older_because: None,
         pending: Resources::new(),
@@ -83,13 +83,13 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut Desk, drain
 fn first(
     config: &ReconcileConfig,
     term: &Term,
-    book: &Book,
+    book: &StatusStore,
     source: &mut dyn Source,
-    trouble: &mut Trouble,
+    trouble: &mut LastReadError,
     drain: &Drain,
 ) -> Option<Batch> {
     while term.holds() && drain.phase() < Phase::Draining {
-        match source.first(LOOK_AROUND) {
+        match source.first(POLL_INTERVAL) {
             Ok(Some(batch)) => return Some(batch),
             Ok(None) => {}
             Err(error) => {
@@ -102,11 +102,11 @@ fn first(
 
 /// The last error in reading the source; empty after a successful read.
 #[derive(Default)]
-struct Trouble(String);
+struct LastReadError(String);
 
-impl Trouble {
+impl LastReadError {
     /// Reports a read error unless it is a repeat, then pauses, because the cause may persist.
-    fn unreadable(&mut self, config: &ReconcileConfig, book: &Book, error: &anyhow::Error) -> String {
+    fn unreadable(&mut self, config: &ReconcileConfig, book: &StatusStore, error: &anyhow::Error) -> String {
         let error = format!("{error:#}");
         if self.0 != error {
             self.0.clone_from(&error);
@@ -119,23 +119,23 @@ impl Trouble {
 }
 
 /// How long this peer's own replica may take to apply what was published.
-const APPLY_WITHIN: Duration = Duration::from_secs(2);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks that this peer's own replica applies the commits. If it applied a late head of the old leader between the
 /// start of the term and the first commit, it cannot, and the session must restart.
-struct Progress {
-    head: HeadId,
+struct ReplicaProgress {
+    head: SnapshotId,
     since: Instant,
 }
 
-impl Progress {
+impl ReplicaProgress {
     fn check(&mut self, publisher: &Publisher<'_>, config: &ReconcileConfig) -> anyhow::Result<()> {
         let (published, held) = (publisher.head(), config.replica.head());
         if held >= published || held != self.head {
-            *self = Progress { head: held, since: Instant::now() };
+            *self = ReplicaProgress { head: held, since: Instant::now() };
         }
         anyhow::ensure!(
-            held >= published || self.since.elapsed() < APPLY_WITHIN,
+            held >= published || self.since.elapsed() < APPLY_TIMEOUT,
             "this peer's replica is at {held} and did not apply {published}; restarting the leader session from there"
         );
         Ok(())
@@ -157,26 +157,26 @@ fn catch_up(config: &ReconcileConfig, term: &Term) {
     }
 }
 
-struct Session<'a> {
+struct LeaderSession<'a> {
     config: &'a ReconcileConfig,
     term: &'a Term,
-    book: &'a Book,
+    store: &'a StatusStore,
     publisher: Publisher<'a>,
     compiler: Compiler,
     private_keys: PrivateKeys,
     first: bool,
-    kept: Kept,
+    last_good: LastGood,
     /// Until this instant, there may be older peers that gossip has not reported yet.
     older_until: Option<Instant>,
-    /// The result of [`Session::older_peers`] that was last logged.
+    /// The result of [`LeaderSession::older_peers`] that was last logged.
     older_because: Option<&'static str>,
     /// Compiled resources that are not yet published because publishing failed.
     pending: Resources,
     last_rev: &'a mut u64,
-    trouble: Trouble,
+    trouble: LastReadError,
 }
 
-impl Session<'_> {
+impl LeaderSession<'_> {
     fn follow(
         &mut self,
         source: &mut dyn Source,
@@ -184,20 +184,20 @@ impl Session<'_> {
         drain: &Drain,
     ) -> anyhow::Result<()> {
         let mut read_last = Instant::now();
-        let mut replica = Progress { head: self.publisher.head(), since: Instant::now() };
+        let mut replica = ReplicaProgress { head: self.publisher.head(), since: Instant::now() };
         // After a CA rotation the term continues in a new session, whose first head is signed under the new CA.
         while self.term.holds() && drain.phase() < Phase::Draining && !self.publisher.outdated() {
-            let changed = source.wait(LOOK_AROUND)?;
+            let changed = source.wait(POLL_INTERVAL)?;
             let read_at = Instant::now();
             replica.check(&self.publisher, self.config)?;
             let mut asked = Vec::new();
             while let Ok(request) = requests.try_recv() {
                 asked.push(request);
             }
-            let batch = if !asked.is_empty() || read_last.elapsed() >= READ_AGAIN {
+            let batch = if !asked.is_empty() || read_last.elapsed() >= RESCAN_INTERVAL {
                 read_last = read_at;
                 source.read(!asked.is_empty())
-            } else if changed || self.mind_older_peers() {
+            } else if changed || self.update_older_peers() {
                 source.read_changes()
             } else {
                 continue;
@@ -205,7 +205,7 @@ impl Session<'_> {
             // An unreadable source is never treated as empty: the published configuration stays.
             let outcome = match batch {
                 Ok(batch) => self.pass(source, batch, read_at).map_err(|error| format!("{error:#}")),
-                Err(error) => Err(self.trouble.unreadable(self.config, self.book, &error)),
+                Err(error) => Err(self.trouble.unreadable(self.config, self.store, &error)),
             };
             let ended = outcome.is_err() && !self.term.holds();
             for request in asked {
@@ -224,16 +224,16 @@ impl Session<'_> {
     fn pass(&mut self, source: &dyn Source, batch: Batch, read_at: Instant) -> anyhow::Result<()> {
         self.trouble.0.clear();
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
-        let freed = self.kept.free(&refused, &mut changes);
-        let other_peers = self.mind_older_peers();
+        let freed = self.last_good.release(&refused, &mut changes);
+        let other_peers = self.update_older_peers();
         let quiet = changes.is_empty() && keys.is_empty() && freed.is_empty() && !self.first && !other_peers;
         let (gone, appeared): (Vec<_>, Vec<_>) = changes.iter().partition(|(_, object)| object.is_none());
         let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
         let (gone, appeared) = (name(gone), name(appeared));
         let Compiled { mut resources, findings, statuses } = self.compiler.apply_all(changes, refusals);
         // A peer that applies a certificate requests its key, so the key must be stored first.
-        self.private_keys.hand_out(&self.config.keys, keys, &resources);
-        self.kept.complete(&mut resources, self.publisher.snapshot());
+        self.private_keys.update_store(&self.config.keys, keys, &resources);
+        self.last_good.restore_attachments(&mut resources, self.publisher.snapshot());
         let compiled = self.compiler.resources();
         resources.extend(freed.into_iter().map(|key| (compiled.get(&key).cloned(), key)).map(|(now, key)| (key, now)));
         passwords::seal(&mut resources, self.seal().as_ref());
@@ -253,7 +253,7 @@ impl Session<'_> {
         let fault = published.as_ref().err().filter(|_| self.term.holds());
         let mut unsent: Vec<Finding> = self.publisher.refused().collect();
         source.locate(&mut unsent);
-        let new = self.book.enter(Entry {
+        let new = self.store.enter(PassRecord {
             head: self.publisher.head(),
             read_at,
             unpublished: fault.map(|error| format!("{error:#}")),
@@ -277,7 +277,7 @@ impl Session<'_> {
         let reasons = [
             (self.config.replica.has_older_peers(), "a peer of an older version is in the mesh"),
             (
-                self.kept.is_for_older_peers(),
+                self.last_good.is_for_older_peers(),
                 "a rejected Ingress is served in its last known good version; fix or delete it",
             ),
             (self.older_until.is_some_and(|until| Instant::now() < until), "the previous leader published this format"),
@@ -286,7 +286,7 @@ impl Session<'_> {
     }
 
     /// Tells the compiler whether there are older peers. Returns whether that requires a new pass.
-    fn mind_older_peers(&mut self) -> bool {
+    fn update_older_peers(&mut self) -> bool {
         let why = self.older_peers();
         if std::mem::replace(&mut self.older_because, why) != why {
             match why {
@@ -313,7 +313,7 @@ impl Session<'_> {
         mut moved: BTreeSet<ObjectRef>,
     ) -> Vec<(ObjectRef, Vec<Finding>)> {
         moved.retain(|object| findings.binary_search_by(|(known, _)| known.cmp(object)).is_err());
-        let book = self.book.reader();
+        let book = self.store.reader();
         for object in moved {
             let Some(mut found) = book.compiled(&object) else { continue };
             found.iter_mut().for_each(|finding| finding.origin.clear());
@@ -327,7 +327,7 @@ impl Session<'_> {
     fn read(self) -> Batch {
         let (mut changes, refusals) = self.compiler.into_objects();
         // The next term reconstructs the objects that are still rejected then.
-        changes.retain(|(object, _)| !self.kept.is_recalled(object));
+        changes.retain(|(object, _)| !self.last_good.is_recalled(object));
         Batch { changes, keys: self.private_keys.into_changes(), refusals, ..Batch::default() }
     }
 
@@ -355,7 +355,7 @@ impl Session<'_> {
     /// Deletions for resources that an earlier leader published and that are no longer in the source.
     fn left_over(&self) -> Vec<(Key, Option<Resource>)> {
         let compiled = self.compiler.resources();
-        let held = |key: &Key| compiled.contains_key(key) || self.kept.has(key);
+        let held = |key: &Key| compiled.contains_key(key) || self.last_good.has(key);
         let published = self.publisher.snapshot().iter();
         published.filter(|(key, _)| !held(key)).map(|(key, _)| (key.clone(), None)).collect()
     }
@@ -363,7 +363,7 @@ impl Session<'_> {
 
 /// Merges earlier address allocations. Those recovered from the source (`shown`) fill in for an empty disk. Others can
 /// write to the source, so they never take an address or port that the local snapshot (`held`) gives to a Gateway.
-fn earlier(held: Allocations, shown: Allocations) -> Allocations {
+fn merge_allocations(held: Allocations, shown: Allocations) -> Allocations {
     let (mut numbers, mut fixed, mut ports) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for address in held.values() {
         match address {
@@ -428,6 +428,6 @@ mod tests {
             (key("web"), node(&[9])),
         ]);
         let expected = Allocations::from([(key("new"), node(&[20_001])), (key("web"), node(&[23_584]))]);
-        assert_eq!(earlier(held, shown), expected);
+        assert_eq!(merge_allocations(held, shown), expected);
     }
 }

@@ -136,7 +136,7 @@ struct WatchedDirectory {
 
 impl WatchedDirectory {
     /// Keeps only the private keys of Secrets with a permitted reference. Others are reread from the files when needed.
-    fn spare(&mut self, mut batch: Batch) -> Batch {
+    fn keep_referenced_keys(&mut self, mut batch: Batch) -> Batch {
         for (object, now) in &batch.changes {
             self.references.refer(object, now.as_ref());
         }
@@ -155,7 +155,7 @@ impl WatchedDirectory {
 impl Source for WatchedDirectory {
     fn first(&mut self, _within: Duration) -> anyhow::Result<Option<Batch>> {
         let batch = self.directory.read()?;
-        Ok(Some(self.spare(batch)))
+        Ok(Some(self.keep_referenced_keys(batch)))
     }
 
     fn wait(&mut self, timeout: Duration) -> anyhow::Result<bool> {
@@ -164,12 +164,12 @@ impl Source for WatchedDirectory {
 
     fn read_changes(&mut self) -> anyhow::Result<Batch> {
         let batch = self.directory.read_changes(&self.watcher.take())?;
-        Ok(self.spare(batch))
+        Ok(self.keep_referenced_keys(batch))
     }
 
     fn read(&mut self, _asked: bool) -> anyhow::Result<Batch> {
         let batch = self.directory.read()?;
-        Ok(self.spare(batch))
+        Ok(self.keep_referenced_keys(batch))
     }
 
     fn locate(&self, findings: &mut [Finding]) {

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use meshgate_core::compile::ObjectStatus;
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
-use meshgate_core::snapshot::{HeadId, Key, Kind};
+use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -19,19 +19,19 @@ const UNPUBLISHED: &str = "MG0503";
 
 /// The last change of a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Changed {
+pub struct ChangeStamp {
     /// The head that brought the change.
-    pub head: HeadId,
+    pub head: SnapshotId,
     /// When the leader saw the source change.
     pub read_at: Instant,
 }
 
 #[derive(Debug, Default)]
-struct Pages {
+struct Contents {
     epoch: u64,
     since_ms: u64,
-    head: HeadId,
-    begun: Option<Changed>,
+    head: SnapshotId,
+    begun: Option<ChangeStamp>,
     objects: HashSet<ObjectRef>,
     /// The compiler's findings by object. No list is empty.
     compiled: BTreeMap<ObjectRef, Vec<Finding>>,
@@ -40,42 +40,42 @@ struct Pages {
     /// Findings about resources that cannot be published.
     refused: Vec<Finding>,
     /// The finding that the source cannot be read, or that publishing failed.
-    complaint: Option<Finding>,
+    source_error: Option<Finding>,
     statuses: HashMap<ObjectRef, Arc<ObjectStatus>>,
     /// Objects whose status changed since they were last taken; `None` if there is no subscriber.
-    status_news: Option<BTreeSet<ObjectRef>>,
+    changed_statuses: Option<BTreeSet<ObjectRef>>,
     /// Whether the last pass failed to publish, so that no head reflects it.
     unpublished: bool,
-    changed: HashMap<Key, Changed>,
-    changed_last: Option<Changed>,
+    changed: HashMap<Key, ChangeStamp>,
+    changed_last: Option<ChangeStamp>,
 }
 
-impl Pages {
+impl Contents {
     /// The findings that are not indexed by object. There are usually few.
     fn others(&self) -> impl Iterator<Item = &Finding> {
-        self.source.iter().chain(&self.refused).chain(&self.complaint)
+        self.source.iter().chain(&self.refused).chain(&self.source_error)
     }
 }
 
 /// Write access to the status store. Only the leader session has it.
 #[derive(Debug, Default)]
-pub struct Book {
-    pages: Arc<RwLock<Pages>>,
-    news: watch::Sender<()>,
+pub struct StatusStore {
+    contents: Arc<RwLock<Contents>>,
+    updates: watch::Sender<()>,
 }
 
 /// Read access to the status store.
 #[derive(Clone, Debug)]
-pub struct BookReader {
-    pages: Arc<RwLock<Pages>>,
-    news: watch::Receiver<()>,
+pub struct StatusReader {
+    contents: Arc<RwLock<Contents>>,
+    updates: watch::Receiver<()>,
 }
 
 /// The result of one pass over the source.
 #[derive(Debug)]
-pub struct Entry {
+pub struct PassRecord {
     /// The head published, or the last one if nothing changed.
-    pub head: HeadId,
+    pub head: SnapshotId,
     /// When the pass began.
     pub read_at: Instant,
     /// Why publishing failed. If set, `head` does not reflect this pass.
@@ -96,17 +96,17 @@ pub struct Entry {
     pub statuses: Vec<(ObjectRef, Option<Arc<ObjectStatus>>)>,
 }
 
-impl Book {
+impl StatusStore {
     /// Creates a reader.
-    pub fn reader(&self) -> BookReader {
-        BookReader { pages: Arc::clone(&self.pages), news: self.news.subscribe() }
+    pub fn reader(&self) -> StatusReader {
+        StatusReader { contents: Arc::clone(&self.contents), updates: self.updates.subscribe() }
     }
 
     /// Clears the store for a new term.
     pub fn begin(&self, epoch: u64, since_ms: u64) {
-        let mut pages = self.pages.write();
-        let status_news = pages.status_news.is_some().then(BTreeSet::new);
-        *pages = Pages { epoch, since_ms, status_news, ..Pages::default() };
+        let mut pages = self.contents.write();
+        let status_news = pages.changed_statuses.is_some().then(BTreeSet::new);
+        *pages = Contents { epoch, since_ms, changed_statuses: status_news, ..Contents::default() };
     }
 
     /// Records that the source cannot be read. The next pass clears the finding.
@@ -121,13 +121,13 @@ impl Book {
             ),
             origin: source.to_owned(),
         };
-        self.pages.write().complaint = Some(finding);
+        self.contents.write().source_error = Some(finding);
     }
 
     /// Records a pass. Returns the findings that are new, ignoring changes of location.
-    pub fn enter(&self, entry: Entry) -> Vec<Finding> {
-        let changed = Changed { head: entry.head, read_at: entry.read_at };
-        let mut pages = self.pages.write();
+    pub fn enter(&self, entry: PassRecord) -> Vec<Finding> {
+        let changed = ChangeStamp { head: entry.head, read_at: entry.read_at };
+        let mut pages = self.contents.write();
         pages.head = entry.head;
         if entry.unpublished.is_none() {
             pages.begun.get_or_insert(changed);
@@ -142,7 +142,7 @@ impl Book {
         }
         pages.objects.extend(entry.appeared);
         pages.unpublished = entry.unpublished.is_some();
-        if let Some(news) = &mut pages.status_news {
+        if let Some(news) = &mut pages.changed_statuses {
             news.extend(entry.statuses.iter().map(|(object, _)| object.clone()));
             news.extend(entry.keys.iter().filter_map(object));
         }
@@ -159,8 +159,8 @@ impl Book {
             pages.changed.insert(key, changed);
         }
         let mut new = Vec::new();
-        let before = std::mem::replace(&mut pages.complaint, entry.unpublished.as_deref().map(unpublished));
-        note_new(before.as_slice(), pages.complaint.as_slice(), &mut new);
+        let before = std::mem::replace(&mut pages.source_error, entry.unpublished.as_deref().map(unpublished));
+        note_new(before.as_slice(), pages.source_error.as_slice(), &mut new);
         for (object, findings) in entry.compiled {
             let before = pages.compiled.remove(&object).unwrap_or_default();
             note_new(&before, &findings, &mut new);
@@ -175,7 +175,7 @@ impl Book {
         let before = std::mem::replace(&mut pages.refused, entry.refused);
         note_new(&before, &pages.refused, &mut new);
         drop(pages);
-        self.news.send_replace(());
+        self.updates.send_replace(());
         new
     }
 }
@@ -200,9 +200,9 @@ fn note_new(before: &[Finding], now: &[Finding], new: &mut Vec<Finding>) {
     new.extend(now.iter().filter(|finding| !known.contains(&news(finding))).cloned());
 }
 
-impl BookReader {
-    fn read<T>(&self, with: impl FnOnce(&Pages) -> T) -> T {
-        with(&self.pages.read())
+impl StatusReader {
+    fn read<T>(&self, with: impl FnOnce(&Contents) -> T) -> T {
+        with(&self.contents.read())
     }
 
     /// Epoch of the term and when it began (Unix time in milliseconds).
@@ -211,7 +211,7 @@ impl BookReader {
     }
 
     /// The head published last.
-    pub fn head(&self) -> HeadId {
+    pub fn head(&self) -> SnapshotId {
         self.read(|pages| pages.head)
     }
 
@@ -260,18 +260,18 @@ impl BookReader {
         self.read(|pages| pages.statuses.iter().map(|(object, status)| (object.clone(), Arc::clone(status))).collect())
     }
 
-    /// Starts collecting changes for [`BookReader::take_status_news`]. The receiver is notified after every pass. All
+    /// Starts collecting changes for [`StatusReader::take_status_news`]. The receiver is notified after every pass. All
     /// readers share the set, so only one may take from it.
     pub fn follow_statuses(&self) -> watch::Receiver<()> {
-        let mut pages = self.pages.write();
-        pages.status_news.get_or_insert_default();
-        self.news.clone()
+        let mut pages = self.contents.write();
+        pages.changed_statuses.get_or_insert_default();
+        self.updates.clone()
     }
 
     /// Takes the objects whose status or resource changed since the last call.
     pub fn take_status_news(&self) -> BTreeSet<ObjectRef> {
-        let mut pages = self.pages.write();
-        pages.status_news.as_mut().map(std::mem::take).unwrap_or_default()
+        let mut pages = self.contents.write();
+        pages.changed_statuses.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Whether the store has a published pass of this epoch.
@@ -280,7 +280,7 @@ impl BookReader {
     }
 
     /// The last change of a resource; `None` while publishing fails.
-    pub fn published(&self, key: &Key) -> Option<Changed> {
+    pub fn published(&self, key: &Key) -> Option<ChangeStamp> {
         self.read(|pages| pages.changed.get(key).copied().or(pages.begun).filter(|_| !pages.unpublished))
     }
 
@@ -294,7 +294,7 @@ impl BookReader {
 
     /// The last change of the object's resource, or the term's first commit if it has not changed since. `None` before
     /// that commit.
-    pub fn changed(&self, object: &ObjectRef) -> Option<Changed> {
+    pub fn changed(&self, object: &ObjectRef) -> Option<ChangeStamp> {
         self.read(|pages| {
             let key = resource_key(object);
             key.and_then(|key| pages.changed.get(&key).copied()).or(pages.begun)
@@ -302,7 +302,7 @@ impl BookReader {
     }
 
     /// The last change of any resource.
-    pub fn changed_last(&self) -> Option<Changed> {
+    pub fn changed_last(&self) -> Option<ChangeStamp> {
         self.read(|pages| pages.changed_last.or(pages.begun))
     }
 }

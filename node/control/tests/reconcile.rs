@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meshgate_api::Batch;
-use meshgate_control::elect::{self, Candidate, KnownEpochs};
+use meshgate_control::elect::{self, FileCandidate, KnownEpochs};
 use meshgate_control::source::SourceConfig;
 use meshgate_control::{LeaderHandle, ReconcileConfig, ReplicaView, start};
 use meshgate_core::compile::Settings;
 use meshgate_core::intent::{ObjectKind, ObjectRef};
-use meshgate_core::snapshot::{HeadId, Key, Kind, Resource};
+use meshgate_core::snapshot::{Key, Kind, Resource, SnapshotId};
 use meshgate_identity::{InstanceId, KeyStore};
 use meshgate_runtime::drain::{self, DrainControl, Phase};
-use meshgate_wire::{Commit, Ed25519Signer, HeadSigner, Snapshot, decode};
+use meshgate_wire::{Commit, Ed25519Signer, HeaderSigner, Snapshot, decode};
 use tokio::sync::{mpsc, watch};
 
 const SERVICE: &str = "\
@@ -60,16 +60,16 @@ spec:
 
 /// Stands for the replica: applies commits, in order, to a snapshot.
 #[derive(Clone, Default)]
-struct Applied(Arc<Mutex<(HeadId, Snapshot)>>, Arc<AtomicBool>);
+struct Applied(Arc<Mutex<(SnapshotId, Snapshot)>>, Arc<AtomicBool>);
 
 impl ReplicaView for Applied {
-    fn held(&self) -> (HeadId, Snapshot) {
+    fn held(&self) -> (SnapshotId, Snapshot) {
         self.0.lock().unwrap().clone()
     }
-    fn head(&self) -> HeadId {
+    fn head(&self) -> SnapshotId {
         self.0.lock().unwrap().0
     }
-    fn newest(&self) -> HeadId {
+    fn newest(&self) -> SnapshotId {
         self.head()
     }
     fn has_older_peers(&self) -> bool {
@@ -107,7 +107,7 @@ struct Running {
 /// Signs until it is told not to.
 struct Moody(Ed25519Signer, Arc<AtomicBool>);
 
-impl HeadSigner for Moody {
+impl HeaderSigner for Moody {
     fn certificate(&self) -> &[u8] {
         self.0.certificate()
     }
@@ -124,7 +124,7 @@ fn moody_reconciler(folder: &Path, instance: u64, applied: &Applied, refuses: &A
     let refuses = Arc::clone(refuses);
     let (control, drain) = drain::channel();
     let (terms_sender, terms) = watch::channel(None);
-    let candidate = Candidate {
+    let candidate = FileCandidate {
         run: folder.join("run"),
         node: "node-a".into(),
         instance: InstanceId(instance),
@@ -194,7 +194,7 @@ async fn an_edit_becomes_a_commit_and_bad_input_changes_nothing() {
     let applied = Applied::default();
     let mut running = reconciler(folder.path(), 1, &applied);
     let first = running.next(&applied).await;
-    assert_eq!(first.head.id(), HeadId { epoch: 1, rev: 1 });
+    assert_eq!(first.head.id(), SnapshotId { epoch: 1, rev: 1 });
     assert_eq!(applied.generation(Kind::HttpRoute, "cart"), Some(1));
 
     write(folder.path(), "route", &route("/basket"));
@@ -239,7 +239,7 @@ async fn a_takeover_goes_on_from_what_was_published() {
     fs::remove_file(folder.path().join("source/service.yaml")).unwrap();
     let mut second = reconciler(folder.path(), 2, &applied);
     let takeover = second.next(&applied).await;
-    assert_eq!(takeover.head.id(), HeadId { epoch: 2, rev: 3 }, "a new epoch, the next rev");
+    assert_eq!(takeover.head.id(), SnapshotId { epoch: 2, rev: 3 }, "a new epoch, the next rev");
     let keys: Vec<String> = takeover.changes.iter().map(|change| change.key.to_string()).collect();
     assert!(keys.contains(&"Service shop/cart".to_owned()), "what went meanwhile is deleted: {keys:?}");
     assert!(!keys.iter().any(|key| key.starts_with("Gateway")), "what did not change does not travel: {keys:?}");

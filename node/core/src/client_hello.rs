@@ -1,12 +1,15 @@
 //! Extracts the SNI from a TLS ClientHello (RFC 8446 4.1.2, RFC 6066 3) without terminating TLS. The message may span
 //! several records (RFC 8446 5.1). Only the parts that lead to the name are validated.
 
+#[doc(hidden)]
+pub use crate::compat::client_hello::*;
+
 /// The maximum size of a ClientHello in bytes: several times what current clients send.
 pub const MAX_HELLO: usize = 16 * 1024;
 
 /// The result of scanning the first bytes of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Hello {
+pub enum HelloScan {
     /// The server name in lower case; empty if the client sent none.
     Name(String),
     /// The message is incomplete. Try again once at least this many bytes have arrived in total.
@@ -23,34 +26,34 @@ const SERVER_NAME: u16 = 0;
 const HOST_NAME: u8 = 0;
 
 /// Scans all bytes received so far for the server name.
-pub fn read(bytes: &[u8]) -> Hello {
+pub fn read(bytes: &[u8]) -> HelloScan {
     let mut message = Vec::new();
     let mut rest = bytes;
     loop {
         if let Some(length) = length(&message)
             && let Some(whole) = message.get(MESSAGE_HEADER..MESSAGE_HEADER + length)
         {
-            return name(whole).map_or(Hello::Not, Hello::Name);
+            return name(whole).map_or(HelloScan::Not, HelloScan::Name);
         }
         let consumed = bytes.len() - rest.len();
         if rest.first().is_some_and(|kind| *kind != HANDSHAKE) || consumed > MAX_HELLO {
-            return Hello::Not;
+            return HelloScan::Not;
         }
         let Some((header, after)) = rest.split_at_checked(RECORD_HEADER) else {
-            return Hello::More(consumed + RECORD_HEADER);
+            return HelloScan::More(consumed + RECORD_HEADER);
         };
-        let [_, 3, _, high, low] = header else { return Hello::Not };
+        let [_, 3, _, high, low] = header else { return HelloScan::Not };
         let length = usize::from(u16::from_be_bytes([*high, *low]));
         // Empty handshake records are forbidden (RFC 8446 5.1).
         if length == 0 || consumed + length > MAX_HELLO {
-            return Hello::Not;
+            return HelloScan::Not;
         }
         let Some((content, next)) = after.split_at_checked(length) else {
-            return Hello::More(consumed + RECORD_HEADER + length);
+            return HelloScan::More(consumed + RECORD_HEADER + length);
         };
         message.extend_from_slice(content);
         if message.first() != Some(&CLIENT_HELLO) || self::length(&message).is_some_and(|length| length > MAX_HELLO) {
-            return Hello::Not;
+            return HelloScan::Not;
         }
         rest = next;
     }
@@ -145,10 +148,10 @@ mod tests {
         for (name, expected) in [(Some("Shop.Example"), "shop.example"), (None, "")] {
             for size in [1, 3, 4, 5, 700, 16_000] {
                 let bytes = records(&message(name), size);
-                assert_eq!(read(&bytes), Hello::Name(expected.into()), "records of {size}");
+                assert_eq!(read(&bytes), HelloScan::Name(expected.into()), "records of {size}");
                 let mut have = 0;
                 let mut looks = 0;
-                while let Hello::More(need) = read(&bytes[..have]) {
+                while let HelloScan::More(need) = read(&bytes[..have]) {
                     assert!(need > have && need <= bytes.len(), "{need} of {}", bytes.len());
                     have = need;
                     looks += 1;
@@ -161,12 +164,12 @@ mod tests {
     #[test]
     fn what_is_not_tls_or_too_long_is_told() {
         for bytes in [&b"GET / HTTP/1.1\r\n"[..], &[21, 3, 3, 0, 2, 2, 40], &[22, 2, 0, 0, 9], &[22, 3, 1, 0, 0]] {
-            assert_eq!(read(bytes), Hello::Not, "{bytes:?}");
+            assert_eq!(read(bytes), HelloScan::Not, "{bytes:?}");
         }
-        assert_eq!(read(&[22, 3, 1, 0, 4, 2, 0, 0, 0]), Hello::Not, "another message");
-        assert_eq!(read(&[22, 3, 1, 0, 4, 1, 0xff, 0, 0]), Hello::Not, "a message of 16 MB");
-        assert_eq!(read(&[22, 3, 1, 0x7f, 0]), Hello::Not, "a record of 32 kB");
-        assert_eq!(read(&[]), Hello::More(5));
+        assert_eq!(read(&[22, 3, 1, 0, 4, 2, 0, 0, 0]), HelloScan::Not, "another message");
+        assert_eq!(read(&[22, 3, 1, 0, 4, 1, 0xff, 0, 0]), HelloScan::Not, "a message of 16 MB");
+        assert_eq!(read(&[22, 3, 1, 0x7f, 0]), HelloScan::Not, "a record of 32 kB");
+        assert_eq!(read(&[]), HelloScan::More(5));
     }
 
     proptest! {

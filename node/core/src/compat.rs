@@ -1,9 +1,12 @@
-//! Released items that are no longer used, retained so that code which names them still compiles.
+//! Aliases and stand-ins that keep the public paths of the first release compiling. New code does not use them, and
+//! `node/tests/released_api` fails to build without them.
+
+#![allow(missing_docs)]
 
 use http::request;
 
 use crate::snapshot::Key;
-use crate::table::{Beside, Table};
+use crate::table::{RuleExtension, Table};
 
 /// Memory prefetch hints. They have no effect.
 pub mod prefetch {
@@ -94,8 +97,58 @@ impl Table {
     pub fn foresee(&self, _gateway: &Key, _port: u16, _request: &request::Parts) {}
 }
 
-impl Beside {
+impl RuleExtension {
     /// Does nothing: the slot needs no prefetch hint.
     #[doc(hidden)]
     pub fn prefetch(&self) {}
+}
+
+pub mod balance {
+    pub use crate::balance::PickRequest as Asked;
+}
+
+pub mod client_hello {
+    pub use crate::client_hello::HelloScan as Hello;
+}
+
+pub mod compile {
+    pub use crate::compile::{
+        RejectionChange as Refused, Routability as Reach, ServiceRequirements as Asks, restore_certificates as recall,
+    };
+}
+
+pub mod expression {
+    pub use crate::route_regex::{Groups, RegexCache as Expressions, RegexContext as Place, RouteRegex as Expression};
+}
+
+pub mod intent {
+    pub use crate::intent::{
+        BasicAuthOptions as PasswordsFrom, ExternalAuthOptions as AuthFrom, ObjectRejection as Refusal,
+        RestoredEffects as Recalled, UpstreamTlsOptions as PodTls,
+    };
+}
+
+pub mod replica {
+    pub use crate::replica::{
+        AppliedState as Held, CrashOutcome as Death, LeaseAction as Attempt, LeaseRecord as Record,
+        OfferRejection as Refusal, OfferVerdict as Verdict, ReplicaAction as Next, ReplicaEvent as Event,
+        ResourceFingerprint as Pair, SILENCE_TIMEOUT as SILENCE, STALL_TIMEOUT as PATIENCE, SlotDecision as Turn,
+        SnapshotSlots as Turns, SourceBackoff as Troubles, SourceDecision as Stay, SyncEnd as End, SyncStep as After,
+        compare_offer as judge,
+    };
+}
+
+pub mod session {
+    pub use crate::session::SessionToken as Session;
+}
+
+pub mod snapshot {
+    pub use crate::snapshot::{SnapshotHeader as Head, SnapshotId as HeadId};
+}
+
+pub mod table {
+    pub use crate::table::{
+        HeldResource as Held, Layer4Match as Met, Locality as Place, Mismatch as Lack, PodSet as Population,
+        PolicyVerdict as Verdict, RouteExplanation as Explained, RuleExtension as Beside,
+    };
 }

@@ -3,7 +3,7 @@
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
-use crate::expression::Expression;
+use crate::route_regex::RouteRegex;
 use crate::sanitize::Refused;
 use crate::sanitize::path::{assembled, rewritten};
 use crate::snapshot::{HeaderModifier, PathRewrite, Redirect, Rewrite};
@@ -17,7 +17,7 @@ pub use cors::{allow_origin, preflight};
 pub use sign_in::{VARIABLES, sign_in};
 
 /// The rejection for a path whose captured groups would escape the rewrite template.
-const LEAVES_REWRITE: Refused =
+const ESCAPES_REWRITE: Refused =
     Refused { status: StatusCode::BAD_REQUEST, reason: "path_leaves_rewrite", close: false };
 
 /// How a request's path was matched.
@@ -28,7 +28,7 @@ pub enum MatchedPath<'a> {
     /// By this prefix.
     Prefix(&'a str),
     /// By this regex.
-    Regex(&'a Expression),
+    Regex(&'a RouteRegex),
 }
 
 /// The request data needed to build a redirect.
@@ -83,14 +83,14 @@ pub fn redirect_location(redirect: &Redirect, context: &RedirectContext<'_>) -> 
 /// none matched, and an error if the captured groups would escape a template.
 fn rewrite_path(rewrite: &PathRewrite, path: &str, matched: MatchedPath<'_>) -> Result<Option<String>, Refused> {
     let is_dots = |segment: &str| matches!(segment, "." | "..");
-    let within = |template: &str| assembled(&filled(template, path, matched)).ok_or(LEAVES_REWRITE);
+    let within = |template: &str| assembled(&expand_template(template, path, matched)).ok_or(ESCAPES_REWRITE);
     match rewrite {
         PathRewrite::Full(full) => Ok(Some(rewritten(full))),
         // The template may have dot segments of its own. Any that remain without those came from the client.
         PathRewrite::Template(template) if template.split('/').any(is_dots) => {
             let without: Vec<&str> = template.split('/').filter(|segment| !is_dots(segment)).collect();
             within(&without.join("/"))?;
-            Ok(Some(rewritten(&filled(template, path, matched))))
+            Ok(Some(rewritten(&expand_template(template, path, matched))))
         }
         PathRewrite::Template(template) => within(template).map(Some),
         PathRewrite::Prefix(replacement) => Ok(replace_prefix(replacement, path, matched)),
@@ -110,7 +110,7 @@ fn replace_prefix(replacement: &str, path: &str, matched: MatchedPath<'_>) -> Op
 
 /// Replaces `$1` to `$9` in a template with the regex's capture groups in `path`. Missing groups are empty. Any other
 /// `$` is literal.
-fn filled(template: &str, path: &str, matched: MatchedPath<'_>) -> String {
+fn expand_template(template: &str, path: &str, matched: MatchedPath<'_>) -> String {
     let groups = match matched {
         MatchedPath::Regex(regex) => Some(regex.groups(path)),
         MatchedPath::Exact | MatchedPath::Prefix(_) => None,
@@ -183,7 +183,7 @@ pub fn apply_rewrite(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::expression::{Expressions, Place};
+    use crate::route_regex::{RegexCache, RegexContext};
     use crate::snapshot::{BackendTarget, Filter};
 
     const REDIRECT: Redirect = Redirect {
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_template_is_filled_and_normalised() {
-        let regex = Expressions::default().compile("/App(/|$)(.*)", Place::PathPrefix).expect("it parses");
+        let regex = RegexCache::default().compile("/App(/|$)(.*)", RegexContext::PathPrefix).expect("it parses");
         let cases = [
             ("/$2", "/app/x/y", "/x/y"),
             ("/$2", "/APP", "/"),
@@ -349,11 +349,11 @@ mod tests {
 
     #[test]
     fn a_clients_dots_are_told_from_those_of_the_template() {
-        let regex = Expressions::default().compile("/api(.*)", Place::PathPrefix).expect("it parses");
+        let regex = RegexCache::default().compile("/api(.*)", RegexContext::PathPrefix).expect("it parses");
         let template = PathRewrite::Template("/a/../public/$1".into());
         let new = |path| rewrite_path(&template, path, MatchedPath::Regex(&regex));
         assert_eq!(new("/apix"), Ok(Some("/public/x".into())));
-        assert_eq!(new("/api../secret"), Err(LEAVES_REWRITE));
+        assert_eq!(new("/api../secret"), Err(ESCAPES_REWRITE));
     }
 
     #[test]

@@ -23,12 +23,14 @@ mod policy;
 mod references;
 mod secret;
 
-pub use finding::{Finding, Refusal, Severity};
+#[doc(hidden)]
+pub use crate::compat::intent::*;
+pub use finding::{Finding, ObjectRejection, Severity};
 pub use gateway::{ClientValidation, Frontend, Infrastructure, ListenerSet, RequestedAddress};
 pub use grant::{GrantFrom, GrantTo, ReferenceGrant};
 pub use ingress::{
-    AuthFrom, Canary, HttpsRedirect, Ingress, IngressOptions, IngressPath, IngressPathType, IngressTls, PasswordsFrom,
-    PodTls, Recalled,
+    BasicAuthOptions, Canary, ExternalAuthOptions, HttpsRedirect, Ingress, IngressOptions, IngressPath,
+    IngressPathType, IngressTls, RestoredEffects, UpstreamTlsOptions,
 };
 pub use kind::ObjectKind;
 pub use mesh::Pod;

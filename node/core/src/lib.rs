@@ -16,16 +16,16 @@ pub mod collections;
 #[doc(hidden)]
 mod compat;
 pub mod compile;
-pub mod expression;
 pub mod filter;
 pub mod htpasswd;
 pub mod intent;
 pub mod limit;
 pub mod replica;
+pub mod route_regex;
 pub mod sanitize;
 pub mod session;
 pub mod snapshot;
 pub mod table;
 
 #[doc(hidden)]
-pub use compat::prefetch;
+pub use compat::{expression, prefetch};

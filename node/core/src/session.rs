@@ -1,7 +1,7 @@
 //! Session persistence (GEP-1619): a client returns to the endpoint that first served it.
 //!
 //! Peers store no session state. The client sends a token, in a cookie or header, that records its endpoint and start
-//! time: a [`Session`]. The proxy seals the token with a key that all peers share, so any peer can read it and nobody
+//! time: a [`SessionToken`]. The proxy seals the token with a key that all peers share, so any peer can read it and nobody
 //! else can read or forge one.
 
 use std::net::SocketAddr;
@@ -14,6 +14,9 @@ use crate::filter::modifiable;
 use crate::snapshot::{Backend, BackendTarget, Key, Kind, SameSite, SessionPersistence};
 use crate::table::{Endpoint, Table};
 
+#[doc(hidden)]
+pub use crate::compat::session::*;
+
 /// The key of the resource that identifies the token sealing key. That resource is a certificate without a chain.
 pub fn sealing_key() -> Key {
     Key::new(Kind::Certificate, "", "session-tokens")
@@ -21,7 +24,7 @@ pub fn sealing_key() -> Key {
 
 /// The contents of a session token. Times are Unix times in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Session {
+pub struct SessionToken {
     backend: u64,
     /// [`Endpoint::id`] of the session's endpoint.
     pub endpoint: u64,
@@ -29,11 +32,11 @@ pub struct Session {
     seen: u32,
 }
 
-impl Session {
+impl SessionToken {
     /// Starts a session with an endpoint of a backend at `now`.
     pub fn at(backend: &BackendTarget, endpoint: &Endpoint, now: u64) -> Self {
         let now = u32::try_from(now).unwrap_or(u32::MAX);
-        Session { backend: backend_id(backend), endpoint: endpoint.id, began: now, seen: now }
+        SessionToken { backend: backend_id(backend), endpoint: endpoint.id, began: now, seen: now }
     }
 
     /// Encodes the token for sealing.
@@ -47,7 +50,7 @@ impl Session {
         let (backend, rest) = bytes.split_first_chunk()?;
         let (endpoint, rest) = rest.split_first_chunk()?;
         let (began, seen) = rest.split_first_chunk()?;
-        Some(Session {
+        Some(SessionToken {
             backend: u64::from_be_bytes(*backend),
             endpoint: u64::from_be_bytes(*endpoint),
             began: u32::from_be_bytes(*began),
@@ -79,7 +82,7 @@ impl SessionPersistence {
     }
 
     /// Whether a session is still valid at `now`.
-    pub fn holds(&self, session: &Session, now: u64) -> bool {
+    pub fn holds(&self, session: &SessionToken, now: u64) -> bool {
         let within = |since: u32, limit: Option<Duration>| {
             limit.is_none_or(|limit| Duration::from_secs(now.saturating_sub(since.into())) < limit)
         };
@@ -88,16 +91,16 @@ impl SessionPersistence {
 
     /// The token to send to a client that presented `known` and was served by `here`; `None` if its token needs no
     /// update.
-    pub fn renewal(&self, known: Option<Session>, here: Session) -> Option<Session> {
-        let same = |known: &Session| (known.backend, known.endpoint) == (here.backend, here.endpoint);
+    pub fn renewal(&self, known: Option<SessionToken>, here: SessionToken) -> Option<SessionToken> {
+        let same = |known: &SessionToken| (known.backend, known.endpoint) == (here.backend, here.endpoint);
         let Some(known) = known.filter(same) else { return Some(here) };
         let idled = self.idle_timeout.is_some() && known.seen != here.seen;
         // Clients without a cookie jar often echo the last response, so a header token is always sent.
-        (idled || self.cookie.is_none()).then_some(Session { began: known.began, ..here })
+        (idled || self.cookie.is_none()).then_some(SessionToken { began: known.began, ..here })
     }
 
     /// Adds a session token to the response headers.
-    pub fn tell(&self, session: &Session, token: &str, tls: bool, headers: &mut HeaderMap) {
+    pub fn tell(&self, session: &SessionToken, token: &str, tls: bool, headers: &mut HeaderMap) {
         let Some(cookie) = &self.cookie else {
             if let (Some(name), Ok(value)) = (modifiable(&self.name), HeaderValue::from_str(token)) {
                 headers.insert(name, value);
@@ -160,24 +163,24 @@ mod tests {
     use super::*;
     use crate::snapshot::SessionCookie;
 
-    const HERE: Session = Session { backend: 1, endpoint: 2, began: 1_000, seen: 1_000 };
+    const HERE: SessionToken = SessionToken { backend: 1, endpoint: 2, began: 1_000, seen: 1_000 };
 
     fn cookie(permanent: bool) -> SessionPersistence {
         let cookie = Some(SessionCookie { path: "/".into(), permanent, ..SessionCookie::default() });
         SessionPersistence { name: "s".into(), cookie, ..SessionPersistence::default() }
     }
 
-    fn at(seen: u32) -> Session {
-        Session { began: seen, seen, ..HERE }
+    fn at(seen: u32) -> SessionToken {
+        SessionToken { began: seen, seen, ..HERE }
     }
 
     #[test]
     fn sessions_survive_the_way_through_bytes_and_others_are_none() {
-        let session = Session { seen: 1_060, ..HERE };
+        let session = SessionToken { seen: 1_060, ..HERE };
         let bytes = session.to_bytes();
-        assert_eq!(Session::from_bytes(&bytes), Some(session));
-        assert_eq!(Session::from_bytes(&bytes[1..]), None);
-        assert_eq!(Session::from_bytes(&[bytes, vec![0]].concat()), None);
+        assert_eq!(SessionToken::from_bytes(&bytes), Some(session));
+        assert_eq!(SessionToken::from_bytes(&bytes[1..]), None);
+        assert_eq!(SessionToken::from_bytes(&[bytes, vec![0]].concat()), None);
     }
 
     #[test]
@@ -198,7 +201,7 @@ mod tests {
             SessionPersistence { absolute_timeout: minute, ..cookie(false) },
             SessionPersistence { idle_timeout: minute, ..cookie(false) },
         );
-        let busy = Session { seen: 1_050, ..HERE };
+        let busy = SessionToken { seen: 1_050, ..HERE };
         assert!(aging.holds(&busy, 1_059) && !aging.holds(&busy, 1_060));
         assert!(idle.holds(&busy, 1_109) && !idle.holds(&busy, 1_110));
         assert!(cookie(false).holds(&busy, u64::MAX) && aging.holds(&busy, 0), "a peer's clock may be behind");
@@ -210,17 +213,17 @@ mod tests {
         let idle = SessionPersistence { idle_timeout: Some(Duration::from_secs(60)), ..cookie(false) };
         assert_eq!(plain.renewal(None, at(1_010)), Some(at(1_010)));
         assert_eq!(plain.renewal(Some(HERE), at(1_010)), None);
-        let went_on = Some(Session { seen: 1_010, ..HERE });
+        let went_on = Some(SessionToken { seen: 1_010, ..HERE });
         assert_eq!(idle.renewal(Some(HERE), at(1_010)), went_on);
         assert_eq!(idle.renewal(went_on, at(1_010)), None);
         assert_eq!(header.renewal(Some(HERE), at(1_010)), went_on);
-        let elsewhere = Session { endpoint: 3, ..at(1_010) };
+        let elsewhere = SessionToken { endpoint: 3, ..at(1_010) };
         assert_eq!(idle.renewal(Some(HERE), elsewhere), Some(elsewhere), "a new session begins there");
     }
 
     #[test]
     fn cookies_have_the_attributes_that_keep_them_safe() {
-        let told = |persistence: &SessionPersistence, session: &Session, tls| {
+        let told = |persistence: &SessionPersistence, session: &SessionToken, tls| {
             let mut headers = HeaderMap::new();
             headers.append(SET_COOKIE, HeaderValue::from_static("backend=1"));
             persistence.tell(session, "T", tls, &mut headers);
@@ -228,7 +231,7 @@ mod tests {
         };
         assert_eq!(told(&cookie(false), &HERE, false), "s=T; Path=/; HttpOnly; SameSite=Lax");
         let permanent = SessionPersistence { absolute_timeout: Some(Duration::from_secs(300)), ..cookie(true) };
-        let later = Session { seen: 1_100, ..HERE };
+        let later = SessionToken { seen: 1_100, ..HERE };
         assert_eq!(told(&permanent, &later, true), "s=T; Path=/; HttpOnly; SameSite=Lax; Secure; Max-Age=200");
         let own = SessionCookie {
             path: "/a".into(),

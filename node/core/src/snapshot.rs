@@ -21,6 +21,8 @@ mod route;
 mod tls;
 mod tls_host;
 
+#[doc(hidden)]
+pub use crate::compat::snapshot::*;
 pub use access::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};
@@ -71,14 +73,14 @@ impl fmt::Debug for Digest {
 
 /// A point in the history of a mesh: epoch first, then rev. Ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
-pub struct HeadId {
+pub struct SnapshotId {
     /// Increases with every leadership term.
     pub epoch: u64,
     /// Increases with every commit and is never reset within a mesh.
     pub rev: u64,
 }
 
-impl fmt::Display for HeadId {
+impl fmt::Display for SnapshotId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.epoch, self.rev)
     }
@@ -86,11 +88,11 @@ impl fmt::Display for HeadId {
 
 /// The snapshot header that a leader signs. Its digests cover the whole state at one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct SnapshotHeader {
     /// The mesh it belongs to.
     pub mesh_id: String,
     /// Its epoch and revision.
-    pub id: HeadId,
+    pub id: SnapshotId,
     /// Digest of every resource under [`Root::Routes`].
     pub routes_root: Digest,
     /// Digest of every resource under [`Root::Endpoints`].

@@ -30,9 +30,9 @@ use std::path::Path;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use meshgate_core::filter::{RedirectContext, apply_request, redirect, redirect_location};
-use meshgate_core::session::{Session, endpoint_id};
-use meshgate_core::snapshot::{BackendTarget, HeadId, Key, Kind};
-use meshgate_core::table::{Decision, Endpoint, Held, Matched, Met, RequestHead, RouteLine, Table};
+use meshgate_core::session::{SessionToken, endpoint_id};
+use meshgate_core::snapshot::{BackendTarget, Key, Kind, SnapshotId};
+use meshgate_core::table::{Decision, Endpoint, HeldResource, Layer4Match, Matched, RequestHead, RouteLine, Table};
 
 use parse::key;
 
@@ -40,7 +40,7 @@ use parse::key;
 #[derive(Default)]
 struct State {
     table: Table,
-    held: Vec<Held>,
+    held: Vec<HeldResource>,
     rev: u64,
 }
 
@@ -104,7 +104,7 @@ impl State {
     fn apply(&mut self, text: &str) {
         self.rev += 1;
         let changes = parse::resources(text);
-        (self.table, self.held) = self.table.update(HeadId { epoch: 1, rev: self.rev }, &changes);
+        (self.table, self.held) = self.table.update(SnapshotId { epoch: 1, rev: self.rev }, &changes);
     }
 
     fn answer(&self, line: &str, out: &mut String) {
@@ -202,17 +202,17 @@ fn place(text: &str) -> (Key, u16) {
 }
 
 /// `NS/SERVICE:PORT,POD`.
-fn session_of(text: &str) -> Session {
+fn session_of(text: &str) -> SessionToken {
     let (service, pod) = text.split_once(',').unwrap();
     let (service, port) = service.split_once(':').unwrap();
     let backend = BackendTarget::Service { service: key(Kind::Service, service), port: port.parse().unwrap() };
     let address = ([192, 0, 2, 1], 80).into();
     let id = endpoint_id(Some(pod), address);
-    Session::at(&backend, &Endpoint { address, node: None, pod: None, id, state: Default::default() }, 0)
+    SessionToken::at(&backend, &Endpoint { address, node: None, pod: None, id, state: Default::default() }, 0)
 }
 
-fn met_shown(met: Option<Met<'_>>) -> String {
-    let Some(Met { listener, route }) = met else { return "no listener".into() };
+fn met_shown(met: Option<Layer4Match<'_>>) -> String {
+    let Some(Layer4Match { listener, route }) = met else { return "no listener".into() };
     let Some(route) = route else { return format!("no route by {}", listener.name) };
     format!("{} by {}{}", route.route, listener.name, targets(&route))
 }

@@ -17,7 +17,7 @@ mod update;
 use std::cell::Cell;
 
 use meshgate_core::filter::MatchedPath;
-use meshgate_core::snapshot::{HeadId, Key};
+use meshgate_core::snapshot::{Key, SnapshotId};
 use meshgate_core::table::{Decision, RequestHead, Table, Tried};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -70,7 +70,7 @@ fn the_table_decides_as_the_specification_says() {
     let mut runner = TestRunner::new(Config { cases: 256, source_file: Some(file!()), ..Config::default() });
     let asked = vec((gateway_keys(), requests()), 40);
     let result = runner.run(&(world(), asked), |(resources, asked)| {
-        let (table, held) = Table::build(HeadId::default(), &resources);
+        let (table, held) = Table::build(SnapshotId::default(), &resources);
         prop_assert!(held.is_empty(), "{:?}", held);
         for (gateway, request) in &asked {
             // Try the request as generated, and on a matching connection: with the host as SNI on a TLS listener.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use http::{HeaderMap, Method};
 use meshgate_core::snapshot::{
-    Attachment, Certificate, ClientValidation, ClientValidationMode, Gateway, GatewayAddress, HeadId, HostPattern,
-    HttpMatch, Key, Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule, Timeouts, TlsHost,
+    Attachment, Certificate, ClientValidation, ClientValidationMode, Gateway, GatewayAddress, HostPattern, HttpMatch,
+    Key, Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule, SnapshotId, Timeouts, TlsHost,
     TlsVersions,
 };
 use meshgate_core::table::{Change, Decision, Listening, RequestHead, Table};
@@ -74,7 +74,7 @@ fn table(listeners: Vec<Listener>, routes: Vec<(Key, Arc<Resource>)>) -> Table {
     let gateway = Gateway { generation: 1, address, listeners, tls_hosts: false, client_certificate, parameters };
     let mut all = routes;
     all.push((gateway_key(), Arc::new(Resource::Gateway(gateway))));
-    let (table, held) = Table::build(HeadId::default(), all.iter().map(|(key, resource)| (key, resource)));
+    let (table, held) = Table::build(SnapshotId::default(), all.iter().map(|(key, resource)| (key, resource)));
     assert!(held.is_empty(), "{held:?}");
     table
 }
@@ -219,7 +219,7 @@ fn of_class() -> Table {
     let (address, listeners) = (GatewayAddress::Loopback(1), vec![TlsHost::listener()]);
     let gateway = Gateway { generation: 1, address, listeners, tls_hosts: true, client_certificate, parameters };
     let routed = table(Vec::new(), vec![route(TlsHost::LISTENER, &ROUTED)]);
-    routed.update(HeadId::default(), &[(gateway_key(), Some(Arc::new(Resource::Gateway(gateway))))]).0
+    routed.update(SnapshotId::default(), &[(gateway_key(), Some(Arc::new(Resource::Gateway(gateway))))]).0
 }
 
 /// The TLS hosts among resources as the listeners of a Gateway of the Gateway API; the one route is on them all.
@@ -238,7 +238,7 @@ proptest! {
     ) {
         let (mut hosts, mut resources) = (of_class(), BTreeMap::new());
         for changes in steps {
-            hosts = hosts.update(HeadId::default(), &changes).0;
+            hosts = hosts.update(SnapshotId::default(), &changes).0;
             resources.extend(changes);
             let listeners = as_listeners(&resources);
             let referred = listeners.iter().flat_map(|listener| &listener.certificates);
@@ -265,7 +265,7 @@ proptest! {
         let (mut table, mut before) = (of_class(), Arc::<Listening>::default());
         let (mut listeners, mut hashes, mut keys) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
         for changes in steps {
-            table = table.update(HeadId::default(), &changes).0;
+            table = table.update(SnapshotId::default(), &changes).0;
             let now = table.listening();
             unlike(&before, now).keys().for_each(|name| drop(listeners.remove(name)));
             listeners.extend(unlike(now, &before));
@@ -287,8 +287,8 @@ fn one_more_tls_host_is_all_that_differs() {
         let key = TlsHost::key(&gateway_key(), "n1", &HostPattern::Exact(format!("h{number}.test")));
         (key, Some(Arc::new(Resource::TlsHost(TlsHost { certificates: Vec::new() }))))
     };
-    let (before, _) = of_class().update(HeadId::default(), &Vec::from_iter((0..1000).map(host)));
-    let (now, _) = before.update(HeadId::default(), &[host(1000)]);
+    let (before, _) = of_class().update(SnapshotId::default(), &Vec::from_iter((0..1000).map(host)));
+    let (now, _) = before.update(SnapshotId::default(), &[host(1000)]);
     assert_eq!(now.listening().listeners_unlike(before.listening()).len(), 1);
     assert_eq!(before.listening().listeners_unlike(now.listening()).len(), 0);
 }

@@ -11,7 +11,7 @@ use meshgate_proto::admin::{
 };
 use tonic::transport::{Channel, Endpoint};
 
-use super::client::Ask;
+use super::client::ProbeRequest;
 use super::fleet::Node;
 
 /// The timeout of one call.
@@ -48,7 +48,7 @@ impl Admin {
 
     /// Whether the peer reports that it is ready.
     pub async fn ready(&self) -> bool {
-        let ask = Ask::get(self.node.at(self.ports.metrics), self.node.name, "/readyz");
+        let ask = ProbeRequest::get(self.node.at(self.ports.metrics), self.node.name, "/readyz");
         matches!(tokio::time::timeout(TIMEOUT, ask.send()).await, Ok(Ok(answer)) if answer.status.is_success())
     }
 

@@ -9,12 +9,12 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, date_time_ymd
 use rustls_pki_types::CertificateDer;
 
 /// Allowance for clock skew.
-const BEFORE: Duration = Duration::from_secs(3600);
+const CLOCK_SKEW: Duration = Duration::from_secs(3600);
 /// The certificate's lifetime, which is longer than any run of the demo.
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// A self-signed certificate (EC P-256) with its key.
-pub struct Fresh {
+pub struct SelfSigned {
     /// The certificate.
     pub der: CertificateDer<'static>,
     /// The certificate, as curl's `--cacert` takes it.
@@ -23,7 +23,7 @@ pub struct Fresh {
     pub key_pem: String,
 }
 
-impl Fresh {
+impl SelfSigned {
     /// Generates a certificate for `names`. The first name is also its subject.
     ///
     /// # Errors
@@ -35,10 +35,14 @@ impl Fresh {
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, *names.first().context("a certificate needs a name")?);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
-        params.not_before = date_time_ymd(1970, 1, 1) + now.saturating_sub(BEFORE);
+        params.not_before = date_time_ymd(1970, 1, 1) + now.saturating_sub(CLOCK_SKEW);
         params.not_after = date_time_ymd(1970, 1, 1) + now + LIFETIME;
         let certificate = params.self_signed(&key)?;
-        Ok(Fresh { der: certificate.der().clone(), certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+        Ok(SelfSigned {
+            der: certificate.der().clone(),
+            certificate_pem: certificate.pem(),
+            key_pem: key.serialize_pem(),
+        })
     }
 
     /// A Secret of type `kubernetes.io/tls` that holds both, as YAML.
@@ -58,23 +62,23 @@ mod tests {
 
     #[test]
     fn is_valid_now_and_names_its_hosts() {
-        let fresh = Fresh::new(&["shop.example", "*.shop.example"]).unwrap();
+        let fresh = SelfSigned::new(&["shop.example", "*.shop.example"]).unwrap();
         let (_, parsed) = x509_parser::parse_x509_certificate(&fresh.der).unwrap();
         assert!(parsed.validity().is_valid());
         assert_eq!(parsed.subject().to_string(), "CN=shop.example");
         let names = parsed.subject_alternative_name().unwrap().unwrap().value.general_names.len();
         assert_eq!(names, 2);
-        assert!(Fresh::new(&[]).is_err());
+        assert!(SelfSigned::new(&[]).is_err());
     }
 
     #[test]
     fn two_are_never_the_same() {
-        assert_ne!(Fresh::new(&["a.example"]).unwrap().key_pem, Fresh::new(&["a.example"]).unwrap().key_pem);
+        assert_ne!(SelfSigned::new(&["a.example"]).unwrap().key_pem, SelfSigned::new(&["a.example"]).unwrap().key_pem);
     }
 
     #[test]
     fn the_secret_is_yaml_that_holds_both_halves() {
-        let fresh = Fresh::new(&["shop.example"]).unwrap();
+        let fresh = SelfSigned::new(&["shop.example"]).unwrap();
         let value: serde_json::Value = serde_saphyr::from_str(&fresh.secret("edge", "shop-tls")).unwrap();
         assert_eq!(value["metadata"]["namespace"], "edge");
         let half =

@@ -34,7 +34,7 @@ pub enum Transport {
 
 /// A request to send.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct ProbeRequest {
     /// Where to connect.
     pub address: SocketAddr,
     /// `Host`, and the server name in TLS.
@@ -47,10 +47,16 @@ pub struct Ask {
     pub transport: Transport,
 }
 
-impl Ask {
+impl ProbeRequest {
     /// A plain GET.
     pub fn get(address: SocketAddr, host: &str, path: &str) -> Self {
-        Ask { address, host: host.to_owned(), path: path.to_owned(), headers: Vec::new(), transport: Transport::Plain }
+        ProbeRequest {
+            address,
+            host: host.to_owned(),
+            path: path.to_owned(),
+            headers: Vec::new(),
+            transport: Transport::Plain,
+        }
     }
 
     /// With one more header.
@@ -68,7 +74,7 @@ impl Ask {
     }
 
     /// The URL for display: `shop.example/cart` or `https://shop.example/cart`.
-    pub fn shown(&self) -> String {
+    pub fn url(&self) -> String {
         let scheme = if matches!(self.transport, Transport::Tls(_)) { "https://" } else { "" };
         format!("{scheme}{}{}", self.host, self.path)
     }
@@ -77,7 +83,7 @@ impl Ask {
     ///
     /// # Errors
     /// The connection fails, the certificate is invalid, or the request times out.
-    pub async fn send(&self) -> anyhow::Result<Answer> {
+    pub async fn send(&self) -> anyhow::Result<ProbeResponse> {
         let start = Instant::now();
         let work = self.exchange();
         let mut answer = tokio::time::timeout(TIMEOUT, work)
@@ -87,7 +93,7 @@ impl Ask {
         Ok(answer)
     }
 
-    async fn exchange(&self) -> anyhow::Result<Answer> {
+    async fn exchange(&self) -> anyhow::Result<ProbeResponse> {
         let stream =
             TcpStream::connect(self.address).await.with_context(|| format!("cannot connect to {}", self.address))?;
         // An error here only costs latency.
@@ -108,14 +114,20 @@ impl Ask {
         }
     }
 
-    async fn http1(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> anyhow::Result<Answer> {
+    async fn http1(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> anyhow::Result<ProbeResponse> {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let request = self.request(&self.path, Some(&self.host))?;
         let exchange = async move { read(sender.send_request(request).await?).await };
         drive(connection, exchange).await
     }
 
-    async fn http2(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> anyhow::Result<Answer> {
+    async fn http2(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) -> anyhow::Result<ProbeResponse> {
         let (mut sender, connection) =
             hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
         let request = self.request(&format!("https://{}{}", self.host, self.path), None)?;
@@ -138,8 +150,8 @@ impl Ask {
 /// Drives the connection until the exchange is complete, so that no task outlives the request.
 async fn drive<E: std::error::Error + Send + Sync + 'static>(
     connection: impl Future<Output = Result<(), E>>,
-    exchange: impl Future<Output = anyhow::Result<Answer>>,
-) -> anyhow::Result<Answer> {
+    exchange: impl Future<Output = anyhow::Result<ProbeResponse>>,
+) -> anyhow::Result<ProbeResponse> {
     tokio::pin!(connection, exchange);
     tokio::select! {
         biased;
@@ -156,18 +168,18 @@ async fn drive<E: std::error::Error + Send + Sync + 'static>(
     }
 }
 
-async fn read(response: http::Response<hyper::body::Incoming>) -> anyhow::Result<Answer> {
+async fn read(response: http::Response<hyper::body::Incoming>) -> anyhow::Result<ProbeResponse> {
     let (head, body) = response.into_parts();
     let body = match Limited::new(body, MAX_BODY).collect().await {
         Ok(body) => body.to_bytes(),
         Err(error) => bail!("cannot read the body: {error}"),
     };
-    Ok(Answer { status: head.status, version: head.version, headers: head.headers, body, took: Duration::ZERO })
+    Ok(ProbeResponse { status: head.status, version: head.version, headers: head.headers, body, took: Duration::ZERO })
 }
 
 /// A complete response.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct ProbeResponse {
     /// Status.
     pub status: StatusCode,
     /// The HTTP version.
@@ -180,7 +192,7 @@ pub struct Answer {
     pub took: Duration,
 }
 
-impl Answer {
+impl ProbeResponse {
     /// A header as text; empty when absent.
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()

@@ -6,7 +6,7 @@ use hyper::service::service_fn;
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 
-use super::super::certificate::Fresh;
+use super::super::certificate::SelfSigned;
 use super::*;
 
 /// A server for one connection that echoes the request.
@@ -45,7 +45,7 @@ async fn server(tls: Option<ServerConfig>) -> SocketAddr {
     address
 }
 
-fn server_config(fresh: &Fresh) -> ServerConfig {
+fn server_config(fresh: &SelfSigned) -> ServerConfig {
     use rustls_pki_types::pem::PemObject;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let key = rustls_pki_types::PrivateKeyDer::from_pem_slice(fresh.key_pem.as_bytes()).unwrap();
@@ -62,7 +62,7 @@ fn server_config(fresh: &Fresh) -> ServerConfig {
 #[tokio::test]
 async fn plain_requests_carry_host_path_and_headers() {
     let address = server(None).await;
-    let answer = Ask::get(address, "shop.example", "/cart").header("x-a", "1").send().await.unwrap();
+    let answer = ProbeRequest::get(address, "shop.example", "/cart").header("x-a", "1").send().await.unwrap();
     assert_eq!((answer.status, answer.version), (StatusCode::OK, Version::HTTP_11));
     assert_eq!(answer.excerpt(), "shop.example/cart Some(\"1\")");
     assert_eq!(answer.via().unwrap().node, "node-a");
@@ -72,11 +72,11 @@ async fn plain_requests_carry_host_path_and_headers() {
 
 #[tokio::test]
 async fn tls_speaks_what_was_agreed() {
-    let fresh = Fresh::new(&["shop.example"]).unwrap();
+    let fresh = SelfSigned::new(&["shop.example"]).unwrap();
     for (alpn, version) in [(&b"http/1.1"[..], Version::HTTP_11), (b"h2", Version::HTTP_2)] {
         let address = server(Some(server_config(&fresh))).await;
         let config = trusting(&fresh.der, &[alpn]).unwrap();
-        let answer = Ask::get(address, "shop.example", "/x").tls(config).send().await.unwrap();
+        let answer = ProbeRequest::get(address, "shop.example", "/x").tls(config).send().await.unwrap();
         assert_eq!(answer.version, version);
         assert!(answer.excerpt().starts_with("shop.example/x"), "{}", answer.excerpt());
     }
@@ -84,10 +84,10 @@ async fn tls_speaks_what_was_agreed() {
 
 #[tokio::test]
 async fn another_certificate_is_refused() {
-    let fresh = Fresh::new(&["shop.example"]).unwrap();
+    let fresh = SelfSigned::new(&["shop.example"]).unwrap();
     let address = server(Some(server_config(&fresh))).await;
-    let config = trusting(&Fresh::new(&["shop.example"]).unwrap().der, &[b"h2"]).unwrap();
-    let error = Ask::get(address, "shop.example", "/").tls(config).send().await.unwrap_err();
+    let config = trusting(&SelfSigned::new(&["shop.example"]).unwrap().der, &[b"h2"]).unwrap();
+    let error = ProbeRequest::get(address, "shop.example", "/").tls(config).send().await.unwrap_err();
     assert!(format!("{error:#}").contains("TLS handshake"), "{error:#}");
 }
 
@@ -97,6 +97,6 @@ async fn a_closed_connection_is_an_error() {
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move { drop(listener.accept().await) });
     let start = Instant::now();
-    assert!(Ask::get(address, "a", "/").send().await.is_err());
+    assert!(ProbeRequest::get(address, "a", "/").send().await.is_err());
     assert!(start.elapsed() < TIMEOUT, "and at once");
 }

@@ -85,13 +85,13 @@ pub struct Counters {
 
 /// The running backends. They stop when this is dropped.
 #[derive(Debug)]
-pub struct Echoes {
+pub struct EchoBackends {
     counters: Arc<Counters>,
     tasks: JoinSet<()>,
     backends: Vec<Backend>,
 }
 
-impl Echoes {
+impl EchoBackends {
     /// Binds and starts all backends.
     ///
     /// # Errors
@@ -105,7 +105,7 @@ impl Echoes {
                 .with_context(|| format!("cannot start the echo backend {} on {}", backend.pod, backend.address))?;
             tasks.spawn(accept(listener, Arc::new(backend.clone()), Arc::clone(&counters)));
         }
-        Ok(Echoes { counters, tasks, backends })
+        Ok(EchoBackends { counters, tasks, backends })
     }
 
     /// The counters so far.
@@ -155,13 +155,13 @@ async fn serve(stream: TcpStream, from: SocketAddr, backend: Arc<Backend>, count
         if delay(request.uri().query()).is_some() {
             counters.slow.fetch_add(1, Ordering::Relaxed);
         }
-        answer(request, from, Arc::clone(&backend))
+        handle(request, from, Arc::clone(&backend))
     });
     // The peer may abort a connection, which is not an error here.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
-async fn answer(
+async fn handle(
     request: Request<Incoming>,
     from: SocketAddr,
     backend: Arc<Backend>,
@@ -223,14 +223,14 @@ mod tests {
 
     use super::*;
 
-    async fn echoes() -> (Echoes, SocketAddr) {
+    async fn echoes() -> (EchoBackends, SocketAddr) {
         // The kernel chooses the port, so that tests do not collide.
         let free = std::net::TcpListener::bind("127.9.9.9:0").unwrap();
         let address = free.local_addr().unwrap();
         drop(free);
         let backend =
             Backend { address, pod: "cart-1".into(), service: "edge/cart".into(), node: "node-i".into(), number: 9 };
-        (Echoes::start(vec![backend]).await.unwrap(), address)
+        (EchoBackends::start(vec![backend]).await.unwrap(), address)
     }
 
     /// Sends a request from an address, and reads to the end.
@@ -282,7 +282,7 @@ mod tests {
         let (_echoes, address) = echoes().await;
         let backend =
             Backend { address, pod: "cart-2".into(), service: "edge/cart".into(), node: "node-i".into(), number: 9 };
-        let message = format!("{:#}", Echoes::start(vec![backend]).await.unwrap_err());
+        let message = format!("{:#}", EchoBackends::start(vec![backend]).await.unwrap_err());
         assert!(message.contains("cart-2") && message.contains(&address.to_string()), "{message}");
     }
 

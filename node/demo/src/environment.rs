@@ -8,25 +8,25 @@ use futures_util::future::join_all;
 use meshgate_config::Ports;
 
 use super::admin::Admin;
-use super::certificate::Fresh;
-use super::echo::Echoes;
+use super::certificate::SelfSigned;
+use super::echo::EchoBackends;
 use super::fleet::{Fleet, NODES, tail};
 use super::layout::Layout;
 use super::{examples, manifest, preflight};
-use crate::listeners::Places;
+use crate::listeners::Listeners;
 
 /// How long the peers may take until all are ready.
-const READY: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the peers may then take to agree on one revision.
-const AGREE: Duration = Duration::from_secs(10);
+const AGREE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which conditions are polled.
 pub const POLL: Duration = Duration::from_millis(20);
 
 /// The running backends and peers.
 #[derive(Default)]
-pub struct Stage {
+pub struct Environment {
     /// The echo backends; none with the user's own directory.
-    pub echoes: Option<Echoes>,
+    pub echoes: Option<EchoBackends>,
     /// The peers.
     pub fleet: Option<Fleet>,
 }
@@ -36,12 +36,12 @@ pub struct Access {
     /// Admin APIs, in the order of the nodes.
     pub admins: Vec<Admin>,
     /// Where Gateways listen.
-    pub places: Places,
+    pub listeners: Listeners,
     /// The generated certificate, or `None` with the user's own directory.
-    pub fresh: Option<Fresh>,
+    pub certificate: Option<SelfSigned>,
 }
 
-impl Stage {
+impl Environment {
     /// Starts everything and waits until it serves.
     ///
     /// # Errors
@@ -52,14 +52,14 @@ impl Stage {
         let ports = Ports::default();
         preflight::check(&preflight::needs(ports, &manifest::ports(&documents)))?;
         if layout.own_source() {
-            self.echoes = Some(Echoes::start(manifest::backends(&documents)?).await?);
+            self.echoes = Some(EchoBackends::start(manifest::backends(&documents)?).await?);
         }
         layout.write_configs()?;
         let fleet = self.fleet.insert(Fleet::start(&binary()?, layout)?);
         let admins = NODES.into_iter().map(|node| Admin::new(node, ports)).collect::<anyhow::Result<Vec<_>>>()?;
         all_ready(&admins, fleet, layout).await?;
         let places = agreed(&admins).await?;
-        Ok(Access { admins, places, fresh })
+        Ok(Access { admins, listeners: places, certificate: fresh })
     }
 
     /// Stops everything and waits until it has exited.
@@ -86,8 +86,8 @@ async fn all_ready(admins: &[Admin], fleet: &Fleet, layout: &Layout) -> anyhow::
             return Ok(());
         }
         fleet.all_alive(layout)?;
-        if start.elapsed() > READY {
-            let mut message = format!("not ready after {} s:", READY.as_secs());
+        if start.elapsed() > READY_TIMEOUT {
+            let mut message = format!("not ready after {} s:", READY_TIMEOUT.as_secs());
             for (admin, _) in admins.iter().zip(ready).filter(|(_, ready)| !ready) {
                 let reason = match admin.status().await {
                     Ok(status) => status.not_ready_reason,
@@ -108,7 +108,7 @@ pub fn log_end(path: &Path) -> String {
 }
 
 /// Waits until all peers serve the same revision from the same leader, and returns their listener addresses.
-async fn agreed(admins: &[Admin]) -> anyhow::Result<Places> {
+async fn agreed(admins: &[Admin]) -> anyhow::Result<Listeners> {
     let start = Instant::now();
     loop {
         let all = join_all(admins.iter().map(Admin::status)).await;
@@ -123,9 +123,9 @@ async fn agreed(admins: &[Admin]) -> anyhow::Result<Places> {
                 .iter()
                 .zip(all)
                 .map(|(admin, status)| (admin.node(), status.map(|status| status.bound).unwrap_or_default()));
-            return Ok(Places::new(bounds.collect()));
+            return Ok(Listeners::new(bounds.collect()));
         }
-        if start.elapsed() > AGREE {
+        if start.elapsed() > AGREE_TIMEOUT {
             let said: Vec<String> = admins
                 .iter()
                 .zip(all)
@@ -143,7 +143,7 @@ async fn agreed(admins: &[Admin]) -> anyhow::Result<Places> {
                     Err(error) => format!("{error:#}"),
                 })
                 .collect();
-            bail!("the peers do not agree after {} s: {}", AGREE.as_secs(), said.join("; "));
+            bail!("the peers do not agree after {} s: {}", AGREE_TIMEOUT.as_secs(), said.join("; "));
         }
         tokio::time::sleep(POLL).await;
     }

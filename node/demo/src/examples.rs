@@ -4,7 +4,7 @@ use std::fs;
 
 use anyhow::Context;
 
-use super::certificate::Fresh;
+use super::certificate::SelfSigned;
 use super::layout::Layout;
 use super::manifest;
 
@@ -33,8 +33,8 @@ const FILES: [(&str, &str); 7] = [
 ///
 /// # Errors
 /// A file cannot be written.
-pub fn unpack(layout: &Layout) -> anyhow::Result<Fresh> {
-    let fresh = Fresh::new(&[TLS_HOST])?;
+pub fn unpack(layout: &Layout) -> anyhow::Result<SelfSigned> {
+    let fresh = SelfSigned::new(&[TLS_HOST])?;
     for (name, text) in FILES {
         let text = manifest::with_certificate(text, &fresh).with_context(|| format!("example {name}"))?;
         layout.put(name, &text)?;

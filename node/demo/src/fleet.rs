@@ -43,24 +43,24 @@ pub const NODES: [Node; 3] =
     [Node { name: "node-a", number: 1 }, Node { name: "node-b", number: 2 }, Node { name: "node-c", number: 3 }];
 
 /// How long requests in flight may continue when the demo stops.
-const CUT: Duration = Duration::from_secs(1);
+const GRACE: Duration = Duration::from_secs(1);
 /// How long a peer may take to exit before it is killed.
-const STOP: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a crashed peer is restarted, so that a crash loop does not use a whole core and the screen can show
 /// the crash.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// The length of a supervisor's command queue.
-const ORDERS: usize = 4;
+const COMMAND_QUEUE: usize = 4;
 /// How much of the end of a log is shown.
 const TAIL_BYTES: u64 = 4096;
 const TAIL_LINES: usize = 12;
 
 /// A command for a supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
-    /// Send SIGKILL. The peer stays down until [`Order::Start`].
+pub enum PeerCommand {
+    /// Send SIGKILL. The peer stays down until [`PeerCommand::Start`].
     Kill,
-    /// Send SIGTERM. The peer stays down until [`Order::Start`].
+    /// Send SIGTERM. The peer stays down until [`PeerCommand::Start`].
     Terminate,
     /// Restart the peer at once.
     Start,
@@ -83,7 +83,7 @@ pub struct Process {
 #[derive(Debug)]
 struct Peer {
     node: Node,
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<PeerCommand>,
     process: watch::Receiver<Process>,
 }
 
@@ -108,7 +108,7 @@ impl Fleet {
             let running = launch.start().with_context(|| format!("cannot start {}", node.name))?;
             let (publish, process) =
                 watch::channel(Process { pid: running.child.id(), started: Instant::now(), starts: 1, ended: None });
-            let (orders, inbox) = mpsc::channel(ORDERS);
+            let (orders, inbox) = mpsc::channel(COMMAND_QUEUE);
             supervisors.spawn(Supervisor { launch, publish, inbox, stop: stop.clone() }.run(running));
             peers.push(Peer { node, orders, process });
         }
@@ -128,11 +128,11 @@ impl Fleet {
     ///
     /// # Errors
     /// That takes longer than `limit`.
-    pub async fn order(&self, node: Node, order: Order, limit: Duration) -> anyhow::Result<Process> {
+    pub async fn command(&self, node: Node, order: PeerCommand, limit: Duration) -> anyhow::Result<Process> {
         let peer = self.peer(node)?;
         let mut process = peer.process.clone();
         peer.orders.send(order).await.context("the supervisor has stopped")?;
-        let wanted = order == Order::Start;
+        let wanted = order == PeerCommand::Start;
         let reached = process.wait_for(|process| process.pid.is_some() == wanted);
         let reached = tokio::time::timeout(limit, reached).await.with_context(|| {
             format!("{}: {} took longer than {limit:?}", node.name, if wanted { "starting" } else { "stopping" })
@@ -140,7 +140,7 @@ impl Fleet {
         Ok(reached.context("the supervisor has stopped")?.clone())
     }
 
-    /// Stops all peers with SIGTERM, and with SIGKILL after [`STOP`].
+    /// Stops all peers with SIGTERM, and with SIGKILL after [`STOP_TIMEOUT`].
     pub async fn stop(mut self) {
         self.stop.cancel();
         while self.supervisors.join_next().await.is_some() {}
@@ -192,7 +192,7 @@ impl Launch {
 struct Supervisor {
     launch: Launch,
     publish: watch::Sender<Process>,
-    inbox: mpsc::Receiver<Order>,
+    inbox: mpsc::Receiver<PeerCommand>,
     stop: CancellationToken,
 }
 
@@ -234,7 +234,7 @@ impl Supervisor {
         loop {
             tokio::select! {
                 status = process.child.wait() => {
-                    let ended = status.map_or_else(|error| error.to_string(), words);
+                    let ended = status.map_or_else(|error| error.to_string(), describe_exit);
                     self.publish.send_modify(|state| {
                         state.pid = None;
                         state.ended = Some(ended);
@@ -243,26 +243,26 @@ impl Supervisor {
                 }
                 () = self.stop.cancelled() => return None,
                 Some(order) = self.inbox.recv() => match order {
-                    Order::Kill => {
+                    PeerCommand::Kill => {
                         held = true;
                         signal(&process.child, Signal::KILL);
                     }
-                    Order::Terminate => {
+                    PeerCommand::Terminate => {
                         held = true;
                         signal(&process.child, Signal::TERM);
                     }
-                    Order::Start => {}
+                    PeerCommand::Start => {}
                 }
             }
         }
     }
 }
 
-/// Waits for the next [`Order::Start`].
-async fn started(inbox: &mut mpsc::Receiver<Order>) {
+/// Waits for the next [`PeerCommand::Start`].
+async fn started(inbox: &mut mpsc::Receiver<PeerCommand>) {
     loop {
         match inbox.recv().await {
-            Some(Order::Start) => return,
+            Some(PeerCommand::Start) => return,
             Some(_) => {}
             // The command channel is closed, so the demo is stopping.
             None => std::future::pending().await,
@@ -275,11 +275,11 @@ async fn started(inbox: &mut mpsc::Receiver<Order>) {
 async fn end(mut process: Running) {
     signal(&process.child, Signal::TERM);
     drop(process.alive);
-    if tokio::time::timeout(CUT, process.child.wait()).await.is_ok() {
+    if tokio::time::timeout(GRACE, process.child.wait()).await.is_ok() {
         return;
     }
     signal(&process.child, Signal::TERM);
-    if tokio::time::timeout(STOP - CUT, process.child.wait()).await.is_err() {
+    if tokio::time::timeout(STOP_TIMEOUT - GRACE, process.child.wait()).await.is_err() {
         // An error means that the process has just exited.
         let _ = process.child.kill().await;
     }
@@ -293,7 +293,7 @@ fn signal(child: &Child, signal: Signal) {
     }
 }
 
-fn words(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     use std::os::unix::process::ExitStatusExt;
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),

@@ -39,10 +39,10 @@ async fn a_killed_peer_stays_away_until_it_is_started() {
     let layout = Layout::create(None).unwrap();
     let fleet = start(&layout, PATIENT).await;
     let before = fleet.process(NODES[0]).unwrap();
-    let after = fleet.order(NODES[0], Order::Kill, LIMIT).await.unwrap();
+    let after = fleet.command(NODES[0], PeerCommand::Kill, LIMIT).await.unwrap();
     assert_eq!((after.pid, after.ended.as_deref()), (None, Some("signal 9")));
     assert!(fleet.process(NODES[1]).unwrap().pid.is_some(), "the others live on");
-    let again = fleet.order(NODES[0], Order::Start, LIMIT).await.unwrap();
+    let again = fleet.command(NODES[0], PeerCommand::Start, LIMIT).await.unwrap();
     assert_eq!(again.starts, 2);
     assert_ne!(again.pid, before.pid);
     fleet.stop().await;
@@ -67,7 +67,7 @@ async fn stop_ends_even_what_does_not_listen() {
     let pids: Vec<u32> = NODES.iter().map(|node| fleet.process(*node).unwrap().pid.unwrap()).collect();
     let start = Instant::now();
     fleet.stop().await;
-    assert!(start.elapsed() < STOP + Duration::from_secs(2));
+    assert!(start.elapsed() < STOP_TIMEOUT + Duration::from_secs(2));
     for pid in pids {
         assert!(!Path::new(&format!("/proc/{pid}")).exists());
     }
@@ -96,7 +96,7 @@ async fn terminating_is_graceful_and_arguments_are_the_agreed_ones() {
     }
     assert!(tail(&log).unwrap().contains("started run --config"), "{}", tail(&log).unwrap());
     assert!(tail(&log).unwrap().contains("node-b.yaml --with-parent"));
-    let process = fleet.order(NODES[1], Order::Terminate, LIMIT).await.unwrap();
+    let process = fleet.command(NODES[1], PeerCommand::Terminate, LIMIT).await.unwrap();
     assert!(process.ended.is_some());
     fleet.stop().await;
 }

@@ -26,7 +26,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use environment::Stage;
+use environment::Environment;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use layout::Layout;
@@ -35,7 +35,7 @@ use screen::Screen;
 /// Threads for the echo backends, the requests and the screen.
 const THREADS: usize = 2;
 /// How long tasks may take to finish after everything has been stopped.
-const LAST: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Flags of `meshgate demo`.
 #[derive(Clone, Debug, clap::Args)]
@@ -59,7 +59,7 @@ pub fn run(options: Options) -> anyhow::Result<ExitCode> {
         .build()
         .context("cannot start a runtime")?;
     let result = runtime.block_on(session(&options));
-    runtime.shutdown_timeout(LAST);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }
 
@@ -67,9 +67,9 @@ async fn session(options: &Options) -> anyhow::Result<ExitCode> {
     // Install the handlers first, so that Ctrl-C always cleans up.
     let mut signals = Signals::new()?;
     let layout = Layout::create(options.dir.as_deref())?;
-    let mut stage = Stage::default();
+    let mut stage = Environment::default();
     let outcome = tokio::select! {
-        outcome = play(options, &layout, &mut stage) => outcome,
+        outcome = start_and_run(options, &layout, &mut stage) => outcome,
         () = signals.next() => Ok(!options.check),
     };
     stage.stop().await;
@@ -80,7 +80,7 @@ async fn session(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 /// Starts everything, then shows the live screen or runs the checks. Returns false if a check failed.
-async fn play(options: &Options, layout: &Layout, stage: &mut Stage) -> anyhow::Result<bool> {
+async fn start_and_run(options: &Options, layout: &Layout, stage: &mut Environment) -> anyhow::Result<bool> {
     let mut screen = Screen::stdout();
     screen.print(&["meshgate demo: starting node-a, node-b and node-c ...".to_owned()])?;
     let access = stage.start(layout).await?;

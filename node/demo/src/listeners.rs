@@ -10,7 +10,7 @@ use super::fleet::Node;
 
 /// Listening addresses by node.
 #[derive(Clone, Debug, Default)]
-pub struct Places(Vec<(Node, Vec<Bound>)>);
+pub struct Listeners(Vec<(Node, Vec<Bound>)>);
 
 /// One Gateway's listeners, for the screen.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Summary {
     pub listeners: Vec<String>,
 }
 
-impl Places {
+impl Listeners {
     /// Takes the listeners from each node's status. A kind before the name, as in `Gateway edge/web`, is removed.
     pub fn new(mut nodes: Vec<(Node, Vec<Bound>)>) -> Self {
         for bound in nodes.iter_mut().flat_map(|(_, bounds)| bounds) {
@@ -29,7 +29,7 @@ impl Places {
                 bound.gateway = name.to_owned();
             }
         }
-        Places(nodes)
+        Listeners(nodes)
     }
 
     /// Where a node listens for a Gateway's (logical) port.
@@ -74,8 +74,8 @@ impl Places {
         let mut gateways: BTreeMap<String, Vec<(u32, String)>> = BTreeMap::new();
         for (node, bounds) in &self.0 {
             for bound in bounds.iter().filter(|bound| bound.error.is_empty()) {
-                let listener = shown(*node, bound);
-                let all = gateways.entry(named(&bound.gateway)).or_default();
+                let listener = format_listener(*node, bound);
+                let all = gateways.entry(display_name(&bound.gateway)).or_default();
                 if !all.iter().any(|(_, known)| *known == listener) {
                     all.push((bound.port, listener));
                 }
@@ -92,12 +92,12 @@ impl Places {
 }
 
 /// A Gateway's display name. The Gateway that the Ingresses of a class share has no namespace.
-fn named(gateway: &str) -> String {
+fn display_name(gateway: &str) -> String {
     gateway.strip_prefix('/').map_or_else(|| gateway.to_owned(), |class| format!("Ingress class {class}"))
 }
 
 /// Formats a listener, such as `127.n.1.1:10080 http (port 80)`.
-fn shown(node: Node, bound: &Bound) -> String {
+fn format_listener(node: Node, bound: &Bound) -> String {
     let protocol = bound.protocol.to_lowercase();
     let Ok(address) = bound.address.parse::<SocketAddr>() else {
         return format!("{} {protocol}", bound.address);
@@ -130,9 +130,9 @@ mod tests {
         }
     }
 
-    fn places() -> Places {
+    fn places() -> Listeners {
         let failed = Bound { error: "address in use".into(), ..bound("edge/web", 9000, "", "HTTP") };
-        Places::new(
+        Listeners::new(
             NODES[..2]
                 .iter()
                 .map(|node| {

@@ -7,9 +7,9 @@ use anyhow::Context;
 
 use super::fleet::{Fleet, NODES};
 use super::layout::Layout;
-use super::screen::{Scene, Screen};
-use super::view::look;
-use crate::environment::{Access, Stage};
+use super::screen::{Overview, Screen};
+use super::view::poll_status;
+use crate::environment::{Access, Environment};
 use crate::suggestions;
 
 /// How often the peers are polled.
@@ -21,23 +21,23 @@ const REFRESH: Duration = Duration::from_millis(500);
 /// Writing to the screen fails.
 pub async fn run<W: Write>(
     layout: &Layout,
-    stage: &Stage,
+    stage: &Environment,
     access: &Access,
     screen: &mut Screen<W>,
 ) -> anyhow::Result<()> {
     let fleet = stage.fleet.as_ref().context("no peers are running")?;
     let (mut tries, mut routes) = (Vec::new(), Vec::new());
     if layout.own_source() {
-        tries = suggestions::all(&access.places, &layout.certificate());
+        tries = suggestions::all(&access.listeners, &layout.certificate());
     } else if let Some(first) = access.admins.first() {
         routes = first.routes().await?;
     }
     let backends = stage.echoes.as_ref().map(|echoes| echoes.backends().to_vec()).unwrap_or_default();
-    let scene = Scene::new(layout, access.places.clone(), backends, tries, routes);
+    let scene = Overview::new(layout, access.listeners.clone(), backends, tries, routes);
     let mut starts = [1; NODES.len()];
     let mut shown = screen.print(&scene.lines());
     while shown.is_ok() {
-        let view = look(&access.admins, fleet, stage.echoes.as_ref()).await;
+        let view = poll_status(&access.admins, fleet, stage.echoes.as_ref()).await;
         shown = screen.print(&restarts(fleet, &mut starts)).and_then(|()| screen.draw(&view));
         tokio::time::sleep(REFRESH).await;
     }

@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use serde::Deserialize;
 
-use super::certificate::Fresh;
+use super::certificate::SelfSigned;
 use super::echo::Backend;
 use super::fleet::NODES;
 
@@ -138,7 +138,7 @@ pub fn ports(documents: &[Document]) -> Vec<u16> {
 ///
 /// # Errors
 /// The text is not valid YAML.
-pub fn with_certificate(text: &str, fresh: &Fresh) -> anyhow::Result<String> {
+pub fn with_certificate(text: &str, fresh: &SelfSigned) -> anyhow::Result<String> {
     let mut parts = Vec::new();
     for part in split(text) {
         let secret = documents(part)?
@@ -230,7 +230,7 @@ spec: {listeners: [{name: a, port: 8443}, {name: b, port: 8080}]}
 
     #[test]
     fn only_the_secret_changes() {
-        let fresh = Fresh::new(&["shop.example"]).unwrap();
+        let fresh = SelfSigned::new(&["shop.example"]).unwrap();
         let text = with_certificate(TEXT, &fresh).unwrap();
         assert!(text.contains(&fresh.secret("edge", "shop-tls")));
         assert_eq!(documents(&text).unwrap().len(), 3);

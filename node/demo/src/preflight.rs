@@ -11,7 +11,7 @@ use super::layout::LOW_PORT_OFFSET;
 
 /// An address that the demo is going to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Need {
+pub struct RequiredAddress {
     /// The address.
     pub address: SocketAddr,
     /// UDP instead of TCP.
@@ -22,7 +22,7 @@ pub struct Need {
 
 /// The peers' own addresses, and the listener ports on the first Gateway's address. One Gateway is enough, because
 /// another program's wildcard socket blocks its port on every address.
-pub fn needs(ports: Ports, listeners: &[u16]) -> Vec<Need> {
+pub fn needs(ports: Ports, listeners: &[u16]) -> Vec<RequiredAddress> {
     let mut all = Vec::new();
     for node in NODES {
         for (port, udp, what) in [
@@ -31,12 +31,12 @@ pub fn needs(ports: Ports, listeners: &[u16]) -> Vec<Need> {
             (ports.admin, false, "admin API"),
             (ports.metrics, false, "metrics and readiness"),
         ] {
-            all.push(Need { address: node.at(port), udp, purpose: format!("{what} of {}", node.name) });
+            all.push(RequiredAddress { address: node.at(port), udp, purpose: format!("{what} of {}", node.name) });
         }
         for port in listeners {
             let first = IpAddr::V4(Ipv4Addr::new(127, node.number, 1, 1));
             let purpose = format!("Gateway port {port} on {}", node.name);
-            all.push(Need { address: SocketAddr::new(first, *port), udp: false, purpose });
+            all.push(RequiredAddress { address: SocketAddr::new(first, *port), udp: false, purpose });
         }
     }
     all
@@ -46,7 +46,7 @@ pub fn needs(ports: Ports, listeners: &[u16]) -> Vec<Need> {
 ///
 /// # Errors
 /// Names the first address that cannot be bound, its purpose, and what to do.
-pub fn check(needs: &[Need]) -> anyhow::Result<()> {
+pub fn check(needs: &[RequiredAddress]) -> anyhow::Result<()> {
     for need in needs {
         let (mut tried, mut bound) = (need.address, bind(need.address, need.udp));
         // Without the capability to bind low ports, the peer uses port + 10000.
@@ -92,11 +92,11 @@ mod tests {
     fn an_address_in_use_is_named_with_its_purpose() {
         let holder = TcpListener::bind("127.7.7.7:0").unwrap();
         let address = holder.local_addr().unwrap();
-        let need = Need { address, udp: false, purpose: "admin API of node-a".into() };
+        let need = RequiredAddress { address, udp: false, purpose: "admin API of node-a".into() };
         let message = check(std::slice::from_ref(&need)).unwrap_err().to_string();
         assert!(message.contains(&address.to_string()) && message.contains("admin API of node-a"), "{message}");
         // The same port is free for UDP, and for TCP once its holder is gone.
-        check(&[Need { udp: true, ..need.clone() }]).unwrap();
+        check(&[RequiredAddress { udp: true, ..need.clone() }]).unwrap();
         drop(holder);
         check(&[need]).unwrap();
     }
@@ -105,12 +105,12 @@ mod tests {
     fn a_wildcard_holder_is_found_too() {
         let holder = TcpListener::bind("0.0.0.0:0").unwrap();
         let address = SocketAddr::new("127.7.7.8".parse().unwrap(), holder.local_addr().unwrap().port());
-        assert!(check(&[Need { address, udp: false, purpose: String::new() }]).is_err());
+        assert!(check(&[RequiredAddress { address, udp: false, purpose: String::new() }]).is_err());
     }
 
     #[test]
     fn an_address_that_is_not_of_this_machine_is_explained() {
-        let need = Need { address: "192.0.2.1:15000".parse().unwrap(), udp: false, purpose: "x".into() };
+        let need = RequiredAddress { address: "192.0.2.1:15000".parse().unwrap(), udp: false, purpose: "x".into() };
         assert!(check(&[need]).unwrap_err().to_string().contains("needs Linux"));
     }
 }

@@ -10,8 +10,8 @@ use super::echo::Backend;
 use super::fleet::NODES;
 use super::layout::Layout;
 use super::view::View;
-use crate::listeners::Places;
-use crate::suggestions::Try;
+use crate::listeners::Listeners;
+use crate::suggestions::Suggestion;
 
 /// The maximum line width.
 pub const WIDTH: usize = 100;
@@ -20,7 +20,7 @@ const MAX_ROUTES: usize = 20;
 
 /// The overview: everything that does not change while the demo runs.
 #[derive(Clone, Debug)]
-pub struct Scene {
+pub struct Overview {
     /// Where the manifests are.
     pub source: PathBuf,
     /// Whether the manifests are the demo's own copy.
@@ -28,25 +28,31 @@ pub struct Scene {
     /// Where the logs are.
     pub logs: PathBuf,
     /// Gateways' addresses.
-    pub places: Places,
+    pub listeners: Listeners,
     /// Echo backends.
     pub backends: Vec<Backend>,
     /// Requests to try.
-    pub tries: Vec<Try>,
+    pub suggestions: Vec<Suggestion>,
     /// The routes to list if there are no requests to try.
     pub routes: Vec<Route>,
 }
 
-impl Scene {
+impl Overview {
     /// Collects the contents of the overview.
-    pub fn new(layout: &Layout, places: Places, backends: Vec<Backend>, tries: Vec<Try>, routes: Vec<Route>) -> Self {
-        Scene {
+    pub fn new(
+        layout: &Layout,
+        places: Listeners,
+        backends: Vec<Backend>,
+        tries: Vec<Suggestion>,
+        routes: Vec<Route>,
+    ) -> Self {
+        Overview {
             source: layout.source().to_owned(),
             own_source: layout.own_source(),
             logs: layout.root().join("logs"),
-            places,
+            listeners: places,
             backends,
-            tries,
+            suggestions: tries,
             routes,
         }
     }
@@ -57,9 +63,9 @@ impl Scene {
             "meshgate demo: three peers on this machine, each a gateway and a reconciler. Ctrl-C to stop.".to_owned(),
         ];
         lines.extend([String::new(), "NODES".to_owned()]);
-        self.where_lines(&mut lines);
+        self.node_lines(&mut lines);
         lines.extend([String::new(), "GATEWAYS (n is 1, 2 or 3 for node-a, node-b or node-c)".to_owned()]);
-        let summaries = self.places.summaries();
+        let summaries = self.listeners.summaries();
         if summaries.is_empty() {
             lines.push("  none (yet)".to_owned());
         }
@@ -69,9 +75,9 @@ impl Scene {
             let first = format!("  {:<width$}  ", summary.gateway);
             wrap(&mut lines, first, indent, &summary.listeners);
         }
-        lines.extend(self.places.problems().iter().map(|problem| format!("  ! {problem}")));
+        lines.extend(self.listeners.problems().iter().map(|problem| format!("  ! {problem}")));
         lines.extend([String::new(), "TRY".to_owned()]);
-        if self.tries.is_empty() {
+        if self.suggestions.is_empty() {
             self.route_lines(&mut lines)
         } else {
             self.try_lines(&mut lines)
@@ -86,7 +92,7 @@ impl Scene {
         lines
     }
 
-    fn where_lines(&self, lines: &mut Vec<String>) {
+    fn node_lines(&self, lines: &mut Vec<String>) {
         for node in NODES {
             let first = format!("  {}  admin {}:15000  metrics :15020  ", node.name, node.base());
             let indent = first.len();
@@ -113,7 +119,7 @@ impl Scene {
     }
 
     fn try_lines(&self, lines: &mut Vec<String>) {
-        for one in &self.tries {
+        for one in &self.suggestions {
             lines.push(format!("  # {}", one.what));
             lines.extend(one.command.lines().map(|line| format!("  {line}")));
         }

@@ -12,7 +12,7 @@ pub fn captured(print: impl FnOnce(&mut Screen<Vec<u8>>)) -> String {
     String::from_utf8(screen.out).unwrap()
 }
 
-fn scene() -> Scene {
+fn scene() -> Overview {
     let backend = |pod: &str, number: u8| Backend {
         address: format!("127.{number}.0.11:9000").parse().unwrap(),
         pod: pod.into(),
@@ -42,13 +42,13 @@ fn scene() -> Scene {
             (*node, all)
         })
         .collect();
-    Scene {
+    Overview {
         source: "/tmp/demo/source".into(),
         own_source: true,
         logs: "/tmp/demo/logs".into(),
-        places: Places::new(bounds),
+        listeners: Listeners::new(bounds),
         backends: vec![backend("cart-1", 1), backend("cart-2", 2), backend("shop-1", 1)],
-        tries: vec![Try { what: "plain".into(), command: "curl http://127.1.1.1:8080/".into() }],
+        suggestions: vec![Suggestion { what: "plain".into(), command: "curl http://127.1.1.1:8080/".into() }],
         routes: Vec::new(),
     }
 }
@@ -94,10 +94,10 @@ fn a_directory_of_the_user_shows_its_routes() {
         addresses: vec!["127.1.1.1:8080".into()],
         ..Route::default()
     };
-    let scene = Scene {
+    let scene = Overview {
         own_source: false,
         backends: Vec::new(),
-        tries: Vec::new(),
+        suggestions: Vec::new(),
         routes: vec![route; MAX_ROUTES + 3],
         ..scene()
     };

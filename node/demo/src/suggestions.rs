@@ -4,11 +4,11 @@ use std::path::Path;
 
 use super::examples::TLS_HOST;
 use super::fleet::NODES;
-use crate::listeners::Places;
+use crate::listeners::Listeners;
 
 /// One request to try.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Try {
+pub struct Suggestion {
     /// What the request demonstrates.
     pub what: String,
     /// The command. Every line except the last ends in a backslash.
@@ -16,11 +16,11 @@ pub struct Try {
 }
 
 /// All suggested requests. Those for an unbound listener are left out; the screen reports that listener.
-pub fn all(places: &Places, certificate: &Path) -> Vec<Try> {
+pub fn all(places: &Listeners, certificate: &Path) -> Vec<Suggestion> {
     let [a, b, _] = NODES;
     let web = |node| places.entry(node, "edge/web", 8080).ok();
     let plain = |what: &str, node, path: &str| {
-        Some(Try {
+        Some(Suggestion {
             what: what.to_owned(),
             command: format!("curl -i -H 'Host: shop.example' http://{}{path}", web(node)?),
         })
@@ -30,18 +30,18 @@ pub fn all(places: &Places, certificate: &Path) -> Vec<Try> {
         tls(places, certificate),
         plain("cross-node: node-a forwards the request through the tunnel to cart-b on node-b", a, "/cart/items"),
         plain("same node: node-b forwards the request to its own pod; see x-meshgate-via", b, "/cart/items"),
-        web(a).map(|address| Try {
+        web(a).map(|address| Suggestion {
             what: "weighted: 80% to checkout on node-c, 20% to checkout-canary on node-a".to_owned(),
             command: format!(
                 "for i in $(seq 100); do curl -s -H 'Host: shop.example' http://{address}/checkout; \\\n\
                  done | grep -o '\"pod\":\"[^\"]*\"' | sort | uniq -c"
             ),
         }),
-        places.entry(a, "team-b/api", 8080).ok().map(|address| Try {
+        places.entry(a, "team-b/api", 8080).ok().map(|address| Suggestion {
             what: "another team's Gateway, on the same port but its own address".to_owned(),
             command: format!("curl -i -H 'Host: v1.api.example' http://{address}/"),
         }),
-        places.entry_of_port(a, 80).ok().map(|address| Try {
+        places.entry_of_port(a, 80).ok().map(|address| Suggestion {
             what: "an Ingress (port 80)".to_owned(),
             command: format!("curl -i -H 'Host: intranet.example' http://{address}/wiki/start"),
         }),
@@ -51,10 +51,10 @@ pub fn all(places: &Places, certificate: &Path) -> Vec<Try> {
     .collect()
 }
 
-fn tls(places: &Places, certificate: &Path) -> Option<Try> {
+fn tls(places: &Listeners, certificate: &Path) -> Option<Suggestion> {
     let address = places.entry(NODES[0], "edge/web", 8443).ok()?;
     let (port, ip) = (address.port(), address.ip());
-    Some(Try {
+    Some(Suggestion {
         what: "TLS and HTTP/2, with the certificate that the demo generated".to_owned(),
         command: format!(
             "curl -i --cacert {} \\\n  --resolve {TLS_HOST}:{port}:{ip} https://{TLS_HOST}:{port}/cart/items",
@@ -70,7 +70,7 @@ mod tests {
     use super::super::screen::WIDTH;
     use super::*;
 
-    fn places() -> Places {
+    fn places() -> Listeners {
         let bound = |gateway: &str, port: u32, address: String| Bound {
             gateway: gateway.into(),
             port,
@@ -86,7 +86,7 @@ mod tests {
                 bound("legacy/ingress", 80, format!("127.{n}.3.1:10080")),
             ]
         };
-        Places::new(NODES.iter().map(|node| (*node, of(node.number))).collect())
+        Listeners::new(NODES.iter().map(|node| (*node, of(node.number))).collect())
     }
 
     #[test]
@@ -107,6 +107,6 @@ mod tests {
 
     #[test]
     fn what_is_not_bound_is_left_out() {
-        assert_eq!(all(&Places::default(), Path::new("/x")), []);
+        assert_eq!(all(&Listeners::default(), Path::new("/x")), []);
     }
 }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// How a request reached its pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Hop {
     /// The pod is on the node that received the request.
     Local,
     /// Through the tunnel to the peer of the pod's node.
@@ -16,13 +16,13 @@ pub enum Way {
     Fallback,
 }
 
-impl fmt::Display for Way {
+impl fmt::Display for Hop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
-            Way::Local => "local",
-            Way::Tunnel => "tunnel",
-            Way::Direct => "direct",
-            Way::Fallback => "fallback",
+            Hop::Local => "local",
+            Hop::Tunnel => "tunnel",
+            Hop::Direct => "direct",
+            Hop::Fallback => "fallback",
         })
     }
 }
@@ -31,7 +31,7 @@ impl fmt::Display for Way {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Via {
     /// How the pod was reached.
-    pub way: Way,
+    pub way: Hop,
     /// The node whose peer received the request.
     pub node: String,
     /// The matching route and rule, as `namespace/name#0`.
@@ -51,10 +51,10 @@ impl FromStr for Via {
     fn from_str(text: &str) -> Result<Self, Malformed> {
         let mut words = text.split_whitespace();
         let way = match words.next() {
-            Some("local") => Way::Local,
-            Some("tunnel") => Way::Tunnel,
-            Some("direct") => Way::Direct,
-            Some("fallback") => Way::Fallback,
+            Some("local") => Hop::Local,
+            Some("tunnel") => Hop::Tunnel,
+            Some("direct") => Hop::Direct,
+            Some("fallback") => Hop::Fallback,
             _ => return Err(Malformed),
         };
         let (mut node, mut route, mut head) = (None, None, None);
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn reads_what_peers_write() {
         let via: Via = "tunnel node=node-b route=edge/cart#1 rev=3/17".parse().unwrap();
-        assert_eq!(via.way, Way::Tunnel);
+        assert_eq!(via.way, Hop::Tunnel);
         assert_eq!((via.node.as_str(), via.route.as_str(), via.head), ("node-b", "edge/cart#1", (3, 17)));
         assert!("local node=node-a rev=1/1 route=a/b#0 more=x".parse::<Via>().is_ok());
     }

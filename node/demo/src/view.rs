@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use meshgate_proto::admin::{GetLeaderResponse, GetStatusResponse};
 
 use super::admin::Admin;
-use super::echo::Echoes;
+use super::echo::EchoBackends;
 use super::fleet::{Fleet, NODES, Node, Process};
 
 /// The status of one node.
@@ -35,7 +35,7 @@ pub struct View {
 }
 
 /// Queries all peers concurrently.
-pub async fn look(admins: &[Admin], fleet: &Fleet, echoes: Option<&Echoes>) -> View {
+pub async fn poll_status(admins: &[Admin], fleet: &Fleet, echoes: Option<&EchoBackends>) -> View {
     let asked = join_all(admins.iter().map(|admin| async {
         let (status, leader) = tokio::join!(admin.status(), admin.leader());
         (Row { node: admin.node(), process: fleet.process(admin.node()), status: status.ok() }, leader.ok())

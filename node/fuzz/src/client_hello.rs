@@ -5,7 +5,7 @@
 //! - The result does not depend on how the message is fragmented into records.
 //! - A name is lower-case ASCII, and a well-formed message yields the name that it contains.
 
-use meshgate_core::client_hello::{Hello, MAX_HELLO, read};
+use meshgate_core::client_hello::{HelloScan, MAX_HELLO, read};
 
 use crate::stream::{Stream, seed};
 
@@ -21,23 +21,23 @@ pub fn check(input: &[u8]) {
     }
     let record_size = stream.split().first().map_or(1, |read| read.len().max(1));
     let result = check_records(&records(&stream.bytes, MAX_HELLO));
-    assert!(!matches!(result, Hello::More(_)), "the message is complete");
+    assert!(!matches!(result, HelloScan::More(_)), "the message is complete");
     assert_eq!(read(&records(&stream.bytes, record_size)), result);
 
     let name = str::from_utf8(&stream.bytes).ok().filter(|name| name.is_ascii());
-    let expected = name.map_or(Hello::Not, |name| Hello::Name(name.to_ascii_lowercase()));
+    let expected = name.map_or(HelloScan::Not, |name| HelloScan::Name(name.to_ascii_lowercase()));
     assert_eq!(read(&records(&hello_body(&stream.bytes), record_size)), expected);
 }
 
-fn check_records(bytes: &[u8]) -> Hello {
+fn check_records(bytes: &[u8]) -> HelloScan {
     let result = read(bytes);
-    if let Hello::Name(name) = &result {
+    if let HelloScan::Name(name) = &result {
         assert!(name.is_ascii() && *name == name.to_ascii_lowercase());
     }
     let mut available = 0;
     loop {
         let partial = read(&bytes[..available]);
-        if let Hello::More(needed) = partial {
+        if let HelloScan::More(needed) = partial {
             assert!(needed > available && needed <= MAX_HELLO + RECORD_HEADER);
             if available < bytes.len() {
                 available = needed.min(bytes.len());

@@ -9,7 +9,7 @@
 use std::sync::LazyLock;
 
 use meshgate_identity::{InstanceId, NodeIdentity, RunDir};
-use meshgate_replica::gossip::{MAX_FACTS, fuzzing};
+use meshgate_replica::gossip::{MAX_METADATA_BYTES, fuzzing};
 
 use crate::testdata;
 
@@ -34,7 +34,7 @@ pub fn check(input: &[u8]) {
 
 fn check_payload(payload: &[u8]) {
     let Some(metadata) = fuzzing::sign_and_verify(&IDENTITY, payload) else { return };
-    assert!(payload.len() <= MAX_FACTS);
+    assert!(payload.len() <= MAX_METADATA_BYTES);
     assert_eq!(metadata.node, *IDENTITY.node());
     // Signing fails if the fields that the payload omitted take it over the size limit.
     if let Some((value, certificate)) = fuzzing::sign(&IDENTITY, &metadata) {

@@ -13,7 +13,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, request};
 use http_body::Frame;
 use http_body_util::BodyExt as _;
 use meshgate_http::BodyError;
-use meshgate_http::h1::{self, AnswerBody, Closing, Connection, Interim, Refused, Service, Settings};
+use meshgate_http::h1::{self, Closing, Connection, Interim, Refused, ServerBody, Service, Settings};
 use meshgate_runtime::timer::CoarseTimer;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -201,7 +201,7 @@ impl http_body::Body for Frames {
     }
 }
 
-impl AnswerBody for Frames {
+impl ServerBody for Frames {
     fn poll_upload(&mut self, _: &mut Context<'_>) {}
 }
 

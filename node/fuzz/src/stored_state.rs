@@ -11,10 +11,12 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use meshgate_core::snapshot::{Head, HeadId, Key, Kind, Resource};
+use meshgate_core::snapshot::{Key, Kind, Resource, SnapshotHeader, SnapshotId};
 use meshgate_proto::replication::Delta;
 use meshgate_replica::replicate::fuzzing::{self, StoredState};
-use meshgate_wire::{self as wire, Commit, Ed25519Signer, LeaderKey, LeaderVerifier, LeafChange, SignedHead, Snapshot};
+use meshgate_wire::{
+    self as wire, Commit, Ed25519Signer, LeaderKey, LeaderVerifier, LeafChange, SignedHeader, Snapshot,
+};
 use prost::Message as _;
 
 use crate::testdata;
@@ -138,9 +140,10 @@ impl LeaderVerifier for TrustSigner {
     }
 }
 
-fn sign(rev: u64, snapshot: &Snapshot) -> SignedHead {
+fn sign(rev: u64, snapshot: &Snapshot) -> SignedHeader {
     let (routes_root, endpoints_root) = snapshot.roots();
-    let head = Head { mesh_id: MESH.to_owned(), id: HeadId { epoch: EPOCH, rev }, routes_root, endpoints_root };
+    let head =
+        SnapshotHeader { mesh_id: MESH.to_owned(), id: SnapshotId { epoch: EPOCH, rev }, routes_root, endpoints_root };
     wire::sign(&head, &*SIGNER).expect("the key can sign")
 }
 
@@ -151,7 +154,7 @@ fn encode_leaves(snapshot: &Snapshot) -> Vec<u8> {
 }
 
 /// The content of a base file before compression.
-fn base_content(head: &SignedHead, leaves: &[u8]) -> Vec<u8> {
+fn base_content(head: &SignedHeader, leaves: &[u8]) -> Vec<u8> {
     let head = head.to_proto().encode_to_vec();
     [&(head.len() as u32).to_be_bytes(), &head[..], leaves].concat()
 }
@@ -162,7 +165,7 @@ fn write_base(dir: &Path, content: &[u8]) {
     write(dir, BASE, &[&b"MGBASE\x001"[..], &length, checksum.as_bytes(), &body].concat());
 }
 
-fn write_empty_base(dir: &Path) -> (SignedHead, Snapshot) {
+fn write_empty_base(dir: &Path) -> (SignedHeader, Snapshot) {
     let head = sign(1, &Snapshot::default());
     write_base(dir, &base_content(&head, &[]));
     (head, Snapshot::default())
@@ -190,7 +193,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let snapshot = Snapshot::from_changes(std::slice::from_ref(&change));
     let (head, leaves) = (sign(2, &snapshot), encode_leaves(&snapshot));
     let unsigned = Delta { leaves: vec![change.to_proto()], ..Delta::default() }.encode_to_vec();
-    let commit = Commit { head: head.clone(), base: HeadId { epoch: EPOCH, rev: 1 }, changes: vec![change.clone()] };
+    let commit =
+        Commit { head: head.clone(), base: SnapshotId { epoch: EPOCH, rev: 1 }, changes: vec![change.clone()] };
     let signed = commit.to_proto().encode_to_vec();
     let leaf = change.to_proto().encode_length_delimited_to_vec();
     seeds.extend([

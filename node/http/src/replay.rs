@@ -22,7 +22,7 @@ pub const RETAIN_BODY: usize = 64 * 1024;
 pub const RETAIN_TOTAL: usize = 64 * 1024 * 1024;
 
 /// Overhead charged per buffered frame, so that a client cannot use more memory by sending single bytes.
-pub const PIECE: usize = 64;
+pub const FRAME_OVERHEAD: usize = 64;
 
 /// A request body that each attempt reads from its start. Cheap to clone.
 #[derive(Clone)]
@@ -31,8 +31,8 @@ pub struct Replay(Option<Arc<Mutex<State>>>);
 struct State {
     body: super::Body,
     /// The frames buffered so far, in order.
-    kept: Vec<Bytes>,
-    kept_bytes: usize,
+    buffered: Vec<Bytes>,
+    buffered_bytes: usize,
     /// Total bytes read from the client.
     read: u64,
     trailers: Option<HeaderMap>,
@@ -44,18 +44,18 @@ struct State {
     /// The client's body failed.
     broke: bool,
     /// The maximum body size in bytes.
-    most: u64,
+    max_size: u64,
     /// The number of the only attempt that may read.
-    turn: u64,
+    current_attempt: u64,
     budget: Arc<AtomicUsize>,
     /// The client expects `100 Continue`, so the body is not read before the request is delivered.
     waits: bool,
 }
 
 /// The request body as one attempt reads it.
-pub struct Attempt {
+pub struct AttemptBody {
     state: Option<Arc<Mutex<State>>>,
-    turn: u64,
+    number: u64,
     next: usize,
     /// The end of the body, including any trailers, has been returned.
     done: bool,
@@ -76,16 +76,16 @@ impl Replay {
         let body = body.map_err(Into::into).boxed_unsync();
         Replay(Some(Arc::new(Mutex::new(State {
             body,
-            kept: Vec::new(),
-            kept_bytes: 0,
+            buffered: Vec::new(),
+            buffered_bytes: 0,
             read: 0,
             trailers: None,
             ended: false,
             awaited: false,
             forgotten: false,
             broke: false,
-            most: u64::MAX,
-            turn: 0,
+            max_size: u64::MAX,
+            current_attempt: 0,
             budget: Arc::clone(budget),
             waits: false,
         }))))
@@ -105,21 +105,27 @@ impl Replay {
     #[must_use]
     pub fn at_most(self, bytes: Option<u64>) -> Self {
         if let (Some(most), Some(shared)) = (bytes, &self.0) {
-            shared.lock().most = most;
+            shared.lock().max_size = most;
         }
         self
     }
 
     /// Starts a new attempt from the beginning of the body, and invalidates earlier ones. Returns `None` if the
     /// beginning is no longer buffered.
-    pub fn attempt(&self) -> Option<Attempt> {
-        let Some(shared) = &self.0 else { return Some(Attempt::empty()) };
+    pub fn attempt(&self) -> Option<AttemptBody> {
+        let Some(shared) = &self.0 else { return Some(AttemptBody::empty()) };
         let mut state = shared.lock();
         if state.forgotten {
             return None;
         }
-        state.turn += 1;
-        Some(Attempt { turn: state.turn, state: Some(Arc::clone(shared)), next: 0, done: false, interim: None })
+        state.current_attempt += 1;
+        Some(AttemptBody {
+            number: state.current_attempt,
+            state: Some(Arc::clone(shared)),
+            next: 0,
+            done: false,
+            interim: None,
+        })
     }
 
     /// Stops buffering, because the request has been delivered.
@@ -153,7 +159,7 @@ impl Replay {
     pub fn is_too_large(&self) -> bool {
         self.0.as_ref().is_some_and(|shared| {
             let state = shared.lock();
-            state.read > state.most
+            state.read > state.max_size
         })
     }
 
@@ -163,10 +169,10 @@ impl Replay {
     }
 }
 
-impl Attempt {
+impl AttemptBody {
     /// Returns an attempt for a request without a body.
     pub fn empty() -> Self {
-        Attempt { state: None, turn: 0, next: 0, done: true, interim: None }
+        AttemptBody { state: None, number: 0, next: 0, done: true, interim: None }
     }
 
     /// Sets the queue for interim responses. Without one, the receiving peer is not asked to forward them.
@@ -191,17 +197,17 @@ impl Attempt {
     pub fn has_room(&self) -> bool {
         let Some(shared) = &self.state else { return true };
         let state = shared.lock();
-        self.next < state.kept.len() || state.ended || !state.forgotten && !state.waits && state.has_room()
+        self.next < state.buffered.len() || state.ended || !state.forgotten && !state.waits && state.has_room()
     }
 }
 
 fn cost(piece: &Bytes) -> usize {
-    piece.len() + PIECE
+    piece.len() + FRAME_OVERHEAD
 }
 
 impl State {
     fn has_room(&self) -> bool {
-        self.kept_bytes < RETAIN_BODY && self.budget.load(Ordering::Relaxed) < RETAIN_TOTAL
+        self.buffered_bytes < RETAIN_BODY && self.budget.load(Ordering::Relaxed) < RETAIN_TOTAL
     }
 
     fn keep(&mut self, data: &Bytes) {
@@ -211,12 +217,12 @@ impl State {
         // The frame that crosses the limit is still buffered, so a reader that stops there can replay.
         if !self.has_room() {
             self.forgotten = true;
-            self.release(self.kept.len());
+            self.release(self.buffered.len());
             return;
         }
         self.budget.fetch_add(cost(data), Ordering::Relaxed);
-        self.kept_bytes += cost(data);
-        self.kept.push(data.clone());
+        self.buffered_bytes += cost(data);
+        self.buffered.push(data.clone());
     }
 
     /// Records that the attempt has read `next` buffered frames, and releases them if buffering has stopped. Returns
@@ -231,9 +237,9 @@ impl State {
 
     /// Drops the first `pieces` frames and returns their cost to the budget. The current attempt has already read them.
     fn release(&mut self, pieces: usize) {
-        let bytes = self.kept.drain(..pieces.min(self.kept.len())).map(|data| cost(&data)).sum::<usize>();
+        let bytes = self.buffered.drain(..pieces.min(self.buffered.len())).map(|data| cost(&data)).sum::<usize>();
         self.budget.fetch_sub(bytes, Ordering::Relaxed);
-        self.kept_bytes -= bytes;
+        self.buffered_bytes -= bytes;
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
@@ -244,7 +250,7 @@ impl State {
                 if let Some(data) = frame.data_ref() {
                     let data = data.clone();
                     self.read += data.len() as u64;
-                    if self.read > self.most {
+                    if self.read > self.max_size {
                         (self.forgotten, self.broke) = (true, true);
                         return Poll::Ready(Some(Err("the body is too large".into())));
                     }
@@ -265,11 +271,11 @@ impl State {
 
 impl Drop for State {
     fn drop(&mut self) {
-        self.release(self.kept.len());
+        self.release(self.buffered.len());
     }
 }
 
-impl Body for Attempt {
+impl Body for AttemptBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -277,10 +283,10 @@ impl Body for Attempt {
         let this = &mut *self;
         let Some(shared) = &this.state else { return Poll::Ready(None) };
         let mut state = shared.lock();
-        if state.turn != this.turn {
+        if state.current_attempt != this.number {
             return Poll::Ready(Some(Err("a later attempt has taken over the request body".into())));
         }
-        if let Some(data) = state.kept.get(this.next).cloned() {
+        if let Some(data) = state.buffered.get(this.next).cloned() {
             this.next = state.read_to(this.next + 1);
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
@@ -293,7 +299,7 @@ impl Body for Attempt {
         }
         let polled = state.poll(cx);
         this.done = state.ended;
-        let read = state.kept.len();
+        let read = state.buffered.len();
         this.next = state.read_to(read);
         polled
     }
@@ -302,13 +308,15 @@ impl Body for Attempt {
         let Some(shared) = &self.state else { return true };
         let state = shared.lock();
         self.done
-            || self.next >= state.kept.len() && state.trailers.is_none() && (state.ended || state.body.is_end_stream())
+            || self.next >= state.buffered.len()
+                && state.trailers.is_none()
+                && (state.ended || state.body.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
         let Some(shared) = &self.state else { return SizeHint::with_exact(0) };
         let state = shared.lock();
-        let unread = state.kept.iter().skip(self.next).map(|data| data.len() as u64).sum::<u64>();
+        let unread = state.buffered.iter().skip(self.next).map(|data| data.len() as u64).sum::<u64>();
         let rest = state.body.size_hint();
         let mut hint = SizeHint::new();
         hint.set_lower(rest.lower() + unread);
@@ -388,7 +396,7 @@ mod tests {
     #[tokio::test]
     async fn there_is_no_room_past_the_limit_and_the_way_back_stays() {
         let budget = Arc::new(AtomicUsize::new(0));
-        let half = RETAIN_BODY / 2 + 1 - PIECE;
+        let half = RETAIN_BODY / 2 + 1 - FRAME_OVERHEAD;
         let replay = Replay::new(chunks(&[half, half, half], true), &budget);
         let mut first = replay.attempt().unwrap();
         for _ in 0..2 {
@@ -429,6 +437,6 @@ mod tests {
         assert!(!replay.attempt().unwrap().has_room());
         let again = replay.attempt().unwrap();
         assert_eq!(again.collect().await.unwrap().to_bytes().len(), 1);
-        assert!(Attempt::empty().has_room() && Attempt::empty().is_end_stream());
+        assert!(AttemptBody::empty().has_room() && AttemptBody::empty().is_end_stream());
     }
 }

@@ -39,12 +39,12 @@ pub struct MeshCa {
     mesh_id: Arc<str>,
     /// The mesh's first CA. Other secrets are derived from its key, so they survive a rotation.
     first: Arc<Authority>,
-    now: Arc<ArcSwap<Now>>,
+    now: Arc<ArcSwap<SigningState>>,
     trust: Trust,
 }
 
 /// The signing CA and the trusted roots.
-struct Now {
+struct SigningState {
     authority: Arc<Authority>,
     roots: Arc<[CertificateDer<'static>]>,
 }
@@ -59,7 +59,7 @@ impl MeshCa {
         let roots = certificates(roots).map_err(|why| wrong("roots", why))?;
         let trust = Trust::new(&files.mesh_id, &roots)?;
         let first = Arc::new(Authority::new(certificate, key)?);
-        let now = ArcSwap::from_pointee(Now { authority: Arc::clone(&first), roots: roots.into() });
+        let now = ArcSwap::from_pointee(SigningState { authority: Arc::clone(&first), roots: roots.into() });
         Ok(MeshCa { mesh_id: files.mesh_id.as_str().into(), first, now: Arc::new(now), trust })
     }
 
@@ -73,7 +73,7 @@ impl MeshCa {
         let certificate = certificates(&kept.signing.certificate).map_err(IdentityError::Ca)?.swap_remove(0);
         let authority = Arc::new(Authority::new(certificate, key)?);
         // Switch the signer first: new roots trigger renewals, which the new CA must sign.
-        self.now.store(Arc::new(Now { authority, roots: roots.clone().into() }));
+        self.now.store(Arc::new(SigningState { authority, roots: roots.clone().into() }));
         self.trust.replace(&roots)
     }
 

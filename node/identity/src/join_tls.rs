@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::authority::{BACKDATED, Leaf, NODE_LIFE};
-use super::mesh_tls::{limited, tls};
+use super::mesh_tls::{tls, with_timeout};
 use super::tls::{join_client_config, join_server_config};
 use super::x509::{new_key, signing_key};
 use super::{IdentityError, MeshCa, NodeName, SpiffeId, Trust};
@@ -30,7 +30,7 @@ pub struct JoinTls(TlsAcceptor);
 impl JoinTls {
     /// Creates the reconciler's side, which issues its own certificate from `ca`.
     pub fn server(ca: MeshCa, node: NodeName) -> Result<Self, IdentityError> {
-        let shown = Shown { ca, node, current: Mutex::default() };
+        let shown = ReconcilerCertResolver { ca, node, current: Mutex::default() };
         // Issue the first certificate now, so that an error surfaces at startup and not at each handshake.
         shown.now()?;
         Ok(JoinTls(TlsAcceptor::from(join_server_config(Arc::new(shown), ALPN)?)))
@@ -38,15 +38,15 @@ impl JoinTls {
 
     /// Performs the reconciler's side of a handshake.
     pub async fn accept(&self, stream: TcpStream) -> Result<server::TlsStream<TcpStream>, IdentityError> {
-        limited(self.0.accept(stream)).await
+        with_timeout(self.0.accept(stream)).await
     }
 
     /// Connects as a joining node. The server must present a reconciler certificate.
     pub async fn dial(trust: &Trust, address: SocketAddr) -> Result<client::TlsStream<TcpStream>, IdentityError> {
         let config = join_client_config(trust, ALPN)?;
-        let stream = limited(TcpStream::connect(address)).await?;
+        let stream = with_timeout(TcpStream::connect(address)).await?;
         let name = ServerName::IpAddress(address.ip().into());
-        let stream = limited(TlsConnector::from(config).connect(name, stream)).await?;
+        let stream = with_timeout(TlsConnector::from(config).connect(name, stream)).await?;
         match stream.get_ref().1.alpn_protocol() {
             Some(ALPN) => Ok(stream),
             _ => Err(tls(std::io::Error::other("the server did not negotiate the join protocol"))),
@@ -55,13 +55,13 @@ impl JoinTls {
 }
 
 /// Presents the reconciler certificate, and renews it at half of its lifetime.
-struct Shown {
+struct ReconcilerCertResolver {
     ca: MeshCa,
     node: NodeName,
     current: Mutex<Option<(Arc<CertifiedKey>, SystemTime)>>,
 }
 
-impl Shown {
+impl ReconcilerCertResolver {
     fn now(&self) -> Result<Arc<CertifiedKey>, IdentityError> {
         let mut current = self.current.lock();
         let trust = self.ca.trust();
@@ -84,13 +84,13 @@ impl Shown {
     }
 }
 
-impl fmt::Debug for Shown {
+impl fmt::Debug for ReconcilerCertResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shown").field("node", &self.node).finish_non_exhaustive()
+        f.debug_struct("ReconcilerCertResolver").field("node", &self.node).finish_non_exhaustive()
     }
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for ReconcilerCertResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.now().inspect_err(|error| tracing::warn!(%error, "cannot issue the join server's certificate")).ok()
     }

@@ -36,7 +36,7 @@ impl NodeKey {
 
 /// The credentials of a node that has joined a mesh.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Joined {
+pub struct NodeCredentials {
     pub(super) mesh_id: String,
     pub(super) node: String,
     /// The trusted roots (PEM).
@@ -52,7 +52,7 @@ pub struct Joined {
     account: String,
 }
 
-impl Joined {
+impl NodeCredentials {
     /// Builds credentials from the certificate that a reconciler issued for `key`, and verifies it. The reset secret is
     /// carried over from `before`, the credentials being replaced.
     pub fn new(
@@ -60,10 +60,10 @@ impl Joined {
         node: &NodeName,
         certificate: &[u8],
         key: &NodeKey,
-        before: Option<&Joined>,
+        before: Option<&NodeCredentials>,
     ) -> Result<Self, IdentityError> {
         let secret = || hex(&rand::random::<[u8; 32]>());
-        let joined = Joined {
+        let joined = NodeCredentials {
             mesh_id: trust.mesh_id.clone(),
             node: node.to_string(),
             roots: trust.roots.clone(),
@@ -78,7 +78,7 @@ impl Joined {
 
     /// Records the service account of the token with which the node joined.
     pub fn by_token(self, token: &str) -> Self {
-        Joined { account: account_uid(token).unwrap_or_default(), ..self }
+        NodeCredentials { account: account_uid(token).unwrap_or_default(), ..self }
     }
 
     /// Whether these credentials were obtained by the installation to which `token` belongs. A service account that was
@@ -89,7 +89,7 @@ impl Joined {
 
     /// Returns a copy that trusts the roots of `trust`.
     pub fn believing(&self, trust: &TrustFile) -> Self {
-        Joined { roots: trust.roots.clone(), ..self.clone() }
+        NodeCredentials { roots: trust.roots.clone(), ..self.clone() }
     }
 
     /// Whether the certificate belongs to the mesh of `trust` and chains to one of its roots. Expiry is ignored.
@@ -104,7 +104,7 @@ impl Joined {
         let path = run.join(FILE);
         let Some(text) = read_if_present(&path)? else { return Ok(None) };
         let unusable = |reason: String| IdentityError::Content { path: path.clone(), reason };
-        let joined: Joined = serde_json::from_str(&text).map_err(|error| unusable(error.to_string()))?;
+        let joined: NodeCredentials = serde_json::from_str(&text).map_err(|error| unusable(error.to_string()))?;
         check_mesh_id(&joined.mesh_id).map_err(|why| unusable(format!("mesh_id {why}")))?;
         joined.trust().and_then(|_| joined.certificate()).map_err(|error| unusable(error.to_string()))?;
         Ok(Some(joined))
@@ -150,9 +150,12 @@ impl Joined {
     }
 }
 
-impl std::fmt::Debug for Joined {
+impl std::fmt::Debug for NodeCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Joined").field("mesh_id", &self.mesh_id).field("node", &self.node).finish_non_exhaustive()
+        f.debug_struct("NodeCredentials")
+            .field("mesh_id", &self.mesh_id)
+            .field("node", &self.node)
+            .finish_non_exhaustive()
     }
 }
 

@@ -37,7 +37,7 @@ pub struct KeyStore {
 struct Keys {
     entries: HashMap<KeyHash, Entry>,
     /// Reference counts of the keys whose certificates this process publishes as the leader.
-    given_out: Counts<KeyHash>,
+    published: Counts<KeyHash>,
 }
 
 #[derive(Clone)]
@@ -127,14 +127,14 @@ impl KeyStore {
     /// and one fewer for each of `withdrawn`. A referenced key cannot be forgotten, because the next snapshot may need
     /// a key that the current table does not.
     pub fn give_out(&self, served: &[KeyHash], withdrawn: &[KeyHash]) {
-        let given_out = &mut self.keys.write().given_out;
+        let given_out = &mut self.keys.write().published;
         given_out.add(served);
         given_out.remove(withdrawn);
     }
 
     /// Clears the reference counts, when this process stops publishing.
     pub fn withdraw_all(&self) {
-        self.keys.write().given_out = Counts::default();
+        self.keys.write().published = Counts::default();
     }
 
     /// Removes these keys from memory and from the folder, except those that are published or derived by this process.
@@ -142,7 +142,7 @@ impl KeyStore {
     pub fn forget(&self, unwanted: &BTreeSet<KeyHash>) {
         let gone: Vec<KeyHash> = {
             let mut keys = self.keys.write();
-            let Keys { entries, given_out } = &mut *keys;
+            let Keys { entries, published: given_out } = &mut *keys;
             let goes = |hash: &KeyHash| {
                 !given_out.has(hash)
                     && entries.get(hash).is_some_and(|entry| !entry.own)

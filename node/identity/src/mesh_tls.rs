@@ -14,7 +14,7 @@ use super::{IdentityError, NodeIdentity, NodeName};
 pub const SYNC_ALPN: &[u8] = b"meshgate-sync/1";
 
 /// Timeout of the TCP connect, and separately of the handshake.
-const LIMIT: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Opens and accepts connections of the mesh. Cheap to clone.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ impl MeshTls {
     /// Performs the server's side of the handshake, and returns the stream with the client's node name.
     pub async fn accept(&self, stream: TcpStream) -> Result<(TlsStream<TcpStream>, NodeName), IdentityError> {
         let _ = stream.set_nodelay(true);
-        let stream = limited(self.acceptor.accept(stream)).await?;
+        let stream = with_timeout(self.acceptor.accept(stream)).await?;
         self.named(stream.into())
     }
 
@@ -55,10 +55,10 @@ impl MeshTls {
         if let Some(ip) = bind_ip {
             socket.bind(SocketAddr::new(ip, 0)).map_err(tls)?;
         }
-        let stream = limited(socket.connect(address)).await?;
+        let stream = with_timeout(socket.connect(address)).await?;
         let _ = stream.set_nodelay(true);
         let name = ServerName::IpAddress(address.ip().into());
-        let stream = limited(TlsConnector::from(config).connect(name, stream)).await?;
+        let stream = with_timeout(TlsConnector::from(config).connect(name, stream)).await?;
         self.named(stream.into())
     }
 
@@ -73,8 +73,8 @@ impl MeshTls {
 }
 
 /// Runs a connect or a handshake with its timeout.
-pub(super) async fn limited<T>(work: impl Future<Output = std::io::Result<T>>) -> Result<T, IdentityError> {
-    timeout(LIMIT, work).await.map_err(|_| IdentityError::Timeout(LIMIT))?.map_err(tls)
+pub(super) async fn with_timeout<T>(work: impl Future<Output = std::io::Result<T>>) -> Result<T, IdentityError> {
+    timeout(TIMEOUT, work).await.map_err(|_| IdentityError::Timeout(TIMEOUT))?.map_err(tls)
 }
 
 pub(super) fn tls(error: std::io::Error) -> IdentityError {

@@ -15,7 +15,7 @@ use rustls_pki_types::CertificateDer;
 
 use super::authority::{BACKDATED, Leaf, NODE_LIFE, node_usages};
 use super::x509::{new_key, signing_key, validity};
-use super::{IdentityError, InstanceId, Joined, MeshCa, NodeName, SpiffeId, Trust, tls};
+use super::{IdentityError, InstanceId, MeshCa, NodeCredentials, NodeName, SpiffeId, Trust, tls};
 
 /// Interval of the check whether renewal is due, and of retries after a failed renewal.
 const RENEW_CHECK: Duration = Duration::from_secs(2);
@@ -31,11 +31,11 @@ struct Inner {
     trust: Trust,
     /// Set if this node holds the CA and renews by itself. A node that joined asks a reconciler.
     ca: Option<MeshCa>,
-    current: ArcSwap<Current>,
+    current: ArcSwap<LoadedCertificate>,
 }
 
 /// One certificate with its key.
-pub(super) struct Current {
+pub(super) struct LoadedCertificate {
     pub certified: Arc<CertifiedKey>,
     signer: EcdsaKeyPair,
     issued: SystemTime,
@@ -52,19 +52,19 @@ impl NodeIdentity {
     }
 
     /// Loads the identity of a node that has joined.
-    pub fn joined(joined: &Joined, instance: InstanceId) -> Result<Self, IdentityError> {
-        let current = ArcSwap::from_pointee(kept(joined)?);
+    pub fn joined(joined: &NodeCredentials, instance: InstanceId) -> Result<Self, IdentityError> {
+        let current = ArcSwap::from_pointee(from_credentials(joined)?);
         let inner = Inner { node: joined.node(), instance, trust: joined.trust()?, ca: None, current };
         Ok(NodeIdentity(Arc::new(inner)))
     }
 
     /// Switches to renewed credentials. The trusted roots do not change.
-    pub fn replace(&self, joined: &Joined) -> Result<(), IdentityError> {
+    pub fn replace(&self, joined: &NodeCredentials) -> Result<(), IdentityError> {
         if joined.mesh_id != self.0.trust.mesh_id() || joined.node() != self.0.node {
             let other = format!("the credentials are for another node: {} of mesh {}", joined.node, joined.mesh_id);
             return Err(IdentityError::Untrusted(other));
         }
-        self.0.current.store(Arc::new(kept(joined)?));
+        self.0.current.store(Arc::new(from_credentials(joined)?));
         Ok(())
     }
 
@@ -157,12 +157,12 @@ impl NodeIdentity {
         }
     }
 
-    pub(super) fn current(&self) -> Arc<Current> {
+    pub(super) fn current(&self) -> Arc<LoadedCertificate> {
         self.0.current.load_full()
     }
 }
 
-impl Current {
+impl LoadedCertificate {
     pub(super) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, IdentityError> {
         let signed = self.signer.sign(&SystemRandom::new(), message);
         signed.map(|signature| signature.as_ref().to_vec()).map_err(|_| IdentityError::Key("signing failed".into()))
@@ -190,7 +190,7 @@ impl fmt::Debug for NodeIdentity {
     }
 }
 
-fn issue(ca: &MeshCa, node: &NodeName) -> Result<Current, IdentityError> {
+fn issue(ca: &MeshCa, node: &NodeName) -> Result<LoadedCertificate, IdentityError> {
     let pair = new_key()?;
     let id = SpiffeId::node(ca.mesh_id(), node)?;
     let leaf = Leaf { id: &id, usages: node_usages(), life: NODE_LIFE };
@@ -199,7 +199,7 @@ fn issue(ca: &MeshCa, node: &NodeName) -> Result<Current, IdentityError> {
 }
 
 /// Loads stored credentials, and checks that the certificate names this node and matches the key.
-fn kept(joined: &Joined) -> Result<Current, IdentityError> {
+fn from_credentials(joined: &NodeCredentials) -> Result<LoadedCertificate, IdentityError> {
     let pair = KeyPair::from_pem(&joined.key).map_err(|error| IdentityError::Key(error.to_string()))?;
     loaded(joined.certificate()?, &pair, &SpiffeId::node(&joined.mesh_id, &joined.node())?)
 }
@@ -210,7 +210,7 @@ pub(super) fn loaded(
     certificate: CertificateDer<'static>,
     pair: &KeyPair,
     expected: &SpiffeId,
-) -> Result<Current, IdentityError> {
+) -> Result<LoadedCertificate, IdentityError> {
     let id = SpiffeId::of_certificate(&certificate)?;
     if id != *expected {
         return Err(IdentityError::Untrusted(format!("the certificate is for {id}")));
@@ -226,11 +226,11 @@ fn current(
     pair: &KeyPair,
     issued: SystemTime,
     not_after: SystemTime,
-) -> Result<Current, IdentityError> {
+) -> Result<LoadedCertificate, IdentityError> {
     let signer = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, pair.serialized_der())
         .map_err(|error| IdentityError::Key(error.to_string()))?;
     let certified = Arc::new(CertifiedKey::new(vec![certificate], signing_key(pair)?));
-    Ok(Current { certified, signer, issued, not_after })
+    Ok(LoadedCertificate { certified, signer, issued, not_after })
 }
 
 #[cfg(test)]

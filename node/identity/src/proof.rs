@@ -12,7 +12,7 @@ use super::{Account, IdentityError, SpiffeId, Trust};
 
 /// The reason why a proof was rejected.
 #[derive(Debug, thiserror::Error)]
-pub enum Unproven {
+pub enum ProofError {
     /// The certificate has expired.
     #[error("the certificate of {0} has expired")]
     Expired(Account),
@@ -27,14 +27,14 @@ pub enum Unproven {
     Untrusted(#[from] IdentityError),
 }
 
-impl Unproven {
+impl ProofError {
     /// The metric label of this reason.
     pub fn reason(&self) -> &'static str {
         match self {
-            Unproven::Expired(_) => "expired",
-            Unproven::Domain(_) => "trust_domain",
-            Unproven::Signature(_) => "signature",
-            Unproven::Untrusted(_) => "untrusted",
+            ProofError::Expired(_) => "expired",
+            ProofError::Domain(_) => "trust_domain",
+            ProofError::Signature(_) => "signature",
+            ProofError::Untrusted(_) => "untrusted",
         }
     }
 }
@@ -48,12 +48,12 @@ impl Trust {
         chain: &[CertificateDer<'_>],
         exported: &[u8],
         signature: &[u8],
-    ) -> Result<(Account, SystemTime), Unproven> {
-        let untrusted = |why: String| Unproven::Untrusted(IdentityError::Untrusted(why));
+    ) -> Result<(Account, SystemTime), ProofError> {
+        let untrusted = |why: String| ProofError::Untrusted(IdentityError::Untrusted(why));
         let leaf = chain.first().ok_or_else(|| untrusted("no certificate".into()))?;
         let id = SpiffeId::of_certificate(leaf)?;
         if *id.mesh_id != *self.mesh_id() {
-            return Err(Unproven::Domain(id));
+            return Err(ProofError::Domain(id));
         }
         let Role::Workload(account) = &id.role else {
             return Err(untrusted(format!("{id} is not a service account")));
@@ -61,13 +61,13 @@ impl Trust {
         let account = account.clone();
         match self.verified(chain, KeyUsage::client_auth(), UnixTime::now()) {
             Ok(()) => {}
-            Err(webpki::Error::CertExpired { .. }) => return Err(Unproven::Expired(account)),
+            Err(webpki::Error::CertExpired { .. }) => return Err(ProofError::Expired(account)),
             Err(error) => return Err(untrusted(error.to_string())),
         }
         let message = [CONTEXT, exported].concat();
         EndEntityCert::try_from(leaf)
             .and_then(|leaf| leaf.verify_signature(webpki::aws_lc_rs::ECDSA_P256_SHA256, &message, signature))
-            .map_err(|_| Unproven::Signature(account.clone()))?;
+            .map_err(|_| ProofError::Signature(account.clone()))?;
         Ok((account, validity(leaf)?.1))
     }
 

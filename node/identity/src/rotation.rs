@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::IdentityError;
 use super::authority;
 use super::ca::CaFiles;
-use super::x509::{certificates, pem, short};
+use super::x509::{certificates, fingerprint, pem};
 
 /// A CA's key and certificate, as stored.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptAuthority {
+pub struct StoredAuthority {
     /// Its private key (PEM).
     pub(super) key: String,
     /// Its certificate (PEM).
@@ -25,9 +25,9 @@ pub struct Authorities {
     /// The mesh ID.
     mesh_id: String,
     /// The CA that signs certificates.
-    pub(super) signing: KeptAuthority,
+    pub(super) signing: StoredAuthority,
     /// The CA that will sign once every peer trusts it.
-    pub(super) next: Option<KeptAuthority>,
+    pub(super) next: Option<StoredAuthority>,
     /// The certificate (PEM) of the previous CA, which is trusted while anything that it signed is in use.
     pub(super) before: Option<String>,
     /// The operator's trigger value that started the last rotation. A different value starts another.
@@ -36,7 +36,7 @@ pub struct Authorities {
 
 /// A peer's report of the CAs that it trusts.
 #[derive(Clone, Copy, Debug)]
-pub struct Believes<'a> {
+pub struct TrustReport<'a> {
     /// Fingerprints of the CA certificates, with the signing CA first.
     pub roots: &'a [String],
     /// Whether the signing CA issued every certificate that the peer holds.
@@ -46,7 +46,7 @@ pub struct Believes<'a> {
 impl Authorities {
     /// The state of a mesh that has never rotated its CA.
     pub fn first(files: &CaFiles) -> Self {
-        let signing = KeptAuthority { key: files.key.clone(), certificate: files.certificate.clone() };
+        let signing = StoredAuthority { key: files.key.clone(), certificate: files.certificate.clone() };
         Authorities { mesh_id: files.mesh_id.clone(), signing, next: None, before: None, word: String::new() }
     }
 
@@ -63,9 +63,9 @@ impl Authorities {
     pub fn step(
         &self,
         word: Option<&str>,
-        peers: &[(String, Believes<'_>)],
+        peers: &[(String, TrustReport<'_>)],
     ) -> Result<Option<(Self, &'static str)>, StepError> {
-        let lack = |ready: &dyn Fn(&Believes<'_>) -> bool| -> Vec<String> {
+        let lack = |ready: &dyn Fn(&TrustReport<'_>) -> bool| -> Vec<String> {
             peers.iter().filter(|(_, peer)| !ready(peer)).map(|(node, _)| node.clone()).collect()
         };
         let (after, said, what, missing) = match (&self.next, &self.before) {
@@ -80,7 +80,7 @@ impl Authorities {
                 let root = digest(&self.signing.certificate)?;
                 let after = Authorities { before: None, ..self.clone() };
                 let said = "CA rotation complete: all certificates are renewed and the old CA is no longer trusted";
-                let done = |peer: &Believes<'_>| peer.settled && peer.roots.first() == Some(&root);
+                let done = |peer: &TrustReport<'_>| peer.settled && peer.roots.first() == Some(&root);
                 (after, said, "have renewed the certificates from the old CA", lack(&done))
             }
             (None, None) => {
@@ -120,13 +120,13 @@ pub enum StepError {
 
 fn digest(certificate: &str) -> Result<String, IdentityError> {
     let certificate = certificates(certificate).map_err(IdentityError::Ca)?.swap_remove(0);
-    Ok(short(&certificate))
+    Ok(fingerprint(&certificate))
 }
 
-fn generate(mesh_id: &str) -> Result<KeptAuthority, IdentityError> {
+fn generate(mesh_id: &str) -> Result<StoredAuthority, IdentityError> {
     let key = authority::generate_key()?;
     let certificate = pem(&authority::self_signed(mesh_id, &key)?);
-    Ok(KeptAuthority { key: key.serialize_pem(), certificate })
+    Ok(StoredAuthority { key: key.serialize_pem(), certificate })
 }
 
 impl std::fmt::Debug for Authorities {
@@ -144,11 +144,11 @@ mod tests {
         let files = CaFiles::generate().unwrap();
         let old = Authorities::first(&files);
         let digests = |authorities: &Authorities| -> Vec<String> {
-            certificates(&authorities.roots()).unwrap().iter().map(|root| short(root)).collect()
+            certificates(&authorities.roots()).unwrap().iter().map(|root| fingerprint(root)).collect()
         };
         let step = |from: &Authorities, word, peers: &[(&Authorities, bool)]| {
             let roots: Vec<Vec<String>> = peers.iter().map(|(believed, _)| digests(believed)).collect();
-            let said = roots.iter().zip(peers).map(|(roots, (_, settled))| Believes { roots, settled: *settled });
+            let said = roots.iter().zip(peers).map(|(roots, (_, settled))| TrustReport { roots, settled: *settled });
             let peers: Vec<_> = said.map(|said| ("n".to_owned(), said)).collect();
             from.step(word, &peers).map(|next| next.map(|(next, _)| next))
         };

@@ -1,7 +1,7 @@
 //! Signs and verifies snapshot headers, by implementing the traits of `meshgate_wire` with the mesh's certificates.
 
 use bytes::Bytes;
-use meshgate_wire::{HeadSigner, LeaderVerifier};
+use meshgate_wire::{HeaderSigner, LeaderVerifier};
 use parking_lot::Mutex;
 
 use super::{LeaderKey, Trust};
@@ -19,7 +19,7 @@ impl MeshVerifier {
         MeshVerifier { trust, last: Mutex::default() }
     }
 
-    fn known(&self, certificate: &[u8], mesh_id: &str) -> Option<meshgate_wire::LeaderKey> {
+    fn cached(&self, certificate: &[u8], mesh_id: &str) -> Option<meshgate_wire::LeaderKey> {
         let last = self.last.lock();
         let (known, key) = last.as_ref()?;
         (known == certificate && mesh_id == self.trust.mesh_id()).then(|| key.clone())
@@ -28,7 +28,7 @@ impl MeshVerifier {
 
 impl LeaderVerifier for MeshVerifier {
     fn leader_key(&self, certificate: &[u8], mesh_id: &str) -> Result<meshgate_wire::LeaderKey, String> {
-        if let Some(key) = self.known(certificate, mesh_id) {
+        if let Some(key) = self.cached(certificate, mesh_id) {
             return Ok(key);
         }
         let (epoch, public_key, node) =
@@ -43,7 +43,7 @@ impl LeaderVerifier for MeshVerifier {
 /// Signs snapshot headers with an epoch's key. The trust store tells it when a CA rotation has outdated that key.
 pub struct EpochSigner(pub LeaderKey, pub Trust);
 
-impl HeadSigner for EpochSigner {
+impl HeaderSigner for EpochSigner {
     fn certificate(&self) -> &[u8] {
         self.0.certificate_der()
     }

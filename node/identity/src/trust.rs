@@ -12,7 +12,7 @@ use webpki::{EndEntityCert, KeyUsage};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::spiffe::Role;
-use super::x509::{short, validity};
+use super::x509::{fingerprint, validity};
 use super::{IdentityError, NodeName, SpiffeId};
 
 /// How long expired certificates are accepted while [`Trust::accept_expired`] is on. No node can renew while all
@@ -20,7 +20,7 @@ use super::{IdentityError, NodeName, SpiffeId};
 pub const EXPIRED_GRACE: Duration = Duration::from_secs(72 * 3600);
 
 /// Capacity of the cache of [`Trust::is_current`]. It exceeds the number of service accounts on a node.
-const MAX_KNOWN: usize = 4096;
+const MAX_CACHED: usize = 4096;
 
 /// Extended key usage of leaders' certificates (code signing), which no node certificate has.
 const LEADER_USAGE: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x03];
@@ -51,7 +51,7 @@ impl Roots {
         let anchors: Result<Vec<_>, _> =
             roots.iter().map(|root| webpki::anchor_from_trusted_cert(root).map(|anchor| anchor.to_owned())).collect();
         let anchors = anchors.map_err(|error| IdentityError::Untrusted(format!("root certificate: {error}")))?;
-        Ok(Roots { anchors, digests: roots.iter().map(|root| short(root)).collect(), current: Mutex::default() })
+        Ok(Roots { anchors, digests: roots.iter().map(|root| fingerprint(root)).collect(), current: Mutex::default() })
     }
 }
 
@@ -81,7 +81,7 @@ impl Trust {
     pub fn is_current(&self, certificate: &[u8]) -> bool {
         let (roots, digest) = (self.roots.load(), blake3::hash(certificate));
         let mut known = roots.current.lock();
-        if known.len() >= MAX_KNOWN {
+        if known.len() >= MAX_CACHED {
             known.clear();
         }
         let signs = roots.anchors.get(..1).unwrap_or_default();
@@ -125,7 +125,7 @@ impl Trust {
         usage: KeyUsage,
         now: UnixTime,
     ) -> Result<NodeName, IdentityError> {
-        match self.believed(chain, usage, now)? {
+        match self.verified_id(chain, usage, now)? {
             SpiffeId { role: Role::Node(node), .. } => Ok(node),
             id => Err(IdentityError::Untrusted(format!("{id} is not a node of mesh {}", self.mesh_id))),
         }
@@ -133,13 +133,13 @@ impl Trust {
 
     /// Verifies that a chain belongs to a reconciler, which may receive tokens, and returns its node's name.
     pub(super) fn reconciler(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Result<NodeName, IdentityError> {
-        match self.believed(chain, KeyUsage::server_auth(), now)? {
+        match self.verified_id(chain, KeyUsage::server_auth(), now)? {
             SpiffeId { role: Role::Reconciler(node), .. } => Ok(node),
             id => Err(IdentityError::Untrusted(format!("{id} is not a reconciler of mesh {}", self.mesh_id))),
         }
     }
 
-    fn believed(
+    fn verified_id(
         &self,
         chain: &[CertificateDer<'_>],
         usage: KeyUsage,

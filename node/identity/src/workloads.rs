@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::files::{read_if_present, replace_private};
-use super::node::{Current, loaded};
+use super::node::{LoadedCertificate, loaded};
 use super::x509::{certificates, pem};
 use super::{Account, IdentityError, NodeKey, SpiffeId, Trust};
 
@@ -30,12 +30,12 @@ const FILE: &str = "workloads.json";
 pub(super) const CONTEXT: &[u8] = b"meshgate workload 1\0";
 
 /// After a wait for a certificate times out, further waits are skipped for this long.
-const IN_VAIN: Duration = Duration::from_secs(10);
+const WAIT_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// A certificate and key that prove that their holder may act for a service account.
 pub struct WorkloadCertificate {
     account: Account,
-    current: Current,
+    current: LoadedCertificate,
     key: String,
 }
 
@@ -77,7 +77,7 @@ impl fmt::Debug for WorkloadCertificate {
     }
 }
 
-type Held = Arc<BTreeMap<Account, Arc<WorkloadCertificate>>>;
+type CertificateMap = Arc<BTreeMap<Account, Arc<WorkloadCertificate>>>;
 
 /// The certificates that this node holds. Cheap to clone.
 #[derive(Clone)]
@@ -86,12 +86,12 @@ pub struct Workloads(Arc<Inner>);
 struct Inner {
     trust: Trust,
     file: Option<PathBuf>,
-    held: watch::Sender<Held>,
-    vain: Mutex<Option<Instant>>,
+    held: watch::Sender<CertificateMap>,
+    last_timeout: Mutex<Option<Instant>>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Kept {
+struct StoredCertificate {
     namespace: String,
     service_account: String,
     certificate: String,
@@ -106,7 +106,7 @@ impl Workloads {
             trust: trust.clone(),
             file,
             held: watch::Sender::default(),
-            vain: Mutex::default(),
+            last_timeout: Mutex::default(),
         }))
     }
 
@@ -116,7 +116,7 @@ impl Workloads {
         let Some(path) = &self.0.file else { return Ok(0) };
         let Some(text) = read_if_present(path)? else { return Ok(0) };
         let unusable = |reason: String| IdentityError::Content { path: path.clone(), reason };
-        let all: Vec<Kept> = serde_json::from_str(&text).map_err(|error| unusable(error.to_string()))?;
+        let all: Vec<StoredCertificate> = serde_json::from_str(&text).map_err(|error| unusable(error.to_string()))?;
         let held = all.into_iter().filter_map(|kept| {
             let account = Account::new(&kept.namespace, &kept.service_account);
             let key = KeyPair::from_pem(&kept.key).ok()?;
@@ -124,7 +124,7 @@ impl Workloads {
             let one = WorkloadCertificate::of(self.mesh_id(), &account, certificate, &key).ok()?;
             Some((account, Arc::new(one)))
         });
-        let held: Held = Arc::new(held.collect());
+        let held: CertificateMap = Arc::new(held.collect());
         let count = held.len();
         self.0.held.send_replace(held);
         Ok(count)
@@ -152,11 +152,11 @@ impl Workloads {
     /// Like [`Workloads::get`], but waits up to `limit`, because an account's first pod on a node can send traffic
     /// before its certificate arrives.
     pub async fn wait(&self, account: &Account, limit: Duration) -> Option<Arc<WorkloadCertificate>> {
-        let vain = || self.0.vain.lock();
+        let vain = || self.0.last_timeout.lock();
         if let Some(held) = self.get(account) {
             return Some(held);
         }
-        if vain().is_some_and(|at| at.elapsed() < IN_VAIN) {
+        if vain().is_some_and(|at| at.elapsed() < WAIT_COOLDOWN) {
             return None;
         }
         let mut held = self.0.held.subscribe();
@@ -168,7 +168,7 @@ impl Workloads {
     }
 
     /// Subscribes to changes of the set.
-    pub fn changed(&self) -> watch::Receiver<Held> {
+    pub fn changed(&self) -> watch::Receiver<CertificateMap> {
         self.0.held.subscribe()
     }
 
@@ -194,18 +194,18 @@ impl Workloads {
             *held = Arc::new(now);
             true
         });
-        if changed { self.keep() } else { Ok(()) }
+        if changed { self.persist() } else { Ok(()) }
     }
 
-    fn keep(&self) -> Result<(), IdentityError> {
+    fn persist(&self) -> Result<(), IdentityError> {
         let Some(path) = &self.0.file else { return Ok(()) };
-        let kept = |one: &Arc<WorkloadCertificate>| Kept {
+        let kept = |one: &Arc<WorkloadCertificate>| StoredCertificate {
             namespace: one.account.namespace().to_owned(),
             service_account: one.account.name().to_owned(),
             certificate: one.chain().iter().map(pem).collect(),
             key: one.key.clone(),
         };
-        let all: Vec<Kept> = self.0.held.borrow().values().map(kept).collect();
+        let all: Vec<StoredCertificate> = self.0.held.borrow().values().map(kept).collect();
         let text = serde_json::to_string(&all).map_err(|error| IdentityError::Issue(error.to_string()))?;
         replace_private(path, &text)
     }

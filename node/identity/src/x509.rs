@@ -44,7 +44,7 @@ pub(super) fn validity(certificate: &[u8]) -> Result<(SystemTime, SystemTime), I
 }
 
 /// A short fingerprint of a certificate, for display and gossip.
-pub(super) fn short(certificate: &[u8]) -> String {
+pub(super) fn fingerprint(certificate: &[u8]) -> String {
     blake3::hash(certificate).to_hex().chars().take(8).collect()
 }
 

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatConfig, ChitchatId, ChitchatMessage, Deserializable as _, Serializable as _};
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeIdentity, NodeName, RunDir};
-use meshgate_replica::gossip::{Cluster, ClusterConfig, Facts, INTERVAL, Roles};
+use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, NodeMetadata, Roles};
 use meshgate_runtime::drain;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -49,8 +49,8 @@ fn address(index: usize) -> SocketAddr {
     format!("127.{index}.0.1:7946").parse().unwrap()
 }
 
-fn facts(identity: &NodeIdentity, at: SocketAddr) -> Facts {
-    Facts {
+fn facts(identity: &NodeIdentity, at: SocketAddr) -> NodeMetadata {
+    NodeMetadata {
         node: identity.node().clone(),
         instance: identity.instance(),
         tunnel: at,
@@ -58,7 +58,7 @@ fn facts(identity: &NodeIdentity, at: SocketAddr) -> Facts {
         sync: at,
         admin: at.to_string(),
         roles: Roles { gateway: true, reconciler: true },
-        head: HeadId::default(),
+        head: SnapshotId::default(),
         roots: String::new(),
         leader: None,
         ready: true,
@@ -72,7 +72,7 @@ fn facts(identity: &NodeIdentity, at: SocketAddr) -> Facts {
 }
 
 struct Node {
-    cluster: Cluster,
+    cluster: GossipHandle,
     task: JoinHandle<()>,
     _control: drain::DrainControl,
 }
@@ -103,8 +103,8 @@ impl Nodes {
         let (outgoing, incoming) = self.network.join(address(index));
         let said = facts(&identity, address(index));
         let config =
-            ClusterConfig { identity, gossip_addr: address(index), seeds: vec![address(1)], interval: INTERVAL };
-        let (cluster, runner) = Cluster::start(config, outgoing, incoming, said);
+            GossipConfig { identity, gossip_addr: address(index), seeds: vec![address(1)], interval: INTERVAL };
+        let (cluster, runner) = GossipHandle::start(config, outgoing, incoming, said);
         let (control, drain) = drain::channel();
         Node { cluster, task: tokio::spawn(runner.run(drain)), _control: control }
     }
@@ -141,7 +141,7 @@ async fn five_nodes_converge_and_see_a_change_and_a_death() {
     nodes.converge().await;
     assert!(joined.elapsed() < Duration::from_secs(3), "{:?}", joined.elapsed());
 
-    nodes.nodes[2].cluster.publish(|facts| facts.head = HeadId { epoch: 1, rev: 77 });
+    nodes.nodes[2].cluster.publish(|facts| facts.head = SnapshotId { epoch: 1, rev: 77 });
     let all = || (1..=5).all(|index| nodes.head(index, "n3") == Some(77));
     within("a change is seen by all", Duration::from_secs(1), all).await;
 

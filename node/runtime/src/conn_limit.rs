@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 /// Counts the open connections of each source IP.
 #[derive(Debug)]
-pub struct Seats {
+pub struct ConnectionLimiter {
     each: usize,
     /// Each permit holds a clone of its address's `Arc`, so the reference count is the connection count plus one.
     taken: HashMap<IpAddr, Arc<()>>,
@@ -14,19 +14,19 @@ pub struct Seats {
 
 /// Counts a connection against its source IP until dropped.
 #[derive(Debug)]
-pub struct Seat(#[expect(dead_code, reason = "held for its reference count")] Arc<()>);
+pub struct ConnectionPermit(#[expect(dead_code, reason = "held for its reference count")] Arc<()>);
 
-impl Seats {
+impl ConnectionLimiter {
     /// Allows `each` concurrent connections per source IP.
     pub fn new(each: usize) -> Self {
-        Seats { each, taken: HashMap::new() }
+        ConnectionLimiter { each, taken: HashMap::new() }
     }
 
     /// Returns `None` if `from` is at its limit. Dropping the permit frees the slot.
-    pub fn take(&mut self, from: IpAddr) -> Option<Seat> {
+    pub fn take(&mut self, from: IpAddr) -> Option<ConnectionPermit> {
         self.taken.retain(|_, connections| Arc::strong_count(connections) > 1);
         let connections = self.taken.entry(from).or_default();
-        (Arc::strong_count(connections) <= self.each).then(|| Seat(Arc::clone(connections)))
+        (Arc::strong_count(connections) <= self.each).then(|| ConnectionPermit(Arc::clone(connections)))
     }
 }
 
@@ -37,8 +37,8 @@ mod tests {
     #[test]
     fn an_address_has_so_many_at_once() {
         let (greedy, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
-        let mut seats = Seats::new(2);
-        let mut held: Vec<Seat> = (0..5).filter_map(|_| seats.take(greedy)).collect();
+        let mut seats = ConnectionLimiter::new(2);
+        let mut held: Vec<ConnectionPermit> = (0..5).filter_map(|_| seats.take(greedy)).collect();
         assert_eq!(held.len(), 2);
         assert!(seats.take(other).is_some());
         held.pop();

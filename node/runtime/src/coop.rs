@@ -12,11 +12,11 @@ use std::task::{Context, Poll};
 
 /// Moves the current task to the back of the thread's run queue, once.
 #[derive(Debug, Default)]
-pub struct Turn {
+pub struct YieldOnce {
     queued: bool,
 }
 
-impl Turn {
+impl YieldOnce {
     /// Returns `Pending` the first time and `Ready` afterwards.
     pub fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
         if std::mem::replace(&mut self.queued, true) {
@@ -28,8 +28,8 @@ impl Turn {
 }
 
 /// Resolves after the tasks that are ready now have run.
-pub fn wait() -> impl Future<Output = ()> {
-    let mut turn = Turn::default();
+pub fn yield_once() -> impl Future<Output = ()> {
+    let mut turn = YieldOnce::default();
     poll_fn(move |cx| turn.poll(cx))
 }
 
@@ -45,7 +45,7 @@ mod tests {
             let steps = Arc::clone(&steps);
             tokio::spawn(async move {
                 steps.lock().unwrap().push(name);
-                super::wait().await;
+                super::yield_once().await;
                 steps.lock().unwrap().push(name);
             })
         });

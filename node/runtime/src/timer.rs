@@ -58,7 +58,7 @@ struct Slots {
     all: Vec<Slot>,
     free: Vec<usize>,
     /// Ticking is paused because there is no deadline, so `now` is stale.
-    resting: bool,
+    paused: bool,
 }
 
 #[derive(Debug, Default)]
@@ -75,7 +75,7 @@ pub struct Deadline {
     at: u64,
     /// The wake-up time and waker registered with the wheel. A deadline that is postponed need not register again until
     /// that time, so a connection's successive deadlines cost one registration.
-    told: Option<(u64, Waker)>,
+    registered: Option<(u64, Waker)>,
 }
 
 impl Default for CoarseTimer {
@@ -102,18 +102,18 @@ impl CoarseTimer {
 
     fn deadline(&self, at: impl FnOnce(&Wheel) -> u64) -> Deadline {
         let mut slots = self.0.lock();
-        if std::mem::take(&mut slots.resting) {
-            self.0.look();
+        if std::mem::take(&mut slots.paused) {
+            self.0.read_clock();
             self.0.begun.notify_one();
         }
         let at = at(&self.0);
         let slot = slots.insert(at);
-        Deadline { wheel: Arc::clone(&self.0), slot, at, told: None }
+        Deadline { wheel: Arc::clone(&self.0), slot, at, registered: None }
     }
 
     /// Wakes the tasks whose deadlines have passed.
     pub fn tick(&self) {
-        let now = self.0.look();
+        let now = self.0.read_clock();
         let due = self.0.lock().due(now);
         due.into_iter().for_each(Waker::wake);
     }
@@ -121,7 +121,7 @@ impl CoarseTimer {
     /// Returns when the next tick is due, normally [`TICK`] after the last. If there is no deadline, returns after
     /// `idle` or as soon as one is created.
     pub async fn due(&self, idle: Duration) {
-        if !self.0.lock().rest() {
+        if !self.0.lock().pause_if_empty() {
             let last = self.0.origin + Duration::from_millis(self.0.now.load(Ordering::Relaxed));
             return tokio::time::sleep_until((last + TICK).into()).await;
         }
@@ -131,7 +131,7 @@ impl CoarseTimer {
 
 impl Wheel {
     /// Reads the clock and updates `now`.
-    fn look(&self) -> u64 {
+    fn read_clock(&self) -> u64 {
         let now = u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.now.store(now, Ordering::Relaxed);
         now
@@ -168,9 +168,9 @@ impl Slots {
     }
 
     /// Pauses ticking if there is no deadline. Returns whether it is paused.
-    fn rest(&mut self) -> bool {
-        self.resting = self.all.len() == self.free.len();
-        self.resting
+    fn pause_if_empty(&mut self) -> bool {
+        self.paused = self.all.len() == self.free.len();
+        self.paused
     }
 
     fn due(&mut self, now: u64) -> Vec<Waker> {
@@ -205,11 +205,11 @@ impl Future for Deadline {
             return Poll::Ready(());
         }
         let wakes = |(at, waker): &(u64, Waker)| now < *at && *at <= self.at && waker.will_wake(cx.waker());
-        if !self.told.as_ref().is_some_and(wakes) {
+        if !self.registered.as_ref().is_some_and(wakes) {
             if let Some(slot) = self.wheel.lock().all.get_mut(self.slot) {
                 *slot = Slot { at: self.at, waker: Some(cx.waker().clone()) };
             }
-            self.told = Some((self.at, cx.waker().clone()));
+            self.registered = Some((self.at, cx.waker().clone()));
         }
         Poll::Pending
     }
@@ -295,15 +295,15 @@ mod tests {
         let deadline = timer.after(idle);
         due.await;
         timer.due(idle).await;
-        assert!(!timer.0.lock().resting);
+        assert!(!timer.0.lock().paused);
         drop(deadline);
-        assert!(timer.due(idle).now_or_never().is_none() && timer.0.lock().resting);
+        assert!(timer.due(idle).now_or_never().is_none() && timer.0.lock().paused);
     }
 
     #[test]
     fn a_deadline_after_a_rest_counts_from_now() {
         let timer = CoarseTimer::default();
-        assert!(timer.0.lock().rest());
+        assert!(timer.0.lock().pause_if_empty());
         let start = Instant::now();
         while start.elapsed() < Duration::from_millis(3) {
             std::thread::yield_now();

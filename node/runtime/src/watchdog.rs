@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 use tokio::time::Interval;
 
 /// Interval between a runtime's heartbeats, and between the watchdog's checks.
-pub const LOOK: Duration = Duration::from_millis(250);
+pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Consecutive checks without a heartbeat after which a runtime counts as stalled: 5 s.
-const STALLED_LOOKS: u32 = 20;
+const STALLED_CHECKS: u32 = 20;
 /// Exit code after a stall: EX_SOFTWARE of sysexits.h.
 pub const EXIT_STALLED: i32 = 70;
 /// Time allowed for the last log line. The stalled thread may hold a lock that logging needs.
-const LAST_WORDS: Duration = Duration::from_millis(200);
+const LOG_GRACE: Duration = Duration::from_millis(200);
 /// In debug builds, this environment variable names a runtime that stalls on purpose, for tests.
 #[cfg(debug_assertions)]
 const STALL: &str = "MESHGATE_STALL";
@@ -39,11 +39,11 @@ pub struct Watch(Weak<Runtimes>);
 
 /// Sends a runtime's heartbeats. Dropping it ends the watch on that runtime.
 #[derive(Debug)]
-pub struct Pulse(Arc<Runtime>);
+pub struct Heartbeat(Arc<Runtime>);
 
 /// Checks that a set of runtimes is running, for callers that must react sooner than the watchdog does.
 #[derive(Debug, Default)]
-pub struct Vitals(Vec<(Arc<Runtime>, u64)>);
+pub struct LivenessCheck(Vec<(Arc<Runtime>, u64)>);
 
 #[derive(Debug)]
 struct Runtime {
@@ -63,7 +63,7 @@ impl Watchdog {
     }
 
     /// Watches a runtime from now on.
-    pub fn watch(&self, name: &str) -> Pulse {
+    pub fn watch(&self, name: &str) -> Heartbeat {
         let runtime = Arc::new(Runtime {
             name: name.to_owned(),
             beats: AtomicU64::new(0),
@@ -72,12 +72,12 @@ impl Watchdog {
             stalls: std::env::var_os(STALL).is_some_and(|stalls| stalls == name),
         });
         self.0.lock().push(Arc::clone(&runtime));
-        Pulse(runtime)
+        Heartbeat(runtime)
     }
 }
 
-impl Pulse {
-    /// Sends a heartbeat. Call it at least every [`LOOK`].
+impl Heartbeat {
+    /// Sends a heartbeat. Call it at least every [`CHECK_INTERVAL`].
     pub fn beat(&self) {
         let beats = self.0.beats.fetch_add(1, Ordering::Relaxed);
         #[cfg(debug_assertions)]
@@ -88,7 +88,7 @@ impl Pulse {
         let _ = beats;
     }
 
-    /// Sends heartbeats for as long as it is polled. `ticks` must have the period [`LOOK`].
+    /// Sends heartbeats for as long as it is polled. `ticks` must have the period [`CHECK_INTERVAL`].
     pub async fn keep(self, mut ticks: Interval) -> Infallible {
         loop {
             self.beat();
@@ -97,13 +97,13 @@ impl Pulse {
     }
 }
 
-impl Vitals {
+impl LivenessCheck {
     /// Adds a runtime to the set.
-    pub fn add(&mut self, pulse: &Pulse) {
+    pub fn add(&mut self, pulse: &Heartbeat) {
         self.0.push((Arc::clone(&pulse.0), 0));
     }
 
-    /// Returns whether every runtime has sent a heartbeat since the last call. Leave at least twice [`LOOK`] between
+    /// Returns whether every runtime has sent a heartbeat since the last call. Leave at least twice [`CHECK_INTERVAL`] between
     /// calls.
     pub fn ran(&mut self) -> bool {
         let mut all = true;
@@ -115,7 +115,7 @@ impl Vitals {
     }
 }
 
-impl Drop for Pulse {
+impl Drop for Heartbeat {
     fn drop(&mut self) {
         self.0.ended.store(true, Ordering::Relaxed);
     }
@@ -126,10 +126,10 @@ impl Watch {
     pub fn run(self) {
         let mut seen = Vec::new();
         loop {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(CHECK_INTERVAL);
             let Some(runtimes) = self.0.upgrade() else { return };
-            if let Some(stalled) = look(&runtimes, &mut seen) {
-                end(&stalled);
+            if let Some(stalled) = check(&runtimes, &mut seen) {
+                exit_stalled(&stalled);
             }
         }
     }
@@ -144,7 +144,7 @@ struct Seen {
 }
 
 /// Checks all runtimes once. Returns the name of one that has stalled.
-fn look(runtimes: &Runtimes, seen: &mut Vec<Seen>) -> Option<String> {
+fn check(runtimes: &Runtimes, seen: &mut Vec<Seen>) -> Option<String> {
     let new = std::mem::take(&mut *runtimes.lock());
     seen.extend(new.into_iter().map(|runtime| Seen { runtime, beats: 0, without: 0 }));
     seen.retain(|seen| !seen.runtime.ended.load(Ordering::Relaxed));
@@ -153,18 +153,18 @@ fn look(runtimes: &Runtimes, seen: &mut Vec<Seen>) -> Option<String> {
         seen.without = if beats == seen.beats { seen.without + 1 } else { 0 };
         seen.beats = beats;
     }
-    seen.iter().find(|seen| seen.without >= STALLED_LOOKS).map(|seen| seen.runtime.name.clone())
+    seen.iter().find(|seen| seen.without >= STALLED_CHECKS).map(|seen| seen.runtime.name.clone())
 }
 
 /// Logs the stall and exits, without anything that could hang: no destructors and no core dump.
-fn end(name: &str) -> ! {
+fn exit_stalled(name: &str) -> ! {
     let words = format!(
         "runtime {name} has stalled for {} s; exiting to restart from the state on disk",
-        (LOOK * STALLED_LOOKS).as_secs()
+        (CHECK_INTERVAL * STALLED_CHECKS).as_secs()
     );
     // Log from another thread, which is never joined, because logging may block.
     let _ = std::thread::Builder::new().spawn(move || tracing::error!("{words}"));
-    std::thread::sleep(LAST_WORDS);
+    std::thread::sleep(LOG_GRACE);
     std::process::exit(EXIT_STALLED)
 }
 
@@ -180,27 +180,27 @@ mod tests {
         for _ in 0..3 {
             // One late heartbeat resets the count.
             stalls.beat();
-            for _ in 0..STALLED_LOOKS {
+            for _ in 0..STALLED_CHECKS {
                 well.beat();
-                assert_eq!(look(&watchdog.0, &mut seen), None);
+                assert_eq!(check(&watchdog.0, &mut seen), None);
             }
         }
         well.beat();
-        assert_eq!(look(&watchdog.0, &mut seen).as_deref(), Some("stalls"));
+        assert_eq!(check(&watchdog.0, &mut seen).as_deref(), Some("stalls"));
     }
 
     #[test]
     fn who_looks_at_vitals_sees_each_runtime_that_stands_still() {
         let watchdog = Watchdog::default();
         let (one, other) = (watchdog.watch("one"), watchdog.watch("other"));
-        let mut vitals = Vitals::default();
+        let mut vitals = LivenessCheck::default();
         [&one, &other].into_iter().for_each(|pulse| vitals.add(pulse));
         assert!(!vitals.ran(), "neither has begun");
-        [&one, &other].into_iter().for_each(Pulse::beat);
+        [&one, &other].into_iter().for_each(Heartbeat::beat);
         assert!(vitals.ran());
         other.beat();
         assert!(!vitals.ran(), "one stands still");
-        [&one, &other].into_iter().for_each(Pulse::beat);
+        [&one, &other].into_iter().for_each(Heartbeat::beat);
         assert!(vitals.ran(), "it goes on");
         one.beat();
         drop(other);
@@ -211,10 +211,10 @@ mod tests {
     fn what_has_ended_is_not_watched() {
         let watchdog = Watchdog::default();
         let (pulse, mut seen) = (watchdog.watch("ends"), Vec::new());
-        assert_eq!(look(&watchdog.0, &mut seen), None);
+        assert_eq!(check(&watchdog.0, &mut seen), None);
         drop(pulse);
-        for _ in 0..=STALLED_LOOKS {
-            assert_eq!(look(&watchdog.0, &mut seen), None);
+        for _ in 0..=STALLED_CHECKS {
+            assert_eq!(check(&watchdog.0, &mut seen), None);
         }
         assert!(seen.is_empty());
     }

@@ -51,7 +51,7 @@ pub async fn serve(listener: TcpListener, health: Health, drain: Drain) {
         let health = health.clone();
         connections.spawn(async move {
             let service = service_fn(move |request| {
-                let response = answer(&health, &request);
+                let response = respond(&health, &request);
                 async move { Ok::<_, Infallible>(response) }
             });
             let connection = http1::Builder::new()
@@ -66,7 +66,7 @@ pub async fn serve(listener: TcpListener, health: Health, drain: Drain) {
     connections.shutdown().await;
 }
 
-fn answer(health: &Health, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+fn respond(health: &Health, request: &Request<Incoming>) -> Response<Full<Bytes>> {
     if request.method() != Method::GET && request.method() != Method::HEAD {
         return text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are allowed\n");
     }

@@ -7,18 +7,21 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshgate_control::LeaderHandle;
-use meshgate_control::status_store::{Changed, resource_key};
+use meshgate_control::status_store::{ChangeStamp, resource_key};
 use meshgate_core::compile::ObjectStatus;
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
-use meshgate_core::snapshot::{Frontend, HeadId, Key};
+use meshgate_core::snapshot::{Frontend, Key, SnapshotId};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::Members;
-use meshgate_replica::replicate::{BindError, Expected, Follower, Followers, ForwardError, ForwardHandler};
+use meshgate_replica::replicate::{BindError, Follower, Followers, ForwardError, ForwardHandler, RequiredAcks};
 use prost::Message;
 use tokio::sync::watch;
 
 use super::head_to_proto;
+
+#[doc(hidden)]
+pub use crate::compat::admin::leader::*;
 
 /// Names of forwarded calls.
 pub const WAIT: &str = "wait";
@@ -39,11 +42,11 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// How long a call waits for live peers that do not follow this leader yet. Right after a takeover, that is all of
 /// them.
-const ANSWER_WAIT: Duration = Duration::from_secs(5);
+const FOLLOWER_WAIT: Duration = Duration::from_secs(5);
 
 /// Serves the leader-only calls.
 #[derive(Clone)]
-pub struct LeaderSide {
+pub struct LeaderService {
     /// This process's reconciler.
     pub leader: LeaderHandle,
     /// The peers that replicate from this one.
@@ -52,7 +55,7 @@ pub struct LeaderSide {
     pub members: watch::Receiver<Arc<Members>>,
 }
 
-impl ForwardHandler for LeaderSide {
+impl ForwardHandler for LeaderService {
     fn forward(&self, _: &NodeName, method: &str, body: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
         let (side, method) = (self.clone(), method.to_owned());
         Box::pin(async move {
@@ -81,7 +84,7 @@ impl ForwardHandler for NeverLeads {
     }
 }
 
-impl LeaderSide {
+impl LeaderService {
     /// All findings, or those of a namespace.
     pub fn findings(&self, request: &pb::ListFindingsRequest) -> pb::ListFindingsResponse {
         let mut findings = self.leader.book().findings();
@@ -135,7 +138,7 @@ impl LeaderSide {
     }
 
     /// Waits until the target is live on every expected peer. Returns `false` on timeout.
-    async fn live_everywhere(&self, target: &Target, asked: Instant, give_up: Instant) -> bool {
+    async fn live_everywhere(&self, target: &WaitTarget, asked: Instant, give_up: Instant) -> bool {
         let (mut followers, mut members) = (self.followers.clone(), self.members.clone());
         loop {
             members.mark_unchanged();
@@ -146,7 +149,7 @@ impl LeaderSide {
             if Instant::now() >= give_up {
                 return false;
             }
-            let settles = asked + ANSWER_WAIT;
+            let settles = asked + FOLLOWER_WAIT;
             let next = if expected.settled { give_up } else { settles.min(give_up) };
             tokio::select! {
                 () = followers.changed() => {}
@@ -156,10 +159,10 @@ impl LeaderSide {
         }
     }
 
-    fn expected(&self, asked: Instant) -> Expected {
+    fn expected(&self, asked: Instant) -> RequiredAcks {
         let nodes = self.leader.nodes().borrow().clone();
-        let settled = asked.elapsed() >= ANSWER_WAIT;
-        Expected::new(&self.followers.snapshot(), &self.members.borrow(), nodes.as_deref(), settled)
+        let settled = asked.elapsed() >= FOLLOWER_WAIT;
+        RequiredAcks::new(&self.followers.snapshot(), &self.members.borrow(), nodes.as_deref(), settled)
     }
 
     /// Reads the source and returns the target to wait for, or the final response if there is nothing to wait for. For
@@ -170,7 +173,7 @@ impl LeaderSide {
         object: Option<&ObjectRef>,
         deleted: bool,
         give_up: Instant,
-    ) -> Result<Target, Box<pb::WaitResponse>> {
+    ) -> Result<WaitTarget, Box<pb::WaitResponse>> {
         let read = async |part| self.leader.read_now(part).await.map_err(|reason| Box::new(rejected(vec![reason])));
         read(object).await?;
         let target = self.target(object, deleted, give_up).await;
@@ -186,7 +189,7 @@ impl LeaderSide {
         object: Option<&ObjectRef>,
         deleted: bool,
         give_up: Instant,
-    ) -> Result<Target, Box<pb::WaitResponse>> {
+    ) -> Result<WaitTarget, Box<pb::WaitResponse>> {
         let book = self.leader.book();
         let Some(object) = object else {
             let reasons = all_errors(&book.findings());
@@ -194,7 +197,7 @@ impl LeaderSide {
                 return Err(Box::new(rejected(reasons)));
             }
             let changed = book.changed_last().ok_or_else(|| Box::new(result("not_found")))?;
-            return Ok(Target { changed, key: None });
+            return Ok(WaitTarget { changed, key: None });
         };
         if deleted {
             while book.knows(object) && Instant::now() < give_up {
@@ -221,23 +224,23 @@ impl LeaderSide {
         let key = resource_key(object);
         // An object without a resource of its own (a ReferenceGrant, a Namespace, a class) affects other resources.
         let changed = if key.is_some() { book.changed(object) } else { book.changed_last() };
-        Ok(Target { changed: changed.ok_or_else(|| Box::new(result("not_found")))?, key })
+        Ok(WaitTarget { changed: changed.ok_or_else(|| Box::new(result("not_found")))?, key })
     }
 }
 
 /// The change that must become live.
-struct Target {
-    changed: Changed,
+struct WaitTarget {
+    changed: ChangeStamp,
     key: Option<Key>,
 }
 
-impl Target {
+impl WaitTarget {
     fn live_on(&self, follower: &Follower) -> bool {
         follower.ack.live >= self.changed.head && !self.key.as_ref().is_some_and(|key| follower.ack.holds(key))
     }
 
     /// Whether the change is live on every peer that is still waited for.
-    fn done(&self, expected: &Expected) -> bool {
+    fn done(&self, expected: &RequiredAcks) -> bool {
         let live = |follower: &Option<Follower>| match follower {
             Some(follower) => self.live_on(follower),
             None => expected.settled,
@@ -245,13 +248,13 @@ impl Target {
         !expected.peers.is_empty() && expected.peers.values().all(live)
     }
 
-    fn response(&self, expected: &Expected, waited: bool) -> pb::WaitResponse {
+    fn response(&self, expected: &RequiredAcks, waited: bool) -> pb::WaitResponse {
         let is_live = |follower: &Option<Follower>| follower.as_ref().is_some_and(|follower| self.live_on(follower));
         let (live, missing): (Vec<_>, Vec<_>) = expected.peers.iter().partition(|(_, follower)| is_live(follower));
         let since_read = |at: Instant| at.saturating_duration_since(self.changed.read_at).as_secs_f64() * 1e3;
         // An acknowledgement of a later head says nothing about when this one became live, unless
         // this call saw it happen.
-        let exact = |head: HeadId| waited || head == self.changed.head;
+        let exact = |head: SnapshotId| waited || head == self.changed.head;
         let slowest = live
             .iter()
             .filter_map(|(node, follower)| follower.as_ref().map(|follower| (*node, follower)))
@@ -285,7 +288,7 @@ impl Target {
     }
 
     /// The peers' bind errors, if the target is a Gateway.
-    fn not_bound(&self, expected: &Expected) -> Option<Vec<String>> {
+    fn not_bound(&self, expected: &RequiredAcks) -> Option<Vec<String>> {
         let key = self.key.as_ref()?;
         let errors: Vec<String> = expected
             .peers
@@ -366,14 +369,14 @@ mod tests {
 
     use super::*;
     use meshgate_identity::InstanceId;
-    use meshgate_replica::gossip::{Facts, Member, Roles};
+    use meshgate_replica::gossip::{Member, NodeMetadata, Roles};
     use meshgate_replica::replicate::Ack;
 
-    const HEAD: HeadId = HeadId { epoch: 2, rev: 7 };
+    const HEAD: SnapshotId = SnapshotId { epoch: 2, rev: 7 };
 
     fn member(node: &str, alive: bool) -> Member {
         let address = "127.0.0.1:1".parse().unwrap();
-        let facts = Facts {
+        let facts = NodeMetadata {
             node: node.into(),
             instance: InstanceId(1),
             tunnel: address,
@@ -395,14 +398,14 @@ mod tests {
         Member { facts, alive, last_change: Instant::now(), generation: 1 }
     }
 
-    fn follower(node: &str, instance: u64, connected: bool, live: HeadId) -> (NodeName, Follower) {
+    fn follower(node: &str, instance: u64, connected: bool, live: SnapshotId) -> (NodeName, Follower) {
         let ack = Ack { applied: live, live, ..Ack::default() };
         (node.into(), Follower::of(InstanceId(instance), connected, ack))
     }
 
     fn done(followers: &[(NodeName, Follower)], members: &[Member], settled: bool) -> bool {
-        let changed = Changed { head: HEAD, read_at: Instant::now() };
-        let target = Target { changed, key: None };
+        let changed = ChangeStamp { head: HEAD, read_at: Instant::now() };
+        let target = WaitTarget { changed, key: None };
         target.done(&expected(followers, members, None, settled))
     }
 
@@ -411,13 +414,13 @@ mod tests {
         members: &[Member],
         nodes: Option<&BTreeSet<String>>,
         settled: bool,
-    ) -> Expected {
-        Expected::new(&followers.iter().cloned().collect(), &Members::of(members.to_vec()), nodes, settled)
+    ) -> RequiredAcks {
+        RequiredAcks::new(&followers.iter().cloned().collect(), &Members::of(members.to_vec()), nodes, settled)
     }
 
     #[test]
     fn a_peer_whose_node_was_removed_is_not_waited_for() {
-        let followers = [follower("a", 1, true, HEAD), follower("b", 1, true, HeadId::default())];
+        let followers = [follower("a", 1, true, HEAD), follower("b", 1, true, SnapshotId::default())];
         let members = [member("a", true), member("b", true), member("c", true)];
         let peers = |nodes: Option<&[&str]>| {
             let nodes = nodes.map(|nodes| nodes.iter().map(|&node| node.to_owned()).collect());
@@ -439,7 +442,7 @@ mod tests {
         assert!(!done(std::slice::from_ref(&own), &both, false));
         assert!(done(std::slice::from_ref(&own), &both, true), "not for ever");
         assert!(done(&[own.clone(), follower("b", 1, true, HEAD)], &both, false));
-        let behind = HeadId { rev: 6, ..HEAD };
+        let behind = SnapshotId { rev: 6, ..HEAD };
         assert!(!done(&[own.clone(), follower("b", 1, true, behind)], &both, true));
         assert!(!done(&[own.clone(), follower("b", 1, false, behind)], &both, true), "alive, its stream is broken");
         assert!(!done(&[own.clone(), follower("b", 9, false, HEAD)], &both, false), "of the process before");

@@ -9,18 +9,20 @@ mod peers;
 mod routes;
 pub mod service;
 
+#[doc(hidden)]
+pub use crate::compat::admin::*;
 pub use peers::short_root;
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use meshgate_control::LeaderHandle;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::proxy::Totals;
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::{LeaderClaim, Members};
-use meshgate_replica::replicate::{Applied, Caller, Followers};
+use meshgate_replica::replicate::{Applied, Followers, MeshRpcClient};
 use meshgate_wire::LeaderVerifier;
 use tokio::sync::watch;
 
@@ -31,7 +33,7 @@ pub trait Readiness: Send + Sync {
 }
 
 /// The data plane state that the admin API shows.
-pub trait Surroundings: Send + Sync {
+pub trait DataPlaneInfo: Send + Sync {
     /// Sockets of Gateways, bound or failed.
     fn bound(&self) -> Vec<pb::Bound>;
     /// The tunnel to a node, if there is one.
@@ -55,13 +57,13 @@ pub struct AdminContext {
     /// This process's reconciler, if it has that role.
     pub leader: Option<LeaderHandle>,
     /// Calls the leader.
-    pub caller: Caller,
+    pub caller: MeshRpcClient,
     /// Verifies leaders' signatures.
     pub verifier: Arc<dyn LeaderVerifier>,
     /// The readiness check.
     pub readiness: Arc<dyn Readiness>,
     /// The data plane's state.
-    pub surroundings: Arc<dyn Surroundings>,
+    pub surroundings: Arc<dyn DataPlaneInfo>,
 }
 
 impl AdminContext {
@@ -76,6 +78,6 @@ impl AdminContext {
 }
 
 /// Converts a head ID to its protobuf message.
-fn head_to_proto(id: HeadId) -> pb::HeadId {
+fn head_to_proto(id: SnapshotId) -> pb::HeadId {
     pb::HeadId { epoch: id.epoch, rev: id.rev }
 }

@@ -1,6 +1,6 @@
 //! `ListPeers` and `Verify`: the members of the mesh, and whether they all serve the same configuration.
 
-use meshgate_core::snapshot::{Digest, HeadId};
+use meshgate_core::snapshot::{Digest, SnapshotId};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::Member;
@@ -37,12 +37,12 @@ fn is_shown(member: &Member) -> bool {
     member.alive || member.facts.roles.gateway
 }
 
-fn newest_head<'a>(context: &AdminContext, members: impl Iterator<Item = &'a Member>) -> HeadId {
-    let own = context.applied.borrow().as_ref().map_or_else(HeadId::default, |applied| applied.id());
-    members.map(|member| member.facts.head).fold(own, HeadId::max)
+fn newest_head<'a>(context: &AdminContext, members: impl Iterator<Item = &'a Member>) -> SnapshotId {
+    let own = context.applied.borrow().as_ref().map_or_else(SnapshotId::default, |applied| applied.id());
+    members.map(|member| member.facts.head).fold(own, SnapshotId::max)
 }
 
-fn peer(context: &AdminContext, member: &Member, newest: HeadId, leader: bool, own: bool) -> pb::Peer {
+fn peer(context: &AdminContext, member: &Member, newest: SnapshotId, leader: bool, own: bool) -> pb::Peer {
     let facts = &member.facts;
     let state = match (member.alive, facts.draining, facts.ready) {
         (false, ..) => "unreachable",
@@ -115,7 +115,7 @@ fn recompute(snapshot: &Snapshot) -> (Digest, Digest) {
     Snapshot::from_changes(&leaves.collect::<Vec<_>>()).roots()
 }
 
-fn digest(member: &Member, head: HeadId, root: &str, followers: &FollowerMap, own: &NodeName) -> pb::PeerDigest {
+fn digest(member: &Member, head: SnapshotId, root: &str, followers: &FollowerMap, own: &NodeName) -> pb::PeerDigest {
     let facts = &member.facts;
     // Gossip lags by its interval, so use the local state for this peer.
     let (theirs, their_root) = if facts.node == *own { (head, root) } else { (facts.head, facts.roots.as_str()) };

@@ -3,7 +3,7 @@
 use meshgate_core::snapshot::HostPattern;
 use meshgate_core::table::RouteLine;
 use meshgate_proto::admin as pb;
-use meshgate_wire::answers::is_meant;
+use meshgate_wire::admin_messages::is_meant;
 
 /// Whether a line passes the request's filters.
 pub(super) fn wanted(line: &RouteLine, request: &pb::ListRoutesRequest) -> bool {

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_control::status_store::resource_key;
-use meshgate_core::snapshot::{HeadId, Key, Resource};
+use meshgate_core::snapshot::{Key, Resource, SnapshotId};
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
 use meshgate_replica::replicate::ForwardError;
 use meshgate_runtime::drain::{Drain, Phase};
-use meshgate_wire::answers;
+use meshgate_wire::admin_messages;
 use prost::Message;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
-use super::leader::{FINDINGS, LeaderSide, MAX_WAIT, WAIT, object_ref};
+use super::leader::{FINDINGS, LeaderService, MAX_WAIT, WAIT, object_ref};
 use super::{AdminContext, head_to_proto, peers, routes};
 
 /// Maximum response size, enough for `ListRoutes` with tens of thousands of routes.
@@ -47,10 +47,10 @@ pub async fn serve(context: Arc<AdminContext>, listener: TcpListener, drain: Dra
 struct Service(Arc<AdminContext>);
 
 impl Service {
-    fn leader_side(&self) -> Option<LeaderSide> {
+    fn leader_side(&self) -> Option<LeaderService> {
         let leader = self.0.leader.clone()?;
         leader.term()?;
-        Some(LeaderSide { leader, followers: self.0.followers.clone(), members: self.0.members.clone() })
+        Some(LeaderService { leader, followers: self.0.followers.clone(), members: self.0.members.clone() })
     }
 
     /// Forwards a call to the leader.
@@ -96,7 +96,7 @@ impl Service {
     }
 
     /// Counts the live peers that serve `head` or newer, and all live peers, according to gossip.
-    fn live(&self, head: HeadId) -> (u32, u32) {
+    fn live(&self, head: SnapshotId) -> (u32, u32) {
         let members = self.0.members.borrow();
         let alive = members.nodes().filter(|member| member.alive);
         alive.fold((0, 0), |(live, all), member| {
@@ -118,7 +118,7 @@ impl Admin for Service {
         };
         let addresses = self.bound();
         let lines = applied.table.lines().into_iter().filter(|line| routes::wanted(line, &request));
-        let routes = lines.map(|line| answers::route(line, &addresses)).collect();
+        let routes = lines.map(|line| admin_messages::route(line, &addresses)).collect();
         let (live, expected) = self.live(applied.id());
         let head = Some(head_to_proto(applied.id()));
         Ok(Response::new(pb::ListRoutesResponse { head, routes, live, expected }))
@@ -128,7 +128,7 @@ impl Admin for Service {
         let Some(applied) = self.0.applied.borrow().clone() else {
             return Err(Status::unavailable("this peer has no configuration yet; retry in a moment"));
         };
-        let explained = answers::explain(&applied.table, request.get_ref())
+        let explained = admin_messages::explain(&applied.table, request.get_ref())
             .map_err(|error| Status::invalid_argument(format!("invalid request: {error}")))?;
         Ok(Response::new(pb::ExplainResponse { head: Some(head_to_proto(applied.id())), ..explained }))
     }

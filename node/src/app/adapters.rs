@@ -9,16 +9,16 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshgate_control::ReplicaView;
-use meshgate_control::kubernetes::status::{Answer, Peers, PeersNow};
+use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers};
 use meshgate_control::source::Nodes;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::proxy::{ProxyMetrics, Totals};
 use meshgate_dataplane::{capture, edge};
 use meshgate_identity::{KeyStore, MeshTls, NodeName};
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{
-    Applied, BoxedIo, Caller, Dialer, Expected, Follower, Followers, KeyEnsurer, KeyLookup,
+    Applied, BoxedIo, Dialer, Follower, Followers, KeyEnsurer, KeyLookup, MeshRpcClient, RequiredAcks,
 };
 use meshgate_tunnel::{Transport, Tunnel};
 use meshgate_wire::Snapshot;
@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use super::views;
-use crate::admin::Surroundings;
+use crate::admin::DataPlaneInfo;
 
 /// Dials the replication service of peers, by mTLS, from this node's own address.
 pub(super) struct SyncDialer {
@@ -52,10 +52,10 @@ pub(super) struct StatusPeers {
 }
 
 impl Peers for StatusPeers {
-    fn now(&self) -> PeersNow {
+    fn now(&self) -> PeerAcks {
         let nodes = self.nodes.borrow().clone();
-        let expected = Expected::new(&self.followers.snapshot(), &self.members.borrow(), nodes.as_deref(), false);
-        let answer = |follower: Follower| Answer {
+        let expected = RequiredAcks::new(&self.followers.snapshot(), &self.members.borrow(), nodes.as_deref(), false);
+        let answer = |follower: Follower| PeerAck {
             applied: follower.ack.applied,
             live: follower.ack.live,
             held: follower.ack.held.into_iter().map(|held| (held.key, held.reason)).collect(),
@@ -95,7 +95,7 @@ impl KeyLookup for StoredKeys {
 pub(super) struct KeyFetcher {
     pub keys: Arc<KeyStore>,
     pub members: watch::Receiver<Arc<Members>>,
-    pub caller: Caller,
+    pub caller: MeshRpcClient,
     pub own: NodeName,
 }
 
@@ -163,16 +163,16 @@ pub(super) struct OwnReplica {
 }
 
 impl ReplicaView for OwnReplica {
-    fn held(&self) -> (HeadId, Snapshot) {
+    fn held(&self) -> (SnapshotId, Snapshot) {
         let applied = self.applied.borrow().clone();
         applied.map_or_else(Default::default, |applied| (applied.id(), applied.snapshot.clone()))
     }
 
-    fn head(&self) -> HeadId {
-        self.applied.borrow().as_ref().map_or_else(HeadId::default, |applied| applied.id())
+    fn head(&self) -> SnapshotId {
+        self.applied.borrow().as_ref().map_or_else(SnapshotId::default, |applied| applied.id())
     }
 
-    fn newest(&self) -> HeadId {
+    fn newest(&self) -> SnapshotId {
         views::newest(&self.members.borrow()).max(self.head())
     }
 
@@ -188,7 +188,7 @@ impl ReplicaView for OwnReplica {
 /// The admin API's view of a process without the gateway role.
 pub(super) struct NoDataPath;
 
-impl Surroundings for NoDataPath {
+impl DataPlaneInfo for NoDataPath {
     fn bound(&self) -> Vec<pb::Bound> {
         Vec::new()
     }
@@ -208,10 +208,10 @@ pub(super) struct DataPath {
     pub tunnel: Tunnel,
     pub metrics: Arc<ProxyMetrics>,
     /// The state of capture, if it is enabled.
-    pub captured: Option<capture::Reported>,
+    pub captured: Option<capture::CaptureStatusHandle>,
 }
 
-impl Surroundings for DataPath {
+impl DataPlaneInfo for DataPath {
     fn bound(&self) -> Vec<pb::Bound> {
         let live = self.live.borrow();
         let bound = live.bound.iter().map(|bound| pb::Bound {

@@ -10,11 +10,11 @@ use meshgate_control;
 use meshgate_control::elect::KnownEpochs;
 use meshgate_control::{LeaderHandle, ReconcileConfig};
 use meshgate_core::compile::Settings;
-use meshgate_core::snapshot::HeadId;
-use meshgate_core::table::Place;
+use meshgate_core::snapshot::SnapshotId;
+use meshgate_core::table::Locality;
 use meshgate_identity::{EpochSigner, KeyStore, LeaderKey, MeshCa, MeshTls, MeshVerifier, NodeName, Workloads};
-use meshgate_replica::gossip::{Cluster, ClusterConfig, INTERVAL, Members};
-use meshgate_replica::replicate::{self, Caller, Dialer, ForwardHandler, Handles, ReplicaConfig};
+use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, Members};
+use meshgate_replica::replicate::{self, Dialer, ForwardHandler, Handles, MeshRpcClient, ReplicaConfig};
 use meshgate_runtime::drain::Drain;
 use meshgate_runtime::telemetry::Telemetry;
 use meshgate_tunnel::{GossipChannel, PeerDirectory, Tunnel, TunnelConfig, TunnelRunner};
@@ -23,17 +23,17 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tracing::info;
 
-use super::discovery::About;
-use super::enrollment::{self, Issuer, Member};
+use super::discovery::TrustSource;
+use super::enrollment::{self, Enrollment, Issuer};
 use super::renew::{Alarm, Renewal};
-use super::rotation::{Rotation, Store};
-use super::workloads::{Certifier, Follower, Issuing};
+use super::rotation::{Rotation, RotationStore};
+use super::workloads::{Certifier, Issuing, WorkloadCertifier};
 use super::{
     Tasks, adapters, candidate, data_plane, discovery, node_metadata, published_state, ready, views, wiring, workloads,
 };
 use crate::admin::AdminContext;
 use crate::admin::http::Health;
-use crate::admin::leader::{LeaderSide, NeverLeads};
+use crate::admin::leader::{LeaderService, NeverLeads};
 
 /// The parts that run outside the control runtime.
 pub(super) struct Threads {
@@ -46,7 +46,7 @@ pub(super) struct Threads {
 pub(super) struct Base<'a> {
     pub config: &'a Config,
     pub node: NodeName,
-    member: Member,
+    member: Enrollment,
     workloads: Workloads,
     pub keys: Arc<KeyStore>,
     pub telemetry: Telemetry,
@@ -60,11 +60,11 @@ pub(super) async fn build(
     drain: &Drain,
     tasks: &mut Tasks,
 ) -> anyhow::Result<Threads> {
-    let base = Base::new(config, Member::enter(config).await?, drain)?;
-    let (head_sender, head) = watch::channel(HeadId::default());
+    let base = Base::new(config, Enrollment::enter(config).await?, drain)?;
+    let (head_sender, head) = watch::channel(SnapshotId::default());
     let (directory_sender, directory) = watch::channel(Arc::default());
     let (tunnel, gossip, tunnel_runner) = base.tunnel(directory)?;
-    let cluster = base.cluster(gossip, tasks);
+    let cluster = base.start_gossip(gossip, tasks);
     let members = cluster.members();
     let (view_sender, view) = watch::channel(Arc::default());
     let (live_sender, live) = watch::channel(replicate::LiveReport::default());
@@ -88,8 +88,8 @@ pub(super) async fn build(
         true => Some(base.reconciler(&mesh.replica, members.clone(), tasks).await?),
         false => None,
     };
-    base.stay_member(&cluster, leader.clone(), tasks).await?;
-    mesh.answer_for(leader.clone(), members.clone(), base.ca());
+    base.maintain_membership(&cluster, leader.clone(), tasks).await?;
+    mesh.set_forward_handler(leader.clone(), members.clone(), base.ca());
     let readiness = Arc::new(ready::Ready {
         node: base.node.clone(),
         started,
@@ -99,7 +99,7 @@ pub(super) async fn build(
         drain: drain.clone(),
         caught_up: false.into(),
     });
-    let publisher = base.facts(cluster, &mesh.replica, leader.clone(), Arc::clone(&readiness));
+    let publisher = base.metadata_publisher(cluster, &mesh.replica, leader.clone(), Arc::clone(&readiness));
     tasks.spawn_ok("facts", publisher.run());
     let admin = AdminContext {
         node: base.node.clone(),
@@ -119,20 +119,25 @@ pub(super) async fn build(
 }
 
 /// This peer's replica and the related handles.
-struct Mesh {
+struct Replication {
     replica: Handles,
     forward: wiring::LateForward,
-    caller: Caller,
+    caller: MeshRpcClient,
     verifier: Arc<MeshVerifier>,
 }
 
-impl Mesh {
+impl Replication {
     /// Installs the handler for forwarded calls: those for the leader, and certificate requests if this process has the
     /// CA.
-    fn answer_for(&self, leader: Option<LeaderHandle>, members: watch::Receiver<Arc<Members>>, ca: Option<MeshCa>) {
+    fn set_forward_handler(
+        &self,
+        leader: Option<LeaderHandle>,
+        members: watch::Receiver<Arc<Members>>,
+        ca: Option<MeshCa>,
+    ) {
         let followers = self.replica.followers.clone();
         let others: Arc<dyn ForwardHandler> = match leader {
-            Some(leader) => Arc::new(LeaderSide { leader, followers, members }),
+            Some(leader) => Arc::new(LeaderService { leader, followers, members }),
             None => Arc::new(NeverLeads),
         };
         self.forward.set(match ca {
@@ -143,13 +148,13 @@ impl Mesh {
 }
 
 impl<'a> Base<'a> {
-    fn new(config: &'a Config, member: Member, drain: &'a Drain) -> anyhow::Result<Self> {
+    fn new(config: &'a Config, member: Enrollment, drain: &'a Drain) -> anyhow::Result<Self> {
         let node = NodeName::from(config.node.as_str());
         let keys = Arc::new(KeyStore::in_folder(config.run.join("keys").join(&config.node))?);
         let listener_keys = keys.load()?;
         info!(mesh = member.mesh_id(), instance = %member.identity.instance(), listener_keys, "identity loaded");
         let telemetry = Telemetry::new(&config.node);
-        let workloads = workloads::kept(config, &member);
+        let workloads = workloads::load_saved(config, &member);
         Ok(Base { config, node, member, workloads, keys, telemetry, drain })
     }
 
@@ -170,8 +175,8 @@ impl<'a> Base<'a> {
         tasks: &mut Tasks,
     ) {
         let store = match &self.member.issuer {
-            Issuer::Shared(run) => Store::Folder(run.clone()),
-            Issuer::Cluster(_, api) => Store::Cluster(api.clone()),
+            Issuer::Shared(run) => RotationStore::Folder(run.clone()),
+            Issuer::Cluster(_, api) => RotationStore::Cluster(api.clone()),
             Issuer::Reconciler(_) => return,
         };
         if let Some(ca) = self.ca() {
@@ -184,22 +189,22 @@ impl<'a> Base<'a> {
     fn certify_pods(
         &self,
         replica: &Handles,
-        caller: &Caller,
+        caller: &MeshRpcClient,
         members: watch::Receiver<Arc<Members>>,
         tasks: &mut Tasks,
     ) {
         let (node, workloads) = (self.node.clone(), self.workloads.clone());
         let certifier = self.ca().map_or_else(|| Certifier::Reconcilers(caller.clone(), members), Certifier::Own);
         let (table, applied) = (Arc::clone(&replica.table), replica.applied.clone());
-        let follower = Follower { node, workloads, certifier, table, applied };
+        let follower = WorkloadCertifier { node, workloads, certifier, table, applied };
         tasks.spawn_ok("pods' certificates", follower.run(self.drain.clone()));
     }
 
     /// Starts certificate renewal and peer discovery. On Kubernetes, a reconciler also starts the join server and
     /// maintains the trust ConfigMap.
-    async fn stay_member(
+    async fn maintain_membership(
         &self,
-        cluster: &Cluster,
+        cluster: &GossipHandle,
         leader: Option<LeaderHandle>,
         tasks: &mut Tasks,
     ) -> anyhow::Result<()> {
@@ -207,14 +212,14 @@ impl<'a> Base<'a> {
         self.follow_authorities(leader.clone(), members.clone(), tasks);
         if let Some(kubernetes) = &self.config.kubernetes {
             let about = match &self.member.issuer {
-                Issuer::Cluster(_, api) => About::Api(api.clone()),
-                _ => About::Mounted(kubernetes.trust.clone()),
+                Issuer::Cluster(_, api) => TrustSource::Api(api.clone()),
+                _ => TrustSource::Mounted(kubernetes.trust.clone()),
             };
             let own = (self.member.mesh_id().to_owned(), self.node.clone());
-            tasks.spawn("peer discovery", discovery::find_others(about, own, cluster.clone(), self.drain.clone()));
+            tasks.spawn("peer discovery", discovery::discover_peers(about, own, cluster.clone(), self.drain.clone()));
             let own = self.config.at(self.config.ports.tunnel);
             let file = enrollment::seeds_file(self.config, self.member.mesh_id());
-            tasks.spawn_ok("seeds", discovery::keep_seeds(file, own, members.clone(), self.drain.clone()));
+            tasks.spawn_ok("seeds", discovery::save_seeds(file, own, members.clone(), self.drain.clone()));
         }
         if let Issuer::Reconciler(renewal) = &self.member.issuer {
             let (alarm, failures) = self.telemetry.register(|registry| {
@@ -234,7 +239,7 @@ impl<'a> Base<'a> {
             tasks.spawn_ok("alarm", alarm.clone().watch(self.drain.clone()));
             self.serve_joins((ca, api, alarm), members.clone(), tasks).await?;
             if let Some(leader) = leader {
-                self.tell_trust((ca, api), members.clone(), leader, tasks);
+                self.publish_trust((ca, api), members.clone(), leader, tasks);
             }
         }
         Ok(())
@@ -254,15 +259,15 @@ impl<'a> Base<'a> {
         Ok(bound)
     }
 
-    fn cluster(&self, gossip: GossipChannel, tasks: &mut Tasks) -> Cluster {
-        let config = ClusterConfig {
+    fn start_gossip(&self, gossip: GossipChannel, tasks: &mut Tasks) -> GossipHandle {
+        let config = GossipConfig {
             identity: self.member.identity.clone(),
             gossip_addr: self.config.at(self.config.ports.tunnel),
             seeds: self.member.seeds.clone(),
             interval: INTERVAL,
         };
         let facts = node_metadata::initial(self.config, &self.member.identity);
-        let (cluster, runner) = Cluster::start(config, gossip.outgoing, gossip.incoming, facts);
+        let (cluster, runner) = GossipHandle::start(config, gossip.outgoing, gossip.incoming, facts);
         self.telemetry.register(|registry| cluster.metrics().register(registry));
         tasks.spawn_ok("gossip", runner.run(self.drain.clone()));
         let seeds = self.member.seeds.clone();
@@ -277,15 +282,15 @@ impl<'a> Base<'a> {
         view: watch::Receiver<Arc<replicate::PeerView>>,
         live: watch::Receiver<replicate::LiveReport>,
         tasks: &mut Tasks,
-    ) -> anyhow::Result<Mesh> {
+    ) -> anyhow::Result<Replication> {
         let tls = MeshTls::new(self.member.identity.clone())?;
         let dialer: Arc<dyn Dialer> = Arc::new(adapters::SyncDialer { tls: tls.clone(), from: self.config.base() });
-        let caller = Caller::new(Arc::clone(&dialer));
+        let caller = MeshRpcClient::new(Arc::clone(&dialer));
         let forward = wiring::LateForward::default();
         let verifier = Arc::new(MeshVerifier::new(self.member.identity.trust().clone()));
         let config = ReplicaConfig {
             node: self.node.clone(),
-            place: Place { node: Some(Arc::clone(&self.node.0)), zone: self.config.zone.as_deref().map(Arc::from) },
+            place: Locality { node: Some(Arc::clone(&self.node.0)), zone: self.config.zone.as_deref().map(Arc::from) },
             instance: self.member.identity.instance(),
             mesh_id: self.member.mesh_id().to_owned(),
             state_dir: enrollment::state_dir(self.config, self.member.mesh_id()),
@@ -314,17 +319,17 @@ impl<'a> Base<'a> {
         if self.config.has(Role::Gateway) {
             self.certify_pods(&replica, &caller, members.clone(), tasks);
         }
-        Ok(Mesh { replica, forward, caller, verifier })
+        Ok(Replication { replica, forward, caller, verifier })
     }
 
-    fn facts(
+    fn metadata_publisher(
         &self,
-        cluster: Cluster,
+        cluster: GossipHandle,
         replica: &Handles,
         leader: Option<LeaderHandle>,
         readiness: Arc<ready::Ready>,
-    ) -> node_metadata::Publisher {
-        node_metadata::Publisher {
+    ) -> node_metadata::MetadataPublisher {
+        node_metadata::MetadataPublisher {
             cluster,
             identity: self.member.identity.clone(),
             workloads: self.workloads.clone(),
@@ -349,7 +354,7 @@ impl<'a> Base<'a> {
         let (terms_sender, terms) = watch::channel(None);
         let others = members.clone();
         let announced = Box::new(move || views::newest(&others.borrow()).epoch);
-        let standing = candidate::Standing {
+        let standing = candidate::ElectionInputs {
             config: self.config,
             run: &self.config.run,
             node: self.node.clone(),
@@ -359,7 +364,7 @@ impl<'a> Base<'a> {
             drain: self.drain,
         };
         let informed = wiring::informed(self.node.clone(), members.clone(), replica.applied.clone());
-        let source = candidate::stand(standing, informed, terms_sender, tasks).await?;
+        let source = candidate::join_election(standing, informed, terms_sender, tasks).await?;
         let scene = published_state::follow(
             replica.applied.clone(),
             replica.followers.clone(),
@@ -384,7 +389,8 @@ impl<'a> Base<'a> {
         };
         let (leader, leading) = meshgate_control::start(config, terms, self.drain.clone());
         tasks.spawn("reconciler", leading);
-        candidate::tell(self.config, &source, leader.clone(), Box::new(peers), scene, self.drain, tasks).await?;
+        candidate::start_writers(self.config, &source, leader.clone(), Box::new(peers), scene, self.drain, tasks)
+            .await?;
         Ok(leader)
     }
 }

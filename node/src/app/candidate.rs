@@ -8,7 +8,7 @@ use meshgate_control::LeaderHandle;
 use meshgate_control::elect::{self, KnownEpochs, Term};
 use meshgate_control::kubernetes as api_server;
 use meshgate_control::kubernetes::addresses;
-use meshgate_control::kubernetes::status::{Peers, Writer};
+use meshgate_control::kubernetes::status::{Peers, StatusWriter};
 use meshgate_control::source::SourceConfig;
 use meshgate_core::compile::GATEWAY_CONTROLLER;
 use meshgate_identity::{InstanceId, NodeName};
@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use super::{Tasks, views};
 
 /// The inputs for joining the election.
-pub(super) struct Standing<'a> {
+pub(super) struct ElectionInputs<'a> {
     pub config: &'a Config,
     /// The run folder, which in directory mode all processes share.
     pub run: &'a Path,
@@ -35,13 +35,13 @@ pub(super) struct Standing<'a> {
 ///
 /// # Errors
 /// The kubeconfig or the in-cluster configuration is unusable.
-pub(super) async fn stand(
-    standing: Standing<'_>,
+pub(super) async fn join_election(
+    standing: ElectionInputs<'_>,
     informed: impl Future<Output = ()> + Send + 'static,
     terms: watch::Sender<Option<Term>>,
     tasks: &mut Tasks,
 ) -> anyhow::Result<SourceConfig> {
-    let Standing { config, run, node, instance, epochs, members, drain } = standing;
+    let ElectionInputs { config, run, node, instance, epochs, members, drain } = standing;
     if let Some(kubernetes) = &config.kubernetes {
         let requests = api_server::client::requests(kubernetes).await?;
         let Kubernetes { namespace, .. } = kubernetes.clone();
@@ -51,7 +51,7 @@ pub(super) async fn stand(
         let own = node.clone();
         let is_next = Box::new(move || views::next_leader(&members.borrow()).is_none_or(|next| next == own));
         let ahead = source.clone();
-        let candidate = api_server::lease::Candidate {
+        let candidate = api_server::lease::LeaseCandidate {
             client: requests,
             namespace,
             node,
@@ -67,7 +67,7 @@ pub(super) async fn stand(
         });
         return Ok(SourceConfig::Kubernetes(source));
     }
-    let candidate = elect::Candidate { run: run.to_owned(), node, instance, epochs };
+    let candidate = elect::FileCandidate { run: run.to_owned(), node, instance, epochs };
     let election = elect::run(candidate, terms, drain.clone());
     tasks.spawn("election", async move {
         informed.await;
@@ -81,12 +81,12 @@ pub(super) async fn stand(
 ///
 /// # Errors
 /// The kubeconfig or the in-cluster configuration is unusable.
-pub(super) async fn tell(
+pub(super) async fn start_writers(
     config: &Config,
     source: &SourceConfig,
     leader: LeaderHandle,
     peers: Box<dyn Peers>,
-    scene: watch::Receiver<Arc<addresses::Scene>>,
+    scene: watch::Receiver<Arc<addresses::PublishedState>>,
     drain: &Drain,
     tasks: &mut Tasks,
 ) -> anyhow::Result<()> {
@@ -94,19 +94,19 @@ pub(super) async fn tell(
     let client = api_server::client::requests(kubernetes).await?;
     let controller = GATEWAY_CONTROLLER.to_owned();
     let (told, addresses) = watch::channel(Arc::default());
-    let services = addresses::Writer {
+    let services = addresses::ServiceWriter {
         client: client.clone(),
         view: source.view(),
         leader: leader.clone(),
         scene,
-        options: addresses::Options {
+        options: addresses::AddressOptions {
             addresses: kubernetes.gateway_addresses.clone(),
             namespace: kubernetes.namespace.clone(),
         },
         told,
     };
     tasks.spawn_ok("Services of Gateways", services.run(drain.clone()));
-    let writer = Writer { client, view: source.view(), leader, addresses, controller };
+    let writer = StatusWriter { client, view: source.view(), leader, addresses, controller };
     tasks.spawn_ok("statuses", writer.run(peers, drain.clone()));
     Ok(())
 }

@@ -4,22 +4,22 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use anyhow::Context;
-use meshgate_core::snapshot::HeadId;
-use meshgate_dataplane::capture::{Capture, Follows, Reported};
-use meshgate_dataplane::edge::{Edge, EdgeConfig, EdgeDeps, Entrance, LiveReport, SocketStore};
+use meshgate_core::snapshot::SnapshotId;
+use meshgate_dataplane::capture::{Capture, CaptureDeps, CaptureStatusHandle};
+use meshgate_dataplane::edge::{CaptureSockets, Edge, EdgeConfig, EdgeDeps, LiveReport, SocketStore};
 use meshgate_dataplane::proxy::{
-    AccessLog, AccessLogTarget, Clock, PodHost, ProxyContext, ProxyMetrics, Spans, UpstreamTls, Used,
+    AccessLog, AccessLogTarget, ClientLimiter, Clock, PodHost, ProxyContext, ProxyMetrics, Spans, UpstreamTls,
 };
 use meshgate_identity::NodeName;
 use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::Handles;
 use meshgate_runtime::watchdog::Watchdog;
-use meshgate_tunnel::{Connected, Host, Hosted, Refusal, StreamHeader, Tunnel, TunnelRunner};
+use meshgate_tunnel::{Connected, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelRunner};
 use tokio::sync::watch;
 
 use super::build::Base;
 use super::{Tasks, adapters, wiring};
-use crate::admin::Surroundings;
+use crate::admin::DataPlaneInfo;
 
 /// The data plane's interface to the rest of the process.
 pub(super) struct DataPlane {
@@ -28,9 +28,9 @@ pub(super) struct DataPlane {
     /// True once the last client is gone.
     pub done: watch::Receiver<bool>,
     /// The state of capture, if it is enabled.
-    pub captured: Option<Reported>,
+    pub captured: Option<CaptureStatusHandle>,
     /// The state that the admin API shows.
-    pub surroundings: Arc<dyn Surroundings>,
+    pub surroundings: Arc<dyn DataPlaneInfo>,
 }
 
 /// Starts the edge, the proxy, and the inbound side of the tunnel.
@@ -39,7 +39,7 @@ pub(super) fn start(
     replica: &Handles,
     members: &watch::Receiver<Arc<Members>>,
     (tunnel, runner): (Tunnel, TunnelRunner),
-    head: watch::Receiver<HeadId>,
+    head: watch::Receiver<SnapshotId>,
     tasks: &mut Tasks,
     handles: &mut Vec<JoinHandle<()>>,
 ) -> anyhow::Result<DataPlane> {
@@ -51,7 +51,7 @@ pub(super) fn start(
     let captures = base.config.capture.as_ref().map(Capture::open);
     let (capture, listeners) =
         captures.map_or_else(Default::default, |(capture, listeners)| (Some(capture), listeners));
-    let entrance = Entrance { listeners, ..Entrance::default() };
+    let entrance = CaptureSockets { listeners, ..CaptureSockets::default() };
     let released = entrance.released.clone().drop_guard();
     let edge = base.edge(Arc::clone(&proxy), head.clone(), entrance, tasks.watchdog.clone())?;
     let captured = capture.as_ref().map(Capture::report);
@@ -59,7 +59,7 @@ pub(super) fn start(
         base.telemetry.register(|registry| capture.report().register(registry));
         let (table, drain) = (Arc::clone(&replica.table), base.drain.clone());
         let came = Arc::clone(&edge.stats.captured);
-        let follows = Follows { changed: head, table, came, serving: edge.vitals, drain };
+        let follows = CaptureDeps { changed: head, table, came, serving: edge.vitals, drain };
         tasks.spawn_ok("capture", capture.run(follows, released));
     }
     let live = edge.live.clone();
@@ -86,23 +86,23 @@ pub(super) fn none(
     let mut applied = replica.applied.clone();
     tasks.spawn_ok("live report without an edge", async move {
         loop {
-            let head = applied.borrow_and_update().as_ref().map_or_else(HeadId::default, |applied| applied.id());
+            let head = applied.borrow_and_update().as_ref().map_or_else(SnapshotId::default, |applied| applied.id());
             report.send_replace(LiveReport { head, ..LiveReport::default() });
             if applied.changed().await.is_err() {
                 return;
             }
         }
     });
-    let (done, captured) = (watch::channel(true).1, Some(Reported::default()));
+    let (done, captured) = (watch::channel(true).1, Some(CaptureStatusHandle::default()));
     Ok(DataPlane { live, done, captured, surroundings: Arc::new(adapters::NoDataPath) })
 }
 
 /// Refuses all inbound tunnel streams.
 struct NoPods;
 
-impl Host for NoPods {
-    fn connect(&self, _: &NodeName, _: StreamHeader) -> Connected<Box<dyn Hosted>> {
-        Box::pin(async { Err(Refusal::NotHere) })
+impl InboundConnector for NoPods {
+    fn connect(&self, _: &NodeName, _: StreamHeader) -> Connected<Box<dyn PodConnection>> {
+        Box::pin(async { Err(StreamRefusal::NotHere) })
     }
 }
 
@@ -147,7 +147,7 @@ impl Base<'_> {
             debug_headers: self.config.debug_headers,
             keep_underscores: self.config.underscores_in_headers,
             retained: Arc::default(),
-            used: Used::default(),
+            used: ClientLimiter::default(),
             upstream_tls: UpstreamTls::new(Some(Arc::clone(&self.keys))),
             keys: Some(Arc::clone(&self.keys)),
         }))
@@ -156,8 +156,8 @@ impl Base<'_> {
     fn edge(
         &self,
         proxy: Arc<ProxyContext>,
-        table_changed: watch::Receiver<HeadId>,
-        entrance: Entrance,
+        table_changed: watch::Receiver<SnapshotId>,
+        entrance: CaptureSockets,
         watchdog: Watchdog,
     ) -> anyhow::Result<Edge> {
         let config = EdgeConfig {

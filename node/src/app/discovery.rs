@@ -13,10 +13,10 @@ use anyhow::Context;
 use async_trait::async_trait;
 use meshgate_control::LeaderHandle;
 use meshgate_control::kubernetes::bootstrap::Bootstrap;
-use meshgate_control::kubernetes::tokens::Unknown;
-use meshgate_identity::join::{self, JoinError, Joining, MAX_SEEDS, Reviewer};
+use meshgate_control::kubernetes::tokens::TokenError;
+use meshgate_identity::join::{self, JoinError, JoinService, MAX_SEEDS, Reviewer};
 use meshgate_identity::{JoinTls, MeshCa, NodeName, TrustFile, pem};
-use meshgate_replica::gossip::{Cluster, Members};
+use meshgate_replica::gossip::{GossipHandle, Members};
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -27,7 +27,7 @@ use super::build::Base;
 use super::renew::Alarm;
 
 /// Minimum interval between writes of peer addresses.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const WRITE_EVERY: Duration = Duration::from_secs(10);
 /// Interval at which an isolated process looks up the gossip seeds.
 const FIND_EVERY: Duration = Duration::from_secs(2);
 /// Interval for checking the trust ConfigMap against edits by others.
@@ -43,7 +43,7 @@ impl Base<'_> {
     ) -> anyhow::Result<()> {
         let reviewer = Arc::new(ByApiServer { api: api.clone(), alarm });
         let seeds = move || seeds(&members.borrow());
-        let joining = self.telemetry.register(|registry| Joining::new(ca.clone(), reviewer, seeds, registry));
+        let joining = self.telemetry.register(|registry| JoinService::new(ca.clone(), reviewer, seeds, registry));
         let tls = JoinTls::server(ca.clone(), self.node.clone())?;
         let address = self.config.at(self.config.ports.join);
         let listener =
@@ -53,14 +53,15 @@ impl Base<'_> {
     }
 
     /// Keeps the trust ConfigMap current while this process leads.
-    pub(super) fn tell_trust(
+    pub(super) fn publish_trust(
         &self,
         (ca, api): (&MeshCa, &Bootstrap),
         members: watch::Receiver<Arc<Members>>,
         leader: LeaderHandle,
         tasks: &mut Tasks,
     ) {
-        let telling = Telling { ca: ca.clone(), api: api.clone(), members, port: self.config.ports.join, told: None };
+        let telling =
+            TrustPublisher { ca: ca.clone(), api: api.clone(), members, port: self.config.ports.join, published: None };
         tasks.spawn_ok("trust", telling.run(leader, self.drain.clone()));
     }
 }
@@ -82,30 +83,30 @@ impl Reviewer for ByApiServer {
     async fn review(&self, token: &str) -> Result<NodeName, JoinError> {
         let known = self.api.node_of(token).await;
         match &known {
-            Err(Unknown::Unavailable(why)) => self.alarm.raise(why),
-            _ => self.alarm.calm(),
+            Err(TokenError::Unavailable(why)) => self.alarm.raise(why),
+            _ => self.alarm.begin_recovery(),
         }
         known.map_err(|unknown| match unknown {
-            Unknown::Refused(why) => JoinError::Refused(why),
-            Unknown::Unavailable(why) => JoinError::Unavailable(why),
+            TokenError::Refused(why) => JoinError::Refused(why),
+            TokenError::Unavailable(why) => JoinError::Unavailable(why),
         })
     }
 }
 
-struct Telling {
+struct TrustPublisher {
     ca: MeshCa,
     api: Bootstrap,
     members: watch::Receiver<Arc<Members>>,
     port: u16,
-    told: Option<(TrustFile, Instant)>,
+    published: Option<(TrustFile, Instant)>,
 }
 
-impl Telling {
+impl TrustPublisher {
     async fn run(mut self, leader: LeaderHandle, drain: Drain) {
         loop {
             let leads = leader.term().is_some();
-            let wait = match leads && self.tell().await {
-                true => TELL_EVERY,
+            let wait = match leads && self.publish().await {
+                true => WRITE_EVERY,
                 false => Duration::from_secs(1),
             };
             tokio::select! {
@@ -116,7 +117,7 @@ impl Telling {
     }
 
     /// Updates the ConfigMap if necessary. Returns `false` if that failed and should be retried soon.
-    async fn tell(&mut self) -> bool {
+    async fn publish(&mut self) -> bool {
         let service = match self.api.join_service().await {
             Ok(service) => service,
             Err(error) => {
@@ -125,13 +126,13 @@ impl Telling {
             }
         };
         let trust = self.trust(service);
-        let told = self.told.as_ref();
+        let told = self.published.as_ref();
         if told.is_some_and(|(told, at)| *told == trust && at.elapsed() < COMPARE_EVERY) {
             return true;
         }
         match self.api.publish_trust(&trust).await {
             Ok(_) => {
-                self.told = Some((trust, Instant::now()));
+                self.published = Some((trust, Instant::now()));
                 true
             }
             Err(error) => {
@@ -155,7 +156,7 @@ impl Telling {
 }
 
 /// Where a process reads the trust ConfigMap.
-pub(super) enum About {
+pub(super) enum TrustSource {
     /// The ConfigMap, as the kubelet mounts it.
     Mounted(PathBuf),
     /// The API server.
@@ -165,10 +166,10 @@ pub(super) enum About {
 /// Contacts the seeds in the trust ConfigMap while this process has no live peer. A process that started together with
 /// the others, or before the ConfigMap existed, knows no seeds. Fails if the cluster has a different mesh because
 /// meshgate was reinstalled; the process must then restart and join that one.
-pub(super) async fn find_others(
-    about: About,
+pub(super) async fn discover_peers(
+    about: TrustSource,
     (mesh_id, own): (String, NodeName),
-    cluster: Cluster,
+    cluster: GossipHandle,
     drain: Drain,
 ) -> anyhow::Result<()> {
     let members = cluster.members();
@@ -179,9 +180,9 @@ pub(super) async fn find_others(
         }
         let alone = !members.borrow().alive().any(|member| member.facts.node != own);
         let trust = match &about {
-            About::Mounted(folder) => TrustFile::read(folder).map_err(anyhow::Error::from),
-            About::Api(api) if alone => api.trust().await,
-            About::Api(_) => Ok(None),
+            TrustSource::Mounted(folder) => TrustFile::read(folder).map_err(anyhow::Error::from),
+            TrustSource::Api(api) if alone => api.trust().await,
+            TrustSource::Api(_) => Ok(None),
         };
         match trust {
             Ok(Some(trust)) if trust.mesh_id != mesh_id => {
@@ -198,11 +199,11 @@ pub(super) async fn find_others(
 }
 
 /// Saves the peers' addresses to disk, so that a restarted process can find them without the API server.
-pub(super) async fn keep_seeds(path: PathBuf, own: SocketAddr, members: watch::Receiver<Arc<Members>>, drain: Drain) {
+pub(super) async fn save_seeds(path: PathBuf, own: SocketAddr, members: watch::Receiver<Arc<Members>>, drain: Drain) {
     let mut kept = Vec::new();
     loop {
         tokio::select! {
-            () = tokio::time::sleep(TELL_EVERY) => {}
+            () = tokio::time::sleep(WRITE_EVERY) => {}
             () = drain.reached(Phase::Cut) => return,
         }
         let mut now = seeds(&members.borrow());

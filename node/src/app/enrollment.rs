@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use meshgate_config::{Config, Kubernetes, Role};
 use meshgate_control::kubernetes::bootstrap::Bootstrap;
-use meshgate_identity::{InstanceId, Joined, MeshCa, NodeIdentity, NodeName, RunDir, TrustFile};
+use meshgate_identity::{InstanceId, MeshCa, NodeCredentials, NodeIdentity, NodeName, RunDir, TrustFile};
 use tracing::{info, warn};
 
 use super::renew::{Joiner, Renewal};
 
 /// The retry interval while waiting, and the interval of the log message about it.
-const LOOK: Duration = Duration::from_secs(1);
-const SAY: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A process's identity in the mesh, and how it finds and keeps its membership.
-pub(super) struct Member {
+pub(super) struct Enrollment {
     pub identity: NodeIdentity,
     /// The key for QUIC stateless resets. It survives restarts.
     pub reset_secret: [u8; 32],
@@ -37,7 +37,7 @@ pub(super) enum Issuer {
     Reconciler(Box<Renewal>),
 }
 
-impl Member {
+impl Enrollment {
     /// Waits until the process has an identity, and logs what it is waiting for.
     pub(super) async fn enter(config: &Config) -> anyhow::Result<Self> {
         let node = NodeName::from(config.node.as_str());
@@ -53,12 +53,12 @@ impl Member {
         let identity = NodeIdentity::issue(&run, node.clone(), InstanceId::random())?;
         let reset_secret = run.reset_secret(&node);
         let seeds = super::wiring::seeds(config);
-        Ok(Member { identity, reset_secret, seeds, issuer: Issuer::Shared(run) })
+        Ok(Enrollment { identity, reset_secret, seeds, issuer: Issuer::Shared(run) })
     }
 
     async fn of_cluster(config: &Config, kubernetes: &Kubernetes, node: NodeName) -> anyhow::Result<Self> {
         let api = Bootstrap::connect(kubernetes).await?;
-        let mut patience = Patience::default();
+        let mut patience = RetryLog::default();
         let ca = loop {
             match api.mesh_ca().await {
                 Ok(ca) => break ca,
@@ -72,12 +72,12 @@ impl Member {
         let own = config.at(config.ports.tunnel);
         let mut seeds = read_seeds(config, ca.mesh_id());
         seeds.extend(trust.into_iter().flat_map(|trust| trust.seeds).filter(|seed| *seed != own));
-        Ok(Member { identity, reset_secret, seeds, issuer: Issuer::Cluster(ca, api) })
+        Ok(Enrollment { identity, reset_secret, seeds, issuer: Issuer::Cluster(ca, api) })
     }
 
     async fn by_joining(config: &Config, kubernetes: &Kubernetes, node: NodeName) -> anyhow::Result<Self> {
         let instance = InstanceId::random();
-        let kept = Joined::read(&config.run).or_else(|error| match error.is_unusable_content() {
+        let kept = NodeCredentials::read(&config.run).or_else(|error| match error.is_unusable_content() {
             true => {
                 warn!("the saved join credentials are unusable; joining again: {error}");
                 Ok(None)
@@ -87,7 +87,7 @@ impl Member {
         let kept = kept.filter(|kept| kept.node() == node);
         let token = std::fs::read_to_string(&kubernetes.token).unwrap_or_default();
         let joiner = Joiner::new(config, kubernetes, instance);
-        let mut patience = Patience::default();
+        let mut patience = RetryLog::default();
         let (joined, mut seeds) = loop {
             let trust = TrustFile::read(&kubernetes.trust).unwrap_or_else(|error| {
                 warn!("cannot read the mounted trust ConfigMap: {error}");
@@ -119,7 +119,7 @@ impl Member {
         seeds.extend(read_seeds(config, joined.mesh_id()));
         let reset_secret = joined.reset_secret();
         let issuer = Issuer::Reconciler(Box::new(Renewal::new(identity.clone(), joiner, joined)));
-        Ok(Member { identity, reset_secret, seeds, issuer })
+        Ok(Enrollment { identity, reset_secret, seeds, issuer })
     }
 
     pub(super) fn mesh_id(&self) -> &str {
@@ -129,15 +129,15 @@ impl Member {
 
 /// Sleeps between retries, and logs the reason at a limited rate.
 #[derive(Default)]
-struct Patience(Option<Instant>);
+struct RetryLog(Option<Instant>);
 
-impl Patience {
+impl RetryLog {
     async fn wait(&mut self, what: &str) {
-        if self.0.is_none_or(|said| said.elapsed() >= SAY) {
+        if self.0.is_none_or(|said| said.elapsed() >= LOG_INTERVAL) {
             info!("{what}");
             self.0 = Some(Instant::now());
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 

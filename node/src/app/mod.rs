@@ -26,7 +26,7 @@ use anyhow::Context;
 use meshgate_config::Config;
 use meshgate_runtime::drain::{self, Drain, Phase};
 use meshgate_runtime::timer;
-use meshgate_runtime::watchdog::{LOOK, Watchdog};
+use meshgate_runtime::watchdog::{CHECK_INTERVAL, Watchdog};
 use tokio::task::JoinSet;
 use tracing::{error, info};
 
@@ -80,14 +80,14 @@ impl Tasks {
         let pulse = self.watchdog.watch("control");
         self.spawn_ok("heartbeat", async move {
             tokio::select! {
-                never = pulse.keep(timer::every(LOOK)) => match never {},
+                never = pulse.keep(timer::every(CHECK_INTERVAL)) => match never {},
                 () = drain.reached(Phase::Cut) => {}
             }
         });
     }
 
     /// Waits until a task fails or panics. Tasks that finish successfully are ignored.
-    async fn broken(&mut self) -> anyhow::Error {
+    async fn first_failure(&mut self) -> anyhow::Error {
         while let Some(ended) = self.set.join_next().await {
             match ended {
                 Ok((name, Err(error))) => return error.context(name),
@@ -115,7 +115,7 @@ async fn peer(config: Config, started: Instant, with_parent: bool) -> anyhow::Re
     info!(node = config.node, base = %config.base(), "started in {} ms", started.elapsed().as_millis());
     let broken = tokio::select! {
         () = &mut requested => None,
-        error = tasks.broken() => Some(error),
+        error = tasks.first_failure() => Some(error),
     };
     if let Some(error) = &broken {
         error!("a component failed; exiting so that the process can restart from its saved state: {error:#}");

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use meshgate_config::{Config, Role};
 use meshgate_control::LeaderHandle;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{NodeIdentity, Workloads};
-use meshgate_replica::gossip::{Cluster, Facts, LeaderClaim, Roles};
+use meshgate_replica::gossip::{GossipHandle, LeaderClaim, NodeMetadata, Roles};
 use meshgate_replica::replicate::Applied;
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
@@ -19,17 +19,17 @@ use crate::admin::{Readiness, short_root};
 const SETTLED: Duration = Duration::from_secs(1);
 /// Poll interval for state that changes without a notification, such as certificates. A new head, a change of
 /// leadership and a drain trigger an update at once.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The poll interval until this peer is ready.
-const LOOK_FIRST: Duration = Duration::from_millis(50);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Minimum time between an update and the announcement of a new head. Every peer gossips to every other, which would be
 /// most of the cost of a rapid series of changes.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The metadata at startup.
-pub(super) fn initial(config: &Config, identity: &NodeIdentity) -> Facts {
-    Facts {
+pub(super) fn initial(config: &Config, identity: &NodeIdentity) -> NodeMetadata {
+    NodeMetadata {
         node: identity.node().clone(),
         instance: identity.instance(),
         tunnel: config.at(config.ports.tunnel),
@@ -37,7 +37,7 @@ pub(super) fn initial(config: &Config, identity: &NodeIdentity) -> Facts {
         sync: config.at(config.ports.sync),
         admin: config.admin().to_string(),
         roles: Roles { gateway: config.has(Role::Gateway), reconciler: config.has(Role::Reconciler) },
-        head: HeadId::default(),
+        head: SnapshotId::default(),
         roots: String::new(),
         leader: None,
         ready: false,
@@ -55,21 +55,21 @@ fn not_after(identity: &NodeIdentity) -> u64 {
 }
 
 /// Keeps the gossiped metadata up to date.
-pub(super) struct Publisher {
-    pub cluster: Cluster,
+pub(super) struct MetadataPublisher {
+    pub cluster: GossipHandle,
     pub identity: NodeIdentity,
     pub workloads: Workloads,
-    pub base: Facts,
+    pub base: NodeMetadata,
     pub applied: watch::Receiver<Option<Arc<Applied>>>,
     pub leader: Option<LeaderHandle>,
     pub readiness: Arc<Ready>,
     pub drain: Drain,
 }
 
-impl Publisher {
+impl MetadataPublisher {
     /// Runs until [`Phase::Cut`].
     pub(super) async fn run(mut self) {
-        let mut told: Option<(Facts, Instant)> = None;
+        let mut told: Option<(NodeMetadata, Instant)> = None;
         let mut settled_at: Option<Instant> = None;
         loop {
             // During a CA rotation, this verifies one signature for each certificate.
@@ -78,7 +78,7 @@ impl Publisher {
                 settled_at = Some(Instant::now());
             }
             let mut facts = self.now();
-            let mut look = if facts.ready { LOOK } else { LOOK_FIRST };
+            let mut look = if facts.ready { POLL_INTERVAL } else { STARTUP_POLL_INTERVAL };
             if let Some((last, at)) = told.as_ref().filter(|(last, at)| last.head != facts.head && at.elapsed() < PAUSE)
             {
                 (facts.head, facts.roots) = (last.head, last.roots.clone());
@@ -91,7 +91,7 @@ impl Publisher {
             }
             tokio::select! {
                 changed = self.applied.changed() => if changed.is_err() { return },
-                Some(()) = news(&mut self.leader) => {}
+                Some(()) = leadership_changed(&mut self.leader) => {}
                 () = tokio::time::sleep(look) => {}
                 () = self.drain.reached(Phase::Lead), if !draining => {}
                 () = self.drain.reached(Phase::Cut) => return,
@@ -99,7 +99,7 @@ impl Publisher {
         }
     }
 
-    fn now(&mut self) -> Facts {
+    fn now(&mut self) -> NodeMetadata {
         let mut facts = self.base.clone();
         if let Some(applied) = self.applied.borrow_and_update().as_ref() {
             facts.head = applied.id();
@@ -125,7 +125,7 @@ impl Publisher {
 }
 
 /// Waits until this process gains or loses leadership. Returns `None` at once if it is not a reconciler.
-async fn news(leader: &mut Option<LeaderHandle>) -> Option<()> {
+async fn leadership_changed(leader: &mut Option<LeaderHandle>) -> Option<()> {
     leader.as_mut()?.changed().await;
     Some(())
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meshgate_control::kubernetes::addresses::{Peer, Published, Scene};
-use meshgate_core::snapshot::{HeadId, Key, Kind, Protocol, Transport};
+use meshgate_control::kubernetes::addresses::{PublishedGateway, PublishedState, ServingPeer};
+use meshgate_core::snapshot::{Key, Kind, Protocol, SnapshotId, Transport};
 use meshgate_core::table::{Listening, Table};
 use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{Applied, FollowerMap, Followers};
@@ -12,17 +12,17 @@ use tokio::sync::watch;
 
 use super::Tasks;
 
-/// Keeps a [`Scene`] up to date from the local table, gossip and the peers' acknowledgements.
+/// Keeps a [`PublishedState`] up to date from the local table, gossip and the peers' acknowledgements.
 pub(super) fn follow(
     mut applied: watch::Receiver<Option<Arc<Applied>>>,
     mut followers: Followers,
     mut members: watch::Receiver<Arc<Members>>,
     http3: bool,
     tasks: &mut Tasks,
-) -> watch::Receiver<Arc<Scene>> {
+) -> watch::Receiver<Arc<PublishedState>> {
     let (sender, scene) = watch::channel(Arc::default());
     tasks.spawn_ok("Gateways", async move {
-        let mut now = Scene::default();
+        let mut now = PublishedState::default();
         let mut listening = Arc::<Listening>::default();
         loop {
             let table = applied.borrow_and_update().as_ref().map(|applied| Arc::clone(&applied.table));
@@ -36,7 +36,7 @@ pub(super) fn follow(
             }
             members.mark_unchanged();
             now.peers = peers(&followers.snapshot(), &members.borrow(), now.head);
-            sender.send_if_modified(|scene: &mut Arc<Scene>| {
+            sender.send_if_modified(|scene: &mut Arc<PublishedState>| {
                 let news = **scene != now;
                 if news {
                     *scene = Arc::new(now.clone());
@@ -54,7 +54,7 @@ pub(super) fn follow(
 }
 
 /// The Gateways of a table. An unchanged Gateway keeps its `since` head.
-fn gateways(table: &Table, before: &BTreeMap<Key, Published>, http3: bool) -> BTreeMap<Key, Published> {
+fn gateways(table: &Table, before: &BTreeMap<Key, PublishedGateway>, http3: bool) -> BTreeMap<Key, PublishedGateway> {
     let mut ports: BTreeMap<Key, Vec<(u16, Transport)>> =
         table.gateways().map(|key| (key.clone(), Vec::new())).collect();
     for bind in table.binds() {
@@ -68,19 +68,19 @@ fn gateways(table: &Table, before: &BTreeMap<Key, Published>, http3: bool) -> BT
         ports.sort_unstable();
         ports.dedup();
         let address = table.gateway_address(&key)?.clone();
-        let same = |before: &&Published| before.address == address && before.ports == ports;
+        let same = |before: &&PublishedGateway| before.address == address && before.ports == ports;
         let since = before.get(&key).filter(same).map_or_else(|| table.head(), |before| before.since);
-        Some((key, Published { address, ports, since }))
+        Some((key, PublishedGateway { address, ports, since }))
     };
     ports.into_iter().filter_map(published).collect()
 }
 
 /// The peers that carry traffic. Their live heads are capped at `head`, because later ones make no difference.
-fn peers(followers: &FollowerMap, members: &Members, head: HeadId) -> Vec<Peer> {
+fn peers(followers: &FollowerMap, members: &Members, head: SnapshotId) -> Vec<ServingPeer> {
     let peer = |member: &meshgate_replica::gossip::Member| {
         let facts = &member.facts;
         let follower = followers.get(&facts.node).filter(|follower| follower.instance == facts.instance);
-        let ack = follower.map(|follower| &follower.ack).filter(|ack| ack.live > HeadId::default());
+        let ack = follower.map(|follower| &follower.ack).filter(|ack| ack.live > SnapshotId::default());
         let unbound = ack
             .into_iter()
             .flat_map(|ack| &ack.bind_errors)
@@ -90,7 +90,7 @@ fn peers(followers: &FollowerMap, members: &Members, head: HeadId) -> Vec<Peer> 
         let held = ack.filter(|_| !facts.tls_hosts).into_iter().flat_map(|ack| &ack.held).map(|held| &held.key);
         let classes = held.filter(|key| key.kind == Kind::Gateway && key.namespace.is_empty());
         let more = facts.more_addresses.iter().copied();
-        Peer {
+        ServingPeer {
             node: facts.node.to_string(),
             addresses: std::iter::once(facts.tunnel.ip()).chain(more).collect(),
             alive: member.alive,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::edge::LiveReport;
 use meshgate_identity::NodeName;
 use meshgate_replica::gossip::Members;
@@ -49,7 +49,7 @@ impl Readiness for Ready {
 }
 
 impl Ready {
-    fn now<'a>(&self, live: &'a LiveReport) -> Now<'a> {
+    fn now<'a>(&self, live: &'a LiveReport) -> ReadinessInputs<'a> {
         let members = self.members.borrow().clone();
         let others: Vec<_> = members.alive().filter(|member| member.facts.node != self.node).collect();
         let head_of = |node: &NodeName| {
@@ -57,14 +57,14 @@ impl Ready {
             of_node.map(|member| member.facts.head).max().unwrap_or_default()
         };
         let leader = members.leader().map(|claim| claim.node);
-        Now {
+        ReadinessInputs {
             serving: self.drain.phase() == Phase::Serving,
             caught_up: self.caught_up.load(Ordering::Relaxed),
             since: self.started.elapsed(),
             applied: self.applied.borrow().as_ref().map(|applied| applied.id()),
             live,
             newest: others.iter().map(|member| member.facts.head).max(),
-            heard_of: members.all().iter().any(|member| member.facts.node != self.node),
+            knows_peers: members.all().iter().any(|member| member.facts.node != self.node),
             leader: leader.map(|node| match node == self.node {
                 true => Leader::Own,
                 false => Leader::Other(head_of(&node), node),
@@ -79,27 +79,27 @@ enum Leader {
     /// This peer.
     Own,
     /// Another peer, with the head that it announces.
-    Other(HeadId, NodeName),
+    Other(SnapshotId, NodeName),
 }
 
 /// A snapshot of everything that readiness depends on.
 #[derive(Clone, Debug)]
-struct Now<'a> {
+struct ReadinessInputs<'a> {
     serving: bool,
     /// Whether the peer has been ready before.
     caught_up: bool,
     /// Time since the process started.
     since: Duration,
-    applied: Option<HeadId>,
+    applied: Option<SnapshotId>,
     live: &'a LiveReport,
     /// The newest head that another live peer announces; `None` if there is no such peer.
-    newest: Option<HeadId>,
+    newest: Option<SnapshotId>,
     /// Whether gossip knows of other peers, alive or dead.
-    heard_of: bool,
+    knows_peers: bool,
     leader: Option<Leader>,
 }
 
-impl Now<'_> {
+impl ReadinessInputs<'_> {
     /// Why the peer is not ready. Announcements delay readiness only for a bounded time, so a peer that is isolated or
     /// given false information serves what it has.
     fn not_ready(&self) -> Option<String> {
@@ -108,7 +108,7 @@ impl Now<'_> {
         }
         let Some(applied) = self.applied else { return Some(self.why_nothing()) };
         let live = self.live.head;
-        if live == HeadId::default() {
+        if live == SnapshotId::default() {
             return Some(format!("head {applied} is applied, its listeners are not bound yet"));
         }
         if self.caught_up {
@@ -126,7 +126,7 @@ impl Now<'_> {
     }
 
     /// Not ready if the applied head may not be the newest.
-    fn behind(&self, applied: HeadId) -> Option<String> {
+    fn behind(&self, applied: SnapshotId) -> Option<String> {
         let newest = self.newest.unwrap_or_default();
         if applied < newest && self.since < CATCH_UP {
             return Some(format!("catching up: head {applied} is applied, others have {newest}"));
@@ -135,17 +135,17 @@ impl Now<'_> {
         // have just started too.
         let heard = match &self.leader {
             Some(Leader::Own) => true,
-            Some(Leader::Other(head, _)) => *head != HeadId::default(),
+            Some(Leader::Other(head, _)) => *head != SnapshotId::default(),
             None => false,
         };
-        let listen = if self.newest.is_none() && self.heard_of { LISTEN_AGAIN } else { LISTEN };
+        let listen = if self.newest.is_none() && self.knows_peers { LISTEN_AGAIN } else { LISTEN };
         let listening = !heard && self.since < listen;
         listening.then(|| format!("head {applied} is applied; checking whether other peers have a newer one"))
     }
 
     /// Not ready if the listeners lag behind the applied head or lack a private key. The wait is bounded, so that the
     /// other listeners get traffic.
-    fn not_live(&self, applied: HeadId) -> Option<String> {
+    fn not_live(&self, applied: SnapshotId) -> Option<String> {
         if self.since >= CATCH_UP {
             return None;
         }
@@ -174,8 +174,8 @@ mod tests {
 
     const EARLY: Duration = Duration::from_millis(100);
 
-    fn id(rev: u64) -> HeadId {
-        HeadId { epoch: 1, rev }
+    fn id(rev: u64) -> SnapshotId {
+        SnapshotId { epoch: 1, rev }
     }
 
     fn report(rev: u64) -> LiveReport {
@@ -199,20 +199,20 @@ mod tests {
     }
 
     /// A peer that has caught up with its leader.
-    fn good(live: &LiveReport) -> Now<'_> {
-        Now {
+    fn good(live: &LiveReport) -> ReadinessInputs<'_> {
+        ReadinessInputs {
             serving: true,
             caught_up: false,
             since: EARLY,
             applied: Some(id(5)),
             live,
             newest: Some(id(5)),
-            heard_of: true,
+            knows_peers: true,
             leader: Some(Leader::Other(id(5), "b".into())),
         }
     }
 
-    fn assert_not_ready(now: &Now<'_>, why: &str) {
+    fn assert_not_ready(now: &ReadinessInputs<'_>, why: &str) {
         let reason = now.not_ready().unwrap_or_else(|| panic!("ready, though {why}"));
         assert!(reason.contains(why), "{reason:?} does not say {why:?}");
     }
@@ -221,49 +221,49 @@ mod tests {
     fn who_has_what_the_leader_has_is_ready_at_once() {
         let live = report(5);
         assert_eq!(good(&live).not_ready(), None);
-        assert_eq!(Now { leader: Some(Leader::Own), newest: None, ..good(&live) }.not_ready(), None);
-        assert_not_ready(&Now { serving: false, caught_up: true, ..good(&live) }, "draining");
+        assert_eq!(ReadinessInputs { leader: Some(Leader::Own), newest: None, ..good(&live) }.not_ready(), None);
+        assert_not_ready(&ReadinessInputs { serving: false, caught_up: true, ..good(&live) }, "draining");
     }
 
     #[test]
     fn nothing_applied_is_never_ready() {
         let live = report(5);
-        let nothing = Now { applied: None, since: Duration::from_secs(99), ..good(&live) };
+        let nothing = ReadinessInputs { applied: None, since: Duration::from_secs(99), ..good(&live) };
         assert_not_ready(&nothing, "from the leader, b");
-        assert_not_ready(&Now { leader: None, ..nothing.clone() }, "no leader yet");
-        assert_not_ready(&Now { leader: Some(Leader::Own), ..nothing }, "reading the source");
+        assert_not_ready(&ReadinessInputs { leader: None, ..nothing.clone() }, "no leader yet");
+        assert_not_ready(&ReadinessInputs { leader: Some(Leader::Own), ..nothing }, "reading the source");
     }
 
     #[test]
     fn others_are_listened_to_and_caught_up_with_within_bounds() {
         let live = report(5);
-        let alone = Now { leader: None, newest: None, heard_of: false, ..good(&live) };
+        let alone = ReadinessInputs { leader: None, newest: None, knows_peers: false, ..good(&live) };
         assert_not_ready(&alone, "checking");
-        assert_eq!(Now { since: LISTEN, ..alone.clone() }.not_ready(), None);
-        let heard_of = Now { heard_of: true, since: LISTEN, ..alone.clone() };
+        assert_eq!(ReadinessInputs { since: LISTEN, ..alone.clone() }.not_ready(), None);
+        let heard_of = ReadinessInputs { knows_peers: true, since: LISTEN, ..alone.clone() };
         assert_not_ready(&heard_of, "checking");
-        assert_eq!(Now { since: LISTEN_AGAIN, ..heard_of }.not_ready(), None);
+        assert_eq!(ReadinessInputs { since: LISTEN_AGAIN, ..heard_of }.not_ready(), None);
         // Others that have just started say nothing about what the mesh has.
-        assert_not_ready(&Now { newest: Some(HeadId::default()), ..alone }, "checking");
-        let behind = Now { newest: Some(id(6)), ..good(&live) };
+        assert_not_ready(&ReadinessInputs { newest: Some(SnapshotId::default()), ..alone }, "checking");
+        let behind = ReadinessInputs { newest: Some(id(6)), ..good(&live) };
         assert_not_ready(&behind, "catching up");
-        assert_eq!(Now { since: CATCH_UP, ..behind.clone() }.not_ready(), None);
-        assert_eq!(Now { caught_up: true, ..behind }.not_ready(), None, "ready once is ready");
+        assert_eq!(ReadinessInputs { since: CATCH_UP, ..behind.clone() }.not_ready(), None);
+        assert_eq!(ReadinessInputs { caught_up: true, ..behind }.not_ready(), None, "ready once is ready");
     }
 
     #[test]
     fn listeners_have_to_be_bound() {
         let late = Duration::from_secs(99);
-        assert_not_ready(&Now { since: late, ..good(&LiveReport::default()) }, "not bound yet");
+        assert_not_ready(&ReadinessInputs { since: late, ..good(&LiveReport::default()) }, "not bound yet");
         let none = LiveReport { bound: Vec::new(), ..report(5) };
         assert_eq!(good(&none).not_ready(), None, "no listener is wanted");
         assert_eq!(good(&failed(none.clone(), None)).not_ready(), None, "none is wanted here");
         let all = failed(none, Some("127.0.0.1:80"));
-        assert_not_ready(&Now { since: late, ..good(&all) }, "can't listen on 127.0.0.1:80");
+        assert_not_ready(&ReadinessInputs { since: late, ..good(&all) }, "can't listen on 127.0.0.1:80");
         assert_eq!(good(&failed(report(5), Some("127.0.0.1:80"))).not_ready(), None, "one of them serves");
         let older = report(4);
         assert_not_ready(&good(&older), "bound for");
-        assert_eq!(Now { since: CATCH_UP, ..good(&older) }.not_ready(), None);
+        assert_eq!(ReadinessInputs { since: CATCH_UP, ..good(&older) }.not_ready(), None);
     }
 
     #[test]
@@ -271,7 +271,7 @@ mod tests {
         let mut live = report(5);
         live.missing_keys.push(Key::new(Kind::Certificate, "a", "tls"));
         assert_not_ready(&good(&live), "private key");
-        assert_eq!(Now { since: CATCH_UP, ..good(&live) }.not_ready(), None);
-        assert_eq!(Now { caught_up: true, ..good(&live) }.not_ready(), None);
+        assert_eq!(ReadinessInputs { since: CATCH_UP, ..good(&live) }.not_ready(), None);
+        assert_eq!(ReadinessInputs { caught_up: true, ..good(&live) }.not_ready(), None);
     }
 }

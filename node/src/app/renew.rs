@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use meshgate_config::{Config, Kubernetes};
 use meshgate_identity::join::{self, JoinError};
-use meshgate_identity::{InstanceId, Joined, NodeIdentity, NodeKey, NodeName, Trust, TrustFile};
+use meshgate_identity::{InstanceId, NodeCredentials, NodeIdentity, NodeKey, NodeName, Trust, TrustFile};
 use meshgate_replica::gossip::Members;
 use meshgate_runtime::drain::{Drain, Phase};
 use parking_lot::{Mutex, MutexGuard};
@@ -71,9 +71,9 @@ impl Joiner {
     pub(super) async fn join(
         &self,
         trust: &TrustFile,
-        before: Option<&Joined>,
+        before: Option<&NodeCredentials>,
         reconcilers: &[SocketAddr],
-    ) -> Result<(Joined, Vec<SocketAddr>), JoinError> {
+    ) -> Result<(NodeCredentials, Vec<SocketAddr>), JoinError> {
         let refused = |error: String| JoinError::Refused(error);
         let token = std::fs::read_to_string(&self.token).map_err(|error| {
             let path = self.token.display();
@@ -91,7 +91,7 @@ impl Joiner {
         for address in addresses {
             match join::join(address, &roots, &key, token.trim(), self.instance).await {
                 Ok(answer) if answer.node == self.node => {
-                    let joined = Joined::new(trust, &answer.node, &answer.certificate, &key, before);
+                    let joined = NodeCredentials::new(trust, &answer.node, &answer.certificate, &key, before);
                     let joined = joined.map_err(|error| refused(error.to_string()))?.by_token(&token);
                     if let Err(error) = joined.write(&self.run) {
                         warn!("cannot save the join credentials; the node must join again after a restart: {error}");
@@ -144,7 +144,7 @@ impl Alarm {
     }
 
     /// Reports that a renewal succeeded or was explicitly refused. The alarm clears after [`RECOVERY`].
-    pub(super) fn calm(&self) {
+    pub(super) fn begin_recovery(&self) {
         self.over().get_or_insert_with(|| Instant::now() + RECOVERY);
     }
 
@@ -153,12 +153,12 @@ impl Alarm {
         loop {
             tokio::select! {
                 () = drain.reached(Phase::Cut) => return,
-                () = tokio::time::sleep(CHECK) => self.look(Instant::now()),
+                () = tokio::time::sleep(CHECK) => self.clear_if_due(Instant::now()),
             }
         }
     }
 
-    fn look(&self, now: Instant) {
+    fn clear_if_due(&self, now: Instant) {
         if self.over().take_if(|over| *over <= now).is_some() && self.trust.accept_expired(false) {
             self.gauge.set(0);
             info!("certificate renewal has recovered; expired certificates are no longer accepted");
@@ -175,12 +175,12 @@ impl Alarm {
 pub(super) struct Renewal {
     identity: NodeIdentity,
     joiner: Joiner,
-    joined: Joined,
+    joined: NodeCredentials,
     renew_at: f64,
 }
 
 impl Renewal {
-    pub(super) fn new(identity: NodeIdentity, joiner: Joiner, joined: Joined) -> Self {
+    pub(super) fn new(identity: NodeIdentity, joiner: Joiner, joined: NodeCredentials) -> Self {
         Renewal { identity, joiner, joined, renew_at: renew_at() }
     }
 
@@ -200,7 +200,7 @@ impl Renewal {
                 match self.renew(&members).await {
                     Ok(()) => {
                         info!(node = %self.identity.node(), "node certificate renewed");
-                        alarm.calm();
+                        alarm.begin_recovery();
                     }
                     Err(error) => {
                         failures.inc();
@@ -208,7 +208,7 @@ impl Renewal {
                         warn!("node certificate not renewed; retrying: {error}");
                         match error {
                             JoinError::Unavailable(why) => alarm.raise(&why),
-                            JoinError::Refused(_) => alarm.calm(),
+                            JoinError::Refused(_) => alarm.begin_recovery(),
                         }
                     }
                 }
@@ -277,20 +277,20 @@ mod tests {
         let trust = Trust::new("m", &[]).unwrap();
         let alarm = Alarm::new(trust.clone(), &mut Registry::default());
         let believes = |after: Duration| {
-            alarm.look(Instant::now() + after);
+            alarm.clear_if_due(Instant::now() + after);
             let believes = trust.accept_expired(true);
             trust.accept_expired(believes);
             believes
         };
-        alarm.calm();
+        alarm.begin_recovery();
         assert!(!believes(RECOVERY), "nobody has raised it");
         alarm.raise("the API server is away");
         assert!(believes(RECOVERY * 10));
-        alarm.calm();
+        alarm.begin_recovery();
         assert!(believes(RECOVERY / 2), "others have not tried again yet");
         alarm.raise("away again");
         assert!(believes(RECOVERY * 10));
-        alarm.calm();
+        alarm.begin_recovery();
         assert!(!believes(RECOVERY * 2));
     }
 }

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_control::LeaderHandle;
-use meshgate_control::kubernetes::bootstrap::{Bootstrap, KeptAt};
-use meshgate_identity::{Authorities, Believes, MeshCa, RunDir, StepError};
+use meshgate_control::kubernetes::bootstrap::{AuthoritiesVersion, Bootstrap};
+use meshgate_identity::{Authorities, MeshCa, RunDir, StepError, TrustReport};
 use meshgate_replica::gossip::Members;
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 /// Poll interval of the stored state: in directory mode, and on Kubernetes.
-const LOOK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+const POLL_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
 /// Where the rotation state is stored.
-pub(super) enum Store {
+pub(super) enum RotationStore {
     /// The run folder.
     Folder(RunDir),
     /// A Secret.
@@ -26,36 +26,38 @@ pub(super) enum Store {
 }
 
 /// The stored CAs, the operator's rotation request, and the version that was read.
-struct Read {
+struct RotationState {
     authorities: Authorities,
-    word: Option<String>,
-    at: KeptAt,
+    request: Option<String>,
+    at: AuthoritiesVersion,
 }
 
-impl Store {
-    async fn read(&self, ca: &MeshCa) -> anyhow::Result<Read> {
+impl RotationStore {
+    async fn read(&self, ca: &MeshCa) -> anyhow::Result<RotationState> {
         match self {
-            Store::Folder(run) => {
-                Ok(Read { authorities: run.authorities()?, word: run.rotation()?, at: KeptAt::default() })
-            }
-            Store::Cluster(api) => {
+            RotationStore::Folder(run) => Ok(RotationState {
+                authorities: run.authorities()?,
+                request: run.rotation()?,
+                at: AuthoritiesVersion::default(),
+            }),
+            RotationStore::Cluster(api) => {
                 let (authorities, word, at) = api.authorities(ca.mesh_id()).await?;
-                Ok(Read { authorities, word, at })
+                Ok(RotationState { authorities, request: word, at })
             }
         }
     }
 
-    async fn write(&self, authorities: &Authorities, at: KeptAt) -> anyhow::Result<()> {
+    async fn write(&self, authorities: &Authorities, at: AuthoritiesVersion) -> anyhow::Result<()> {
         match self {
-            Store::Folder(run) => Ok(run.keep(authorities)?),
-            Store::Cluster(api) => api.keep(authorities, at).await,
+            RotationStore::Folder(run) => Ok(run.keep(authorities)?),
+            RotationStore::Cluster(api) => api.keep(authorities, at).await,
         }
     }
 
-    fn look(&self) -> Duration {
+    fn poll_interval(&self) -> Duration {
         match self {
-            Store::Folder(_) => LOOK.0,
-            Store::Cluster(_) => LOOK.1,
+            RotationStore::Folder(_) => POLL_INTERVALS.0,
+            RotationStore::Cluster(_) => POLL_INTERVALS.1,
         }
     }
 }
@@ -63,7 +65,7 @@ impl Store {
 /// Follows and drives CA rotations.
 pub(super) struct Rotation {
     pub ca: MeshCa,
-    pub store: Store,
+    pub store: RotationStore,
     pub leader: Option<LeaderHandle>,
     pub members: watch::Receiver<Arc<Members>>,
 }
@@ -74,10 +76,10 @@ impl Rotation {
         let mut waits = String::new();
         loop {
             tokio::select! {
-                () = tokio::time::sleep(self.store.look()) => {}
+                () = tokio::time::sleep(self.store.poll_interval()) => {}
                 () = drain.reached(Phase::Draining) => return,
             }
-            match self.look().await {
+            match self.poll().await {
                 Ok(now) => {
                     if now != waits && !now.is_empty() {
                         info!("rotating the mesh's CA: {now}");
@@ -92,7 +94,7 @@ impl Rotation {
 
     /// Applies the stored state and, on the leader, takes the next step. Returns what that step is waiting for, if
     /// anything.
-    async fn look(&self) -> anyhow::Result<String> {
+    async fn poll(&self) -> anyhow::Result<String> {
         let read = self.store.read(&self.ca).await?;
         if self.ca.follow(&read.authorities)? {
             info!(roots = ?self.ca.trust().roots(), "rotating the mesh's CA: updated the trusted roots");
@@ -107,10 +109,10 @@ impl Rotation {
             let peers: Vec<_> = there
                 .map(|member| {
                     let facts = &member.facts;
-                    (facts.node.to_string(), Believes { roots: &facts.authorities, settled: facts.settled })
+                    (facts.node.to_string(), TrustReport { roots: &facts.authorities, settled: facts.settled })
                 })
                 .collect();
-            read.authorities.step(read.word.as_deref(), &peers)
+            read.authorities.step(read.request.as_deref(), &peers)
         };
         match step {
             Ok(None) => {}

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_replica::gossip::{Member, Members};
 use meshgate_replica::replicate::{PeerInfo, PeerView};
@@ -50,6 +50,6 @@ pub(super) fn next_leader(members: &Members) -> Option<NodeName> {
 
 /// The newest head that live peers announce. A hint: epochs count only from heads that a leader
 /// signed.
-pub(super) fn newest(members: &Members) -> HeadId {
+pub(super) fn newest(members: &Members) -> SnapshotId {
     members.alive().map(|member| member.facts.head).max().unwrap_or_default()
 }

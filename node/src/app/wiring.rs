@@ -12,18 +12,18 @@ use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use meshgate_config::{Config, Role, base_address};
-use meshgate_core::snapshot::{Frontend, HeadId, Key};
-use meshgate_core::table::{Held, Listening};
+use meshgate_core::snapshot::{Frontend, Key, SnapshotId};
+use meshgate_core::table::{HeldResource, Listening};
 use meshgate_dataplane::proxy::ExpectedPeers;
 use meshgate_dataplane::{capture, edge};
 use meshgate_identity::{KeyStore, MeshTls, NodeName};
-use meshgate_replica::gossip::{Cluster, Members};
+use meshgate_replica::gossip::{GossipHandle, Members};
 use meshgate_replica::replicate::{self, Applied, BoxedIo, ForwardError, ForwardHandler, PeerView};
-use meshgate_runtime::conn_limit::Seats;
+use meshgate_runtime::conn_limit::ConnectionLimiter;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::timer;
-use meshgate_runtime::watchdog::LOOK;
-use meshgate_tunnel::{Host, TunnelRunner};
+use meshgate_runtime::watchdog::CHECK_INTERVAL;
+use meshgate_tunnel::{InboundConnector, TunnelRunner};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -57,7 +57,7 @@ pub(super) fn seeds(config: &Config) -> Vec<SocketAddr> {
 
 /// Contacts the seeds repeatedly until another peer is alive. Regular gossip rounds are slower, and a starting peer
 /// cannot catch up until it knows whom to follow.
-pub(super) async fn introduce(cluster: Cluster, own: NodeName, seeds: Vec<SocketAddr>, drain: Drain) {
+pub(super) async fn introduce(cluster: GossipHandle, own: NodeName, seeds: Vec<SocketAddr>, drain: Drain) {
     let mut members = cluster.members();
     let heard = async {
         let heard = |members: &Arc<Members>| members.alive().any(|member| member.facts.node != own);
@@ -136,7 +136,7 @@ fn set<T: PartialEq>(sender: &watch::Sender<Arc<T>>, value: T) {
 pub(super) fn follow_applied(
     tasks: &mut Tasks,
     mut applied: watch::Receiver<Option<Arc<Applied>>>,
-    head: watch::Sender<HeadId>,
+    head: watch::Sender<SnapshotId>,
 ) {
     tasks.spawn_ok("applied head", async move {
         loop {
@@ -157,7 +157,7 @@ const OFF: &str = "the mesh is not enabled (manifests/components/mesh; `capture`
 /// Passes the edge's live head, bind errors, missing keys and capture problems to replication.
 pub(super) fn follow_live(
     tasks: &mut Tasks,
-    (mut edge, captured): (watch::Receiver<edge::LiveReport>, Option<capture::Reported>),
+    (mut edge, captured): (watch::Receiver<edge::LiveReport>, Option<capture::CaptureStatusHandle>),
     applied: watch::Receiver<Option<Arc<Applied>>>,
     live: watch::Sender<replicate::LiveReport>,
 ) {
@@ -203,19 +203,19 @@ pub(super) fn follow_live(
 }
 
 /// Certificates whose private key is missing, and the Gateways that use them.
-fn without_key(missing: &[Key], listening: &Listening) -> Vec<Held> {
+fn without_key(missing: &[Key], listening: &Listening) -> Vec<HeldResource> {
     if missing.is_empty() {
         return Vec::new();
     }
     let reason = |key: &Key| format!("the private key of {key} is not available yet");
-    let certificates = missing.iter().map(|key| Held { key: key.clone(), reason: reason(key) });
+    let certificates = missing.iter().map(|key| HeldResource { key: key.clone(), reason: reason(key) });
     let missing = BTreeSet::from_iter(missing);
     let listeners = listening.listeners_unlike(&Listening::default()).into_iter();
     let used = listeners.flat_map(|(gateway, listener)| listener.certificates.iter().map(move |key| (gateway, key)));
     let mut lacking: Vec<(&Key, &Key)> = used.filter(|(_, key)| missing.contains(key)).collect();
     lacking.sort_unstable();
     lacking.dedup_by_key(|(gateway, _)| *gateway);
-    let gateways = lacking.into_iter().map(|(gateway, key)| Held { key: gateway.clone(), reason: reason(key) });
+    let gateways = lacking.into_iter().map(|(gateway, key)| HeldResource { key: gateway.clone(), reason: reason(key) });
     certificates.chain(gateways).collect()
 }
 
@@ -252,7 +252,7 @@ pub(super) fn accept(
     // Ends when the server drops the stream.
     tasks.spawn_ok("sync accept", async move {
         let mut handshakes = JoinSet::new();
-        let mut seats = Seats::new(MAX_HANDSHAKES_EACH);
+        let mut seats = ConnectionLimiter::new(MAX_HANDSHAKES_EACH);
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept(), if handshakes.len() < MAX_HANDSHAKES => accepted,
@@ -293,7 +293,7 @@ pub(super) async fn informed(
 ) {
     let informed = async {
         loop {
-            let held = applied.borrow_and_update().as_ref().map_or_else(HeadId::default, |applied| applied.id());
+            let held = applied.borrow_and_update().as_ref().map_or_else(SnapshotId::default, |applied| applied.id());
             let (heard, newest) = {
                 let members = members.borrow_and_update();
                 (members.alive().any(|member| member.facts.node != own), views::newest(&members))
@@ -358,7 +358,7 @@ fn with_runtime(
         let result = runtime.block_on(async {
             tokio::select! {
                 result = future() => result,
-                never = pulse.keep(timer::every(LOOK)) => match never {},
+                never = pulse.keep(timer::every(CHECK_INTERVAL)) => match never {},
             }
         });
         if let Err(error) = &result {
@@ -379,7 +379,7 @@ fn with_runtime(
 pub(super) fn tunnel_thread(
     tasks: &mut Tasks,
     runner: TunnelRunner,
-    host: Arc<dyn Host>,
+    host: Arc<dyn InboundConnector>,
     maintenance: impl Future<Output = ()> + Send + 'static,
     drain: Drain,
 ) -> anyhow::Result<JoinHandle<()>> {
@@ -442,7 +442,7 @@ mod tests {
         let mut tasks = Tasks { set: JoinSet::new(), watchdog: Watchdog::default() };
         let handle = with_runtime(&mut tasks, drain, "part", move || Box::pin(future)).unwrap();
         let _ = tokio::task::spawn_blocking(move || handle.join()).await.unwrap();
-        let error = tokio::time::timeout(Duration::from_millis(200), tasks.broken()).await.ok()?;
+        let error = tokio::time::timeout(Duration::from_millis(200), tasks.first_failure()).await.ok()?;
         Some(format!("{error:#}"))
     }
 

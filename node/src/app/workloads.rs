@@ -9,17 +9,17 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshgate_config::Config;
-use meshgate_core::table::{Population, Table};
+use meshgate_core::table::{PodSet, Table};
 use meshgate_identity::{Account, MeshCa, NodeKey, NodeName, WORKLOAD_LIFE, WorkloadCertificate, Workloads};
 use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{
-    Applied, Caller, ForwardError, ForwardHandler, ISSUE, MAX_ISSUED, decode_issue, encode_issue,
+    Applied, ForwardError, ForwardHandler, ISSUE, MAX_ISSUED, MeshRpcClient, decode_issue, encode_issue,
 };
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
-use super::enrollment::{Issuer, Member};
+use super::enrollment::{Enrollment, Issuer};
 
 /// Interval for checking which certificates need renewal.
 const CHECK: Duration = Duration::from_secs(60);
@@ -29,7 +29,7 @@ const ISSUE_WAIT: Duration = Duration::from_secs(3);
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// Loads the certificates that an earlier process saved. Only nodes that cannot issue their own save them.
-pub(super) fn kept(config: &Config, member: &Member) -> Workloads {
+pub(super) fn load_saved(config: &Config, member: &Enrollment) -> Workloads {
     let run = matches!(member.issuer, Issuer::Reconciler(_)).then(|| config.run.clone());
     let workloads = Workloads::new(member.identity.trust(), run);
     if let Err(error) = workloads.load() {
@@ -43,11 +43,11 @@ pub(super) enum Certifier {
     /// This process.
     Own(MeshCa),
     /// A reconciler.
-    Reconcilers(Caller, watch::Receiver<Arc<Members>>),
+    Reconcilers(MeshRpcClient, watch::Receiver<Arc<Members>>),
 }
 
 /// Keeps a certificate for each service account that has a pod on this node.
-pub(super) struct Follower {
+pub(super) struct WorkloadCertifier {
     pub node: NodeName,
     pub workloads: Workloads,
     pub certifier: Certifier,
@@ -56,7 +56,7 @@ pub(super) struct Follower {
     pub applied: watch::Receiver<Option<Arc<Applied>>>,
 }
 
-impl Follower {
+impl WorkloadCertifier {
     /// Runs until [`Phase::Cut`].
     pub(super) async fn run(mut self, drain: Drain) {
         let (mut accounts, mut pods) = (BTreeSet::new(), self.table.load().population());
@@ -143,7 +143,7 @@ impl Follower {
     }
 }
 
-fn accounts_on(pods: &Population, node: &NodeName) -> BTreeSet<Account> {
+fn accounts_on(pods: &PodSet, node: &NodeName) -> BTreeSet<Account> {
     pods.on(&node.0).map(|(pod, workload)| Account::new(&pod.namespace, &workload.service_account)).collect()
 }
 
@@ -184,7 +184,7 @@ impl Issuing {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_core::snapshot::{HeadId, Key, Kind, Resource, Workload};
+    use meshgate_core::snapshot::{Key, Kind, Resource, SnapshotId, Workload};
 
     use super::*;
     use crate::admin::leader::NeverLeads;
@@ -200,7 +200,7 @@ mod tests {
             (Key::new(Kind::Workload, "shop", name), Some(Arc::new(Resource::Workload(workload))))
         };
         let pods = [pod("cart-1", "n1", "cart"), pod("cart-2", "n1", "cart"), pod("bank", "n2", "bank")];
-        let (table, _) = Table::default().update(HeadId { epoch: 1, rev: 1 }, &pods);
+        let (table, _) = Table::default().update(SnapshotId { epoch: 1, rev: 1 }, &pods);
         let issuing = Issuing { ca, table: Arc::new(ArcSwap::from_pointee(table)), others: Arc::new(NeverLeads) };
         let csr = Bytes::from(NodeKey::generate().unwrap().signing_request().unwrap());
         let wanted = ["cart", "bank", "default"].map(|name| (Account::new("shop", name), csr.clone()));

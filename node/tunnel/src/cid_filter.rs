@@ -18,36 +18,36 @@ use super::TunnelConfig;
 use super::endpoint::MAX_PACKET;
 
 /// Length of the connection IDs that this node issues: a generation byte, random bytes and a MAC.
-const OWN: usize = 8;
+const LOCAL_CID_LEN: usize = 8;
 /// Length of the initial destination connection ID, which the dialling side chooses: random bytes and a MAC.
-const FIRST: usize = 16;
+const INITIAL_CID_LEN: usize = 16;
 /// The only supported QUIC version.
 const VERSION: &[u8] = &1u32.to_be_bytes();
 
 /// Generates and validates connection IDs.
 #[derive(Clone, Copy)]
-pub(super) struct Names {
+pub(super) struct ConnectionIds {
     generation: u8,
     /// Key of this node's IDs. It survives a restart, so peers of the previous process get a stateless reset.
-    own: [u8; 32],
+    local_key: [u8; 32],
     /// Key of initial IDs, derived from the mesh ID. Mesh nodes know that ID, and so does anyone who has seen one of
     /// their certificates.
-    mesh: [u8; 32],
+    mesh_key: [u8; 32],
 }
 
-impl Names {
+impl ConnectionIds {
     pub(super) fn new(config: &TunnelConfig) -> Self {
         let key = |purpose, secret: &[u8]| blake3::derive_key(purpose, secret);
-        Names {
+        ConnectionIds {
             generation: generation_byte(config.identity.instance()),
-            own: key("meshgate 2026-12 quic connection ids", &config.reset_secret),
-            mesh: key("meshgate 2026-12 quic first connection ids", config.identity.trust().mesh_id().as_bytes()),
+            local_key: key("meshgate 2026-12 quic connection ids", &config.reset_secret),
+            mesh_key: key("meshgate 2026-12 quic first connection ids", config.identity.trust().mesh_id().as_bytes()),
         }
     }
 
     /// Generates the initial destination connection ID of an outgoing connection.
-    pub(super) fn first(&self) -> ConnectionId {
-        named::<FIRST>(&self.mesh, rand::random())
+    pub(super) fn initial_cid(&self) -> ConnectionId {
+        signed_cid::<INITIAL_CID_LEN>(&self.mesh_key, rand::random())
     }
 
     /// Whether a packet may reach QUIC. Short-header packets always pass: QUIC looks up their connection ID itself, and
@@ -59,14 +59,14 @@ impl Names {
         }
         let Some((length, rest)) = rest.strip_prefix(VERSION).and_then(<[u8]>::split_first) else { return false };
         match (usize::from(*length), rest.get(..usize::from(*length))) {
-            (OWN, Some(name)) => is_named(&self.own, name),
-            (FIRST, Some(name)) => is_named(&self.mesh, name),
+            (LOCAL_CID_LEN, Some(name)) => is_valid_cid(&self.local_key, name),
+            (INITIAL_CID_LEN, Some(name)) => is_valid_cid(&self.mesh_key, name),
             _ => false,
         }
     }
 
     /// Removes rejected packets from a GRO batch of `datagram`-sized packets, in place. Returns the remaining length.
-    fn sift(&self, buffer: &mut [u8], datagram: usize) -> usize {
+    fn filter_batch(&self, buffer: &mut [u8], datagram: usize) -> usize {
         let (mut kept, mut at) = (0, 0);
         while at < buffer.len() {
             let end = buffer.len().min(at + datagram.max(1));
@@ -83,13 +83,13 @@ impl Names {
 }
 
 /// Makes a connection ID: the first half is taken from `name`, and the second half is its MAC.
-fn named<const LENGTH: usize>(key: &[u8; 32], mut name: [u8; LENGTH]) -> ConnectionId {
+fn signed_cid<const LENGTH: usize>(key: &[u8; 32], mut name: [u8; LENGTH]) -> ConnectionId {
     let (half, proof) = name.split_at_mut(LENGTH / 2);
     proof.copy_from_slice(&blake3::keyed_hash(key, half).as_bytes()[..LENGTH / 2]);
     ConnectionId::new(&name)
 }
 
-fn is_named(key: &[u8; 32], name: &[u8]) -> bool {
+fn is_valid_cid(key: &[u8; 32], name: &[u8]) -> bool {
     let (half, proof) = name.split_at(name.len() / 2);
     blake3::keyed_hash(key, half).as_bytes().starts_with(proof)
 }
@@ -98,20 +98,20 @@ fn generation_byte(instance: InstanceId) -> u8 {
     instance.0.to_be_bytes()[0]
 }
 
-impl ConnectionIdGenerator for Names {
+impl ConnectionIdGenerator for ConnectionIds {
     /// The first byte identifies the process, so that packets can be steered while two processes share a port.
     fn generate_cid(&mut self) -> ConnectionId {
-        let mut name: [u8; OWN] = rand::random();
+        let mut name: [u8; LOCAL_CID_LEN] = rand::random();
         name[0] = self.generation;
-        named(&self.own, name)
+        signed_cid(&self.local_key, name)
     }
 
     fn validate(&self, name: &ConnectionId) -> Result<(), quinn_proto::InvalidCid> {
-        if is_named(&self.own, name) { Ok(()) } else { Err(quinn_proto::InvalidCid) }
+        if is_valid_cid(&self.local_key, name) { Ok(()) } else { Err(quinn_proto::InvalidCid) }
     }
 
     fn cid_len(&self) -> usize {
-        OWN
+        LOCAL_CID_LEN
     }
 
     fn cid_lifetime(&self) -> Option<std::time::Duration> {
@@ -120,18 +120,18 @@ impl ConnectionIdGenerator for Names {
 }
 
 /// A UDP socket that drops packets without a valid connection ID.
-pub(super) struct Door {
+pub(super) struct FilteredSocket {
     pub(super) socket: Arc<dyn AsyncUdpSocket>,
-    pub(super) names: Names,
+    pub(super) ids: ConnectionIds,
 }
 
-impl std::fmt::Debug for Door {
+impl std::fmt::Debug for FilteredSocket {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Door").field(&self.socket).finish()
+        f.debug_tuple("FilteredSocket").field(&self.socket).finish()
     }
 }
 
-impl AsyncUdpSocket for Door {
+impl AsyncUdpSocket for FilteredSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Arc::clone(&self.socket).create_io_poller()
     }
@@ -148,7 +148,7 @@ impl AsyncUdpSocket for Door {
     ) -> Poll<io::Result<usize>> {
         let count = ready!(self.socket.poll_recv(cx, buffers, meta))?;
         for (buffer, meta) in buffers.iter_mut().zip(meta).take(count) {
-            meta.len = self.names.sift(&mut buffer[..meta.len], meta.stride);
+            meta.len = self.ids.filter_batch(&mut buffer[..meta.len], meta.stride);
         }
         Poll::Ready(Ok(count))
     }

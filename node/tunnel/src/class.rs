@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Idle ticks (one minute) after which a connection is closed. The best HTTP connection stays open.
-pub(super) const SPARE_TICKS: u32 = 240;
+pub(super) const IDLE_TICKS: u32 = 240;
 
 /// The kind of traffic that a connection carries. Only the dialling side knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,15 +26,15 @@ impl Class {
 }
 
 /// Tracks which classes need a connection to a peer. HTTP always does, because its connection also shows whether the
-/// peer is alive. Most pairs of nodes never carry the other classes, so those count only for [`SPARE_TICKS`] after
+/// peer is alive. Most pairs of nodes never carry the other classes, so those count only for [`IDLE_TICKS`] after
 /// their last use.
 #[derive(Default)]
 pub(super) struct Demand([AtomicU32; Class::ALL.len()]);
 
 impl Demand {
-    pub(super) fn ask(&self, class: Class) {
+    pub(super) fn record(&self, class: Class) {
         if class != Class::Http {
-            self.0[class as usize].store(SPARE_TICKS, Ordering::Relaxed);
+            self.0[class as usize].store(IDLE_TICKS, Ordering::Relaxed);
         }
     }
 

@@ -12,7 +12,7 @@ use http::{Response, StatusCode, header, request};
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;
 use meshgate_http::relay::{Interim, MAX_INTERIM, Upgraded};
-use meshgate_http::replay::Attempt;
+use meshgate_http::replay::AttemptBody;
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
 use meshgate_runtime::coop;
@@ -23,15 +23,17 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use super::class::Class;
-use super::endpoint::CONNECT_LIMIT;
-use super::frame::{CLIENT_GONE, FrameReader, FrameWriter, GIVEN_UP, Incoming, Kind, Rest, StreamError, TOO_LATE};
+use super::endpoint::CONNECT_TIMEOUT;
+use super::frame::{
+    ABANDONED, CLIENT_GONE, FrameReader, FrameWriter, FramedBody, Incoming, Kind, StreamError, TIMED_OUT,
+};
 use super::peers::{Peer, Slot};
 use super::raw::Raw;
-use super::shared::Dial;
-use super::{Refusal, StreamHeader, StreamName, Tunnel, TunnelFailure, TunnelFailureKind, codec};
+use super::shared::DialRequest;
+use super::{StreamHeader, StreamName, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind, codec};
 
 /// How long a request waits for a free stream when all connections are full.
-const OPEN_LIMIT: Duration = Duration::from_secs(1);
+const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum attempts to open a stream. An attempt is repeated when its connection closes or a new one comes up.
 const OPEN_ATTEMPTS: usize = 8;
 
@@ -46,7 +48,7 @@ impl Tunnel {
         node: &NodeName,
         header: StreamHeader,
         head: &request::Parts,
-        body: Attempt,
+        body: AttemptBody,
     ) -> Result<Response<Body>, TunnelFailure> {
         let result = self.exchange(node, header, head, body).await;
         if let Err(failure) = &result {
@@ -60,7 +62,7 @@ impl Tunnel {
         node: &NodeName,
         header: StreamHeader,
         head: &request::Parts,
-        mut body: Attempt,
+        mut body: AttemptBody,
     ) -> Result<Response<Body>, TunnelFailure> {
         let opened = self.open(node, Class::Http, &header).await;
         let (slot, speaker, send, receive) = opened.map_err(|kind| TunnelFailure { kind, accepted: false })?;
@@ -76,21 +78,21 @@ impl Tunnel {
         if ended && !upgrades {
             upload.writer.queue_end();
         }
-        accepted(self.shared.gives_up(slot.link()), &mut upload, &mut reader, &mut body).await?;
+        accepted(self.shared.accept_failure(slot.link()), &mut upload, &mut reader, &mut body).await?;
         let responded = if upgrades {
-            Box::pin(switched(reader, slot, upload.writer, interim.as_ref())).await
+            Box::pin(upgrade_response(reader, slot, upload.writer, interim.as_ref())).await
         } else {
             let upload = upload.spawn(body);
             if upload.is_some() {
                 // Let the upload task poll the body first: after the response head it is too late for a 100.
-                coop::wait().await;
+                coop::yield_once().await;
             }
             respond(reader, slot, upload, interim.as_ref()).await
         };
         responded.map_err(|error| match error {
             // The receiver withdraws its acceptance.
             StreamError::UpstreamUnsent => {
-                TunnelFailure { kind: TunnelFailureKind::Refused(Refusal::NotHere), accepted: false }
+                TunnelFailure { kind: TunnelFailureKind::Refused(StreamRefusal::NotHere), accepted: false }
             }
             StreamError::UpstreamBroke { heard } => {
                 TunnelFailure { kind: TunnelFailureKind::Pod { heard }, accepted: true }
@@ -120,26 +122,26 @@ impl Tunnel {
                 }
             };
             if peer.wants_more(class) {
-                let _ = self.shared.dial.try_send(Dial(peer.clone()));
+                let _ = self.shared.dial.try_send(DialRequest(peer.clone()));
             }
-            let speaker = self.shared.number(slot.link(), &header.speaker).await?;
+            let speaker = self.shared.principal_number(slot.link(), &header.speaker).await?;
             let opened = tokio::select! {
                 biased;
-                opened = within(OPEN_LIMIT, slot.link().connection.open_bi()) => opened,
+                opened = within(OPEN_TIMEOUT, slot.link().connection.open_bi()) => opened,
                 // The new connection has capacity, while this one may stay full as long as its streams last.
                 () = peer.grows_beyond(class, links) => continue,
             };
             match opened {
                 Some(Ok((send, receive))) => {
                     if let Some(carriage) = &header.carriage {
-                        carriage.tell(StreamName { connection: slot.link().name, number: send.id().index() });
+                        carriage.record(StreamName { connection: slot.link().name, number: send.id().index() });
                     }
                     self.shared.metrics.streams_opened.inc();
                     self.shared.metrics.stream_open_wait.observe(started.elapsed().as_secs_f64());
                     return Ok((slot, speaker, send, receive));
                 }
                 Some(Err(_)) => slot.link().close(),
-                None => return Err(TunnelFailureKind::Refused(Refusal::Overloaded)),
+                None => return Err(TunnelFailureKind::Refused(StreamRefusal::Overloaded)),
             }
         }
         Err(unreachable("connections to it close as soon as they open"))
@@ -156,7 +158,7 @@ impl Tunnel {
         }
         // The runner may have added it since the first lookup.
         if self.shared.peers.get(node).is_none() {
-            let _ = timeout(CONNECT_LIMIT, replaced.changed()).await;
+            let _ = timeout(CONNECT_TIMEOUT, replaced.changed()).await;
         }
         self.shared.peers.get(node)
     }
@@ -164,27 +166,27 @@ impl Tunnel {
     /// Waits until the peer has a usable connection of this class, and asks the runner to dial one if needed.
     pub(super) async fn connected(&self, peer: &Arc<Peer>, class: Class) -> Result<(), TunnelFailureKind> {
         let mut dialled = peer.dialled.subscribe();
-        if peer.takes(class) {
+        if peer.has_usable(class) {
             return Ok(());
         }
         if let Some(error) = peer.unreachable() {
             return Err(TunnelFailureKind::Unreachable(error));
         }
         // A full queue is harmless: the runner checks all peers on its next tick.
-        if let Err(TrySendError::Closed(_)) = self.shared.dial.try_send(Dial(peer.clone())) {
+        if let Err(TrySendError::Closed(_)) = self.shared.dial.try_send(DialRequest(peer.clone())) {
             return Err(TunnelFailureKind::Unreachable("the tunnel is closed".into()));
         }
         let reached = async {
             // `peer` owns the sender, so the channel stays open. UDP may fail before TCP is tried.
-            while dialled.changed().await.is_ok() && !peer.takes(class) && peer.unreachable().is_none() {
+            while dialled.changed().await.is_ok() && !peer.has_usable(class) && peer.unreachable().is_none() {
                 // That dial may have been for another class.
-                let _ = self.shared.dial.try_send(Dial(peer.clone()));
+                let _ = self.shared.dial.try_send(DialRequest(peer.clone()));
             }
         };
-        match timeout(CONNECT_LIMIT, reached).await {
-            Ok(()) if peer.takes(class) => Ok(()),
+        match timeout(CONNECT_TIMEOUT, reached).await {
+            Ok(()) if peer.has_usable(class) => Ok(()),
             Ok(()) => Err(TunnelFailureKind::Unreachable(peer.unreachable().unwrap_or_default())),
-            Err(_) => Err(TunnelFailureKind::Unreachable(format!("no connection within {CONNECT_LIMIT:?}"))),
+            Err(_) => Err(TunnelFailureKind::Unreachable(format!("no connection within {CONNECT_TIMEOUT:?}"))),
         }
     }
 }
@@ -205,7 +207,7 @@ enum PumpError {
 impl Upload {
     /// Sends the queued frames and as much of `body` as its replay buffer holds. Cancel-safe: a frame taken from the
     /// body is queued before the next await.
-    async fn pump(&mut self, body: &mut Attempt) -> Result<(), PumpError> {
+    async fn pump(&mut self, body: &mut AttemptBody) -> Result<(), PumpError> {
         loop {
             if self.upgrades {
                 return self.writer.flush().await.map_err(PumpError::Stream);
@@ -268,7 +270,7 @@ async fn accepted(
     gives_up: impl Future<Output = TunnelFailureKind>,
     upload: &mut Upload,
     reader: &mut FrameReader,
-    body: &mut Attempt,
+    body: &mut AttemptBody,
 ) -> Result<(), TunnelFailure> {
     let fail = |kind| TunnelFailure { kind, accepted: false };
     let mut pump = pin!(upload.pump(body));
@@ -278,13 +280,13 @@ async fn accepted(
     let answer = loop {
         tokio::select! {
             biased;
-            answer = &mut answer => break answer.map_err(unanswered)?,
+            answer = &mut answer => break answer.map_err(failure_before_reply)?,
             pumped = &mut pump, if pumping => match pumped {
                 Ok(()) => pumping = false,
                 Err(PumpError::Client(error)) => return Err(fail(TunnelFailureKind::Client(error.to_string()))),
                 // A receiver that refuses or fails stops reading. Its reply says which it was.
                 Err(PumpError::Stream(StreamError::Reset(_))) => pumping = false,
-                Err(PumpError::Stream(error)) => return Err(unanswered(error)),
+                Err(PumpError::Stream(error)) => return Err(failure_before_reply(error)),
             },
             kind = &mut gives_up => return Err(fail(kind)),
         }
@@ -301,10 +303,10 @@ async fn accepted(
 
 /// Maps a stream error before the receiver's reply to a failure. A reset overtakes earlier data, so the reset code has
 /// to say whether the receiver had accepted.
-pub(super) fn unanswered(error: StreamError) -> TunnelFailure {
+pub(super) fn failure_before_reply(error: StreamError) -> TunnelFailure {
     let accepted = matches!(error, StreamError::UpstreamFailed);
     let kind = match error {
-        StreamError::Reset(GIVEN_UP | TOO_LATE) => TunnelFailureKind::Refused(Refusal::Overloaded),
+        StreamError::Reset(ABANDONED | TIMED_OUT) => TunnelFailureKind::Refused(StreamRefusal::Overloaded),
         error => TunnelFailureKind::Broken(error.to_string()),
     };
     TunnelFailure { kind, accepted }
@@ -322,7 +324,7 @@ async fn respond(
 }
 
 /// Waits for the response to an upgrade request. After a 101 the stream carries unframed bytes.
-async fn switched(
+async fn upgrade_response(
     mut reader: FrameReader,
     slot: Slot,
     mut writer: FrameWriter,
@@ -368,5 +370,5 @@ async fn rest<T: Send + Unpin + 'static>(
         drop(held);
         return Ok(response.map(|()| meshgate_http::replay::empty()));
     }
-    Ok(response.map(|()| Rest::new(reader, held).boxed_unsync()))
+    Ok(response.map(|()| FramedBody::new(reader, held).boxed_unsync()))
 }

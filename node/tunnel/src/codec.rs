@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use bytes::{BufMut, Bytes, BytesMut};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
-use meshgate_core::snapshot::{AppProtocol, HeadId, Key, Kind};
+use meshgate_core::snapshot::{AppProtocol, Key, Kind, SnapshotId};
 use meshgate_http::relay::Interim;
 use meshgate_proto::tunnel as wire;
 use prost::Message as _;
@@ -14,7 +14,7 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 use rustls_pki_types::CertificateDer;
 
 use self::wire::stream_header::App;
-use super::{Refusal, SecureTarget, Speaker, StreamHeader};
+use super::{StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget};
 
 /// A message or frame that violates the protocol.
 #[derive(Debug, thiserror::Error)]
@@ -56,8 +56,8 @@ pub(super) fn decode_header(bytes: Bytes) -> Result<(StreamHeader, u32), Malform
         proxied: None,
         endpoint: address(&header.endpoint_ip, header.endpoint_port)?,
         client: address(&header.client_ip, header.client_port)?,
-        chosen_by: HeadId { epoch: header.epoch, rev: header.rev },
-        speaker: Speaker::Unsaid,
+        chosen_by: SnapshotId { epoch: header.epoch, rev: header.rev },
+        speaker: StreamPrincipal::Unsaid,
         carriage: None,
     };
     Ok((header, speaker))
@@ -91,7 +91,7 @@ pub(super) fn decode_proxied(bytes: Bytes) -> Result<SocketAddr, Malformed> {
     address(&proxied.dialled_ip, proxied.dialled_port)
 }
 
-fn secure(target: &SecureTarget) -> wire::Secure {
+fn secure(target: &UpstreamTlsTarget) -> wire::Secure {
     wire::Secure {
         namespace: target.service.namespace.as_ref().to_owned(),
         service: target.service.name.as_ref().to_owned(),
@@ -101,8 +101,8 @@ fn secure(target: &SecureTarget) -> wire::Secure {
     }
 }
 
-fn secure_target(message: wire::Secure) -> Result<SecureTarget, Malformed> {
-    Ok(SecureTarget {
+fn secure_target(message: wire::Secure) -> Result<UpstreamTlsTarget, Malformed> {
+    Ok(UpstreamTlsTarget {
         service: Key::new(Kind::Service, &message.namespace, &message.service),
         port: u16::try_from(message.port).map_err(|_| Malformed("a port is out of range"))?,
         gateway: Key::new(Kind::Gateway, &message.gateway_namespace, &message.gateway),
@@ -190,28 +190,28 @@ pub(super) fn decode_trailers(bytes: Bytes) -> Result<HeaderMap, Malformed> {
     fields(wire::Trailers::decode(bytes).map_err(|_| Malformed("invalid trailers"))?.fields)
 }
 
-pub(super) fn encode_refusal(refusal: Refusal) -> Vec<u8> {
+pub(super) fn encode_refusal(refusal: StreamRefusal) -> Vec<u8> {
     use wire::refused::Reason;
     let reason = match refusal {
-        Refusal::NotHere => Reason::NotHere,
-        Refusal::Terminating => Reason::Terminating,
-        Refusal::Denied => Reason::Denied,
-        Refusal::Overloaded => Reason::Overloaded,
-        Refusal::Draining => Reason::Draining,
+        StreamRefusal::NotHere => Reason::NotHere,
+        StreamRefusal::Terminating => Reason::Terminating,
+        StreamRefusal::Denied => Reason::Denied,
+        StreamRefusal::Overloaded => Reason::Overloaded,
+        StreamRefusal::Draining => Reason::Draining,
     };
     wire::Refused { reason: reason.into() }.encode_to_vec()
 }
 
-/// Decodes a refusal. An unknown reason, from a newer version, is read as [`Refusal::NotHere`].
-pub(super) fn decode_refusal(bytes: Bytes) -> Result<Refusal, Malformed> {
+/// Decodes a refusal. An unknown reason, from a newer version, is read as [`StreamRefusal::NotHere`].
+pub(super) fn decode_refusal(bytes: Bytes) -> Result<StreamRefusal, Malformed> {
     use wire::refused::Reason;
     let refused = wire::Refused::decode(bytes).map_err(|_| Malformed("invalid refusal"))?;
     Ok(match refused.reason() {
-        Reason::Terminating => Refusal::Terminating,
-        Reason::Denied => Refusal::Denied,
-        Reason::Overloaded => Refusal::Overloaded,
-        Reason::Draining => Refusal::Draining,
-        Reason::NotHere | Reason::Unspecified => Refusal::NotHere,
+        Reason::Terminating => StreamRefusal::Terminating,
+        Reason::Denied => StreamRefusal::Denied,
+        Reason::Overloaded => StreamRefusal::Overloaded,
+        Reason::Draining => StreamRefusal::Draining,
+        Reason::NotHere | Reason::Unspecified => StreamRefusal::NotHere,
     })
 }
 
@@ -305,7 +305,7 @@ mod tests {
             ("[::1]:1", "1.2.3.4:0", Some(AppProtocol::Http1)),
             ("[::1]:1", "1.2.3.4:0", Some(AppProtocol::H2c)),
         ];
-        let secure = |app: AppProtocol| SecureTarget {
+        let secure = |app: AppProtocol| UpstreamTlsTarget {
             service: Key::new(Kind::Service, "shop", "cart"),
             port: if app == AppProtocol::H2c { 443 } else { 1 },
             gateway: Key::new(Kind::Gateway, "", "class"),
@@ -314,11 +314,11 @@ mod tests {
             let header = StreamHeader {
                 endpoint: endpoint.parse().unwrap(),
                 client: client.parse().unwrap(),
-                chosen_by: HeadId { epoch: 3, rev: u64::MAX },
+                chosen_by: SnapshotId { epoch: 3, rev: u64::MAX },
                 app,
                 secure: app.map(|app| Box::new(secure(app))),
                 proxied: None,
-                speaker: Speaker::Unsaid,
+                speaker: StreamPrincipal::Unsaid,
                 carriage: None,
             };
             let mut buffer = BytesMut::new();
@@ -335,15 +335,15 @@ mod tests {
         let header = StreamHeader {
             endpoint: "10.0.0.1:80".parse().unwrap(),
             client: "[fe80::1]:65535".parse().unwrap(),
-            chosen_by: HeadId { epoch: 3, rev: 70 },
+            chosen_by: SnapshotId { epoch: 3, rev: 70 },
             app: Some(AppProtocol::H2c),
-            secure: Some(Box::new(SecureTarget {
+            secure: Some(Box::new(UpstreamTlsTarget {
                 service: Key::new(Kind::Service, "shop", "cart"),
                 port: 443,
                 gateway: Key::new(Kind::Gateway, "shop", "web"),
             })),
             proxied: None,
-            speaker: Speaker::Unsaid,
+            speaker: StreamPrincipal::Unsaid,
             carriage: None,
         };
         let mut now = BytesMut::new();
@@ -368,7 +368,7 @@ mod tests {
         let mut now = BytesMut::new();
         encode_trailers(&parts.headers, &mut now);
         assert_eq!(decode_trailers(read("trailers", &now)).unwrap(), parts.headers);
-        use Refusal::*;
+        use StreamRefusal::*;
         for refusal in [NotHere, Terminating, Denied, Overloaded, Draining] {
             let name = format!("refused-{refusal:?}");
             assert_eq!(decode_refusal(read(&name, &encode_refusal(refusal))).unwrap(), refusal);

@@ -8,7 +8,7 @@ use quinn::{Connection, Endpoint};
 use tokio::time::timeout;
 
 use super::TunnelConfig;
-use super::endpoint::{self, Below, CONNECT_LIMIT, SERVER_NAME};
+use super::endpoint::{self, CONNECT_TIMEOUT, SERVER_NAME, Underlay};
 use super::tcp::{self, Carrier};
 
 /// Dials peers over either transport.
@@ -29,17 +29,17 @@ impl Dialler {
         node: Option<&NodeName>,
         address: SocketAddr,
         alpn: &[u8],
-        below: Below,
+        below: Underlay,
     ) -> Result<(Connection, Option<Carrier>), String> {
-        if below == Below::Tcp {
+        if below == Underlay::Tcp {
             let (connection, carrier) = tcp::dial(&self.config, &self.tls, node, address, alpn).await?;
             return Ok((connection, Some(carrier)));
         }
         let tls = endpoint::client_config(&self.config, node, alpn, below).map_err(|error| error.to_string())?;
         let connecting = self.endpoint.connect_with(tls, address, SERVER_NAME).map_err(|error| error.to_string())?;
-        match timeout(CONNECT_LIMIT, connecting).await {
+        match timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(connected) => Ok((connected.map_err(|error| error.to_string())?, None)),
-            Err(_) => Err(format!("no response from {address} within {CONNECT_LIMIT:?}")),
+            Err(_) => Err(format!("no response from {address} within {CONNECT_TIMEOUT:?}")),
         }
     }
 }

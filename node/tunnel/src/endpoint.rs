@@ -17,7 +17,7 @@ use quinn::{
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{TunnelConfig, TunnelError};
-use crate::cid_filter::{Door, Names};
+use crate::cid_filter::{ConnectionIds, FilteredSocket};
 
 /// ALPN protocol of gossip connections.
 pub(super) const CONTROL_ALPN: &[u8] = b"meshgate-control/1";
@@ -25,13 +25,13 @@ pub(super) const CONTROL_ALPN: &[u8] = b"meshgate-control/1";
 pub(super) const HTTP_ALPN: &[u8] = b"meshgate-http/1";
 
 /// How long a request waits for a connection to be dialled.
-pub(super) const CONNECT_LIMIT: Duration = Duration::from_millis(1500);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A placeholder server name. quinn requires one, but it is not sent: peers are verified by SPIFFE ID.
 pub(super) const SERVER_NAME: &str = "meshgate";
 
 /// Application error code of a normal close.
-pub(super) const CLOSE_BYE: VarInt = VarInt::from_u32(0);
+pub(super) const CLOSE_NORMAL: VarInt = VarInt::from_u32(0);
 
 /// Maximum concurrent streams on a connection. quinn allocates them all up front, so more would slow the handshake.
 pub(super) const MAX_STREAMS: u32 = 256;
@@ -42,7 +42,7 @@ const CONNECTION_WINDOW: u32 = 64 * 1024 * 1024;
 const STREAM_WINDOW: u32 = CONNECTION_WINDOW / MAX_STREAMS;
 /// Upper bound of MTU discovery. quinn sends up to ten packets in one GSO batch, which must stay below 64 KiB.
 const MAX_MTU: u16 = 6500;
-const FIRST_MTU: u16 = 1200;
+const INITIAL_MTU: u16 = 1200;
 /// Size of a connection's datagram buffers, for UDP flows. When one is full, the oldest datagrams are dropped.
 const DATAGRAM_BUFFER: usize = 1024 * 1024;
 /// The largest packet, in bytes.
@@ -50,8 +50,8 @@ pub(super) const MAX_PACKET: usize = MAX_MTU as usize;
 const MTU_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// Packets covered by one ACK. Delaying the ACK lets it ride on outgoing data; otherwise each batch of responses would
 /// cost an extra packet before the next requests leave.
-const ACKNOWLEDGED_TOGETHER: u32 = 10;
-const FIRST_RTT: Duration = Duration::from_millis(5);
+const PACKETS_PER_ACK: u32 = 10;
+const INITIAL_RTT: Duration = Duration::from_millis(5);
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
 /// Idle timeout of a connection. Liveness detection moves new streams elsewhere much earlier.
 const IDLE_MS: u32 = 15_000;
@@ -90,11 +90,11 @@ pub(super) fn endpoint(
     server: Option<ServerConfig>,
 ) -> Result<(Endpoint, bool), TunnelError> {
     let socket = TokioRuntime.wrap_udp_socket(socket).map_err(|error| TunnelError::Config(error.to_string()))?;
-    above(Arc::new(Door { socket, names: Names::new(config) }), config, server)
+    endpoint_on(Arc::new(FilteredSocket { socket, ids: ConnectionIds::new(config) }), config, server)
 }
 
 /// Creates an endpoint on any packet socket. Also returns whether GSO is available.
-pub(super) fn above(
+pub(super) fn endpoint_on(
     socket: Arc<dyn AsyncUdpSocket>,
     config: &TunnelConfig,
     server: Option<ServerConfig>,
@@ -102,7 +102,7 @@ pub(super) fn above(
     let gso = socket.max_transmit_segments() > 1;
     let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &config.reset_secret);
     let mut endpoint = EndpointConfig::new(Arc::new(key));
-    let names = Names::new(config);
+    let names = ConnectionIds::new(config);
     endpoint.cid_generator(move || Box::new(names));
     endpoint.max_udp_payload_size(MAX_MTU).map_err(|error| TunnelError::Config(error.to_string()))?;
     let endpoint = Endpoint::new_with_abstract_socket(endpoint, server, socket, Arc::new(TokioRuntime))
@@ -110,7 +110,7 @@ pub(super) fn above(
     Ok((endpoint, gso))
 }
 
-pub(super) fn server_config(identity: &NodeIdentity, below: Below) -> Result<ServerConfig, TunnelError> {
+pub(super) fn server_config(identity: &NodeIdentity, below: Underlay) -> Result<ServerConfig, TunnelError> {
     let tls = identity.server_config(&[HTTP_ALPN, CONTROL_ALPN]).map_err(identity_error)?;
     let crypto = QuicServerConfig::try_from(tls).map_err(|error| TunnelError::Config(error.to_string()))?;
     let mut config = ServerConfig::with_crypto(Arc::new(crypto));
@@ -128,13 +128,13 @@ pub(super) fn client_config(
     config: &TunnelConfig,
     expected: Option<&NodeName>,
     alpn: &[u8],
-    below: Below,
+    below: Underlay,
 ) -> Result<ClientConfig, TunnelError> {
     let tls = config.identity.client_config(expected, alpn).map_err(identity_error)?;
     let crypto = QuicClientConfig::try_from(tls).map_err(|error| TunnelError::Config(error.to_string()))?;
-    let names = Names::new(config);
+    let names = ConnectionIds::new(config);
     let mut config = ClientConfig::new(Arc::new(crypto));
-    config.initial_dst_cid_provider(Arc::new(move || names.first()));
+    config.initial_dst_cid_provider(Arc::new(move || names.initial_cid()));
     config.transport_config(Arc::new(transport(below)));
     Ok(config)
 }
@@ -145,23 +145,23 @@ fn identity_error(error: IdentityError) -> TunnelError {
 
 /// The transport that carries QUIC's packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Below {
+pub(super) enum Underlay {
     Udp,
     /// The TCP fallback, which loses no packets and needs no MTU discovery.
     Tcp,
 }
 
-fn transport(below: Below) -> TransportConfig {
+fn transport(below: Underlay) -> TransportConfig {
     let (first, mtu) = match below {
-        Below::Udp => {
+        Underlay::Udp => {
             let mut mtu = MtuDiscoveryConfig::default();
             mtu.upper_bound(MAX_MTU).interval(MTU_PROBE_INTERVAL);
-            (FIRST_MTU, Some(mtu))
+            (INITIAL_MTU, Some(mtu))
         }
-        Below::Tcp => (MAX_MTU, None),
+        Underlay::Tcp => (MAX_MTU, None),
     };
     let mut acknowledging = AckFrequencyConfig::default();
-    acknowledging.ack_eliciting_threshold(VarInt::from_u32(ACKNOWLEDGED_TOGETHER - 1));
+    acknowledging.ack_eliciting_threshold(VarInt::from_u32(PACKETS_PER_ACK - 1));
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_bidi_streams(MAX_STREAMS.into())
@@ -170,7 +170,7 @@ fn transport(below: Below) -> TransportConfig {
         .receive_window(CONNECTION_WINDOW.into())
         .initial_mtu(first)
         .mtu_discovery_config(mtu)
-        .initial_rtt(FIRST_RTT)
+        .initial_rtt(INITIAL_RTT)
         .keep_alive_interval(Some(KEEP_ALIVE))
         .max_idle_timeout(Some(VarInt::from_u32(IDLE_MS).into()))
         .ack_frequency_config(Some(acknowledging))

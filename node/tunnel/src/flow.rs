@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
-use meshgate_http::relay::{Flow, Waiting, datagrams};
+use meshgate_http::relay::{Flow, QueuedBytes, datagrams};
 use parking_lot::{Mutex, MutexGuard};
 use quinn::{Connection, SendDatagramError};
 use tokio::net::UdpSocket;
@@ -31,7 +31,7 @@ const MAX_DATAGRAM: usize = 65_535;
 #[derive(Clone, Default)]
 pub(super) struct Flows {
     open: Arc<Mutex<HashMap<u64, mpsc::Sender<Bytes>>>>,
-    waiting: Arc<Waiting>,
+    waiting: Arc<QueuedBytes>,
 }
 
 impl Flows {
@@ -60,7 +60,7 @@ impl Flows {
 }
 
 /// One end of a flow.
-pub(super) struct End<W, T> {
+pub(super) struct FlowEnd<W, T> {
     connection: Connection,
     number: u64,
     flows: Flows,
@@ -70,19 +70,19 @@ pub(super) struct End<W, T> {
     _held: T,
 }
 
-impl<W, T> Drop for End<W, T> {
+impl<W, T> Drop for FlowEnd<W, T> {
     fn drop(&mut self) {
         self.flows.lock().remove(&self.number);
     }
 }
 
-impl<W: BorrowMut<FrameWriter> + Send, T: Send> End<W, T> {
+impl<W: BorrowMut<FrameWriter> + Send, T: Send> FlowEnd<W, T> {
     /// Registers a flow for the stream. Datagrams for it are queued from now on.
     pub(super) fn new((connection, flows): (Connection, Flows), (writer, reader): (W, FrameReader), held: T) -> Self {
         let number = reader.number();
         let (sender, datagrams) = mpsc::channel(QUEUE);
         flows.lock().insert(number, sender);
-        End { connection, number, flows, datagrams, writer, reader, _held: held }
+        FlowEnd { connection, number, flows, datagrams, writer, reader, _held: held }
     }
 
     /// Tells the sender that the socket to the pod is ready.
@@ -144,7 +144,7 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> End<W, T> {
     }
 }
 
-impl<W: BorrowMut<FrameWriter> + Send, T: Send> Flow for End<W, T> {
+impl<W: BorrowMut<FrameWriter> + Send, T: Send> Flow for FlowEnd<W, T> {
     fn send(&mut self, datagram: Bytes) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move { self.put(datagram).await.map_err(io::Error::other) })
     }

@@ -27,16 +27,16 @@ pub(super) const MALFORMED: VarInt = VarInt::from_u32(3);
 /// Content of a `Failed` frame: nothing was sent to the pod.
 pub(super) const UNSENT: &[u8] = &[1];
 /// Content of a `Failed` frame: the pod sent an invalid response.
-pub(super) const GARBLED: &[u8] = &[2];
+pub(super) const INVALID_RESPONSE: &[u8] = &[2];
 /// Content of a `Failed` frame: a policy change denies the request. Older peers read it as a pod failure.
 pub(super) const REVOKED: &[u8] = &[3];
 /// Reset code: the stream was abandoned before it was accepted.
-pub(super) const GIVEN_UP: VarInt = VarInt::from_u32(5);
+pub(super) const ABANDONED: VarInt = VarInt::from_u32(5);
 /// Reset code: a deadline passed.
-pub(super) const TOO_LATE: VarInt = VarInt::from_u32(4);
+pub(super) const TIMED_OUT: VarInt = VarInt::from_u32(4);
 
 /// Reset code: the client's identity expired or its access was revoked.
-pub(super) const ENDED: VarInt = VarInt::from_u32(6);
+pub(super) const ACCESS_REVOKED: VarInt = VarInt::from_u32(6);
 
 /// Maximum length of any frame but `Data`.
 const MAX_HEAD: usize = 256 * 1024;
@@ -371,7 +371,7 @@ impl<S: ChunkSource> FrameReader<S> {
                 return Poll::Ready(Err(match &*content {
                     UNSENT => StreamError::UpstreamUnsent,
                     REVOKED => Revoked.into(),
-                    content => StreamError::UpstreamBroke { heard: content == GARBLED },
+                    content => StreamError::UpstreamBroke { heard: content == INVALID_RESPONSE },
                 }));
             }
             if kind == Kind::End {
@@ -438,16 +438,16 @@ impl<S: ChunkSource> FrameReader<S> {
 }
 
 /// The rest of a stream as an HTTP body. If `End` arrives with the last frame, the body ends without another poll.
-pub(super) struct Rest<T>(Option<(FrameReader, T)>);
+pub(super) struct FramedBody<T>(Option<(FrameReader, T)>);
 
-impl<T> Rest<T> {
+impl<T> FramedBody<T> {
     /// `held` is dropped when the body ends or is dropped.
     pub(super) fn new(reader: FrameReader, held: T) -> Self {
-        Rest(Some((reader, held)))
+        FramedBody(Some((reader, held)))
     }
 }
 
-impl<T: Unpin> Body for Rest<T> {
+impl<T: Unpin> Body for FramedBody<T> {
     type Data = Bytes;
     type Error = BodyError;
 

@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::dialler::Dialler;
-use super::endpoint::{Below, CONTROL_ALPN};
+use super::endpoint::{CONTROL_ALPN, Underlay};
 use super::metrics::TunnelMetrics;
 use super::tcp::Carrier;
-use crate::liveness::{Hearing, SILENT_TICKS, TICK};
+use crate::liveness::{LivenessMonitor, SILENT_TICKS, TICK};
 
 /// Maximum length of a gossip message, in bytes.
 pub const MAX_GOSSIP_MESSAGE: usize = 65_507;
@@ -30,15 +30,15 @@ const PEER_QUEUE: usize = 16;
 /// Maximum addresses with a gossip connection at a time.
 const MAX_ADDRESSES: usize = 512;
 /// Idle timeout of a gossip connection.
-const UNUSED: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Delay before an unreachable address is dialled again.
 const RETRY: Duration = Duration::from_millis(200);
 /// Head start of UDP before TCP is dialled in parallel.
 const UDP_FIRST: Duration = Duration::from_millis(600);
 /// Lifetime of a connection over TCP, after which UDP is tried again.
-const TCP_TERM: Duration = Duration::from_secs(30);
+const TCP_LIFETIME: Duration = Duration::from_secs(30);
 /// Timeout for sending or receiving one message.
-const MESSAGE_LIMIT: Duration = Duration::from_secs(2);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The queues through which gossip uses the tunnel. A peer's gossip address is the address of its tunnel. Senders are
 /// authenticated mesh nodes, but their messages may describe other nodes.
@@ -66,20 +66,20 @@ pub(super) fn channel() -> (GossipChannel, GossipEnds) {
 }
 
 /// Sends outgoing gossip until the channel closes, with one task for each address. The tasks end with it.
-pub(super) struct Sending {
+pub(super) struct GossipSender {
     pub dialler: Dialler,
     pub me: SocketAddr,
     pub metrics: TunnelMetrics,
 }
 
-impl Sending {
+impl GossipSender {
     pub(super) async fn run(self, mut outgoing: Receiver<(SocketAddr, Bytes)>) {
         let mut queues: HashMap<SocketAddr, Sender<Bytes>> = HashMap::new();
         let mut tasks: JoinSet<SocketAddr> = JoinSet::new();
         loop {
             tokio::select! {
                 message = outgoing.recv() => match message {
-                    Some((to, message)) => self.pass_on(to, message, &mut queues, &mut tasks),
+                    Some((to, message)) => self.enqueue(to, message, &mut queues, &mut tasks),
                     None => return,
                 },
                 Some(ended) = tasks.join_next(), if !tasks.is_empty() => {
@@ -91,7 +91,7 @@ impl Sending {
         }
     }
 
-    fn pass_on(
+    fn enqueue(
         &self,
         to: SocketAddr,
         message: Bytes,
@@ -139,14 +139,14 @@ async fn connect_and_send(
     match carrier {
         None => sending.await,
         // On timeout the connection is dropped, and the next message dials again.
-        Some(mut carrier) => drop(timeout(TCP_TERM, carrier.drive(sending)).await),
+        Some(mut carrier) => drop(timeout(TCP_LIFETIME, carrier.drive(sending)).await),
     }
 }
 
 async fn send_all(connection: &Connection, me: SocketAddr, mut messages: Receiver<Bytes>, metrics: &TunnelMetrics) {
-    let mut hearing = Hearing::default();
+    let mut hearing = LivenessMonitor::default();
     let mut tick = timer::every(TICK);
-    let mut unused = Instant::now() + UNUSED;
+    let mut unused = Instant::now() + IDLE_TIMEOUT;
     loop {
         let message = tokio::select! {
             message = messages.recv() => message,
@@ -160,8 +160,8 @@ async fn send_all(connection: &Connection, me: SocketAddr, mut messages: Receive
             }
         };
         let Some(message) = message else { return };
-        unused = Instant::now() + UNUSED;
-        if !matches!(timeout(MESSAGE_LIMIT, send(connection, me, message)).await, Ok(Some(()))) {
+        unused = Instant::now() + IDLE_TIMEOUT;
+        if !matches!(timeout(MESSAGE_TIMEOUT, send(connection, me, message)).await, Ok(Some(()))) {
             metrics.gossip_dropped.inc();
             return;
         }
@@ -170,10 +170,10 @@ async fn send_all(connection: &Connection, me: SocketAddr, mut messages: Receive
 
 /// Connects over UDP, or over TCP if UDP is slow or fails.
 async fn connect(dialler: &Dialler, to: SocketAddr) -> Option<(Connection, Option<Carrier>)> {
-    let udp = async { dialler.dial(None, to, CONTROL_ALPN, Below::Udp).await.ok() };
+    let udp = async { dialler.dial(None, to, CONTROL_ALPN, Underlay::Udp).await.ok() };
     let tcp = async {
         tokio::time::sleep(UDP_FIRST).await;
-        dialler.dial(None, to, CONTROL_ALPN, Below::Tcp).await.ok()
+        dialler.dial(None, to, CONTROL_ALPN, Underlay::Tcp).await.ok()
     };
     let (mut udp, mut tcp) = (pin!(udp), pin!(tcp));
     tokio::select! {
@@ -185,7 +185,7 @@ async fn connect(dialler: &Dialler, to: SocketAddr) -> Option<(Connection, Optio
 
 async fn send(connection: &Connection, me: SocketAddr, message: Bytes) -> Option<()> {
     let mut stream = connection.open_uni().await.ok()?;
-    let mut head = BytesMut::with_capacity(HEAD);
+    let mut head = BytesMut::with_capacity(ADDRESS_LEN);
     put_address(&mut head, me);
     stream.write_all_chunks(&mut [head.freeze(), message]).await.ok()?;
     stream.finish().ok()
@@ -193,7 +193,7 @@ async fn send(connection: &Connection, me: SocketAddr, message: Bytes) -> Option
 
 /// Length of the sender's gossip address, which precedes each message. The packet's source address will not do, because
 /// a pod's traffic may be translated to its node's address.
-const HEAD: usize = 18;
+const ADDRESS_LEN: usize = 18;
 
 fn put_address(head: &mut BytesMut, address: SocketAddr) {
     let ip = match address.ip() {
@@ -205,7 +205,7 @@ fn put_address(head: &mut BytesMut, address: SocketAddr) {
 }
 
 fn take_address(message: &mut Bytes) -> Option<SocketAddr> {
-    if message.len() < HEAD {
+    if message.len() < ADDRESS_LEN {
         return None;
     }
     let ip = IpAddr::V6(Ipv6Addr::from_bits(message.get_u128())).to_canonical();
@@ -219,7 +219,7 @@ pub(super) async fn receive(
     incoming: Sender<Received>,
     metrics: TunnelMetrics,
 ) {
-    let Ok(Ok(message)) = timeout(MESSAGE_LIMIT, stream.read_to_end(MAX_GOSSIP_MESSAGE + HEAD)).await else {
+    let Ok(Ok(message)) = timeout(MESSAGE_TIMEOUT, stream.read_to_end(MAX_GOSSIP_MESSAGE + ADDRESS_LEN)).await else {
         metrics.gossip_dropped.inc();
         return;
     };

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use meshgate_identity::NodeName;
 
 use super::class::Class;
-use super::shared::{MAX_HOSTED, Shared};
+use super::shared::{MAX_INBOUND_STREAMS, Shared};
 use super::{TunnelMetrics, TunnelStats};
 
 /// A handle for opening streams to other nodes. Cheap to clone, and usable from any thread.
@@ -19,7 +19,7 @@ pub struct Tunnel {
 impl Tunnel {
     /// Whether an HTTP connection to the node is open and has shown a sign of life within 1.5 s.
     pub fn alive(&self, node: &NodeName) -> bool {
-        self.shared.peers.get(node).is_some_and(|peer| peer.takes(Class::Http))
+        self.shared.peers.get(node).is_some_and(|peer| peer.has_usable(Class::Http))
     }
 
     /// Statistics of the connections to a node, or `None` if there are none.
@@ -29,7 +29,7 @@ impl Tunnel {
 
     /// The number of inbound streams being served. A drain waits for it to reach zero.
     pub fn hosted(&self) -> usize {
-        MAX_HOSTED.saturating_sub(self.shared.hosted.available_permits())
+        MAX_INBOUND_STREAMS.saturating_sub(self.shared.inbound_permits.available_permits())
     }
 
     /// The tunnel's metrics.

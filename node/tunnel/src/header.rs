@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use meshgate_core::snapshot::{AppProtocol, HeadId, Key};
+use meshgate_core::snapshot::{AppProtocol, Key, SnapshotId};
 use meshgate_identity::Account;
 
-use super::Carriage;
+use super::StreamIdCell;
 
 /// The header that opens a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,22 +16,22 @@ pub struct StreamHeader {
     pub client: SocketAddr,
     /// The snapshot version from which the sender chose the endpoint. A receiver that does not know the endpoint and
     /// has not applied this version yet waits up to 2 s for it.
-    pub chosen_by: HeadId,
+    pub chosen_by: SnapshotId,
     /// The protocol to use with the pod. `None` if the sender did not specify one.
     pub app: Option<AppProtocol>,
     /// Set if the receiver must use TLS to the endpoint. The settings come from the receiver's own table.
-    pub secure: Option<Box<SecureTarget>>,
+    pub secure: Option<Box<UpstreamTlsTarget>>,
     /// The address that the client dialled. Set if the endpoint expects a PROXY protocol header.
     pub proxied: Option<SocketAddr>,
     /// The principal on whose behalf the stream is opened.
-    pub speaker: Speaker,
+    pub speaker: StreamPrincipal,
     /// Receives the stream's ID, for the caller's logs. It is not sent to the peer.
-    pub carriage: Option<Carriage>,
+    pub carriage: Option<StreamIdCell>,
 }
 
 /// The principal on whose behalf a stream is opened. The receiving tunnel has verified the proof of a `Pod`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Speaker {
+pub enum StreamPrincipal {
     /// Not stated: the sender is an older peer, or could not get a workload certificate in time.
     #[default]
     Unsaid,
@@ -43,7 +43,7 @@ pub enum Speaker {
 
 /// The keys with which the receiver looks up an endpoint's upstream TLS settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SecureTarget {
+pub struct UpstreamTlsTarget {
     /// The Service through which the endpoint was chosen.
     pub service: Key,
     /// The Service port.
@@ -54,7 +54,7 @@ pub struct SecureTarget {
 
 /// The reason why a receiver refused a stream. Nothing reached the pod, so another endpoint may be tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Refusal {
+pub enum StreamRefusal {
     /// No such endpoint on this node, or it does not accept connections.
     NotHere,
     /// The endpoint is terminating.

@@ -4,13 +4,13 @@ use std::any::Any;
 
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
-use meshgate_http::relay::{Abrupt, Wire};
+use meshgate_http::relay::{PodStream, ResetOnDrop};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
-use super::{Refusal, StreamHeader};
+use super::{StreamHeader, StreamRefusal};
 
 /// The upstream connection of an admitted stream.
 pub struct Admitted<T> {
@@ -29,42 +29,42 @@ impl<T> From<T> for Admitted<T> {
     }
 }
 
-/// The future that a [`Host`] returns: an upstream connection, or a refusal.
-pub type Connected<T> = BoxFuture<'static, Result<Admitted<T>, Refusal>>;
+/// The future that a [`InboundConnector`] returns: an upstream connection, or a refusal.
+pub type Connected<T> = BoxFuture<'static, Result<Admitted<T>, StreamRefusal>>;
 
 /// Connects inbound streams to this node's pods. The proxy implements it.
-pub trait Host: Send + Sync + 'static {
+pub trait InboundConnector: Send + Sync + 'static {
     /// Gets a live connection to the endpoint, or refuses. Nothing is written to the pod yet.
-    fn connect(&self, peer: &NodeName, header: StreamHeader) -> Connected<Box<dyn Hosted>>;
+    fn connect(&self, peer: &NodeName, header: StreamHeader) -> Connected<Box<dyn PodConnection>>;
 
     /// Opens a TCP connection to the endpoint, with TLS if the header asks for it, or refuses.
-    fn connect_tcp(&self, _: &NodeName, _: StreamHeader) -> Connected<Wire<Abrupt>> {
-        Box::pin(async { Err(Refusal::NotHere) })
+    fn connect_tcp(&self, _: &NodeName, _: StreamHeader) -> Connected<PodStream<ResetOnDrop>> {
+        Box::pin(async { Err(StreamRefusal::NotHere) })
     }
 
     /// Returns a UDP socket that is connected to the endpoint, or refuses.
     fn connect_udp(&self, _: &NodeName, _: StreamHeader) -> Connected<UdpSocket> {
-        Box::pin(async { Err(Refusal::NotHere) })
+        Box::pin(async { Err(StreamRefusal::NotHere) })
     }
 }
 
 /// A live upstream connection, checked out for one request.
-pub trait Hosted: Send {
+pub trait PodConnection: Send {
     /// Sends the request and returns the response head and body.
     fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>>;
 }
 
-/// Error of [`Hosted::send`]: it is certain that nothing was sent to the pod.
+/// Error of [`PodConnection::send`]: it is certain that nothing was sent to the pod.
 #[derive(Debug, thiserror::Error)]
 #[error("nothing was sent: {0}")]
 pub struct Unsent(pub BodyError);
 
-/// Error of [`Hosted::send`]: the pod sent an invalid response.
+/// Error of [`PodConnection::send`]: the pod sent an invalid response.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid response: {0}")]
-pub struct Garbled(pub BodyError);
+pub struct InvalidResponse(pub BodyError);
 
-/// Error of [`Hosted::send`] or of the response body: a policy change denies the request.
+/// Error of [`PodConnection::send`] or of the response body: a policy change denies the request.
 #[derive(Debug, thiserror::Error)]
 #[error("a policy change denies the request")]
 pub struct Revoked;

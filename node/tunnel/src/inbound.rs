@@ -1,4 +1,4 @@
-//! The receiving side: accepts streams from peers and connects them to this node's pods through [`Host`].
+//! The receiving side: accepts streams from peers and connects them to this node's pods through [`InboundConnector`].
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -20,48 +20,54 @@ use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::flow::{End, Flows};
+use super::flow::{FlowEnd, Flows};
 use super::frame::{
-    ENDED, FrameReader, FrameWriter, GARBLED, GIVEN_UP, Incoming, Kind, MALFORMED, REVOKED, Rest, StreamError,
-    TOO_LATE, UNSENT, UPSTREAM_FAILED,
+    ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, FramedBody, INVALID_RESPONSE, Incoming, Kind, MALFORMED,
+    REVOKED, StreamError, TIMED_OUT, UNSENT, UPSTREAM_FAILED,
 };
 use super::metrics::{TunnelMetrics, refusal_reason};
 use super::{
-    Admitted, Connected, ConnectionName, Garbled, Host, Hosted, Refusal, Revoked, StreamHeader, Unsent, codec, raw,
+    Admitted, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revoked, StreamHeader,
+    StreamRefusal, Unsent, codec, raw,
 };
-use crate::principals::Heard;
+use crate::principals::VerifiedPrincipals;
 
 /// Timeout for reading the opening frames of a stream.
-const OPENING_LIMIT: Duration = Duration::from_secs(5);
+const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for connecting to a pod, including any wait for a newer snapshot. It is below the sender's accept timeout.
-const CONNECT_LIMIT: Duration = Duration::from_millis(4500);
+const POD_CONNECT_TIMEOUT: Duration = Duration::from_millis(4500);
 
 /// The connection on which an inbound stream arrived.
-pub(super) struct Origin {
+pub(super) struct InboundConnection {
     pub peer: NodeName,
     pub connection: Connection,
     pub name: ConnectionName,
     pub flows: Flows,
-    pub heard: Heard,
+    pub principals: VerifiedPrincipals,
 }
 
 /// Serves inbound streams.
-pub(super) struct Hosting {
-    pub host: Arc<dyn Host>,
+pub(super) struct StreamServer {
+    pub host: Arc<dyn InboundConnector>,
     pub drain: Drain,
     pub metrics: TunnelMetrics,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
-impl Hosting {
-    pub(super) fn new(host: Arc<dyn Host>, drain: Drain, metrics: TunnelMetrics, room: Arc<Semaphore>) -> Self {
-        Hosting { host, drain, metrics, room }
+impl StreamServer {
+    pub(super) fn new(
+        host: Arc<dyn InboundConnector>,
+        drain: Drain,
+        metrics: TunnelMetrics,
+        room: Arc<Semaphore>,
+    ) -> Self {
+        StreamServer { host, drain, metrics, permits: room }
     }
 
     /// Serves one stream to its end.
-    pub(super) async fn serve(self: Arc<Self>, origin: Arc<Origin>, send: SendStream, receive: RecvStream) {
+    pub(super) async fn serve(self: Arc<Self>, origin: Arc<InboundConnection>, send: SendStream, receive: RecvStream) {
         let (stream, stopped) = (send.id().index(), send.stopped());
-        let mut writer = FrameWriter::new(send, GIVEN_UP);
+        let mut writer = FrameWriter::new(send, ABANDONED);
         let reader = FrameReader::new(receive);
         let gone = async {
             // `Ok(None)` means that the sender received everything. The other direction may still be in use.
@@ -76,7 +82,7 @@ impl Hosting {
             // The sender cancelled. Drop everything, including the upstream connection.
             () = &mut gone => return self.metrics.hosted("client_gone"),
         };
-        let Origin { peer, name: connection, .. } = &*origin;
+        let InboundConnection { peer, name: connection, .. } = &*origin;
         match result {
             Ok(word) => self.metrics.hosted(word),
             Err(StreamError::Malformed(error)) => {
@@ -93,41 +99,41 @@ impl Hosting {
 
     async fn exchange(
         &self,
-        origin: &Origin,
+        origin: &InboundConnection,
         writer: &mut FrameWriter,
         mut reader: FrameReader,
     ) -> Result<&'static str, StreamError> {
-        let Some(opening) = within(OPENING_LIMIT, opening(&mut reader)).await else {
-            writer.reset(TOO_LATE);
+        let Some(opening) = within(OPENING_TIMEOUT, opening(&mut reader)).await else {
+            writer.reset(TIMED_OUT);
             return Ok("too_late");
         };
         let (header, speaker, opened) = match opening? {
             Opening::Stream(header, speaker, opened) => (header, speaker, opened),
-            Opening::Proof(content) => return self.hear(origin, content, writer).await,
+            Opening::Proof(content) => return self.verify_proof(origin, content, writer).await,
         };
-        let Ok(_room) = self.room.try_acquire() else {
-            return refuse(writer, Refusal::Overloaded).await;
+        let Ok(_room) = self.permits.try_acquire() else {
+            return refuse(writer, StreamRefusal::Overloaded).await;
         };
-        let Some((speaker, ended)) = origin.heard.speaker(speaker) else {
+        let Some((speaker, ended)) = origin.principals.principal(speaker) else {
             self.metrics.heard("not_shown", 1);
-            return refuse(writer, Refusal::Denied).await;
+            return refuse(writer, StreamRefusal::Denied).await;
         };
         let header = StreamHeader { speaker, ..header };
         let stream = self.stream(origin, header, opened, (&mut *writer, reader));
         let served = until(ended.as_ref(), pin!(stream)).await;
-        served.unwrap_or_else(|| Ok(cut(writer)))
+        served.unwrap_or_else(|| Ok(reset_revoked(writer)))
     }
 
     /// Verifies a workload identity proof, and accepts or refuses it.
-    async fn hear(
+    async fn verify_proof(
         &self,
-        origin: &Origin,
+        origin: &InboundConnection,
         content: Bytes,
         writer: &mut FrameWriter,
     ) -> Result<&'static str, StreamError> {
-        if let Some(reason) = origin.heard.take(&origin.connection, content)? {
+        if let Some(reason) = origin.principals.verify(&origin.connection, content)? {
             self.metrics.heard(reason, 1);
-            return refuse(writer, Refusal::Denied).await;
+            return refuse(writer, StreamRefusal::Denied).await;
         }
         self.metrics.heard("ok", 1);
         writer.queue(Kind::Accepted, |_| {});
@@ -137,7 +143,7 @@ impl Hosting {
 
     async fn stream(
         &self,
-        origin: &Origin,
+        origin: &InboundConnection,
         header: StreamHeader,
         opened: Opened,
         (writer, reader): (&mut FrameWriter, FrameReader),
@@ -153,16 +159,16 @@ impl Hosting {
             Ok(admitted) => admitted,
             Err(refusal) => return refuse(writer, refusal).await,
         };
-        let answer = self.answer(peer, pod, (request, end), (&mut *writer, reader));
+        let answer = self.serve_request(peer, pod, (request, end), (&mut *writer, reader));
         let served = until(ended.as_ref(), pin!(answer)).await;
-        served.unwrap_or_else(|| Ok(cut(writer)))
+        served.unwrap_or_else(|| Ok(reset_revoked(writer)))
     }
 
     /// Forwards a request to the pod and relays the response.
-    async fn answer(
+    async fn serve_request(
         &self,
         peer: &NodeName,
-        hosted: Box<dyn Hosted>,
+        hosted: Box<dyn PodConnection>,
         (request, end): (Request<()>, bool),
         (writer, reader): (&mut FrameWriter, FrameReader),
     ) -> Result<&'static str, StreamError> {
@@ -173,11 +179,11 @@ impl Hosting {
             (meshgate_http::replay::empty(), Some(reader))
         } else {
             // The body owns the reader, so that the upstream connection can poll it from any task.
-            (Rest::new(reader, ()).boxed_unsync(), None)
+            (FramedBody::new(reader, ()).boxed_unsync(), None)
         };
         let interim = request.extensions().get::<Interim>().cloned();
         let sent = hosted.send(request.map(|()| body));
-        let mut response = match answered(sent, writer, interim.as_ref()).await? {
+        let mut response = match await_response(sent, writer, interim.as_ref()).await? {
             Ok(response) => response,
             Err(error) => {
                 tracing::debug!(%peer, %error, "upstream failed");
@@ -211,13 +217,13 @@ impl Hosting {
         writer.queue(Kind::Accepted, |_| {});
         writer.flush().await?;
         let served = until(ended.as_ref(), pin!(raw::join(writer, reader, pod))).await;
-        Ok(served.unwrap_or_else(|| cut(writer)))
+        Ok(served.unwrap_or_else(|| reset_revoked(writer)))
     }
 
     /// Relays a UDP flow until it ends.
     async fn flow(
         &self,
-        origin: &Origin,
+        origin: &InboundConnection,
         header: StreamHeader,
         (writer, reader): (&mut FrameWriter, FrameReader),
     ) -> Result<&'static str, StreamError> {
@@ -229,17 +235,17 @@ impl Hosting {
         writer.set_drop_code(UPSTREAM_FAILED);
         // Register the flow before accepting it, so that its first datagrams are not dropped.
         let flows = (origin.connection.clone(), origin.flows.clone());
-        let mut end = End::new(flows, (&mut *writer, reader), held);
+        let mut end = FlowEnd::new(flows, (&mut *writer, reader), held);
         end.accept().await?;
         let served = until(ended.as_ref(), pin!(end.serve(pod))).await;
-        Ok(served.unwrap_or_else(|| cut(writer)))
+        Ok(served.unwrap_or_else(|| reset_revoked(writer)))
     }
 
-    async fn connect<T>(&self, connected: Connected<T>) -> Result<Admitted<T>, Refusal> {
+    async fn connect<T>(&self, connected: Connected<T>) -> Result<Admitted<T>, StreamRefusal> {
         if self.drain.phase() >= Phase::Draining {
-            return Err(Refusal::Draining);
+            return Err(StreamRefusal::Draining);
         }
-        within(CONNECT_LIMIT, connected).await.unwrap_or(Err(Refusal::NotHere))
+        within(POD_CONNECT_TIMEOUT, connected).await.unwrap_or(Err(StreamRefusal::NotHere))
     }
 }
 
@@ -253,8 +259,8 @@ async fn until<T>(ended: Option<&CancellationToken>, serving: Pin<&mut impl Futu
 }
 
 /// Resets a stream whose identity expired or whose access was revoked.
-fn cut(writer: &mut FrameWriter) -> &'static str {
-    writer.reset(ENDED);
+fn reset_revoked(writer: &mut FrameWriter) -> &'static str {
+    writer.reset(ACCESS_REVOKED);
     "cut"
 }
 
@@ -310,7 +316,7 @@ async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
 }
 
 /// Waits for the final response, and forwards 1xx responses as they arrive.
-async fn answered<T>(
+async fn await_response<T>(
     mut sent: BoxFuture<'_, T>,
     writer: &mut FrameWriter,
     interim: Option<&Interim>,
@@ -340,7 +346,7 @@ async fn answered<T>(
     }
 }
 
-async fn refuse(writer: &mut FrameWriter, refusal: Refusal) -> Result<&'static str, StreamError> {
+async fn refuse(writer: &mut FrameWriter, refusal: StreamRefusal) -> Result<&'static str, StreamError> {
     let content = codec::encode_refusal(refusal);
     writer.queue(Kind::Refused, |buffer| buffer.extend_from_slice(&content));
     writer.finish().await?;
@@ -351,7 +357,7 @@ async fn refuse(writer: &mut FrameWriter, refusal: Refusal) -> Result<&'static s
 async fn failed(writer: &mut FrameWriter, error: &BodyError) -> Result<&'static str, StreamError> {
     let (content, word): (&[u8], _) = match error {
         error if error.is::<Unsent>() => (UNSENT, "upstream_failed"),
-        error if error.is::<Garbled>() => (GARBLED, "upstream_failed"),
+        error if error.is::<InvalidResponse>() => (INVALID_RESPONSE, "upstream_failed"),
         error if error.is::<Revoked>() => (REVOKED, "revoked"),
         _ => (&[], "upstream_failed"),
     };

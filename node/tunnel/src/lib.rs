@@ -46,11 +46,11 @@ mod types;
 
 pub use gossip::{GossipChannel, MAX_GOSSIP_MESSAGE, Received};
 pub use handle::Tunnel;
-pub use header::{Refusal, SecureTarget, Speaker, StreamHeader};
-pub use host::{Admitted, Connected, Garbled, Host, Hosted, Revoked, Unsent};
+pub use header::{StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget};
+pub use host::{Admitted, Connected, InboundConnector, InvalidResponse, PodConnection, Revoked, Unsent};
 pub use metrics::TunnelMetrics;
 pub use runner::TunnelRunner;
-pub use stream_id::{Carriage, ConnectionName, StreamName};
+pub use stream_id::{ConnectionName, StreamIdCell, StreamName};
 pub use types::{PeerDirectory, Transport, TunnelConfig, TunnelError, TunnelFailure, TunnelFailureKind, TunnelStats};
 
 #[cfg(test)]

@@ -13,30 +13,30 @@ pub(super) const SILENT_TICKS: u32 = 6;
 /// Ticks (5 s) that a stream waits for the receiver to accept or refuse it.
 const ACCEPT_TICKS: u32 = 20;
 /// Silent ticks after which a fallback connection is prepared. A keep-alive is due every second tick.
-pub(super) const DOUBTFUL_TICKS: u32 = 3;
+pub(super) const SUSPECT_TICKS: u32 = 3;
 
 /// Detects silence on one connection by comparing its statistics between ticks.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Hearing {
+pub(super) struct LivenessMonitor {
     datagrams: u64,
     round_trip: Duration,
     /// The count of sent ack-eliciting frames when the last new ACK was seen.
-    answered: u64,
+    sent_at_last_ack: u64,
     silent_ticks: u32,
 }
 
-impl Hearing {
+impl LivenessMonitor {
     /// Checks the connection and returns the number of consecutive silent ticks. While a frame is unacknowledged,
     /// received packets do not count as a sign of life, because they also arrive when all of ours are lost.
     pub(super) fn tick(&mut self, stats: &ConnectionStats) -> u32 {
-        let (datagrams, round_trip, sent) = (stats.udp_rx.datagrams, stats.path.rtt, to_be_answered(stats));
+        let (datagrams, round_trip, sent) = (stats.udp_rx.datagrams, stats.path.rtt, ack_eliciting_frames(stats));
         // The RTT estimate changes, at least by nanoseconds, with each ACK of new data. Counting ACK frames would not
         // work, because the peer repeats old ACKs with its retransmissions.
         let acknowledged = round_trip != self.round_trip;
         if acknowledged {
-            self.answered = sent;
+            self.sent_at_last_ack = sent;
         }
-        let heard = acknowledged || datagrams != self.datagrams && sent == self.answered;
+        let heard = acknowledged || datagrams != self.datagrams && sent == self.sent_at_last_ack;
         self.silent_ticks = if heard { 0 } else { self.silent_ticks.saturating_add(1) };
         (self.datagrams, self.round_trip) = (datagrams, round_trip);
         self.silent_ticks
@@ -45,7 +45,7 @@ impl Hearing {
 
 /// Resolves with a reason when the peer goes silent or the accept timeout passes. It counts shared ticks, so requests
 /// need no timer of their own; nearly all are accepted before the first tick.
-pub(super) async fn given_up(ticked: &Notify, silent: impl Fn() -> bool) -> &'static str {
+pub(super) async fn accept_timeout(ticked: &Notify, silent: impl Fn() -> bool) -> &'static str {
     for _ in 0..=ACCEPT_TICKS {
         if silent() {
             return "the peer is not responding";
@@ -56,7 +56,7 @@ pub(super) async fn given_up(ticked: &Notify, silent: impl Fn() -> bool) -> &'st
 }
 
 /// The number of ack-eliciting frames sent so far.
-fn to_be_answered(stats: &ConnectionStats) -> u64 {
+fn ack_eliciting_frames(stats: &ConnectionStats) -> u64 {
     let sent = &stats.frame_tx;
     [sent.ping, sent.stream, sent.datagram, sent.reset_stream, sent.stop_sending, sent.max_data, sent.max_stream_data]
         .into_iter()
@@ -79,7 +79,7 @@ mod tests {
             [(3, "the peer is not responding"), (u32::MAX, "the peer did not accept the stream in time")]
         {
             silent.set(false);
-            let mut given_up = pin!(given_up(&ticked, || silent.get()));
+            let mut given_up = pin!(accept_timeout(&ticked, || silent.get()));
             let mut ticks = 0;
             let said = loop {
                 if let Some(said) = (&mut given_up).now_or_never() {

@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::{Refusal, Transport, TunnelFailureKind, TunnelStats};
+use super::{StreamRefusal, Transport, TunnelFailureKind, TunnelStats};
 
 /// A peer's node name. Its cardinality is the number of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -121,7 +121,7 @@ impl TunnelMetrics {
         self.dials.get_or_create(&ReasonLabel { reason }).inc();
     }
 
-    pub(super) fn show(&self, peer: &str, stats: &TunnelStats) {
+    pub(super) fn set_peer_gauges(&self, peer: &str, stats: &TunnelStats) {
         let label = PeerLabel { peer: peer.to_owned() };
         let whole = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         self.connections.get_or_create(&label).set(whole(stats.connections));
@@ -143,12 +143,12 @@ impl TunnelMetrics {
     }
 }
 
-pub(super) fn refusal_reason(refusal: Refusal) -> &'static str {
+pub(super) fn refusal_reason(refusal: StreamRefusal) -> &'static str {
     match refusal {
-        Refusal::NotHere => "not_here",
-        Refusal::Terminating => "terminating",
-        Refusal::Denied => "denied",
-        Refusal::Overloaded => "overloaded",
-        Refusal::Draining => "draining",
+        StreamRefusal::NotHere => "not_here",
+        StreamRefusal::Terminating => "terminating",
+        StreamRefusal::Denied => "denied",
+        StreamRefusal::Overloaded => "overloaded",
+        StreamRefusal::Draining => "draining",
     }
 }

@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::sync::watch;
 
-use super::class::{Class, Demand, SPARE_TICKS};
-use super::endpoint::{Below, CLOSE_BYE, MAX_STREAMS};
+use super::class::{Class, Demand, IDLE_TICKS};
+use super::endpoint::{CLOSE_NORMAL, MAX_STREAMS, Underlay};
 use super::flow::Flows;
 use super::metrics::{PeerLabel, TunnelMetrics};
 use super::{ConnectionName, Transport, TunnelStats};
-use crate::liveness::{DOUBTFUL_TICKS, Hearing, SILENT_TICKS, TICK};
-use crate::principals::Proven;
+use crate::liveness::{LivenessMonitor, SILENT_TICKS, SUSPECT_TICKS, TICK};
+use crate::principals::ProvenAccounts;
 
 /// Head start of a UDP dial, in ticks, before TCP is dialled in parallel.
 const LATE_TICKS: u32 = 2;
@@ -55,7 +55,7 @@ pub(super) struct Peer {
 #[derive(Default)]
 struct Dialling {
     backoff: ArcSwap<Backoff>,
-    under_way: AtomicBool,
+    in_progress: AtomicBool,
     /// Ticks since the current attempt began.
     ticks: AtomicU32,
 }
@@ -74,14 +74,14 @@ pub(super) struct Link {
     /// UDP flows on it.
     pub flows: Flows,
     /// The service accounts that this node has proven on it.
-    pub proven: Proven,
+    pub proven: ProvenAccounts,
     class: Class,
-    below: Below,
+    underlay: Underlay,
     streams: AtomicUsize,
-    hearing: Mutex<Hearing>,
+    liveness: Mutex<LivenessMonitor>,
     lost: AtomicUsize,
     silent_ticks: AtomicU32,
-    spare_ticks: AtomicU32,
+    idle_ticks: AtomicU32,
     closed: AtomicBool,
 }
 
@@ -155,13 +155,13 @@ impl Peer {
     /// Takes a slot on the least loaded live connection of the class, preferring UDP. Also records the demand, so that
     /// the runner keeps a connection of this class open.
     pub(super) fn slot(&self, class: Class) -> Option<Slot> {
-        self.demand.ask(class);
+        self.demand.record(class);
         let links = self.links.load();
         let usable = links.iter().filter(|link| link.takes(class));
         let link = usable.min_by_key(|link| (link.rank(), link.streams.load(Ordering::Relaxed)))?;
         link.streams.fetch_add(1, Ordering::Relaxed);
         // A short stream may start and end between two ticks.
-        link.spare_ticks.store(0, Ordering::Relaxed);
+        link.idle_ticks.store(0, Ordering::Relaxed);
         Some(Slot(link.clone()))
     }
 
@@ -183,51 +183,52 @@ impl Peer {
     }
 
     /// Whether the class has an open, live connection.
-    pub(super) fn takes(&self, class: Class) -> bool {
+    pub(super) fn has_usable(&self, class: Class) -> bool {
         self.links.load().iter().any(|link| link.takes(class))
     }
 
     /// Whether all connections of a class are so full that another one should be dialled.
     pub(super) fn wants_more(&self, class: Class) -> bool {
-        self.lacks(class, Below::Udp) && (!self.on_tcp.load(Ordering::Relaxed) || self.lacks(class, Below::Tcp))
+        self.lacks(class, Underlay::Udp) && (!self.on_tcp.load(Ordering::Relaxed) || self.lacks(class, Underlay::Tcp))
     }
 
-    fn lacks(&self, class: Class, below: Below) -> bool {
+    fn lacks(&self, class: Class, below: Underlay) -> bool {
         let links = self.links.load();
-        let usable = || links.iter().filter(|link| link.below == below && link.takes(class));
+        let usable = || links.iter().filter(|link| link.underlay == below && link.takes(class));
         usable().count() < MAX_LINKS && usable().all(|link| link.streams.load(Ordering::Relaxed) >= GROW_AT)
     }
 
     /// Whether UDP seems blocked for a class: no UDP connection is healthy, and one is going silent or a dial has
     /// failed or is late.
-    fn doubts_udp(&self, class: Class) -> bool {
+    fn udp_seems_blocked(&self, class: Class) -> bool {
         let links = self.links.load();
-        let by_udp = || links.iter().filter(|link| (link.class, link.below) == (class, Below::Udp));
-        let well = by_udp().any(|link| link.usable() && !link.doubtful());
+        let by_udp = || links.iter().filter(|link| (link.class, link.underlay) == (class, Underlay::Udp));
+        let well = by_udp().any(|link| link.usable() && !link.is_suspect());
         let doubtful = by_udp().next().is_some();
         !well && (doubtful || self.udp.failures() > 0 || self.udp.ticks.load(Ordering::Relaxed) >= LATE_TICKS)
     }
 
-    fn dialling(&self, below: Below) -> &Dialling {
+    fn dialling(&self, below: Underlay) -> &Dialling {
         match below {
-            Below::Udp => &self.udp,
-            Below::Tcp => &self.tcp,
+            Underlay::Udp => &self.udp,
+            Underlay::Tcp => &self.tcp,
         }
     }
 
     /// Returns the dial errors if the peer counts as unreachable: the last dials over UDP and TCP both failed, and no
     /// existing HTTP connection has recovered.
     pub(super) fn unreachable(&self) -> Option<String> {
-        let failed = self.udp.failures() > 0 && self.tcp.failures() > 0 && !self.takes(Class::Http);
+        let failed = self.udp.failures() > 0 && self.tcp.failures() > 0 && !self.has_usable(Class::Http);
         failed.then(|| format!("{}; {}", self.udp.backoff.load().error, self.tcp.backoff.load().error))
     }
 
     /// Returns the class that the runner should dial now, if any, and marks the dial as started.
-    pub(super) fn begin_dial(&self, below: Below) -> Option<Class> {
-        let wanted = |class: &Class| self.lacks(*class, below) && (below == Below::Udp || self.doubts_udp(*class));
+    pub(super) fn begin_dial(&self, below: Underlay) -> Option<Class> {
+        let wanted =
+            |class: &Class| self.lacks(*class, below) && (below == Underlay::Udp || self.udp_seems_blocked(*class));
         let class = self.demand.classes().find(wanted)?;
         let dialling = self.dialling(below);
-        let begins = !dialling.backing_off() && !dialling.under_way.swap(true, Ordering::Relaxed);
+        let begins = !dialling.backing_off() && !dialling.in_progress.swap(true, Ordering::Relaxed);
         if begins {
             dialling.ticks.store(0, Ordering::Relaxed);
         }
@@ -235,7 +236,7 @@ impl Peer {
     }
 
     /// Records the result of a dial.
-    pub(super) fn end_dial(&self, class: Class, below: Below, result: Result<(Connection, Flows), String>) {
+    pub(super) fn end_dial(&self, class: Class, below: Underlay, result: Result<(Connection, Flows), String>) {
         let dialling = self.dialling(below);
         match result {
             Ok(connection) => {
@@ -247,14 +248,14 @@ impl Peer {
             }
             Err(error) => dialling.failed(error),
         }
-        dialling.under_way.store(false, Ordering::Relaxed);
+        dialling.in_progress.store(false, Ordering::Relaxed);
         dialling.ticks.store(0, Ordering::Relaxed);
         self.dialled.send_modify(|count| *count += 1);
-        self.note_way();
+        self.record_transport();
     }
 
     /// Records which transport new streams use, and logs a change.
-    fn note_way(&self) {
+    fn record_transport(&self) {
         let (node, links) = (&self.node, self.links.load());
         let Some(best) = links.iter().filter(|link| link.usable()).map(|link| link.rank()).min() else { return };
         let tcp = best == Link::TCP_RANK;
@@ -277,9 +278,9 @@ impl Peer {
         let silent_now = silent(&keep);
         let best = |class| keep.iter().filter(|link| link.class == class).min_by_key(|link| link.rank()).cloned();
         let best: Vec<Arc<Link>> = self.demand.classes().filter_map(best).collect();
-        for spare in keep.extract_if(.., |link| link.spare() && !best.iter().any(|best| Arc::ptr_eq(best, link))) {
+        for spare in keep.extract_if(.., |link| link.is_idle() && !best.iter().any(|best| Arc::ptr_eq(best, link))) {
             // Dropping it would not close it, because the datagram reader holds a reference too.
-            spare.connection.close(CLOSE_BYE, b"spare");
+            spare.connection.close(CLOSE_NORMAL, b"spare");
         }
         if keep.len() != links.len() {
             self.links.store(Arc::new(keep));
@@ -289,16 +290,16 @@ impl Peer {
             self.udp.lost();
             self.tcp.lost();
         }
-        self.note_way();
+        self.record_transport();
     }
 
     pub(super) fn stats(&self, gso: bool) -> Option<TunnelStats> {
         let links = self.links.load();
         let first =
             links.iter().filter(|link| link.usable()).min_by_key(|link| link.rank()).or_else(|| links.first())?;
-        let transport = match first.below {
-            Below::Udp => Transport::Quic,
-            Below::Tcp => Transport::Tcp,
+        let transport = match first.underlay {
+            Underlay::Udp => Transport::Quic,
+            Underlay::Tcp => Transport::Tcp,
         };
         let sum = |of: fn(&quinn::ConnectionStats) -> u64| -> u64 {
             links.iter().map(|link| of(&link.connection.stats())).sum()
@@ -312,7 +313,7 @@ impl Peer {
             mtu: path.current_mtu,
             connections: links.len(),
             streams: links.iter().map(|link| link.streams.load(Ordering::Relaxed)).sum(),
-            gso: gso && first.below == Below::Udp,
+            gso: gso && first.underlay == Underlay::Udp,
             silent_for: TICK * first.silent_ticks.load(Ordering::Relaxed),
         })
     }
@@ -343,7 +344,7 @@ impl Dialling {
     }
 
     fn tick(&self) {
-        if self.under_way.load(Ordering::Relaxed) {
+        if self.in_progress.load(Ordering::Relaxed) {
             self.ticks.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -352,34 +353,34 @@ impl Dialling {
 impl Link {
     const TCP_RANK: u8 = 1;
 
-    fn new((connection, flows): (Connection, Flows), class: Class, below: Below) -> Self {
+    fn new((connection, flows): (Connection, Flows), class: Class, below: Underlay) -> Self {
         Link {
             name: ConnectionName::of(&connection),
             connection,
             flows,
-            proven: Proven::default(),
+            proven: ProvenAccounts::default(),
             class,
-            below,
+            underlay: below,
             streams: AtomicUsize::new(0),
-            hearing: Mutex::default(),
+            liveness: Mutex::default(),
             lost: AtomicUsize::new(0),
             silent_ticks: AtomicU32::new(0),
-            spare_ticks: AtomicU32::new(0),
+            idle_ticks: AtomicU32::new(0),
             closed: AtomicBool::new(false),
         }
     }
 
     /// Preference for new streams. Lower is better.
     fn rank(&self) -> u8 {
-        match self.below {
-            Below::Udp if !self.doubtful() => 0,
-            Below::Tcp => Link::TCP_RANK,
-            Below::Udp => 2,
+        match self.underlay {
+            Underlay::Udp if !self.is_suspect() => 0,
+            Underlay::Tcp => Link::TCP_RANK,
+            Underlay::Udp => 2,
         }
     }
 
-    fn doubtful(&self) -> bool {
-        self.silent_ticks.load(Ordering::Relaxed) >= DOUBTFUL_TICKS
+    fn is_suspect(&self) -> bool {
+        self.silent_ticks.load(Ordering::Relaxed) >= SUSPECT_TICKS
     }
 
     fn takes(&self, class: Class) -> bool {
@@ -400,8 +401,8 @@ impl Link {
         self.closed.store(true, Ordering::Relaxed);
     }
 
-    fn spare(&self) -> bool {
-        self.spare_ticks.load(Ordering::Relaxed) >= SPARE_TICKS
+    fn is_idle(&self) -> bool {
+        self.idle_ticks.load(Ordering::Relaxed) >= IDLE_TICKS
     }
 
     /// Updates liveness and metrics. Returns whether the connection is still open.
@@ -411,12 +412,12 @@ impl Link {
             return false;
         }
         let stats = self.connection.stats();
-        let ticks = self.hearing.lock().tick(&stats);
+        let ticks = self.liveness.lock().tick(&stats);
         self.silent_ticks.store(ticks, Ordering::Relaxed);
         if self.streams.load(Ordering::Relaxed) == 0 {
-            self.spare_ticks.fetch_add(1, Ordering::Relaxed);
+            self.idle_ticks.fetch_add(1, Ordering::Relaxed);
         } else {
-            self.spare_ticks.store(0, Ordering::Relaxed);
+            self.idle_ticks.store(0, Ordering::Relaxed);
         }
         let lost = usize::try_from(stats.path.lost_packets).unwrap_or(usize::MAX);
         let more = lost.saturating_sub(self.lost.swap(lost, Ordering::Relaxed));

@@ -15,16 +15,16 @@ use quinn::Connection;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::Speaker;
+use super::StreamPrincipal;
 use super::codec::{self, Proof};
 use super::frame::StreamError;
 
 /// Principal number of a stream that states none, as from an older peer.
-pub(super) const UNSAID: u32 = 0;
+pub(super) const UNSPECIFIED: u32 = 0;
 /// Principal number of the node itself.
 pub(super) const NODE: u32 = 1;
 /// The lowest principal number of a service account.
-pub(super) const FIRST: u32 = 2;
+pub(super) const FIRST_ACCOUNT: u32 = 2;
 
 /// Maximum service accounts proven on one connection.
 const MAX_PROVEN: usize = 1024;
@@ -33,17 +33,17 @@ const LABEL: &[u8] = b"EXPORTER-meshgate-workload";
 
 /// The service accounts that this node has proven on an outgoing connection.
 #[derive(Default)]
-pub(super) struct Proven {
-    pub by_account: ArcSwap<HashMap<Account, Shown>>,
+pub(super) struct ProvenAccounts {
+    pub by_account: ArcSwap<HashMap<Account, AcceptedProof>>,
     /// The highest number assigned so far. The lock is held during a proof, so proofs run one at a time.
     pub last: Mutex<u32>,
     /// Set if the peer is an older version that does not support proofs.
-    pub unheard: AtomicBool,
+    pub unsupported: AtomicBool,
 }
 
 /// A certificate that the peer accepted, and the principal number that it was given.
 #[derive(Clone)]
-pub(super) struct Shown {
+pub(super) struct AcceptedProof {
     pub number: u32,
     pub certificate: Arc<WorkloadCertificate>,
 }
@@ -57,43 +57,43 @@ pub(super) fn exported(connection: &Connection, number: u32) -> Result<[u8; 32],
 
 /// The service accounts that the peer has proven on an inbound connection. Clones share them.
 #[derive(Clone)]
-pub(super) struct Heard {
-    by_number: Arc<ArcSwap<HashMap<u32, Speaking>>>,
+pub(super) struct VerifiedPrincipals {
+    by_number: Arc<ArcSwap<HashMap<u32, VerifiedAccount>>>,
     trust: Trust,
 }
 
 /// A service account for which the peer may act.
 #[derive(Clone)]
-struct Speaking {
+struct VerifiedAccount {
     account: Account,
     /// Cancelled when the certificate expires without a renewal.
-    ended: CancellationToken,
+    expired: CancellationToken,
     not_after: SystemTime,
 }
 
-impl Heard {
+impl VerifiedPrincipals {
     pub(super) fn new(trust: Trust) -> Self {
-        Heard { by_number: Arc::default(), trust }
+        VerifiedPrincipals { by_number: Arc::default(), trust }
     }
 
     /// Resolves a principal number, with a token that is cancelled when its certificate expires. Returns `None` if the
     /// number has not been proven.
-    pub(super) fn speaker(&self, number: u32) -> Option<(Speaker, Option<CancellationToken>)> {
+    pub(super) fn principal(&self, number: u32) -> Option<(StreamPrincipal, Option<CancellationToken>)> {
         match number {
-            UNSAID => Some((Speaker::Unsaid, None)),
-            NODE => Some((Speaker::Node, None)),
-            _ => self.speaking(number).map(|one| (Speaker::Pod(one.account), Some(one.ended))),
+            UNSPECIFIED => Some((StreamPrincipal::Unsaid, None)),
+            NODE => Some((StreamPrincipal::Node, None)),
+            _ => self.lookup(number).map(|one| (StreamPrincipal::Pod(one.account), Some(one.expired))),
         }
     }
 
-    fn speaking(&self, number: u32) -> Option<Speaking> {
+    fn lookup(&self, number: u32) -> Option<VerifiedAccount> {
         self.by_number.load().get(&number).cloned()
     }
 
     /// Verifies and records a proof. Returns the reason, as a metric label, if it is rejected.
-    pub(super) fn take(&self, connection: &Connection, content: Bytes) -> Result<Option<&'static str>, StreamError> {
+    pub(super) fn verify(&self, connection: &Connection, content: Bytes) -> Result<Option<&'static str>, StreamError> {
         let Proof { number, chain, signature } = codec::decode_proof(content)?;
-        if number < FIRST {
+        if number < FIRST_ACCOUNT {
             return Err(codec::Malformed("proof uses a reserved principal number").into());
         }
         let exported = exported(connection, number).map_err(StreamError::Connection)?;
@@ -104,15 +104,15 @@ impl Heard {
                 return Ok(Some(error.reason()));
             }
         };
-        let before = self.speaking(number);
+        let before = self.lookup(number);
         if before.as_ref().is_some_and(|before| before.account != account) {
             return Err(codec::Malformed("proof reuses the principal number of another service account").into());
         }
         if before.is_none() && self.by_number.load().len() >= MAX_PROVEN {
             return Ok(Some("too_many"));
         }
-        let ended = before.map_or_else(CancellationToken::new, |before| before.ended);
-        let speaking = Speaking { account, ended, not_after };
+        let ended = before.map_or_else(CancellationToken::new, |before| before.expired);
+        let speaking = VerifiedAccount { account, expired: ended, not_after };
         self.by_number.rcu(|all| {
             let mut all = HashMap::clone(all);
             all.insert(number, speaking.clone());
@@ -123,7 +123,7 @@ impl Heard {
 
     /// Removes accounts whose certificates have expired and cancels their streams. Returns the number of accounts.
     pub(super) fn expire(&self) -> usize {
-        let lasts = |one: &Speaking| self.trust.lasts(one.not_after);
+        let lasts = |one: &VerifiedAccount| self.trust.lasts(one.not_after);
         if self.by_number.load().values().all(lasts) {
             return 0;
         }
@@ -131,8 +131,8 @@ impl Heard {
             let kept = all.iter().filter(|(_, one)| lasts(one));
             kept.map(|(number, one)| (*number, one.clone())).collect::<HashMap<_, _>>()
         });
-        let ended: Vec<&Speaking> = before.values().filter(|one| !lasts(one)).collect();
-        ended.iter().for_each(|one| one.ended.cancel());
+        let ended: Vec<&VerifiedAccount> = before.values().filter(|one| !lasts(one)).collect();
+        ended.iter().for_each(|one| one.expired.cancel());
         ended.len()
     }
 }

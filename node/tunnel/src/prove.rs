@@ -12,39 +12,43 @@ use quinn::Connection;
 use tokio::time::timeout;
 
 use super::codec::{self, Proof};
-use super::frame::{FrameReader, FrameWriter, GIVEN_UP, Incoming, Kind, MALFORMED, StreamError};
+use super::frame::{ABANDONED, FrameReader, FrameWriter, Incoming, Kind, MALFORMED, StreamError};
 use super::metrics::TunnelMetrics;
 use super::peers::Link;
-use super::principals::{FIRST, NODE, Shown, UNSAID, exported};
+use super::principals::{AcceptedProof, FIRST_ACCOUNT, NODE, UNSPECIFIED, exported};
 use super::shared::Shared;
-use super::{Refusal, Speaker, TunnelFailureKind};
+use super::{StreamPrincipal, StreamRefusal, TunnelFailureKind};
 
 /// How long to wait for this node's first certificate of a service account.
-const CERTIFICATE_LIMIT: Duration = Duration::from_secs(2);
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the peer to accept or refuse a proof.
-const PROOF_LIMIT: Duration = Duration::from_secs(2);
+const PROOF_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Shared {
     /// Returns the principal's number on the connection. Proves a service account first if it is new there.
-    pub(super) async fn number(&self, link: &Link, speaker: &Speaker) -> Result<u32, TunnelFailureKind> {
+    pub(super) async fn principal_number(
+        &self,
+        link: &Link,
+        speaker: &StreamPrincipal,
+    ) -> Result<u32, TunnelFailureKind> {
         let account = match speaker {
-            Speaker::Unsaid => return Ok(UNSAID),
-            Speaker::Node => return Ok(NODE),
-            Speaker::Pod(account) => account,
+            StreamPrincipal::Unsaid => return Ok(UNSPECIFIED),
+            StreamPrincipal::Node => return Ok(NODE),
+            StreamPrincipal::Pod(account) => account,
         };
         if let Some(shown) = link.proven.by_account.load().get(account) {
             return Ok(shown.number);
         }
-        if link.proven.unheard.load(Ordering::Relaxed) {
-            return Ok(UNSAID);
+        if link.proven.unsupported.load(Ordering::Relaxed) {
+            return Ok(UNSPECIFIED);
         }
-        match self.workloads.wait(account, CERTIFICATE_LIMIT).await {
+        match self.workloads.wait(account, CERTIFICATE_TIMEOUT).await {
             // Boxed: a proof is rare, and should not enlarge the future of every request.
             Some(certificate) => Box::pin(prove(link, certificate, &self.metrics)).await,
             // The receiver can still identify the pod by its address in the snapshot, which some policies accept.
             None => {
                 self.metrics.shown("no_certificate");
-                Ok(UNSAID)
+                Ok(UNSPECIFIED)
             }
         }
     }
@@ -75,9 +79,9 @@ async fn prove(
     metrics: &TunnelMetrics,
 ) -> Result<u32, TunnelFailureKind> {
     let late = |_| Err(TunnelFailureKind::Unreachable("timed out proving a workload identity".to_owned()));
-    let result = timeout(PROOF_LIMIT, prove_in_turn(link, certificate)).await.unwrap_or_else(late);
+    let result = timeout(PROOF_TIMEOUT, prove_locked(link, certificate)).await.unwrap_or_else(late);
     metrics.shown(match &result {
-        Ok(UNSAID) => "older_peer",
+        Ok(UNSPECIFIED) => "older_peer",
         Ok(_) => "ok",
         Err(TunnelFailureKind::Refused(_)) => "refused",
         Err(_) => "broken",
@@ -85,19 +89,19 @@ async fn prove(
     result
 }
 
-async fn prove_in_turn(link: &Link, certificate: Arc<WorkloadCertificate>) -> Result<u32, TunnelFailureKind> {
+async fn prove_locked(link: &Link, certificate: Arc<WorkloadCertificate>) -> Result<u32, TunnelFailureKind> {
     let mut last = link.proven.last.lock().await;
     let before = link.proven.by_account.load().get(certificate.account()).cloned();
     let number = match before {
         // Another stream proved it while this one waited for the lock.
         Some(shown) if Arc::ptr_eq(&shown.certificate, &certificate) => return Ok(shown.number),
         Some(shown) => shown.number,
-        None => last.saturating_add(1).max(FIRST),
+        None => last.saturating_add(1).max(FIRST_ACCOUNT),
     };
     *last = number.max(*last);
-    match ask(&link.connection, number, &certificate).await {
+    match send_proof(&link.connection, number, &certificate).await {
         Ok(Incoming::Frame(Kind::Accepted, _)) => {
-            let shown = Shown { number, certificate };
+            let shown = AcceptedProof { number, certificate };
             link.proven.by_account.rcu(|all| {
                 let mut all = HashMap::clone(all);
                 all.insert(shown.certificate.account().clone(), shown.clone());
@@ -106,23 +110,27 @@ async fn prove_in_turn(link: &Link, certificate: Arc<WorkloadCertificate>) -> Re
             Ok(number)
         }
         Ok(Incoming::Frame(Kind::Refused, content)) => {
-            Err(TunnelFailureKind::Refused(codec::decode_refusal(content).unwrap_or(Refusal::Denied)))
+            Err(TunnelFailureKind::Refused(codec::decode_refusal(content).unwrap_or(StreamRefusal::Denied)))
         }
         Err(StreamError::Reset(MALFORMED)) => {
-            link.proven.unheard.store(true, Ordering::Relaxed);
-            Ok(UNSAID)
+            link.proven.unsupported.store(true, Ordering::Relaxed);
+            Ok(UNSPECIFIED)
         }
         Ok(_) => Err(TunnelFailureKind::Unreachable("unexpected reply to a workload identity proof".to_owned())),
         Err(error) => Err(TunnelFailureKind::Unreachable(error.to_string())),
     }
 }
 
-async fn ask(connection: &Connection, number: u32, certificate: &WorkloadCertificate) -> Result<Incoming, StreamError> {
+async fn send_proof(
+    connection: &Connection,
+    number: u32,
+    certificate: &WorkloadCertificate,
+) -> Result<Incoming, StreamError> {
     let lost = |error: String| StreamError::Connection(error);
     let exported = exported(connection, number).map_err(lost)?;
     let signature = certificate.prove(&exported).map_err(|error| lost(error.to_string()))?;
     let (send, receive) = connection.open_bi().await.map_err(|error| lost(error.to_string()))?;
-    let (mut writer, mut reader) = (FrameWriter::new(send, GIVEN_UP), FrameReader::new(receive));
+    let (mut writer, mut reader) = (FrameWriter::new(send, ABANDONED), FrameReader::new(receive));
     let proof = Proof { number, chain: certificate.chain().to_vec(), signature };
     writer.queue(Kind::Prove, |buffer| buffer.extend_from_slice(&codec::encode_proof(&proof)));
     // A peer that refuses or does not support proofs stops reading. Its reply says which it was.

@@ -5,7 +5,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use meshgate_http::relay::{Abrupt, Moved, Upgraded, Wire, both_ways};
+use meshgate_http::relay::{PodStream, RelayedBytes, ResetOnDrop, Upgraded, both_ways};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
 
 use super::frame::{FrameReader, FrameWriter};
@@ -48,9 +48,13 @@ impl<W: BorrowMut<FrameWriter> + Unpin, T: Unpin> AsyncWrite for Raw<W, T> {
 
 /// Relays a TCP connection between the stream and the pod until both directions end. A failure on one side resets the
 /// other. Returns the metric label.
-pub(super) async fn join(writer: &mut FrameWriter, reader: FrameReader, mut pod: Wire<Abrupt>) -> &'static str {
+pub(super) async fn join(
+    writer: &mut FrameWriter,
+    reader: FrameReader,
+    mut pod: PodStream<ResetOnDrop>,
+) -> &'static str {
     let mut stream = Raw::new(writer, reader, ());
-    match both_ways(&mut stream, &mut pod, &mut Moved::default(), None).await {
+    match both_ways(&mut stream, &mut pod, &mut RelayedBytes::default(), None).await {
         Ok(()) => {
             pod.ended();
             "connection"

@@ -16,16 +16,16 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::dialler::Dialler;
-use super::endpoint::{Below, CLOSE_BYE, CONNECT_LIMIT};
+use super::endpoint::{CLOSE_NORMAL, CONNECT_TIMEOUT, Underlay};
 use super::flow::Flows;
 use super::gossip::{self, GossipChannel, GossipEnds};
 use super::peers::Peer;
-use super::shared::{Dial, Shared};
+use super::shared::{DialRequest, Shared};
 use super::tcp::{self, Carrier};
-use super::{ConnectionName, Host, Tunnel, TunnelConfig, TunnelError, endpoint};
-use crate::inbound::{Hosting, Origin};
+use super::{ConnectionName, InboundConnector, Tunnel, TunnelConfig, TunnelError, endpoint};
+use crate::inbound::{InboundConnection, StreamServer};
 use crate::liveness::TICK;
-use crate::principals::Heard;
+use crate::principals::VerifiedPrincipals;
 
 /// Capacity of the queue of dial requests.
 const DIAL_QUEUE: usize = 64;
@@ -40,7 +40,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Attempts to find an ephemeral port that is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 8;
 /// How long closing connections get to send their last packets.
-const FAREWELL: Duration = Duration::from_millis(500);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Ticks between two updates of gauges.
 const GAUGE_TICKS: u32 = 4;
 /// Interval of the check for expired workload certificates of peers.
@@ -54,7 +54,7 @@ pub struct TunnelRunner {
     listening: UdpSocket,
     listening_tcp: std::net::TcpListener,
     dialling: UdpSocket,
-    dials: mpsc::Receiver<Dial>,
+    dials: mpsc::Receiver<DialRequest>,
     gossip: GossipEnds,
 }
 
@@ -92,8 +92,8 @@ fn bind_both(listen: &mut SocketAddr) -> Result<(UdpSocket, std::net::TcpListene
 
 /// The context of an inbound connection's task.
 #[derive(Clone)]
-struct Serving {
-    hosting: Arc<Hosting>,
+struct ConnectionServer {
+    hosting: Arc<StreamServer>,
     gossip: mpsc::Sender<gossip::Received>,
     trust: meshgate_identity::Trust,
 }
@@ -106,10 +106,10 @@ impl TunnelRunner {
 
     /// Runs the tunnel until the drain reaches [`Phase::Cut`]. Give it a current-thread runtime of its own: it drives
     /// all QUIC connections, and other tasks would delay them.
-    pub async fn run(self, host: Arc<dyn Host>, drain: Drain) -> Result<(), TunnelError> {
+    pub async fn run(self, host: Arc<dyn InboundConnector>, drain: Drain) -> Result<(), TunnelError> {
         let TunnelRunner { shared, config, listening, listening_tcp, dialling, mut dials, gossip } = self;
         let identity = config.identity.clone();
-        let serving_udp = endpoint::server_config(&identity, Below::Udp)?;
+        let serving_udp = endpoint::server_config(&identity, Underlay::Udp)?;
         let (server, gso) = endpoint::endpoint(listening, &config, Some(serving_udp))?;
         let (endpoint, _) = endpoint::endpoint(dialling, &config, None)?;
         let tls = MeshTls::speaking(identity.clone(), tcp::TCP_ALPN);
@@ -117,10 +117,16 @@ impl TunnelRunner {
         let dialler = Dialler { config: Arc::new(config), endpoint, tls };
         let config = &dialler.config;
         shared.started(gso);
-        let sending = gossip::Sending { dialler: dialler.clone(), me: config.listen, metrics: shared.metrics.clone() };
+        let sending =
+            gossip::GossipSender { dialler: dialler.clone(), me: config.listen, metrics: shared.metrics.clone() };
         let mut sending = std::pin::pin!(sending.run(gossip.outgoing));
-        let serving = Serving {
-            hosting: Arc::new(Hosting::new(host, drain.clone(), shared.metrics.clone(), shared.hosted.clone())),
+        let serving = ConnectionServer {
+            hosting: Arc::new(StreamServer::new(
+                host,
+                drain.clone(),
+                shared.metrics.clone(),
+                shared.inbound_permits.clone(),
+            )),
             gossip: gossip.incoming,
             trust: identity.trust().clone(),
         };
@@ -148,7 +154,7 @@ impl TunnelRunner {
                     let shared = Arc::clone(&shared);
                     tasks.spawn(async move { shared.renew_proofs().await });
                 }
-                Some(Dial(peer)) = dials.recv() => dial(&shared, &dialler, &peer, &mut tasks),
+                Some(DialRequest(peer)) = dials.recv() => dial(&shared, &dialler, &peer, &mut tasks),
                 Some(incoming) = server.accept() => accept(incoming, &serving, &mut tasks),
                 Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
                 () = &mut sending, if gossiping => gossiping = false,
@@ -161,9 +167,9 @@ impl TunnelRunner {
             }
         }
         for endpoint in [&server, &dialler.endpoint] {
-            endpoint.close(CLOSE_BYE, b"bye");
+            endpoint.close(CLOSE_NORMAL, b"bye");
         }
-        let _ = timeout(FAREWELL, async { tokio::join!(server.wait_idle(), dialler.endpoint.wait_idle()) }).await;
+        let _ = timeout(CLOSE_TIMEOUT, async { tokio::join!(server.wait_idle(), dialler.endpoint.wait_idle()) }).await;
         Ok(())
     }
 }
@@ -177,7 +183,7 @@ fn dial_all(shared: &Shared, dialler: &Dialler, tasks: &mut JoinSet<()>) {
 
 /// Starts the dials that a peer needs: over UDP, and over TCP if UDP seems blocked.
 fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSet<()>) {
-    for below in [Below::Udp, Below::Tcp] {
+    for below in [Underlay::Udp, Underlay::Tcp] {
         if let Some(class) = peer.begin_dial(below) {
             let (dialler, peer, metrics) = (dialler.clone(), Arc::clone(peer), shared.metrics.clone());
             tasks.spawn(async move {
@@ -187,10 +193,10 @@ fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSe
                         Err(error) => (Err(error), None),
                     };
                 metrics.dialled(match (&connection, below) {
-                    (Ok(_), Below::Udp) => "ok",
-                    (Ok(_), Below::Tcp) => "tcp",
-                    (Err(_), Below::Udp) => "failed",
-                    (Err(_), Below::Tcp) => "tcp_failed",
+                    (Ok(_), Underlay::Udp) => "ok",
+                    (Ok(_), Underlay::Tcp) => "tcp",
+                    (Err(_), Underlay::Udp) => "failed",
+                    (Err(_), Underlay::Tcp) => "tcp_failed",
                 });
                 if let Err(error) = &connection {
                     tracing::debug!(peer = %peer.node, address = %peer.address, %error, "tunnel dial failed");
@@ -213,7 +219,7 @@ fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSe
 }
 
 /// Accepts TCP connections forever, and serves the QUIC connection that each one carries.
-async fn accept_tcp(listener: TcpListener, dialler: &Dialler, serving: &Serving) {
+async fn accept_tcp(listener: TcpListener, dialler: &Dialler, serving: &ConnectionServer) {
     let room = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     let mut tasks: JoinSet<()> = JoinSet::new();
     loop {
@@ -228,12 +234,12 @@ async fn accept_tcp(listener: TcpListener, dialler: &Dialler, serving: &Serving)
         }
         let (dialler, serving) = (dialler.clone(), serving.clone());
         tasks.spawn(async move {
-            match timeout(CONNECT_LIMIT, carried(&dialler, stream, from)).await {
+            match timeout(CONNECT_TIMEOUT, accept_over_tcp(&dialler, stream, from)).await {
                 Ok(Ok((connection, mut carrier))) => {
                     drop(permit);
                     carrier.drive(serving.serve(connection)).await;
                     // Let the last packets drain.
-                    let _ = timeout(FAREWELL, carrier.carry()).await;
+                    let _ = timeout(CLOSE_TIMEOUT, carrier.carry()).await;
                 }
                 Ok(Err(error)) => tracing::debug!(%from, %error, "incoming tunnel over TCP refused"),
                 Err(_) => tracing::debug!(%from, "incoming tunnel over TCP: handshake timed out"),
@@ -243,10 +249,14 @@ async fn accept_tcp(listener: TcpListener, dialler: &Dialler, serving: &Serving)
 }
 
 /// Performs the TLS handshake, then accepts the one QUIC connection that the TCP connection carries.
-async fn carried(dialler: &Dialler, stream: TcpStream, from: SocketAddr) -> Result<(Connection, Carrier), TunnelError> {
+async fn accept_over_tcp(
+    dialler: &Dialler,
+    stream: TcpStream,
+    from: SocketAddr,
+) -> Result<(Connection, Carrier), TunnelError> {
     let refused = |error: String| TunnelError::Config(error);
     let (stream, _) = dialler.tls.accept(stream).await.map_err(|error| refused(error.to_string()))?;
-    let server = endpoint::server_config(&dialler.config.identity, Below::Tcp)?;
+    let server = endpoint::server_config(&dialler.config.identity, Underlay::Tcp)?;
     let mut carrier = Carrier::over(stream, from, &dialler.config, Some(server))?;
     let endpoint = carrier.endpoint();
     let accepted = async {
@@ -258,7 +268,7 @@ async fn carried(dialler: &Dialler, stream: TcpStream, from: SocketAddr) -> Resu
     Ok((connection, carrier))
 }
 
-fn accept(incoming: Incoming, serving: &Serving, tasks: &mut JoinSet<()>) {
+fn accept(incoming: Incoming, serving: &ConnectionServer, tasks: &mut JoinSet<()>) {
     if tasks.len() >= MAX_CONNECTIONS {
         incoming.ignore();
         return;
@@ -268,7 +278,7 @@ fn accept(incoming: Incoming, serving: &Serving, tasks: &mut JoinSet<()>) {
     };
     let serving = serving.clone();
     tasks.spawn(async move {
-        match timeout(CONNECT_LIMIT, connecting).await {
+        match timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(connection)) => serving.serve(connection).await,
             Ok(Err(error)) => tracing::debug!(%error, "incoming tunnel refused"),
             Err(_) => tracing::debug!("incoming tunnel: handshake timed out"),
@@ -276,39 +286,39 @@ fn accept(incoming: Incoming, serving: &Serving, tasks: &mut JoinSet<()>) {
     });
 }
 
-impl Serving {
+impl ConnectionServer {
     async fn serve(self, connection: Connection) {
-        let Some((node, control)) = self.who(&connection) else {
+        let Some((node, control)) = self.authenticate(&connection) else {
             connection.close(CLOSE_REFUSED, b"identity");
             return;
         };
         if control {
-            self.listen(connection, node).await;
+            self.serve_gossip(connection, node).await;
         } else {
-            self.host(connection, node).await;
+            self.serve_streams(connection, node).await;
         }
     }
 
     /// Receives gossip until the connection ends.
-    async fn listen(self, connection: Connection, node: NodeName) {
+    async fn serve_gossip(self, connection: Connection, node: NodeName) {
         let mut tasks: JoinSet<()> = JoinSet::new();
         while let Ok(stream) = connection.accept_uni().await {
             let metrics = self.hosting.metrics.clone();
             tasks.spawn(gossip::receive(stream, node.clone(), self.gossip.clone(), metrics));
-            make_room(&mut tasks).await;
+            reap_tasks(&mut tasks).await;
         }
     }
 
     /// Serves streams and datagrams until the connection ends.
-    async fn host(self, connection: Connection, peer: NodeName) {
+    async fn serve_streams(self, connection: Connection, peer: NodeName) {
         let mut tasks: JoinSet<()> = JoinSet::new();
-        let (flows, heard) = (Flows::default(), Heard::new(self.trust));
-        let origin = Arc::new(Origin {
+        let (flows, heard) = (Flows::default(), VerifiedPrincipals::new(self.trust));
+        let origin = Arc::new(InboundConnection {
             peer,
             name: ConnectionName::of(&connection),
             connection: connection.clone(),
             flows: flows.clone(),
-            heard,
+            principals: heard,
         });
         // A separate task, so that accepting a stream does not also poll for datagrams.
         tasks.spawn({
@@ -327,18 +337,18 @@ impl Serving {
                     Err(_) => return,
                 },
                 _ = expiry.tick() => {
-                    let ended = origin.heard.expire();
+                    let ended = origin.principals.expire();
                     if ended > 0 {
                         self.hosting.metrics.heard("ended", ended);
                     }
                 }
             }
-            make_room(&mut tasks).await;
+            reap_tasks(&mut tasks).await;
         }
     }
 
     /// Returns the peer's authenticated node name, and whether the connection is for gossip.
-    fn who(&self, connection: &Connection) -> Option<(NodeName, bool)> {
+    fn authenticate(&self, connection: &Connection) -> Option<(NodeName, bool)> {
         let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
         let node = self.trust.peer_node(&chain).ok()?;
         let data = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
@@ -348,7 +358,7 @@ impl Serving {
 
 /// Reaps finished tasks, and waits for one only at the limit. Always waiting would wake the connection's task each time
 /// a stream ends.
-async fn make_room(tasks: &mut JoinSet<()>) {
+async fn reap_tasks(tasks: &mut JoinSet<()>) {
     while tasks.try_join_next().is_some() {}
     if tasks.len() >= MAX_CONNECTION_TASKS {
         let _ = tasks.join_next().await;

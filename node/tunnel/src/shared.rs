@@ -6,35 +6,35 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use meshgate_identity::Workloads;
 use tokio::sync::{Notify, Semaphore, mpsc};
 
-use super::liveness::given_up;
+use super::liveness::accept_timeout;
 use super::peers::{Link, Peer, Peers};
 use super::{PeerDirectory, TunnelFailureKind, TunnelMetrics};
 
 /// Maximum inbound streams served at once, over all connections of the process.
-pub(super) const MAX_HOSTED: usize = 16_384;
+pub(super) const MAX_INBOUND_STREAMS: usize = 16_384;
 
 /// A handle's request for another connection to a peer.
-pub(super) struct Dial(pub Arc<Peer>);
+pub(super) struct DialRequest(pub Arc<Peer>);
 
 /// State shared by the handles and the runner.
 pub(super) struct Shared {
     pub peers: Peers,
     pub directory: PeerDirectory,
     pub workloads: Workloads,
-    pub dial: mpsc::Sender<Dial>,
+    pub dial: mpsc::Sender<DialRequest>,
     pub metrics: TunnelMetrics,
     pub gso: AtomicBool,
     /// One permit for each inbound stream that may be served.
-    pub hosted: Arc<Semaphore>,
+    pub inbound_permits: Arc<Semaphore>,
     /// Notified after each liveness check of all connections.
     pub ticked: Notify,
 }
 
 impl Shared {
-    pub(super) fn new(directory: PeerDirectory, workloads: Workloads, dial: mpsc::Sender<Dial>) -> Self {
+    pub(super) fn new(directory: PeerDirectory, workloads: Workloads, dial: mpsc::Sender<DialRequest>) -> Self {
         let (peers, metrics, gso) = (Peers::new(), TunnelMetrics::default(), AtomicBool::new(false));
-        let hosted = Arc::new(Semaphore::new(MAX_HOSTED));
-        Shared { peers, directory, workloads, dial, metrics, gso, hosted, ticked: Notify::new() }
+        let hosted = Arc::new(Semaphore::new(MAX_INBOUND_STREAMS));
+        Shared { peers, directory, workloads, dial, metrics, gso, inbound_permits: hosted, ticked: Notify::new() }
     }
 
     pub(super) fn started(&self, gso: bool) {
@@ -47,14 +47,14 @@ impl Shared {
         for peer in self.peers.all() {
             peer.tick(&self.metrics);
             if let Some(stats) = gauges.then(|| peer.stats(self.gso.load(Ordering::Relaxed))).flatten() {
-                self.metrics.show(&peer.node.0, &stats);
+                self.metrics.set_peer_gauges(&peer.node.0, &stats);
             }
         }
         self.ticked.notify_waiters();
     }
 
     /// Resolves when the link goes silent or the receiver takes too long to accept a stream.
-    pub(super) async fn gives_up(&self, link: &Link) -> TunnelFailureKind {
-        TunnelFailureKind::Broken(given_up(&self.ticked, || link.silent()).await.to_owned())
+    pub(super) async fn accept_failure(&self, link: &Link) -> TunnelFailureKind {
+        TunnelFailureKind::Broken(accept_timeout(&self.ticked, || link.silent()).await.to_owned())
     }
 }

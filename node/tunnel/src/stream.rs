@@ -9,11 +9,11 @@ use meshgate_identity::NodeName;
 use tokio::time::timeout;
 
 use super::class::Class;
-use super::client::unanswered;
-use super::flow::End;
+use super::client::failure_before_reply;
+use super::flow::FlowEnd;
 use super::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind};
 use super::raw::Raw;
-use super::{Refusal, StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind, codec};
+use super::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind, codec};
 
 /// Timeout for writing the opening frames.
 const OPENING: Duration = Duration::from_secs(1);
@@ -36,8 +36,8 @@ impl Tunnel {
         let (slot, speaker, send, receive) = self.open(node, Class::Tcp, &header).await?;
         let mut writer = FrameWriter::new(send, CLIENT_GONE);
         let mut reader = FrameReader::new(receive);
-        let gives_up = self.shared.gives_up(slot.link());
-        ask(Kind::Connect, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
+        let gives_up = self.shared.accept_failure(slot.link());
+        await_acceptance(Kind::Connect, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
         Ok(Box::pin(Raw::new(writer, reader, slot)))
     }
 
@@ -56,15 +56,15 @@ impl Tunnel {
     async fn opened_flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailureKind> {
         let (slot, speaker, send, receive) = self.open(node, Class::Udp, &header).await?;
         let (mut writer, mut reader) = (FrameWriter::new(send, CLIENT_GONE), FrameReader::new(receive));
-        let gives_up = self.shared.gives_up(slot.link());
-        ask(Kind::Flow, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
+        let gives_up = self.shared.accept_failure(slot.link());
+        await_acceptance(Kind::Flow, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
         let link = Arc::clone(slot.link());
-        Ok(Box::new(End::new((link.connection.clone(), link.flows.clone()), (writer, reader), slot)))
+        Ok(Box::new(FlowEnd::new((link.connection.clone(), link.flows.clone()), (writer, reader), slot)))
     }
 }
 
 /// Sends the header and waits until the receiver accepts.
-async fn ask(
+async fn await_acceptance(
     kind: Kind,
     (header, speaker): (&StreamHeader, u32),
     gives_up: impl Future<Output = TunnelFailureKind>,
@@ -75,8 +75,8 @@ async fn ask(
     writer.queue_opening(kind, header, speaker);
     timeout(OPENING, writer.flush())
         .await
-        .map_err(|_| TunnelFailureKind::Refused(Refusal::Overloaded))?
-        .map_err(|error| unanswered(error).kind)?;
+        .map_err(|_| TunnelFailureKind::Refused(StreamRefusal::Overloaded))?
+        .map_err(|error| failure_before_reply(error).kind)?;
     let answer = tokio::select! {
         biased;
         answer = reader.next() => answer,
@@ -89,6 +89,6 @@ async fn ask(
             Err(error) => Err(broken(&error.to_string())),
         },
         Ok(_) => Err(broken("unexpected reply to the stream header")),
-        Err(error) => Err(unanswered(error).kind),
+        Err(error) => Err(failure_before_reply(error).kind),
     }
 }

@@ -7,7 +7,7 @@ use quinn::Connection;
 
 /// A cell in which the tunnel records the stream that carries a request, for the caller's logs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Carriage(Arc<OnceLock<StreamName>>);
+pub struct StreamIdCell(Arc<OnceLock<StreamName>>);
 
 /// Identifies a stream. Both ends see the same value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,13 +22,13 @@ pub struct StreamName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionName(u32);
 
-impl Carriage {
+impl StreamIdCell {
     /// The stream's ID, once the stream is open.
     pub fn stream(&self) -> Option<StreamName> {
         self.0.get().copied()
     }
 
-    pub(super) fn tell(&self, stream: StreamName) {
+    pub(super) fn record(&self, stream: StreamName) {
         // Each attempt has its own cell, so it is set only once.
         let _ = self.0.set(stream);
     }

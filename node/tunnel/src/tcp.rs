@@ -24,7 +24,7 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::timeout;
 use tokio_util::sync::PollSender;
 
-use super::endpoint::{self, Below, CONNECT_LIMIT, MAX_PACKET, SERVER_NAME};
+use super::endpoint::{self, CONNECT_TIMEOUT, MAX_PACKET, SERVER_NAME, Underlay};
 use super::{TunnelConfig, TunnelError};
 
 /// ALPN protocol of the outer TLS connection.
@@ -61,7 +61,7 @@ pub(super) async fn dial(
     address: SocketAddr,
     alpn: &[u8],
 ) -> Result<(Connection, Carrier), String> {
-    let client = endpoint::client_config(config, node, alpn, Below::Tcp).map_err(|error| error.to_string())?;
+    let client = endpoint::client_config(config, node, alpn, Underlay::Tcp).map_err(|error| error.to_string())?;
     let dialling = async {
         let dialled = tls.dial(node, address, Some(config.dial_from)).await;
         let (stream, _) = dialled.map_err(|error| error.to_string())?;
@@ -71,8 +71,8 @@ pub(super) async fn dial(
         let connection = carrier.drive(connecting).await.ok_or("the connection was closed")?;
         Ok((connection.map_err(|error| error.to_string())?, carrier))
     };
-    let late = |_| format!("no response from {address} (TCP) within {CONNECT_LIMIT:?}");
-    timeout(CONNECT_LIMIT, dialling).await.map_err(late)?
+    let late = |_| format!("no response from {address} (TCP) within {CONNECT_TIMEOUT:?}");
+    timeout(CONNECT_TIMEOUT, dialling).await.map_err(late)?
 }
 
 impl Carrier {
@@ -86,8 +86,8 @@ impl Carrier {
         let (to_send, outgoing) = mpsc::channel(QUEUE);
         let (received, incoming) = mpsc::channel(QUEUE);
         let local = SocketAddr::new(config.dial_from, 0);
-        let wire = Wire { to_send, incoming: Mutex::new(incoming), local, remote };
-        let (endpoint, _) = endpoint::above(Arc::new(wire), config, server)?;
+        let wire = PacketSocket { to_send, incoming: Mutex::new(incoming), local, remote };
+        let (endpoint, _) = endpoint::endpoint_on(Arc::new(wire), config, server)?;
         let (reading, writing) = tokio::io::split(stream);
         let pump = async move {
             // The end of either direction ends both.
@@ -128,7 +128,7 @@ impl Carrier {
 
 impl Drop for Carrier {
     fn drop(&mut self) {
-        self.endpoint.close(endpoint::CLOSE_BYE, b"tcp closed");
+        self.endpoint.close(endpoint::CLOSE_NORMAL, b"tcp closed");
     }
 }
 
@@ -178,22 +178,22 @@ async fn write(mut stream: impl AsyncWrite + Unpin, mut outgoing: Receiver<Bytes
 }
 
 /// The virtual UDP socket that quinn uses, backed by the packet queues.
-struct Wire {
+struct PacketSocket {
     to_send: Sender<Bytes>,
     incoming: Mutex<Receiver<Bytes>>,
     local: SocketAddr,
     remote: SocketAddr,
 }
 
-impl fmt::Debug for Wire {
+impl fmt::Debug for PacketSocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Wire").field("remote", &self.remote).finish_non_exhaustive()
+        f.debug_struct("PacketSocket").field("remote", &self.remote).finish_non_exhaustive()
     }
 }
 
-impl AsyncUdpSocket for Wire {
+impl AsyncUdpSocket for PacketSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Room(PollSender::new(self.to_send.clone())))
+        Box::pin(QueuePoller(PollSender::new(self.to_send.clone())))
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -239,9 +239,9 @@ impl AsyncUdpSocket for Wire {
 
 /// Waits for capacity in the outgoing queue.
 #[derive(Debug)]
-struct Room(PollSender<Bytes>);
+struct QueuePoller(PollSender<Bytes>);
 
-impl UdpPoller for Room {
+impl UdpPoller for QueuePoller {
     fn poll_writable(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // An error means that the connection is closing. Report it as writable; the packet is dropped.
         let reserved = ready!(self.0.poll_reserve(cx));

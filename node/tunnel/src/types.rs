@@ -8,7 +8,7 @@ use std::time::Duration;
 use meshgate_identity::{NodeIdentity, NodeName, Workloads};
 use tokio::sync::watch;
 
-use super::Refusal;
+use super::StreamRefusal;
 
 /// The tunnel address of each peer.
 pub type PeerDirectory = watch::Receiver<Arc<HashMap<NodeName, SocketAddr>>>;
@@ -45,7 +45,7 @@ pub struct TunnelFailure {
 pub enum TunnelFailureKind {
     /// The receiver refused; it wrote nothing to the pod.
     #[error("the peer refused: {0:?}")]
-    Refused(Refusal),
+    Refused(StreamRefusal),
     /// No connection to the peer could be used. Nothing was sent.
     #[error("the peer cannot be reached: {0}")]
     Unreachable(String),

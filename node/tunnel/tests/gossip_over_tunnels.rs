@@ -6,15 +6,15 @@ mod tunnel_nodes;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeIdentity, NodeName};
-use meshgate_replica::gossip::{Cluster, ClusterConfig, Facts, INTERVAL, Roles};
+use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, NodeMetadata, Roles};
 use meshgate_runtime::drain;
 
 use tunnel_nodes::{Mesh, eventually};
 
-fn facts(identity: &NodeIdentity, tunnel: SocketAddr) -> Facts {
-    Facts {
+fn facts(identity: &NodeIdentity, tunnel: SocketAddr) -> NodeMetadata {
+    NodeMetadata {
         node: identity.node().clone(),
         instance: identity.instance(),
         tunnel,
@@ -22,7 +22,7 @@ fn facts(identity: &NodeIdentity, tunnel: SocketAddr) -> Facts {
         sync: tunnel,
         admin: String::new(),
         roles: Roles::default(),
-        head: HeadId::default(),
+        head: SnapshotId::default(),
         roots: String::new(),
         leader: None,
         ready: true,
@@ -40,15 +40,15 @@ async fn five_nodes_find_each_other_from_one_address() {
     let names = ["a", "b", "c", "d", "e"];
     let mut mesh = Mesh::of(&names).await;
     let seed = mesh.node("a").listen;
-    let mut parts: Vec<(Cluster, _)> = Vec::new();
+    let mut parts: Vec<(GossipHandle, _)> = Vec::new();
     let mut tasks = tokio::task::JoinSet::new();
     for name in names {
         let listen = mesh.node(name).listen;
         let channel = mesh.gossip(name);
         let identity = NodeIdentity::issue(mesh.run(), name.into(), InstanceId::random()).unwrap();
         let said = facts(&identity, listen);
-        let config = ClusterConfig { identity, gossip_addr: listen, seeds: vec![seed], interval: INTERVAL };
-        let (cluster, runner) = Cluster::start(config, channel.outgoing, channel.incoming, said);
+        let config = GossipConfig { identity, gossip_addr: listen, seeds: vec![seed], interval: INTERVAL };
+        let (cluster, runner) = GossipHandle::start(config, channel.outgoing, channel.incoming, said);
         let (control, drain) = drain::channel();
         tasks.spawn(runner.run(drain));
         parts.push((cluster, control));
@@ -59,7 +59,7 @@ async fn five_nodes_find_each_other_from_one_address() {
     assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
 
     let changed = Instant::now();
-    parts[4].0.publish(|facts| facts.head = HeadId { epoch: 1, rev: 9 });
+    parts[4].0.publish(|facts| facts.head = SnapshotId { epoch: 1, rev: 9 });
     let node = NodeName::from("e");
     let seen = || (0..5).all(|index| members(index).node(&node).is_some_and(|member| member.facts.head.rev == 9));
     eventually("all see the change", seen).await;

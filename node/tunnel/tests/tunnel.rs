@@ -12,11 +12,11 @@ use futures_util::future::join_all;
 use http::{HeaderMap, Request, Response, request};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
-use meshgate_core::snapshot::HeadId;
-use meshgate_http::replay::{Attempt, RETAIN_BODY, Replay};
+use meshgate_core::snapshot::SnapshotId;
+use meshgate_http::replay::{AttemptBody, RETAIN_BODY, Replay};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::{InstanceId, NodeIdentity, RunDir};
-use meshgate_tunnel::{Refusal, Speaker, StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind};
+use meshgate_tunnel::{StreamHeader, StreamPrincipal, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -29,11 +29,11 @@ fn header() -> StreamHeader {
     StreamHeader {
         endpoint: "10.0.0.1:8080".parse().unwrap(),
         client: "192.0.2.7:4711".parse().unwrap(),
-        chosen_by: HeadId::default(),
+        chosen_by: SnapshotId::default(),
         app: None,
         secure: None,
         proxied: None,
-        speaker: Speaker::default(),
+        speaker: StreamPrincipal::default(),
         carriage: None,
     }
 }
@@ -66,7 +66,7 @@ fn pieces(count: usize, size: usize) -> Body {
 }
 
 async fn get(tunnel: &Tunnel, node: &str, path: &str) -> Result<Response<Body>, TunnelFailure> {
-    tunnel.http(&node.into(), header(), &head("GET", path), Attempt::empty()).await
+    tunnel.http(&node.into(), header(), &head("GET", path), AttemptBody::empty()).await
 }
 
 async fn text(response: Response<Body>) -> String {
@@ -103,9 +103,12 @@ async fn ten_megabytes_stream_both_ways_at_once_with_trailers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_request_goes_elsewhere_with_its_body_whole() {
     let mesh = Mesh::of(&["a", "b", "c"]).await;
-    for (port, refusal) in
-        [(1, Refusal::NotHere), (2, Refusal::Terminating), (3, Refusal::Denied), (4, Refusal::Overloaded)]
-    {
+    for (port, refusal) in [
+        (1, StreamRefusal::NotHere),
+        (2, StreamRefusal::Terminating),
+        (3, StreamRefusal::Denied),
+        (4, StreamRefusal::Overloaded),
+    ] {
         let body = replay(pieces(30, 10_000));
         let parts = head("POST", "/echo");
         let failure =
@@ -308,7 +311,7 @@ impl Talk {
             match tunnel.http(&node, header(), &head, body.attempt().unwrap()).await {
                 Ok(answer) => return Talk { say, heard: answer.into_body() },
                 // There is no room before more connections are, which takes what it takes on a busy machine.
-                Err(TunnelFailure { kind: TunnelFailureKind::Refused(Refusal::Overloaded), .. }) => {}
+                Err(TunnelFailure { kind: TunnelFailureKind::Refused(StreamRefusal::Overloaded), .. }) => {}
                 Err(failure) => panic!("{failure:?}"),
             }
         }

@@ -11,10 +11,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::{Request, Response, request};
 use http_body_util::{BodyExt as _, Full};
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_http::Body;
-use meshgate_http::replay::{Attempt, Replay};
-use meshgate_tunnel::{Carriage, Refusal, Speaker, StreamHeader, Transport, TunnelFailure, TunnelFailureKind};
+use meshgate_http::replay::{AttemptBody, Replay};
+use meshgate_tunnel::{
+    StreamHeader, StreamIdCell, StreamPrincipal, StreamRefusal, Transport, TunnelFailure, TunnelFailureKind,
+};
 use prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
@@ -87,11 +89,11 @@ fn header() -> StreamHeader {
     StreamHeader {
         endpoint: address,
         client: address,
-        chosen_by: HeadId::default(),
+        chosen_by: SnapshotId::default(),
         app: None,
         secure: None,
         proxied: None,
-        speaker: Speaker::default(),
+        speaker: StreamPrincipal::default(),
         carriage: None,
     }
 }
@@ -101,7 +103,7 @@ fn head(method: &str, path: &str) -> request::Parts {
 }
 
 async fn get(mesh: &Mesh, path: &str) -> Result<Response<Body>, TunnelFailure> {
-    mesh.tunnel("a").http(&"b".into(), header(), &head("GET", path), Attempt::empty()).await
+    mesh.tunnel("a").http(&"b".into(), header(), &head("GET", path), AttemptBody::empty()).await
 }
 
 async fn echo(mesh: &Mesh, bytes: usize) -> usize {
@@ -145,17 +147,17 @@ async fn http_tcp_and_udp_have_connections_of_their_own() {
         let way = Some(if passes_udp { Transport::Quic } else { Transport::Tcp });
         eventually("it is dialled", || transport(&mesh) == way).await;
         let (tunnel, node, head) = (mesh.tunnel("a"), "b".into(), head("GET", "/none"));
-        let carriages: [Carriage; 3] = Default::default();
+        let carriages: [StreamIdCell; 3] = Default::default();
         let [http, tcp, udp] = carriages.clone().map(|carriage| StreamHeader { carriage: Some(carriage), ..header() });
         let (http, tcp, udp) = tokio::join!(
-            tunnel.http(&node, http, &head, Attempt::empty()),
+            tunnel.http(&node, http, &head, AttemptBody::empty()),
             tunnel.connect(&node, tcp),
             tunnel.flow(&node, udp)
         );
         assert_eq!(http.unwrap().status(), 204);
         for failure in [tcp.err().unwrap(), udp.err().unwrap()] {
             assert!(
-                matches!(failure.kind, TunnelFailureKind::Refused(Refusal::NotHere)),
+                matches!(failure.kind, TunnelFailureKind::Refused(StreamRefusal::NotHere)),
                 "not the host's: {failure:?}"
             );
         }
@@ -257,7 +259,7 @@ async fn strangers_get_nothing_over_tcp() {
     // A member of another mesh speaks TLS, and is refused.
     let other = Mesh::of(&["b"]).await;
     other.introduce(&[("a", mesh.node("a").listen)]);
-    let failed = other.tunnel("b").http(&"a".into(), header(), &head("GET", "/x"), Attempt::empty()).await.err();
+    let failed = other.tunnel("b").http(&"a".into(), header(), &head("GET", "/x"), AttemptBody::empty()).await.err();
     assert!(failed.expect("refused").certainly_unsent());
     assert_eq!(mesh.node("a").host.connects.load(Ordering::SeqCst), 0);
 }

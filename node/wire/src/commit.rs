@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use meshgate_core::snapshot::{HeadId, Key, Kind};
+use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_proto::replication::Delta;
 use meshgate_proto::snapshot as pb;
 
 use crate::leaf::{LeafChange, LeafError};
-use crate::signed_header::{SignedHead, VerifyError};
+use crate::signed_header::{SignedHeader, VerifyError};
 
 /// A signed snapshot header and the changes that lead to it from `base`. The leader creates commits, and replication
 /// distributes them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
     /// The snapshot header after the changes.
-    pub head: SignedHead,
+    pub head: SignedHeader,
     /// The snapshot that the changes start from; zero is the empty snapshot.
-    pub base: HeadId,
+    pub base: SnapshotId,
     /// The changes.
     pub changes: Vec<LeafChange>,
 }
@@ -69,7 +69,7 @@ impl Commit {
     pub fn from_proto(message: Delta) -> Result<Commit, CommitError> {
         let head = message.head.ok_or(CommitError::Malformed("the snapshot header is missing"))?;
         Ok(Commit {
-            head: SignedHead::from_proto(head)?,
+            head: SignedHeader::from_proto(head)?,
             base: head_id_from_proto(message.base),
             changes: message.leaves.into_iter().map(LeafChange::from_proto).collect::<Result<_, _>>()?,
         })
@@ -93,7 +93,7 @@ impl LeafChange {
     pub fn from_proto(message: pb::Leaf) -> Result<LeafChange, CommitError> {
         let key = key_from_proto(message.key.ok_or(CommitError::Malformed("a leaf has no key"))?)
             .ok_or(CommitError::Malformed("a kind is out of range"))?;
-        let change = LeafChange { key, value: (!message.deleted).then(|| own(&message.value)) };
+        let change = LeafChange { key, value: (!message.deleted).then(|| detach(&message.value)) };
         change.check()?;
         Ok(change)
     }
@@ -101,7 +101,7 @@ impl LeafChange {
 
 /// Copies bytes into their own allocation. Decoded bytes may be a slice of the receive buffer and keep all of it alive,
 /// so thousands of small changes would retain many times their size.
-pub(crate) fn own(bytes: &Bytes) -> Bytes {
+pub(crate) fn detach(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
@@ -117,11 +117,11 @@ pub fn key_from_proto(message: pb::Key) -> Option<Key> {
 }
 
 /// Converts a snapshot ID to a protobuf message.
-pub fn head_id_to_proto(id: HeadId) -> pb::HeadId {
+pub fn head_id_to_proto(id: SnapshotId) -> pb::HeadId {
     pb::HeadId { epoch: id.epoch, rev: id.rev }
 }
 
 /// Converts a snapshot ID from a protobuf message; an absent one is zero.
-pub fn head_id_from_proto(message: Option<pb::HeadId>) -> HeadId {
-    message.map_or_else(HeadId::default, |id| HeadId { epoch: id.epoch, rev: id.rev })
+pub fn head_id_from_proto(message: Option<pb::HeadId>) -> SnapshotId {
+    message.map_or_else(SnapshotId::default, |id| SnapshotId { epoch: id.epoch, rev: id.rev })
 }

@@ -1,14 +1,15 @@
 //! The wire format of snapshots: resource encoding, digests and signed snapshot headers.
 //!
 //! This crate does no IO and reads no clock. [`encode`] turns a resource into bytes, a [`Snapshot`] holds those by key
-//! and computes both root digests, a [`SignedHead`] authenticates the roots, and a [`Commit`] leads from one snapshot
+//! and computes both root digests, a [`SignedHeader`] authenticates the roots, and a [`Commit`] leads from one snapshot
 //! to the next.
 //!
 //! Values are hashed, stored and relayed as the bytes that were received and never re-encoded,
 //! because an older peer would drop fields that it does not know.
 
-pub mod answers;
+pub mod admin_messages;
 mod commit;
+mod compat;
 mod leaf;
 mod resource;
 mod signed_header;
@@ -16,11 +17,13 @@ mod snapshot;
 mod stream;
 
 pub use commit::{Commit, CommitError, head_id_from_proto, head_id_to_proto, key_from_proto, key_to_proto};
+#[doc(hidden)]
+pub use compat::*;
 pub use leaf::{Leaf, LeafChange, LeafError, leaf_hash};
 pub use resource::{DecodeError, decode, encode, generation};
 pub use signed_header::{
-    Ed25519Signer, HeadSigner, LeaderKey, LeaderVerifier, SignError, SignedHead, VerifyError, decode_head, encode_head,
-    sign, verify,
+    Ed25519Signer, HeaderSigner, LeaderKey, LeaderVerifier, SignError, SignedHeader, VerifyError, decode_head,
+    encode_head, sign, verify,
 };
 pub use snapshot::{LimitError, Snapshot, leaf_bytes};
 pub use stream::{StreamError, read_leaves, write_leaves};

@@ -2,11 +2,11 @@
 
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 use bytes::Bytes;
-use meshgate_core::snapshot::{Digest, Head, HeadId};
+use meshgate_core::snapshot::{Digest, SnapshotHeader, SnapshotId};
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
-use crate::commit::own;
+use crate::commit::detach;
 
 /// The domain separator prefixed to the signed bytes, so that a signature is valid for no other purpose.
 const SIGNATURE_DOMAIN: &[u8] = b"meshgate.dev head v1\0";
@@ -20,11 +20,11 @@ const MAX_HEAD_BYTES: usize = 4096;
 /// The maximum size of a leader certificate.
 const MAX_CERTIFICATE_BYTES: usize = 16 * 1024;
 
-/// A snapshot header with the leader's signature, as it is sent and stored. [`SignedHead::head`] always matches the
+/// A snapshot header with the leader's signature, as it is sent and stored. [`SignedHeader::head`] always matches the
 /// bytes, but the signature is checked only by [`verify`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SignedHead {
-    head: Head,
+pub struct SignedHeader {
+    head: SnapshotHeader,
     head_bytes: Bytes,
     signature: Bytes,
     leader_certificate: Bytes,
@@ -52,7 +52,7 @@ pub trait LeaderVerifier: Send + Sync {
 }
 
 /// Signs snapshot headers with the leader's key for one epoch.
-pub trait HeadSigner: Send + Sync {
+pub trait HeaderSigner: Send + Sync {
     /// The certificate (DER) that the mesh CA issued for this key.
     fn certificate(&self) -> &[u8];
 
@@ -68,7 +68,7 @@ pub trait HeadSigner: Send + Sync {
     }
 }
 
-/// A [`HeadSigner`] with the key in memory.
+/// A [`HeaderSigner`] with the key in memory.
 #[derive(Debug)]
 pub struct Ed25519Signer {
     key: Ed25519KeyPair,
@@ -106,7 +106,7 @@ pub enum VerifyError {
 }
 
 /// Encodes a snapshot header.
-pub fn encode_head(head: &Head) -> Bytes {
+pub fn encode_head(head: &SnapshotHeader) -> Bytes {
     let message = pb::Head {
         mesh_id: head.mesh_id.clone(),
         id: Some(pb::HeadId { epoch: head.id.epoch, rev: head.id.rev }),
@@ -121,7 +121,7 @@ pub fn encode_head(head: &Head) -> Bytes {
 ///
 /// # Errors
 /// It is malformed, or needs features that this version lacks.
-pub fn decode_head(bytes: &[u8]) -> Result<Head, VerifyError> {
+pub fn decode_head(bytes: &[u8]) -> Result<SnapshotHeader, VerifyError> {
     let malformed = |why: &str| VerifyError::Malformed(why.to_owned());
     if bytes.len() > MAX_HEAD_BYTES {
         return Err(malformed("too large"));
@@ -132,9 +132,9 @@ pub fn decode_head(bytes: &[u8]) -> Result<Head, VerifyError> {
         return Err(VerifyError::Features(lacking));
     }
     let id = message.id.ok_or_else(|| malformed("no id"))?;
-    Ok(Head {
+    Ok(SnapshotHeader {
         mesh_id: message.mesh_id,
-        id: HeadId { epoch: id.epoch, rev: id.rev },
+        id: SnapshotId { epoch: id.epoch, rev: id.rev },
         routes_root: digest(&message.routes_root).ok_or_else(|| malformed("routes_root is not 32 bytes"))?,
         endpoints_root: digest(&message.endpoints_root).ok_or_else(|| malformed("endpoints_root is not 32 bytes"))?,
     })
@@ -149,10 +149,10 @@ fn digest(bytes: &[u8]) -> Option<Digest> {
 ///
 /// # Errors
 /// The signer fails.
-pub fn sign(head: &Head, signer: &dyn HeadSigner) -> Result<SignedHead, SignError> {
+pub fn sign(head: &SnapshotHeader, signer: &dyn HeaderSigner) -> Result<SignedHeader, SignError> {
     let head_bytes = encode_head(head);
     let signature = signer.sign(&signed_message(&head_bytes)).map_err(SignError)?;
-    Ok(SignedHead {
+    Ok(SignedHeader {
         head: head.clone(),
         head_bytes,
         signature: signature.into(),
@@ -165,7 +165,7 @@ pub fn sign(head: &Head, signer: &dyn HeadSigner) -> Result<SignedHead, SignErro
 ///
 /// # Errors
 /// The check that failed.
-pub fn verify(signed: &SignedHead, verifier: &dyn LeaderVerifier) -> Result<LeaderKey, VerifyError> {
+pub fn verify(signed: &SignedHeader, verifier: &dyn LeaderVerifier) -> Result<LeaderKey, VerifyError> {
     let key =
         verifier.leader_key(&signed.leader_certificate, &signed.head.mesh_id).map_err(VerifyError::Certificate)?;
     if key.epoch != signed.head.id.epoch {
@@ -181,7 +181,7 @@ fn signed_message(head_bytes: &[u8]) -> Vec<u8> {
     [SIGNATURE_DOMAIN, head_bytes].concat()
 }
 
-impl SignedHead {
+impl SignedHeader {
     /// Assembles a signed snapshot header from its received parts.
     ///
     /// # Errors
@@ -191,16 +191,16 @@ impl SignedHead {
             return Err(VerifyError::Malformed("the leader's certificate is too large".to_owned()));
         }
         let head = decode_head(&head_bytes)?;
-        Ok(SignedHead { head, head_bytes, signature, leader_certificate })
+        Ok(SignedHeader { head, head_bytes, signature, leader_certificate })
     }
 
     /// The decoded header.
-    pub fn head(&self) -> &Head {
+    pub fn head(&self) -> &SnapshotHeader {
         &self.head
     }
 
     /// Its epoch and revision.
-    pub fn id(&self) -> HeadId {
+    pub fn id(&self) -> SnapshotId {
         self.head.id
     }
 
@@ -236,9 +236,9 @@ impl SignedHead {
     /// Converts from a protobuf message.
     ///
     /// # Errors
-    /// As [`SignedHead::from_parts`].
+    /// As [`SignedHeader::from_parts`].
     pub fn from_proto(message: pb::SignedHead) -> Result<Self, VerifyError> {
-        SignedHead::from_parts(own(&message.head), own(&message.signature), own(&message.leader_certificate))
+        SignedHeader::from_parts(detach(&message.head), detach(&message.signature), detach(&message.leader_certificate))
     }
 }
 
@@ -258,7 +258,7 @@ impl Ed25519Signer {
     }
 }
 
-impl HeadSigner for Ed25519Signer {
+impl HeaderSigner for Ed25519Signer {
     fn certificate(&self) -> &[u8] {
         &self.certificate
     }

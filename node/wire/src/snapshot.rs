@@ -84,7 +84,7 @@ impl Snapshot {
 
     /// A resource's leaf.
     pub fn get(&self, key: &Key) -> Option<&Leaf> {
-        let place = Place::of(key);
+        let place = KeyHash::of(key);
         self.tree(key.kind.root()).groups[place.shard() / GROUP].shards[place.shard() % GROUP].get(place, key)
     }
 
@@ -136,13 +136,13 @@ impl Snapshot {
 
 /// The first eight bytes of a key's hash, which give its shard and its position there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place(u64);
+struct KeyHash(u64);
 
-impl Place {
-    fn of(key: &Key) -> Place {
+impl KeyHash {
+    fn of(key: &Key) -> KeyHash {
         let mut hasher = blake3::Hasher::new_derive_key(PLACE_DOMAIN);
         hash_key(&mut hasher, key);
-        Place(start(hasher.finalize().as_bytes()))
+        KeyHash(start(hasher.finalize().as_bytes()))
     }
 
     /// The first byte selects the shard.
@@ -187,9 +187,9 @@ impl Tree {
     }
 
     fn apply(&mut self, changes: &[LeafChange], root: Root) {
-        let mut touched: BTreeMap<usize, Vec<(Place, &LeafChange)>> = BTreeMap::new();
+        let mut touched: BTreeMap<usize, Vec<(KeyHash, &LeafChange)>> = BTreeMap::new();
         for change in changes.iter().filter(|change| change.key.kind.root() == root) {
-            let place = Place::of(&change.key);
+            let place = KeyHash::of(&change.key);
             touched.entry(place.shard()).or_default().push((place, change));
         }
         if touched.is_empty() {
@@ -237,17 +237,17 @@ fn root_digest(root: Root, groups: &[Arc<Group>; GROUP]) -> Digest {
 }
 
 /// Key and leaf share one `Arc`, so copying an entry updates one reference count instead of three.
-type Placed = (Place, Arc<(Key, Leaf)>);
+type ShardEntry = (KeyHash, Arc<(Key, Leaf)>);
 
 #[derive(Clone, Debug, Default)]
 struct Shard {
     /// Sorted by hash prefix, then by key, so a search dereferences only the key that it finds.
-    leaves: Arc<[Placed]>,
+    leaves: Arc<[ShardEntry]>,
     bytes: usize,
 }
 
 /// Binary search for a key among the leaves of a shard.
-fn search(leaves: &[Placed], place: Place, key: &Key) -> Result<usize, usize> {
+fn search(leaves: &[ShardEntry], place: KeyHash, key: &Key) -> Result<usize, usize> {
     leaves.binary_search_by(|(known, leaf)| known.cmp(&place).then_with(|| leaf.0.cmp(key)))
 }
 
@@ -259,11 +259,11 @@ impl Shard {
         blake3::derive_key(SHARD_DOMAIN, hashes.as_flattened())
     }
 
-    fn iter(&self) -> impl Iterator<Item = (Place, &Key, &Leaf)> {
+    fn iter(&self) -> impl Iterator<Item = (KeyHash, &Key, &Leaf)> {
         self.leaves.iter().map(|(place, leaf)| (*place, &leaf.0, &leaf.1))
     }
 
-    fn apply(&self, changes: &[(Place, &LeafChange)]) -> Shard {
+    fn apply(&self, changes: &[(KeyHash, &LeafChange)]) -> Shard {
         let mut leaves = Vec::with_capacity(self.leaves.len() + changes.len());
         leaves.extend_from_slice(&self.leaves);
         for &(place, LeafChange { key, value }) in changes {
@@ -279,7 +279,7 @@ impl Shard {
         Shard { leaves: leaves.into(), bytes }
     }
 
-    fn get(&self, place: Place, key: &Key) -> Option<&Leaf> {
+    fn get(&self, place: KeyHash, key: &Key) -> Option<&Leaf> {
         let (_, found) = self.leaves.get(search(&self.leaves, place, key).ok()?)?;
         Some(&found.1)
     }

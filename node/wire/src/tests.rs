@@ -6,19 +6,19 @@ use std::fmt::Write;
 use std::path::Path;
 
 use bytes::Bytes;
-use meshgate_core::snapshot::{Head, HeadId, Key, Kind};
+use meshgate_core::snapshot::{Key, Kind, SnapshotHeader, SnapshotId};
 use prost::Message;
 
 use crate::*;
 
 /// A verifier that trusts one certificate.
-struct Believes {
+struct TrustsOne {
     certificate: &'static [u8],
     epoch: u64,
     public_key: Vec<u8>,
 }
 
-impl LeaderVerifier for Believes {
+impl LeaderVerifier for TrustsOne {
     fn leader_key(&self, certificate_der: &[u8], mesh_id: &str) -> Result<LeaderKey, String> {
         if certificate_der != self.certificate || mesh_id != "mesh-1" {
             return Err("unknown".to_owned());
@@ -28,13 +28,13 @@ impl LeaderVerifier for Believes {
 }
 
 /// RFC 8410's wrapping of the ed25519 seed 1, 2, ..., 32.
-fn signer() -> (Ed25519Signer, Believes) {
+fn signer() -> (Ed25519Signer, TrustsOne) {
     let mut pkcs8 =
         vec![0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
     pkcs8.extend(1..=32);
     let signer = Ed25519Signer::from_pkcs8(&pkcs8, Bytes::from_static(b"certificate")).unwrap();
     let public_key = signer.public_key().to_vec();
-    (signer, Believes { certificate: b"certificate", epoch: 4, public_key })
+    (signer, TrustsOne { certificate: b"certificate", epoch: 4, public_key })
 }
 
 fn changes() -> Vec<LeafChange> {
@@ -44,15 +44,15 @@ fn changes() -> Vec<LeafChange> {
         .collect()
 }
 
-fn head(snapshot: &Snapshot) -> Head {
+fn head(snapshot: &Snapshot) -> SnapshotHeader {
     let (routes_root, endpoints_root) = snapshot.roots();
-    Head { mesh_id: "mesh-1".to_owned(), id: HeadId { epoch: 4, rev: 1234 }, routes_root, endpoints_root }
+    SnapshotHeader { mesh_id: "mesh-1".to_owned(), id: SnapshotId { epoch: 4, rev: 1234 }, routes_root, endpoints_root }
 }
 
 #[test]
 fn what_was_received_does_not_keep_the_buffer() {
     let head = sign(&head(&Snapshot::default()), &signer().0).unwrap();
-    let sent = Commit { head, base: HeadId::default(), changes: changes() };
+    let sent = Commit { head, base: SnapshotId::default(), changes: changes() };
     let buffer = Bytes::from(sent.to_proto().encode_to_vec());
     let received = Commit::from_proto(Message::decode(buffer.clone()).unwrap()).unwrap();
     assert_eq!(received, sent);
@@ -64,7 +64,7 @@ fn a_signed_head_verifies_and_travels() {
     let (signer, believes) = signer();
     let signed = sign(&head(&Snapshot::default()), &signer).unwrap();
     assert_eq!(verify(&signed, &believes).unwrap().node, "node-a");
-    let received = SignedHead::from_proto(signed.to_proto()).unwrap();
+    let received = SignedHeader::from_proto(signed.to_proto()).unwrap();
     assert_eq!(received, signed);
     assert_eq!(decode_head(&encode_head(signed.head())).unwrap(), *signed.head());
 }
@@ -79,7 +79,7 @@ fn every_flipped_bit_is_refused() {
             let mut damaged = parts.map(|part| part.to_vec());
             damaged[part][bit / 8] ^= 1 << (bit % 8);
             let [head, signature, certificate] = damaged.map(Bytes::from);
-            let Ok(received) = SignedHead::from_parts(head, signature, certificate) else { continue };
+            let Ok(received) = SignedHeader::from_parts(head, signature, certificate) else { continue };
             assert!(verify(&received, &believes).is_err(), "part {part} bit {bit}");
         }
     }
@@ -109,12 +109,12 @@ fn commits_travel_and_merge() {
         [Snapshot::from_changes(&changes()), Snapshot::from_changes(&changes()).apply(std::slice::from_ref(&gone))];
     let [first, mut second] = snapshots.clone().map(|snapshot| head(&snapshot));
     second.id.rev += 1;
-    let first = Commit { head: sign(&first, &signer).unwrap(), base: HeadId::default(), changes: changes() };
+    let first = Commit { head: sign(&first, &signer).unwrap(), base: SnapshotId::default(), changes: changes() };
     let second = Commit { head: sign(&second, &signer).unwrap(), base: first.head.id(), changes: vec![gone] };
     assert_eq!(Commit::from_proto(first.to_proto()).unwrap(), first);
     assert_eq!(Commit::from_proto(second.to_proto()).unwrap(), second);
     let merged = first.merge(second.clone());
-    assert_eq!((merged.base, merged.head.id()), (HeadId::default(), second.head.id()));
+    assert_eq!((merged.base, merged.head.id()), (SnapshotId::default(), second.head.id()));
     assert_eq!(Snapshot::from_changes(&merged.changes).roots(), snapshots[1].roots());
 }
 
@@ -182,12 +182,12 @@ fn bytes_of_version_1_still_mean_the_same() {
 
     assert_eq!(decode_head(&version_1("head")).unwrap(), head(&snapshot));
     let signed = meshgate_proto::snapshot::SignedHead::decode(version_1("signed-head")).unwrap();
-    let signed = SignedHead::from_proto(signed).unwrap();
+    let signed = SignedHeader::from_proto(signed).unwrap();
     assert_eq!(verify(&signed, &signer().1).unwrap().node, "node-a");
     assert_eq!(*signed.head(), head(&snapshot));
     let delta = meshgate_proto::replication::Delta::decode(version_1("delta")).unwrap();
     let commit = Commit::from_proto(delta).unwrap();
-    assert_eq!((&commit.head, commit.base), (&signed, HeadId { epoch: 4, rev: 1233 }));
+    assert_eq!((&commit.head, commit.base), (&signed, SnapshotId { epoch: 4, rev: 1233 }));
     assert!(matches!(&commit.changes[..], [LeafChange { key, value: None }] if &*key.name == "gone"));
 }
 
@@ -223,6 +223,6 @@ fn golden_files() {
     let signed = sign(&head, &signer).unwrap();
     check_golden("signed-head", &signed.to_proto().encode_to_vec());
     let gone = LeafChange { key: Key::new(Kind::Service, "shop", "gone"), value: None };
-    let commit = Commit { head: signed, base: HeadId { epoch: 4, rev: 1233 }, changes: vec![gone] };
+    let commit = Commit { head: signed, base: SnapshotId { epoch: 4, rev: 1233 }, changes: vec![gone] };
     check_golden("delta", &commit.to_proto().encode_to_vec());
 }

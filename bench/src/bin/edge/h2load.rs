@@ -10,7 +10,7 @@ use meshgate_bench::certificate::HOST;
 use meshgate_bench::child::Running;
 
 /// Whether `h2load` is installed.
-pub fn is_there() -> bool {
+pub fn is_installed() -> bool {
     let run = Command::new("h2load").arg("--version").stdin(Stdio::null()).stdout(Stdio::null()).status();
     run.is_ok_and(|status| status.success())
 }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
-use crate::scenario::{Asks, MANY_HOSTS, Shape};
+use crate::scenario::{Generator, MANY_HOSTS, Workload};
 
 /// Concurrent keep-alive connections.
 const CONNECTIONS: u64 = 64;
@@ -28,13 +28,13 @@ const HANDSHAKES: u64 = 16;
 /// Size of the read buffer, which must hold a whole response.
 const BUFFER: usize = 16 * 1024;
 /// Timeout of one request.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The requests to send, and their destination.
 #[derive(Debug)]
 pub struct Plan {
     address: SocketAddr,
-    shape: Shape,
+    shape: Workload,
     requests: Vec<Vec<u8>>,
     config: Arc<ClientConfig>,
 }
@@ -44,9 +44,9 @@ impl Plan {
     ///
     /// # Errors
     /// The TLS client cannot be configured.
-    pub fn new(address: SocketAddr, shape: Shape) -> anyhow::Result<Self> {
+    pub fn new(address: SocketAddr, shape: Workload) -> anyhow::Result<Self> {
         let start = if shape.body > 128 { crate::backend::LARGE_PATH } else { "" };
-        let end = if shape.asks == Asks::Handshakes { "\r\nConnection: close\r\n\r\n" } else { "\r\n\r\n" };
+        let end = if shape.generator == Generator::Handshakes { "\r\nConnection: close\r\n\r\n" } else { "\r\n\r\n" };
         let request = |path: &str, host: &str| {
             format!("GET {start}{path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: bench\r\nAccept: */*{end}").into_bytes()
         };
@@ -64,13 +64,13 @@ impl Plan {
     ///
     /// # Errors
     /// The connection fails, or the response is not the backend's.
-    pub async fn ask(&self) -> anyhow::Result<()> {
+    pub async fn probe(&self) -> anyhow::Result<()> {
         let asked = async {
             let mut stream = self.connect().await?;
             let request = self.requests.last().context("the plan has no requests")?;
             exchange(&mut stream, request, &mut [0; BUFFER], self.shape.body).await
         };
-        tokio::time::timeout(PATIENCE, asked).await.context("the request timed out")?
+        tokio::time::timeout(TIMEOUT, asked).await.context("the request timed out")?
     }
 
     async fn connect(&self) -> anyhow::Result<Box<dyn Stream>> {
@@ -97,7 +97,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// Response and error counts of all clients.
 #[derive(Debug, Default)]
-struct Seen {
+struct LoadCounters {
     answers: AtomicU64,
     errors: AtomicU64,
     first_error: Mutex<Option<String>>,
@@ -106,7 +106,7 @@ struct Seen {
 /// A set of clients that can be paused and resumed. Dropping it stops them.
 #[derive(Debug)]
 pub struct Load {
-    seen: Arc<Seen>,
+    seen: Arc<LoadCounters>,
     may_ask: watch::Sender<bool>,
     _clients: JoinSet<()>,
 }
@@ -114,8 +114,8 @@ pub struct Load {
 impl Load {
     /// Spawns the clients on a runtime, paused.
     pub fn start(plan: &Arc<Plan>, on: &Handle) -> Self {
-        let seen = Arc::new(Seen::default());
-        let count = if plan.shape.asks == Asks::Handshakes { HANDSHAKES } else { CONNECTIONS };
+        let seen = Arc::new(LoadCounters::default());
+        let count = if plan.shape.generator == Generator::Handshakes { HANDSHAKES } else { CONNECTIONS };
         let (may_ask, rests) = watch::channel(false);
         let mut clients = JoinSet::new();
         for client in 0..count {
@@ -131,12 +131,12 @@ impl Load {
     }
 
     /// Resumes the clients, or pauses them after their current request.
-    pub fn ask(&self, ask: bool) {
+    pub fn set_running(&self, ask: bool) {
         self.may_ask.send_replace(ask);
     }
 
     /// Responses received so far.
-    pub fn answers(&self) -> u64 {
+    pub fn responses(&self) -> u64 {
         self.seen.answers.load(Ordering::Relaxed)
     }
 
@@ -147,7 +147,7 @@ impl Load {
     }
 }
 
-impl Seen {
+impl LoadCounters {
     fn report(&self, error: &anyhow::Error) {
         self.errors.fetch_add(1, Ordering::Relaxed);
         if let Ok(mut first) = self.first_error.lock() {
@@ -157,7 +157,7 @@ impl Seen {
 }
 
 /// Runs one client. It stops at its first error, since any error fails the benchmark.
-async fn follow(plan: &Plan, seen: &Seen, seed: u64, mut may_ask: watch::Receiver<bool>) -> anyhow::Result<()> {
+async fn follow(plan: &Plan, seen: &LoadCounters, seed: u64, mut may_ask: watch::Receiver<bool>) -> anyhow::Result<()> {
     let mut random = Random::new(seed);
     let mut buffer = [0; BUFFER];
     let last = (plan.requests.len() - 1) as u64;
@@ -168,7 +168,7 @@ async fn follow(plan: &Plan, seen: &Seen, seed: u64, mut may_ask: watch::Receive
         let index = usize::try_from(random.between(0, last))?;
         exchange(&mut stream, &plan.requests[index], &mut buffer, plan.shape.body).await?;
         seen.answers.fetch_add(1, Ordering::Relaxed);
-        if plan.shape.asks == Asks::Handshakes {
+        if plan.shape.generator == Generator::Handshakes {
             stream = plan.connect().await?;
         }
     }

@@ -8,13 +8,13 @@ use meshgate_bench::certificate::{Certificate, HOST};
 use serde_json::{Value, json};
 
 use crate::load::host_name;
-use crate::scenario::Shape;
+use crate::scenario::Workload;
 
 /// Namespace of everything.
 const NAMESPACE: &str = "bench";
 
 /// All objects in one file. JSON is YAML.
-pub fn all(shape: &Shape, node: &str, port: u16, backend: SocketAddr, certificate: &Certificate) -> String {
+pub fn all(shape: &Workload, node: &str, port: u16, backend: SocketAddr, certificate: &Certificate) -> String {
     let mut objects = vec![
         json!({
             "apiVersion": "gateway.networking.k8s.io/v1", "kind": "GatewayClass",
@@ -53,7 +53,7 @@ fn named(name: &str) -> Value {
     json!({"name": name, "namespace": NAMESPACE})
 }
 
-fn gateway(shape: &Shape, port: u16) -> Value {
+fn gateway(shape: &Workload, port: u16) -> Value {
     let listener = if shape.tls {
         let tls = json!({"mode": "Terminate", "certificateRefs": [{"name": "certificate"}]});
         json!({"name": "web", "port": port, "protocol": "HTTPS", "tls": tls})

@@ -15,8 +15,8 @@ use tokio::time::sleep;
 use crate::backend::Backend;
 use crate::load::{Load, Plan};
 use crate::options::Options;
-use crate::proxies::{Kind, Present, Setup};
-use crate::scenario::{Asks, Cell};
+use crate::proxies::{InstalledProxy, ProxyKind, Setup};
+use crate::scenario::{Cell, Generator};
 use crate::{backend, h2load};
 
 /// Warm-up before the first measurement.
@@ -27,11 +27,11 @@ const WARM_UP_EACH: u64 = 20;
 /// Upper bound of the warm-up.
 const WARM_UP_LIMIT: Duration = Duration::from_secs(15);
 /// Measurement slices per proxy in a round.
-const TURNS: u32 = 8;
+const SLICES: u32 = 8;
 /// Ramp-up before each slice.
 const RAMP: Duration = Duration::from_millis(20);
 /// Length of a slice.
-const TURN: Duration = Duration::from_millis(200);
+const SLICE: Duration = Duration::from_millis(200);
 /// Length of the single slice when `h2load` generates the load.
 const WINDOW: Duration = Duration::from_millis(1400);
 /// Extra run time for `h2load`, whose clock is not synchronized with the window.
@@ -43,7 +43,7 @@ const SETTLE: Duration = Duration::from_millis(500);
 /// The same with many hosts. A `--baseline` binary may also move its heap to huge pages in its first 3 s.
 const SETTLE_HOSTS: Duration = Duration::from_millis(3000);
 /// Poll interval.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A proxy that uses less than this share of its core was waiting for the load generator.
 const BUSY: f64 = 0.9;
 
@@ -95,7 +95,7 @@ impl Sample {
 /// The setup that all cells share.
 #[derive(Debug)]
 pub struct Bench {
-    present: Vec<Present>,
+    present: Vec<InstalledProxy>,
     backend: Backend,
     certificate: Certificate,
     cores: [usize; 2],
@@ -104,34 +104,34 @@ pub struct Bench {
 
 /// A running proxy and its load.
 #[derive(Debug)]
-struct Stand {
+struct RunningProxy {
     /// `None` before the warm-up, and when `h2load` generates the load.
     load: Option<Load>,
     running: Running,
     plan: Arc<Plan>,
     address: SocketAddr,
     folder: Folder,
-    spent: Spent,
+    spent: Totals,
     errors: (u64, String),
 }
 
 /// Totals over all slices. CPU times are in nanoseconds.
 #[derive(Clone, Copy, Debug, Default)]
-struct Spent {
+struct Totals {
     time: Duration,
     peer: u64,
     own: u64,
-    answers: u64,
+    responses: u64,
     dials: u64,
 }
 
 /// A reading of the CPU and request counters.
 #[derive(Debug)]
-struct Moment {
+struct Reading {
     at: Instant,
     peer: u64,
     own: u64,
-    answers: u64,
+    responses: u64,
     dials: u64,
 }
 
@@ -140,18 +140,18 @@ impl Bench {
     ///
     /// # Errors
     /// Either of them fails.
-    pub fn new(options: &Options, present: Vec<Present>) -> anyhow::Result<Self> {
+    pub fn new(options: &Options, present: Vec<InstalledProxy>) -> anyhow::Result<Self> {
         let backend = backend::start(options.load_core)?;
         let cores = [options.proxy_core, options.load_core];
         Ok(Bench { present, backend, certificate: Certificate::new()?, cores, number: options.number })
     }
 
     /// The proxies that are installed.
-    pub fn peers(&self) -> Vec<Kind> {
+    pub fn peers(&self) -> Vec<ProxyKind> {
         self.present.iter().map(|peer| peer.kind).collect()
     }
 
-    /// Measures each cell once. All proxies run throughout, but only one at a time gets load, for [`TURN`]. A temporary
+    /// Measures each cell once. All proxies run throughout, but only one at a time gets load, for [`SLICE`]. A temporary
     /// slowdown of the machine therefore affects all of them alike.
     ///
     /// # Errors
@@ -159,31 +159,32 @@ impl Bench {
     pub async fn measure(&self, cells: &[&Cell]) -> anyhow::Result<Vec<Sample>> {
         let mut stands = Vec::new();
         for (number, cell) in (self.number..).zip(cells) {
-            stands.push(self.stand(cell, number).await.with_context(|| cell.label.clone())?);
+            stands.push(self.start_proxy(cell, number).await.with_context(|| cell.label.clone())?);
         }
         let many = cells.iter().any(|cell| cell.shape.hosts > 0);
         sleep(if many { SETTLE_HOSTS } else { SETTLE }).await;
-        for (stand, cell) in stands.iter_mut().zip(cells).filter(|(_, cell)| cell.shape.asks != Asks::H2Load) {
+        for (stand, cell) in stands.iter_mut().zip(cells).filter(|(_, cell)| cell.shape.generator != Generator::H2Load)
+        {
             // Connect only now, because proxies close connections that stay idle before their first request.
             let load = stand.load.insert(Load::start(&stand.plan, &self.backend.runtime));
-            load.ask(true);
+            load.set_running(true);
             let (began, enough) = (Instant::now(), WARM_UP_EACH * u64::from(cell.shape.hosts));
             sleep(WARM_UP).await;
-            while load.answers() < enough && began.elapsed() < WARM_UP_LIMIT {
+            while load.responses() < enough && began.elapsed() < WARM_UP_LIMIT {
                 sleep(WARM_UP).await;
             }
-            load.ask(false);
+            load.set_running(false);
         }
-        for turn in 0..TURNS {
+        for turn in 0..SLICES {
             for stand in &mut stands {
                 match &stand.load {
                     Some(load) => {
-                        load.ask(true);
+                        load.set_running(true);
                         sleep(RAMP).await;
-                        let before = self.moment(&stand.running, load.answers())?;
-                        sleep(TURN).await;
-                        stand.spent.add(&before, &self.moment(&stand.running, load.answers())?);
-                        load.ask(false);
+                        let before = self.moment(&stand.running, load.responses())?;
+                        sleep(SLICE).await;
+                        stand.spent.add(&before, &self.moment(&stand.running, load.responses())?);
+                        load.set_running(false);
                         stand.errors = load.errors();
                     }
                     // h2load warms up on every start, so it gets one long slice.
@@ -196,9 +197,9 @@ impl Bench {
     }
 
     /// Starts a proxy and waits until it serves.
-    async fn stand(&self, cell: &Cell, number: u8) -> anyhow::Result<Stand> {
+    async fn start_proxy(&self, cell: &Cell, number: u8) -> anyhow::Result<RunningProxy> {
         let [own, beside] = self.cores;
-        let peer = self.present.iter().find(|peer| peer.kind == cell.peer).context("the proxy is not installed")?;
+        let peer = self.present.iter().find(|peer| peer.kind == cell.proxy).context("the proxy is not installed")?;
         let folder = Folder::create(false)?;
         let (backend, certificate, shape) = (self.backend.address, &self.certificate, &cell.shape);
         let setup = Setup { folder: &folder, backend, certificate, shape, number };
@@ -208,16 +209,24 @@ impl Bench {
         let (mut running, address) = started.with_context(|| format!("core {own}"))?;
         let plan = Arc::new(Plan::new(address, cell.shape)?);
         ready(&plan, &mut running).await?;
-        Ok(Stand { load: None, running, plan, address, folder, spent: Spent::default(), errors: Default::default() })
+        Ok(RunningProxy {
+            load: None,
+            running,
+            plan,
+            address,
+            folder,
+            spent: Totals::default(),
+            errors: Default::default(),
+        })
     }
 
-    fn moment(&self, peer: &Running, answers: u64) -> anyhow::Result<Moment> {
+    fn moment(&self, peer: &Running, answers: u64) -> anyhow::Result<Reading> {
         let (own, dials) = (run_ns_of_self()?, self.backend.connections());
-        Ok(Moment { at: Instant::now(), peer: run_ns(peer.pid())?, own, answers, dials })
+        Ok(Reading { at: Instant::now(), peer: run_ns(peer.pid())?, own, responses: answers, dials })
     }
 
     /// Measures CPU time over our own window and takes the rate from `h2load`, which inherits this thread's core.
-    async fn by_h2load(&self, stand: &mut Stand) -> anyhow::Result<()> {
+    async fn by_h2load(&self, stand: &mut RunningProxy) -> anyhow::Result<()> {
         let log = stand.folder.path("logs/h2load");
         let mut load = h2load::start(stand.address, WARM_UP, WINDOW + RUN_OUT, log)?;
         sleep(WARM_UP + RUN_OUT / 2).await;
@@ -228,33 +237,33 @@ impl Bench {
         let begun = Instant::now();
         while load.ended()?.is_none() {
             ensure!(begun.elapsed() < START, "h2load did not exit");
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         let (rate, failed) = h2load::parse(&load.output())?;
         #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count of requests")]
         let answers = (rate * (after.at - before.at).as_secs_f64()) as u64;
-        after.answers = answers;
+        after.responses = answers;
         stand.spent.add(&before, &after);
         stand.errors = (failed, format!("h2load reports {failed} failed requests"));
         Ok(())
     }
 }
 
-impl Spent {
-    fn add(&mut self, before: &Moment, after: &Moment) {
+impl Totals {
+    fn add(&mut self, before: &Reading, after: &Reading) {
         self.time += after.at - before.at;
         self.peer += after.peer.saturating_sub(before.peer);
         self.own += after.own.saturating_sub(before.own);
-        self.answers += after.answers.saturating_sub(before.answers);
+        self.responses += after.responses.saturating_sub(before.responses);
         self.dials += after.dials.saturating_sub(before.dials);
     }
 }
 
-impl Stand {
+impl RunningProxy {
     #[allow(clippy::cast_precision_loss, reason = "nanoseconds and requests of seconds")]
     fn sample(mut self, cell: &Cell) -> anyhow::Result<Sample> {
         self.running.is_alive()?;
-        let (Spent { time, peer, own, answers, dials }, errors) = (self.spent, self.errors);
+        let (Totals { time, peer, own, responses: answers, dials }, errors) = (self.spent, self.errors);
         ensure!(answers > 0, "{}: no response at all; {} errors: {}", cell.label, errors.0, errors.1);
         let (seconds, peer, own, answers) = (time.as_secs_f64(), peer as f64 / 1e9, own as f64 / 1e9, answers as f64);
         Ok(Sample {
@@ -272,12 +281,12 @@ impl Stand {
 /// Waits until a proxy serves the backend's response. Fails if the proxy exits.
 async fn ready(plan: &Plan, running: &mut Running) -> anyhow::Result<()> {
     let begun = Instant::now();
-    while let Err(error) = plan.ask().await {
+    while let Err(error) = plan.probe().await {
         running.is_alive()?;
         if begun.elapsed() > START {
             bail!("the proxy is not serving after {START:?}: {error:#}; its log:\n{}", running.output());
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

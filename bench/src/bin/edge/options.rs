@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Parser;
 use clap::builder::ArgPredicate;
 
-use crate::proxies::Kind;
+use crate::proxies::ProxyKind;
 use crate::scenario::Name;
 
 /// Rounds of a quick run.
@@ -25,7 +25,7 @@ pub struct Options {
     /// Proxies to compare meshgate with (with --baseline, the default is none).
     #[arg(long, value_delimiter = ',', value_enum, default_value = "nginx,haproxy,control")]
     #[arg(default_value_if("baseline", ArgPredicate::IsPresent, "meshgate"))]
-    pub peers: Vec<Kind>,
+    pub peers: Vec<ProxyKind>,
     /// Run a few rounds of the most important scenarios.
     #[arg(long)]
     quick: bool,
@@ -86,14 +86,14 @@ mod tests {
         assert_eq!((quick.rounds(), quick.scenarios()), (3, [Name::H1Small, Name::Tls].as_slice()));
         let named = Options::parse_from(["run", "--scenario", "h1-128,routes", "--rounds", "2", "--peers", "nginx"]);
         assert_eq!((named.rounds(), named.scenarios()), (2, [Name::H1Small, Name::Routes].as_slice()));
-        assert_eq!(named.peers, [Kind::Nginx]);
+        assert_eq!(named.peers, [ProxyKind::Nginx]);
         assert_eq!(Options::parse_from(["run"]).scenarios(), Name::ALL);
     }
 
     #[test]
     fn a_baseline_replaces_the_default_proxies() {
-        assert_eq!(Options::parse_from(["run"]).peers, [Kind::Nginx, Kind::Haproxy, Kind::Control]);
-        assert_eq!(Options::parse_from(["run", "--baseline", "old"]).peers, [Kind::Meshgate]);
-        assert_eq!(Options::parse_from(["run", "--baseline", "old", "--peers", "nginx"]).peers, [Kind::Nginx]);
+        assert_eq!(Options::parse_from(["run"]).peers, [ProxyKind::Nginx, ProxyKind::Haproxy, ProxyKind::Control]);
+        assert_eq!(Options::parse_from(["run", "--baseline", "old"]).peers, [ProxyKind::Meshgate]);
+        assert_eq!(Options::parse_from(["run", "--baseline", "old", "--peers", "nginx"]).peers, [ProxyKind::Nginx]);
     }
 }

@@ -16,14 +16,14 @@ use serde_json::json;
 use crate::load::host_name;
 use crate::manifests;
 use crate::options::Options;
-use crate::scenario::Shape;
+use crate::scenario::Workload;
 
 /// Port of meshgate's Gateway.
 const PORT: u16 = 18080;
 
 /// A proxy under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Kind {
+pub enum ProxyKind {
     /// meshgate, which is always measured.
     Meshgate,
     /// The second meshgate binary of `--baseline`.
@@ -37,39 +37,39 @@ pub enum Kind {
     Control,
 }
 
-impl Kind {
+impl ProxyKind {
     /// As on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
-            Kind::Meshgate => "meshgate",
-            Kind::Baseline => "baseline",
-            Kind::Nginx => "nginx",
-            Kind::Haproxy => "haproxy",
-            Kind::Control => "control",
+            ProxyKind::Meshgate => "meshgate",
+            ProxyKind::Baseline => "baseline",
+            ProxyKind::Nginx => "nginx",
+            ProxyKind::Haproxy => "haproxy",
+            ProxyKind::Control => "control",
         }
     }
 
     /// Whether the proxy can route by host.
     pub fn has_routes(self) -> bool {
-        self != Kind::Control
+        self != ProxyKind::Control
     }
 
     /// The command that installs or builds the proxy.
     fn how(self) -> &'static str {
         match self {
-            Kind::Meshgate | Kind::Baseline => "cargo build --profile dist -p meshgate-node",
-            Kind::Nginx => "apt-get install nginx (as root; its service may stay off)",
-            Kind::Haproxy => "apt-get install haproxy (as root; its service may stay off)",
-            Kind::Control => "cargo build --profile dist -p meshgate-bench",
+            ProxyKind::Meshgate | ProxyKind::Baseline => "cargo build --profile dist -p meshgate-node",
+            ProxyKind::Nginx => "apt-get install nginx (as root; its service may stay off)",
+            ProxyKind::Haproxy => "apt-get install haproxy (as root; its service may stay off)",
+            ProxyKind::Control => "cargo build --profile dist -p meshgate-bench",
         }
     }
 }
 
 /// An installed proxy.
 #[derive(Clone, Debug)]
-pub struct Present {
+pub struct InstalledProxy {
     /// Which proxy it is.
-    pub kind: Kind,
+    pub kind: ProxyKind,
     /// Its program.
     pub program: PathBuf,
 }
@@ -78,26 +78,26 @@ pub struct Present {
 ///
 /// # Errors
 /// The meshgate binary or the baseline is missing.
-pub fn find(options: &Options) -> anyhow::Result<(Vec<Present>, Vec<String>)> {
+pub fn find(options: &Options) -> anyhow::Result<(Vec<InstalledProxy>, Vec<String>)> {
     let beside = |name| std::env::current_exe().map(|own| own.with_file_name(name));
     let meshgate = match &options.meshgate {
         Some(path) => std::path::absolute(path)?,
         None => beside("meshgate")?,
     };
-    ensure!(meshgate.is_file(), "{} does not exist: {}", meshgate.display(), Kind::Meshgate.how());
-    let mut present = vec![Present { kind: Kind::Meshgate, program: meshgate }];
+    ensure!(meshgate.is_file(), "{} does not exist: {}", meshgate.display(), ProxyKind::Meshgate.how());
+    let mut present = vec![InstalledProxy { kind: ProxyKind::Meshgate, program: meshgate }];
     if let Some(path) = &options.baseline {
         ensure!(path.is_file(), "--baseline: {} is not a file", path.display());
-        present.push(Present { kind: Kind::Baseline, program: std::path::absolute(path)? });
+        present.push(InstalledProxy { kind: ProxyKind::Baseline, program: std::path::absolute(path)? });
     }
     let mut absent = Vec::new();
-    for kind in options.peers.iter().copied().filter(|kind| *kind != Kind::Meshgate) {
+    for kind in options.peers.iter().copied().filter(|kind| *kind != ProxyKind::Meshgate) {
         let program = match kind {
-            Kind::Control => Some(beside("control")?).filter(|path| path.is_file()),
+            ProxyKind::Control => Some(beside("control")?).filter(|path| path.is_file()),
             _ => in_path(kind.as_str()),
         };
         match program {
-            Some(program) => present.push(Present { kind, program }),
+            Some(program) => present.push(InstalledProxy { kind, program }),
             None => absent.push(format!("skipping {}, which is not installed: {}", kind.as_str(), kind.how())),
         }
     }
@@ -112,13 +112,13 @@ fn in_path(name: &str) -> Option<PathBuf> {
 }
 
 /// Returns the version line of each proxy.
-pub fn versions(present: &[Present]) -> Vec<String> {
-    let version = |peer: &Present| {
+pub fn versions(present: &[InstalledProxy]) -> Vec<String> {
+    let version = |peer: &InstalledProxy| {
         let flag = match peer.kind {
-            Kind::Nginx | Kind::Haproxy => "-v",
-            Kind::Meshgate => "--version",
-            Kind::Baseline => return format!("baseline {}", peer.program.display()),
-            Kind::Control => return "control (hyper)".to_owned(),
+            ProxyKind::Nginx | ProxyKind::Haproxy => "-v",
+            ProxyKind::Meshgate => "--version",
+            ProxyKind::Baseline => return format!("baseline {}", peer.program.display()),
+            ProxyKind::Control => return "control (hyper)".to_owned(),
         };
         let output = Command::new(&peer.program).arg(flag).stdin(Stdio::null()).output();
         let text = output.map(|output| [output.stdout, output.stderr].concat()).unwrap_or_default();
@@ -138,7 +138,7 @@ pub struct Setup<'a> {
     /// The certificate that it presents.
     pub certificate: &'a Certificate,
     /// The workload.
-    pub shape: &'a Shape,
+    pub shape: &'a Workload,
     /// Number of meshgate's node.
     pub number: u8,
 }
@@ -154,20 +154,24 @@ impl Setup<'_> {
     ///
     /// # Errors
     /// It can't be started.
-    pub fn start(&self, peer: &Present) -> anyhow::Result<(Running, SocketAddr)> {
+    pub fn start(&self, peer: &InstalledProxy) -> anyhow::Result<(Running, SocketAddr)> {
         let address = match peer.kind {
-            Kind::Meshgate | Kind::Baseline => SocketAddr::from((Ipv4Addr::new(127, self.number, 1, 1), PORT)),
+            ProxyKind::Meshgate | ProxyKind::Baseline => {
+                SocketAddr::from((Ipv4Addr::new(127, self.number, 1, 1), PORT))
+            }
             _ => free_port()?,
         };
-        let mut command = dying_with_us(&peer.program);
+        let mut command = with_parent_death_signal(&peer.program);
         match peer.kind {
-            Kind::Meshgate | Kind::Baseline => command.args(["run", "--with-parent", "--config"]).arg(self.meshgate()?),
-            Kind::Nginx => {
+            ProxyKind::Meshgate | ProxyKind::Baseline => {
+                command.args(["run", "--with-parent", "--config"]).arg(self.meshgate()?)
+            }
+            ProxyKind::Nginx => {
                 let (config, folder) = (self.nginx(address)?, self.folder.path(""));
                 command.arg("-p").arg(folder).arg("-e").arg(self.folder.path("logs/errors")).arg("-c").arg(config)
             }
-            Kind::Haproxy => command.args(["-db", "-f"]).arg(self.haproxy(address)?),
-            Kind::Control => {
+            ProxyKind::Haproxy => command.args(["-db", "-f"]).arg(self.haproxy(address)?),
+            ProxyKind::Control => {
                 command.args([format!("--listen={address}"), format!("--backend={}", self.backend)]);
                 command.arg(format!("--threads={}", self.shape.threads));
                 command.arg(if self.shape.one_acceptor { "--accept=one" } else { "--accept=each" });
@@ -267,7 +271,7 @@ fn free_port() -> anyhow::Result<SocketAddr> {
 }
 
 /// Wraps a program in `setpriv`, if installed, so that the kernel terminates it when this process dies.
-fn dying_with_us(program: &Path) -> Command {
+fn with_parent_death_signal(program: &Path) -> Command {
     match in_path("setpriv") {
         Some(setpriv) => {
             let mut command = Command::new(setpriv);

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::measure::Sample;
 use crate::options::Options;
-use crate::scenario::{Compared, Scenario};
+use crate::scenario::{Comparison, Scenario};
 
 /// The samples of all scenarios so far.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl Measured {
     }
 
     /// The spread of the paired ratios: one cell's CPU time divided by the other's in the same round.
-    fn ratios(&self, compared: &Compared) -> Option<Spread> {
+    fn ratios(&self, compared: &Comparison) -> Option<Spread> {
         let (cell, base) = (self.samples.get(compared.cell)?, self.samples.get(compared.base)?);
         Spread::of(cell.iter().zip(base).map(|(cell, base)| cell.us / base.us))
     }
@@ -81,7 +81,7 @@ impl Measured {
         Some(format!("| {label} | {us} | {rate} | {resident:.0} | {busy:.0} % | {dials:.1} | {load:.0} %{limited} |"))
     }
 
-    fn comparison(&self, compared: &Compared) -> Option<String> {
+    fn comparison(&self, compared: &Comparison) -> Option<String> {
         let label = |index: usize| Some(&self.scenario.cells.get(index)?.label);
         let ratios = self.ratios(compared)?;
         let verdict = match compared.bar {
@@ -112,7 +112,7 @@ impl Measured {
             let label = self.scenario.cells.get(index).map(|cell| cell.label.as_str());
             json!({"cell": label, "samples": samples.iter().map(Sample::json).collect::<Vec<_>>()})
         };
-        let compared = |compared: &Compared| {
+        let compared = |compared: &Comparison| {
             let label = |index: usize| self.scenario.cells.get(index).map(|cell| cell.label.as_str());
             let ratios = self.ratios(compared);
             let spread = ratios.map(|spread| json!({"median": spread.median, "min": spread.min, "max": spread.max}));
@@ -197,7 +197,7 @@ impl Results {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proxies::Kind;
+    use crate::proxies::ProxyKind;
     use crate::scenario::Name;
 
     fn measured(us: &[(f64, f64)]) -> Measured {
@@ -210,7 +210,7 @@ mod tests {
             dials: 0.0,
             errors: (0, String::new()),
         };
-        let scenario = Scenario::new(Name::H1Small, &[Kind::Meshgate, Kind::Nginx]).unwrap();
+        let scenario = Scenario::new(Name::H1Small, &[ProxyKind::Meshgate, ProxyKind::Nginx]).unwrap();
         let samples =
             vec![us.iter().map(|(own, _)| sample(*own)).collect(), us.iter().map(|(_, base)| sample(*base)).collect()];
         Measured { scenario, samples }

@@ -2,7 +2,7 @@
 
 use clap::ValueEnum;
 
-use crate::proxies::Kind;
+use crate::proxies::ProxyKind;
 
 /// Hosts of the two sizes of scenario `routes`.
 const FEW_HOSTS: u32 = 10;
@@ -53,7 +53,7 @@ impl Name {
 
 /// How the load is generated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asks {
+pub enum Generator {
     /// The built-in clients, on keep-alive connections.
     KeepAlive,
     /// The built-in clients, with a new connection (and TLS handshake, if any) for each request.
@@ -64,9 +64,9 @@ pub enum Asks {
 
 /// A proxy's configuration and the load that it receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shape {
+pub struct Workload {
     /// The load generator.
-    pub asks: Asks,
+    pub generator: Generator,
     /// Whether the proxy terminates TLS.
     pub tls: bool,
     /// Size of the response body in bytes.
@@ -85,14 +85,14 @@ pub struct Cell {
     /// In the table's first column.
     pub label: String,
     /// The proxy.
-    pub peer: Kind,
+    pub proxy: ProxyKind,
     /// Its workload.
-    pub shape: Shape,
+    pub shape: Workload,
 }
 
 /// Two cells whose CPU time per request is compared within each round.
 #[derive(Clone, Copy, Debug)]
-pub struct Compared {
+pub struct Comparison {
     /// Index of the numerator's cell.
     pub cell: usize,
     /// Index of the denominator's cell.
@@ -109,7 +109,7 @@ pub struct Scenario {
     /// The cells measured in each round.
     pub cells: Vec<Cell>,
     /// The comparisons to report.
-    pub compared: Vec<Compared>,
+    pub compared: Vec<Comparison>,
     /// A caveat printed below the table.
     pub note: &'static str,
 }
@@ -119,7 +119,7 @@ impl Scenario {
     ///
     /// # Errors
     /// Returns the reason why the scenario must be skipped.
-    pub fn new(name: Name, peers: &[Kind]) -> Result<Scenario, &'static str> {
+    pub fn new(name: Name, peers: &[ProxyKind]) -> Result<Scenario, &'static str> {
         let mut scenario = Scenario::named(name, peers)?;
         scenario.compare_with_baseline();
         Ok(scenario)
@@ -127,67 +127,84 @@ impl Scenario {
 
     /// Compares each meshgate cell with the baseline's cell of the same workload, if there is one.
     fn compare_with_baseline(&mut self) {
-        for (cell, own) in self.cells.iter().enumerate().filter(|(_, cell)| cell.peer == Kind::Meshgate) {
-            let base = self.cells.iter().position(|other| other.peer == Kind::Baseline && other.shape == own.shape);
-            self.compared.extend(base.map(|base| Compared { cell, base, bar: None }));
+        for (cell, own) in self.cells.iter().enumerate().filter(|(_, cell)| cell.proxy == ProxyKind::Meshgate) {
+            let base =
+                self.cells.iter().position(|other| other.proxy == ProxyKind::Baseline && other.shape == own.shape);
+            self.compared.extend(base.map(|base| Comparison { cell, base, bar: None }));
         }
     }
 
-    fn named(name: Name, peers: &[Kind]) -> Result<Scenario, &'static str> {
-        let plain = Shape { asks: Asks::KeepAlive, tls: false, body: 128, threads: 1, hosts: 0, one_acceptor: false };
-        let tls = Shape { tls: true, ..plain };
+    fn named(name: Name, peers: &[ProxyKind]) -> Result<Scenario, &'static str> {
+        let plain = Workload {
+            generator: Generator::KeepAlive,
+            tls: false,
+            body: 128,
+            threads: 1,
+            hosts: 0,
+            one_acceptor: false,
+        };
+        let tls = Workload { tls: true, ..plain };
         let against = |shape, judge, bar| Ok(Scenario::against(name, shape, peers, judge, bar));
         match name {
-            Name::H1Small => against(plain, Kind::Nginx, Some(1.25)),
-            Name::H1Large => against(Shape { body: 10 * 1024, ..plain }, Kind::Nginx, Some(1.25)),
-            Name::Tls => against(tls, Kind::Nginx, Some(1.1)),
+            Name::H1Small => against(plain, ProxyKind::Nginx, Some(1.25)),
+            Name::H1Large => against(Workload { body: 10 * 1024, ..plain }, ProxyKind::Nginx, Some(1.25)),
+            Name::Tls => against(tls, ProxyKind::Nginx, Some(1.1)),
             Name::Hs => {
-                let mut scenario =
-                    Scenario::against(name, Shape { asks: Asks::Handshakes, ..tls }, peers, Kind::Nginx, None);
+                let mut scenario = Scenario::against(
+                    name,
+                    Workload { generator: Generator::Handshakes, ..tls },
+                    peers,
+                    ProxyKind::Nginx,
+                    None,
+                );
                 scenario.note = "the clients' handshakes limit the rate, so CPU time includes some idle wake-ups";
                 Ok(scenario)
             }
-            Name::H2 if !crate::h2load::is_there() => Err("no h2load: apt-get install nghttp2-client (as root)"),
-            Name::H2 => against(Shape { asks: Asks::H2Load, ..tls }, Kind::Haproxy, Some(1.4)),
+            Name::H2 if !crate::h2load::is_installed() => Err("no h2load: apt-get install nghttp2-client (as root)"),
+            Name::H2 => against(Workload { generator: Generator::H2Load, ..tls }, ProxyKind::Haproxy, Some(1.4)),
             Name::Routes => Ok(Scenario::routes(plain, peers)),
             Name::Threads => Ok(Scenario::threads(plain, peers)),
-            Name::Accept if !peers.contains(&Kind::Control) => Err("it needs the bare proxy: add control to --peers"),
+            Name::Accept if !peers.contains(&ProxyKind::Control) => {
+                Err("it needs the bare proxy: add control to --peers")
+            }
             Name::Accept => Ok(Scenario::accept(plain)),
         }
     }
 
     /// Runs all proxies under one workload and compares each with the proxy `judge`.
-    fn against(name: Name, shape: Shape, peers: &[Kind], judge: Kind, bar: Option<f64>) -> Scenario {
-        let cell = |peer: &Kind| Cell { label: peer.as_str().to_owned(), peer: *peer, shape };
+    fn against(name: Name, shape: Workload, peers: &[ProxyKind], judge: ProxyKind, bar: Option<f64>) -> Scenario {
+        let cell = |peer: &ProxyKind| Cell { label: peer.as_str().to_owned(), proxy: *peer, shape };
         let cells: Vec<Cell> = peers.iter().map(cell).collect();
         let base = peers.iter().position(|peer| *peer == judge);
         let compared = base.map_or(Vec::new(), |base| {
             let others = (0..cells.len()).filter(|index| *index != base);
-            others.map(|cell| Compared { cell, base, bar: bar.filter(|_| peers[cell] == Kind::Meshgate) }).collect()
+            others
+                .map(|cell| Comparison { cell, base, bar: bar.filter(|_| peers[cell] == ProxyKind::Meshgate) })
+                .collect()
         });
         Scenario { name, cells, compared, note: "" }
     }
 
-    fn routes(shape: Shape, peers: &[Kind]) -> Scenario {
+    fn routes(shape: Workload, peers: &[ProxyKind]) -> Scenario {
         let (mut cells, mut compared) = (Vec::new(), Vec::new());
         for peer in peers.iter().filter(|peer| peer.has_routes()) {
             for hosts in [FEW_HOSTS, MANY_HOSTS] {
                 let label = format!("{} {hosts}", peer.as_str());
-                cells.push(Cell { label, peer: *peer, shape: Shape { hosts, ..shape } });
+                cells.push(Cell { label, proxy: *peer, shape: Workload { hosts, ..shape } });
             }
-            compared.push(Compared { cell: cells.len() - 1, base: cells.len() - 2, bar: None });
+            compared.push(Comparison { cell: cells.len() - 1, base: cells.len() - 2, bar: None });
         }
         Scenario { name: Name::Routes, cells, compared, note: "" }
     }
 
-    fn threads(shape: Shape, peers: &[Kind]) -> Scenario {
+    fn threads(shape: Workload, peers: &[ProxyKind]) -> Scenario {
         let (mut cells, mut compared) = (Vec::new(), Vec::new());
-        for peer in peers.iter().filter(|peer| matches!(peer, Kind::Meshgate | Kind::Baseline)) {
+        for peer in peers.iter().filter(|peer| matches!(peer, ProxyKind::Meshgate | ProxyKind::Baseline)) {
             for threads in [1, 2] {
                 let label = format!("{} x{threads}", peer.as_str());
-                cells.push(Cell { label, peer: *peer, shape: Shape { threads, ..shape } });
+                cells.push(Cell { label, proxy: *peer, shape: Workload { threads, ..shape } });
             }
-            compared.push(Compared { cell: cells.len() - 1, base: cells.len() - 2, bar: None });
+            compared.push(Comparison { cell: cells.len() - 1, base: cells.len() - 2, bar: None });
         }
         let note = "the second thread shares its core with the load generator and the backend, \
                 so compare CPU per request, not req/s";
@@ -196,19 +213,19 @@ impl Scenario {
 
     /// Uses the bare proxy, because meshgate has no such option: its single acceptor is part of how it closes and hands
     /// over sockets.
-    fn accept(shape: Shape) -> Scenario {
+    fn accept(shape: Workload) -> Scenario {
         let cell = |one_acceptor, asks, label: &str| Cell {
             label: label.to_owned(),
-            peer: Kind::Control,
-            shape: Shape { threads: 2, one_acceptor, asks, ..shape },
+            proxy: ProxyKind::Control,
+            shape: Workload { threads: 2, one_acceptor, generator: asks, ..shape },
         };
         let cells = vec![
-            cell(false, Asks::Handshakes, "socket per thread, connection per request"),
-            cell(true, Asks::Handshakes, "one acceptor, connection per request"),
-            cell(false, Asks::KeepAlive, "socket per thread, keep-alive"),
-            cell(true, Asks::KeepAlive, "one acceptor, keep-alive"),
+            cell(false, Generator::Handshakes, "socket per thread, connection per request"),
+            cell(true, Generator::Handshakes, "one acceptor, connection per request"),
+            cell(false, Generator::KeepAlive, "socket per thread, keep-alive"),
+            cell(true, Generator::KeepAlive, "one acceptor, keep-alive"),
         ];
-        let compared = [1, 3].map(|cell| Compared { cell, base: cell - 1, bar: None }).to_vec();
+        let compared = [1, 3].map(|cell| Comparison { cell, base: cell - 1, bar: None }).to_vec();
         Scenario { name: Name::Accept, cells, compared, note: "" }
     }
 }
@@ -219,8 +236,8 @@ mod tests {
 
     #[test]
     fn thresholds_apply_to_meshgate_against_an_installed_proxy() {
-        let all = [Kind::Meshgate, Kind::Nginx, Kind::Haproxy, Kind::Control];
-        let bars = |name, peers: &[Kind]| -> Vec<(String, String, f64)> {
+        let all = [ProxyKind::Meshgate, ProxyKind::Nginx, ProxyKind::Haproxy, ProxyKind::Control];
+        let bars = |name, peers: &[ProxyKind]| -> Vec<(String, String, f64)> {
             let scenario = Scenario::new(name, peers).unwrap();
             let label = |index: usize| scenario.cells[index].label.clone();
             let barred = scenario.compared.iter().filter_map(|one| Some((label(one.cell), label(one.base), one.bar?)));
@@ -237,7 +254,8 @@ mod tests {
     #[test]
     fn a_baseline_is_paired_with_meshgate_under_the_same_workload() {
         let pairs = |name| -> Vec<String> {
-            let Scenario { cells, compared, .. } = Scenario::new(name, &[Kind::Meshgate, Kind::Baseline]).unwrap();
+            let Scenario { cells, compared, .. } =
+                Scenario::new(name, &[ProxyKind::Meshgate, ProxyKind::Baseline]).unwrap();
             compared.iter().map(|one| format!("{} / {}", cells[one.cell].label, cells[one.base].label)).collect()
         };
         assert_eq!(pairs(Name::Tls), ["meshgate / baseline"]);

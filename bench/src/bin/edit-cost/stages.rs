@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use anyhow::{Context, anyhow};
 use meshgate_api::{Batch, Directory};
-use meshgate_control::status_store::{Book, Entry};
+use meshgate_control::status_store::{PassRecord, StatusStore};
 use meshgate_core::compile::{Allocations, Compiled, Compiler, Settings};
-use meshgate_core::snapshot::{Head, HeadId};
+use meshgate_core::snapshot::{SnapshotHeader, SnapshotId};
 use meshgate_core::table::{Change, Table};
 use meshgate_identity::{EpochSigner, LeaderKey, MeshVerifier, RunDir};
 use meshgate_proto::replication as pb;
@@ -30,8 +30,8 @@ struct Bench {
     verifier: MeshVerifier,
     source: Directory,
     compiler: Compiler,
-    book: Book,
-    head: HeadId,
+    book: StatusStore,
+    head: SnapshotId,
     leader: Snapshot,
     peer: Snapshot,
     table: Table,
@@ -56,8 +56,8 @@ pub fn measure(folder: &Path, size: Size, edits: u32) -> anyhow::Result<Stages> 
         run,
         source: Directory::open(&manifests)?,
         compiler: Compiler::new(Settings::default(), Allocations::new()),
-        book: Book::default(),
-        head: HeadId::default(),
+        book: StatusStore::default(),
+        head: SnapshotId::default(),
         leader: Snapshot::default(),
         peer: Snapshot::default(),
         table: Table::default(),
@@ -87,8 +87,8 @@ impl Bench {
         let (Compiled { resources, findings, statuses }, compile) = cpu::of(|| self.compiler.apply(batch.changes));
         anyhow::ensure!(!resources.is_empty(), "an edit changed nothing");
         let base = self.head;
-        self.head = HeadId { epoch: 1, rev: base.rev + 1 };
-        let entry = Entry {
+        self.head = SnapshotId { epoch: 1, rev: base.rev + 1 };
+        let entry = PassRecord {
             head: self.head,
             read_at: Instant::now(),
             unpublished: None,
@@ -111,7 +111,8 @@ impl Bench {
         });
         self.leader = snapshot;
         let (routes_root, endpoints_root) = self.leader.roots();
-        let head = Head { mesh_id: self.run.mesh_id().to_owned(), id: self.head, routes_root, endpoints_root };
+        let head =
+            SnapshotHeader { mesh_id: self.run.mesh_id().to_owned(), id: self.head, routes_root, endpoints_root };
         let (signed, signing) = cpu::of(|| sign(&head, &self.signer));
         let commit = Commit { head: signed?, base, changes };
         let (bytes, encoding) = cpu::of(|| commit.to_proto().encode_to_vec());

@@ -14,7 +14,7 @@ use meshgate_control::elect::Term;
 use meshgate_control::source::SourceConfig;
 use meshgate_control::{ReconcileConfig, ReplicaView};
 use meshgate_core::compile::Settings;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{EpochSigner, InstanceId, KeyStore, LeaderKey, MeshVerifier, NodeName, RunDir};
 use meshgate_proto::replication as pb;
 use meshgate_replica::replicate::{
@@ -32,13 +32,13 @@ use crate::manifests::{self, Size};
 /// Time allowed for the background work that an edit triggers.
 const SETTLE: Duration = Duration::from_millis(15);
 /// Timeout for a commit, including the first.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// A term that outlasts the measurement.
 const TERM: Duration = Duration::from_secs(3600);
 
 /// A stand-in for the leader's replica that applies every published commit.
 #[derive(Default)]
-struct Published(Mutex<(HeadId, Snapshot)>);
+struct Published(Mutex<(SnapshotId, Snapshot)>);
 
 impl Published {
     fn take(&self, commit: &Commit) {
@@ -48,30 +48,30 @@ impl Published {
 }
 
 impl ReplicaView for Published {
-    fn held(&self) -> (HeadId, Snapshot) {
+    fn held(&self) -> (SnapshotId, Snapshot) {
         self.0.lock().clone()
     }
 
-    fn head(&self) -> HeadId {
+    fn head(&self) -> SnapshotId {
         self.0.lock().0
     }
 
-    fn newest(&self) -> HeadId {
+    fn newest(&self) -> SnapshotId {
         self.head()
     }
 }
 
 /// A stub for the dependencies of a replica that has no other peers.
-struct Alone;
+struct NoPeers;
 
-impl Dialer for Alone {
+impl Dialer for NoPeers {
     fn dial(&self, _: &NodeName, _: std::net::SocketAddr) -> BoxFuture<'static, std::io::Result<BoxedIo>> {
         Box::pin(async { Err(std::io::ErrorKind::NotConnected.into()) })
     }
 }
 
 #[async_trait]
-impl KeyEnsurer for Alone {
+impl KeyEnsurer for NoPeers {
     async fn ensure(&self, hashes: &[[u8; 32]], _: Option<&NodeName>) -> Vec<[u8; 32]> {
         hashes.to_vec()
     }
@@ -79,13 +79,13 @@ impl KeyEnsurer for Alone {
     fn release(&self, _: &BTreeSet<[u8; 32]>) {}
 }
 
-impl KeyLookup for Alone {
+impl KeyLookup for NoPeers {
     fn lookup(&self, _: &NodeName, _: &[u8; 32]) -> Option<Bytes> {
         None
     }
 }
 
-impl ForwardHandler for Alone {
+impl ForwardHandler for NoPeers {
     fn forward(&self, _: &NodeName, _: &str, _: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
         Box::pin(async { Err(ForwardError::Unavailable("alone".to_owned())) })
     }
@@ -126,7 +126,7 @@ pub async fn leader(folder: &Path, size: Size, edits: u32) -> anyhow::Result<(Li
     let (handle, running) = meshgate_control::start(config, receiver, drain.clone());
     let running = tokio::spawn(running);
     let mut next = async || {
-        let commit: Commit = tokio::time::timeout(PATIENCE, made.recv()).await?.context("the session ended")?;
+        let commit: Commit = tokio::time::timeout(TIMEOUT, made.recv()).await?.context("the session ended")?;
         published.take(&commit);
         anyhow::Ok(Bytes::from(commit.to_proto().encode_to_vec()))
     };
@@ -156,7 +156,7 @@ pub async fn leader(folder: &Path, size: Size, edits: u32) -> anyhow::Result<(Li
 /// A commit is refused.
 pub async fn peer(folder: &Path, commits: &[Bytes]) -> anyhow::Result<Line> {
     let run = RunDir::open(folder.join("run"))?;
-    let alone = Arc::new(Alone);
+    let alone = Arc::new(NoPeers);
     let config = ReplicaConfig {
         node: "n0".into(),
         place: Default::default(),
@@ -183,7 +183,7 @@ pub async fn peer(folder: &Path, commits: &[Bytes]) -> anyhow::Result<Line> {
             handles.commits.send(commit).await?;
             let there =
                 handles.applied.wait_for(|applied| applied.as_ref().is_some_and(|applied| applied.id() == head));
-            tokio::time::timeout(PATIENCE, there).await??;
+            tokio::time::timeout(TIMEOUT, there).await??;
             anyhow::Ok(())
         };
         let ((), time) = cost(false, apply).await?;

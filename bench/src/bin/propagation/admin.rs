@@ -8,7 +8,7 @@ use meshgate_proto::admin::admin_client::AdminClient;
 use meshgate_proto::admin::{GetStatusRequest, GetStatusResponse, WaitRequest, WaitResponse};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::fleet::{Does, Fleet, Node};
+use crate::fleet::{Fleet, Node, PeerRoles};
 use crate::manifests::{NAMESPACE, PORT, PROBE};
 
 /// Timeout of a call.
@@ -18,7 +18,7 @@ const WAIT: Duration = Duration::from_secs(5);
 /// Timeout for the peers to load all manifests and converge.
 const START: Duration = Duration::from_secs(180);
 /// Poll interval during startup.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The admin API of one peer.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ impl Admin {
 
     /// Whether the peer carries traffic.
     pub fn serves(&self) -> bool {
-        self.node.does != Does::Leads
+        self.node.does != PeerRoles::Leads
     }
 
     /// Returns the peer's status.
@@ -85,7 +85,7 @@ pub async fn all_live(admins: &[Admin], fleet: &mut Fleet) -> anyhow::Result<Vec
             Err(error) => error,
         };
         ensure!(Instant::now() < deadline, "not ready within {START:?}: {why:#}");
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -20,7 +20,7 @@ const THREADS: usize = 2;
 
 /// A peer's roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Does {
+pub enum PeerRoles {
     /// Reconciler and gateway.
     Both,
     /// Reconciler only.
@@ -35,16 +35,16 @@ pub struct Node {
     /// Number n: its base address is 127.n.0.1.
     pub number: u8,
     /// Its roles.
-    pub does: Does,
+    pub does: PeerRoles,
 }
 
 impl Node {
     /// The nodes that the options describe.
     pub fn all(options: &Options) -> Vec<Node> {
         let does = |index| match (options.separate, index) {
-            (false, _) => Does::Both,
-            (true, 0) => Does::Leads,
-            (true, _) => Does::Serves,
+            (false, _) => PeerRoles::Both,
+            (true, 0) => PeerRoles::Leads,
+            (true, _) => PeerRoles::Serves,
         };
         (0..options.peers).map(|index| Node { number: options.first_number + index, does: does(index) }).collect()
     }
@@ -112,9 +112,9 @@ impl Drop for Fleet {
 fn configuration(folder: &Folder, node: Node, nodes: &[Node]) -> String {
     let seeds: Vec<u8> = nodes.iter().map(|other| other.number).filter(|number| *number != node.number).collect();
     let roles = match node.does {
-        Does::Both => json!(["gateway", "reconciler"]),
-        Does::Leads => json!(["reconciler"]),
-        Does::Serves => json!(["gateway"]),
+        PeerRoles::Both => json!(["gateway", "reconciler"]),
+        PeerRoles::Leads => json!(["reconciler"]),
+        PeerRoles::Serves => json!(["gateway"]),
     };
     json!({
         "node": node.name(),

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::fleet::{Does, Node};
+use crate::fleet::{Node, PeerRoles};
 use crate::options::Options;
 use meshgate_bench::folder::Folder;
 
@@ -35,7 +35,7 @@ pub fn write(folder: &Folder, nodes: &[Node], routes: u32, options: &Options) ->
     for index in 0..routes.saturating_sub(1) {
         folder.put(&route_file(index), &route(index, index % services, 0))?;
     }
-    let serving: Vec<&Node> = nodes.iter().filter(|node| node.does != Does::Leads).collect();
+    let serving: Vec<&Node> = nodes.iter().filter(|node| node.does != PeerRoles::Leads).collect();
     let endpoints = options.endpoints.map_or(serving.len(), |endpoints| endpoints as usize);
     for index in 0..services {
         folder.put(&format!("service-{index:05}.yaml"), &service(index, &serving, endpoints))?;

@@ -9,7 +9,7 @@ use crate::admin::{Admin, all_live, listener};
 use crate::fleet::{Fleet, Node};
 use crate::manifests::{self, PROBE_FILE, probe};
 use crate::options::Options;
-use crate::poll::{Poller, Seen};
+use crate::poll::{PollResult, Poller};
 use crate::statistics::Samples;
 use meshgate_bench::folder::Folder;
 use meshgate_bench::process::{cpu_ms, resident_mib};
@@ -148,7 +148,7 @@ impl Bench<'_> {
         tokio::time::sleep(Duration::from_millis(self.random.between(self.pause.0, self.pause.1))).await;
     }
 
-    async fn seen(&mut self) -> anyhow::Result<Vec<Seen>> {
+    async fn seen(&mut self) -> anyhow::Result<Vec<PollResult>> {
         let mut all = Vec::new();
         for poller in &mut self.pollers {
             all.push(poller.seen().await?);

@@ -17,13 +17,13 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for an edit to go live.
 const GIVE_UP: Duration = Duration::from_secs(10);
 /// Maximum size of a response.
-const MAX_ANSWER: usize = 8192;
+const MAX_RESPONSE: usize = 8192;
 /// Capacity of the channels to and from the thread.
 const QUEUE: usize = 1;
 
 /// The result of polling for one edit.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct PollResult {
     /// When the expected response arrived.
     pub at: Instant,
     /// Requests made.
@@ -38,7 +38,7 @@ pub struct Seen {
 #[derive(Debug)]
 pub struct Poller {
     orders: SyncSender<u64>,
-    seen: mpsc::Receiver<Seen>,
+    seen: mpsc::Receiver<PollResult>,
 }
 
 impl Poller {
@@ -67,12 +67,12 @@ impl Poller {
     ///
     /// # Errors
     /// The thread is gone.
-    pub async fn seen(&mut self) -> anyhow::Result<Seen> {
+    pub async fn seen(&mut self) -> anyhow::Result<PollResult> {
         self.seen.recv().await.context("a polling thread ended")
     }
 }
 
-fn run(mut client: Client, pause: Duration, orders: &Receiver<u64>, seen: &mpsc::Sender<Seen>) {
+fn run(mut client: Client, pause: Duration, orders: &Receiver<u64>, seen: &mpsc::Sender<PollResult>) {
     while let Ok(counter) = orders.recv() {
         if seen.blocking_send(client.follow(counter, pause)).is_err() {
             return;
@@ -89,9 +89,9 @@ struct Client {
 }
 
 impl Client {
-    fn follow(&mut self, counter: u64, pause: Duration) -> Seen {
+    fn follow(&mut self, counter: u64, pause: Duration) -> PollResult {
         let begun = Instant::now();
-        let mut seen = Seen { at: begun, requests: 0, faults: Vec::new(), gave_up: false };
+        let mut seen = PollResult { at: begun, requests: 0, faults: Vec::new(), gave_up: false };
         loop {
             let answer = self.ask();
             seen.at = Instant::now();
@@ -128,9 +128,9 @@ impl Client {
         };
         let request = format!("GET / HTTP/1.1\r\nHost: {PROBE_HOST}\r\n\r\n");
         stream.write_all(request.as_bytes()).context("cannot send")?;
-        let (mut buffer, mut filled) = ([0; MAX_ANSWER], 0);
+        let (mut buffer, mut filled) = ([0; MAX_RESPONSE], 0);
         loop {
-            ensure!(filled < MAX_ANSWER, "the response exceeds {MAX_ANSWER} bytes");
+            ensure!(filled < MAX_RESPONSE, "the response exceeds {MAX_RESPONSE} bytes");
             let read = stream.read(&mut buffer[filled..]).context("cannot read the response")?;
             ensure!(read > 0, "the connection was closed");
             filled += read;

@@ -8,7 +8,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
-use meshgate_tunnel::{Connected, Host, Hosted, StreamHeader};
+use meshgate_tunnel::{Connected, InboundConnector, PodConnection, StreamHeader};
 
 /// Size of the large response, and of its chunks.
 const BULK: (usize, usize) = (256 << 20, 64 << 10);
@@ -17,13 +17,13 @@ const BULK: (usize, usize) = (256 << 20, 64 << 10);
 #[derive(Clone, Copy)]
 pub struct Echo;
 
-impl Host for Echo {
-    fn connect(&self, _: &NodeName, _: StreamHeader) -> Connected<Box<dyn Hosted>> {
-        async { Ok((Box::new(Echo) as Box<dyn Hosted>).into()) }.boxed()
+impl InboundConnector for Echo {
+    fn connect(&self, _: &NodeName, _: StreamHeader) -> Connected<Box<dyn PodConnection>> {
+        async { Ok((Box::new(Echo) as Box<dyn PodConnection>).into()) }.boxed()
     }
 }
 
-impl Hosted for Echo {
+impl PodConnection for Echo {
     fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>> {
         async move {
             if request.uri().path() == "/echo" {

@@ -13,7 +13,7 @@ use clap::Parser;
 use futures_util::future::try_join_all;
 use meshgate_bench::process;
 
-use transport::{Nodes, Way};
+use transport::{Nodes, Transport};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -59,7 +59,7 @@ fn main() -> anyhow::Result<ExitCode> {
 async fn run(options: &Options) -> anyhow::Result<ExitCode> {
     println!("{}", process::machine());
     let nodes = Nodes::start().await?;
-    let ways = nodes.ways().await?;
+    let ways = nodes.transports().await?;
     let mut rounds: Vec<Vec<Round>> = vec![Vec::new(); ways.len()];
     for number in 0..options.rounds {
         let mut order: Vec<usize> = (0..ways.len()).collect();
@@ -105,7 +105,7 @@ async fn run(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 /// Prints the p99 latency of 999 streams, with and without one more stream whose reader has stalled.
-async fn beside_a_stalled_reader(nodes: &Nodes, tunnel: &Way, options: &Options) -> anyhow::Result<()> {
+async fn beside_a_stalled_reader(nodes: &Nodes, tunnel: &Transport, options: &Options) -> anyhow::Result<()> {
     const OTHERS: usize = 999;
     let (limit, body) = (Duration::from_secs_f64(options.seconds), Bytes::from(vec![7; 1024]));
     requests(tunnel, OTHERS, limit, &body).await?;
@@ -126,7 +126,7 @@ async fn beside_a_stalled_reader(nodes: &Nodes, tunnel: &Way, options: &Options)
     Ok(())
 }
 
-async fn round(way: &Way, options: &Options) -> anyhow::Result<Round> {
+async fn round(way: &Transport, options: &Options) -> anyhow::Result<Round> {
     let limit = Duration::from_secs_f64(options.seconds);
     let body = Bytes::from(vec![7; 1024]);
     // Warm up, which also opens the connections.
@@ -139,7 +139,7 @@ async fn round(way: &Way, options: &Options) -> anyhow::Result<Round> {
     let before = process::run_ns(std::process::id())?;
     let (begun, mut bytes) = (Instant::now(), 0);
     while begun.elapsed() < limit {
-        bytes += way.ask("/bulk", Bytes::new()).await?;
+        bytes += way.request("/bulk", Bytes::new()).await?;
     }
     let (spent_in_bulk, took_in_bulk) = (process::run_ns(std::process::id())? - before, begun.elapsed());
     #[allow(clippy::cast_precision_loss, reason = "counts of a benchmark")]
@@ -153,13 +153,13 @@ async fn round(way: &Way, options: &Options) -> anyhow::Result<Round> {
 }
 
 /// Sends requests on `streams` concurrent streams for `limit`. Returns each request's latency.
-async fn requests(way: &Way, streams: usize, limit: Duration, body: &Bytes) -> anyhow::Result<Vec<Duration>> {
+async fn requests(way: &Transport, streams: usize, limit: Duration, body: &Bytes) -> anyhow::Result<Vec<Duration>> {
     let end = Instant::now() + limit;
     let stream = async || {
         let mut took = Vec::new();
         while took.is_empty() || Instant::now() < end {
             let begun = Instant::now();
-            let read = way.ask("/echo", body.clone()).await?;
+            let read = way.request("/echo", body.clone()).await?;
             ensure!(read == body.len() as u64, "{} bytes came back over {}", read, way.name());
             took.push(begun.elapsed());
         }

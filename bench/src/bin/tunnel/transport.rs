@@ -15,12 +15,12 @@ use hyper::client::conn::{http1, http2};
 use hyper::server;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use meshgate_core::snapshot::{AppProtocol, HeadId};
-use meshgate_http::replay::{Attempt, Replay};
+use meshgate_core::snapshot::{AppProtocol, SnapshotId};
+use meshgate_http::replay::{AttemptBody, Replay};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::{InstanceId, MeshTls, NodeIdentity, NodeName, RunDir, Workloads};
 use meshgate_runtime::drain;
-use meshgate_tunnel::{Host, Speaker, StreamHeader, Tunnel, TunnelConfig};
+use meshgate_tunnel::{InboundConnector, StreamHeader, StreamPrincipal, Tunnel, TunnelConfig};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -46,7 +46,7 @@ pub struct Nodes {
 }
 
 /// A transport to the far node's backend.
-pub enum Way {
+pub enum Transport {
     /// The tunnel.
     Quic(Box<Tunnel>),
     /// HTTP/2 over TLS. If `shared`, a dedicated thread drives the connection, as for the tunnel, so that all threads
@@ -75,52 +75,52 @@ impl Nodes {
 
     /// Requests a large response through the tunnel and returns its unread body.
     pub async fn unread(&self) -> anyhow::Result<Body> {
-        Ok(self.near.http(&"far".into(), header(), &head("/bulk")?, Attempt::empty()).await?.into_body())
+        Ok(self.near.http(&"far".into(), header(), &head("/bulk")?, AttemptBody::empty()).await?.into_body())
     }
 
     /// Returns all transports: the tunnel, shared HTTP/2, unshared HTTP/2, and HTTP/1.1.
-    pub async fn ways(&self) -> anyhow::Result<Vec<Way>> {
+    pub async fn transports(&self) -> anyhow::Result<Vec<Transport>> {
         let identity = NodeIdentity::issue(&self.run, "near".into(), InstanceId::random())?;
         let tls = MeshTls::speaking(identity, b"h2")?;
         let listens = serve(Some(self.far.clone())).await?;
         let (tell, told) = oneshot::channel();
         let dialled = tls.clone();
-        on_its_own(move || async move {
+        spawn_on_thread(move || async move {
             let (sender, connection) = shake_hands(&dialled, listens).await?;
             let _ = tell.send(sender);
             Ok(connection.await?)
         });
-        let shared = Way::H2 { sender: told.await?, shared: true };
+        let shared = Transport::H2 { sender: told.await?, shared: true };
         let (sender, connection) = shake_hands(&tls, listens).await?;
         tokio::spawn(connection);
-        let pod = Way::Pod(serve(None).await?, Mutex::default());
-        Ok(vec![Way::Quic(Box::new(self.near.clone())), shared, Way::H2 { sender, shared: false }, pod])
+        let pod = Transport::Pod(serve(None).await?, Mutex::default());
+        Ok(vec![Transport::Quic(Box::new(self.near.clone())), shared, Transport::H2 { sender, shared: false }, pod])
     }
 }
 
-impl Way {
+impl Transport {
     /// The label in the result table.
     pub fn name(&self) -> &'static str {
         match self {
-            Way::Quic(_) => "the tunnel (QUIC)",
-            Way::H2 { shared: true, .. } => "HTTP/2 over TLS",
-            Way::H2 { shared: false, .. } => "HTTP/2 unshared",
-            Way::Pod(..) => "plain HTTP/1.1",
+            Transport::Quic(_) => "the tunnel (QUIC)",
+            Transport::H2 { shared: true, .. } => "HTTP/2 over TLS",
+            Transport::H2 { shared: false, .. } => "HTTP/2 unshared",
+            Transport::Pod(..) => "plain HTTP/1.1",
         }
     }
 
     /// Sends a request, reads the response and returns its length.
-    pub async fn ask(&self, path: &str, body: Bytes) -> anyhow::Result<u64> {
+    pub async fn request(&self, path: &str, body: Bytes) -> anyhow::Result<u64> {
         // A proxy buffers the body for retries on any transport, so all of them pay for that.
         let body = Replay::new(Full::new(body).map_err(|never| match never {}), &Arc::default());
         let (body, head) = (body.attempt().context("a new body")?, head(path)?);
         let answer = match self {
-            Way::Quic(tunnel) => tunnel.http(&"far".into(), header(), &head, body).await?.into_body(),
-            Way::H2 { sender, .. } => {
+            Transport::Quic(tunnel) => tunnel.http(&"far".into(), header(), &head, body).await?.into_body(),
+            Transport::H2 { sender, .. } => {
                 let answer = sender.clone().send_request(Request::from_parts(head, body.boxed_unsync())).await?;
                 received(answer)
             }
-            Way::Pod(address, idle) => {
+            Transport::Pod(address, idle) => {
                 let kept = idle.lock().pop();
                 let mut connection = match kept {
                     Some(connection) => connection,
@@ -163,11 +163,11 @@ fn header() -> StreamHeader {
     StreamHeader {
         endpoint: address,
         client: address,
-        chosen_by: HeadId::default(),
+        chosen_by: SnapshotId::default(),
         app: Some(AppProtocol::Http1),
         secure: None,
         proxied: None,
-        speaker: Speaker::Node,
+        speaker: StreamPrincipal::Node,
         carriage: None,
     }
 }
@@ -184,7 +184,7 @@ fn node(
     let config = TunnelConfig { listen, dial_from: IP, identity, workloads, peers, reset_secret };
     let (tunnel, _, runner) = Tunnel::bind(config)?;
     let listen = runner.listen();
-    on_its_own(move || async move {
+    spawn_on_thread(move || async move {
         let (_control, drain) = drain::channel();
         runner.run(Arc::new(Echo), drain).await.map_err(anyhow::Error::from)
     });
@@ -197,28 +197,28 @@ async fn serve(identity: Option<NodeIdentity>) -> anyhow::Result<SocketAddr> {
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     let tls = identity.map(|identity| MeshTls::speaking(identity, b"h2")).transpose()?;
-    on_its_own(move || async move {
+    spawn_on_thread(move || async move {
         let listener = TcpListener::from_std(listener)?;
         loop {
             let (stream, _) = listener.accept().await?;
             stream.set_nodelay(true)?;
             match &tls {
-                Some(tls) => tokio::spawn(answer_h2(tls.accept(stream).await?.0)),
-                None => tokio::spawn(answer_h1(stream)),
+                Some(tls) => tokio::spawn(serve_h2(tls.accept(stream).await?.0)),
+                None => tokio::spawn(serve_h1(stream)),
             };
         }
     });
     Ok(address)
 }
 
-async fn answer_h2(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> anyhow::Result<()> {
+async fn serve_h2(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> anyhow::Result<()> {
     let mut builder = server::conn::http2::Builder::new(TokioExecutor::new());
     builder.initial_stream_window_size(WINDOWS.0).initial_connection_window_size(WINDOWS.1);
     builder.max_concurrent_streams(WINDOWS.2);
     Ok(builder.serve_connection(TokioIo::new(stream), service_fn(host)).await?)
 }
 
-async fn answer_h1(stream: TcpStream) -> anyhow::Result<()> {
+async fn serve_h1(stream: TcpStream) -> anyhow::Result<()> {
     Ok(server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service_fn(host)).await?)
 }
 
@@ -246,7 +246,7 @@ async fn dial(address: SocketAddr) -> anyhow::Result<http1::SendRequest<Body>> {
 }
 
 /// Runs a future on a new thread and prints its error, if any.
-fn on_its_own<F: Future<Output = anyhow::Result<()>>>(work: impl FnOnce() -> F + Send + 'static) {
+fn spawn_on_thread<F: Future<Output = anyhow::Result<()>>>(work: impl FnOnce() -> F + Send + 'static) {
     thread::spawn(|| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         if let Err(error) = runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(work())) {

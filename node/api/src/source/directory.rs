@@ -9,8 +9,8 @@ use meshgate_core::collections::HashMap;
 use meshgate_core::intent::{Finding, ObjectRef, Severity};
 
 use super::file::FileState;
-use super::index::{Board, Files};
-use super::last_good::Memory;
+use super::index::{Files, ObjectIndex};
+use super::last_good::LastGoodStore;
 use super::listing::{self, Identity, ReadError, Stamp};
 use super::watch::{Changes, Watcher};
 use super::{Batch, MAX_OBJECTS, PrivateKeyChange, SourceError};
@@ -21,14 +21,14 @@ pub struct Directory {
     root: PathBuf,
     identity: Identity,
     files: Files,
-    board: Board,
+    index: ObjectIndex,
     /// Findings about subdirectories that could not be listed.
     unreadable: Vec<Finding>,
     /// The value of `unreadable` when `findings` was last collected.
     collected: Vec<Finding>,
     /// All findings, as last collected.
     findings: Arc<Vec<Finding>>,
-    memory: Option<Memory>,
+    last_good: Option<LastGoodStore>,
     /// Objects restored by [`Self::recall`], held until the first read publishes them.
     recalled: Batch,
     /// Private keys parsed since the last batch.
@@ -45,11 +45,11 @@ impl Directory {
             root,
             identity,
             files: Files::default(),
-            board: Board::default(),
+            index: ObjectIndex::default(),
             unreadable: Vec::new(),
             collected: Vec::new(),
             findings: Arc::default(),
-            memory: None,
+            last_good: None,
             recalled: Batch::default(),
             keys: Vec::new(),
         })
@@ -63,17 +63,17 @@ impl Directory {
     /// # Errors
     /// The folder cannot be created.
     pub fn recall(&mut self, folder: impl AsRef<Path>) -> std::io::Result<()> {
-        let memory = Memory::open(folder.as_ref(), &self.root)?;
+        let memory = LastGoodStore::open(folder.as_ref(), &self.root)?;
         for (path, text) in memory.texts() {
             let Some(format) = listing::format(&path) else { continue };
             let path: Arc<str> = path.into();
             let mut state = FileState::default().next(&path, None, &text, format);
             self.keys.append(&mut state.keys);
-            self.board.replace(&path, None, Some(&state));
+            self.index.replace(&path, None, Some(&state));
             self.files.insert(path, state);
         }
         self.identity = memory.identity().unwrap_or(self.identity);
-        self.memory = Some(memory);
+        self.last_good = Some(memory);
         self.recalled = self.publish();
         Ok(())
     }
@@ -93,8 +93,8 @@ impl Directory {
             return Err(SourceError::Replaced(self.root.clone()));
         }
         self.identity = identity;
-        if let Some(memory) = &mut self.memory {
-            memory.identify(identity);
+        if let Some(memory) = &mut self.last_good {
+            memory.set_identity(identity);
         }
         let below = |path: &str| listing.unreadable.iter().any(|(directory, _)| path.starts_with(directory.as_str()));
         let gone: Vec<_> =
@@ -144,7 +144,7 @@ impl Directory {
     /// Sets the origin of findings that have none to the `file:line` of their object.
     pub fn locate(&self, findings: &mut [Finding]) {
         for finding in findings.iter_mut().filter(|finding| finding.origin.is_empty()) {
-            let place = finding.object.as_ref().and_then(|object| self.board.place(&self.files, object));
+            let place = finding.object.as_ref().and_then(|object| self.index.location(&self.files, object));
             finding.origin = place.map(|(path, line)| format!("{path}:{line}")).unwrap_or_default();
         }
     }
@@ -159,9 +159,9 @@ impl Directory {
         let mut known: HashMap<[u8; 32], PrivateKey> = at_hand.into_iter().map(|key| (key.key_hash, key)).collect();
         let mut read = BTreeSet::new();
         let mut key = |secret: &ObjectRef| {
-            let hash = self.board.key_hash(secret)?;
+            let hash = self.index.key_hash(secret)?;
             if !known.contains_key(&hash)
-                && let Some((path, _)) = self.board.place(&self.files, secret)
+                && let Some((path, _)) = self.index.location(&self.files, secret)
                 && read.insert(path)
             {
                 known.extend(self.keys_in(path).into_iter().map(|key| (key.key_hash, key)));
@@ -175,7 +175,7 @@ impl Directory {
     fn keys_in(&self, path: &str) -> Vec<PrivateKey> {
         let Some(format) = listing::format(path) else { return Vec::new() };
         let now = listing::read(&self.root.join(path)).ok().map(|(_, text)| text);
-        let good = self.memory.as_ref().and_then(|memory| memory.text(path));
+        let good = self.last_good.as_ref().and_then(|memory| memory.text(path));
         let texts = now.into_iter().chain(good);
         texts.flat_map(|text| FileState::default().next(path, None, &text, format).keys).collect()
     }
@@ -191,7 +191,7 @@ impl Directory {
     /// Builds a batch of the pending changes, including their private keys.
     fn publish(&mut self) -> Batch {
         let mut batch = Batch { files: self.files.len(), ..Batch::default() };
-        self.board.publish(&self.files, &mut batch);
+        self.index.publish(&self.files, &mut batch);
         let secrets = batch.keys.iter().map(|change| change.object.clone()).collect();
         let at_hand = std::mem::take(&mut self.keys);
         batch.keys = self.keys_of(&secrets, at_hand);
@@ -201,9 +201,9 @@ impl Directory {
     fn finish(&mut self) -> Batch {
         let mut batch = self.publish();
         batch.follow(std::mem::take(&mut self.recalled));
-        if self.board.take_stale() || self.unreadable != self.collected {
+        if self.index.take_stale() || self.unreadable != self.collected {
             self.collected.clone_from(&self.unreadable);
-            let mut findings = self.board.findings(&self.files);
+            let mut findings = self.index.findings(&self.files);
             findings.extend(self.unreadable.iter().cloned());
             findings.sort();
             if *self.findings != findings {
@@ -216,8 +216,8 @@ impl Directory {
 
     fn remove(&mut self, path: &Arc<str>) {
         if let Some(before) = self.files.remove(path) {
-            self.board.replace(path, Some(&before), None);
-            if let Some(memory) = &self.memory {
+            self.index.replace(path, Some(&before), None);
+            if let Some(memory) = &self.last_good {
                 memory.forget(path);
             }
         }
@@ -231,22 +231,22 @@ impl Directory {
             // The next read determines whether the file was really deleted.
             Err(ReadError::Gone) => return self.fail(path, None, "does not exist, or is a dangling symlink"),
             Err(ReadError::Failed(message)) => return self.fail(path, None, &message),
-            Err(ReadError::Unfit(message)) => return self.fail(path, stamp(&self.root.join(&**path)), &message),
+            Err(ReadError::Unusable(message)) => return self.fail(path, stamp(&self.root.join(&**path)), &message),
         };
         let empty = FileState::default();
         let before = self.files.get(path);
         let mut after = before.unwrap_or(&empty).next(path, Some(stamp), &text, format);
         self.keys.append(&mut after.keys);
-        let others = self.board.len() - before.map_or(0, |before| before.names.len()).min(self.board.len());
+        let others = self.index.len() - before.map_or(0, |before| before.names.len()).min(self.index.len());
         if others + after.names.len() > MAX_OBJECTS {
             let message = format!("would exceed the limit of {MAX_OBJECTS} objects");
             return self.fail_with(path, Some(stamp), code::LIMIT, &message);
         }
-        self.board.replace(path, before, Some(&after));
-        if let Some(memory) = &mut self.memory
+        self.index.replace(path, before, Some(&after));
+        if let Some(memory) = &mut self.last_good
             && after.is_good()
         {
-            memory.keep(path, &text);
+            memory.store(path, &text);
         }
         self.files.insert(Arc::clone(path), after);
     }
@@ -260,7 +260,7 @@ impl Directory {
         let kept = if before.names.is_empty() { "" } else { "; its objects stay in use" };
         let problem = unnamed(code, Severity::Error, format!("{message}{kept}"), path);
         let after = before.with_problem(stamp, problem);
-        self.board.fault(path);
+        self.index.record_file_error(path);
         self.files.insert(Arc::clone(path), after);
     }
 }
@@ -325,16 +325,16 @@ mod tests {
                     None => drop(fs::remove_file(&path)),
                 }
                 let batch = if whole { directory.read() } else { directory.read_paths(&[path]) }.unwrap();
-                prop_assert_eq!(&*batch.findings, &directory.board.findings_everywhere(&directory.files));
+                prop_assert_eq!(&*batch.findings, &directory.index.findings_everywhere(&directory.files));
                 prop_assert_eq!(Arc::ptr_eq(&last, &batch.findings), last == batch.findings);
                 last = batch.findings;
                 for name in batch.moved {
-                    match directory.board.place(&directory.files, &name) {
+                    match directory.index.location(&directory.files, &name) {
                         Some((path, line)) => places.insert(name, (path.to_owned(), line)),
                         None => places.remove(&name),
                     };
                 }
-                prop_assert_eq!(&places, &directory.board.places(&directory.files));
+                prop_assert_eq!(&places, &directory.index.places(&directory.files));
             }
         }
     }

@@ -30,7 +30,7 @@ impl Entry {
 }
 
 /// The error that kept a document from being parsed.
-pub(super) struct Broken {
+pub(super) struct ParseError {
     /// The 0-based line within the document.
     pub(super) line: usize,
     pub(super) code: &'static str,
@@ -46,7 +46,7 @@ pub(super) struct Document {
     pub(super) entries: Vec<Arc<Entry>>,
     /// Findings that belong to no named object.
     pub(super) notes: Vec<Finding>,
-    pub(super) broken: Option<Broken>,
+    pub(super) broken: Option<ParseError>,
 }
 
 /// The syntax of a file.
@@ -62,7 +62,7 @@ impl Document {
         let mut document = Document { hash, text: "".into(), entries: Vec::new(), notes: Vec::new(), broken: None };
         match value(text, format) {
             Ok(value) => {
-                let mut shown = Shown { text: text.to_owned(), at: 0, is_small: is_small(text) };
+                let mut shown = Redactor { text: text.to_owned(), at: 0, is_small: is_small(text) };
                 document.unpack(value, &mut shown, keys);
                 document.text = shown.text.into();
             }
@@ -77,19 +77,19 @@ impl Document {
                        If this is intended, end the file with a newline"
             .to_owned();
         let line = text.lines().count().saturating_sub(1);
-        let broken = Some(Broken { line, code: code::CUT_OFF, message });
+        let broken = Some(ParseError { line, code: code::CUT_OFF, message });
         Document { hash, text: "".into(), entries: Vec::new(), notes: Vec::new(), broken }
     }
 
     /// Whether `cut` is a prefix of this document that ends in the middle of a line.
-    pub(super) fn went_on_after(&self, cut: &str) -> bool {
+    pub(super) fn has_truncated_prefix(&self, cut: &str) -> bool {
         let rest = self.text.as_bytes().get(cut.len()..).unwrap_or_default();
         let same = |(was, is): (u8, u8)| was == is || was == 0;
         !matches!(rest, [] | [b'\n' | b'\r', ..]) && self.text.bytes().zip(cut.bytes()).all(same)
     }
 
     /// Adds the document's object, or each item if it is a list.
-    fn unpack(&mut self, mut value: Value, shown: &mut Shown, keys: &mut Vec<PrivateKey>) {
+    fn unpack(&mut self, mut value: Value, shown: &mut Redactor, keys: &mut Vec<PrivateKey>) {
         let kind = value.get("kind").and_then(Value::as_str).unwrap_or_default();
         let Some(item_kind) = kind.strip_suffix("List").map(str::to_owned) else {
             return self.add(value, shown, keys);
@@ -108,9 +108,9 @@ impl Document {
         }
     }
 
-    fn add(&mut self, value: Value, shown: &mut Shown, keys: &mut Vec<PrivateKey>) {
+    fn add(&mut self, value: Value, shown: &mut Redactor, keys: &mut Vec<PrivateKey>) {
         let secret = ["data", "stringData"].iter().filter_map(|data| value.get(data)?.get("tls.key")?.as_str());
-        secret.flat_map(str::split_whitespace).for_each(|word| shown.hide(word));
+        secret.flat_map(str::split_whitespace).for_each(|word| shown.redact(word));
         let size = if shown.is_small { 0 } else { size(&value) };
         let Translated { name, object, key, findings, .. } = if size > MAX_OBJECT {
             let message = format!("is {size} bytes; an object may be at most {MAX_OBJECT} bytes");
@@ -130,7 +130,7 @@ impl Document {
 }
 
 /// A document's text, from which private keys are being redacted.
-struct Shown {
+struct Redactor {
     text: String,
     /// The end of the last redaction. The next search starts here, which keeps long lists fast.
     at: usize,
@@ -138,10 +138,10 @@ struct Shown {
     is_small: bool,
 }
 
-impl Shown {
+impl Redactor {
     /// Overwrites `word` with zeros. If it does not occur literally, for example because of escapes, drops the whole
     /// text.
-    fn hide(&mut self, word: &str) {
+    fn redact(&mut self, word: &str) {
         let behind = self.text.get(self.at..).and_then(|rest| rest.find(word)).map(|found| self.at + found);
         let Some(start) = behind.or_else(|| self.text.find(word)) else { return self.text.clear() };
         self.at = start + word.len();
@@ -171,23 +171,23 @@ fn size(value: &Value) -> usize {
     serde_json::to_writer(&mut count, value).map_or(usize::MAX, |()| count.0)
 }
 
-fn value(text: &str, format: Format) -> Result<Value, Broken> {
+fn value(text: &str, format: Format) -> Result<Value, ParseError> {
     match format {
-        Format::Json => serde_json::from_str(text).map_err(|error| Broken {
+        Format::Json => serde_json::from_str(text).map_err(|error| ParseError {
             line: error.line().saturating_sub(1),
             code: code::SYNTAX,
-            message: without_place(&error.to_string()),
+            message: without_position(&error.to_string()),
         }),
-        Format::Yaml => yaml::parse(text).map_err(|error| Broken {
+        Format::Yaml => yaml::parse(text).map_err(|error| ParseError {
             line: error.location().map_or(0, |at| usize::try_from(at.line()).unwrap_or(0).saturating_sub(1)),
             code: code::SYNTAX,
-            message: without_place(&error.to_string()),
+            message: without_position(&error.to_string()),
         }),
     }
 }
 
 /// Strips the position from a parser message, because it is relative to the document and not the file.
-fn without_place(message: &str) -> String {
+fn without_position(message: &str) -> String {
     let first = message.lines().next().unwrap_or_default();
     first.rfind(" at line ").map_or(first, |end| &first[..end]).trim_start_matches("error: ").to_owned()
 }
@@ -258,9 +258,9 @@ mod tests {
             for secret in [key, "MIGHAgEAMBMGByqG", "SM49AgE="] {
                 assert!(!document.text.contains(secret), "{:?}", document.text);
             }
-            assert!(document.went_on_after(text.trim_end_matches("ls\n")));
-            assert!(!document.went_on_after(text.trim_end()), "a line end is all that is missing");
-            assert!(!document.went_on_after(&text.replace("kubernetes.io/tls\n", "Opaque")));
+            assert!(document.has_truncated_prefix(text.trim_end_matches("ls\n")));
+            assert!(!document.has_truncated_prefix(text.trim_end()), "a line end is all that is missing");
+            assert!(!document.has_truncated_prefix(&text.replace("kubernetes.io/tls\n", "Opaque")));
         }
         // A key that is not written literally cannot be found in the text.
         let folded = format!("data: {{tls.key: \"{}\\\n  {}\"}}\n", &key[..20], &key[20..]);

@@ -11,14 +11,14 @@ use crate::translate::{PrivateKey, code, unnamed};
 
 /// A document and its position in the file.
 #[derive(Clone)]
-struct Placed {
+struct LocatedDocument {
     /// The 0-based first line.
     line: usize,
     document: Arc<Document>,
 }
 
 /// A name that a file declares twice.
-pub(super) struct Twice {
+pub(super) struct Duplicate {
     pub(super) name: ObjectRef,
     /// The 1-based lines of the effective and the ignored declaration.
     pub(super) lines: (usize, usize),
@@ -29,14 +29,14 @@ pub(super) struct Twice {
 pub(super) struct FileState {
     /// The file's metadata when it was read. `None` forces the next scan to read it again.
     pub(super) stamp: Option<Stamp>,
-    documents: Vec<Placed>,
+    documents: Vec<LocatedDocument>,
     /// Older documents whose objects stay in use because a newer one is broken.
-    kept: Vec<Placed>,
+    last_good: Vec<LocatedDocument>,
     /// A file-level error.
     problem: Option<Finding>,
     /// The declared objects, each with its 1-based line.
     pub(super) names: HashMap<ObjectRef, (usize, Arc<Entry>)>,
-    pub(super) twice: Vec<Twice>,
+    pub(super) duplicates: Vec<Duplicate>,
     /// Private keys from the documents that were just parsed. The caller must take them at once.
     pub(super) keys: Vec<PrivateKey>,
 }
@@ -48,13 +48,17 @@ impl FileState {
         if text.trim().is_empty() && !self.names.is_empty() {
             let message = "became empty; its objects stay in use. Delete the file to remove them";
             next.documents.clone_from(&self.documents);
-            next.kept.clone_from(&self.kept);
+            next.last_good.clone_from(&self.last_good);
             next.problem = Some(unnamed(code::CUT_OFF, Severity::Error, message.to_owned(), path));
             next.collect();
             return next;
         }
-        let known: HashMap<blake3::Hash, &Arc<Document>> =
-            self.documents.iter().chain(&self.kept).map(|placed| (placed.document.hash, &placed.document)).collect();
+        let known: HashMap<blake3::Hash, &Arc<Document>> = self
+            .documents
+            .iter()
+            .chain(&self.last_good)
+            .map(|placed| (placed.document.hash, &placed.document))
+            .collect();
         let chunks = split(text, format);
         let last = chunks.len().saturating_sub(1);
         for (i, (line, chunk)) in chunks.into_iter().enumerate() {
@@ -64,10 +68,10 @@ impl FileState {
                 None if i == last && self.is_cut_off(chunk) => Arc::new(Document::cut_off(chunk, hash)),
                 None => Arc::new(Document::parse(chunk, hash, format, &mut next.keys)),
             };
-            next.documents.push(Placed { line, document });
+            next.documents.push(LocatedDocument { line, document });
         }
         if next.documents.iter().any(|placed| placed.document.broken.is_some()) {
-            next.keep(self);
+            next.retain_last_good(self);
         }
         next.collect();
         next
@@ -75,31 +79,31 @@ impl FileState {
 
     /// Whether every document parsed and no object was rejected.
     pub(super) fn is_good(&self) -> bool {
-        let good = |placed: &Placed| {
+        let good = |placed: &LocatedDocument| {
             placed.document.broken.is_none() && placed.document.entries.iter().all(|entry| entry.object.is_some())
         };
         self.problem.is_none() && self.documents.iter().all(good)
     }
 
     /// Whether the file has no findings at all, not even warnings.
-    pub(super) fn is_faultless(&self) -> bool {
-        let silent = |placed: &Placed| {
+    pub(super) fn has_no_findings(&self) -> bool {
+        let silent = |placed: &LocatedDocument| {
             let document = &placed.document;
             document.broken.is_none()
                 && document.notes.is_empty()
                 && document.entries.iter().all(|entry| entry.findings.is_empty())
         };
-        self.problem.is_none() && self.twice.is_empty() && self.documents.iter().all(silent)
+        self.problem.is_none() && self.duplicates.is_empty() && self.documents.iter().all(silent)
     }
 
     /// Whether both states have the same findings. May return `false` for equal ones.
-    pub(super) fn has_the_faults_of(&self, other: &FileState) -> bool {
+    pub(super) fn has_same_findings(&self, other: &FileState) -> bool {
         let found = |state: &FileState| {
             let mut found = Vec::new();
             state.findings("", &mut found, |entry| if entry.object.is_some() { "" } else { "refused" });
             found
         };
-        self.twice.is_empty() && other.twice.is_empty() && found(self) == found(other)
+        self.duplicates.is_empty() && other.duplicates.is_empty() && found(self) == found(other)
     }
 
     /// Records a file-level error and keeps the objects.
@@ -112,16 +116,17 @@ impl FileState {
     /// Whether `chunk` is one of this file's earlier documents, truncated in the middle of a line.
     fn is_cut_off(&self, chunk: &str) -> bool {
         !chunk.ends_with('\n')
-            && self.documents.iter().chain(&self.kept).any(|placed| placed.document.went_on_after(chunk))
+            && self.documents.iter().chain(&self.last_good).any(|placed| placed.document.has_truncated_prefix(chunk))
     }
 
     /// Retains the earlier documents whose objects are missing from the new text.
-    fn keep(&mut self, before: &FileState) {
+    fn retain_last_good(&mut self, before: &FileState) {
         let named: HashSet<&ObjectRef> =
             self.documents.iter().flat_map(|placed| placed.document.entries.iter().map(|entry| &entry.name)).collect();
-        let missing = |placed: &&Placed| placed.document.entries.iter().any(|entry| !named.contains(&entry.name));
-        let kept = before.documents.iter().chain(&before.kept).filter(missing).cloned().collect();
-        self.kept = kept;
+        let missing =
+            |placed: &&LocatedDocument| placed.document.entries.iter().any(|entry| !named.contains(&entry.name));
+        let kept = before.documents.iter().chain(&before.last_good).filter(missing).cloned().collect();
+        self.last_good = kept;
     }
 
     fn collect(&mut self) {
@@ -130,7 +135,7 @@ impl FileState {
                 let line = placed.line + 1;
                 match self.names.get(&entry.name) {
                     Some((first, _)) => {
-                        self.twice.push(Twice { name: entry.name.clone(), lines: (*first, line) });
+                        self.duplicates.push(Duplicate { name: entry.name.clone(), lines: (*first, line) });
                     }
                     None => {
                         self.names.insert(entry.name.clone(), (line, Arc::clone(entry)));
@@ -138,7 +143,7 @@ impl FileState {
                 }
             }
         }
-        for placed in &self.kept {
+        for placed in &self.last_good {
             for entry in &placed.document.entries {
                 let place = (placed.line + 1, Arc::clone(entry));
                 self.names.entry(entry.name.clone()).or_insert(place);
@@ -150,7 +155,7 @@ impl FileState {
     /// object.
     pub(super) fn findings(&self, path: &str, out: &mut Vec<Finding>, note: impl Fn(&Entry) -> &'static str) {
         out.extend(self.problem.clone());
-        for Placed { line, document } in &self.documents {
+        for LocatedDocument { line, document } in &self.documents {
             let origin = || format!("{path}:{}", line + 1);
             out.extend(document.notes.iter().cloned().map(|finding| Finding { origin: origin(), ..finding }));
             for entry in document.entries.iter().filter(|entry| !entry.findings.is_empty()) {
@@ -161,7 +166,7 @@ impl FileState {
                 }));
             }
             if let Some(broken) = &document.broken {
-                let kept = if self.kept.is_empty() { "" } else { "; the file's previous objects stay in use" };
+                let kept = if self.last_good.is_empty() { "" } else { "; the file's previous objects stay in use" };
                 let place = format!("{path}:{}", line + 1 + broken.line);
                 out.push(unnamed(broken.code, Severity::Error, format!("{}{kept}", broken.message), &place));
             }

@@ -16,9 +16,9 @@ pub(super) type Files = HashMap<Arc<str>, FileState>;
 
 /// Maps object names to the files that declare them and to the versions last published in a batch.
 #[derive(Default)]
-pub(super) struct Board {
+pub(super) struct ObjectIndex {
     /// The files that declare each name. The first in path order wins.
-    holders: HashMap<ObjectRef, BTreeSet<Arc<str>>>,
+    declared_in: HashMap<ObjectRef, BTreeSet<Arc<str>>>,
     /// Names that several files declare.
     duplicates: BTreeSet<ObjectRef>,
     /// The last published version of each object. Never holds a rejected version.
@@ -30,20 +30,20 @@ pub(super) struct Board {
     /// Names whose file or line has changed since the last batch.
     moved: BTreeSet<ObjectRef>,
     /// Files that have findings.
-    at_fault: BTreeSet<Arc<str>>,
+    files_with_findings: BTreeSet<Arc<str>>,
     /// The findings may have changed and must be collected again.
     stale: bool,
 }
 
-impl Board {
+impl ObjectIndex {
     /// Number of declared objects.
     pub(super) fn len(&self) -> usize {
-        self.holders.len()
+        self.declared_in.len()
     }
 
     /// The file and 1-based line of an object's effective declaration.
-    pub(super) fn place<'a>(&'a self, files: &Files, name: &ObjectRef) -> Option<(&'a str, usize)> {
-        let path = self.holders.get(name)?.first()?;
+    pub(super) fn location<'a>(&'a self, files: &Files, name: &ObjectRef) -> Option<(&'a str, usize)> {
+        let path = self.declared_in.get(name)?.first()?;
         let (line, _) = files.get(path)?.names.get(name)?;
         Some((path, *line))
     }
@@ -65,11 +65,12 @@ impl Board {
                 self.moved.insert(name.clone());
             }
         }
-        let was_at_fault = self.at_fault.remove(path);
-        let is_at_fault = after.is_some_and(|state| !state.is_faultless()) && self.at_fault.insert(Arc::clone(path));
+        let was_at_fault = self.files_with_findings.remove(path);
+        let is_at_fault =
+            after.is_some_and(|state| !state.has_no_findings()) && self.files_with_findings.insert(Arc::clone(path));
         // Thousands of files may have a lasting warning. Do not collect all findings again if an edit leaves it
         // unchanged.
-        let same = || before.zip(after).is_some_and(|(before, after)| before.has_the_faults_of(after));
+        let same = || before.zip(after).is_some_and(|(before, after)| before.has_same_findings(after));
         self.stale |= (was_at_fault || is_at_fault) && !same();
         for name in before.into_iter().flat_map(|state| state.names.keys()) {
             if declared(after, name).is_none() {
@@ -83,7 +84,7 @@ impl Board {
                     self.affected.insert(name.clone());
                 }
                 None => {
-                    let holders = self.holders.entry(name.clone()).or_default();
+                    let holders = self.declared_in.entry(name.clone()).or_default();
                     holders.insert(Arc::clone(path));
                     if holders.len() > 1 {
                         self.duplicates.insert(name.clone());
@@ -96,14 +97,14 @@ impl Board {
     }
 
     fn release(&mut self, path: &Arc<str>, name: &ObjectRef) {
-        if let Some(holders) = self.holders.get_mut(name) {
+        if let Some(holders) = self.declared_in.get_mut(name) {
             holders.remove(path);
             self.stale |= !holders.is_empty();
             if holders.len() < 2 {
                 self.duplicates.remove(name);
             }
             if holders.is_empty() {
-                self.holders.remove(name);
+                self.declared_in.remove(name);
             }
         }
         self.affected.insert(name.clone());
@@ -111,8 +112,8 @@ impl Board {
     }
 
     /// Records a file-level error. The file's objects stay as they were.
-    pub(super) fn fault(&mut self, path: &Arc<str>) {
-        self.at_fault.insert(Arc::clone(path));
+    pub(super) fn record_file_error(&mut self, path: &Arc<str>) {
+        self.files_with_findings.insert(Arc::clone(path));
         self.stale = true;
     }
 
@@ -135,13 +136,13 @@ impl Board {
         let mut namespaces = namespaces;
         for name in others {
             let next = self.declared(files, &name);
-            if self.settle(&name, next, batch) {
+            if self.publish_one(&name, next, batch) {
                 namespaces.insert(ObjectRef::new(ObjectKind::Namespace, "", &name.namespace));
             }
         }
         for name in namespaces.into_iter().filter(|name| !name.name.is_empty()) {
-            let next = self.declared(files, &name).or_else(|| self.made_up(&name));
-            self.settle(&name, next, batch);
+            let next = self.declared(files, &name).or_else(|| self.implicit_namespace(&name));
+            self.publish_one(&name, next, batch);
         }
         batch.changes.sort_by(|a, b| a.0.cmp(&b.0));
         batch.moved.append(&mut self.moved);
@@ -149,7 +150,7 @@ impl Board {
 
     /// The effective entry for a name. If its declaration is rejected, this is the previously published version.
     fn declared(&self, files: &Files, name: &ObjectRef) -> Option<Arc<Entry>> {
-        let path = self.holders.get(name)?.first()?;
+        let path = self.declared_in.get(name)?.first()?;
         let (_, entry) = files.get(path)?.names.get(name)?;
         match entry.object {
             Some(_) => Some(Arc::clone(entry)),
@@ -158,7 +159,7 @@ impl Board {
     }
 
     /// Synthesizes a Namespace that contains objects but that no file declares.
-    fn made_up(&self, name: &ObjectRef) -> Option<Arc<Entry>> {
+    fn implicit_namespace(&self, name: &ObjectRef) -> Option<Arc<Entry>> {
         self.namespaces.get(&name.name).filter(|count| **count > 0)?;
         let labels = [("kubernetes.io/metadata.name".to_owned(), name.name.to_string())].into();
         let meta = Meta { object: name.clone(), generation: 0, created: None, labels };
@@ -167,7 +168,7 @@ impl Board {
     }
 
     /// Publishes `next` and adds any difference to `batch`. Returns whether the object was added or removed.
-    fn settle(&mut self, name: &ObjectRef, next: Option<Arc<Entry>>, batch: &mut Batch) -> bool {
+    fn publish_one(&mut self, name: &ObjectRef, next: Option<Arc<Entry>>, batch: &mut Batch) -> bool {
         let before = match &next {
             Some(entry) => self.published.insert(name.clone(), Arc::clone(entry)),
             None => self.published.remove(name),
@@ -188,7 +189,7 @@ impl Board {
             return false;
         }
         // A finding about a refused object says whether another version of it is in use.
-        self.stale |= !self.at_fault.is_empty();
+        self.stale |= !self.files_with_findings.is_empty();
         if !name.namespace.is_empty() {
             let count = self.namespaces.entry(Arc::clone(&name.namespace)).or_default();
             *count = if next.is_some() { *count + 1 } else { count.saturating_sub(1) };
@@ -198,7 +199,7 @@ impl Board {
 
     /// All findings about files and duplicate declarations, sorted.
     pub(super) fn findings(&self, files: &Files) -> Vec<Finding> {
-        self.findings_in(files, &self.at_fault)
+        self.findings_in(files, &self.files_with_findings)
     }
 
     /// Like [`Self::findings`], for the given files.
@@ -230,13 +231,13 @@ impl Board {
             format!("{path}:{line}")
         };
         for name in &self.duplicates {
-            let mut holders = self.holders.get(name).into_iter().flatten();
+            let mut holders = self.declared_in.get(name).into_iter().flatten();
             let Some(first) = holders.next() else { continue };
             out.extend(holders.map(|other| twice(name, place(first, name), place(other, name))));
         }
         for (path, file) in at_fault {
             out.extend(
-                file.twice.iter().map(|item| {
+                file.duplicates.iter().map(|item| {
                     twice(&item.name, format!("{path}:{}", item.lines.0), format!("{path}:{}", item.lines.1))
                 }),
             );
@@ -247,15 +248,15 @@ impl Board {
 }
 
 #[cfg(test)]
-impl Board {
-    /// The expected result of [`Board::findings`], computed from all files.
+impl ObjectIndex {
+    /// The expected result of [`ObjectIndex::findings`], computed from all files.
     pub(super) fn findings_everywhere(&self, files: &Files) -> Vec<Finding> {
         self.findings_in(files, files.keys())
     }
 
     /// Every name with its file and line.
     pub(super) fn places(&self, files: &Files) -> std::collections::BTreeMap<ObjectRef, (String, usize)> {
-        let place = |name: &ObjectRef| self.place(files, name).map(|(path, line)| (path.to_owned(), line));
-        self.holders.keys().filter_map(|name| Some((name.clone(), place(name)?))).collect()
+        let place = |name: &ObjectRef| self.location(files, name).map(|(path, line)| (path.to_owned(), line));
+        self.declared_in.keys().filter_map(|name| Some((name.clone(), place(name)?))).collect()
     }
 }

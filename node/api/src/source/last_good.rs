@@ -17,19 +17,19 @@ const PAGE: usize = 4096;
 /// A folder of last known good manifests. It may hold the private keys of Secrets, so it belongs on tmpfs, readable
 /// only by its owner.
 #[derive(Debug)]
-pub(super) struct Memory {
+pub(super) struct LastGoodStore {
     folder: PathBuf,
     /// The last write failed and was logged, so further failures are not logged.
     failed: bool,
 }
 
-impl Memory {
+impl LastGoodStore {
     /// Opens or creates the store for the directory `root`, below `folder`.
     pub(super) fn open(folder: &Path, root: &Path) -> io::Result<Self> {
         let name = blake3::hash(root.as_os_str().as_encoded_bytes()).to_hex();
         let folder = folder.join(&name.as_str()[..16]);
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-        Ok(Memory { folder, failed: false })
+        Ok(LastGoodStore { folder, failed: false })
     }
 
     /// The relative path and text of every stored file. Skips unreadable entries.
@@ -49,7 +49,7 @@ impl Memory {
 
     /// The stored text of a file.
     pub(super) fn text(&self, path: &str) -> Option<String> {
-        let text = fs::read_to_string(self.place(path)).ok()?;
+        let text = fs::read_to_string(self.entry_path(path)).ok()?;
         text.split_once('\n').map(|(_, text)| text.to_owned())
     }
 
@@ -61,25 +61,25 @@ impl Memory {
     }
 
     /// Stores the identity of the directory.
-    pub(super) fn identify(&mut self, identity: Identity) {
+    pub(super) fn set_identity(&mut self, identity: Identity) {
         let path = self.folder.join(IDENTITY);
         self.write(&path, &[&format!("{} {}\n", identity.0, identity.1)]);
     }
 
     /// Stores a file's text.
-    pub(super) fn keep(&mut self, path: &str, text: &str) {
+    pub(super) fn store(&mut self, path: &str, text: &str) {
         if !path.contains('\n') {
-            self.write(&self.place(path), &[path, "\n", text]);
+            self.write(&self.entry_path(path), &[path, "\n", text]);
         }
     }
 
     /// Removes a file's stored text.
     pub(super) fn forget(&self, path: &str) {
         // A file that was never valid has no entry.
-        let _ = fs::remove_file(self.place(path));
+        let _ = fs::remove_file(self.entry_path(path));
     }
 
-    fn place(&self, path: &str) -> PathBuf {
+    fn entry_path(&self, path: &str) -> PathBuf {
         self.folder.join(format!("{}.{TEXTS}", blake3::hash(path.as_bytes()).to_hex()))
     }
 
@@ -129,10 +129,10 @@ mod tests {
     #[test]
     fn a_text_takes_the_place_of_a_longer_and_of_a_shorter_one() {
         let folder = tempfile::tempdir().unwrap();
-        let mut memory = Memory::open(folder.path(), Path::new("/manifests")).unwrap();
+        let mut memory = LastGoodStore::open(folder.path(), Path::new("/manifests")).unwrap();
         for (letter, length) in ('a'..).zip([10, 10, 500, 3, 2 * PAGE, 3 * PAGE, 7, 0]) {
             let text = letter.to_string().repeat(length);
-            memory.keep("a.yaml", &text);
+            memory.store("a.yaml", &text);
             assert_eq!(memory.texts(), [("a.yaml".to_owned(), text)]);
         }
     }

@@ -122,7 +122,7 @@ pub(super) enum ReadError {
     /// An I/O error, which may be transient.
     Failed(String),
     /// The file is too large, not UTF-8 or not a regular file. Retrying is useless until it changes.
-    Unfit(String),
+    Unusable(String),
 }
 
 /// Reads a file, and returns the metadata of the version that was read.
@@ -143,9 +143,9 @@ pub(super) fn read(path: &Path) -> Result<(Stamp, String), ReadError> {
     match read() {
         Ok(Ok((stamp, bytes))) => match String::from_utf8(bytes) {
             Ok(text) => Ok((stamp, text)),
-            Err(_) => Err(ReadError::Unfit("is not UTF-8".to_owned())),
+            Err(_) => Err(ReadError::Unusable("is not UTF-8".to_owned())),
         },
-        Ok(Err(message)) => Err(ReadError::Unfit(message)),
+        Ok(Err(message)) => Err(ReadError::Unusable(message)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(ReadError::Gone),
         Err(error) => Err(ReadError::Failed(format!("cannot be read: {error}"))),
     }

@@ -18,7 +18,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use meshgate_core::intent::{Finding, Object, ObjectRef, Refusal};
+use meshgate_core::intent::{Finding, Object, ObjectRef, ObjectRejection};
 
 pub use self::directory::Directory;
 pub use self::watch::{Changes, Waker, Watcher};
@@ -83,7 +83,7 @@ pub struct Batch {
     pub refused: BTreeSet<ObjectRef>,
     /// New and changed rejections, with `None` for objects that are no longer rejected. Only the Kubernetes source
     /// fills this in, because only there can a rejection be reported in a status.
-    pub refusals: Vec<(ObjectRef, Option<Refusal>)>,
+    pub refusals: Vec<(ObjectRef, Option<ObjectRejection>)>,
 }
 
 impl Batch {

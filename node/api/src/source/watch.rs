@@ -26,7 +26,7 @@ const QUIET: Duration = Duration::from_millis(2);
 const BURST: Duration = Duration::from_millis(50);
 
 /// Poll interval for detecting that the directory has reappeared or been replaced, which inotify does not report.
-const LOOK: Duration = Duration::from_millis(100);
+const ROOT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The files to read again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub struct Watcher {
     root: PathBuf,
     inotify: Inotify,
     /// The relative path of each watched directory; empty for the root.
-    places: HashMap<WatchDescriptor, PathBuf>,
+    directories: HashMap<WatchDescriptor, PathBuf>,
     /// The identity of the watched directory; `None` while it does not exist.
     watched: Option<Identity>,
     /// The time of the last identity check.
@@ -85,7 +85,7 @@ impl Watcher {
         let mut watcher = Watcher {
             root: root.to_owned(),
             inotify: Inotify::init().map_err(failed)?,
-            places: HashMap::new(),
+            directories: HashMap::new(),
             watched: None,
             checked: Instant::now(),
             changes: Changes::Files(BTreeSet::new()),
@@ -117,14 +117,14 @@ impl Watcher {
         let deadline = Instant::now() + timeout;
         loop {
             // Check even if events never pause.
-            if self.checked.elapsed() >= LOOK {
+            if self.checked.elapsed() >= ROOT_POLL_INTERVAL {
                 self.check_root()?;
             }
             if !self.changes.is_empty() {
                 return Ok(true);
             }
             let left = deadline.saturating_duration_since(Instant::now());
-            let (happened, woken) = self.poll(left.min(LOOK))?;
+            let (happened, woken) = self.poll(left.min(ROOT_POLL_INTERVAL))?;
             if woken {
                 let _ = rustix::io::read(&*self.waker, &mut [0_u8; 8]);
                 return Ok(false);
@@ -186,7 +186,7 @@ impl Watcher {
         if event.mask.intersects(EventMask::Q_OVERFLOW) {
             return self.everything();
         }
-        let Some(place) = self.places.get(&event.wd) else { return };
+        let Some(place) = self.directories.get(&event.wd) else { return };
         if event.mask.intersects(ends) {
             return self.everything();
         }
@@ -206,7 +206,7 @@ impl Watcher {
                 self.changes.add(path);
             }
         } else if place.as_os_str().is_empty() {
-            let known = self.places.values().any(|known| *known == path);
+            let known = self.directories.values().any(|known| *known == path);
             if known || fs::metadata(self.root.join(&path)).is_ok_and(|meta| meta.is_dir()) {
                 self.everything();
             }
@@ -241,12 +241,12 @@ impl Watcher {
             | WatchMask::MOVE_SELF
             | WatchMask::ONLYDIR;
         self.inotify = Inotify::init()?;
-        self.places.clear();
+        self.directories.clear();
         self.reshaped = false;
         let identity = self.directory();
         self.watched = None;
         match self.inotify.watches().add(&self.root, mask) {
-            Ok(place) => self.places.insert(place, PathBuf::new()),
+            Ok(place) => self.directories.insert(place, PathBuf::new()),
             // The directory is missing; `check_root` keeps polling for it.
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
                 return Ok(());
@@ -260,7 +260,7 @@ impl Watcher {
             }
             match self.inotify.watches().add(entry.path(), mask) {
                 Ok(place) => {
-                    self.places.insert(place, name.into());
+                    self.directories.insert(place, name.into());
                 }
                 // The subdirectory is gone or unreadable, which the next read reports.
                 Err(error) if error.kind() != io::ErrorKind::StorageFull => {}

@@ -103,8 +103,8 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
         (text.starts_with('/') && !text.contains('$')).then(|| text.to_owned())
     });
     let cors = cors(&mut nginx, check);
-    let (app, pods) = backends::speak(&mut nginx, check);
-    let guards = access::guards(&mut nginx, check);
+    let (app, pods) = backends::upstream_protocol(&mut nginx, check);
+    let guards = access::access_filters(&mut nginx, check);
     let unreadable = guards.is_none();
     filters.extend(guards.into_iter().flatten());
     let passwords = basic_auth::passwords(&mut nginx, check);
@@ -114,9 +114,9 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     let timeouts = Timeouts { idle: idle(&mut nginx, check), ..Timeouts::default() };
     let session = affinity::session(&mut nginx, check);
     let www = nginx.flag("from-to-www-redirect", check).unwrap_or(false);
-    let (closed, closes_hosts) = unsupported::rest(nginx, check);
+    let (closed, closes_hosts) = unsupported::report_remaining(nginx, check);
     let broken = closed || unreadable;
-    unsupported::rest(ours, check);
+    unsupported::report_remaining(ours, check);
     IngressOptions {
         recalled: None,
         https,

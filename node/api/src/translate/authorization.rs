@@ -13,7 +13,7 @@ use serde_json::Value;
 use super::check::{Checker, quote};
 use super::gateway::selector;
 use super::matches::METHODS;
-use super::network_policy::whole;
+use super::network_policy::reject_unknown_fields;
 use super::{code, decode, pattern};
 use crate::types::{
     self, AuthorizationAction, AuthorizationHttpAttributes, AuthorizationNetworkAttributes, AuthorizationPathType,
@@ -44,7 +44,7 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
 }
 
 fn declared(own: &str, spec: types::AuthorizationPolicySpec, check: &mut Checker) -> snapshot::AuthorizationPolicy {
-    whole("spec", &spec.rest, check);
+    reject_unknown_fields("spec", &spec.rest, check);
     if let AuthorizationAction::Unsupported(other) = &spec.action {
         check.unknown_value("spec.action", other, AuthorizationAction::KNOWN);
     }
@@ -69,7 +69,7 @@ fn target(refs: Vec<AuthorizationTargetReference>, check: &mut Checker) -> Autho
     let mut gateways = Vec::new();
     for (i, item) in refs.into_iter().enumerate() {
         let at = format!("spec.targetRefs[{i}]");
-        whole(&at, &item.rest, check);
+        reject_unknown_fields(&at, &item.rest, check);
         let group = match &item.kind {
             Some(AuthorizationTargetKind::Gateway) => GATEWAY_GROUP,
             _ => "",
@@ -104,7 +104,7 @@ fn target(refs: Vec<AuthorizationTargetReference>, check: &mut Checker) -> Autho
 }
 
 fn rule(own: &str, at: &str, rule: types::AuthorizationRule, check: &mut Checker) -> AuthorizationRule {
-    whole(at, &rule.rest, check);
+    reject_unknown_fields(at, &rule.rest, check);
     let sources = rule.sources.map(|sources| {
         check.count(&format!("{at}.sources"), sources.len(), 0, 64);
         let sources = sources.into_iter().enumerate();
@@ -112,7 +112,7 @@ fn rule(own: &str, at: &str, rule: types::AuthorizationRule, check: &mut Checker
     });
     let AuthorizationNetworkAttributes { ports, rest } = rule.network_attributes.unwrap_or_default();
     let field = format!("{at}.networkAttributes");
-    whole(&field, &rest, check);
+    reject_unknown_fields(&field, &rest, check);
     let ports = ports.into_iter().enumerate();
     AuthorizationRule {
         sources,
@@ -122,10 +122,10 @@ fn rule(own: &str, at: &str, rule: types::AuthorizationRule, check: &mut Checker
 }
 
 fn source(own: &str, at: &str, source: types::AuthorizationSource, check: &mut Checker) -> AuthorizationSource {
-    whole(at, &source.rest, check);
+    reject_unknown_fields(at, &source.rest, check);
     let mut named = |field: &str, of: AuthorizationSourceName| {
         let at = format!("{at}.{field}");
-        whole(&at, &of.rest, check);
+        reject_unknown_fields(&at, &of.rest, check);
         let name = of.name.unwrap_or_default();
         if name != ALL {
             check.text(&format!("{at}.name"), &name, &pattern::SUBDOMAIN);
@@ -157,14 +157,14 @@ fn source(own: &str, at: &str, source: types::AuthorizationSource, check: &mut C
 }
 
 fn http(at: &str, http: AuthorizationHttpAttributes, check: &mut Checker) -> HttpAttributes {
-    whole(at, &http.rest, check);
+    reject_unknown_fields(at, &http.rest, check);
     for (i, method) in http.methods.iter().enumerate().filter(|(_, method)| !METHODS.contains(&method.as_str())) {
         check.unknown_value(&format!("{at}.methods[{i}]"), method, &METHODS);
     }
     let mut paths = Vec::with_capacity(http.paths.len());
     for (i, path) in http.paths.into_iter().enumerate() {
         let at = format!("{at}.paths[{i}]");
-        whole(&at, &path.rest, check);
+        reject_unknown_fields(&at, &path.rest, check);
         let value = path.value.unwrap_or_default();
         if let Some(problem) = pattern::path_problem(&value) {
             check.refuse(code::VALUE, &format!("{at}.value"), format!("{} {problem}", quote(&value)));

@@ -4,7 +4,7 @@ use meshgate_core::intent::BackendRef;
 
 use super::backend_ref::reference;
 use super::check::Checker;
-use super::filters::{Place, filters};
+use super::filters::{FilterOwner, filters};
 use crate::types::BackendReference;
 
 /// Translates the backends of the rule at `at`.
@@ -28,6 +28,6 @@ fn backend(
 ) -> BackendRef {
     let within_rule = format!("backendRefs[{index}].");
     let filters =
-        filters(&Place { at, within_rule: &within_rule }, std::mem::take(&mut item.filters), unsupported, check);
+        filters(&FilterOwner { at, within_rule: &within_rule }, std::mem::take(&mut item.filters), unsupported, check);
     BackendRef { filters, ..reference(at, item, check) }
 }

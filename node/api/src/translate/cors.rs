@@ -11,20 +11,20 @@ use crate::types::CorsFilter;
 
 pub(super) fn cors(at: &str, filter: CorsFilter, check: &mut Checker) -> Cors {
     let origins = format!("{at}.allowOrigins");
-    alone(&origins, &filter.allow_origins, check);
+    check_sole_wildcard(&origins, &filter.allow_origins, check);
     list(&origins, &filter.allow_origins, 64, check);
     for (i, origin) in filter.allow_origins.iter().enumerate() {
         check.text(&format!("{origins}[{i}]"), origin, &pattern::ORIGIN);
     }
     let methods = format!("{at}.allowMethods");
-    alone(&methods, &filter.allow_methods, check);
+    check_sole_wildcard(&methods, &filter.allow_methods, check);
     list(&methods, &filter.allow_methods, METHODS.len(), check);
     for (i, method) in filter.allow_methods.iter().enumerate() {
         if method != "*" && !METHODS.contains(&method.as_str()) {
             check.unknown_value(&format!("{methods}[{i}]"), method, &METHODS);
         }
     }
-    alone(&format!("{at}.allowHeaders"), &filter.allow_headers, check);
+    check_sole_wildcard(&format!("{at}.allowHeaders"), &filter.allow_headers, check);
     for (name, headers) in [("allowHeaders", &filter.allow_headers), ("exposeHeaders", &filter.expose_headers)] {
         let field = format!("{at}.{name}");
         list(&field, headers, 64, check);
@@ -52,7 +52,7 @@ pub(super) fn cors(at: &str, filter: CorsFilter, check: &mut Checker) -> Cors {
 
 /// Checks that `*` is the only entry of a list that has it. Exposed headers are exempt, because browsers do not include
 /// `Authorization` in `*`.
-fn alone(field: &str, items: &[String], check: &mut Checker) {
+fn check_sole_wildcard(field: &str, items: &[String], check: &mut Checker) {
     if items.len() > 1 && items.iter().any(|item| item == "*") {
         check.refuse(code::CONFLICT, field, "\"*\" cannot be combined with other entries");
     }

@@ -19,7 +19,7 @@ use crate::types::{
 const FRAMING: [&str; 7] = ["Connection", "Content-Length", "Host", "TE", "Trailer", "Transfer-Encoding", "Upgrade"];
 
 /// The field path of the rule or backend that owns a filter list, relative to the object and to the rule.
-pub(super) struct Place<'a> {
+pub(super) struct FilterOwner<'a> {
     /// `spec.rules[0]` or `spec.rules[0].backendRefs[1]`.
     pub(super) at: &'a str,
     /// Empty, or `backendRefs[1].`.
@@ -28,7 +28,7 @@ pub(super) struct Place<'a> {
 
 /// Translates filters in order. Unsupported ones are added to `unsupported`.
 pub(super) fn filters(
-    place: &Place<'_>,
+    place: &FilterOwner<'_>,
     filters: Vec<HttpRouteFilter>,
     unsupported: &mut Vec<(String, String)>,
     check: &mut Checker,

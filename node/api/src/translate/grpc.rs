@@ -5,7 +5,7 @@ use meshgate_core::snapshot::{HttpMatch, PathMatch, RpcMatch, StringMatch, Timeo
 
 use super::backend::backends;
 use super::check::{Checker, quote};
-use super::filters::{Place, filters};
+use super::filters::{FilterOwner, filters};
 use super::matches::values;
 use super::route::{check_hostnames, check_rule_names, check_total, parents};
 use super::session::session;
@@ -37,7 +37,7 @@ fn rule(at: &str, rule: GrpcRouteRule, check: &mut Checker) -> HttpRule {
     HttpRule {
         name: rule.name,
         matches: matches(at, rule.matches, check),
-        filters: filters(&Place { at, within_rule: "" }, rule.filters, &mut unsupported, check),
+        filters: filters(&FilterOwner { at, within_rule: "" }, rule.filters, &mut unsupported, check),
         backends: backends(at, rule.backend_refs, &mut unsupported, check),
         timeouts: Timeouts::default(),
         retry: None,

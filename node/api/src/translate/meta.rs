@@ -19,23 +19,23 @@ pub fn versions(kind: ObjectKind) -> &'static [&'static str] {
 }
 
 /// The reason why a document's kind is not recognized.
-pub(super) enum NotRead {
+pub(super) enum KindError {
     /// No `apiVersion` or no `kind`.
     NotAnObject,
     /// An unknown kind or API version.
     Unknown,
 }
 
-impl NotRead {
+impl KindError {
     /// Converts the error into findings.
     pub(super) fn into_finding(self, value: &Value, origin: &str) -> Vec<Finding> {
         let text = |field: &str| value.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
         match self {
-            NotRead::NotAnObject => {
+            KindError::NotAnObject => {
                 let message = "is not a Kubernetes object: apiVersion and kind are required".to_owned();
                 vec![unnamed(code::UNNAMED, Severity::Error, message, origin)]
             }
-            NotRead::Unknown => {
+            KindError::Unknown => {
                 let name = value.pointer("/metadata/name").and_then(Value::as_str).unwrap_or("(unnamed)");
                 let message = format!(
                     "{} {} of {} is ignored: meshgate does not support this kind or API version",
@@ -50,13 +50,15 @@ impl NotRead {
 }
 
 /// The kind of an object.
-pub(super) fn kind_of(value: &Value) -> Result<ObjectKind, NotRead> {
+pub(super) fn kind_of(value: &Value) -> Result<ObjectKind, KindError> {
     let text = |field: &str| value.get(field).and_then(Value::as_str).filter(|text| !text.is_empty());
-    let (Some(api_version), Some(kind)) = (text("apiVersion"), text("kind")) else { return Err(NotRead::NotAnObject) };
+    let (Some(api_version), Some(kind)) = (text("apiVersion"), text("kind")) else {
+        return Err(KindError::NotAnObject);
+    };
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     kinds()
         .find(|known| known.name() == kind && known.group() == group && known.versions().contains(&version))
-        .ok_or(NotRead::Unknown)
+        .ok_or(KindError::Unknown)
 }
 
 /// Reads the metadata of an object. Returns `None` if its name or namespace is invalid.

@@ -32,7 +32,7 @@ mod secret;
 mod session;
 mod stream;
 
-use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Refusal, Severity, Spec};
+use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, ObjectRejection, Severity, Spec};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -92,7 +92,7 @@ pub struct Translated {
     /// Errors and warnings about the object.
     pub findings: Vec<Finding>,
     /// The reason for a rejection.
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<ObjectRejection>,
 }
 
 /// Translates one object. `origin` is copied into the findings; it is `file:line` or empty.
@@ -134,11 +134,11 @@ pub fn translate(value: Value, origin: &str) -> Translated {
 }
 
 /// Builds the rejection that is reported in the object's status. It never includes the contents of a Secret.
-fn refusal(generation: u64, draft: Option<Object>, findings: &[Finding]) -> Refusal {
+fn refusal(generation: u64, draft: Option<Object>, findings: &[Finding]) -> ObjectRejection {
     let message = check::errors(findings);
     let draft =
         draft.filter(|draft| !matches!(draft.spec, Spec::Certificate(_) | Spec::TrustBundle(_) | Spec::Passwords(_)));
-    Refusal { generation, message, draft: draft.map(Box::new) }
+    ObjectRejection { generation, message, draft: draft.map(Box::new) }
 }
 
 /// Translates the kind-specific part of an object.

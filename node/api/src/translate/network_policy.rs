@@ -15,7 +15,7 @@ use super::gateway::selector;
 use super::{code, decode};
 
 /// Unknown fields. They cannot be ignored, because they might narrow what the known fields allow.
-pub(super) type Rest = BTreeMap<String, Value>;
+pub(super) type UnknownFields = BTreeMap<String, Value>;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -31,7 +31,7 @@ struct Spec {
     ingress: Option<Vec<Rule>>,
     egress: Option<Vec<Rule>>,
     #[serde(flatten)]
-    rest: Rest,
+    rest: UnknownFields,
 }
 
 #[derive(Default, Deserialize)]
@@ -41,7 +41,7 @@ struct Rule {
     to: Option<Vec<Peer>>,
     ports: Option<Vec<Port>>,
     #[serde(flatten)]
-    rest: Rest,
+    rest: UnknownFields,
 }
 
 #[derive(Default, Deserialize)]
@@ -51,7 +51,7 @@ struct Peer {
     namespace_selector: Option<KubeSelector>,
     ip_block: Option<IpBlock>,
     #[serde(flatten)]
-    rest: Rest,
+    rest: UnknownFields,
 }
 
 #[derive(Default, Deserialize)]
@@ -60,7 +60,7 @@ struct IpBlock {
     cidr: String,
     except: Option<Vec<String>>,
     #[serde(flatten)]
-    rest: Rest,
+    rest: UnknownFields,
 }
 
 #[derive(Default, Deserialize)]
@@ -70,11 +70,11 @@ struct Port {
     port: Option<IntOrString>,
     end_port: Option<i64>,
     #[serde(flatten)]
-    rest: Rest,
+    rest: UnknownFields,
 }
 
 /// Reports an error for each unknown field.
-pub(super) fn whole(at: &str, rest: &Rest, check: &mut Checker) {
+pub(super) fn reject_unknown_fields(at: &str, rest: &UnknownFields, check: &mut Checker) {
     for name in rest.keys() {
         check.refuse(code::UNSUPPORTED, &format!("{at}.{name}"), "is not known to this version of meshgate");
     }
@@ -98,7 +98,7 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> NetworkPolicy {
 }
 
 fn declared(spec: Spec, check: &mut Checker) -> NetworkPolicy {
-    whole("spec", &spec.rest, check);
+    reject_unknown_fields("spec", &spec.rest, check);
     let pods = spec.pod_selector.map(|pods| selector("spec.podSelector", pods, check)).unwrap_or_default();
     let types = spec.policy_types.unwrap_or_default();
     for (i, other) in types.iter().enumerate().filter(|(_, name)| !matches!(name.as_str(), "Ingress" | "Egress")) {
@@ -120,7 +120,7 @@ fn rules(at: &str, side: &str, rules: Vec<Rule>, check: &mut Checker) -> Vec<Net
     let mut out = Vec::with_capacity(rules.len());
     for (i, rule) in rules.into_iter().enumerate() {
         let at = format!("{at}[{i}]");
-        whole(&at, &rule.rest, check);
+        reject_unknown_fields(&at, &rule.rest, check);
         let (peers, others, other) =
             if side == "from" { (rule.from, rule.to, "to") } else { (rule.to, rule.from, "from") };
         if others.is_some() {
@@ -137,11 +137,11 @@ fn rules(at: &str, side: &str, rules: Vec<Rule>, check: &mut Checker) -> Vec<Net
 }
 
 fn peer(at: &str, peer: Peer, check: &mut Checker) -> NetworkPeer {
-    whole(at, &peer.rest, check);
+    reject_unknown_fields(at, &peer.rest, check);
     match peer {
         Peer { pod_selector: None, namespace_selector: None, ip_block: Some(block), .. } => {
             let at = format!("{at}.ipBlock");
-            whole(&at, &block.rest, check);
+            reject_unknown_fields(&at, &block.rest, check);
             let except = block.except.unwrap_or_default().into_iter().enumerate();
             let except = except.filter_map(|(i, text)| range(&format!("{at}.except[{i}]"), &text, check)).collect();
             match range(&format!("{at}.cidr"), &block.cidr, check) {
@@ -174,7 +174,7 @@ fn range(field: &str, text: &str, check: &mut Checker) -> Option<Cidr> {
 }
 
 fn port(at: &str, port: Port, check: &mut Checker) -> NetworkPort {
-    whole(at, &port.rest, check);
+    reject_unknown_fields(at, &port.rest, check);
     let transport = match port.protocol.as_deref() {
         None | Some("" | "TCP") => Transport::Tcp,
         Some("UDP") => Transport::Udp,

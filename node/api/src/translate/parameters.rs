@@ -12,7 +12,7 @@ use super::{code, pattern};
 use crate::types::{self, GatewayServiceType, TrafficPolicy};
 
 /// The minimum client timeout. A shorter one could close a connection before the client sends anything.
-const SHORTEST: Duration = Duration::from_secs(1);
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) -> GatewayParameters {
     let spec = item.spec;
@@ -69,7 +69,7 @@ fn trusted(ranges: &[String], check: &mut Checker) -> Vec<Cidr> {
 
 fn time(field: &str, text: Option<&str>, check: &mut Checker) -> Option<Duration> {
     let time = timeout(field, text, check)?;
-    if time < SHORTEST {
+    if time < MIN_TIMEOUT {
         check.refuse(code::VALUE, field, format!("{time:?} is too short: 1s or more is allowed"));
     }
     Some(time)

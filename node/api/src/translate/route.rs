@@ -8,7 +8,7 @@ use meshgate_core::snapshot::{Filter, HttpMatch, PathMatch, PathRewrite, Retry, 
 use super::backend::backends;
 use super::check::{Checker, check_group_kind, quote};
 use super::duration::timeout;
-use super::filters::{Place, filters};
+use super::filters::{FilterOwner, filters};
 use super::matches::matches;
 use super::session::session;
 use super::{code, pattern};
@@ -122,7 +122,7 @@ fn rule(at: &str, rule: HttpRouteRule, check: &mut Checker) -> HttpRule {
     let mut unsupported = Vec::new();
     let session = rule.session_persistence.map(|item| session(at, item, &mut unsupported, check));
     let matches = matches(at, rule.matches, check);
-    let filters = filters(&Place { at, within_rule: "" }, rule.filters, &mut unsupported, check);
+    let filters = filters(&FilterOwner { at, within_rule: "" }, rule.filters, &mut unsupported, check);
     let backends = backends(at, rule.backend_refs, &mut unsupported, check);
     if !backends.is_empty() && filters.iter().any(|filter| matches!(filter, intent::Filter::Plain(Filter::Redirect(_))))
     {

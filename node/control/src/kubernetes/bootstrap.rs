@@ -15,7 +15,7 @@ use meshgate_config::Kubernetes;
 use meshgate_identity::{Authorities, CaFiles, MeshCa, NodeName, TrustFile, addresses};
 
 use super::client;
-use super::tokens::{self, Unknown};
+use super::tokens::{self, TokenError};
 
 /// The Secret with the CA.
 pub const CA_SECRET: &str = "meshgate-ca";
@@ -34,7 +34,7 @@ const CERTIFICATE: &str = "ca.crt";
 
 /// The `resourceVersion` of [`AUTHORITIES_SECRET`] when it was read; `None` if it did not exist.
 #[derive(Clone, Debug, Default)]
-pub struct KeptAt(Option<String>);
+pub struct AuthoritiesVersion(Option<String>);
 
 /// A client for the bootstrap objects. Cheap to clone.
 #[derive(Clone)]
@@ -65,7 +65,10 @@ impl Bootstrap {
     ///
     /// # Errors
     /// The request fails, or the cluster now belongs to another mesh.
-    pub async fn authorities(&self, mesh_id: &str) -> anyhow::Result<(Authorities, Option<String>, KeptAt)> {
+    pub async fn authorities(
+        &self,
+        mesh_id: &str,
+    ) -> anyhow::Result<(Authorities, Option<String>, AuthoritiesVersion)> {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), &self.namespace);
         let secret = api.get(CA_SECRET).await.with_context(|| format!("Secret {}/{CA_SECRET}", self.namespace))?;
         let files = read_secret(&secret)?;
@@ -79,7 +82,7 @@ impl Bootstrap {
     ///
     /// # Errors
     /// The request fails, or another writer came first.
-    pub async fn keep(&self, authorities: &Authorities, at: KeptAt) -> anyhow::Result<()> {
+    pub async fn keep(&self, authorities: &Authorities, at: AuthoritiesVersion) -> anyhow::Result<()> {
         let api: Api<Secret> = Api::namespaced(self.client.clone(), &self.namespace);
         let mut secret = named(AUTHORITIES_SECRET, &self.namespace);
         secret.data = Some([(AUTHORITIES.to_owned(), ByteString(serde_json::to_vec(authorities)?))].into());
@@ -128,7 +131,7 @@ impl Bootstrap {
     ///
     /// # Errors
     /// The token is not a gateway's, or the request fails.
-    pub async fn node_of(&self, token: &str) -> Result<NodeName, Unknown> {
+    pub async fn node_of(&self, token: &str) -> Result<NodeName, TokenError> {
         tokens::node_of(&self.client, &self.namespace, token).await
     }
 }
@@ -155,17 +158,17 @@ async fn mesh_ca(client: &Client, namespace: &str) -> anyhow::Result<MeshCa> {
 }
 
 /// The current CAs of a mesh whose first CA is `files`.
-async fn rotated(api: &Api<Secret>, files: &CaFiles) -> anyhow::Result<(Authorities, KeptAt)> {
+async fn rotated(api: &Api<Secret>, files: &CaFiles) -> anyhow::Result<(Authorities, AuthoritiesVersion)> {
     let at = || format!("Secret {AUTHORITIES_SECRET}");
     let Some(secret) = api.get_opt(AUTHORITIES_SECRET).await.with_context(at)? else {
-        return Ok((Authorities::first(files), KeptAt::default()));
+        return Ok((Authorities::first(files), AuthoritiesVersion::default()));
     };
     let text = secret.data.as_ref().and_then(|data| data.get(AUTHORITIES));
     let text = text.with_context(|| format!("{} has no {AUTHORITIES}", at()))?;
     let kept: Authorities = serde_json::from_slice(&text.0).with_context(at)?;
     // CAs left by an earlier installation are ignored, and later overwritten.
     let kept = if kept.mesh_id() == files.mesh_id { kept } else { Authorities::first(files) };
-    Ok((kept, KeptAt(secret.resource_version())))
+    Ok((kept, AuthoritiesVersion(secret.resource_version())))
 }
 
 /// An empty Secret with meshgate's label.

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshgate_api::{Batch, PrivateKey, Translated};
-use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Refusal};
+use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, ObjectRejection};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use pending::note_change;
 use tokio::sync::{Notify, watch};
 
 use super::kinds::is_meshed;
-use super::view::{ObjectsView, Seen, ViewWriter};
-use super::watch_request::Wanted;
-use super::watermarks::{Noted, is_older};
+use super::view::{ObjectsView, ObservedObject, ViewWriter};
+use super::watch_request::WatchRequest;
+use super::watermarks::{Watermarks, is_older};
 use crate::references::{References, TARGETS};
 
 /// How long a change is delayed while newly referenced Secrets and ConfigMaps are fetched.
@@ -27,7 +27,7 @@ const HOLD: Duration = Duration::from_secs(1);
 
 /// The sync state of one kind.
 #[derive(Debug, Default)]
-struct Progress {
+struct KindProgress {
     /// The last round in which it was read completely.
     round: u64,
     /// The current read error, and when reads began to fail.
@@ -38,7 +38,7 @@ struct Progress {
 
 /// The last version read of an object.
 #[derive(Debug)]
-struct Entry {
+struct CachedObject {
     version: Box<str>,
     /// Digest of the translated fields.
     digest: [u8; 32],
@@ -49,17 +49,17 @@ struct Entry {
 }
 
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct CacheState {
     session: u64,
-    kinds: HashMap<ObjectKind, Progress>,
-    entries: HashMap<ObjectRef, Entry>,
+    kinds: HashMap<ObjectKind, KindProgress>,
+    entries: HashMap<ObjectRef, CachedObject>,
     changes: BTreeMap<ObjectRef, Option<Object>>,
     keys: BTreeMap<ObjectRef, Option<PrivateKey>>,
     findings: BTreeMap<ObjectRef, Vec<Finding>>,
     /// Rejected objects that have no earlier valid version.
     refused: BTreeSet<ObjectRef>,
     /// Rejections that are new, changed or lifted since the last batch.
-    refusals: BTreeMap<ObjectRef, Option<Refusal>>,
+    refusals: BTreeMap<ObjectRef, Option<ObjectRejection>>,
     /// Whether `findings` has changed since `collected` was built.
     stale: bool,
     collected: Arc<Vec<Finding>>,
@@ -73,17 +73,17 @@ pub(super) struct State {
     taken: bool,
     /// Counts insertions and removals.
     moves: u64,
-    /// See [`Cache::note`].
-    pub(super) noted: Noted,
+    /// See [`Cache::reset_watermarks`].
+    pub(super) watermarks: Watermarks,
     view: ViewWriter,
 }
 
 /// Shared by the watches and the session.
 #[derive(Debug)]
 pub(super) struct Cache {
-    state: Mutex<State>,
+    state: Mutex<CacheState>,
     changed: Condvar,
-    wanted: watch::Sender<Wanted>,
+    wanted: watch::Sender<WatchRequest>,
     /// Whether pods must be watched.
     meshed: watch::Sender<bool>,
     /// Signals that a Secret or ConfigMap needs fetching.
@@ -94,7 +94,7 @@ pub(super) struct Cache {
 impl Cache {
     /// `mesh` says whether meshgate handles mesh routes.
     pub(super) fn new(kinds: Vec<ObjectKind>, mesh: bool) -> Self {
-        let state = State {
+        let state = CacheState {
             mesh,
             session: 0,
             kinds: HashMap::new(),
@@ -112,15 +112,15 @@ impl Cache {
             woken: false,
             taken: false,
             moves: 0,
-            noted: Noted::default(),
+            watermarks: Watermarks::default(),
             view: ViewWriter::new(),
         };
-        let (wanted, changed) = (watch::Sender::new(Wanted::default()), Condvar::new());
+        let (wanted, changed) = (watch::Sender::new(WatchRequest::default()), Condvar::new());
         let meshed = watch::Sender::new(false);
         Cache { state: Mutex::new(state), changed, wanted, meshed, fetch: Notify::new(), kinds }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, CacheState> {
         self.state.lock()
     }
 
@@ -128,7 +128,7 @@ impl Cache {
         self.lock().view.reader()
     }
 
-    pub(super) fn wanted(&self) -> watch::Receiver<Wanted> {
+    pub(super) fn wanted(&self) -> watch::Receiver<WatchRequest> {
         self.wanted.subscribe()
     }
 
@@ -136,20 +136,20 @@ impl Cache {
         self.meshed.subscribe()
     }
 
-    fn tell_meshed(&self, state: &State) {
+    fn notify_meshed(&self, state: &CacheState) {
         let now = !state.meshing.is_empty();
         self.meshed.send_if_modified(|told| std::mem::replace(told, now) != now);
     }
 
     /// Applies `change` to the state, unless `session` has ended.
-    pub(super) fn with<T>(&self, session: u64, change: impl FnOnce(&mut State) -> T) -> Option<T> {
+    pub(super) fn with<T>(&self, session: u64, change: impl FnOnce(&mut CacheState) -> T) -> Option<T> {
         let mut state = self.lock();
         if state.session != session {
             return None;
         }
         let result = change(&mut state);
         let fetch = state.references.is_waiting();
-        self.tell_meshed(&state);
+        self.notify_meshed(&state);
         drop(state);
         if fetch {
             self.fetch.notify_one();
@@ -159,13 +159,13 @@ impl Cache {
     }
 
     /// Begins a session with an empty cache.
-    pub(super) fn begin(&self) -> Wanted {
+    pub(super) fn begin(&self) -> WatchRequest {
         let mut state = self.lock();
         let now = *self.wanted.borrow();
         // Rounds only grow, so session numbers are unique.
-        let wanted = Wanted { session: now.round + 1, round: now.round + 1, ..now };
+        let wanted = WatchRequest { session: now.round + 1, round: now.round + 1, ..now };
         state.forget();
-        self.tell_meshed(&state);
+        self.notify_meshed(&state);
         state.session = wanted.session;
         drop(state);
         self.wanted.send_replace(wanted);
@@ -177,7 +177,7 @@ impl Cache {
         let mut state = self.lock();
         if state.session == session && session != 0 {
             state.forget();
-            self.tell_meshed(&state);
+            self.notify_meshed(&state);
             drop(state);
             // Another session may have begun in the meantime.
             self.wanted.send_if_modified(|wanted| {
@@ -194,8 +194,8 @@ impl Cache {
     }
 
     /// Signals that the API server is reachable again, which ends all retry delays.
-    pub(super) fn answers_again(&self) {
-        self.wanted.send_modify(|wanted| wanted.answers += 1);
+    pub(super) fn notify_recovered(&self) {
+        self.wanted.send_modify(|wanted| wanted.recoveries += 1);
     }
 
     /// Starts a round in which every kind is verified against the API server or relisted. Returns the round to wait
@@ -259,22 +259,22 @@ impl Cache {
     }
 
     /// Resets the watermarks, which record how far each kind is read from now on.
-    pub(super) fn note(&self) {
-        self.lock().noted = Noted::default();
+    pub(super) fn reset_watermarks(&self) {
+        self.lock().watermarks = Watermarks::default();
     }
 
-    /// The serialized watermarks, for [`Cache::wait_noted`] in another process.
-    pub(super) fn noted(&self) -> String {
-        self.lock().noted.to_string()
+    /// The serialized watermarks, for [`Cache::wait_watermarks`] in another process.
+    pub(super) fn watermarks(&self) -> String {
+        self.lock().watermarks.to_string()
     }
 
     /// Waits until this cache has reached another process's watermarks.
-    pub(super) fn wait_noted(&self, theirs: &str, within: Duration) -> bool {
-        !self.changed.wait_while_for(&mut self.lock(), |state| state.noted.is_behind(theirs), within).timed_out()
+    pub(super) fn wait_watermarks(&self, theirs: &str, within: Duration) -> bool {
+        !self.changed.wait_while_for(&mut self.lock(), |state| state.watermarks.is_behind(theirs), within).timed_out()
     }
 
     /// The read errors that have lasted longer than `patience`.
-    pub(super) fn trouble(&self, patience: Duration) -> Option<String> {
+    pub(super) fn read_errors(&self, patience: Duration) -> Option<String> {
         self.lock().trouble(patience)
     }
 
@@ -286,7 +286,7 @@ impl Cache {
             if std::mem::take(&mut state.woken) {
                 return false;
             }
-            if state.has_news() && !state.holds_back() {
+            if state.has_pending() && !state.holds_back() {
                 return true;
             }
             let left = deadline.saturating_duration_since(Instant::now());
@@ -311,7 +311,7 @@ impl Cache {
     }
 }
 
-impl State {
+impl CacheState {
     fn forget(&mut self) {
         self.session = 0;
         self.kinds.clear();
@@ -326,7 +326,7 @@ impl State {
         self.meshing.clear();
         self.held_since = None;
         self.taken = false;
-        self.noted = Noted::default();
+        self.watermarks = Watermarks::default();
         self.view.clear();
     }
 
@@ -365,7 +365,7 @@ impl State {
     }
 
     /// Whether a translated field differs from the cached version. If not, only the new version number is recorded.
-    pub(super) fn is_other(&mut self, object: &ObjectRef, version: &str, digest: [u8; 32]) -> bool {
+    pub(super) fn differs(&mut self, object: &ObjectRef, version: &str, digest: [u8; 32]) -> bool {
         let Some(entry) = self.entries.get_mut(object) else { return true };
         let other = entry.digest != digest;
         // Otherwise `put` records the version.
@@ -408,7 +408,7 @@ impl State {
         if refused || was_refused {
             note_change(&mut self.refusals, self.taken, object, refusal);
         }
-        let entry = Entry { version: version.into(), digest, handed_out, has_key, refused };
+        let entry = CachedObject { version: version.into(), digest, handed_out, has_key, refused };
         self.entries.insert(object.clone(), entry);
     }
 
@@ -454,7 +454,7 @@ impl State {
     }
 
     /// Updates the object in the writers' view.
-    pub(super) fn show(&mut self, object: &ObjectRef, seen: Option<Seen>) {
+    pub(super) fn show(&mut self, object: &ObjectRef, seen: Option<ObservedObject>) {
         self.view.put(object, seen);
     }
 
@@ -465,7 +465,7 @@ impl State {
         for object in gone {
             self.remove(&object);
         }
-        self.kinds.insert(kind, Progress { round, ..Progress::default() });
+        self.kinds.insert(kind, KindProgress { round, ..KindProgress::default() });
     }
 
     /// Completes the list of a kind that is fetched by name. Cached objects that were not in it are fetched again.
@@ -473,13 +473,13 @@ impl State {
         let unlisted = |object: &&ObjectRef| object.kind == kind && !listed.contains(*object);
         let gone: Vec<ObjectRef> = self.entries.keys().filter(unlisted).cloned().collect();
         for object in gone {
-            self.references.lose(&object);
+            self.references.mark_deleted(&object);
         }
-        self.kinds.insert(kind, Progress { round, ..Progress::default() });
+        self.kinds.insert(kind, KindProgress { round, ..KindProgress::default() });
     }
 
     /// Sets or clears the read error of a kind.
-    pub(super) fn set_trouble(&mut self, kind: ObjectKind, trouble: Option<String>) {
+    pub(super) fn set_read_error(&mut self, kind: ObjectKind, trouble: Option<String>) {
         let progress = self.kinds.entry(kind).or_default();
         progress.trouble = trouble.map(|trouble| {
             let since = progress.trouble.as_ref().map_or_else(Instant::now, |(_, since)| *since);

@@ -9,17 +9,17 @@ use kube::{Client, Config};
 use meshgate_config::Kubernetes;
 
 /// Connect timeout.
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Read and write timeout of ordinary requests.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Duration of one watch request in seconds, after which it is resumed. This also bounds the time to notice a dead
 /// connection.
 pub(super) const WATCH_SECONDS: u32 = 60;
 
 /// Read timeout of watches. It must exceed the duration of a watch request.
-const WATCH_SILENCE: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 15);
+const WATCH_READ_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 15);
 
 /// Delays between failed reads: 50 to 100 ms at first, doubling up to 2.5 to 5 s. The jitter adds up to 100 %.
 pub(super) const READ_BACKOFF: ExponentialBuilder = ExponentialBuilder::new()
@@ -43,7 +43,7 @@ pub(super) fn write_delay(first: Duration, failures: u32, max: Duration) -> Dura
 /// # Errors
 /// The kubeconfig or the in-cluster configuration is unusable.
 pub async fn requests(kubernetes: &Kubernetes) -> anyhow::Result<Client> {
-    connect(kubernetes, ANSWER_WITHIN).await
+    connect(kubernetes, RESPONSE_TIMEOUT).await
 }
 
 /// A client for watches.
@@ -51,7 +51,7 @@ pub async fn requests(kubernetes: &Kubernetes) -> anyhow::Result<Client> {
 /// # Errors
 /// As [`requests`].
 pub async fn watches(kubernetes: &Kubernetes) -> anyhow::Result<Client> {
-    connect(kubernetes, WATCH_SILENCE).await
+    connect(kubernetes, WATCH_READ_TIMEOUT).await
 }
 
 async fn connect(kubernetes: &Kubernetes, silence: Duration) -> anyhow::Result<Client> {
@@ -66,8 +66,8 @@ async fn connect(kubernetes: &Kubernetes, silence: Duration) -> anyhow::Result<C
     };
     // Ignore proxy settings from the environment.
     config.proxy_url = None;
-    config.connect_timeout = Some(CONNECT_WITHIN);
-    config.write_timeout = Some(ANSWER_WITHIN);
+    config.connect_timeout = Some(CONNECT_TIMEOUT);
+    config.write_timeout = Some(RESPONSE_TIMEOUT);
     config.read_timeout = Some(silence);
     config.reset_reader_on_write = true;
     // Callers do their own retries; those of `kube` would outlast a term.

@@ -8,7 +8,7 @@ use super::raw::Raw;
 
 /// Controls which objects of a kind are watched, and what is cached besides their translation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Keep {
+pub(super) enum WatchPolicy {
     /// Watches all objects and caches nothing more.
     Nothing,
     /// Also caches the status, for the status writer.
@@ -28,7 +28,7 @@ pub(super) struct Watched {
     pub(super) kind: ObjectKind,
     /// The resource name in API paths.
     pub(super) plural: &'static str,
-    pub(super) keep: Keep,
+    pub(super) keep: WatchPolicy,
 }
 
 /// Every kind in [`ObjectKind::ALL`], with its watch policy.
@@ -57,14 +57,14 @@ impl Watched {
             | ObjectKind::BackendTlsPolicy
             | ObjectKind::Ingress
             | ObjectKind::Mesh
-            | ObjectKind::AuthorizationPolicy => Keep::Status,
+            | ObjectKind::AuthorizationPolicy => WatchPolicy::Status,
             ObjectKind::ReferenceGrant
             | ObjectKind::IngressClass
             | ObjectKind::Namespace
-            | ObjectKind::GatewayParameters => Keep::Nothing,
-            ObjectKind::Service | ObjectKind::EndpointSlice => Keep::Own,
-            ObjectKind::Secret | ObjectKind::ConfigMap => Keep::Referenced,
-            ObjectKind::Pod | ObjectKind::NetworkPolicy => Keep::Meshed,
+            | ObjectKind::GatewayParameters => WatchPolicy::Nothing,
+            ObjectKind::Service | ObjectKind::EndpointSlice => WatchPolicy::Own,
+            ObjectKind::Secret | ObjectKind::ConfigMap => WatchPolicy::Referenced,
+            ObjectKind::Pod | ObjectKind::NetworkPolicy => WatchPolicy::Meshed,
         };
         Self { kind, plural: kind.plural(), keep }
     }
@@ -114,7 +114,7 @@ impl Watched {
 
 /// Whether the kind is watched only while some object needs pod data.
 pub(super) fn is_meshed(kind: ObjectKind) -> bool {
-    KINDS.iter().any(|watched| watched.kind == kind && watched.keep == Keep::Meshed)
+    KINDS.iter().any(|watched| watched.kind == kind && watched.keep == WatchPolicy::Meshed)
 }
 
 /// Whether `name` has only the characters of an object name. User input must pass this before it goes into a URL path.

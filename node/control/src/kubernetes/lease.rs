@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::PostParams;
 use kube::{Api, Client};
-use meshgate_core::replica::{Attempt, KUBERNETES_TIMES, Record};
+use meshgate_core::replica::{KUBERNETES_TIMES, LeaseAction, LeaseRecord};
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
@@ -42,27 +42,27 @@ const HANDOVER: &str = "meshgate.dev/handover";
 const SOON: &str = "soon";
 
 /// How long other candidates leave a free Lease to the standby.
-const GIVES_WAY: Duration = Duration::from_millis(600);
+const STANDBY_HEAD_START: Duration = Duration::from_millis(600);
 
 /// Interval at which non-leaders poll the Lease. A released Lease is taken within this time.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Poll interval when the Lease may become free at any moment.
-const LOOK_CLOSELY: Duration = Duration::from_millis(50);
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a process must be the standby, with the API server reachable, before it starts watching. A new leader is
 /// busiest at first, and a recovering API server should have only one reader.
-const SETTLED: Duration = Duration::from_secs(10);
+const STANDBY_DELAY: Duration = Duration::from_secs(10);
 
 /// The leader knows the Lease's content until a write fails. After this many renewals it rereads it anyway, along with
 /// the epoch, which may have been deleted.
 const READ_EVERY: u32 = 20;
 
 /// Timeout for releasing the Lease at shutdown.
-const RELEASE_WITHIN: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A candidate's configuration.
-pub struct Candidate {
+pub struct LeaseCandidate {
     /// A client for ordinary requests.
     pub client: Client,
     /// meshgate's own namespace.
@@ -82,9 +82,9 @@ pub struct Candidate {
 /// Runs until the process drains; then releases the Lease, so that the next leader need not wait.
 ///
 /// `terms` holds the current term while this process is the leader. This future is its only writer.
-pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain: Drain) {
-    let Candidate { client, namespace, node, instance, epochs, source, is_next } = candidate;
-    let mut election = Election {
+pub async fn run(candidate: LeaseCandidate, terms: watch::Sender<Option<Term>>, drain: Drain) {
+    let LeaseCandidate { client, namespace, node, instance, epochs, source, is_next } = candidate;
+    let mut election = LeaseElection {
         leases: Api::namespaced(client.clone(), &namespace),
         maps: Api::namespaced(client, &namespace),
         tenure: Tenure::new(&node.0, &instance.to_string(), KUBERNETES_TIMES, epochs),
@@ -99,7 +99,7 @@ pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain
         next_since: None,
         not_next_since: None,
         handover: None,
-        ahead: Ahead::Nothing,
+        ahead: StandbyCache::Nothing,
     };
     let mut leaving = false;
     while drain.phase() < Phase::Draining {
@@ -112,8 +112,8 @@ pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain
         let term = if leaving && current.is_none() { None } else { election.step(current).await };
         let pause = match &term {
             Some(_) => KUBERNETES_TIMES.retry,
-            None if election.may_be_free_soon() => LOOK_CLOSELY,
-            None => LOOK,
+            None if election.may_be_free_soon() => FAST_POLL_INTERVAL,
+            None => POLL_INTERVAL,
         };
         publish(&terms, term);
         tokio::select! {
@@ -123,10 +123,10 @@ pub async fn run(candidate: Candidate, terms: watch::Sender<Option<Term>>, drain
         }
     }
     terms.send_replace(None);
-    match tokio::time::timeout(RELEASE_WITHIN, election.release()).await {
+    match tokio::time::timeout(RELEASE_TIMEOUT, election.release()).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => warn!("lease not released; the next leader must wait for it to expire: {error:#}"),
-        Err(_) => warn!("lease not released within {RELEASE_WITHIN:?}; the next leader must wait for it to expire"),
+        Err(_) => warn!("lease not released within {RELEASE_TIMEOUT:?}; the next leader must wait for it to expire"),
     }
 }
 
@@ -139,31 +139,31 @@ struct Versioned<T> {
 
 /// The ConfigMap with the epoch.
 #[derive(Clone, Debug, Default)]
-struct Stored {
+struct StoredEpoch {
     epoch: u64,
     leader: String,
 }
 
 /// How current the standby's cache is known to be.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ahead {
+enum StandbyCache {
     Nothing,
     /// Everything is watched. A watch can hang, so the cache may still be incomplete.
     Watched,
     /// Also verified after the leader announced its shutdown. The leader may still publish.
-    Beside,
+    VerifiedDuringHandover,
     /// Also verified after the last moment at which the leader could publish.
-    After,
+    VerifiedAfterTerm,
 }
 
-struct Election {
+struct LeaseElection {
     leases: Api<Lease>,
     maps: Api<ConfigMap>,
     tenure: Tenure,
     /// This process's identity in the Lease and the ConfigMap.
     own: String,
     /// The Lease as this process last wrote it.
-    known: Option<Versioned<Option<Record>>>,
+    known: Option<Versioned<Option<LeaseRecord>>>,
     /// Renewals since the Lease was last read.
     unread: u32,
     /// The last error logged.
@@ -180,10 +180,10 @@ struct Election {
     not_next_since: Option<Instant>,
     /// The value of [`HANDOVER`] that was last read, or is to be written.
     handover: Option<String>,
-    ahead: Ahead,
+    ahead: StandbyCache,
 }
 
-impl Election {
+impl LeaseElection {
     /// Tries once to renew or acquire the Lease. Returns the term if this process is now the leader.
     async fn step(&mut self, current: Option<Term>) -> Option<Term> {
         let limit = KUBERNETES_TIMES.renew_deadline;
@@ -194,7 +194,7 @@ impl Election {
                 self.troubled_since = None;
                 if !std::mem::take(&mut self.trouble).is_empty() {
                     info!("access to the lease has recovered");
-                    self.source.answers_again();
+                    self.source.notify_recovered();
                 }
                 term
             }
@@ -207,8 +207,8 @@ impl Election {
                     self.trouble = error;
                 }
                 let since = *self.troubled_since.get_or_insert_with(Instant::now);
-                if self.ahead != Ahead::Nothing && since.elapsed() >= limit {
-                    (self.ahead, self.next_since) = (Ahead::Nothing, None);
+                if self.ahead != StandbyCache::Nothing && since.elapsed() >= limit {
+                    (self.ahead, self.next_since) = (StandbyCache::Nothing, None);
                     self.source.forget();
                 }
                 current.filter(Term::holds)
@@ -234,16 +234,17 @@ impl Election {
         self.unread += 1;
         let highest = stored.as_ref().map_or(0, |stored| stored.value.epoch);
         let attempt = self.tenure.decide(started, lease.value.clone(), highest);
-        if !matches!(attempt, Attempt::Take(_)) {
+        if !matches!(attempt, LeaseAction::Take(_)) {
             self.free_since = None;
         }
         match attempt {
-            Attempt::Leave => {
+            LeaseAction::Leave => {
                 self.tenure.end();
                 self.read_ahead(started);
             }
-            Attempt::Take(record) if !lease.value.as_ref().is_some_and(same(&record)) && self.gives_way(started) => {}
-            Attempt::Renew(record) => {
+            LeaseAction::Take(record)
+                if !lease.value.as_ref().is_some_and(same(&record)) && self.defers_to_standby(started) => {}
+            LeaseAction::Renew(record) => {
                 self.put_lease(lease, &record).await?;
                 self.tenure.rules.written(started, record);
                 if let (Some(stored), Some(epoch)) = (stored, self.tenure.rules.term(started))
@@ -253,7 +254,7 @@ impl Election {
                     self.put_epoch(stored, epoch).await?;
                 }
             }
-            Attempt::Take(record) => {
+            LeaseAction::Take(record) => {
                 // End any earlier term, including its clones.
                 self.tenure.end();
                 let stored = match stored {
@@ -270,13 +271,13 @@ impl Election {
                 // If two candidates pick the same epoch, only one gets past this write.
                 self.put_epoch(stored, epoch).await?;
                 self.next_since = None;
-                match (std::mem::replace(&mut self.ahead, Ahead::Nothing), after) {
+                match (std::mem::replace(&mut self.ahead, StandbyCache::Nothing), after) {
                     // If the Lease was released, the old leader was alive after all, so the cache must be verified
                     // again.
-                    (Ahead::After, _) if !released => {}
-                    (Ahead::Beside, Some(after)) => self.source.go_on(after),
-                    (Ahead::Nothing, _) if !others => {}
-                    (Ahead::Nothing, _) => self.source.forget(),
+                    (StandbyCache::VerifiedAfterTerm, _) if !released => {}
+                    (StandbyCache::VerifiedDuringHandover, Some(after)) => self.source.resume_after(after),
+                    (StandbyCache::Nothing, _) if !others => {}
+                    (StandbyCache::Nothing, _) => self.source.forget(),
                     _ => self.source.read_again(),
                 }
                 self.tenure.open(epoch);
@@ -286,14 +287,14 @@ impl Election {
     }
 
     /// Whether to leave the free Lease to the standby a little longer.
-    fn gives_way(&mut self, now: Instant) -> bool {
+    fn defers_to_standby(&mut self, now: Instant) -> bool {
         let since = *self.free_since.get_or_insert(now);
-        now.saturating_duration_since(since) < GIVES_WAY && !(self.is_next)()
+        now.saturating_duration_since(since) < STANDBY_HEAD_START && !(self.is_next)()
     }
 
     /// Announces this process's shutdown, so that the standby can prepare.
     fn leave(&mut self) {
-        self.source.note();
+        self.source.reset_watermarks();
         self.handover = Some(SOON.to_owned());
     }
 
@@ -307,22 +308,22 @@ impl Election {
             self.next_since.get_or_insert(now);
         } else {
             let since = *self.not_next_since.get_or_insert(now);
-            if self.ahead == Ahead::Nothing || now.saturating_duration_since(since) >= SETTLED {
+            if self.ahead == StandbyCache::Nothing || now.saturating_duration_since(since) >= STANDBY_DELAY {
                 self.next_since = None;
             }
         }
         let ahead = match self.next_since {
-            None => Ahead::Nothing,
-            Some(_) if self.tenure.rules.is_silent(now) => Ahead::After,
-            Some(_) if self.handover.is_some() => Ahead::Beside,
-            Some(since) if now.saturating_duration_since(since) >= SETTLED => Ahead::Watched,
-            Some(_) => Ahead::Nothing,
+            None => StandbyCache::Nothing,
+            Some(_) if self.tenure.rules.is_silent(now) => StandbyCache::VerifiedAfterTerm,
+            Some(_) if self.handover.is_some() => StandbyCache::VerifiedDuringHandover,
+            Some(since) if now.saturating_duration_since(since) >= STANDBY_DELAY => StandbyCache::Watched,
+            Some(_) => StandbyCache::Nothing,
         };
         match (std::mem::replace(&mut self.ahead, ahead), ahead) {
             // Do this every time, because an earlier session may only just have ended.
-            (_, Ahead::Nothing) => self.source.forget(),
-            (Ahead::Nothing, _) => self.source.read_ahead(),
-            (_, Ahead::Watched) => {}
+            (_, StandbyCache::Nothing) => self.source.forget(),
+            (StandbyCache::Nothing, _) => self.source.read_ahead(),
+            (_, StandbyCache::Watched) => {}
             (before, _) if before == ahead => {}
             _ => self.source.read_again(),
         }
@@ -331,10 +332,10 @@ impl Election {
     /// Whether the holder of the Lease is shutting down or late to renew it.
     fn may_be_free_soon(&self) -> bool {
         let soon = self.handover.is_some() || self.tenure.rules.is_late(Instant::now());
-        soon && self.ahead != Ahead::Nothing && self.trouble.is_empty()
+        soon && self.ahead != StandbyCache::Nothing && self.trouble.is_empty()
     }
 
-    async fn lease(&mut self) -> anyhow::Result<Versioned<Option<Record>>> {
+    async fn lease(&mut self) -> anyhow::Result<Versioned<Option<LeaseRecord>>> {
         let lease = self.leases.get_opt(LEASE).await.context("cannot read the lease")?;
         if self.tenure.rules.term(Instant::now()).is_none() {
             let annotations = lease.as_ref().and_then(|lease| lease.metadata.annotations.as_ref());
@@ -348,12 +349,12 @@ impl Election {
 
     /// Whether the record belongs to an earlier process of this pod, which must be dead because a pod runs one at a
     /// time. This applies only to the standby; if that is another reconciler, it has a warm cache and should take over.
-    fn outlives(&self, record: &Record) -> bool {
+    fn outlives(&self, record: &LeaseRecord) -> bool {
         let earlier = |(node, instance): (&str, &str)| record.node == node && record.instance != instance;
         self.own.split_once('/').is_some_and(earlier) && (self.is_next)()
     }
 
-    async fn put_lease(&mut self, over: Versioned<Option<Record>>, record: &Record) -> anyhow::Result<()> {
+    async fn put_lease(&mut self, over: Versioned<Option<LeaseRecord>>, record: &LeaseRecord) -> anyhow::Result<()> {
         let acquired = over.value.is_none_or(|over| over.transitions != record.transitions);
         let lease = lease(record, over.version.clone(), acquired, self.handover.clone());
         let written = match over.version {
@@ -366,9 +367,9 @@ impl Election {
     }
 
     /// The highest epoch that any leader of this mesh took; 0 before the first.
-    async fn epoch(&self) -> anyhow::Result<Versioned<Stored>> {
+    async fn epoch(&self) -> anyhow::Result<Versioned<StoredEpoch>> {
         let Some(map) = self.maps.get_opt(EPOCH).await.context("cannot read the epoch")? else {
-            return Ok(Versioned { value: Stored::default(), version: None });
+            return Ok(Versioned { value: StoredEpoch::default(), version: None });
         };
         let field = |name| map.data.as_ref().and_then(|data| data.get(name)).map(String::as_str).unwrap_or_default();
         let text = field("epoch");
@@ -376,11 +377,11 @@ impl Election {
             // Guessing would break the fence.
             bail!("ConfigMap {EPOCH}: data.epoch: {text:?} is not a number; delete the ConfigMap to have it recreated");
         };
-        let value = Stored { epoch, leader: field(LEADER).to_owned() };
+        let value = StoredEpoch { epoch, leader: field(LEADER).to_owned() };
         Ok(Versioned { value, version: map.metadata.resource_version })
     }
 
-    async fn put_epoch(&self, over: Versioned<Stored>, epoch: u64) -> anyhow::Result<()> {
+    async fn put_epoch(&self, over: Versioned<StoredEpoch>, epoch: u64) -> anyhow::Result<()> {
         let metadata = meta(EPOCH, over.version.clone(), BTreeMap::new());
         let data = [("epoch".to_owned(), epoch.to_string()), (LEADER.to_owned(), self.own.clone())];
         let data = Some(data.into());
@@ -400,7 +401,7 @@ impl Election {
             None => self.lease().await?,
         };
         // Nothing is published after this point, so the watermarks are final.
-        self.handover = announced.then(|| self.source.noted());
+        self.handover = announced.then(|| self.source.watermarks());
         match self.tenure.rules.release(lease.value.clone()) {
             Some(record) => self.put_lease(lease, &record).await,
             None => Ok(()),
@@ -408,12 +409,12 @@ impl Election {
     }
 }
 
-fn released(record: Record) -> Record {
-    Record { node: String::new(), instance: String::new(), ..record }
+fn released(record: LeaseRecord) -> LeaseRecord {
+    LeaseRecord { node: String::new(), instance: String::new(), ..record }
 }
 
 /// A predicate for records held by the same process as `one`.
-fn same(one: &Record) -> impl Fn(&Record) -> bool {
+fn same(one: &LeaseRecord) -> impl Fn(&LeaseRecord) -> bool {
     |other| (&one.node, &one.instance) == (&other.node, &other.instance)
 }
 
@@ -428,7 +429,7 @@ fn meta(name: &str, version: Option<String>, annotations: BTreeMap<String, Strin
 }
 
 /// Encodes the record as a Lease. The timestamps are for other tools; meshgate only compares records.
-fn lease(record: &Record, version: Option<String>, acquired: bool, handover: Option<String>) -> Lease {
+fn lease(record: &LeaseRecord, version: Option<String>, acquired: bool, handover: Option<String>) -> Lease {
     let now = MicroTime(Timestamp::now());
     let holder = if record.node.is_empty() { String::new() } else { format!("{}/{}", record.node, record.instance) };
     let spec = LeaseSpec {
@@ -445,12 +446,12 @@ fn lease(record: &Record, version: Option<String>, acquired: bool, handover: Opt
 }
 
 /// Decodes a Lease. A change of holder, renewal count or transition count yields a different record.
-fn record(lease: &Lease) -> Record {
+fn record(lease: &Lease) -> LeaseRecord {
     let spec = lease.spec.clone().unwrap_or_default();
     let holder = spec.holder_identity.unwrap_or_default();
     let (node, instance) = holder.split_once('/').unwrap_or((holder.as_str(), ""));
     let renewals = lease.metadata.annotations.as_ref().and_then(|annotations| annotations.get(RENEWALS));
-    Record {
+    LeaseRecord {
         node: node.to_owned(),
         instance: instance.to_owned(),
         renewals: renewals.and_then(|renewals| renewals.parse().ok()).unwrap_or(0),
@@ -465,7 +466,7 @@ mod tests {
     #[test]
     fn a_record_comes_back_from_a_lease() {
         for (node, instance) in [("node-a", "00000000000000ff"), ("", "")] {
-            let written = Record { node: node.into(), instance: instance.into(), renewals: 41, transitions: 7 };
+            let written = LeaseRecord { node: node.into(), instance: instance.into(), renewals: 41, transitions: 7 };
             let lease = lease(&written, Some("9".into()), true, None);
             assert_eq!(record(&lease), written);
             assert_eq!(lease.metadata.resource_version.as_deref(), Some("9"));

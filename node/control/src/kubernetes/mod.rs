@@ -20,5 +20,5 @@ mod watch_request;
 mod watermarks;
 
 pub use reader::start;
-pub use source::{KubeSource, Opened};
-pub use view::{MANAGED_BY, ObjectsView, Seen};
+pub use source::{KubeSource, OpenedSource};
+pub use view::{MANAGED_BY, ObjectsView, ObservedObject};

@@ -79,7 +79,7 @@ impl Raw {
     }
 
     /// The fields to translate, and their digest. A status update changes neither, except for a pod.
-    pub(super) fn essence(mut self, resource: &ApiResource) -> (Value, [u8; 32]) {
+    pub(super) fn into_translatable(mut self, resource: &ApiResource) -> (Value, [u8; 32]) {
         if let Some(fields) = self.value.as_object_mut() {
             if resource.kind != ObjectKind::Pod.name() {
                 fields.remove("status");
@@ -173,11 +173,11 @@ mod tests {
     fn what_is_written_beside_the_object_changes_nothing() {
         let resource =
             ApiResource::from_gvk_with_plural(&kube::core::GroupVersionKind::gvk("", "v1", "Service"), "services");
-        let (value, digest) = service("1", "a", 80).essence(&resource);
+        let (value, digest) = service("1", "a", 80).into_translatable(&resource);
         assert_eq!((value["kind"].as_str(), value["apiVersion"].as_str()), (Some("Service"), Some("v1")));
         assert_eq!(value["metadata"]["annotations"], json!({"kept": "yes"}));
-        assert_eq!(digest, service("2", "b", 80).essence(&resource).1);
-        assert_ne!(digest, service("2", "b", 81).essence(&resource).1);
+        assert_eq!(digest, service("2", "b", 80).into_translatable(&resource).1);
+        assert_ne!(digest, service("2", "b", 81).into_translatable(&resource).1);
     }
 
     #[test]
@@ -194,7 +194,7 @@ mod tests {
             }))
             .unwrap()
         };
-        let essence = |pod: Raw| pod.essence(&ApiResource::from_gvk_with_plural(&gvk, "pods"));
+        let essence = |pod: Raw| pod.into_translatable(&ApiResource::from_gvk_with_plural(&gvk, "pods"));
         let (value, digest) = essence(pod("10.0.0.1", false));
         let containers = json!([{"ports": [{"name": "p", "containerPort": 2}]}]);
         assert_eq!(value["spec"], json!({"nodeName": "n1", "containers": containers}));

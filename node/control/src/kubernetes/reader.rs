@@ -26,35 +26,35 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, info, warn};
 
-use super::cache::{Cache, State};
+use super::cache::{Cache, CacheState};
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
-use super::kinds::{KINDS, Keep, Watched};
+use super::kinds::{KINDS, WatchPolicy, Watched};
 use super::nodes;
 use super::raw::Raw;
 use super::source::KubeSource;
-use super::view::Seen;
-use super::watch_request::Wanted;
+use super::view::ObservedObject;
+use super::watch_request::WatchRequest;
 use crate::source::Nodes;
 
 /// Page size of lists.
 const PAGE: u32 = 500;
 
 /// Timeout for one page of a list.
-const PAGE_WITHIN: Duration = Duration::from_secs(30);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Poll interval for a kind that the API server does not serve. If objects of the kind are cached, it must be missing
 /// [`MISSING_TIMES`] times, [`MISSING_AGAIN`] apart, before they are dropped.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const MISSING_KIND_POLL: Duration = Duration::from_secs(5);
 const MISSING_AGAIN: Duration = Duration::from_secs(1);
 const MISSING_TIMES: u32 = 3;
 /// Sentinel for the miss counter: the missing kind has been logged.
-const SAID: u32 = 1 << 16;
+const LOGGED: u32 = 1 << 16;
 
 /// A watch counts as recovered after this long without an error.
 const WORKS_AFTER: Duration = Duration::from_secs(8);
 
 /// Events to process before yielding to other tasks.
-const TURN: usize = 32;
+const YIELD_EVERY: usize = 32;
 
 /// Creates the Kubernetes source. Mesh routes are handled only if `mesh` is set. The returned future runs the watches
 /// while the source is open, and ends when the process drains.
@@ -90,9 +90,9 @@ async fn run(cache: Arc<Cache>, nodes: watch::Sender<Nodes>, requests: Client, w
 }
 
 /// Why the watch of a kind ended.
-enum Ended {
+enum WatchEnd {
     /// A relist is needed.
-    Asked,
+    Relist,
     /// The API server no longer serves the kind in this version.
     Gone,
     /// The list or the watch failed.
@@ -109,13 +109,13 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Never ends by itself.
-    async fn run(&self, wanted: watch::Receiver<Wanted>, nodes: &watch::Sender<Nodes>) {
+    async fn run(&self, wanted: watch::Receiver<WatchRequest>, nodes: &watch::Sender<Nodes>) {
         let kinds = join_all(KINDS.iter().map(|watched| self.read_wanted(watched, wanted.clone())));
         tokio::join!(kinds, self.fetch(), self.follow_nodes(wanted, nodes));
     }
 
     /// Nodes are few, so they are relisted in every round instead of being verified.
-    async fn follow_nodes(&self, mut wanted: watch::Receiver<Wanted>, nodes: &watch::Sender<Nodes>) {
+    async fn follow_nodes(&self, mut wanted: watch::Receiver<WatchRequest>, nodes: &watch::Sender<Nodes>) {
         loop {
             let round = wanted.borrow_and_update().round;
             tokio::select! {
@@ -125,13 +125,13 @@ impl Reader<'_> {
         }
     }
 
-    fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> Option<T> {
+    fn with<T>(&self, change: impl FnOnce(&mut CacheState) -> T) -> Option<T> {
         self.cache.with(self.session, change)
     }
 
     /// Watches a kind while it is needed.
-    async fn read_wanted(&self, watched: &Watched, wanted: watch::Receiver<Wanted>) {
-        if watched.keep != Keep::Meshed {
+    async fn read_wanted(&self, watched: &Watched, wanted: watch::Receiver<WatchRequest>) {
+        if watched.keep != WatchPolicy::Meshed {
             return self.read(watched, wanted).await;
         }
         let mut meshed = self.cache.meshed();
@@ -146,19 +146,19 @@ impl Reader<'_> {
         }
     }
 
-    async fn read(&self, watched: &Watched, mut wanted: watch::Receiver<Wanted>) {
+    async fn read(&self, watched: &Watched, mut wanted: watch::Receiver<WatchRequest>) {
         let mut backoff = READ_BACKOFF.build();
         let mut missing = 0;
         loop {
             let round = wanted.borrow_and_update().round;
-            let served = match timeout(PAGE_WITHIN, watched.served(self.requests)).await {
+            let served = match timeout(PAGE_TIMEOUT, watched.served(self.requests)).await {
                 Ok(Ok(served)) => served,
                 Ok(Err(error)) => {
-                    self.rest(watched, explain(&error), &mut backoff).await;
+                    self.report_and_pause(watched, explain(&error), &mut backoff).await;
                     continue;
                 }
                 Err(_) => {
-                    self.rest(watched, format!("no response within {PAGE_WITHIN:?}"), &mut backoff).await;
+                    self.report_and_pause(watched, format!("no response within {PAGE_TIMEOUT:?}"), &mut backoff).await;
                     continue;
                 }
             };
@@ -168,39 +168,45 @@ impl Reader<'_> {
             };
             missing = 0;
             let ended = match watched.keep {
-                Keep::Referenced => {
+                WatchPolicy::Referenced => {
                     self.follow::<PartialObjectMeta<Raw>>(watched, &resource, &mut wanted, &mut backoff).await
                 }
                 _ => self.follow::<Raw>(watched, &resource, &mut wanted, &mut backoff).await,
             };
             match ended {
-                Ended::Asked => {}
-                Ended::Gone => sleep(backoff.next().unwrap_or(MAX_READ_DELAY)).await,
-                Ended::Failed(error) => self.rest(watched, error, &mut backoff).await,
+                WatchEnd::Relist => {}
+                WatchEnd::Gone => sleep(backoff.next().unwrap_or(MAX_READ_DELAY)).await,
+                WatchEnd::Failed(error) => self.report_and_pause(watched, error, &mut backoff).await,
             }
         }
     }
 
-    async fn rest(&self, watched: &Watched, error: String, backoff: &mut ExponentialBackoff) {
+    async fn report_and_pause(&self, watched: &Watched, error: String, backoff: &mut ExponentialBackoff) {
         debug!(kind = watched.kind.name(), "{error}");
-        self.with(|state| state.set_trouble(watched.kind, Some(error)));
+        self.with(|state| state.set_read_error(watched.kind, Some(error)));
         self.pause(backoff).await;
     }
 
     /// Waits out the retry delay. Returns early if the API server is reachable again or a new round starts.
     async fn pause(&self, backoff: &mut ExponentialBackoff) {
         let mut wanted = self.cache.wanted();
-        let before = (wanted.borrow().answers, wanted.borrow().round);
+        let before = (wanted.borrow().recoveries, wanted.borrow().round);
         tokio::select! {
             () = sleep(backoff.next().unwrap_or(MAX_READ_DELAY)) => {}
             // The sender lives as long as the cache.
-            _ = wanted.wait_for(|wanted| (wanted.answers, wanted.round) != before) => {}
+            _ = wanted.wait_for(|wanted| (wanted.recoveries, wanted.round) != before) => {}
         }
     }
 
     /// Handles a kind whose CRD is not installed in a supported version. This is not an error, and the CRD may appear
     /// later.
-    async fn missing(&self, watched: &Watched, round: u64, times: &mut u32, wanted: &mut watch::Receiver<Wanted>) {
+    async fn missing(
+        &self,
+        watched: &Watched,
+        round: u64,
+        times: &mut u32,
+        wanted: &mut watch::Receiver<WatchRequest>,
+    ) {
         let nothing = BTreeSet::new();
         *times = times.saturating_add(1);
         let given_up = self.with(|state| {
@@ -210,8 +216,8 @@ impl Reader<'_> {
             }
             given_up
         });
-        if given_up == Some(true) && *times < SAID {
-            *times = SAID;
+        if given_up == Some(true) && *times < LOGGED {
+            *times = LOGGED;
             let kind = watched.kind.name();
             match watched.kind {
                 ObjectKind::GatewayClass => warn!(
@@ -221,7 +227,7 @@ impl Reader<'_> {
                 _ => info!("{kind} is not served by the API server: its CRD is not installed; will keep checking"),
             }
         }
-        let pause = if given_up == Some(true) { LOOK_AGAIN } else { MISSING_AGAIN };
+        let pause = if given_up == Some(true) { MISSING_KIND_POLL } else { MISSING_AGAIN };
         tokio::select! {
             () = sleep(pause) => {}
             () = newer(wanted, round) => {}
@@ -233,9 +239,9 @@ impl Reader<'_> {
         &self,
         watched: &Watched,
         resource: &ApiResource,
-        wanted: &mut watch::Receiver<Wanted>,
+        wanted: &mut watch::Receiver<WatchRequest>,
         backoff: &mut ExponentialBackoff,
-    ) -> Ended
+    ) -> WatchEnd
     where
         K: Resource<DynamicType = ApiResource> + Into<Raw> + Clone + Debug + DeserializeOwned + Send + 'static,
     {
@@ -247,25 +253,25 @@ impl Reader<'_> {
         let mut works_at = None;
         let mut outdated = pin!(self.outdated(watched, resource, wanted.clone(), round));
         for count in 1_usize.. {
-            if count.is_multiple_of(TURN) {
+            if count.is_multiple_of(YIELD_EVERY) {
                 tokio::task::yield_now().await;
             }
-            let give_up = Instant::now() + PAGE_WITHIN;
+            let give_up = Instant::now() + PAGE_TIMEOUT;
             let event = tokio::select! {
                 event = stream.next() => event,
-                () = &mut outdated => return Ended::Asked,
+                () = &mut outdated => return WatchEnd::Relist,
                 () = sleep_until(give_up), if listing.is_some() => {
-                    return Ended::Failed(format!("the list did not respond within {PAGE_WITHIN:?}"));
+                    return WatchEnd::Failed(format!("the list did not respond within {PAGE_TIMEOUT:?}"));
                 }
                 () = sleep_until(works_at.unwrap_or(give_up)), if works_at.is_some() => {
                     works_at = None;
-                    self.with(|state| state.set_trouble(watched.kind, None));
+                    self.with(|state| state.set_read_error(watched.kind, None));
                     *backoff = READ_BACKOFF.build();
                     continue;
                 }
             };
             match event {
-                None => return Ended::Failed("the watch ended".to_owned()),
+                None => return WatchEnd::Failed("the watch ended".to_owned()),
                 Some(Ok(event)) => {
                     let done = matches!(event, Event::InitDone);
                     self.take_in(watched, resource, round, event, &mut listing);
@@ -274,14 +280,14 @@ impl Reader<'_> {
                         works_at = None;
                     }
                 }
-                Some(Err(error)) if is_not_found(&error) => return Ended::Gone,
+                Some(Err(error)) if is_not_found(&error) => return WatchEnd::Gone,
                 Some(Err(error)) => {
-                    self.rest(watched, explain(&error), backoff).await;
+                    self.report_and_pause(watched, explain(&error), backoff).await;
                     works_at = Some(Instant::now() + WORKS_AFTER);
                 }
             }
         }
-        Ended::Asked
+        WatchEnd::Relist
     }
 
     fn take_in<K: Into<Raw>>(
@@ -292,7 +298,7 @@ impl Reader<'_> {
         event: Event<K>,
         listing: &mut Option<BTreeSet<ObjectRef>>,
     ) {
-        let named = watched.keep == Keep::Referenced;
+        let named = watched.keep == WatchPolicy::Referenced;
         match event {
             Event::Init => {
                 *listing = Some(BTreeSet::new());
@@ -323,10 +329,10 @@ impl Reader<'_> {
                 let Some(name) = raw.name(watched.kind) else { return };
                 self.with(|state| {
                     match named {
-                        true => state.references.lose(&name),
+                        true => state.references.mark_deleted(&name),
                         false => state.remove(&name),
                     }
-                    state.noted.reached(watched.kind, &raw.version());
+                    state.watermarks.reached(watched.kind, &raw.version());
                 });
             }
         }
@@ -335,18 +341,18 @@ impl Reader<'_> {
     /// Processes the current version of an object. Returns its name, if it has one.
     fn accept(&self, watched: &Watched, resource: &ApiResource, raw: Raw) -> Option<ObjectRef> {
         let (name, version) = (raw.name(watched.kind)?, raw.version());
-        if watched.keep == Keep::Referenced {
+        if watched.keep == WatchPolicy::Referenced {
             self.with(|state| {
-                state.references.find(&name);
+                state.references.mark_found(&name);
                 if !state.is_known(&name, &version) {
-                    state.references.look(&name);
+                    state.references.refetch(&name);
                 }
             });
         } else {
             self.put(watched, resource, &name, raw);
         }
         // Advance the watermark only after the object is stored.
-        self.with(|state| state.noted.reached(watched.kind, &version));
+        self.with(|state| state.watermarks.reached(watched.kind, &version));
         Some(name)
     }
 
@@ -357,16 +363,16 @@ impl Reader<'_> {
             return;
         }
         let seen = match watched.keep {
-            Keep::Status => Some(Seen::new(&raw.value, false)),
-            Keep::Own if raw.is_own() => Some(Seen::new(&raw.value, true)),
+            WatchPolicy::Status => Some(ObservedObject::new(&raw.value, false)),
+            WatchPolicy::Own if raw.is_own() => Some(ObservedObject::new(&raw.value, true)),
             _ => None,
         };
         // Services that meshgate created lead to its own Gateways, so they are never backends.
-        let own = watched.keep == Keep::Own && raw.is_own();
-        let (value, digest) = raw.essence(resource);
+        let own = watched.keep == WatchPolicy::Own && raw.is_own();
+        let (value, digest) = raw.into_translatable(resource);
         let other = self.with(|state| {
             state.show(name, seen);
-            state.is_other(name, &version, digest)
+            state.differs(name, &version, digest)
         });
         if other == Some(true) {
             let mut read = if own { Translated::default() } else { translate(value, "") };
@@ -388,7 +394,7 @@ impl Reader<'_> {
 }
 
 /// Waits until a round after `round` starts.
-async fn newer(wanted: &mut watch::Receiver<Wanted>, round: u64) {
+async fn newer(wanted: &mut watch::Receiver<WatchRequest>, round: u64) {
     if wanted.wait_for(|wanted| wanted.round > round).await.is_err() {
         std::future::pending().await
     }

@@ -18,11 +18,11 @@ use super::cache::Cache;
 use super::kinds::KINDS;
 use super::reader::explain;
 use super::view::ObjectsView;
-use super::watch_request::Wanted;
+use super::watch_request::WatchRequest;
 use crate::source::{Nodes, Source, Wake};
 
 /// How long a read error must last before it is reported.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ERROR_GRACE: Duration = Duration::from_secs(2);
 
 /// Timeout for a requested refresh of all objects.
 const LIST_WITHIN: Duration = Duration::from_secs(8);
@@ -50,7 +50,7 @@ pub struct KubeSource {
 }
 
 /// See [`KubeSource::next`].
-type Next = Arc<Mutex<Option<Opened>>>;
+type Next = Arc<Mutex<Option<OpenedSource>>>;
 
 impl KubeSource {
     /// The view of the cluster for the status and address writers.
@@ -70,12 +70,12 @@ impl KubeSource {
     /// The API server cannot be read. The message is meant for operators.
     pub async fn refresh(&self, object: Option<&ObjectRef>) -> Result<(), String> {
         if let Some(object) = object
-            && self.look(object).await?
+            && self.wait_for_object(object).await?
         {
             return Ok(());
         }
         let (cache, round) = (Arc::clone(&self.cache), self.cache.list_again());
-        let listed = spawn_blocking(move || cache.wait_complete(round, LIST_WITHIN, PATIENCE)).await;
+        let listed = spawn_blocking(move || cache.wait_complete(round, LIST_WITHIN, ERROR_GRACE)).await;
         match listed.map_err(|error| error.to_string())?? {
             true => Ok(()),
             false => Err(format!("the API server did not list everything within {LIST_WITHIN:?}")),
@@ -84,7 +84,7 @@ impl KubeSource {
 
     /// Reads an object's version and waits for the watch to deliver it. Returns `false` if the watch is behind. The
     /// object is not stored directly, because the watch could then overwrite it with an older version.
-    async fn look(&self, object: &ObjectRef) -> Result<bool, String> {
+    async fn wait_for_object(&self, object: &ObjectRef) -> Result<bool, String> {
         let Some(watched) = KINDS.iter().find(|watched| watched.kind == object.kind) else { return Ok(false) };
         let before = self.cache.version(object);
         let there = watched.version_of(&self.requests, object).await;
@@ -96,17 +96,17 @@ impl KubeSource {
     }
 
     /// Starts the watches for a term, or takes over those already running. Dropping the result stops them.
-    pub fn open(&self) -> Opened {
+    pub fn open(&self) -> OpenedSource {
         let next = self.next.lock().take();
-        let mut opened = next.filter(Opened::lasts).unwrap_or_else(|| self.begin());
+        let mut opened = next.filter(OpenedSource::is_running).unwrap_or_else(|| self.begin());
         opened.opened = Instant::now();
         opened
     }
 
-    fn begin(&self) -> Opened {
+    fn begin(&self) -> OpenedSource {
         let (wanted, cache, next) = (self.cache.begin(), Arc::clone(&self.cache), Arc::downgrade(&self.next));
         let now = Instant::now();
-        Opened { cache, wanted, opened: now, followed: now, after: String::new(), read: Batch::default(), next }
+        OpenedSource { cache, wanted, opened: now, followed: now, after: String::new(), read: Batch::default(), next }
     }
 
     /// Starts the watches on the standby.
@@ -123,7 +123,7 @@ impl KubeSource {
     }
 
     /// Lets a term use the standby's cache once it has reached the previous leader's [watermarks](Cache::noted).
-    pub(super) fn go_on(&self, after: String) {
+    pub(super) fn resume_after(&self, after: String) {
         if let Some(ahead) = &mut *self.next.lock() {
             ahead.after = after;
         }
@@ -138,21 +138,21 @@ impl KubeSource {
     }
 
     /// Signals that the API server is reachable again.
-    pub(super) fn answers_again(&self) {
-        self.cache.answers_again();
+    pub(super) fn notify_recovered(&self) {
+        self.cache.notify_recovered();
     }
 
     /// Starts recording watermarks for a handover.
-    pub(super) fn note(&self) {
-        self.cache.note();
+    pub(super) fn reset_watermarks(&self) {
+        self.cache.reset_watermarks();
     }
 
     /// The serialized watermarks.
-    pub(super) fn noted(&self) -> String {
-        self.cache.noted()
+    pub(super) fn watermarks(&self) -> String {
+        self.cache.watermarks()
     }
 
-    fn keep(&self, next: Option<Opened>) {
+    fn keep(&self, next: Option<OpenedSource>) {
         let before = std::mem::replace(&mut *self.next.lock(), next);
         // Stops its watches, unless a newer session has begun.
         drop(before);
@@ -160,9 +160,9 @@ impl KubeSource {
 }
 
 /// The source of one term.
-pub struct Opened {
+pub struct OpenedSource {
     cache: Arc<Cache>,
-    wanted: Wanted,
+    wanted: WatchRequest,
     opened: Instant,
     /// When the last wait for changes ended.
     followed: Instant,
@@ -170,30 +170,30 @@ pub struct Opened {
     after: String,
     /// The objects that earlier terms already took from the cache.
     read: Batch,
-    next: Weak<Mutex<Option<Opened>>>,
+    next: Weak<Mutex<Option<OpenedSource>>>,
 }
 
-impl Opened {
+impl OpenedSource {
     /// Whether its watches are still running.
-    fn lasts(&self) -> bool {
+    fn is_running(&self) -> bool {
         self.cache.session() == self.wanted.session
     }
 }
 
-impl Drop for Opened {
+impl Drop for OpenedSource {
     fn drop(&mut self) {
         self.cache.end(self.wanted.session);
     }
 }
 
-impl Source for Opened {
+impl Source for OpenedSource {
     fn first(&mut self, within: Duration) -> anyhow::Result<Option<Batch>> {
-        let complete = self.cache.wait_complete(self.wanted.round, within, PATIENCE);
+        let complete = self.cache.wait_complete(self.wanted.round, within, ERROR_GRACE);
         if !complete.map_err(|trouble| anyhow!(trouble))? {
             return Ok(None);
         }
         if !self.after.is_empty() {
-            if !self.cache.wait_noted(&std::mem::take(&mut self.after), BEHIND) {
+            if !self.cache.wait_watermarks(&std::mem::take(&mut self.after), BEHIND) {
                 // A deletion from before our list never arrives, so the watermark may be unreachable.
                 self.wanted.round = self.cache.list_again();
             }
@@ -232,7 +232,7 @@ impl Source for Opened {
     }
 
     fn read(&mut self, asked: bool) -> anyhow::Result<Batch> {
-        match self.cache.trouble(PATIENCE).filter(|_| !asked) {
+        match self.cache.read_errors(ERROR_GRACE).filter(|_| !asked) {
             Some(trouble) => Err(anyhow!(trouble)),
             None => Ok(self.cache.take(self.wanted.session)),
         }
@@ -247,7 +247,7 @@ impl Source for Opened {
     fn leave(mut self: Box<Self>, read: Batch) {
         let Some(next) = self.next.upgrade() else { return };
         let mut next = next.lock();
-        if next.is_none() && self.lasts() {
+        if next.is_none() && self.is_running() {
             let earlier = std::mem::replace(&mut self.read, read);
             // Not empty if a term ended before it took its first batch.
             self.read.follow(earlier);

@@ -14,7 +14,7 @@ const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
 /// Why a token did not identify a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Unknown {
+pub enum TokenError {
     /// The token was rejected, for this reason.
     Refused(String),
     /// The API server could not review the token.
@@ -25,7 +25,7 @@ pub enum Unknown {
 ///
 /// # Errors
 /// The token is not a gateway's, or the request fails.
-pub async fn node_of(client: &Client, namespace: &str, token: &str) -> Result<NodeName, Unknown> {
+pub async fn node_of(client: &Client, namespace: &str, token: &str) -> Result<NodeName, TokenError> {
     let spec = TokenReviewSpec { token: Some(token.to_owned()), audiences: Some(vec![AUDIENCE.to_owned()]) };
     let review = TokenReview { spec, ..TokenReview::default() };
     let asked = Api::<TokenReview>::all(client.clone()).create(&PostParams::default(), &review).await;
@@ -33,18 +33,18 @@ pub async fn node_of(client: &Client, namespace: &str, token: &str) -> Result<No
         Ok(review) => review.status.unwrap_or_default(),
         Err(kube::Error::Api(status)) if status.code == 403 => {
             let why = format!("the reconciler may not review tokens (RBAC: tokenreviews, create): {}", status.message);
-            return Err(Unknown::Unavailable(why));
+            return Err(TokenError::Unavailable(why));
         }
-        Err(error) => return Err(Unknown::Unavailable(format!("the API server did not review the token: {error}"))),
+        Err(error) => return Err(TokenError::Unavailable(format!("the API server did not review the token: {error}"))),
     };
     if status.authenticated != Some(true) {
         let why = status.error.unwrap_or_else(|| "it is invalid, or its pod no longer exists".to_owned());
-        return Err(Unknown::Refused(format!("the token, for audience `{AUDIENCE}`: {why}")));
+        return Err(TokenError::Refused(format!("the token, for audience `{AUDIENCE}`: {why}")));
     }
     if !status.audiences.unwrap_or_default().iter().any(|audience| audience == AUDIENCE) {
-        return Err(Unknown::Refused(format!("the token is not for audience `{AUDIENCE}`")));
+        return Err(TokenError::Refused(format!("the token is not for audience `{AUDIENCE}`")));
     }
-    named(&status.user.unwrap_or_default(), namespace).map_err(Unknown::Refused)
+    named(&status.user.unwrap_or_default(), namespace).map_err(TokenError::Refused)
 }
 
 fn named(user: &UserInfo, namespace: &str) -> Result<NodeName, String> {

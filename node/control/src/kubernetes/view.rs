@@ -13,7 +13,7 @@ pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "meshgate"
 
 /// The last observed state of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
+pub struct ObservedObject {
     /// `metadata.uid`.
     pub uid: String,
     /// `metadata.resourceVersion`, the precondition for writes.
@@ -32,7 +32,7 @@ pub struct Seen {
     whole: bool,
 }
 
-impl Seen {
+impl ObservedObject {
     /// From an object as the API server sends it.
     pub(super) fn new(object: &Value, whole: bool) -> Self {
         let meta = |field: &str| object.pointer("/metadata").and_then(|meta| meta.get(field));
@@ -45,7 +45,7 @@ impl Seen {
             true => object.to_string(),
             false => object.get("status").map(Value::to_string).unwrap_or_default(),
         };
-        Seen {
+        ObservedObject {
             uid: text("uid"),
             resource_version: text("resourceVersion"),
             generation: meta("generation").and_then(Value::as_u64).unwrap_or(0),
@@ -73,9 +73,9 @@ impl Seen {
 
 #[derive(Debug, Default)]
 struct Objects {
-    kinds: HashMap<ObjectKind, HashMap<ObjectRef, Arc<Seen>>>,
+    kinds: HashMap<ObjectKind, HashMap<ObjectRef, Arc<ObservedObject>>>,
     /// The objects added or changed since the last [`ObjectsView::take_news`].
-    news: HashSet<ObjectRef>,
+    pending: HashSet<ObjectRef>,
 }
 
 /// The kinds that the Services of Gateways depend on.
@@ -98,19 +98,19 @@ pub struct ObjectsView {
 
 impl ObjectsView {
     /// The object, if it is there.
-    pub fn get(&self, object: &ObjectRef) -> Option<Arc<Seen>> {
+    pub fn get(&self, object: &ObjectRef) -> Option<Arc<ObservedObject>> {
         self.objects.read().kinds.get(&object.kind)?.get(object).cloned()
     }
 
     /// All objects of a kind, in no order.
-    pub fn of_kind(&self, kind: ObjectKind) -> Vec<(ObjectRef, Arc<Seen>)> {
+    pub fn of_kind(&self, kind: ObjectKind) -> Vec<(ObjectRef, Arc<ObservedObject>)> {
         let objects = self.objects.read();
         let of_kind = objects.kinds.get(&kind).into_iter().flatten();
         of_kind.map(|(object, seen)| (object.clone(), Arc::clone(seen))).collect()
     }
 
     /// All objects, in no order.
-    pub fn all(&self) -> Vec<(ObjectRef, Arc<Seen>)> {
+    pub fn all(&self) -> Vec<(ObjectRef, Arc<ObservedObject>)> {
         let objects = self.objects.read();
         objects.kinds.values().flatten().map(|(object, seen)| (object.clone(), Arc::clone(seen))).collect()
     }
@@ -128,7 +128,7 @@ impl ObjectsView {
     /// Takes the existing objects that were added or changed since the last call. All clones share the set, so only one
     /// reader may call this.
     pub fn take_news(&self) -> HashSet<ObjectRef> {
-        std::mem::take(&mut self.objects.write().news)
+        std::mem::take(&mut self.objects.write().pending)
     }
 
     /// Whether the initial read of all kinds has finished.
@@ -168,9 +168,9 @@ impl ViewWriter {
     }
 
     /// Stores an object, or removes it if `seen` is `None`.
-    pub(super) fn put(&mut self, object: &ObjectRef, seen: Option<Seen>) {
+    pub(super) fn put(&mut self, object: &ObjectRef, seen: Option<ObservedObject>) {
         let mut objects = self.objects.write();
-        let Objects { kinds, news } = &mut *objects;
+        let Objects { kinds, pending: news } = &mut *objects;
         let of_kind = kinds.entry(object.kind).or_default();
         if of_kind.get(object).map(Arc::as_ref) == seen.as_ref() {
             return;
@@ -184,7 +184,7 @@ impl ViewWriter {
         }
         drop(objects);
         self.count += 1;
-        self.tell();
+        self.notify();
         if self.complete && OF_ADDRESSES.contains(&object.kind) {
             self.of_addresses.send_replace(());
         }
@@ -194,7 +194,7 @@ impl ViewWriter {
     pub(super) fn complete(&mut self) {
         self.complete = true;
         self.count += 1;
-        self.tell();
+        self.notify();
     }
 
     /// Empties the view when a session ends.
@@ -204,7 +204,7 @@ impl ViewWriter {
         self.changed.send_replace(0);
     }
 
-    fn tell(&self) {
+    fn notify(&self) {
         if self.complete {
             self.changed.send_replace(self.count);
         }
@@ -226,7 +226,7 @@ mod tests {
             "metadata": {"uid": "u", "resourceVersion": "7", "generation": 2, "labels": {"a": "b"}},
             "spec": {}, "status": {"parents": []},
         });
-        writer.put(&route, Some(Seen::new(&object, false)));
+        writer.put(&route, Some(ObservedObject::new(&object, false)));
         assert!(!view.is_complete(), "half of a cluster is no view of it");
         writer.complete();
         let seen = view.get(&route).unwrap();
@@ -235,10 +235,10 @@ mod tests {
 
         assert_eq!(view.take_news(), HashSet::from([route.clone()]));
         let before = *view.changed().borrow();
-        writer.put(&route, Some(Seen::new(&object, false)));
+        writer.put(&route, Some(ObservedObject::new(&object, false)));
         assert_eq!(*view.changed().borrow(), before, "nothing changed");
         assert!(view.take_news().is_empty());
-        writer.put(&route, Some(Seen::new(&object, true)));
+        writer.put(&route, Some(ObservedObject::new(&object, true)));
         assert!(*view.changed().borrow() > before);
         assert_eq!(view.of_kind(ObjectKind::HttpRoute)[0].1.object(), object);
         assert_eq!(view.get(&route).unwrap().status(), json!({"parents": []}));
@@ -247,7 +247,7 @@ mod tests {
         assert!(view.get(&route).is_none() && view.is_complete());
         assert!(view.take_news().is_empty(), "nothing is kept of what is gone");
         assert!(!view.changed_for_addresses().has_changed().unwrap());
-        writer.put(&ObjectRef::new(ObjectKind::Gateway, "shop", "web"), Some(Seen::default()));
+        writer.put(&ObjectRef::new(ObjectKind::Gateway, "shop", "web"), Some(ObservedObject::default()));
         assert!(view.changed_for_addresses().has_changed().unwrap());
         writer.clear();
         assert!(!view.is_complete());

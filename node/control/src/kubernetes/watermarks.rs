@@ -7,9 +7,9 @@ use meshgate_core::intent::ObjectKind;
 
 /// The newest `resourceVersion` read of each kind. Serialized as `Service=17,HTTPRoute=41`.
 #[derive(Debug, Default)]
-pub(super) struct Noted(BTreeMap<ObjectKind, Box<str>>);
+pub(super) struct Watermarks(BTreeMap<ObjectKind, Box<str>>);
 
-impl Noted {
+impl Watermarks {
     /// Records an update or deletion at this version.
     pub(super) fn reached(&mut self, kind: ObjectKind, version: &str) {
         if self.0.get(&kind).is_none_or(|known| is_older(known, version)) {
@@ -35,7 +35,7 @@ impl Noted {
     }
 }
 
-impl fmt::Display for Noted {
+impl fmt::Display for Watermarks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (n, (kind, version)) in self.0.iter().enumerate() {
             write!(f, "{}{}={version}", if n == 0 { "" } else { "," }, kind.name())?;
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn who_has_read_less_is_behind() {
-        let (mut leader, mut next) = (Noted::default(), Noted::default());
+        let (mut leader, mut next) = (Watermarks::default(), Watermarks::default());
         assert!(!next.is_behind(&leader.to_string()));
         for (kind, version) in
             [(ObjectKind::Service, "17"), (ObjectKind::HttpRoute, "99"), (ObjectKind::HttpRoute, "101")]

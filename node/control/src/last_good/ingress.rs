@@ -8,8 +8,10 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::Batch;
-use meshgate_core::compile::{Change, recall};
-use meshgate_core::intent::{Ingress, IngressOptions, IngressTls, Meta, Object, ObjectKind, ObjectRef, Recalled, Spec};
+use meshgate_core::compile::{Change, restore_certificates};
+use meshgate_core::intent::{
+    Ingress, IngressOptions, IngressTls, Meta, Object, ObjectKind, ObjectRef, RestoredEffects, Spec,
+};
 use meshgate_core::snapshot::{HostPattern, Key, Kind, PathMatch, Resource, Route, Rule, TlsHost};
 use meshgate_wire::Snapshot;
 
@@ -17,7 +19,7 @@ use super::resource;
 use crate::status_store::{object, resource_key};
 
 /// A certificate that was published for a host of an IngressClass.
-struct Shown {
+struct PublishedCertificate {
     gateway: Key,
     host: HostPattern,
     secret: ObjectRef,
@@ -26,10 +28,10 @@ struct Shown {
 /// The Secrets that placeholders reference. The source does not read Secrets for a rejected Ingress, and drops a Secret
 /// when its last valid referrer goes.
 #[derive(Debug, Default)]
-pub(super) struct Secrets(BTreeMap<ObjectRef, Secret>);
+pub(super) struct RetainedSecrets(BTreeMap<ObjectRef, RetainedSecret>);
 
 #[derive(Debug)]
-struct Secret {
+struct RetainedSecret {
     /// The version last read or published.
     object: Object,
     /// Whether the compiler's copy came from the source; `None` while the compiler has no copy.
@@ -37,12 +39,14 @@ struct Secret {
     ingresses: BTreeSet<ObjectRef>,
 }
 
-impl Secrets {
+impl RetainedSecrets {
     /// Retains the Secrets of one more placeholder.
     pub(super) fn keep_for(&mut self, stand_in: &Object, published: &Snapshot) {
-        for object in stand_in.refers_to().iter().filter_map(|name| recall(name, |key| resource(published, key))) {
+        for object in
+            stand_in.refers_to().iter().filter_map(|name| restore_certificates(name, |key| resource(published, key)))
+        {
             let secret = self.0.entry(object.meta.object.clone());
-            let secret = secret.or_insert(Secret { object, is_read: None, ingresses: BTreeSet::new() });
+            let secret = secret.or_insert(RetainedSecret { object, is_read: None, ingresses: BTreeSet::new() });
             secret.ingresses.insert(stand_in.meta.object.clone());
         }
     }
@@ -70,13 +74,13 @@ impl Secrets {
     }
 
     /// Whether the compiler's copy came from here instead of the source.
-    pub(super) fn stands_in(&self, name: &ObjectRef) -> bool {
+    pub(super) fn is_substituted(&self, name: &ObjectRef) -> bool {
         self.0.get(name).is_some_and(|secret| secret.is_read == Some(false))
     }
 }
 
 /// Builds placeholders for the rejected Ingresses that were being served.
-pub(super) fn stand_ins(batch: &Batch, published: &Snapshot) -> Vec<Object> {
+pub(super) fn placeholders(batch: &Batch, published: &Snapshot) -> Vec<Object> {
     let refused = batch.refused.iter().filter(|name| name.kind == ObjectKind::Ingress);
     let served = |name| match resource(published, &resource_key(name)?)? {
         Resource::Route(route) => Some((name, route)),
@@ -87,9 +91,9 @@ pub(super) fn stand_ins(batch: &Batch, published: &Snapshot) -> Vec<Object> {
         return Vec::new();
     }
     let claimed = batch.changes.iter().filter_map(|(_, object)| object.as_ref()).flat_map(claims).collect();
-    let shown = shown(published);
+    let shown = published_certificates(published);
     // Lazy, because it decodes every Ingress and is needed only for one that responded with 500.
-    let open = LazyCell::new(|| open(published, &batch.refused));
+    let open = LazyCell::new(|| open_sites(published, &batch.refused));
     let recalled = |(name, route): (&ObjectRef, Route)| {
         let own = shown.iter().filter(|shown| is_for(shown, name, &route, &claimed));
         // The snapshot does not record whether this Ingress closed its hosts. Assume that it did where it responded
@@ -97,7 +101,7 @@ pub(super) fn stand_ins(batch: &Batch, published: &Snapshot) -> Vec<Object> {
         let broken = route.rules.iter().filter(|rule| rule.broken);
         let sites = broken.filter_map(|rule| site(&name.namespace, &route, rule));
         let closed = sites.filter(|site| !open.contains(site)).map(|(_, _, host)| host).collect();
-        stand_in(name, &route, own, Recalled { closed })
+        placeholder(name, &route, own, RestoredEffects { closed })
     };
     served.into_iter().filter_map(recalled).collect()
 }
@@ -111,7 +115,7 @@ fn site<'s>(namespace: &'s str, route: &Route, rule: &Rule) -> Option<Site<'s>> 
 
 /// Hosts that some Ingress served, which proves that none had closed them. Rejected Ingresses do not count, because
 /// their retained routes may predate the closing.
-fn open<'s>(published: &'s Snapshot, refused: &BTreeSet<ObjectRef>) -> BTreeSet<Site<'s>> {
+fn open_sites<'s>(published: &'s Snapshot, refused: &BTreeSet<ObjectRef>) -> BTreeSet<Site<'s>> {
     // Closing a host affects neither redirects nor a default backend, which can look like a catch-all path.
     let is_root = |path: &PathMatch| matches!(path, PathMatch::Prefix(path) if path == "/");
     let is_default =
@@ -134,11 +138,11 @@ fn claims(object: &Object) -> Vec<(&str, HostPattern)> {
 }
 
 /// All published certificates, from TLS host resources or from the listeners generated for older peers.
-fn shown(published: &Snapshot) -> Vec<Shown> {
+fn published_certificates(published: &Snapshot) -> Vec<PublishedCertificate> {
     let mut all = Vec::new();
     let mut add = |gateway: &Key, host: &HostPattern, certificates: &[Key]| {
         let secrets = certificates.iter().filter_map(object);
-        all.extend(secrets.map(|secret| Shown { gateway: gateway.clone(), host: host.clone(), secret }));
+        all.extend(secrets.map(|secret| PublishedCertificate { gateway: gateway.clone(), host: host.clone(), secret }));
     };
     let of_classes = |key: &&Key| key.kind == Kind::TlsHost || key.kind == Kind::Gateway && key.namespace.is_empty();
     for key in published.iter().map(|(key, _)| key).filter(of_classes) {
@@ -155,7 +159,12 @@ fn shown(published: &Snapshot) -> Vec<Shown> {
 
 /// Whether the Ingress may have named this certificate; the snapshot does not record which one did. A default backend
 /// covers every host, but does not justify retaining a host that another Ingress has `claimed`.
-fn is_for(shown: &Shown, ingress: &ObjectRef, route: &Route, claimed: &BTreeSet<(&str, HostPattern)>) -> bool {
+fn is_for(
+    shown: &PublishedCertificate,
+    ingress: &ObjectRef,
+    route: &Route,
+    claimed: &BTreeSet<(&str, HostPattern)>,
+) -> bool {
     let attachments = route.attachments.iter().filter(|attachment| attachment.gateway == shown.gateway);
     let mut hosts = attachments.flat_map(|attachment| &attachment.hosts).map(|host| &host.served);
     let is_left = || !claimed.contains(&(&ingress.namespace, shown.host.clone()));
@@ -164,13 +173,13 @@ fn is_for(shown: &Shown, ingress: &ObjectRef, route: &Route, claimed: &BTreeSet<
 }
 
 /// Builds a placeholder with the creation time of the Ingress, so that it keeps precedence for its hosts.
-fn stand_in<'s>(
+fn placeholder<'s>(
     name: &ObjectRef,
     route: &Route,
-    own: impl Iterator<Item = &'s Shown>,
-    recalled: Recalled,
+    own: impl Iterator<Item = &'s PublishedCertificate>,
+    recalled: RestoredEffects,
 ) -> Option<Object> {
-    let entry = |shown: &Shown| IngressTls {
+    let entry = |shown: &PublishedCertificate| IngressTls {
         hosts: Vec::from_iter((shown.host != HostPattern::Any).then(|| shown.host.to_string())),
         aliases: Vec::new(),
         secret: Some(shown.secret.name.to_string()),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use meshgate_control::elect::{KnownEpochs, Term};
-use meshgate_control::kubernetes::lease::{self, Candidate};
+use meshgate_control::kubernetes::lease::{self, LeaseCandidate};
 use meshgate_control::kubernetes::{KubeSource, client, start};
 use meshgate_identity::InstanceId;
 use meshgate_runtime::drain::{self, DrainControl, Phase};
@@ -35,7 +35,7 @@ async fn candidate_who(is_next: bool, server: &Server, port: u16, objects: &Obje
     let (source, reading) =
         start(requests.clone(), client::watches(&server.config(port)).await.unwrap(), false, drain.clone());
     tokio::spawn(reading);
-    let candidate = Candidate {
+    let candidate = LeaseCandidate {
         client: requests,
         namespace: objects.namespace.clone(),
         node: node.into(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshgate_control::ReplicaView as _;
 use meshgate_core::compile::Settings;
-use meshgate_core::snapshot::{HeadId, Key, Kind};
+use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_runtime::drain::Phase;
 use serde_json::json;
 
@@ -31,7 +31,7 @@ async fn meanwhile(objects: &Objects) {
 }
 
 /// Waits until a term above `epoch` has published that.
-async fn published(leading: &Leading, applied: &Applied, objects: &Objects, epoch: u64, before: &HeadId) {
+async fn published(leading: &Leading, applied: &Applied, objects: &Objects, epoch: u64, before: &SnapshotId) {
     let key = |name: &str| Key::new(Kind::HttpRoute, &objects.namespace, name);
     leading
         .until(applied, "what happened meanwhile", |snapshot| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use meshgate_config::Kubernetes;
-use meshgate_control::kubernetes::{self, KubeSource, Opened, client};
+use meshgate_control::kubernetes::{self, KubeSource, OpenedSource, client};
 use meshgate_control::source::Source as _;
 use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
 use meshgate_runtime::drain::{self, DrainControl};
@@ -31,7 +31,7 @@ pub async fn watching(config: &Kubernetes) -> Watching {
 
 /// What was handed out.
 pub struct Seen {
-    opened: Opened,
+    opened: OpenedSource,
     namespace: String,
     pub objects: BTreeMap<ObjectRef, Object>,
     pub keys: BTreeSet<ObjectRef>,

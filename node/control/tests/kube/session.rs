@@ -9,7 +9,7 @@ use meshgate_control::kubernetes::KubeSource;
 use meshgate_control::source::SourceConfig;
 use meshgate_control::{LeaderHandle, ReconcileConfig, ReplicaView, start};
 use meshgate_core::compile::{AddressMode, Settings, TARGET_PORTS};
-use meshgate_core::snapshot::{HeadId, Key, Kind, Resource, Transport};
+use meshgate_core::snapshot::{Key, Kind, Resource, SnapshotId, Transport};
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::{self, DrainControl, Phase};
 use meshgate_wire::{Commit, Ed25519Signer, Snapshot, decode};
@@ -22,16 +22,16 @@ use super::server::{Objects, Server, UP};
 
 /// Stands for the replica.
 #[derive(Clone, Default)]
-pub struct Applied(Arc<Mutex<(HeadId, Snapshot)>>);
+pub struct Applied(Arc<Mutex<(SnapshotId, Snapshot)>>);
 
 impl ReplicaView for Applied {
-    fn held(&self) -> (HeadId, Snapshot) {
+    fn held(&self) -> (SnapshotId, Snapshot) {
         self.0.lock().unwrap().clone()
     }
-    fn head(&self) -> HeadId {
+    fn head(&self) -> SnapshotId {
         self.0.lock().unwrap().0
     }
-    fn newest(&self) -> HeadId {
+    fn newest(&self) -> SnapshotId {
         self.head()
     }
 }

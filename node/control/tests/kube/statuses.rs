@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use meshgate_control::ReplicaView as _;
 use meshgate_control::kubernetes::addresses::Addresses;
 use meshgate_control::kubernetes::client;
-use meshgate_control::kubernetes::status::{Answer, Peers, PeersNow, Writer};
-use meshgate_core::snapshot::{HeadId, Key, Kind};
+use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers, StatusWriter};
+use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_runtime::drain::{self, DrainControl};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -25,10 +25,10 @@ const OURS: &str = "meshgate.dev/gateway-controller";
 struct One(watch::Receiver<bool>);
 
 impl Peers for One {
-    fn now(&self) -> PeersNow {
+    fn now(&self) -> PeerAcks {
         let rev = if *self.0.borrow() { u64::MAX } else { 0 };
-        let head = HeadId { epoch: rev, rev };
-        [("n1".to_owned(), Some(Answer { applied: head, live: head, ..Answer::default() }))].into()
+        let head = SnapshotId { epoch: rev, rev };
+        [("n1".to_owned(), Some(PeerAck { applied: head, live: head, ..PeerAck::default() }))].into()
     }
     fn changed(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
@@ -80,7 +80,7 @@ impl Running {
         let watching = watching(&config).await;
         let leading = lead(&watching.source, 1, applied);
         let (told, addresses) = watch::channel(Arc::default());
-        let writer = Writer {
+        let writer = StatusWriter {
             client: client::requests(&config).await.unwrap(),
             view: watching.source.view(),
             leader: leading.leader.clone(),

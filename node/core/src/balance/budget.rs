@@ -12,7 +12,7 @@ use crate::table::{Endpoint, ServicePort};
 const WINDOW: u64 = 10_000_000_000;
 
 /// One retry is allowed per this many requests.
-const SHARE: u64 = 5;
+const REQUESTS_PER_RETRY: u64 = 5;
 
 /// Retries always allowed per window: 10 per second.
 const MINIMUM: u64 = 100;
@@ -74,7 +74,7 @@ impl Windows {
         // The weight of the previous window falls linearly.
         let left = |count: u64| count.saturating_mul((WINDOW - elapsed) / 1_000) / (WINDOW / 1_000);
         let requests = requests + left(self.before.0);
-        let allowed = self.retries + left(self.before.1) < MINIMUM.max(requests / SHARE);
+        let allowed = self.retries + left(self.before.1) < MINIMUM.max(requests / REQUESTS_PER_RETRY);
         self.retries += u64::from(allowed);
         allowed
     }
@@ -121,7 +121,7 @@ mod tests {
         let port = port(3);
         assert_eq!(repeated(&port, S), MINIMUM);
         requests(&port, 100_000);
-        assert!(repeated(&port, 1_000 * S) <= MINIMUM.max(100_000 / 99 / SHARE + 1));
+        assert!(repeated(&port, 1_000 * S) <= MINIMUM.max(100_000 / 99 / REQUESTS_PER_RETRY + 1));
     }
     #[test]
     fn endpoints_that_come_and_go_bring_and_take_nothing() {
@@ -134,7 +134,7 @@ mod tests {
         port.endpoints.remove(0);
         port.endpoints.push(newcomer);
         let left = repeated(&port, 61 * S);
-        assert_eq!(left, 4_000 / SHARE - 1, "only what those that are still here had since");
+        assert_eq!(left, 4_000 / REQUESTS_PER_RETRY - 1, "only what those that are still here had since");
         // One endpoint comes back with fresh state.
         port.endpoints[0].state = Default::default();
         assert!(repeated(&port, 61 * S) <= MINIMUM);

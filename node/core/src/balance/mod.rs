@@ -10,8 +10,10 @@ mod state;
 #[cfg(test)]
 mod testing;
 
+#[doc(hidden)]
+pub use crate::compat::balance::*;
 pub use budget::RetryBudget;
-pub use pick::{Asked, Picked, failed, pick};
+pub use pick::{PickRequest, Picked, failed, pick};
 pub use state::{EJECTION, EJECTION_MAX, EndpointState, FAILURES, TAU};
 
 use crate::snapshot::Backend;

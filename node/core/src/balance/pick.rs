@@ -6,13 +6,13 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::scale;
-use super::state::Standing;
+use super::state::Availability;
 use crate::snapshot::SessionAffinity;
 use crate::table::{Endpoint, ServicePort};
 
 /// The inputs of endpoint selection.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
+pub struct PickRequest<'a> {
     /// Nanoseconds on the caller's monotonic clock.
     pub now: u64,
     /// Uniform over all values.
@@ -46,10 +46,10 @@ pub enum Picked<'p> {
 /// Affinity is stateless: every peer picks the usable endpoint with the highest hash of client and endpoint (rendezvous
 /// hashing). A client moves only when its endpoint disappears, fails, is full or comes back, so `timeoutSeconds` has no
 /// effect.
-pub fn pick<'p>(port: &'p ServicePort, asked: &Asked<'_>) -> Picked<'p> {
+pub fn pick<'p>(port: &'p ServicePort, asked: &PickRequest<'_>) -> Picked<'p> {
     if let Some(wanted) = asked.wanted {
         let mut belongs = port.endpoints.iter().filter(|endpoint| endpoint.id == wanted && !asked.excludes(endpoint));
-        if let Some(endpoint) = belongs.find(|endpoint| asked.takes(endpoint)) {
+        if let Some(endpoint) = belongs.find(|endpoint| asked.try_use(endpoint)) {
             return Picked::Endpoint(endpoint);
         }
     }
@@ -58,22 +58,22 @@ pub fn pick<'p>(port: &'p ServicePort, asked: &Asked<'_>) -> Picked<'p> {
         return Picked::Endpoint(endpoint);
     }
     for endpoints in [preferred, others] {
-        let sound = |standing| matches!(standing, Standing::Good | Standing::HalfOpen);
+        let sound = |standing| matches!(standing, Availability::Good | Availability::HalfOpen);
         match best(port, endpoints, asked, sound) {
-            Some(endpoint) if asked.standing(endpoint) != Standing::HalfOpen => {
+            Some(endpoint) if asked.availability(endpoint) != Availability::HalfOpen => {
                 return Picked::Endpoint(endpoint);
             }
             Some(endpoint) if endpoint.state.claim(asked.now) => return Picked::Endpoint(endpoint),
             // Another request has just claimed the probe.
-            Some(_) => match best(port, endpoints, asked, |standing| standing == Standing::Good) {
+            Some(_) => match best(port, endpoints, asked, |standing| standing == Availability::Good) {
                 Some(endpoint) => return Picked::Endpoint(endpoint),
                 None => continue,
             },
             None => {}
         }
     }
-    let full = |endpoint: &Endpoint| asked.standing(endpoint) == Standing::Full;
-    match best(port, &port.endpoints, asked, |standing| standing != Standing::Full) {
+    let full = |endpoint: &Endpoint| asked.availability(endpoint) == Availability::Full;
+    match best(port, &port.endpoints, asked, |standing| standing != Availability::Full) {
         Some(endpoint) => Picked::Endpoint(endpoint),
         None if port.endpoints.iter().any(|endpoint| full(endpoint) && !asked.excludes(endpoint)) => Picked::Full,
         None => Picked::Nothing,
@@ -86,17 +86,17 @@ pub fn pick<'p>(port: &'p ServicePort, asked: &Asked<'_>) -> Picked<'p> {
 /// At most half of a port's endpoints are ejected, rounded down. Threads that eject at the same time
 /// may exceed that by one each; [`pick`] serves even when all are.
 pub fn failed(port: &ServicePort, endpoint: &Endpoint, now: u64) -> bool {
-    endpoint.state.fails(now, || {
+    endpoint.state.record_failure(now, || {
         let ejected = port.endpoints.iter().filter(|endpoint| endpoint.state.is_ejected()).count();
         ejected < port.endpoints.len() / 2
     })
 }
 
-impl Asked<'_> {
+impl PickRequest<'_> {
     /// The availability of an endpoint for this request.
-    fn standing(&self, endpoint: &Endpoint) -> Standing {
-        match endpoint.state.standing(self.now, self.limit) {
-            Standing::HalfOpen if !self.may_try => Standing::Out,
+    fn availability(&self, endpoint: &Endpoint) -> Availability {
+        match endpoint.state.availability(self.now, self.limit) {
+            Availability::HalfOpen if !self.may_try => Availability::Ejected,
             standing => standing,
         }
     }
@@ -106,21 +106,21 @@ impl Asked<'_> {
     }
 
     /// Whether the endpoint can be used now. If it is half-open, this request claims the probe.
-    fn takes(&self, endpoint: &Endpoint) -> bool {
-        match self.standing(endpoint) {
-            Standing::Good => true,
-            Standing::HalfOpen => endpoint.state.claim(self.now),
-            Standing::Out | Standing::Full => false,
+    fn try_use(&self, endpoint: &Endpoint) -> bool {
+        match self.availability(endpoint) {
+            Availability::Good => true,
+            Availability::HalfOpen => endpoint.state.claim(self.now),
+            Availability::Ejected | Availability::Full => false,
         }
     }
 }
 
 /// The constant-time fast path: draws two endpoints at random. Returns `None` if neither is usable.
-fn quick<'p>(port: &ServicePort, endpoints: &'p [Endpoint], asked: &Asked<'_>) -> Option<&'p Endpoint> {
+fn quick<'p>(port: &ServicePort, endpoints: &'p [Endpoint], asked: &PickRequest<'_>) -> Option<&'p Endpoint> {
     if !asked.exclude.is_empty() || port.affinity != SessionAffinity::None {
         return None;
     }
-    let good = |endpoint: &&Endpoint| asked.takes(endpoint);
+    let good = |endpoint: &&Endpoint| asked.try_use(endpoint);
     if endpoints.len() < 2 {
         return endpoints.first().filter(good);
     }
@@ -143,11 +143,11 @@ fn quick<'p>(port: &ServicePort, endpoints: &'p [Endpoint], asked: &Asked<'_>) -
 fn best<'p>(
     port: &ServicePort,
     endpoints: &'p [Endpoint],
-    asked: &Asked<'_>,
-    will_do: impl Fn(Standing) -> bool,
+    asked: &PickRequest<'_>,
+    will_do: impl Fn(Availability) -> bool,
 ) -> Option<&'p Endpoint> {
     let mut candidates =
-        endpoints.iter().filter(|endpoint| !asked.excludes(endpoint) && will_do(asked.standing(endpoint)));
+        endpoints.iter().filter(|endpoint| !asked.excludes(endpoint) && will_do(asked.availability(endpoint)));
     if port.affinity != SessionAffinity::None {
         return candidates.max_by_key(|endpoint| score(asked.client, endpoint.address));
     }
@@ -205,11 +205,11 @@ mod tests {
 
     const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7));
 
-    fn asked(now: u64, entropy: u64, exclude: &[SocketAddr]) -> Asked<'_> {
-        Asked { now, entropy, exclude, wanted: None, client: CLIENT, limit: 100, may_try: true }
+    fn asked(now: u64, entropy: u64, exclude: &[SocketAddr]) -> PickRequest<'_> {
+        PickRequest { now, entropy, exclude, wanted: None, client: CLIENT, limit: 100, may_try: true }
     }
 
-    fn one<'p>(port: &'p ServicePort, asked: &Asked<'_>) -> Option<&'p Endpoint> {
+    fn one<'p>(port: &'p ServicePort, asked: &PickRequest<'_>) -> Option<&'p Endpoint> {
         match pick(port, asked) {
             Picked::Endpoint(endpoint) => Some(endpoint),
             Picked::Full | Picked::Nothing => None,
@@ -238,7 +238,8 @@ mod tests {
 
     /// The endpoint assigned to each client.
     fn shares(port: &ServicePort, now: u64) -> HashMap<IpAddr, SocketAddr> {
-        let endpoint = |client| one(port, &Asked { client, ..asked(now, 7, &[]) }).map(|endpoint| endpoint.address);
+        let endpoint =
+            |client| one(port, &PickRequest { client, ..asked(now, 7, &[]) }).map(|endpoint| endpoint.address);
         clients().filter_map(|client| Some((client, endpoint(client)?))).collect()
     }
 
@@ -274,7 +275,7 @@ mod tests {
     fn who_belongs_somewhere_gets_there_until_it_fails_or_is_full() {
         let port = ServicePort { preferred: 1, ..port(4) };
         let wanted = |now, exclude: &[SocketAddr]| {
-            let asked = Asked { wanted: Some(2), ..asked(now, 7, exclude) };
+            let asked = PickRequest { wanted: Some(2), ..asked(now, 7, exclude) };
             one(&port, &asked).map(|endpoint| endpoint.id)
         };
         port.endpoints[2].state.observe(S, 900 * MS);
@@ -315,11 +316,11 @@ mod tests {
         assert!(eject(&port, 0, S));
         let later = S + EJECTION + S;
         for entropy in spread(1_000) {
-            let picked = one(&port, &Asked { may_try: false, ..asked(later, entropy, &[]) }).unwrap();
+            let picked = one(&port, &PickRequest { may_try: false, ..asked(later, entropy, &[]) }).unwrap();
             assert_ne!(picked.address, port.endpoints[0].address);
         }
         let alone: Vec<SocketAddr> = port.endpoints[1..].iter().map(|endpoint| endpoint.address).collect();
-        assert!(one(&port, &Asked { may_try: false, ..asked(later, 1, &alone) }).is_some(), "better than none");
+        assert!(one(&port, &PickRequest { may_try: false, ..asked(later, 1, &alone) }).is_some(), "better than none");
         assert_eq!(picks(&port, later, &[]).get(&port.endpoints[0].address), Some(&1), "the trial is still there");
     }
 
@@ -392,8 +393,8 @@ mod tests {
         let port = sticky(8);
         for client in clients() {
             let IpAddr::V4(v4) = client else { continue };
-            let mapped = Asked { client: IpAddr::V6(v4.to_ipv6_mapped()), ..asked(S, 1, &[]) };
-            let plain = Asked { client, ..mapped };
+            let mapped = PickRequest { client: IpAddr::V6(v4.to_ipv6_mapped()), ..asked(S, 1, &[]) };
+            let plain = PickRequest { client, ..mapped };
             assert_eq!(one(&port, &mapped).unwrap().address, one(&port, &plain).unwrap().address);
         }
     }
@@ -412,7 +413,7 @@ mod tests {
                     exclude.push(endpoint.address);
                 }
                 if ejected >> n & 1 == 1 {
-                    (0..FAILURES).for_each(|_| _ = endpoint.state.fails(S, || true));
+                    (0..FAILURES).for_each(|_| _ = endpoint.state.record_failure(S, || true));
                 }
                 if full >> n & 1 == 1 {
                     endpoint.state.in_flight.store(100, Relaxed);

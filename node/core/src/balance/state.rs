@@ -18,17 +18,17 @@ pub const EJECTION: u64 = 10_000_000_000;
 pub const EJECTION_MAX: u64 = 300_000_000_000;
 
 /// The time after which an unfinished probe may be replaced by another, in nanoseconds.
-const TRIAL: u64 = 10_000_000_000;
+const PROBE_TIMEOUT: u64 = 10_000_000_000;
 
 /// Each period of this length without an ejection lowers the ejection count by one, in nanoseconds.
-const FORGIVE: u64 = 30_000_000_000;
+const EJECTION_DECAY: u64 = 30_000_000_000;
 
 /// The latency below which endpoints count as equally fast, in nanoseconds: 1 µs. Without it, requests in flight would
 /// drop out of the comparison once an average decays to zero.
 const FLOOR: f64 = 1_000.0;
 
 /// A flag in the low bit of `ejected`: a probe is in flight.
-const ON_TRIAL: u64 = 1;
+const PROBING: u64 = 1;
 
 /// Live state of an endpoint as seen from this peer. Outlives tables. All times are nanoseconds on
 /// the caller's monotonic clock.
@@ -44,7 +44,7 @@ pub struct EndpointState {
     pub ewma: AtomicU64,
     /// When `ewma` was last updated.
     pub updated: AtomicU64,
-    /// The end of the ejection, with the [`ON_TRIAL`] flag; 0 if the endpoint is not ejected.
+    /// The end of the ejection, with the [`PROBING`] flag; 0 if the endpoint is not ejected.
     ejected: AtomicU64,
     /// The time of the last ejection or recovery.
     since: AtomicU64,
@@ -54,13 +54,13 @@ pub struct EndpointState {
 
 /// Whether an endpoint may be picked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum Availability {
     /// It is healthy and has capacity.
     Good,
     /// Its ejection has expired: it may get one probe, if [`EndpointState::claim`] succeeds.
     HalfOpen,
     /// It is ejected.
-    Out,
+    Ejected,
     /// It is at its concurrency limit.
     Full,
 }
@@ -111,7 +111,7 @@ impl EndpointState {
     /// Records a successful response to a request sent at `sent`.
     pub fn succeeded(&self, now: u64, sent: u64) {
         if self.failures.load(Relaxed) != 0 {
-            self.recovers(now, sent);
+            self.record_recovery(now, sent);
         }
     }
 
@@ -120,7 +120,7 @@ impl EndpointState {
         self.ejected.load(Relaxed) != 0
     }
 
-    fn recovers(&self, now: u64, sent: u64) {
+    fn record_recovery(&self, now: u64, sent: u64) {
         if self.is_ejected() {
             // A request sent before the ejection does not show recovery.
             if sent < self.since.load(Relaxed) {
@@ -143,44 +143,44 @@ impl EndpointState {
         }
     }
 
-    pub(super) fn standing(&self, now: u64, limit: u32) -> Standing {
+    pub(super) fn availability(&self, now: u64, limit: u32) -> Availability {
         if self.in_flight.load(Relaxed) >= limit {
-            return Standing::Full;
+            return Availability::Full;
         }
         match self.ejected.load(Relaxed) {
-            0 => Standing::Good,
-            until if now < until => Standing::Out,
-            _ => Standing::HalfOpen,
+            0 => Availability::Good,
+            until if now < until => Availability::Ejected,
+            _ => Availability::HalfOpen,
         }
     }
 
     /// Claims the single probe of a half-open endpoint. Returns false if another request has it.
     pub(super) fn claim(&self, now: u64) -> bool {
         let until = self.ejected.load(Relaxed);
-        let trial = now.saturating_add(TRIAL) | ON_TRIAL;
+        let trial = now.saturating_add(PROBE_TIMEOUT) | PROBING;
         until != 0 && now >= until && self.ejected.compare_exchange(until, trial, Relaxed, Relaxed).is_ok()
     }
 
     /// Records a failure and returns whether the endpoint was ejected. `room` tells whether one more endpoint may be
     /// ejected; it is not asked if this one already is.
-    pub(super) fn fails(&self, now: u64, room: impl FnOnce() -> bool) -> bool {
+    pub(super) fn record_failure(&self, now: u64, room: impl FnOnce() -> bool) -> bool {
         let failures = self.failures.load(Relaxed).saturating_add(1);
         self.failures.store(failures, Relaxed);
         let until = self.ejected.load(Relaxed);
         let due = match until {
             0 => failures >= FAILURES && room(),
             // Only a failed probe extends the ejection. Other requests were sent for lack of a better endpoint.
-            until => until & ON_TRIAL != 0,
+            until => until & PROBING != 0,
         };
         due && self.eject(now, until)
     }
 
     fn eject(&self, now: u64, before: u64) -> bool {
         let quiet = if before == 0 { now.saturating_sub(self.since.load(Relaxed)) } else { 0 };
-        let forgiven = u32::try_from(quiet / FORGIVE).unwrap_or(u32::MAX);
+        let forgiven = u32::try_from(quiet / EJECTION_DECAY).unwrap_or(u32::MAX);
         let ejections = self.ejections.load(Relaxed).saturating_sub(forgiven).saturating_add(1);
         let time = EJECTION.saturating_mul(u64::from(ejections)).min(EJECTION_MAX);
-        let until = now.saturating_add(time) & !ON_TRIAL;
+        let until = now.saturating_add(time) & !PROBING;
         // Only one of several racing threads ejects.
         if self.ejected.compare_exchange(before, until, Relaxed, Relaxed).is_err() {
             return false;
@@ -205,14 +205,14 @@ mod tests {
 
     fn ejected(now: u64) -> EndpointState {
         let state = EndpointState::default();
-        let ejections = (0..FAILURES).filter(|_| state.fails(now, || true)).count();
+        let ejections = (0..FAILURES).filter(|_| state.record_failure(now, || true)).count();
         assert_eq!(ejections, 1);
         state
     }
 
     /// Whole seconds until the endpoint may be probed.
     fn out(state: &EndpointState, from: u64) -> u64 {
-        (0..1000).find(|s| state.standing(from + s * S, MANY) == Standing::HalfOpen).unwrap()
+        (0..1000).find(|s| state.availability(from + s * S, MANY) == Availability::HalfOpen).unwrap()
     }
 
     #[test]
@@ -234,14 +234,14 @@ mod tests {
         let state = EndpointState::default();
         for _ in 0..10 {
             for _ in 1..FAILURES {
-                assert!(!state.fails(S, || true));
+                assert!(!state.record_failure(S, || true));
             }
             state.succeeded(S, S);
         }
-        assert_eq!(state.standing(S, MANY), Standing::Good);
-        assert_eq!(ejected(S).standing(S, MANY), Standing::Out);
+        assert_eq!(state.availability(S, MANY), Availability::Good);
+        assert_eq!(ejected(S).availability(S, MANY), Availability::Ejected);
         let last = EndpointState::default();
-        assert!((0..100).all(|_| !last.fails(S, || false)), "where there is no room, it stays");
+        assert!((0..100).all(|_| !last.record_failure(S, || false)), "where there is no room, it stays");
     }
 
     #[test]
@@ -251,15 +251,15 @@ mod tests {
         let later = 12 * S;
         assert!(state.claim(later));
         assert!(!state.claim(later), "one at a time");
-        assert_eq!(state.standing(later, MANY), Standing::Out);
-        assert!(state.fails(later + S, || false), "a trial that fails ejects again");
+        assert_eq!(state.availability(later, MANY), Availability::Ejected);
+        assert!(state.record_failure(later + S, || false), "a trial that fails ejects again");
         assert_eq!(out(&state, later + S), 20);
         let later = later + 22 * S;
         assert!(state.claim(later));
         state.succeeded(later, 2 * S - S);
-        assert_eq!(state.standing(later, MANY), Standing::Out, "it was sent before the ejection");
+        assert_eq!(state.availability(later, MANY), Availability::Ejected, "it was sent before the ejection");
         state.succeeded(later + S, later);
-        assert_eq!(state.standing(later + S, MANY), Standing::Good);
+        assert_eq!(state.availability(later + S, MANY), Availability::Good);
     }
 
     #[test]
@@ -278,19 +278,19 @@ mod tests {
             assert_eq!(out(&state, now), (10 * n).min(300));
             now += 301 * S;
             assert!(state.claim(now));
-            assert!(state.fails(now, || true));
+            assert!(state.record_failure(now, || true));
         }
         assert!(state.claim(now + 301 * S));
         state.succeeded(now + 301 * S, now + 301 * S);
         let later = now + 301 * S + 3600 * S;
-        assert_eq!((0..FAILURES).filter(|_| state.fails(later, || true)).count(), 1);
+        assert_eq!((0..FAILURES).filter(|_| state.record_failure(later, || true)).count(), 1);
         assert_eq!(out(&state, later), 10);
     }
 
     #[test]
     fn what_fails_for_want_of_a_better_one_does_not_prolong() {
         let state = ejected(S);
-        assert!((0..50).all(|_| !state.fails(2 * S, || true)));
+        assert!((0..50).all(|_| !state.record_failure(2 * S, || true)));
         assert_eq!(out(&state, S), 10);
     }
 }

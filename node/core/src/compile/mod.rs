@@ -30,20 +30,22 @@ pub mod precedence;
 mod route;
 mod world;
 
+#[doc(hidden)]
+pub use crate::compat::compile::*;
 pub use diagnostics::codes;
 pub use diagnostics::status::{Condition, ListenerStatus, ObjectStatus, ParentStatus};
 pub use gateway::features;
 pub use gateway::listeners::served_name;
 pub use incremental::compiler::Compiler;
 pub use ingress_class::older_peers::is_for_older_peers;
-pub use objects::certificates::recall;
+pub use objects::certificates::restore_certificates;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::intent::{Finding, Infrastructure, Object, ObjectRef, Refusal, ServiceParameters};
+use crate::intent::{Finding, Infrastructure, Object, ObjectRef, ObjectRejection, ServiceParameters};
 use crate::sanitize::Cidr;
 use crate::snapshot::{GatewayAddress, Key, Resource};
 
@@ -119,7 +121,7 @@ pub type Allocations = BTreeMap<Key, GatewayAddress>;
 pub type Change = (ObjectRef, Option<Object>);
 
 /// An object's current version is rejected (`Some`), or no longer rejected (`None`).
-pub type Refused = (ObjectRef, Option<Refusal>);
+pub type RejectionChange = (ObjectRef, Option<ObjectRejection>);
 
 /// The differences that one call of [`Compiler::apply`] made. The first call returns the complete state; a caller that
 /// needs it later must accumulate the differences.
@@ -136,7 +138,7 @@ pub struct Compiled {
 
 /// A Gateway's requirements for the Service that is created for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Asks {
+pub struct ServiceRequirements {
     /// Labels and annotations.
     pub infrastructure: Infrastructure,
     /// The Service settings from its GatewayParameters.
@@ -144,14 +146,14 @@ pub struct Asks {
     /// The requested addresses.
     pub addresses: Vec<IpAddr>,
     /// The requested routability.
-    pub reach: Reach,
+    pub reach: Routability,
     /// Whether its parameters, or those of its class, do not resolve. The Service settings are then unknown.
     pub unsettled: bool,
 }
 
 /// The requested `routability` of a Gateway's addresses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Reach {
+pub enum Routability {
     /// As the operator configured.
     #[default]
     Default,

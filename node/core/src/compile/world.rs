@@ -2,9 +2,9 @@
 
 use super::gateway::gateways::Gateways;
 use super::ingress_class::classes::Classes;
-use super::matching::conflicts::Rivals;
+use super::matching::conflicts::HostConflicts;
 use super::objects::store::Objects;
-use super::policy::backend_tls::Policies;
+use super::policy::backend_tls::BackendPolicies;
 
 /// All objects, and the compiled state that routes and Ingresses depend on.
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub(crate) struct World {
     /// Whether some peer needs the form of TLS hosts that [`super::ingress_class::older_peers`] describes.
     pub(crate) older_peers: bool,
     /// The upstream TLS and protocol settings of Services.
-    pub(crate) policies: Policies,
+    pub(crate) policies: BackendPolicies,
     /// Hostname conflicts between HTTPRoutes and GRPCRoutes. `None` while there is no GRPCRoute.
-    pub(crate) rivals: Option<Rivals>,
+    pub(crate) conflicts: Option<HostConflicts>,
 }

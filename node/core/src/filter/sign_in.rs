@@ -23,7 +23,7 @@ pub fn sign_in(template: &str, scheme: &str, host: &str, target: &str) -> String
             "$request_uri" => filled.push_str(target),
             "$pass_access_scheme" | "$scheme" => filled.push_str(scheme),
             "$http_host" => filled.push_str(host),
-            _ => filled.push_str(host_alone(host)),
+            _ => filled.push_str(strip_port(host)),
         }
         rest = after.get(name.len()..).unwrap_or_default();
     }
@@ -32,7 +32,7 @@ pub fn sign_in(template: &str, scheme: &str, host: &str, target: &str) -> String
 }
 
 /// Strips the port from a host.
-fn host_alone(host: &str) -> &str {
+fn strip_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
         _ => host,

@@ -30,7 +30,7 @@ pub struct Finding {
 
 /// The rejection of an object's current version. Its last known good version, if any, stays in use.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Refusal {
+pub struct ObjectRejection {
     /// The `metadata.generation` of the rejected version.
     pub generation: u64,
     /// The error, including the field.

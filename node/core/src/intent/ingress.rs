@@ -34,9 +34,9 @@ pub struct IngressOptions {
     /// `proxy-body-size`.
     pub filters: Vec<Filter>,
     /// `auth-type: basic`.
-    pub passwords: Option<PasswordsFrom>,
+    pub passwords: Option<BasicAuthOptions>,
     /// `auth-url` and its related annotations.
-    pub auth: Option<Box<AuthFrom>>,
+    pub auth: Option<Box<ExternalAuthOptions>>,
     /// `enable-cors` and `cors-*`.
     pub cors: Option<Cors>,
     /// `app-root`: where the exact path `/` is redirected to.
@@ -44,7 +44,7 @@ pub struct IngressOptions {
     /// `backend-protocol`: the HTTP version of the backends.
     pub app: Option<AppProtocol>,
     /// `backend-protocol: HTTPS` or `GRPCS`: the upstream TLS settings.
-    pub pods: Option<PodTls>,
+    pub pods: Option<UpstreamTlsOptions>,
     /// `from-to-www-redirect`: redirects `www.HOST` to `HOST`, or the reverse if the Ingress has the `www.` form.
     pub www: bool,
     /// `affinity: cookie` and `session-cookie-*`. A cookie without a path has the rule's.
@@ -60,12 +60,12 @@ pub struct IngressOptions {
     /// `canary`: it serves nothing itself, and has no other options.
     pub canary: Option<Canary>,
     /// Set if the Ingress is rejected and its last known good version was restored from the published snapshot.
-    pub recalled: Option<Recalled>,
+    pub recalled: Option<RestoredEffects>,
 }
 
 /// The effects that an Ingress restored from the snapshot may have had on other Ingresses, besides its TLS hosts.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Recalled {
+pub struct RestoredEffects {
     /// The hosts on which it and every other Ingress of its namespace responded with 500. It is assumed to have
     /// [restricted](IngressOptions::closes_hosts) them.
     pub closed: BTreeSet<HostPattern>,
@@ -73,7 +73,7 @@ pub struct Recalled {
 
 /// External authorization settings (`auth-url`).
 #[derive(Clone, Debug, PartialEq)]
-pub struct AuthFrom {
+pub struct ExternalAuthOptions {
     /// The Service that `auth-url` names. If `None`, the URL's path is routed on the request's own host.
     pub service: Option<BackendRef>,
     /// The other settings. The filter's target is not resolved yet.
@@ -82,7 +82,7 @@ pub struct AuthFrom {
 
 /// Basic authentication settings.
 #[derive(Clone, Debug, PartialEq)]
-pub struct PasswordsFrom {
+pub struct BasicAuthOptions {
     /// `auth-secret`.
     pub secret: ObjectReference,
     /// `auth-realm`.
@@ -91,7 +91,7 @@ pub struct PasswordsFrom {
 
 /// Upstream TLS settings (`proxy-ssl-*`).
 #[derive(Clone, Debug, PartialEq, Default)]
-pub struct PodTls {
+pub struct UpstreamTlsOptions {
     /// `proxy-ssl-name`: the server name.
     pub name: Option<String>,
     /// `proxy-ssl-secret`, if `proxy-ssl-verify` is on: the trusted CAs. If `None`, certificates are not verified.
@@ -100,7 +100,7 @@ pub struct PodTls {
 
 impl IngressOptions {
     /// Returns whether the annotations select upstream TLS or h2c, which the Service itself may not declare.
-    pub(crate) fn speaks(&self) -> bool {
+    pub(crate) fn sets_backend_protocol(&self) -> bool {
         self.pods.is_some() || self.app == Some(AppProtocol::H2c)
     }
 }

@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-use super::{Held, Verdict, judge};
-use crate::snapshot::{Digest, HeadId};
+use super::{AppliedState, OfferVerdict, compare_offer};
+use crate::snapshot::{Digest, SnapshotId};
 
 /// The digests of a whole state: routes, endpoints.
 pub type Roots = (Digest, Digest);
@@ -15,16 +15,16 @@ pub struct Offered {
     /// It belongs to this mesh.
     pub own_mesh: bool,
     /// Its claimed ID.
-    pub id: HeadId,
+    pub id: SnapshotId,
     /// The claimed root digests of its resources.
     pub roots: Roots,
     /// The base of its delta; `None` for a full snapshot.
-    pub base: Option<HeadId>,
+    pub base: Option<SnapshotId>,
 }
 
 /// An input to the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum ReplicaEvent {
     /// A snapshot header arrived.
     Offered(Offered),
     /// The signature was checked; true if it is by the leader of that epoch.
@@ -48,18 +48,18 @@ pub enum Event {
 
 /// The next action for the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
-    /// Check the signature, then [`Event::Verified`].
+pub enum ReplicaAction {
+    /// Check the signature, then [`ReplicaEvent::Verified`].
     Verify,
-    /// Compute the resulting snapshot and its digests, then [`Event::Resolved`].
+    /// Compute the resulting snapshot and its digests, then [`ReplicaEvent::Resolved`].
     Resolve,
-    /// Persist this epoch as the lowest accepted, then [`Event::Fenced`].
+    /// Persist this epoch as the lowest accepted, then [`ReplicaEvent::Fenced`].
     Fence(u64),
-    /// Write the crash marker that lists the resources to be applied, then [`Event::Marked`].
+    /// Write the crash marker that lists the resources to be applied, then [`ReplicaEvent::Marked`].
     Mark,
-    /// Build and swap the table, then [`Event::Applied`].
+    /// Build and swap the table, then [`ReplicaEvent::Applied`].
     Apply,
-    /// Append the update to the log on disk, remove the marker, notify followers and acknowledge, then [`Event::Kept`].
+    /// Append the update to the log on disk, remove the marker, notify followers and acknowledge, then [`ReplicaEvent::Kept`].
     Keep,
     /// The offer is finished.
     Done(Outcome),
@@ -75,20 +75,20 @@ pub enum Outcome {
     /// It is newer, but its delta has another base.
     NeedFull,
     /// It was rejected, and the state is unchanged.
-    Refused(Refusal),
+    Refused(OfferRejection),
 }
 
 /// The reason that an offer is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum OfferRejection {
     /// It belongs to another mesh.
     Mesh,
     /// It is not signed by the leader of its epoch.
     Signature,
     /// It is older than the applied state.
-    Stale(Held),
+    Stale(AppliedState),
     /// It is newer than the applied state but its epoch is below the fence. The sender has not seen the new epoch.
-    Fenced(Held),
+    Fenced(AppliedState),
     /// Two leaders signed the same ID with different roots.
     Conflict,
     /// Its roots do not match its resources.
@@ -99,22 +99,24 @@ pub enum Refusal {
     Panic,
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for OfferRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refusal::Mesh => f.write_str("the snapshot belongs to another mesh"),
-            Refusal::Signature => f.write_str("the snapshot is not signed by the leader of its epoch"),
-            Refusal::Stale(held) | Refusal::Fenced(held) => {
+            OfferRejection::Mesh => f.write_str("the snapshot belongs to another mesh"),
+            OfferRejection::Signature => f.write_str("the snapshot is not signed by the leader of its epoch"),
+            OfferRejection::Stale(held) | OfferRejection::Fenced(held) => {
                 write!(
                     f,
                     "the snapshot is stale: {} is applied, and epoch {} is the lowest accepted",
                     held.id, held.fence
                 )
             }
-            Refusal::Conflict => f.write_str("two leaders signed this epoch and revision with different root digests"),
-            Refusal::Digest => f.write_str("the snapshot's root digests do not match its resources"),
-            Refusal::Limit => f.write_str("the snapshot exceeds a size limit"),
-            Refusal::Panic => f.write_str("applying the snapshot panicked"),
+            OfferRejection::Conflict => {
+                f.write_str("two leaders signed this epoch and revision with different root digests")
+            }
+            OfferRejection::Digest => f.write_str("the snapshot's root digests do not match its resources"),
+            OfferRejection::Limit => f.write_str("the snapshot exceeds a size limit"),
+            OfferRejection::Panic => f.write_str("applying the snapshot panicked"),
         }
     }
 }
@@ -133,92 +135,96 @@ enum Stage {
 /// The applied state, and the offer in progress.
 #[derive(Clone, Debug)]
 pub struct Replica {
-    held: Held,
+    held: AppliedState,
     work: Option<(Offered, Stage)>,
 }
 
 impl Replica {
     /// Starts from persisted state: the newest snapshot that verifies, and the fence. `empty` holds the digests of an
     /// empty snapshot.
-    pub fn start(stored: Option<(HeadId, Roots)>, fence: u64, empty: Roots) -> Self {
-        let (id, roots) = stored.unwrap_or((HeadId::default(), empty));
-        Replica { held: Held { id, roots, fence: fence.max(id.epoch) }, work: None }
+    pub fn start(stored: Option<(SnapshotId, Roots)>, fence: u64, empty: Roots) -> Self {
+        let (id, roots) = stored.unwrap_or((SnapshotId::default(), empty));
+        Replica { held: AppliedState { id, roots, fence: fence.max(id.epoch) }, work: None }
     }
 
     /// The applied state.
-    pub fn held(&self) -> Held {
+    pub fn held(&self) -> AppliedState {
         self.held
     }
 
-    /// Returns the action that follows `event`. One offer is handled at a time: a new offer before [`Next::Done`]
+    /// Returns the action that follows `event`. One offer is handled at a time: a new offer before [`ReplicaAction::Done`]
     /// abandons the current one, and an unexpected event rejects it.
-    pub fn next(&mut self, event: Event) -> Next {
+    pub fn next(&mut self, event: ReplicaEvent) -> ReplicaAction {
         let (offered, stage) = match (event, self.work.take()) {
-            (Event::Offered(offered), _) => return self.offered(offered),
-            (_, None) => return Next::Done(Outcome::Refused(Refusal::Panic)),
+            (ReplicaEvent::Offered(offered), _) => return self.offered(offered),
+            (_, None) => return ReplicaAction::Done(Outcome::Refused(OfferRejection::Panic)),
             (_, Some(work)) => work,
         };
         let next = match (stage, event) {
-            (Stage::Verifying, Event::Verified(good)) => self.verified(&offered, good),
-            (Stage::Resolving, Event::Resolved { roots, fits }) => self.resolved(&offered, roots, fits),
-            (Stage::Fencing, Event::Fenced) => {
+            (Stage::Verifying, ReplicaEvent::Verified(good)) => self.verified(&offered, good),
+            (Stage::Resolving, ReplicaEvent::Resolved { roots, fits }) => self.resolved(&offered, roots, fits),
+            (Stage::Fencing, ReplicaEvent::Fenced) => {
                 self.held.fence = self.held.fence.max(offered.id.epoch);
-                Next::Mark
+                ReplicaAction::Mark
             }
-            (Stage::Marking, Event::Marked) => Next::Apply,
-            (Stage::Applying, Event::Applied(true)) => {
+            (Stage::Marking, ReplicaEvent::Marked) => ReplicaAction::Apply,
+            (Stage::Applying, ReplicaEvent::Applied(true)) => {
                 self.held.id = offered.id;
                 self.held.roots = offered.roots;
-                Next::Keep
+                ReplicaAction::Keep
             }
-            (Stage::Keeping, Event::Kept) => Next::Done(Outcome::Applied),
-            _ => Next::Done(Outcome::Refused(Refusal::Panic)),
+            (Stage::Keeping, ReplicaEvent::Kept) => ReplicaAction::Done(Outcome::Applied),
+            _ => ReplicaAction::Done(Outcome::Refused(OfferRejection::Panic)),
         };
         self.expects(offered, next)
     }
 
-    fn offered(&mut self, offered: Offered) -> Next {
-        let next = if offered.own_mesh { Next::Verify } else { Next::Done(Outcome::Refused(Refusal::Mesh)) };
+    fn offered(&mut self, offered: Offered) -> ReplicaAction {
+        let next = if offered.own_mesh {
+            ReplicaAction::Verify
+        } else {
+            ReplicaAction::Done(Outcome::Refused(OfferRejection::Mesh))
+        };
         self.expects(offered, next)
     }
 
-    fn verified(&self, offered: &Offered, good: bool) -> Next {
+    fn verified(&self, offered: &Offered, good: bool) -> ReplicaAction {
         if !good {
-            return Next::Done(Outcome::Refused(Refusal::Signature));
+            return ReplicaAction::Done(Outcome::Refused(OfferRejection::Signature));
         }
         // A full snapshot applies on top of any state.
         let base = offered.base.unwrap_or(self.held.id);
-        Next::Done(match judge(&self.held, offered.id, offered.roots, Some(base)) {
-            Verdict::Apply => return Next::Resolve,
-            Verdict::Same => Outcome::Same,
-            Verdict::FetchFull => Outcome::NeedFull,
-            Verdict::Stale if offered.id > self.held.id => Outcome::Refused(Refusal::Fenced(self.held)),
-            Verdict::Stale => Outcome::Refused(Refusal::Stale(self.held)),
-            Verdict::Conflict => Outcome::Refused(Refusal::Conflict),
+        ReplicaAction::Done(match compare_offer(&self.held, offered.id, offered.roots, Some(base)) {
+            OfferVerdict::Apply => return ReplicaAction::Resolve,
+            OfferVerdict::Same => Outcome::Same,
+            OfferVerdict::FetchFull => Outcome::NeedFull,
+            OfferVerdict::Stale if offered.id > self.held.id => Outcome::Refused(OfferRejection::Fenced(self.held)),
+            OfferVerdict::Stale => Outcome::Refused(OfferRejection::Stale(self.held)),
+            OfferVerdict::Conflict => Outcome::Refused(OfferRejection::Conflict),
         })
     }
 
-    fn resolved(&self, offered: &Offered, roots: Roots, fits: bool) -> Next {
+    fn resolved(&self, offered: &Offered, roots: Roots, fits: bool) -> ReplicaAction {
         if roots != offered.roots {
-            return Next::Done(Outcome::Refused(Refusal::Digest));
+            return ReplicaAction::Done(Outcome::Refused(OfferRejection::Digest));
         }
         if !fits {
-            return Next::Done(Outcome::Refused(Refusal::Limit));
+            return ReplicaAction::Done(Outcome::Refused(OfferRejection::Limit));
         }
         // A new epoch must be persisted before any of its state takes effect.
-        if offered.id.epoch > self.held.fence { Next::Fence(offered.id.epoch) } else { Next::Mark }
+        if offered.id.epoch > self.held.fence { ReplicaAction::Fence(offered.id.epoch) } else { ReplicaAction::Mark }
     }
 
     /// Records which event is expected next.
-    fn expects(&mut self, offered: Offered, next: Next) -> Next {
+    fn expects(&mut self, offered: Offered, next: ReplicaAction) -> ReplicaAction {
         let stage = match next {
-            Next::Verify => Stage::Verifying,
-            Next::Resolve => Stage::Resolving,
-            Next::Fence(_) => Stage::Fencing,
-            Next::Mark => Stage::Marking,
-            Next::Apply => Stage::Applying,
-            Next::Keep => Stage::Keeping,
-            Next::Done(_) => return next,
+            ReplicaAction::Verify => Stage::Verifying,
+            ReplicaAction::Resolve => Stage::Resolving,
+            ReplicaAction::Fence(_) => Stage::Fencing,
+            ReplicaAction::Mark => Stage::Marking,
+            ReplicaAction::Apply => Stage::Applying,
+            ReplicaAction::Keep => Stage::Keeping,
+            ReplicaAction::Done(_) => return next,
         };
         self.work = Some((offered, stage));
         next
@@ -232,58 +238,66 @@ mod tests {
     const A: Roots = (Digest([1; 32]), Digest([2; 32]));
     const B: Roots = (Digest([1; 32]), Digest([3; 32]));
 
-    fn id(epoch: u64, rev: u64) -> HeadId {
-        HeadId { epoch, rev }
+    fn id(epoch: u64, rev: u64) -> SnapshotId {
+        SnapshotId { epoch, rev }
     }
 
     fn replica() -> Replica {
         Replica::start(Some((id(1, 5), A)), 1, A)
     }
 
-    fn offer(epoch: u64, rev: u64) -> Event {
-        Event::Offered(Offered { own_mesh: true, id: id(epoch, rev), roots: B, base: Some(id(1, 5)) })
+    fn offer(epoch: u64, rev: u64) -> ReplicaEvent {
+        ReplicaEvent::Offered(Offered { own_mesh: true, id: id(epoch, rev), roots: B, base: Some(id(1, 5)) })
     }
 
     #[test]
     fn a_new_epoch_is_fenced_before_it_is_applied() {
         let mut replica = replica();
-        let resolved = Event::Resolved { roots: B, fits: true };
+        let resolved = ReplicaEvent::Resolved { roots: B, fits: true };
         let steps = [
-            (offer(2, 6), Next::Verify),
-            (Event::Verified(true), Next::Resolve),
-            (resolved, Next::Fence(2)),
-            (Event::Fenced, Next::Mark),
-            (Event::Marked, Next::Apply),
-            (Event::Applied(true), Next::Keep),
-            (Event::Kept, Next::Done(Outcome::Applied)),
+            (offer(2, 6), ReplicaAction::Verify),
+            (ReplicaEvent::Verified(true), ReplicaAction::Resolve),
+            (resolved, ReplicaAction::Fence(2)),
+            (ReplicaEvent::Fenced, ReplicaAction::Mark),
+            (ReplicaEvent::Marked, ReplicaAction::Apply),
+            (ReplicaEvent::Applied(true), ReplicaAction::Keep),
+            (ReplicaEvent::Kept, ReplicaAction::Done(Outcome::Applied)),
         ];
         for (event, next) in steps {
             assert_eq!(replica.next(event), next, "after {event:?}");
         }
-        assert_eq!(replica.held(), Held { id: id(2, 6), roots: B, fence: 2 });
+        assert_eq!(replica.held(), AppliedState { id: id(2, 6), roots: B, fence: 2 });
         // The fence is kept when the apply fails.
-        replica.next(Event::Offered(Offered { own_mesh: true, id: id(3, 7), roots: A, base: None }));
-        for event in [Event::Verified(true), Event::Resolved { roots: A, fits: true }, Event::Fenced, Event::Marked] {
+        replica.next(ReplicaEvent::Offered(Offered { own_mesh: true, id: id(3, 7), roots: A, base: None }));
+        for event in [
+            ReplicaEvent::Verified(true),
+            ReplicaEvent::Resolved { roots: A, fits: true },
+            ReplicaEvent::Fenced,
+            ReplicaEvent::Marked,
+        ] {
             replica.next(event);
         }
-        assert_eq!(replica.next(Event::Applied(false)), Next::Done(Outcome::Refused(Refusal::Panic)));
-        assert_eq!(replica.held(), Held { id: id(2, 6), roots: B, fence: 3 });
+        assert_eq!(
+            replica.next(ReplicaEvent::Applied(false)),
+            ReplicaAction::Done(Outcome::Refused(OfferRejection::Panic))
+        );
+        assert_eq!(replica.held(), AppliedState { id: id(2, 6), roots: B, fence: 3 });
     }
 
     #[test]
     fn each_check_refuses_whole() {
-        let refused = |refusal| Next::Done(Outcome::Refused(refusal));
+        let refused = |refusal| ReplicaAction::Done(Outcome::Refused(refusal));
         let held = replica().held();
-        let good = Event::Verified(true);
+        let good = ReplicaEvent::Verified(true);
         let foreign = Offered { own_mesh: false, id: id(1, 6), roots: B, base: None };
-        let cases: [(&[Event], Next); 7] = [
-            (&[Event::Offered(foreign)], refused(Refusal::Mesh)),
-            (&[offer(1, 6), Event::Verified(false)], refused(Refusal::Signature)),
-            (&[offer(1, 4), good], refused(Refusal::Stale(held))),
-            (&[offer(1, 5), good], refused(Refusal::Conflict)),
-            (&[offer(1, 6), good, Event::Resolved { roots: A, fits: true }], refused(Refusal::Digest)),
-            (&[offer(1, 6), good, Event::Resolved { roots: B, fits: false }], refused(Refusal::Limit)),
-            (&[offer(1, 6), Event::Applied(true)], refused(Refusal::Panic)),
+        let cases: [(&[ReplicaEvent], ReplicaAction); 7] = [
+            (&[ReplicaEvent::Offered(foreign)], refused(OfferRejection::Mesh)),
+            (&[offer(1, 6), ReplicaEvent::Verified(false)], refused(OfferRejection::Signature)),
+            (&[offer(1, 4), good], refused(OfferRejection::Stale(held))),
+            (&[offer(1, 5), good], refused(OfferRejection::Conflict)),
+            (&[offer(1, 6), good, ReplicaEvent::Resolved { roots: A, fits: true }], refused(OfferRejection::Digest)),
+            (&[offer(1, 6), good, ReplicaEvent::Resolved { roots: B, fits: false }], refused(OfferRejection::Limit)),
+            (&[offer(1, 6), ReplicaEvent::Applied(true)], refused(OfferRejection::Panic)),
         ];
         for (events, expected) in cases {
             let mut replica = replica();
@@ -291,9 +305,9 @@ mod tests {
             assert_eq!(last, Some(expected), "{events:?}");
             assert_eq!(replica.held(), held, "{events:?}");
         }
-        assert_eq!(replica().next(Event::Kept), refused(Refusal::Panic));
+        assert_eq!(replica().next(ReplicaEvent::Kept), refused(OfferRejection::Panic));
         let mut fenced = Replica::start(Some((id(1, 5), A)), 2, A);
         fenced.next(offer(1, 6));
-        assert_eq!(fenced.next(good), refused(Refusal::Fenced(fenced.held())));
+        assert_eq!(fenced.next(good), refused(OfferRejection::Fenced(fenced.held())));
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use crate::snapshot::HeadId;
+use crate::snapshot::SnapshotId;
 
 /// The most that an announced revision can advance a leader's. Announcements are unauthenticated claims.
 const MAX_REV_JUMP: u64 = 1 << 32;
@@ -47,7 +47,7 @@ pub const KUBERNETES_TIMES: LeaseTimes = LeaseTimes {
 /// The contents of the lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Record {
+pub struct LeaseRecord {
     /// The holder's node; empty when it was released.
     pub node: String,
     /// The holder's instance.
@@ -60,22 +60,22 @@ pub struct Record {
 
 /// The next action on the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Attempt {
+pub enum LeaseAction {
     /// Do nothing: another process holds the lease, or it has not expired.
     Leave,
     /// Write this record to continue the term.
-    Renew(Record),
+    Renew(LeaseRecord),
     /// Write this record, store [`next_epoch`] durably, and only then call [`Election::opened`].
-    Take(Record),
+    Take(LeaseRecord),
 }
 
 /// The last observed lease record.
 #[derive(Clone, Debug)]
 struct Observed {
-    record: Record,
+    record: LeaseRecord,
     /// The time of its last change, shifted forward by periods in which it could not be read.
     since: Instant,
-    looked: Instant,
+    last_read: Instant,
 }
 
 /// The election state of one process, as a candidate or as the leader.
@@ -105,15 +105,15 @@ impl Election {
     /// Decides what to write over the lease `current`. The caller must hold the lease's lock, or write conditionally,
     /// so that two candidates cannot both win. `known` is the highest epoch that a leader stored or that appears in a
     /// signed snapshot header, on disk or from peers.
-    pub fn decide(&mut self, now: Instant, current: Option<Record>, known: u64) -> Attempt {
-        self.look(now, current.as_ref());
+    pub fn decide(&mut self, now: Instant, current: Option<LeaseRecord>, known: u64) -> LeaseAction {
+        self.observe(now, current.as_ref());
         // A later term has begun, so ours is over, whatever the lease says.
         if self.epoch.is_some_and(|epoch| epoch < known) {
             self.step_down();
         }
         let (renewals, transitions) = match &current {
             // Deleting the lease does not end a term: its holder writes it again.
-            None if self.others_hold(now) => return Attempt::Leave,
+            None if self.others_hold(now) => return LeaseAction::Leave,
             // Continue our own counter. Otherwise observers would keep seeing the same record and consider it expired.
             None => match self.observed.as_ref().filter(|seen| self.mine(&seen.record)) {
                 Some(Observed { record, .. }) => (record.renewals.wrapping_add(1), record.transitions),
@@ -125,24 +125,24 @@ impl Election {
                 // Another process holds the lease, so our term ends before its deadline.
                 self.step_down();
                 if !record.node.is_empty() && !self.unchanged_for(self.times.lease, now) {
-                    return Attempt::Leave;
+                    return LeaseAction::Leave;
                 }
                 (record.renewals.wrapping_add(1), record.transitions.wrapping_add(1))
             }
         };
-        let record = Record { node: self.node.clone(), instance: self.instance.clone(), renewals, transitions };
+        let record = LeaseRecord { node: self.node.clone(), instance: self.instance.clone(), renewals, transitions };
         if self.term(now).is_some() {
-            return Attempt::Renew(record);
+            return LeaseAction::Renew(record);
         }
         // Clear the previous term now, in case the new epoch cannot be stored.
         self.epoch = None;
-        Attempt::Take(record)
+        LeaseAction::Take(record)
     }
 
     /// Records that the write requested by [`Election::decide`] succeeded. `started` is the time before the lease was
     /// read, so a slow write does not extend the term.
-    pub fn written(&mut self, started: Instant, record: Record) {
-        self.observed = Some(Observed { record, since: started, looked: started });
+    pub fn written(&mut self, started: Instant, record: LeaseRecord) {
+        self.observed = Some(Observed { record, since: started, last_read: started });
         self.renewed = Some(started);
     }
 
@@ -173,10 +173,10 @@ impl Election {
     }
 
     /// Stops leading. Returns what to write over `current` so that others need not wait.
-    pub fn release(&mut self, current: Option<Record>) -> Option<Record> {
+    pub fn release(&mut self, current: Option<LeaseRecord>) -> Option<LeaseRecord> {
         self.step_down();
         let current = current.filter(|record| self.mine(record))?;
-        Some(Record {
+        Some(LeaseRecord {
             node: String::new(),
             instance: String::new(),
             renewals: current.renewals.wrapping_add(1),
@@ -193,20 +193,20 @@ impl Election {
         self.renewed.is_some_and(|at| now.saturating_duration_since(at) < self.times.renew_deadline)
     }
 
-    fn mine(&self, record: &Record) -> bool {
+    fn mine(&self, record: &LeaseRecord) -> bool {
         record.node == self.node && record.instance == self.instance
     }
 
-    fn look(&mut self, now: Instant, current: Option<&Record>) {
+    fn observe(&mut self, now: Instant, current: Option<&LeaseRecord>) {
         let same = |seen: &&mut Observed| current.is_none_or(|current| seen.record == *current);
         if let Some(seen) = self.observed.as_mut().filter(same) {
-            let unseen = now.saturating_duration_since(seen.looked);
+            let unseen = now.saturating_duration_since(seen.last_read);
             if unseen >= self.times.renew_deadline {
                 seen.since += unseen;
             }
-            seen.looked = now;
+            seen.last_read = now;
         } else if let Some(current) = current {
-            self.observed = Some(Observed { record: current.clone(), since: now, looked: now });
+            self.observed = Some(Observed { record: current.clone(), since: now, last_read: now });
         }
     }
 
@@ -232,7 +232,7 @@ pub fn next_epoch(stored: u64, seen: u64, announced: u64) -> u64 {
 
 /// The revision of a term's first commit. Revisions never restart: it is above the applied one, the last one signed
 /// here (`last`) and, within a bound, those that peers announce.
-pub fn first_rev(held: HeadId, announced: HeadId, last: u64) -> u64 {
+pub fn first_rev(held: SnapshotId, announced: SnapshotId, last: u64) -> u64 {
     let announced = announced.rev.min(held.rev.saturating_add(MAX_REV_JUMP));
     held.rev.max(announced).max(last).saturating_add(1)
 }
@@ -243,16 +243,16 @@ mod tests {
 
     /// The lease and the stored epoch.
     #[derive(Default)]
-    struct Files(Option<Record>, u64);
+    struct Files(Option<LeaseRecord>, u64);
 
     fn step(election: &mut Election, now: Instant, files: &mut Files) -> Option<u64> {
         match election.decide(now, files.0.clone(), files.1) {
-            Attempt::Leave => {}
-            Attempt::Renew(record) => {
+            LeaseAction::Leave => {}
+            LeaseAction::Renew(record) => {
                 files.0 = Some(record.clone());
                 election.written(now, record);
             }
-            Attempt::Take(record) => {
+            LeaseAction::Take(record) => {
                 let epoch = next_epoch(files.1, 0, 0);
                 *files = Files(Some(record.clone()), epoch);
                 election.written(now, record);
@@ -379,7 +379,7 @@ mod tests {
 
     #[test]
     fn revs_go_on_above_what_is_known_but_not_beyond_reason() {
-        let id = |rev| HeadId { epoch: 1, rev };
+        let id = |rev| SnapshotId { epoch: 1, rev };
         assert_eq!(first_rev(id(5), id(3), 0), 6);
         assert_eq!(first_rev(id(5), id(8), 0), 9);
         assert_eq!(first_rev(id(5), id(8), 11), 12);

@@ -3,17 +3,17 @@
 
 use std::time::{Duration, Instant};
 
-use super::source::{BACKOFF_MAX, Source, Troubles, choose_source};
-use super::{Held, Outcome, Refusal};
-use crate::snapshot::HeadId;
+use super::source::{BACKOFF_MAX, Source, SourceBackoff, choose_source};
+use super::{AppliedState, OfferRejection, Outcome};
+use crate::snapshot::SnapshotId;
 
 /// A source that is silent for this long is considered dead. It sends six heartbeats in that time.
-pub const SILENCE: Duration = Duration::from_secs(3);
+pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A source that makes no progress for this long is abandoned, if another peer claims to be ahead.
-pub const PATIENCE: Duration = Duration::from_secs(2);
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The shorter stall timeout for the leader, which normally delivers an update before gossip announces it. If gossip
 /// was first and the leader delivers nothing for this long, it may be unreachable, so a peer that is ahead is used.
-pub const EAGER: Duration = Duration::from_millis(150);
+pub const LEADER_STALL_TIMEOUT: Duration = Duration::from_millis(150);
 /// The interval at which the source is reconsidered, in addition to when gossip changes.
 const RECONSIDER_EVERY: Duration = Duration::from_secs(1);
 /// The maximum number of full snapshots requested on one stream.
@@ -21,7 +21,7 @@ const MAX_RESENDS: u32 = 3;
 
 /// The reason that a sync stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum SyncEnd {
     /// There is a better source.
     Switched,
     /// The source stalled, and another peer claims to be ahead.
@@ -41,27 +41,27 @@ pub struct Sources<'a, N> {
     /// The leader, if known.
     pub leader: Option<&'a N>,
     /// All live peers, each with the snapshot ID that it announces.
-    pub peers: Vec<(&'a N, HeadId)>,
+    pub peers: Vec<(&'a N, SnapshotId)>,
 }
 
 /// Whether to keep the current source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stay {
+pub enum SourceDecision {
     /// Keep it; reconsider at this time or when the sources change.
     Until(Instant),
     /// End the stream.
-    Leave(End),
+    Leave(SyncEnd),
 }
 
 /// The next step after the replica has validated what a source sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum After {
+pub enum SyncStep {
     /// Continue reading.
     Go,
     /// Request a full snapshot.
     AskFull,
     /// End the stream.
-    Leave(End),
+    Leave(SyncEnd),
 }
 
 /// The current stream.
@@ -73,7 +73,7 @@ struct Stream<N> {
     /// not count.
     last: Instant,
     /// This peer is validating or applying an update.
-    judging: bool,
+    applying: bool,
     /// An update from this stream was applied.
     worked: bool,
     /// The source sent the state that is already applied, which confirms that state.
@@ -92,27 +92,27 @@ struct Stream<N> {
 /// Follows one source at a time.
 #[derive(Clone, Debug)]
 pub struct Follow<N> {
-    troubles: Troubles<N>,
+    backoff: SourceBackoff<N>,
     want_full: bool,
     stream: Option<Stream<N>>,
 }
 
 impl<N> Default for Follow<N> {
     fn default() -> Self {
-        Follow { troubles: Troubles::default(), want_full: false, stream: None }
+        Follow { backoff: SourceBackoff::default(), want_full: false, stream: None }
     }
 }
 
 impl<N: Ord + Clone> Follow<N> {
     /// Chooses the next source. Returns `None` if no peer has anything newer, or all that do are in backoff. `entropy`
     /// is random.
-    pub fn pick(&self, held: &Held, sources: &Sources<'_, N>, now: Instant, entropy: u64) -> Option<N> {
+    pub fn pick(&self, held: &AppliedState, sources: &Sources<'_, N>, now: Instant, entropy: u64) -> Option<N> {
         self.choose(held, sources, now, entropy, None)
     }
 
     /// The time at which the next backoff ends.
     pub fn next_retry(&self, now: Instant) -> Option<Instant> {
-        self.troubles.next_retry(now)
+        self.backoff.next_retry(now)
     }
 
     /// Whether the next hello must request a full snapshot, because the local or the received state is suspect.
@@ -126,7 +126,7 @@ impl<N: Ord + Clone> Follow<N> {
             source,
             begun: now,
             last: now,
-            judging: false,
+            applying: false,
             worked: false,
             same: false,
             led: false,
@@ -146,31 +146,42 @@ impl<N: Ord + Clone> Follow<N> {
 
     /// Decides whether to switch to the leader, or to a peer that is ahead while the current source (even the leader)
     /// is stalled.
-    pub fn reconsider(&mut self, held: &Held, sources: &Sources<'_, N>, now: Instant, entropy: u64) -> Stay {
-        let Some(stream) = &self.stream else { return Stay::Leave(End::Switched) };
+    pub fn reconsider(
+        &mut self,
+        held: &AppliedState,
+        sources: &Sources<'_, N>,
+        now: Instant,
+        entropy: u64,
+    ) -> SourceDecision {
+        let Some(stream) = &self.stream else { return SourceDecision::Leave(SyncEnd::Switched) };
         if sources.peers.iter().all(|(node, _)| **node != stream.source) {
-            return Stay::Leave(End::Switched);
+            return SourceDecision::Leave(SyncEnd::Switched);
         }
         let led = stream.led || sources.leader == Some(&stream.source);
-        let coming = stream.transfer.is_some_and(|until| now < until) && now < stream.useless_at(now);
+        let coming = stream.transfer.is_some_and(|until| now < until) && now < stream.stalled_at(now);
         let better = self.choose(held, sources, now, entropy, Some(&stream.source));
-        let Some(stream) = &mut self.stream else { return Stay::Leave(End::Switched) };
+        let Some(stream) = &mut self.stream else { return SourceDecision::Leave(SyncEnd::Switched) };
         stream.led = led;
         let again = now + RECONSIDER_EVERY;
         match better {
             // Do not switch in the middle of a newer snapshot: the leader would have to send it again.
-            Some(better) if sources.leader == Some(&better) && !coming => Stay::Leave(End::Switched),
+            Some(better) if sources.leader == Some(&better) && !coming => SourceDecision::Leave(SyncEnd::Switched),
             Some(_) => {
                 let since = *stream.ahead_since.get_or_insert(now);
                 // An open stream that has delivered nothing may be waiting for a snapshot transfer slot. A leader that
                 // has not even accepted the stream may be unreachable.
                 let eager = led && (stream.worked || stream.same || !stream.opened);
-                let useless_at = stream.patient_until(now, if eager { EAGER } else { PATIENCE }, since);
-                if useless_at <= now { Stay::Leave(End::Useless) } else { Stay::Until(again.min(useless_at)) }
+                let useless_at =
+                    stream.switch_deadline(now, if eager { LEADER_STALL_TIMEOUT } else { STALL_TIMEOUT }, since);
+                if useless_at <= now {
+                    SourceDecision::Leave(SyncEnd::Useless)
+                } else {
+                    SourceDecision::Until(again.min(useless_at))
+                }
             }
             None => {
                 stream.ahead_since = None;
-                Stay::Until(again)
+                SourceDecision::Until(again)
             }
         }
     }
@@ -195,7 +206,7 @@ impl<N: Ord + Clone> Follow<N> {
     /// Records that an update was handed to the replica.
     pub fn judging(&mut self) {
         if let Some(stream) = &mut self.stream {
-            stream.judging = true;
+            stream.applying = true;
             stream.transfer = None;
         }
     }
@@ -203,59 +214,61 @@ impl<N: Ord + Clone> Follow<N> {
     /// Records that the replica will not report an outcome.
     pub fn unjudged(&mut self) {
         if let Some(stream) = &mut self.stream {
-            stream.judging = false;
+            stream.applying = false;
         }
     }
 
     /// Handles the replica's outcome for an update.
-    pub fn judged(&mut self, outcome: &Outcome, now: Instant) -> After {
-        let Some(stream) = &mut self.stream else { return After::Leave(End::Switched) };
-        stream.judging = false;
+    pub fn judged(&mut self, outcome: &Outcome, now: Instant) -> SyncStep {
+        let Some(stream) = &mut self.stream else { return SyncStep::Leave(SyncEnd::Switched) };
+        stream.applying = false;
         match outcome {
             Outcome::Applied => {
                 stream.last = now;
                 stream.worked = true;
-                After::Go
+                SyncStep::Go
             }
             Outcome::Same => {
                 stream.same = true;
-                After::Go
+                SyncStep::Go
             }
             Outcome::NeedFull => {
                 stream.resends += 1;
                 // The source keeps sending deltas with the wrong base.
                 let enough = stream.resends > MAX_RESENDS;
-                if enough { After::Leave(End::False { ask_full: true }) } else { After::AskFull }
+                if enough { SyncStep::Leave(SyncEnd::False { ask_full: true }) } else { SyncStep::AskFull }
             }
             // The delta or its base is corrupt: get a full snapshot from another source.
-            Outcome::Refused(Refusal::Digest | Refusal::Conflict) => After::Leave(End::False { ask_full: true }),
+            Outcome::Refused(OfferRejection::Digest | OfferRejection::Conflict) => {
+                SyncStep::Leave(SyncEnd::False { ask_full: true })
+            }
             // The source has not seen the new epoch yet. There is no reason to avoid it once it has.
-            Outcome::Refused(Refusal::Fenced(_)) => After::Leave(End::Broken),
-            Outcome::Refused(_) => After::Leave(End::False { ask_full: false }),
+            Outcome::Refused(OfferRejection::Fenced(_)) => SyncStep::Leave(SyncEnd::Broken),
+            Outcome::Refused(_) => SyncStep::Leave(SyncEnd::False { ask_full: false }),
         }
     }
 
     /// Records the end of the stream. `jitter` is random.
-    pub fn ended(&mut self, end: End, now: Instant, jitter: u64) {
+    pub fn ended(&mut self, end: SyncEnd, now: Instant, jitter: u64) {
         let Some(stream) = self.stream.take() else { return };
         if stream.worked || stream.same {
             self.want_full = false;
         }
         let lived = stream.opened && now.saturating_duration_since(stream.begun) > BACKOFF_MAX;
-        if stream.worked || (end == End::Broken && lived) {
-            self.troubles.works(&stream.source);
+        if stream.worked || (end == SyncEnd::Broken && lived) {
+            self.backoff.works(&stream.source);
         }
         // The source claimed to be ahead but delivered nothing before the timeout.
-        let claimed = !stream.worked && !stream.led && stream.useless_at(now) <= now;
+        let claimed = !stream.worked && !stream.led && stream.stalled_at(now) <= now;
         match end {
-            End::Switched if claimed => self.troubles.useless(&stream.source, now),
-            End::Switched => {}
+            SyncEnd::Switched if claimed => self.backoff.useless(&stream.source, now),
+            SyncEnd::Switched => {}
             // Other peers may be lying about being ahead, so the leader is only ever avoided briefly.
-            End::Useless if stream.led => self.troubles.avoid(&stream.source, now),
-            End::Useless => self.troubles.useless(&stream.source, now),
-            End::Broken => self.troubles.unreachable(&stream.source, now, jitter),
-            End::False { ask_full } => {
-                self.troubles.avoid(&stream.source, now);
+            SyncEnd::Useless if stream.led => self.backoff.avoid(&stream.source, now),
+            SyncEnd::Useless => self.backoff.useless(&stream.source, now),
+            SyncEnd::Broken => self.backoff.unreachable(&stream.source, now, jitter),
+            SyncEnd::False { ask_full } => {
+                self.backoff.avoid(&stream.source, now);
                 self.want_full |= ask_full;
             }
         }
@@ -263,7 +276,7 @@ impl<N: Ord + Clone> Follow<N> {
 
     fn choose(
         &self,
-        held: &Held,
+        held: &AppliedState,
         sources: &Sources<'_, N>,
         now: Instant,
         entropy: u64,
@@ -274,7 +287,7 @@ impl<N: Ord + Clone> Follow<N> {
             .map(|(node, announced)| Source {
                 node: *node,
                 announced: *announced,
-                failed: self.troubles.avoided(node, now),
+                failed: self.backoff.avoided(node, now),
             })
             .collect();
         choose_source(held, sources.leader, &judged, entropy).cloned()
@@ -283,16 +296,16 @@ impl<N: Ord + Clone> Follow<N> {
 
 impl<N> Stream<N> {
     /// The time at which the stream counts as stalled. It is deferred while this peer is applying an update.
-    fn useless_at(&self, now: Instant) -> Instant {
-        if self.judging { now + PATIENCE } else { self.last + PATIENCE }
+    fn stalled_at(&self, now: Instant) -> Instant {
+        if self.applying { now + STALL_TIMEOUT } else { self.last + STALL_TIMEOUT }
     }
 
     /// The time at which to switch to a source that has been ahead since `since`, unless there is progress. A snapshot
     /// transfer gets the full timeout between two parts.
-    fn patient_until(&self, now: Instant, patience: Duration, since: Instant) -> Instant {
+    fn switch_deadline(&self, now: Instant, patience: Duration, since: Instant) -> Instant {
         match self.transfer {
-            Some(_) => self.useless_at(now).max(since + PATIENCE),
-            None if self.judging => now + PATIENCE,
+            Some(_) => self.stalled_at(now).max(since + STALL_TIMEOUT),
+            None if self.applying => now + STALL_TIMEOUT,
             None => self.last.max(since) + patience,
         }
     }
@@ -302,12 +315,12 @@ impl<N> Stream<N> {
 mod tests {
     use super::*;
 
-    fn id(rev: u64) -> HeadId {
-        HeadId { epoch: 1, rev }
+    fn id(rev: u64) -> SnapshotId {
+        SnapshotId { epoch: 1, rev }
     }
 
-    fn own(rev: u64) -> Held {
-        Held { id: id(rev), ..Held::default() }
+    fn own(rev: u64) -> AppliedState {
+        AppliedState { id: id(rev), ..AppliedState::default() }
     }
 
     fn sources(leader: Option<&'static &'static str>, ahead: bool) -> Sources<'static, &'static str> {
@@ -321,14 +334,17 @@ mod tests {
         assert_eq!(follow.pick(&own(5), &sources(Some(&"a"), false), now, 0), Some("a"));
         follow.begin("a", now);
         follow.opened();
-        assert!(matches!(follow.reconsider(&own(5), &sources(Some(&"a"), false), now + PATIENCE, 0), Stay::Until(_)));
-        let late = now + PATIENCE * 2;
-        assert!(matches!(follow.reconsider(&own(5), &sources(Some(&"a"), true), late, 0), Stay::Until(_)));
-        let stay = follow.reconsider(&own(5), &sources(Some(&"a"), true), late + EAGER, 0);
-        assert!(matches!(stay, Stay::Until(_)), "it may wait for its turn");
-        let stay = follow.reconsider(&own(5), &sources(Some(&"a"), true), late + PATIENCE, 0);
-        assert_eq!(stay, Stay::Leave(End::Useless));
-        follow.ended(End::Useless, late, 0);
+        assert!(matches!(
+            follow.reconsider(&own(5), &sources(Some(&"a"), false), now + STALL_TIMEOUT, 0),
+            SourceDecision::Until(_)
+        ));
+        let late = now + STALL_TIMEOUT * 2;
+        assert!(matches!(follow.reconsider(&own(5), &sources(Some(&"a"), true), late, 0), SourceDecision::Until(_)));
+        let stay = follow.reconsider(&own(5), &sources(Some(&"a"), true), late + LEADER_STALL_TIMEOUT, 0);
+        assert!(matches!(stay, SourceDecision::Until(_)), "it may wait for its turn");
+        let stay = follow.reconsider(&own(5), &sources(Some(&"a"), true), late + STALL_TIMEOUT, 0);
+        assert_eq!(stay, SourceDecision::Leave(SyncEnd::Useless));
+        follow.ended(SyncEnd::Useless, late, 0);
         assert_eq!(follow.pick(&own(5), &sources(Some(&"a"), true), late, 0), Some("b"));
     }
 
@@ -338,10 +354,13 @@ mod tests {
         let ahead = sources(Some(&"a"), true);
         let mut follow = Follow::default();
         follow.begin("a", now);
-        assert_eq!(follow.judged(&Outcome::Applied, now), After::Go);
-        let later = now + PATIENCE;
-        assert_eq!(follow.reconsider(&own(5), &ahead, later, 0), Stay::Until(later + EAGER));
-        assert_eq!(follow.reconsider(&own(5), &ahead, later + EAGER, 0), Stay::Leave(End::Useless));
+        assert_eq!(follow.judged(&Outcome::Applied, now), SyncStep::Go);
+        let later = now + STALL_TIMEOUT;
+        assert_eq!(follow.reconsider(&own(5), &ahead, later, 0), SourceDecision::Until(later + LEADER_STALL_TIMEOUT));
+        assert_eq!(
+            follow.reconsider(&own(5), &ahead, later + LEADER_STALL_TIMEOUT, 0),
+            SourceDecision::Leave(SyncEnd::Useless)
+        );
     }
 
     /// `a` leads but is unreachable: dials time out after 2 s. `b` has each edit and relays it at once.
@@ -356,8 +375,8 @@ mod tests {
             let seen = Sources { leader: Some(&"a"), peers: vec![(&"a", id(5)), (&"b", id(rev))] };
             if let Some((source, since)) = at {
                 let end = match follow.reconsider(&own(held), &seen, now, 0) {
-                    Stay::Leave(end) => Some(end),
-                    Stay::Until(_) => (source == "a" && now - since >= dial).then_some(End::Broken),
+                    SourceDecision::Leave(end) => Some(end),
+                    SourceDecision::Until(_) => (source == "a" && now - since >= dial).then_some(SyncEnd::Broken),
                 };
                 if let Some(end) = end {
                     follow.ended(end, now, 0);
@@ -373,7 +392,7 @@ mod tests {
                 follow.judged(&Outcome::Applied, now);
                 held = rev;
             }
-            assert!(held == rev || now - edited <= EAGER + step * 2, "{:?} after the cut", now - begun);
+            assert!(held == rev || now - edited <= LEADER_STALL_TIMEOUT + step * 2, "{:?} after the cut", now - begun);
             if now - edited >= edit_every {
                 (edited, edits) = (now, edits + 1);
             }
@@ -389,7 +408,7 @@ mod tests {
         for _ in 0..8 {
             follow.begin("a", now);
             now += BACKOFF_MAX * 2;
-            follow.ended(End::Broken, now, 0);
+            follow.ended(SyncEnd::Broken, now, 0);
         }
         assert!(follow.next_retry(now).is_some_and(|at| at - now >= BACKOFF_MAX / 2), "it is dialled without a rest");
     }
@@ -398,18 +417,20 @@ mod tests {
     fn a_leader_that_brings_something_is_not_left() {
         let now = Instant::now();
         let ahead = sources(Some(&"a"), true);
-        let stays = |follow: &mut Follow<_>, now| matches!(follow.reconsider(&own(5), &ahead, now, 0), Stay::Until(_));
+        let stays = |follow: &mut Follow<_>, now| {
+            matches!(follow.reconsider(&own(5), &ahead, now, 0), SourceDecision::Until(_))
+        };
         let mut follow = Follow::default();
         follow.begin("a", now);
         follow.opened();
         assert!(stays(&mut follow, now));
         follow.judging();
-        assert!(stays(&mut follow, now + EAGER), "this peer is at work on it");
-        assert_eq!(follow.judged(&Outcome::Applied, now + EAGER), After::Go);
-        assert!(stays(&mut follow, now + EAGER * 3 / 2), "it applied something just now");
+        assert!(stays(&mut follow, now + LEADER_STALL_TIMEOUT), "this peer is at work on it");
+        assert_eq!(follow.judged(&Outcome::Applied, now + LEADER_STALL_TIMEOUT), SyncStep::Go);
+        assert!(stays(&mut follow, now + LEADER_STALL_TIMEOUT * 3 / 2), "it applied something just now");
         follow.transfer(true, now + Duration::from_secs(10));
-        follow.part(now + EAGER * 2);
-        assert!(stays(&mut follow, now + PATIENCE - EAGER), "a newer snapshot comes in");
+        follow.part(now + LEADER_STALL_TIMEOUT * 2);
+        assert!(stays(&mut follow, now + STALL_TIMEOUT - LEADER_STALL_TIMEOUT), "a newer snapshot comes in");
     }
 
     #[test]
@@ -418,14 +439,14 @@ mod tests {
         let mut follow = Follow::default();
         follow.begin("b", now);
         let seen = sources(Some(&"a"), true);
-        assert_eq!(follow.reconsider(&own(5), &seen, now, 0), Stay::Leave(End::Switched));
+        assert_eq!(follow.reconsider(&own(5), &seen, now, 0), SourceDecision::Leave(SyncEnd::Switched));
         follow.transfer(true, now + Duration::from_secs(10));
         follow.part(now);
-        assert!(matches!(follow.reconsider(&own(5), &seen, now, 0), Stay::Until(_)));
+        assert!(matches!(follow.reconsider(&own(5), &seen, now, 0), SourceDecision::Until(_)));
         // Unless it stalls.
-        assert_eq!(follow.reconsider(&own(5), &seen, now + PATIENCE, 0), Stay::Leave(End::Switched));
+        assert_eq!(follow.reconsider(&own(5), &seen, now + STALL_TIMEOUT, 0), SourceDecision::Leave(SyncEnd::Switched));
         follow.transfer(false, now + Duration::from_secs(10));
-        assert_eq!(follow.reconsider(&own(5), &seen, now, 0), Stay::Leave(End::Switched));
+        assert_eq!(follow.reconsider(&own(5), &seen, now, 0), SourceDecision::Leave(SyncEnd::Switched));
     }
 
     #[test]
@@ -433,8 +454,8 @@ mod tests {
         let now = Instant::now();
         let mut follow = Follow::default();
         follow.begin("a", now);
-        let fenced = Outcome::Refused(Refusal::Fenced(own(5)));
-        let After::Leave(end) = follow.judged(&fenced, now) else { panic!("it goes on with what is refused") };
+        let fenced = Outcome::Refused(OfferRejection::Fenced(own(5)));
+        let SyncStep::Leave(end) = follow.judged(&fenced, now) else { panic!("it goes on with what is refused") };
         follow.ended(end, now, 0);
         assert_eq!(follow.pick(&own(4), &sources(Some(&"a"), false), now + BACKOFF_MAX, 0), Some("a"));
     }
@@ -450,7 +471,7 @@ mod tests {
         let (mut at, mut away) = (None, Duration::ZERO);
         while now - begun < Duration::from_secs(300) {
             if at.is_some()
-                && let Stay::Leave(end) = follow.reconsider(&own(5), &seen, now, 0)
+                && let SourceDecision::Leave(end) = follow.reconsider(&own(5), &seen, now, 0)
             {
                 follow.ended(end, now, 0);
                 at = None;
@@ -475,11 +496,11 @@ mod tests {
         let now = Instant::now();
         let mut follow = Follow::default();
         follow.begin("a", now);
-        follow.ended(End::False { ask_full: true }, now, 0);
+        follow.ended(SyncEnd::False { ask_full: true }, now, 0);
         assert!(follow.want_full());
         follow.begin("b", now);
-        assert_eq!(follow.judged(&Outcome::Same, now), After::Go);
-        follow.ended(End::Broken, now, 0);
+        assert_eq!(follow.judged(&Outcome::Same, now), SyncStep::Go);
+        follow.ended(SyncEnd::Broken, now, 0);
         assert!(!follow.want_full());
     }
 
@@ -489,9 +510,9 @@ mod tests {
         let mut follow = Follow::default();
         follow.begin("a", now);
         for _ in 0..MAX_RESENDS {
-            assert_eq!(follow.judged(&Outcome::NeedFull, now), After::AskFull);
+            assert_eq!(follow.judged(&Outcome::NeedFull, now), SyncStep::AskFull);
         }
-        let After::Leave(end) = follow.judged(&Outcome::NeedFull, now) else { panic!("for ever") };
+        let SyncStep::Leave(end) = follow.judged(&Outcome::NeedFull, now) else { panic!("for ever") };
         follow.ended(end, now, 0);
         assert!(follow.want_full());
         assert_eq!(follow.pick(&own(4), &sources(None, false), now, 0), Some("b"), "a is avoided");

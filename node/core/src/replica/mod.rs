@@ -2,7 +2,7 @@
 //!
 //! - [`Replica`] validates each offered snapshot header, and orders the steps: fence, crash marker, apply, persist.
 //! - [`Follow`] chooses a sync source, requests full snapshots, and backs off from failing sources.
-//! - [`Serving`] and [`Turns`] decide what a follower is sent, and limit concurrent snapshot transfers.
+//! - [`Serving`] and [`SnapshotSlots`] decide what a follower is sent, and limit concurrent snapshot transfers.
 //! - [`Election`] handles the lease, stepping down, and the epoch of a term.
 //! - [`Suspects`] counts crashes during an apply, and quarantines the resources that cause them.
 //!
@@ -15,20 +15,24 @@ mod quarantine;
 mod serve;
 mod source;
 
-pub use apply::{Event, Next, Offered, Outcome, Refusal, Replica, Roots};
-pub use election::{Attempt, DIRECTORY_TIMES, Election, KUBERNETES_TIMES, LeaseTimes, Record, first_rev, next_epoch};
-pub use follow::{After, End, Follow, PATIENCE, SILENCE, Sources, Stay};
-pub use quarantine::{Death, Pair, Suspects};
-pub use serve::{MAX_SNAPSHOTS, MAX_WAITING, Serve, Serving, Turn, Turns};
-pub use source::{Source, Troubles, choose_source};
+#[doc(hidden)]
+pub use crate::compat::replica::*;
+pub use apply::{OfferRejection, Offered, Outcome, Replica, ReplicaAction, ReplicaEvent, Roots};
+pub use election::{
+    DIRECTORY_TIMES, Election, KUBERNETES_TIMES, LeaseAction, LeaseRecord, LeaseTimes, first_rev, next_epoch,
+};
+pub use follow::{Follow, SILENCE_TIMEOUT, STALL_TIMEOUT, SourceDecision, Sources, SyncEnd, SyncStep};
+pub use quarantine::{CrashOutcome, ResourceFingerprint, Suspects};
+pub use serve::{MAX_SNAPSHOTS, MAX_WAITING, Serve, Serving, SlotDecision, SnapshotSlots};
+pub use source::{Source, SourceBackoff, choose_source};
 
-use crate::snapshot::{Digest, HeadId};
+use crate::snapshot::{Digest, SnapshotId};
 
 /// The applied state of a replica: snapshot ID, root digests and fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Held {
+pub struct AppliedState {
     /// The ID of the last applied snapshot; zero before the first.
-    pub id: HeadId,
+    pub id: SnapshotId,
     /// Its roots: routes, endpoints.
     pub roots: (Digest, Digest),
     /// The highest epoch ever accepted and persisted, which may be above `id.epoch`.
@@ -37,7 +41,7 @@ pub struct Held {
 
 /// The result of comparing an offered snapshot header, whose signature is already verified, with the applied state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum OfferVerdict {
     /// Its delta starts from the applied state: apply it.
     Apply,
     /// It is newer, but its delta has another base: fetch a full snapshot.
@@ -52,14 +56,19 @@ pub enum Verdict {
 }
 
 /// Compares an offered snapshot header with the applied state. `base` is the ID that its delta starts from.
-pub fn judge(held: &Held, offered: HeadId, roots: (Digest, Digest), base: Option<HeadId>) -> Verdict {
+pub fn compare_offer(
+    held: &AppliedState,
+    offered: SnapshotId,
+    roots: (Digest, Digest),
+    base: Option<SnapshotId>,
+) -> OfferVerdict {
     if offered.epoch < held.fence.max(held.id.epoch) || offered < held.id {
-        return Verdict::Stale;
+        return OfferVerdict::Stale;
     }
     if offered == held.id {
-        return if roots == held.roots { Verdict::Same } else { Verdict::Conflict };
+        return if roots == held.roots { OfferVerdict::Same } else { OfferVerdict::Conflict };
     }
-    if base == Some(held.id) { Verdict::Apply } else { Verdict::FetchFull }
+    if base == Some(held.id) { OfferVerdict::Apply } else { OfferVerdict::FetchFull }
 }
 
 #[cfg(test)]
@@ -71,36 +80,40 @@ mod tests {
     const A: (Digest, Digest) = (Digest([1; 32]), Digest([2; 32]));
     const B: (Digest, Digest) = (Digest([1; 32]), Digest([3; 32]));
 
-    fn id(epoch: u64, rev: u64) -> HeadId {
-        HeadId { epoch, rev }
+    fn id(epoch: u64, rev: u64) -> SnapshotId {
+        SnapshotId { epoch, rev }
     }
 
     #[test]
     fn heads_are_judged_by_epoch_then_rev() {
-        let held = Held { id: id(2, 10), roots: A, fence: 2 };
-        let fenced = Held { fence: 4, ..held };
+        let held = AppliedState { id: id(2, 10), roots: A, fence: 2 };
+        let fenced = AppliedState { fence: 4, ..held };
         let cases = [
-            (held, id(2, 11), B, Some(id(2, 10)), Verdict::Apply),
-            (held, id(2, 11), B, Some(id(2, 9)), Verdict::FetchFull),
-            (held, id(2, 12), B, None, Verdict::FetchFull),
-            (held, id(3, 11), B, Some(id(2, 10)), Verdict::Apply),
-            (held, id(3, 1), B, None, Verdict::FetchFull),
-            (held, id(2, 10), A, None, Verdict::Same),
-            (held, id(2, 10), B, None, Verdict::Conflict),
-            (held, id(2, 9), B, None, Verdict::Stale),
-            (held, id(1, 99), B, None, Verdict::Stale),
-            (fenced, id(3, 11), B, Some(id(2, 10)), Verdict::Stale),
-            (fenced, id(2, 10), A, None, Verdict::Stale),
-            (fenced, id(4, 11), B, Some(id(2, 10)), Verdict::Apply),
-            (Held::default(), id(1, 1), B, None, Verdict::FetchFull),
-            (Held::default(), id(1, 1), B, Some(id(0, 0)), Verdict::Apply),
+            (held, id(2, 11), B, Some(id(2, 10)), OfferVerdict::Apply),
+            (held, id(2, 11), B, Some(id(2, 9)), OfferVerdict::FetchFull),
+            (held, id(2, 12), B, None, OfferVerdict::FetchFull),
+            (held, id(3, 11), B, Some(id(2, 10)), OfferVerdict::Apply),
+            (held, id(3, 1), B, None, OfferVerdict::FetchFull),
+            (held, id(2, 10), A, None, OfferVerdict::Same),
+            (held, id(2, 10), B, None, OfferVerdict::Conflict),
+            (held, id(2, 9), B, None, OfferVerdict::Stale),
+            (held, id(1, 99), B, None, OfferVerdict::Stale),
+            (fenced, id(3, 11), B, Some(id(2, 10)), OfferVerdict::Stale),
+            (fenced, id(2, 10), A, None, OfferVerdict::Stale),
+            (fenced, id(4, 11), B, Some(id(2, 10)), OfferVerdict::Apply),
+            (AppliedState::default(), id(1, 1), B, None, OfferVerdict::FetchFull),
+            (AppliedState::default(), id(1, 1), B, Some(id(0, 0)), OfferVerdict::Apply),
         ];
         for (held, offered, roots, base, expected) in cases {
-            assert_eq!(judge(&held, offered, roots, base), expected, "{held:?} is offered {offered} from {base:?}");
+            assert_eq!(
+                compare_offer(&held, offered, roots, base),
+                expected,
+                "{held:?} is offered {offered} from {base:?}"
+            );
         }
     }
 
-    fn ids() -> impl Strategy<Value = HeadId> {
+    fn ids() -> impl Strategy<Value = SnapshotId> {
         (0u64..4, 0u64..4).prop_map(|(epoch, rev)| id(epoch, rev))
     }
 
@@ -110,12 +123,12 @@ mod tests {
         fn no_sequence_of_heads_rolls_a_replica_back(
             offers in proptest::collection::vec((ids(), proptest::option::of(ids()), any::<bool>()), 0..20),
         ) {
-            let mut held = Held::default();
+            let mut held = AppliedState::default();
             for (offered, base, which) in offers {
                 let roots = if which { A } else { B };
-                if matches!(judge(&held, offered, roots, base), Verdict::Apply | Verdict::FetchFull) {
+                if matches!(compare_offer(&held, offered, roots, base), OfferVerdict::Apply | OfferVerdict::FetchFull) {
                     prop_assert!(offered > held.id && offered.epoch >= held.fence);
-                    held = Held { id: offered, roots, fence: held.fence.max(offered.epoch) };
+                    held = AppliedState { id: offered, roots, fence: held.fence.max(offered.epoch) };
                 }
             }
         }

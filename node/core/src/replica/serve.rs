@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::snapshot::HeadId;
+use crate::snapshot::SnapshotId;
 
 /// The maximum number of concurrent full snapshot transfers per peer.
 pub const MAX_SNAPSHOTS: usize = 2;
@@ -23,18 +23,18 @@ pub enum Serve {
 /// The state of one follower. Only the last ID sent is stored, so nothing queues up.
 #[derive(Clone, Copy, Debug)]
 pub struct Serving {
-    sent: HeadId,
+    sent: SnapshotId,
     full: bool,
 }
 
 impl Serving {
     /// A follower whose hello reports `held`. `full` is set if it requests a full snapshot.
-    pub fn new(held: HeadId, full: bool) -> Self {
+    pub fn new(held: SnapshotId, full: bool) -> Self {
         Serving { sent: held, full }
     }
 
     /// The next message, given that `now` is applied here.
-    pub fn next(&self, now: HeadId) -> Serve {
+    pub fn next(&self, now: SnapshotId) -> Serve {
         match (self.full, now > self.sent) {
             (true, _) => Serve::Full,
             (false, true) => Serve::Delta,
@@ -43,12 +43,12 @@ impl Serving {
     }
 
     /// The ID of the last update sent.
-    pub fn sent(&self) -> HeadId {
+    pub fn sent(&self) -> SnapshotId {
         self.sent
     }
 
     /// Records that the follower was sent everything up to `head`.
-    pub fn has(&mut self, head: HeadId) {
+    pub fn has(&mut self, head: SnapshotId) {
         *self = Serving { sent: head, full: false };
     }
 
@@ -60,7 +60,7 @@ impl Serving {
 
 /// The result of requesting a snapshot transfer slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum SlotDecision {
     /// The slot is granted.
     Now,
     /// The request is queued.
@@ -72,35 +72,35 @@ pub enum Turn {
 /// First-come, first-served slots for full snapshot transfers, so that a thundering herd of followers cannot saturate a
 /// peer. `T` identifies a follower's stream.
 #[derive(Clone, Debug)]
-pub struct Turns<T> {
+pub struct SnapshotSlots<T> {
     sending: Vec<T>,
     waiting: VecDeque<T>,
 }
 
-impl<T> Default for Turns<T> {
+impl<T> Default for SnapshotSlots<T> {
     fn default() -> Self {
-        Turns { sending: Vec::new(), waiting: VecDeque::new() }
+        SnapshotSlots { sending: Vec::new(), waiting: VecDeque::new() }
     }
 }
 
-impl<T: PartialEq> Turns<T> {
+impl<T: PartialEq> SnapshotSlots<T> {
     /// Requests a slot for a stream. Repeating the request is harmless.
-    pub fn ask(&mut self, stream: T) -> Turn {
+    pub fn ask(&mut self, stream: T) -> SlotDecision {
         if self.sending.contains(&stream) {
-            return Turn::Now;
+            return SlotDecision::Now;
         }
         if self.waiting.contains(&stream) {
-            return Turn::Wait;
+            return SlotDecision::Wait;
         }
         if self.sending.len() < MAX_SNAPSHOTS {
             self.sending.push(stream);
-            return Turn::Now;
+            return SlotDecision::Now;
         }
         if self.waiting.len() >= MAX_WAITING {
-            return Turn::Elsewhere;
+            return SlotDecision::Elsewhere;
         }
         self.waiting.push_back(stream);
-        Turn::Wait
+        SlotDecision::Wait
     }
 
     /// Releases a stream's slot or place in the queue. Returns true if a waiting stream got a slot.
@@ -129,23 +129,23 @@ mod tests {
 
     #[test]
     fn turns_are_bounded_and_go_in_order() {
-        let mut turns = Turns::default();
-        let asked: Vec<Turn> = (0..MAX_SNAPSHOTS + MAX_WAITING + 1).map(|stream| turns.ask(stream)).collect();
-        assert_eq!(asked.iter().filter(|turn| **turn == Turn::Now).count(), MAX_SNAPSHOTS);
-        assert_eq!(asked.last(), Some(&Turn::Elsewhere));
-        assert_eq!(turns.ask(MAX_SNAPSHOTS), Turn::Wait);
+        let mut turns = SnapshotSlots::default();
+        let asked: Vec<SlotDecision> = (0..MAX_SNAPSHOTS + MAX_WAITING + 1).map(|stream| turns.ask(stream)).collect();
+        assert_eq!(asked.iter().filter(|turn| **turn == SlotDecision::Now).count(), MAX_SNAPSHOTS);
+        assert_eq!(asked.last(), Some(&SlotDecision::Elsewhere));
+        assert_eq!(turns.ask(MAX_SNAPSHOTS), SlotDecision::Wait);
         assert!(!turns.leave(&(MAX_SNAPSHOTS + 1)), "one that waits gives up");
         assert!(turns.leave(&0));
-        assert_eq!(turns.ask(MAX_SNAPSHOTS), Turn::Now);
-        assert_eq!(turns.ask(MAX_SNAPSHOTS + 2), Turn::Wait);
+        assert_eq!(turns.ask(MAX_SNAPSHOTS), SlotDecision::Now);
+        assert_eq!(turns.ask(MAX_SNAPSHOTS + 2), SlotDecision::Wait);
         assert!(turns.leave(&1));
-        assert_eq!(turns.ask(MAX_SNAPSHOTS + 2), Turn::Now);
+        assert_eq!(turns.ask(MAX_SNAPSHOTS + 2), SlotDecision::Now);
         assert_eq!(turns.sending(), MAX_SNAPSHOTS);
     }
 
     #[test]
     fn a_follower_gets_what_it_lacks() {
-        let id = |rev| HeadId { epoch: 1, rev };
+        let id = |rev| SnapshotId { epoch: 1, rev };
         let mut serving = Serving::new(id(4), false);
         assert_eq!(serving.next(id(4)), Serve::Nothing);
         assert_eq!(serving.next(id(3)), Serve::Nothing, "it is ahead");

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::Held;
-use crate::snapshot::HeadId;
+use super::AppliedState;
+use crate::snapshot::SnapshotId;
 
 /// The backoff after a source sent invalid data.
-const AVOID_FALSE: Duration = Duration::from_secs(5);
+const INVALID_DATA_BACKOFF: Duration = Duration::from_secs(5);
 /// The maximum backoff for a source that stalls repeatedly.
-const AVOID_USELESS_MAX: Duration = Duration::from_secs(60);
+const STALL_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The initial backoff for an unreachable source.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// The maximum backoff for an unreachable source. A stream that lasted this long resets the backoff.
@@ -23,7 +23,7 @@ pub struct Source<'a, N> {
     /// Its node.
     pub node: &'a N,
     /// The snapshot ID that it claims to have applied.
-    pub announced: HeadId,
+    pub announced: SnapshotId,
     /// It was recently unreachable or sent data that failed verification.
     pub failed: bool,
 }
@@ -35,7 +35,7 @@ pub struct Source<'a, N> {
 /// All peers that are ahead are equally likely, not only those furthest ahead, so that a member that lies about its
 /// revision cannot attract every follower.
 pub fn choose_source<'a, N: PartialEq>(
-    own: &Held,
+    own: &AppliedState,
     leader: Option<&N>,
     sources: &[Source<'a, N>],
     entropy: u64,
@@ -51,22 +51,22 @@ pub fn choose_source<'a, N: PartialEq>(
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Trouble {
+struct BackoffEntry {
     until: Instant,
     failures: u32,
 }
 
 /// The backoff state of each failing source.
 #[derive(Clone, Debug)]
-pub struct Troubles<N>(BTreeMap<N, Trouble>);
+pub struct SourceBackoff<N>(BTreeMap<N, BackoffEntry>);
 
-impl<N> Default for Troubles<N> {
+impl<N> Default for SourceBackoff<N> {
     fn default() -> Self {
-        Troubles(BTreeMap::new())
+        SourceBackoff(BTreeMap::new())
     }
 }
 
-impl<N: Ord + Clone> Troubles<N> {
+impl<N: Ord + Clone> SourceBackoff<N> {
     /// Records that the source is unreachable or its stream failed. `jitter` is random.
     pub fn unreachable(&mut self, node: &N, now: Instant, jitter: u64) {
         let failures = self.failures(node);
@@ -74,20 +74,20 @@ impl<N: Ord + Clone> Troubles<N> {
         // Wait half the backoff, plus a random part of the other half.
         let half = full / 2;
         let random = Duration::from_nanos(jitter % (half.as_nanos() as u64 + 1));
-        self.note(node, Trouble { until: now + half + random, failures: failures.saturating_add(1) });
+        self.note(node, BackoffEntry { until: now + half + random, failures: failures.saturating_add(1) });
     }
 
     /// Records that the source stalled while others claimed to be ahead. The backoff grows until an update from it is
     /// applied, so false claims have less and less effect.
     pub fn useless(&mut self, node: &N, now: Instant) {
         let failures = self.failures(node);
-        let avoid = AVOID_FALSE.saturating_mul(1 << failures.min(10)).min(AVOID_USELESS_MAX);
-        self.note(node, Trouble { until: now + avoid, failures: failures.saturating_add(1) });
+        let avoid = INVALID_DATA_BACKOFF.saturating_mul(1 << failures.min(10)).min(STALL_BACKOFF_MAX);
+        self.note(node, BackoffEntry { until: now + avoid, failures: failures.saturating_add(1) });
     }
 
     /// Avoids a source for a short, fixed time: it sent invalid data, or it is the leader and others claim to be ahead.
     pub fn avoid(&mut self, node: &N, now: Instant) {
-        self.note(node, Trouble { until: now + AVOID_FALSE, failures: 0 });
+        self.note(node, BackoffEntry { until: now + INVALID_DATA_BACKOFF, failures: 0 });
     }
 
     /// Clears the backoff of a source.
@@ -109,7 +109,7 @@ impl<N: Ord + Clone> Troubles<N> {
         self.0.get(node).map_or(0, |trouble| trouble.failures)
     }
 
-    fn note(&mut self, node: &N, trouble: Trouble) {
+    fn note(&mut self, node: &N, trouble: BackoffEntry) {
         if self.0.len() >= MAX_REMEMBERED && !self.0.contains_key(node) {
             self.0.pop_first();
         }
@@ -121,17 +121,17 @@ impl<N: Ord + Clone> Troubles<N> {
 mod tests {
     use super::*;
 
-    fn id(epoch: u64, rev: u64) -> HeadId {
-        HeadId { epoch, rev }
+    fn id(epoch: u64, rev: u64) -> SnapshotId {
+        SnapshotId { epoch, rev }
     }
 
-    fn source(node: &'static &'static str, announced: HeadId, failed: bool) -> Source<'static, &'static str> {
+    fn source(node: &'static &'static str, announced: SnapshotId, failed: bool) -> Source<'static, &'static str> {
         Source { node, announced, failed }
     }
 
     /// A replica that has applied 1/5.
-    fn own(fence: u64) -> Held {
-        Held { id: id(1, 5), fence, ..Held::default() }
+    fn own(fence: u64) -> AppliedState {
+        AppliedState { id: id(1, 5), fence, ..AppliedState::default() }
     }
 
     #[test]
@@ -170,25 +170,25 @@ mod tests {
     #[test]
     fn who_delivers_nothing_is_avoided_longer_each_time() {
         let now = Instant::now();
-        let mut troubles = Troubles::default();
-        let wait = |troubles: &Troubles<&str>| troubles.next_retry(now).unwrap() - now;
+        let mut troubles = SourceBackoff::default();
+        let wait = |troubles: &SourceBackoff<&str>| troubles.next_retry(now).unwrap() - now;
         troubles.useless(&"a", now);
-        assert_eq!(wait(&troubles), AVOID_FALSE);
+        assert_eq!(wait(&troubles), INVALID_DATA_BACKOFF);
         troubles.useless(&"a", now);
-        assert_eq!(wait(&troubles), 2 * AVOID_FALSE);
+        assert_eq!(wait(&troubles), 2 * INVALID_DATA_BACKOFF);
         for _ in 0..50 {
             troubles.useless(&"a", now);
         }
-        assert_eq!(wait(&troubles), AVOID_USELESS_MAX);
+        assert_eq!(wait(&troubles), STALL_BACKOFF_MAX);
         troubles.works(&"a");
         troubles.useless(&"a", now);
-        assert_eq!(wait(&troubles), AVOID_FALSE);
+        assert_eq!(wait(&troubles), INVALID_DATA_BACKOFF);
     }
 
     #[test]
     fn backoff_grows_and_is_bounded() {
         let now = Instant::now();
-        let mut troubles = Troubles::default();
+        let mut troubles = SourceBackoff::default();
         let mut last = Duration::ZERO;
         for round in 0..20 {
             troubles.unreachable(&"a", now, u64::MAX / 3);

@@ -16,7 +16,7 @@ const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto
 
 /// The classification of a header by its name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sort {
+pub(super) struct HeaderClass {
     /// A framing header.
     framing: bool,
     /// A hop-by-hop header. This includes `Proxy`, which no specification defines and CGI maps to `HTTP_PROXY`.
@@ -26,7 +26,7 @@ pub(super) struct Sort {
     pub(super) forwarded: bool,
 }
 
-impl Sort {
+impl HeaderClass {
     /// Classifies a lower-case name. It runs for every header of every request, so it dispatches on the first letter.
     pub(super) fn of(name: &str) -> Self {
         const X: [&str; 4] = ["x-forwarded-", "x-envoy-", "x-meshgate-", "x-ssl-client-"];
@@ -45,13 +45,13 @@ impl Sort {
             }
             _ => (false, false, false),
         };
-        Sort { framing, hop, forwarded }
+        HeaderClass { framing, hop, forwarded }
     }
 }
 
 /// The result of one pass over all headers. Most requests have no special headers, and then need no further searches.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Survey {
+pub(super) struct HeaderScan {
     lines: usize,
     bytes: usize,
     /// A value starts or ends with white space, which HTTP/2 forbids and a codec for HTTP/1.1
@@ -71,11 +71,11 @@ pub(super) struct Survey {
     forwarded: bool,
 }
 
-impl Survey {
+impl HeaderScan {
     /// Scans all headers once.
     pub(super) fn of(headers: &HeaderMap) -> Self {
         let blank = |byte: Option<&u8>| matches!(byte, Some(b' ' | b'\t'));
-        let mut survey = Survey::default();
+        let mut survey = HeaderScan::default();
         let mut cookies = 0;
         for (name, value) in headers {
             let (text, value) = (name.as_str(), value.as_bytes());
@@ -83,11 +83,11 @@ impl Survey {
             survey.bytes += text.len() + value.len() + 4;
             survey.padded |= blank(value.first()) || blank(value.last());
             survey.underscores |= text.bytes().fold(false, |found, byte| found | (byte == b'_'));
-            let sort = Sort::of(text);
+            let sort = HeaderClass::of(text);
             survey.framing |= sort.framing;
             survey.hop |= sort.hop;
             survey.forwarded |= sort.forwarded;
-            if sort == Sort::default() {
+            if sort == HeaderClass::default() {
                 survey.expect |= text == "expect";
                 cookies += usize::from(text == "cookie");
             }
@@ -129,7 +129,7 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap, version: Version) -> Re
 
 /// Removes the hop-by-hop fields and those in `named`.
 pub(super) fn strip(headers: &mut HeaderMap, named: &[HeaderName]) {
-    remove_where(headers, |name| Sort::of(name.as_str()).hop || named.contains(name));
+    remove_where(headers, |name| HeaderClass::of(name.as_str()).hop || named.contains(name));
 }
 
 /// The headers that `Connection` names, ignoring `keep-alive` and `close`. Returns `None` if it is malformed.
@@ -153,7 +153,7 @@ pub(super) fn named_by_connection(headers: &HeaderMap) -> Option<Vec<HeaderName>
 pub(super) fn is_end_to_end(name: &HeaderName) -> bool {
     const FIELDS: [HeaderName; 8] =
         [HOST, AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, EXPECT, TRANSFER_ENCODING, TRAILER];
-    FIELDS.contains(name) || Sort::of(name.as_str()).forwarded
+    FIELDS.contains(name) || HeaderClass::of(name.as_str()).forwarded
 }
 
 /// The single protocol that `Upgrade` names. Upgrades to HTTP/2 and TLS are never forwarded, because the requests
@@ -192,11 +192,11 @@ pub(super) fn remove_underscores(headers: &mut HeaderMap, keep: bool) {
     let keep = keep || grpc();
     remove_where(headers, |name| {
         let name = name.as_str();
-        name.contains('_') && (!keep || is_guarded(&name.replace('_', "-")))
+        name.contains('_') && (!keep || is_protected(&name.replace('_', "-")))
     });
 }
 
-fn is_guarded(name: &str) -> bool {
+fn is_protected(name: &str) -> bool {
     name.starts_with("proxy-") || HeaderName::from_bytes(name.as_bytes()).is_ok_and(|name| is_end_to_end(&name))
 }
 
@@ -220,13 +220,13 @@ pub(super) fn join_cookies(headers: &mut HeaderMap) {
 
 /// Removes the forwarding headers of untrusted clients and sets our own. For a trusted client, only the identity
 /// headers that peers assert (`X-Meshgate-*`) are removed, and its `X-Forwarded-For` chain is extended.
-pub(super) fn forwarded(headers: &mut HeaderMap, survey: &Survey, connection: &Connection, host: &HeaderValue) {
+pub(super) fn forwarded(headers: &mut HeaderMap, survey: &HeaderScan, connection: &Connection, host: &HeaderValue) {
     let mut address = connection.address.clone();
     if survey.forwarded {
         if connection.trusted {
             remove_where(headers, |name| name.as_str().starts_with("x-meshgate-"));
         } else {
-            remove_where(headers, |name| Sort::of(name.as_str()).forwarded);
+            remove_where(headers, |name| HeaderClass::of(name.as_str()).forwarded);
         }
         let before = headers.get_all(X_FORWARDED_FOR).iter();
         let chain: Vec<&[u8]> = before.chain([&address]).map(HeaderValue::as_bytes).collect();

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 
 use http::{HeaderValue, Method, StatusCode, request};
 
-use headers::Survey;
+use headers::HeaderScan;
 pub use hops::{Cidr, client_address};
 pub use response::{interim, response, trailers};
 
@@ -93,7 +93,7 @@ pub struct Refused {
 /// The client's fault: 400 (authority, path, framing), 405 (`CONNECT`), 417, 431, 501.
 pub fn request(parts: &mut request::Parts, connection: &Connection) -> Result<Canonical, Refused> {
     let bad = |reason| Refused { status: StatusCode::BAD_REQUEST, reason, close: false };
-    let survey = Survey::of(&parts.headers);
+    let survey = HeaderScan::of(&parts.headers);
     if survey.framing {
         framing::request(&mut parts.headers, parts.version)?;
     }

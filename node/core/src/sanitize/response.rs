@@ -3,7 +3,7 @@
 use http::header::{CONNECTION, CONTENT_LENGTH, TRAILER, UPGRADE};
 use http::{HeaderMap, HeaderValue, StatusCode, response};
 
-use super::headers::Survey;
+use super::headers::HeaderScan;
 use super::{Refused, framing, headers};
 
 /// Removes the hop-by-hop headers of a backend's response, and rejects framing that would corrupt the client's
@@ -14,7 +14,7 @@ use super::{Refused, framing, headers};
 /// The backend's fault: 502. `close` is about the backend's connection.
 pub fn response(parts: &mut response::Parts) -> Result<(), Refused> {
     let refuse = |reason| Refused { status: StatusCode::BAD_GATEWAY, reason, close: true };
-    let survey = Survey::of(&parts.headers);
+    let survey = HeaderScan::of(&parts.headers);
     if survey.too_many() {
         return Err(refuse("upstream_headers_too_large"));
     }

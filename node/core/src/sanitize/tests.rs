@@ -354,7 +354,7 @@ fn fields_are_told_by_their_names() {
     let plain = "host user-agent accept cookie expect x-other content-type server date trailer a";
     for (names, expected) in [(hop, (true, false)), (forwarded, (false, true)), (plain, (false, false))] {
         for name in names.split_whitespace() {
-            let sort = headers::Sort::of(name);
+            let sort = headers::HeaderClass::of(name);
             assert_eq!((sort.hop, sort.forwarded), expected, "{name}");
         }
     }

@@ -14,7 +14,7 @@ pub struct Action {
     /// Filters, in order.
     pub filters: Box<[Filter]>,
     /// Extension slot for the proxy's per-rule state.
-    pub beside: Beside,
+    pub beside: RuleExtension,
     pub(super) timeouts: Option<Box<Timeouts>>,
     /// The retry policy; `None` uses the peer's default.
     pub retry: Option<Box<Retry>>,
@@ -35,7 +35,7 @@ impl Action {
     }
 
     /// Whether this action enforces an access rule that `other` does not. A broken rule counts as rejecting everything.
-    pub(super) fn guards_more_than(&self, other: &Action) -> bool {
+    pub(super) fn is_stricter_than(&self, other: &Action) -> bool {
         let is_missing = |filter: &Filter| filter.is_guard() && !other.filters.contains(filter);
         !other.broken && (self.broken || self.guarded && self.filters.iter().any(is_missing))
     }
@@ -44,16 +44,16 @@ impl Action {
 /// An extension slot in which the proxy stores per-rule state. The value is created once, needs no lookup, and is
 /// shared by successive tables until the rule's route changes.
 #[derive(Default)]
-pub struct Beside(OnceLock<Box<dyn Any + Send + Sync>>);
+pub struct RuleExtension(OnceLock<Box<dyn Any + Send + Sync>>);
 
-impl Beside {
+impl RuleExtension {
     /// Returns the stored value, creating it if the slot is empty. Returns `None` if the slot holds another type.
     pub fn get_or_init<T: Any + Send + Sync>(&self, make: impl FnOnce() -> T) -> Option<&T> {
         self.0.get_or_init(|| Box::new(make())).downcast_ref()
     }
 }
 
-impl fmt::Debug for Beside {
+impl fmt::Debug for RuleExtension {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.get().is_some() { "RuleExtension(..)" } else { "RuleExtension" })
     }

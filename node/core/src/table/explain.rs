@@ -5,7 +5,7 @@ use http::uri::Scheme;
 use http::{Version, request};
 
 use super::lines::line;
-use super::mismatch::Lack;
+use super::mismatch::Mismatch;
 use super::{Decision, Endpoint, RequestHead, RouteLine, Table};
 use crate::sanitize::{self, Connection, Refused};
 use crate::snapshot::{BackendTarget, HostPattern, Key, Kind, Protocol};
@@ -18,12 +18,12 @@ pub enum Tried<'t> {
     /// The request matches, but a match of higher precedence was taken.
     Later,
     /// The request does not match.
-    Lacks(Lack<'t>),
+    Lacks(Mismatch<'t>),
 }
 
 /// The routing decision of one Gateway port for a request.
 #[derive(Debug)]
-pub struct Explained<'t> {
+pub struct RouteExplanation<'t> {
     /// The Gateway.
     pub gateway: &'t Key,
     /// The port on which the request would arrive.
@@ -47,7 +47,7 @@ impl Table {
         &self,
         mut parts: request::Parts,
         wanted: impl Fn(&Key) -> bool,
-    ) -> Result<Vec<Explained<'_>>, Refused> {
+    ) -> Result<Vec<RouteExplanation<'_>>, Refused> {
         // In HTTP/2 the URI alone gives the host, so no `Host` header is needed.
         parts.version = Version::HTTP_2;
         let tls = parts.uri.scheme() == Some(&Scheme::HTTPS);
@@ -86,15 +86,15 @@ impl Table {
     }
 
     /// Returns `None` if no listener on the port matches the host.
-    fn explain_at<'t>(&'t self, gateway: &'t Key, port: u16, head: &RequestHead<'_>) -> Option<Explained<'t>> {
-        let (entry, _) = self.meet(gateway, port, head.host)?;
+    fn explain_at<'t>(&'t self, gateway: &'t Key, port: u16, head: &RequestHead<'_>) -> Option<RouteExplanation<'t>> {
+        let (entry, _) = self.select_listener(gateway, port, head.host)?;
         let trust = entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice());
         let head = RequestHead { verified: trust, ..*head };
         let host = HostPattern::Exact(head.host.to_owned());
         let (mut tried, mut taken) = (Vec::new(), false);
         for (pattern, paths) in entry.hosts.sorted().into_iter().filter(|(pattern, _)| pattern.covers(&host)) {
             for candidate in paths.sorted() {
-                let verdict = match candidate.lacks(&head) {
+                let verdict = match candidate.mismatch(&head) {
                     Some(lack) => Tried::Lacks(lack),
                     None if std::mem::replace(&mut taken, true) => Tried::Later,
                     None => Tried::Taken,
@@ -116,6 +116,6 @@ impl Table {
                 (None, endpoints.collect())
             }
         };
-        Some(Explained { gateway, port, rejected, tried, endpoints })
+        Some(RouteExplanation { gateway, port, rejected, tried, endpoints })
     }
 }

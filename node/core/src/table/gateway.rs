@@ -14,18 +14,18 @@ use crate::snapshot::{
 pub(super) type Hosts = HostMap<PathIndex>;
 
 /// Listeners per copy-on-write chunk. With ListenerSets a Gateway may have thousands of listeners.
-const PIECE: usize = 64;
+const CHUNK_SIZE: usize = 64;
 
 /// A Gateway, indexed for lookups.
 #[derive(Clone, Debug)]
 pub(super) struct GatewayEntry {
     pub(super) address: GatewayAddress,
-    /// In chunks of [`PIECE`].
+    /// In chunks of [`CHUNK_SIZE`].
     listeners: Vec<Arc<[ListenerEntry]>>,
     pub(super) tls_hosts: bool,
     pub(super) client_certificate: Option<Key>,
     pub(super) parameters: Arc<Parameters>,
-    shape: Arc<Shape>,
+    index: Arc<ListenerIndex>,
 }
 
 /// A listener with its routes.
@@ -37,7 +37,7 @@ pub(super) struct ListenerEntry {
 
 /// Maps ports, hostnames and names to positions in [`GatewayEntry::listeners`]. Route changes do not affect it.
 #[derive(Debug, Default)]
-struct Shape {
+struct ListenerIndex {
     ports: Vec<Port>,
     /// UDP ports are separate from TCP ports.
     udp: Vec<(u16, usize)>,
@@ -71,16 +71,16 @@ fn by_listener<'r>(gateway: &Key, routes: impl Iterator<Item = &'r Arc<CompiledR
 }
 
 /// The old and new versions of one Gateway's changed routes.
-struct Moves<'r> {
-    gone: ByListener<'r>,
-    come: ByListener<'r>,
+struct RouteChanges<'r> {
+    removed: ByListener<'r>,
+    added: ByListener<'r>,
 }
 
-impl<'r> Moves<'r> {
+impl<'r> RouteChanges<'r> {
     fn of(gateway: &Key, changed: &'r [ChangedRoute]) -> Self {
-        Moves {
-            gone: by_listener(gateway, changed.iter().filter_map(|(before, _)| before.as_ref())),
-            come: by_listener(gateway, changed.iter().filter_map(|(_, after)| after.as_ref())),
+        RouteChanges {
+            removed: by_listener(gateway, changed.iter().filter_map(|(before, _)| before.as_ref())),
+            added: by_listener(gateway, changed.iter().filter_map(|(_, after)| after.as_ref())),
         }
     }
 }
@@ -97,9 +97,9 @@ impl GatewayEntry {
         changed: &[ChangedRoute],
         touched: &mut usize,
     ) -> Self {
-        let (attached, changed) = (by_listener(key, attached.iter().copied()), Moves::of(key, changed));
+        let (attached, changed) = (by_listener(key, attached.iter().copied()), RouteChanges::of(key, changed));
         let listeners = gateway.listeners.iter().map(|listener| {
-            let known = old.and_then(|old| old.at(*old.shape.names.get(&listener.name)?.first()?));
+            let known = old.and_then(|old| old.at(*old.index.names.get(&listener.name)?.first()?));
             let mut entry = ListenerEntry { listener: Arc::new(listener.clone()), hosts: Hosts::default() };
             match known {
                 Some(known) => {
@@ -108,7 +108,7 @@ impl GatewayEntry {
                 }
                 None => {
                     let here = attached.get(&*listener.name).into_iter().flatten();
-                    *touched += here.map(|route| entry.place(key, route)).sum::<usize>();
+                    *touched += here.map(|route| entry.add_route(key, route)).sum::<usize>();
                 }
             }
             entry
@@ -116,22 +116,23 @@ impl GatewayEntry {
         let listeners: Vec<ListenerEntry> = listeners.collect();
         GatewayEntry {
             address: gateway.address.clone(),
-            shape: Arc::new(Shape::of(&listeners)),
+            index: Arc::new(ListenerIndex::of(&listeners)),
             tls_hosts: gateway.tls_hosts,
             client_certificate: gateway.client_certificate.clone(),
             parameters: Arc::new(gateway.parameters.clone()),
-            listeners: listeners.chunks(PIECE).map(Arc::from).collect(),
+            listeners: listeners.chunks(CHUNK_SIZE).map(Arc::from).collect(),
         }
     }
 
     /// Returns a copy of this Gateway with route changes applied.
     pub(super) fn reroute(&self, key: &Key, changed: &[ChangedRoute], touched: &mut usize) -> Self {
         let mut next = self.clone();
-        let changed = Moves::of(key, changed);
-        let names = changed.gone.keys().chain(changed.come.keys().filter(|name| !changed.gone.contains_key(*name)));
-        for position in names.filter_map(|name| self.shape.names.get(*name)).flatten() {
-            let piece = next.listeners.get_mut(position / PIECE).map(Arc::make_mut);
-            if let Some(entry) = piece.and_then(|piece| piece.get_mut(position % PIECE)) {
+        let changed = RouteChanges::of(key, changed);
+        let names =
+            changed.removed.keys().chain(changed.added.keys().filter(|name| !changed.removed.contains_key(*name)));
+        for position in names.filter_map(|name| self.index.names.get(*name)).flatten() {
+            let piece = next.listeners.get_mut(position / CHUNK_SIZE).map(Arc::make_mut);
+            if let Some(entry) = piece.and_then(|piece| piece.get_mut(position % CHUNK_SIZE)) {
                 *touched += entry.reroute(key, &changed);
             }
         }
@@ -144,19 +145,19 @@ impl GatewayEntry {
     }
 
     fn at(&self, position: usize) -> Option<&ListenerEntry> {
-        self.listeners.get(position / PIECE)?.get(position % PIECE)
+        self.listeners.get(position / CHUNK_SIZE)?.get(position % CHUNK_SIZE)
     }
 
     /// The listener on a port whose hostname matches a host most specifically.
     pub(super) fn listener(&self, port: u16, host: &str) -> Option<&ListenerEntry> {
-        let port = self.shape.ports.iter().find(|candidate| candidate.number == port)?;
+        let port = self.index.ports.iter().find(|candidate| candidate.number == port)?;
         let position = port.listeners.find(host, |&position| Some(position))?;
         self.at(position)
     }
 
     /// The UDP listener on a port.
     pub(super) fn udp(&self, port: u16) -> Option<&ListenerEntry> {
-        let (_, position) = self.shape.udp.iter().find(|(number, _)| *number == port)?;
+        let (_, position) = self.index.udp.iter().find(|(number, _)| *number == port)?;
         self.at(*position)
     }
 
@@ -173,9 +174,9 @@ impl GatewayEntry {
     }
 }
 
-impl Shape {
+impl ListenerIndex {
     fn of(listeners: &[ListenerEntry]) -> Self {
-        let mut shape = Shape::default();
+        let mut shape = ListenerIndex::default();
         for (position, entry) in listeners.iter().enumerate() {
             shape.names.entry(entry.listener.name.clone()).or_default().push(position);
             let ports = &mut shape.ports;
@@ -201,15 +202,15 @@ impl Shape {
 impl ListenerEntry {
     /// Removes the old versions of changed routes and adds the new ones, without visiting other routes. Returns the
     /// number of candidates added or removed.
-    fn reroute(&mut self, gateway: &Key, changed: &Moves<'_>) -> usize {
+    fn reroute(&mut self, gateway: &Key, changed: &RouteChanges<'_>) -> usize {
         let [gone, come] =
-            [&changed.gone, &changed.come].map(|all| all.get(&*self.listener.name).into_iter().flatten());
-        let removed: usize = gone.map(|route| self.displace(gateway, route)).sum();
-        let placed: usize = come.map(|route| self.place(gateway, route)).sum();
+            [&changed.removed, &changed.added].map(|all| all.get(&*self.listener.name).into_iter().flatten());
+        let removed: usize = gone.map(|route| self.remove_route(gateway, route)).sum();
+        let placed: usize = come.map(|route| self.add_route(gateway, route)).sum();
         removed + placed
     }
 
-    fn displace(&mut self, gateway: &Key, route: &Arc<CompiledRoute>) -> usize {
+    fn remove_route(&mut self, gateway: &Key, route: &Arc<CompiledRoute>) -> usize {
         let candidates = self.candidates(gateway, route);
         for (host, candidate) in &candidates {
             let Some(paths) = self.hosts.get_mut(host) else { continue };
@@ -221,7 +222,7 @@ impl ListenerEntry {
         candidates.len()
     }
 
-    fn place(&mut self, gateway: &Key, route: &Arc<CompiledRoute>) -> usize {
+    fn add_route(&mut self, gateway: &Key, route: &Arc<CompiledRoute>) -> usize {
         let candidates = self.candidates(gateway, route);
         let touched = candidates.len();
         for (host, candidate) in candidates {

@@ -11,7 +11,7 @@ use crate::snapshot::{Key, Listener};
 
 /// The listener and route for a TCP connection or UDP flow.
 #[derive(Clone, Copy, Debug)]
-pub struct Met<'t> {
+pub struct Layer4Match<'t> {
     /// The listener.
     pub listener: &'t Listener,
     /// The matching route, if any.
@@ -21,16 +21,16 @@ pub struct Met<'t> {
 impl Table {
     /// Routes a TCP connection to a Gateway's port. For TLS, `sni` is the requested server name (empty if the client
     /// sent none). Returns `None` if no listener matches.
-    pub fn connection(&self, gateway: &Key, port: u16, sni: Option<&str>) -> Option<Met<'_>> {
+    pub fn connection(&self, gateway: &Key, port: u16, sni: Option<&str>) -> Option<Layer4Match<'_>> {
         let name = server_name(sni.unwrap_or_default());
-        let (entry, _) = self.meet(gateway, port, &name)?;
-        Some(Met { listener: &entry.listener, route: route(entry, &name) })
+        let (entry, _) = self.select_listener(gateway, port, &name)?;
+        Some(Layer4Match { listener: &entry.listener, route: route(entry, &name) })
     }
 
     /// Routes a datagram sent to a Gateway's port.
-    pub fn datagram(&self, gateway: &Key, port: u16) -> Option<Met<'_>> {
+    pub fn datagram(&self, gateway: &Key, port: u16) -> Option<Layer4Match<'_>> {
         let entry = self.gateways.get(gateway)?.udp(port)?;
-        Some(Met { listener: &entry.listener, route: route(entry, "") })
+        Some(Layer4Match { listener: &entry.listener, route: route(entry, "") })
     }
 
     /// A Service's UDP port.

@@ -73,7 +73,7 @@ fn name(name: Option<&StringMatch>) -> String {
 }
 
 fn matches(m: &CompiledMatch) -> String {
-    let Some(m) = &m.rest else { return String::new() };
+    let Some(m) = &m.conditions else { return String::new() };
     let mut parts: Vec<String> = m.method.iter().map(ToString::to_string).collect();
     parts.extend(m.headers.iter().map(|(name, value)| format!("{name}{}", condition(value, ':'))));
     parts.extend(m.query.iter().map(|(name, value)| format!("?{name}{}", condition(value, '='))));

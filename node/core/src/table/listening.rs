@@ -18,9 +18,9 @@ pub(super) type Certificates = SharedMap<Key, Arc<Resource>>;
 pub struct Listening {
     /// Sorted, without duplicates.
     pub(super) binds: Arc<[Bind]>,
-    gateways: SharedMap<Key, Arc<Declared>>,
+    gateways: SharedMap<Key, Arc<GatewayTlsNeeds>>,
     /// By Gateway.
-    hosts: SharedMap<Key, Hosts>,
+    hosts: SharedMap<Key, TlsHostIndex>,
     /// The reference count of each certificate and trust bundle.
     references: SharedMap<Key, usize>,
     /// The referenced certificates and trust bundles that exist.
@@ -31,29 +31,29 @@ pub struct Listening {
 
 /// The TLS listeners and references that a Gateway declares itself.
 #[derive(Debug)]
-struct Declared {
+struct GatewayTlsNeeds {
     /// The listeners that terminate TLS.
     listeners: Vec<Arc<Listener>>,
     references: Vec<Key>,
 }
 
 /// TLS hosts by server name suffix: `a.example` for an exact name, `.example` for a wildcard, empty for any host.
-type Hosts = SharedMap<Text, Claims>;
+type TlsHostIndex = SharedMap<Text, HostClaims>;
 
 /// The listeners that claim a host, sorted by namespace; the first applies. Large commits are applied in batches, so
 /// there can briefly be two while a commit moves the host to another namespace.
-type Claims = Arc<[(Arc<str>, Arc<Listener>)]>;
+type HostClaims = Arc<[(Arc<str>, Arc<Listener>)]>;
 
 impl Listening {
     /// The TLS-terminating listeners, with their Gateways, that are missing or different in `other`. The result may
     /// include the unchanged listeners of a changed Gateway. Each TLS host counts as a listener.
     pub fn listeners_unlike(&self, other: &Listening) -> Vec<(&Key, &Arc<Listener>)> {
         let mut found = Vec::new();
-        for (gateway, declared) in self.gateways.unlike(&other.gateways, Arc::ptr_eq) {
+        for (gateway, declared) in self.gateways.diff(&other.gateways, Arc::ptr_eq) {
             found.extend(declared.listeners.iter().map(|listener| (gateway, listener)));
         }
-        for (gateway, hosts) in self.hosts.unlike(&other.hosts, Hosts::same) {
-            let hosts = hosts.unlike(&other.hosts.get(gateway).cloned().unwrap_or_default(), Arc::ptr_eq);
+        for (gateway, hosts) in self.hosts.diff(&other.hosts, TlsHostIndex::same) {
+            let hosts = hosts.diff(&other.hosts.get(gateway).cloned().unwrap_or_default(), Arc::ptr_eq);
             found.extend(hosts.into_iter().filter_map(|(_, claims)| Some((gateway, &claims.first()?.1))));
         }
         found
@@ -61,12 +61,12 @@ impl Listening {
 
     /// The referenced certificates and trust bundles that are missing or different in `other`.
     pub fn referred_unlike(&self, other: &Listening) -> Vec<&Key> {
-        self.referred.unlike(&other.referred, Arc::ptr_eq).into_iter().map(|(key, _)| key).collect()
+        self.referred.diff(&other.referred, Arc::ptr_eq).into_iter().map(|(key, _)| key).collect()
     }
 
     /// Public key hashes of the private keys that `self` needs and `other` does not.
     pub fn keys_unlike(&self, other: &Listening) -> BTreeSet<[u8; 32]> {
-        self.keys.unlike(&other.keys, |_, _| true).into_iter().map(|(hash, _)| *hash).collect()
+        self.keys.diff(&other.keys, |_, _| true).into_iter().map(|(hash, _)| *hash).collect()
     }
 
     /// Whether no Gateway changed between the two.
@@ -105,7 +105,7 @@ impl Listening {
         let now = gateway.map(|gateway| {
             let listeners = gateway.listeners.iter().filter(|listener| listener.protocol.ends_tls());
             let references = gateway.references().cloned().collect();
-            Arc::new(Declared { listeners: listeners.cloned().map(Arc::new).collect(), references })
+            Arc::new(GatewayTlsNeeds { listeners: listeners.cloned().map(Arc::new).collect(), references })
         });
         let before = self.gateways.set(key.clone(), now.clone());
         let [before, now] = [&before, &now].map(|one| one.as_ref().map_or(&[][..], |one| &one.references));
@@ -136,7 +136,7 @@ impl Listening {
 
     /// Refreshes a certificate or trust bundle after it changed, or after it gained its first or lost its last
     /// reference.
-    pub(super) fn look_at(&mut self, key: &Key, here: &Certificates) {
+    pub(super) fn refresh(&mut self, key: &Key, here: &Certificates) {
         let now = self.references.get(key).and_then(|_| here.get(key));
         let before = self.referred.set(key.clone(), now.cloned());
         for (resource, by) in [(now, 1), (before.as_ref(), -1)] {
@@ -149,7 +149,7 @@ impl Listening {
     fn refer(&mut self, before: &[Key], now: &[Key], here: &Certificates) {
         for (key, by) in now.iter().map(|key| (key, 1)).chain(before.iter().map(|key| (key, -1))) {
             if count(&mut self.references, key, by) {
-                self.look_at(key, here);
+                self.refresh(key, here);
             }
         }
     }

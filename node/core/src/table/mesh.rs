@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::path::Candidate;
 use super::policy::Policies;
-use super::route::{CompiledRoute, Known};
+use super::route::{CompileContext, CompiledRoute};
 use super::shared::SharedMap;
 use super::{Bind, OwnedMatch, Table};
 use crate::snapshot::{
@@ -24,22 +24,22 @@ pub type Captured = Arc<Vec<SocketAddr>>;
 /// Services and pods by address.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mesh {
-    services: Claims<Key>,
-    pods: Claims<Pod>,
+    services: AddressClaims<Key>,
+    pods: AddressClaims<PodKey>,
     workloads: SharedMap<Key, Arc<Resource>>,
     /// The number of workloads without an address, which are host-network pods.
-    on_nodes: usize,
+    host_network_pods: usize,
     captured: Captured,
     pub(super) policies: Policies,
 }
 
 /// All pods that a table knows. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Population(SharedMap<Key, Arc<Resource>>);
+pub struct PodSet(SharedMap<Key, Arc<Resource>>);
 
-impl Population {
+impl PodSet {
     /// Whether both are the same version, that is, no pod changed between the tables that they came from.
-    pub fn same(&self, other: &Population) -> bool {
+    pub fn same(&self, other: &PodSet) -> bool {
         self.0.same(&other.0)
     }
 
@@ -51,19 +51,19 @@ impl Population {
 }
 
 /// A pod's sort key. If several pods have the same address, the newest comes first.
-type Pod = (Reverse<Option<i64>>, Key);
+type PodKey = (Reverse<Option<i64>>, Key);
 
 /// The claimants of each address, sorted. The first one owns the address.
 #[derive(Clone, Debug)]
-struct Claims<T>(SharedMap<IpAddr, SmallVec<[T; 1]>>);
+struct AddressClaims<T>(SharedMap<IpAddr, SmallVec<[T; 1]>>);
 
-impl<T> Default for Claims<T> {
+impl<T> Default for AddressClaims<T> {
     fn default() -> Self {
-        Claims(SharedMap::default())
+        AddressClaims(SharedMap::default())
     }
 }
 
-impl<T: Ord + Clone> Claims<T> {
+impl<T: Ord + Clone> AddressClaims<T> {
     fn get(&self, address: IpAddr) -> Option<&T> {
         self.0.get(&address)?.first()
     }
@@ -97,25 +97,25 @@ impl Mesh {
 
     /// Adds, replaces or removes a workload.
     pub(super) fn put(&mut self, key: &Key, workload: Option<&Arc<Resource>>) {
-        self.policies.renew();
+        self.policies.invalidate();
         let before = match workload {
             Some(workload) => self.workloads.insert(key.clone(), Arc::clone(workload)),
             None => self.workloads.remove(key),
         };
         if let Some((pod, workload)) = before.as_deref().and_then(|before| claim(key, before)) {
             self.pods.remove(&pod, &workload.addresses);
-            self.on_nodes -= usize::from(workload.addresses.is_empty());
+            self.host_network_pods -= usize::from(workload.addresses.is_empty());
         }
         if let Some((pod, workload)) = workload.and_then(|workload| claim(key, workload)) {
             self.pods.add(&pod, &workload.addresses);
-            self.on_nodes += usize::from(workload.addresses.is_empty());
+            self.host_network_pods += usize::from(workload.addresses.is_empty());
         }
     }
 
     /// Whether the leader publishes host-network pods. A current leader always does, because meshgate's own pods are
     /// such pods. An older leader does not, and then they cannot be told apart from pods that are not yet published.
-    pub(super) fn tells_of_nodes_pods(&self) -> bool {
-        self.on_nodes > 0
+    pub(super) fn has_host_network_pods(&self) -> bool {
+        self.host_network_pods > 0
     }
 
     /// Sets the addresses to capture, and reuses the old allocation if they are unchanged.
@@ -129,7 +129,7 @@ impl Mesh {
 }
 
 /// A workload with its sort key.
-fn claim<'r>(key: &Key, resource: &'r Resource) -> Option<(Pod, &'r Workload)> {
+fn claim<'r>(key: &Key, resource: &'r Resource) -> Option<(PodKey, &'r Workload)> {
     let workload = workload_of(resource)?;
     Some(((Reverse(workload.created), key.clone()), workload))
 }
@@ -203,7 +203,7 @@ impl Table {
         };
         let (generation, created, attachments, needs) = Default::default();
         let route = Route { generation, created, attachments, rules: vec![rule], needs };
-        let compiled = CompiledRoute::compile(&service, &route, Known::nothing(&self.expressions)).ok()?;
+        let compiled = CompiledRoute::compile(&service, &route, CompileContext::standalone(&self.expressions)).ok()?;
         Some(OwnedMatch(Candidate::new(HostPattern::Any.specificity(), compiled.rules.first()?, 0)))
     }
 
@@ -227,12 +227,12 @@ impl Table {
     }
 
     /// All published pods.
-    pub fn population(&self) -> Population {
-        Population(self.mesh.workloads.clone())
+    pub fn population(&self) -> PodSet {
+        PodSet(self.mesh.workloads.clone())
     }
 
     /// The cluster IPs and ports of all Service ports that have routes.
-    pub(super) fn wants_captured(&self) -> Vec<SocketAddr> {
+    pub(super) fn ports_to_capture(&self) -> Vec<SocketAddr> {
         let frontends = self.gateways.iter().filter_map(|(key, entry)| Some((Frontend::of(key)?, entry)));
         let places = frontends.flat_map(|(frontend, entry)| {
             let service = Key::new(Kind::Service, frontend.namespace, frontend.service);

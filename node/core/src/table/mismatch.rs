@@ -6,7 +6,7 @@ use http::{HeaderName, Method};
 
 /// The first condition of a match that a request fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lack<'t> {
+pub enum Mismatch<'t> {
     /// The path does not match.
     Path,
     /// The match requires this method.
@@ -17,13 +17,13 @@ pub enum Lack<'t> {
     Query(&'t str),
 }
 
-impl fmt::Display for Lack<'_> {
+impl fmt::Display for Mismatch<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Lack::Path => f.write_str("path"),
-            Lack::Method(method) => write!(f, "method {method}"),
-            Lack::Header(name) => write!(f, "header {name}"),
-            Lack::Query(name) => write!(f, "query {name}"),
+            Mismatch::Path => f.write_str("path"),
+            Mismatch::Method(method) => write!(f, "method {method}"),
+            Mismatch::Header(name) => write!(f, "header {name}"),
+            Mismatch::Query(name) => write!(f, "query {name}"),
         }
     }
 }

@@ -33,30 +33,32 @@ use http::{HeaderMap, Method, StatusCode};
 use smol_str::SmolStr;
 
 use crate::balance::{EndpointState, RetryBudget};
-use crate::expression::Expressions;
+use crate::route_regex::RegexCache;
 use crate::sanitize::path::decoded;
 use crate::snapshot::{
-    AppProtocol, BackendTls, GatewayAddress, HeadId, HostPattern, Key, Kind, Listener, Parameters, Protocol, Resource,
-    SessionAffinity, Transport, feature,
+    AppProtocol, BackendTls, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, Resource,
+    SessionAffinity, SnapshotId, Transport, feature,
 };
 
-pub use action::{Action, Beside};
-pub use explain::{Explained, Tried};
+#[doc(hidden)]
+pub use crate::compat::table::*;
+pub use action::{Action, RuleExtension};
+pub use explain::{RouteExplanation, Tried};
 use gateway::{GatewayEntry, ListenerEntry};
-pub use layer4::Met;
+pub use layer4::Layer4Match;
 use listening::Certificates;
 pub use listening::Listening;
 pub use matched::{Matched, OwnedMatch};
 use mesh::Mesh;
-pub use mesh::{Captured, Population};
-pub use mismatch::Lack;
+pub use mesh::{Captured, PodSet};
+pub use mismatch::Mismatch;
 pub use policy::{Flow, Origin};
 use route::CompiledRoute;
 use service::Services;
-use service_gateways::Leads;
+use service_gateways::GatewaysByService;
 use shared::SharedMap;
-pub use topology::Place;
-pub use verdict::{Denial, Verdict};
+pub use topology::Locality;
+pub use verdict::{Denial, PolicyVerdict};
 
 pub use tls::{covers_name, server_name};
 
@@ -71,24 +73,24 @@ pub type Change = (Key, Option<Arc<Resource>>);
 /// Cheap to clone: everything is shared.
 #[derive(Clone, Debug)]
 pub struct Table {
-    head: HeadId,
-    held: Arc<BTreeMap<Key, Held>>,
+    head: SnapshotId,
+    held: Arc<BTreeMap<Key, HeldResource>>,
     gateways: SharedMap<Key, Arc<GatewayEntry>>,
     routes: SharedMap<Key, Arc<CompiledRoute>>,
-    leads: Leads,
+    gateways_by_service: GatewaysByService,
     services: Services,
     /// The same index for UDP ports.
     datagrams: Services,
     certificates: Certificates,
     listening: Arc<Listening>,
     mesh: Mesh,
-    expressions: Expressions,
+    expressions: RegexCache,
     touched: usize,
 }
 
 /// A resource that cannot be applied. Its previous version keeps serving.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldResource {
     /// The resource's key.
     pub key: Key,
     /// The cause, such as a regex that does not compile on this peer.
@@ -226,13 +228,13 @@ pub struct RouteLine {
 
 impl Default for Table {
     fn default() -> Self {
-        Table::at(Place::default())
+        Table::at(Locality::default())
     }
 }
 
 impl Table {
     /// An empty table for the peer at `place`. Tables derived from it inherit that location.
-    pub fn at(place: Place) -> Self {
+    pub fn at(place: Locality) -> Self {
         let (head, held, gateways, routes, leads, certificates, listening, mesh, expressions, touched) =
             Default::default();
         let (services, datagrams) = (Services::at(place.clone()), Services::of_udp(place));
@@ -241,7 +243,7 @@ impl Table {
             held,
             gateways,
             routes,
-            leads,
+            gateways_by_service: leads,
             services,
             datagrams,
             certificates,
@@ -254,9 +256,9 @@ impl Table {
 
     /// Builds a table from scratch, for a peer with no node or zone.
     pub fn build<'a>(
-        head: HeadId,
+        head: SnapshotId,
         resources: impl IntoIterator<Item = (&'a Key, &'a Arc<Resource>)>,
-    ) -> (Self, Vec<Held>) {
+    ) -> (Self, Vec<HeldResource>) {
         let changes: Vec<Change> =
             resources.into_iter().map(|(key, resource)| (key.clone(), Some(Arc::clone(resource)))).collect();
         Table::default().update(head, &changes)
@@ -265,14 +267,14 @@ impl Table {
     /// Returns the next table, which shares unchanged parts and carries over endpoint state. A resource that cannot be
     /// applied keeps its previous version. All resources now held back are returned, including those from earlier
     /// updates. Tests check the result against [`Table::build`].
-    pub fn update(&self, head: HeadId, changes: &[Change]) -> (Self, Vec<Held>) {
+    pub fn update(&self, head: SnapshotId, changes: &[Change]) -> (Self, Vec<HeldResource>) {
         let next = update::update(self, head, changes);
         let held = next.held.values().cloned().collect();
         (next, held)
     }
 
     /// The ID of the snapshot that this table was built from.
-    pub fn head(&self) -> HeadId {
+    pub fn head(&self) -> SnapshotId {
         self.head
     }
 
@@ -330,7 +332,7 @@ impl Table {
     /// matches of a host in order of precedence.
     pub fn decide(&self, gateway: &Key, port: u16, head: &RequestHead<'_>) -> Decision<'_> {
         const NO_ROUTE: Decision<'_> = Decision::Reject(StatusCode::NOT_FOUND, "no_route");
-        let Some((listener, met)) = self.meet(gateway, port, head.host) else { return NO_ROUTE };
+        let Some((listener, met)) = self.select_listener(gateway, port, head.host) else { return NO_ROUTE };
         // The port's protocol may have changed since the connection was accepted. A plaintext connection must not
         // bypass the requirements of a TLS listener.
         let spoken = match listener.listener.protocol {
@@ -344,7 +346,7 @@ impl Table {
         if let Some(sni) = head.sni {
             let connected = || self.listener(gateway, port, Some(sni));
             let here = sni == head.host || connected().is_some_and(|connected| std::ptr::eq(connected, met));
-            if !here || !tls::vouched(&listener.listener, head.verified) {
+            if !here || !tls::is_client_accepted(&listener.listener, head.verified) {
                 return Decision::Reject(StatusCode::MISDIRECTED_REQUEST, "misdirected");
             }
         }
@@ -353,7 +355,7 @@ impl Table {
         if let Some(path) = decoded(head.path)
             && let Some(other) =
                 listener.hosts.find(head.host, |paths| paths.find(&RequestHead { path: &path, ..*head }))
-            && other.rule.action.guards_more_than(&found.rule.action)
+            && other.rule.action.is_stricter_than(&found.rule.action)
         {
             return Decision::Reject(StatusCode::BAD_REQUEST, "path_of_guarded");
         }
@@ -362,7 +364,7 @@ impl Table {
 
     /// Returns the listener that holds a host's routes on a Gateway's port, and the listener that SNI selects for the
     /// same name. They differ only for TLS hosts.
-    fn meet(&self, gateway: &Key, port: u16, host: &str) -> Option<(&ListenerEntry, &Listener)> {
+    fn select_listener(&self, gateway: &Key, port: u16, host: &str) -> Option<(&ListenerEntry, &Listener)> {
         let of = self.gateways.get(gateway)?;
         let entry = of.listener(port, host)?;
         match of.tls_hosts && entry.listener.protocol == Protocol::Https {
@@ -383,7 +385,10 @@ impl Table {
 
     /// The Gateways whose routes reach any Service that lists this endpoint; sorted.
     pub fn gateways_to(&self, node: &str, endpoint: SocketAddr, transport: Transport) -> Vec<Key> {
-        let leading = self.services_by(transport).listed_by(node, endpoint).flat_map(|service| self.leads.to(service));
+        let leading = self
+            .services_by(transport)
+            .listed_by(node, endpoint)
+            .flat_map(|service| self.gateways_by_service.to(service));
         leading.collect::<BTreeSet<_>>().into_iter().cloned().collect()
     }
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use self::few::Few;
 use self::many::Many;
 use super::RequestHead;
-use super::mismatch::Lack;
+use super::mismatch::Mismatch;
 use super::route::{CompiledMatch, CompiledRule};
 use super::rpc::names;
 use crate::snapshot::{PathMatch, Specificity};
@@ -27,12 +27,12 @@ pub(super) struct Candidate {
     pub(super) declared: Specificity,
     /// The match has no condition but the path, so a lookup need not read the rule.
     path_only: bool,
-    reach: Reach,
+    kind: PathKind,
 }
 
 /// The way in which a match's path is compared with the request path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reach {
+enum PathKind {
     /// The whole path must be equal.
     Whole,
     /// A prefix that ends at a segment boundary.
@@ -43,13 +43,13 @@ enum Reach {
     Other,
 }
 
-impl Reach {
+impl PathKind {
     fn of(path: &PathMatch) -> Self {
         match path {
-            PathMatch::Exact(_) => Reach::Whole,
-            PathMatch::Prefix(_) => Reach::Segments,
-            PathMatch::TextPrefix(_) => Reach::Text,
-            PathMatch::Regex(_) | PathMatch::RegexPrefix(_) | PathMatch::Rpc(_) => Reach::Other,
+            PathMatch::Exact(_) => PathKind::Whole,
+            PathMatch::Prefix(_) => PathKind::Segments,
+            PathMatch::TextPrefix(_) => PathKind::Text,
+            PathMatch::Regex(_) | PathMatch::RegexPrefix(_) | PathMatch::Rpc(_) => PathKind::Other,
         }
     }
 }
@@ -58,10 +58,10 @@ impl Candidate {
     /// Match number `index` of a rule.
     pub(super) fn new(declared: Specificity, rule: &Arc<CompiledRule>, index: usize) -> Self {
         let compiled = &rule.matches[index];
-        let (path_only, reach) = (compiled.is_path_only(), Reach::of(&compiled.path));
+        let (path_only, reach) = (compiled.is_path_only(), PathKind::of(&compiled.path));
         // No rule has four billion matches.
         let index = u32::try_from(index).unwrap_or(u32::MAX);
-        Candidate { rule: Arc::clone(rule), index, declared, path_only, reach }
+        Candidate { rule: Arc::clone(rule), index, declared, path_only, kind: reach }
     }
 
     /// The match itself.
@@ -70,19 +70,21 @@ impl Candidate {
     }
 
     /// The first condition that the request fails; `None` if it matches.
-    pub(super) fn lacks(&self, head: &RequestHead<'_>) -> Option<Lack<'_>> {
+    pub(super) fn mismatch(&self, head: &RequestHead<'_>) -> Option<Mismatch<'_>> {
         let compiled = self.compiled();
         let path = match &compiled.path {
             PathMatch::Exact(path) => path == head.path,
-            PathMatch::Rpc(_) => names(head.path).is_some_and(|(service, method)| compiled.rpc_holds(service, method)),
-            _ => prefix_or_regex_holds(self, head.path),
+            PathMatch::Rpc(_) => {
+                names(head.path).is_some_and(|(service, method)| compiled.rpc_matches(service, method))
+            }
+            _ => prefix_or_regex_matches(self, head.path),
         };
-        if path { compiled.rest_lacks(head) } else { Some(Lack::Path) }
+        if path { compiled.failed_condition(head) } else { Some(Mismatch::Path) }
     }
 
     /// Whether all conditions other than the path match.
-    fn rest_holds(&self, head: &RequestHead<'_>) -> bool {
-        self.path_only || self.compiled().rest_lacks(head).is_none()
+    fn conditions_match(&self, head: &RequestHead<'_>) -> bool {
+        self.path_only || self.compiled().failed_condition(head).is_none()
     }
 
     fn is_of_same_route(&self, other: &Candidate) -> bool {
@@ -202,11 +204,11 @@ fn segments(path: &str, length: usize) -> Option<&str> {
 }
 
 /// Whether the candidate's prefix or regex matches the path.
-fn prefix_or_regex_holds(candidate: &Candidate, path: &str) -> bool {
+fn prefix_or_regex_matches(candidate: &Candidate, path: &str) -> bool {
     match &candidate.compiled().path {
         PathMatch::Prefix(prefix) => segments(path, stem(prefix).len()) == Some(stem(prefix)),
         PathMatch::TextPrefix(text) => path.starts_with(text),
-        _ => candidate.compiled().regex_holds(path),
+        _ => candidate.compiled().regex_matches(path),
     }
 }
 
@@ -217,7 +219,7 @@ mod tests {
 
     use super::*;
     use crate::snapshot::{HostPattern, HttpMatch, Key, Kind, Route, Rule, Timeouts};
-    use crate::table::route::{CompiledRoute, Known};
+    use crate::table::route::{CompileContext, CompiledRoute};
 
     fn path_match() -> impl Strategy<Value = PathMatch> {
         let text = prop::collection::vec(prop::sample::select(vec!["a", "b", "long-segment-of-a-path"]), 0..4);
@@ -257,7 +259,8 @@ mod tests {
     fn candidates(number: usize, matches: Vec<(PathMatch, bool)>) -> Vec<Candidate> {
         let key = Key::new(Kind::HttpRoute, "n", &number.to_string());
         let compiled =
-            CompiledRoute::compile(&key, &route(number, matches), Known::nothing(&Default::default())).unwrap();
+            CompiledRoute::compile(&key, &route(number, matches), CompileContext::standalone(&Default::default()))
+                .unwrap();
         let rule = &compiled.rules[0];
         (0..rule.matches.len()).map(|index| Candidate::new(HostPattern::Any.specificity(), rule, index)).collect()
     }
@@ -265,9 +268,9 @@ mod tests {
     fn holds(candidate: &Candidate, head: &RequestHead<'_>) -> bool {
         let path = match &candidate.compiled().path {
             PathMatch::Exact(path) => path == head.path,
-            _ => prefix_or_regex_holds(candidate, head.path),
+            _ => prefix_or_regex_matches(candidate, head.path),
         };
-        path && candidate.rest_holds(head)
+        path && candidate.conditions_match(head)
     }
 
     proptest! {

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::Table;
 use super::shared::SharedMap;
-use super::verdict::{Denial, Verdict};
+use super::verdict::{Denial, PolicyVerdict};
 use crate::snapshot::{
     AuthorizationPolicy, AuthorizationSource, AuthorizationTarget, Key, Kind, Labels, NetworkPeer, NetworkPolicy,
     NetworkPort, NetworkRule, Resource, Transport, Workload,
@@ -99,11 +99,11 @@ type Pod<'t> = (&'t Key, &'t Workload);
 /// The destination behind a dialled address. Controller-managed EndpointSlices name their pods and hand-written ones do
 /// not, which distinguishes a pod that is not yet published from an endpoint that is not a pod.
 #[derive(Clone, Copy)]
-enum Called<'t> {
+enum Destination<'t> {
     /// A pod with an address of its own.
     Pod(Pod<'t>),
     /// A host-network pod. NetworkPolicies do not apply to it.
-    OnNode(Pod<'t>),
+    HostNetwork(Pod<'t>),
     /// A pod of this namespace whose labels are not known yet.
     New(&'t str),
     /// Not a pod.
@@ -112,13 +112,13 @@ enum Called<'t> {
 
 impl Policies {
     /// Invalidates cached verdicts after a pod, namespace or policy changed.
-    pub(super) fn renew(&mut self) {
+    pub(super) fn invalidate(&mut self) {
         self.stamp = Arc::default();
     }
 
     /// Adds, replaces or removes a namespace or policy.
     pub(super) fn put(&mut self, key: &Key, resource: Option<&Arc<Resource>>) {
-        self.renew();
+        self.invalidate();
         if key.kind == Kind::Namespace {
             match resource {
                 Some(labels) => self.namespaces.insert(Arc::clone(&key.name), Arc::clone(labels)),
@@ -203,7 +203,7 @@ impl Policies {
 
     /// Whether any policy could restrict inbound traffic to a pod in the namespace. NetworkPolicies count only if
     /// `network` is set.
-    fn may_be_for_pods(&self, namespace: &str, network: bool) -> bool {
+    fn may_select_pods(&self, namespace: &str, network: bool) -> bool {
         self.of(namespace).any(|resource| match resource {
             Resource::NetworkPolicy(policy) => network && policy.ingress.is_some(),
             Resource::AuthorizationPolicy(policy) => matches!(policy.target, AuthorizationTarget::Pods(_)),
@@ -225,22 +225,22 @@ impl Policies {
         is_target: impl Fn(&AuthorizationTarget) -> bool,
         is_source: impl Fn(&AuthorizationSource) -> bool,
         port: u16,
-    ) -> Verdict {
+    ) -> PolicyVerdict {
         let (mut targeted, mut requests) = (false, Vec::new());
         for policy in self.authorization(namespace).filter(|policy| is_target(&policy.target)) {
             targeted = true;
             let rules = policy.rules.iter().filter(|rule| rule.ports.is_empty() || rule.ports.contains(&port));
             for rule in rules.filter(|rule| rule.sources.as_ref().is_none_or(|any| any.iter().any(&is_source))) {
                 match &rule.http {
-                    None => return Verdict::Allowed,
+                    None => return PolicyVerdict::Allowed,
                     Some(http) => requests.push(Arc::clone(http)),
                 }
             }
         }
         match (targeted, requests.is_empty()) {
-            (false, _) => Verdict::Allowed,
-            (true, true) => Verdict::Denied(Denial::Authorization),
-            (true, false) => Verdict::Requests(requests.into()),
+            (false, _) => PolicyVerdict::Allowed,
+            (true, true) => PolicyVerdict::Denied(Denial::Authorization),
+            (true, false) => PolicyVerdict::Requests(requests.into()),
         }
     }
 }
@@ -272,43 +272,43 @@ impl Table {
     }
 
     /// Evaluates egress and ingress policies for a connection to a pod.
-    pub fn judge(&self, flow: &Flow<'_>) -> Verdict {
+    pub fn judge(&self, flow: &Flow<'_>) -> PolicyVerdict {
         if let Some(pod) = self.workload(flow.to.ip()) {
-            return self.judge_called(flow, Called::Pod(pod));
+            return self.evaluate_policies(flow, Destination::Pod(pod));
         }
         // Anyone who can write EndpointSlices can name any pod at this address. So the verdicts for all named pods are
         // combined, and one cannot lift another's restrictions. If a named host-network pod does run on the node, pods
         // that cannot be at the address are ignored.
         let named = self.services_by(flow.transport).pods_at(flow.node.unwrap_or_default(), flow.to);
-        let named: SmallVec<[Called<'_>; 2]> = named.map(|(namespace, name)| self.called(namespace, name)).collect();
-        let runs_there =
-            |called: &Called<'_>| matches!(called, Called::OnNode((_, pod)) if flow.node == Some(&pod.node));
+        let named: SmallVec<[Destination<'_>; 2]> =
+            named.map(|(namespace, name)| self.destination(namespace, name)).collect();
+        let runs_there = |called: &Destination<'_>| matches!(called, Destination::HostNetwork((_, pod)) if flow.node == Some(&pod.node));
         let known = named.iter().any(runs_there);
         let counted = named.into_iter().filter(|called| !known || runs_there(called));
-        let verdicts = counted.map(|called| self.judge_called(flow, called));
-        verdicts.reduce(Verdict::and).unwrap_or_else(|| self.judge_called(flow, Called::Other))
+        let verdicts = counted.map(|called| self.evaluate_policies(flow, called));
+        verdicts.reduce(PolicyVerdict::and).unwrap_or_else(|| self.evaluate_policies(flow, Destination::Other))
     }
 
-    fn judge_called(&self, flow: &Flow<'_>, called: Called<'_>) -> Verdict {
-        match self.judge_leaving(flow, called) {
-            Err(denial) => Verdict::Denied(denial),
-            Ok(()) => self.judge_arriving(flow, called),
+    fn evaluate_policies(&self, flow: &Flow<'_>, called: Destination<'_>) -> PolicyVerdict {
+        match self.evaluate_egress(flow, called) {
+            Err(denial) => PolicyVerdict::Denied(denial),
+            Ok(()) => self.evaluate_ingress(flow, called),
         }
     }
 
     /// Classifies a pod that an EndpointSlice names at an address that no pod owns.
-    fn called<'t>(&'t self, namespace: &'t str, name: &str) -> Called<'t> {
+    fn destination<'t>(&'t self, namespace: &'t str, name: &str) -> Destination<'t> {
         match self.workload_named(namespace, name) {
-            Some(pod) if pod.1.addresses.is_empty() => Called::OnNode(pod),
+            Some(pod) if pod.1.addresses.is_empty() => Destination::HostNetwork(pod),
             // The address is on a secondary network, or the pod was recreated with the same name and a new address.
-            Some(pod) => Called::Pod(pod),
-            None if self.mesh.tells_of_nodes_pods() => Called::New(namespace),
-            None => Called::Other,
+            Some(pod) => Destination::Pod(pod),
+            None if self.mesh.has_host_network_pods() => Destination::New(namespace),
+            None => Destination::Other,
         }
     }
 
     /// Evaluates the client's egress policies.
-    fn judge_leaving(&self, flow: &Flow<'_>, called: Called<'_>) -> Result<(), Denial> {
+    fn evaluate_egress(&self, flow: &Flow<'_>, called: Destination<'_>) -> Result<(), Denial> {
         let Origin::Client(address) = flow.origin else { return Ok(()) };
         let policies = &self.mesh.policies;
         if policies.counts.egress == 0 {
@@ -318,8 +318,8 @@ impl Table {
         // If a slice names a pod at an address that the pod does not have (yet), treat the pod as not yet published.
         let has = |(_, pod): &(_, &Workload)| pod.addresses.contains(&flow.to.ip());
         let (pod, is_new) = match called {
-            Called::Pod(pod) => (Some(pod).filter(has), !has(&pod)),
-            called => (None, matches!(called, Called::New(_))),
+            Destination::Pod(pod) => (Some(pod).filter(has), !has(&pod)),
+            called => (None, matches!(called, Destination::New(_))),
         };
         let to = Party { address: flow.to.ip(), pod };
         // A pod may always reach itself and its own node.
@@ -334,11 +334,11 @@ impl Table {
     }
 
     /// Evaluates the destination pod's ingress and authorization policies.
-    fn judge_arriving(&self, flow: &Flow<'_>, called: Called<'_>) -> Verdict {
+    fn evaluate_ingress(&self, flow: &Flow<'_>, called: Destination<'_>) -> PolicyVerdict {
         let policies = &self.mesh.policies;
         let runs_on = match called {
-            Called::Pod((_, pod)) | Called::OnNode((_, pod)) => Some(pod.node.as_str()),
-            Called::New(_) | Called::Other => flow.node,
+            Destination::Pod((_, pod)) | Destination::HostNetwork((_, pod)) => Some(pod.node.as_str()),
+            Destination::New(_) | Destination::Other => flow.node,
         };
         let client = match flow.origin {
             Origin::Client(address) => Some(self.party(address)),
@@ -347,18 +347,18 @@ impl Table {
             Origin::Gateways(_) => None,
         };
         let (pod, client) = match called {
-            Called::Pod(pod) => (pod, client),
-            Called::OnNode(pod) => (pod, None),
-            Called::New(namespace) if policies.may_be_for_pods(namespace, client.is_some()) => {
-                return Verdict::Denied(Denial::UnknownPod);
+            Destination::Pod(pod) => (pod, client),
+            Destination::HostNetwork(pod) => (pod, None),
+            Destination::New(namespace) if policies.may_select_pods(namespace, client.is_some()) => {
+                return PolicyVerdict::Denied(Denial::UnknownPod);
             }
-            Called::New(_) | Called::Other => return Verdict::Allowed,
+            Destination::New(_) | Destination::Other => return PolicyVerdict::Allowed,
         };
         if let Some(client) = client {
             let to = (Party { address: flow.to.ip(), pod: Some(pod) }, (flow.transport, flow.to.port()));
             let itself = client.pod.is_some_and(|(client, _)| client == pod.0);
             if !itself && !policies.allow(pod, client, to, |policy| policy.ingress.as_deref()) {
-                return Verdict::Denied(Denial::Ingress);
+                return PolicyVerdict::Denied(Denial::Ingress);
             }
         }
         let is_target = |target: &AuthorizationTarget| match target {
@@ -369,7 +369,7 @@ impl Table {
     }
 
     /// Evaluates the policies that target a Gateway, whose clients have no identity. `port` is the listener's port.
-    pub fn judge_entering(&self, gateway: &Key, port: u16) -> Verdict {
+    pub fn judge_entering(&self, gateway: &Key, port: u16) -> PolicyVerdict {
         let is_target = |target: &AuthorizationTarget| match target {
             AuthorizationTarget::Pods(_) => false,
             AuthorizationTarget::Gateways(names) => names.iter().any(|name| **name == *gateway.name),

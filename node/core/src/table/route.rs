@@ -5,12 +5,12 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, Method};
 use smallvec::SmallVec;
 
-use super::mismatch::Lack;
+use super::mismatch::Mismatch;
 use super::rpc::RpcNames;
-use super::{Action, Beside, FEATURES, RequestHead, query};
+use super::{Action, FEATURES, RequestHead, RuleExtension, query};
 use crate::compile::precedence::{Precedence, precedence};
-use crate::expression::{Expression, Expressions, Place};
 use crate::filter::MatchedPath;
+use crate::route_regex::{RegexCache, RegexContext, RouteRegex};
 use crate::sanitize::path;
 use crate::snapshot::{
     Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, PathMatch, Route, RouteHost, Rule,
@@ -45,14 +45,14 @@ pub(super) struct CompiledMatch {
     pub(super) path: PathMatch,
     pub(super) precedence: Precedence,
     /// Conditions other than the path. Boxed, because few matches have any.
-    pub(super) rest: Option<Box<Rest>>,
-    regex: Option<Box<Expression>>,
+    pub(super) conditions: Option<Box<Conditions>>,
+    regex: Option<Box<RouteRegex>>,
     rpc: Option<Box<RpcNames>>,
 }
 
 /// The method, header and query conditions of a match.
 #[derive(Debug)]
-pub(super) struct Rest {
+pub(super) struct Conditions {
     pub(super) method: Option<Method>,
     pub(super) headers: Vec<(HeaderName, Value)>,
     pub(super) query: Vec<(String, Value)>,
@@ -64,25 +64,25 @@ pub(super) enum Value {
     /// Equal.
     Exact(String),
     /// An unanchored regex.
-    Regex(Expression),
+    Regex(RouteRegex),
 }
 
 impl Value {
-    fn compile(value: &StringMatch, all: &Expressions) -> Result<Self, String> {
+    fn compile(value: &StringMatch, all: &RegexCache) -> Result<Self, String> {
         Ok(match value {
             StringMatch::Exact(text) => Value::Exact(text.clone()),
-            StringMatch::Regex(expression) => Value::Regex(compiled(all, expression, Place::Value)?),
+            StringMatch::Regex(expression) => Value::Regex(compiled(all, expression, RegexContext::Value)?),
         })
     }
 
-    fn holds_for_bytes(&self, bytes: &[u8]) -> bool {
+    fn matches_bytes(&self, bytes: &[u8]) -> bool {
         match self {
             Value::Exact(text) => text.as_bytes() == bytes,
             Value::Regex(regex) => regex.is_match(&String::from_utf8_lossy(bytes)),
         }
     }
 
-    fn holds_for_query(&self, raw: &str) -> bool {
+    fn matches_query(&self, raw: &str) -> bool {
         match self {
             Value::Exact(text) => query::equals(raw, text),
             Value::Regex(regex) => regex.is_match(&query::decoded(raw)),
@@ -92,16 +92,16 @@ impl Value {
 
 /// Values in an existing table that a route can share when it is compiled.
 #[derive(Clone, Copy)]
-pub(super) struct Known<'t> {
+pub(super) struct CompileContext<'t> {
     /// Gives the table's own copy of a Service's or Gateway's key, so that all routes share one.
     pub(super) key: &'t dyn Fn(&Key) -> Option<Key>,
-    pub(super) expressions: &'t Expressions,
+    pub(super) expressions: &'t RegexCache,
 }
 
-impl<'t> Known<'t> {
+impl<'t> CompileContext<'t> {
     /// A context without shared keys, for a route that is not part of a table.
-    pub(super) fn nothing(expressions: &'t Expressions) -> Self {
-        Known { key: &|_| None, expressions }
+    pub(super) fn standalone(expressions: &'t RegexCache) -> Self {
+        CompileContext { key: &|_| None, expressions }
     }
 }
 
@@ -111,7 +111,7 @@ impl CompiledMatch {
         created: Option<i64>,
         route: &Key,
         (rule, index): (usize, usize),
-        expressions: &Expressions,
+        expressions: &RegexCache,
     ) -> Result<Self, String> {
         let canonical = HttpMatch {
             path: match &m.path {
@@ -123,7 +123,7 @@ impl CompiledMatch {
             ..m.clone()
         };
         let method = m.method.as_ref().map(|name| Method::from_bytes(name.as_bytes()));
-        let rest = Rest {
+        let rest = Conditions {
             method: method.transpose().map_err(|_| format!("method {:?} is not a valid HTTP token", m.method))?,
             headers: m.headers.iter().map(|one| header(one, expressions)).collect::<Result<_, _>>()?,
             query: m.query.iter().map(|one| parameter(one, expressions)).collect::<Result<_, _>>()?,
@@ -131,11 +131,11 @@ impl CompiledMatch {
         let path_only = rest.method.is_none() && rest.headers.is_empty() && rest.query.is_empty();
         Ok(CompiledMatch {
             precedence: precedence(&canonical, created, route, rule, index),
-            rest: (!path_only).then_some(rest).map(Box::new),
+            conditions: (!path_only).then_some(rest).map(Box::new),
             regex: match &m.path {
-                PathMatch::Regex(expression) => Some(compiled(expressions, expression, Place::Path)?.into()),
+                PathMatch::Regex(expression) => Some(compiled(expressions, expression, RegexContext::Path)?.into()),
                 PathMatch::RegexPrefix(expression) => {
-                    Some(compiled(expressions, expression, Place::PathPrefix)?.into())
+                    Some(compiled(expressions, expression, RegexContext::PathPrefix)?.into())
                 }
                 PathMatch::Exact(_) | PathMatch::Prefix(_) | PathMatch::TextPrefix(_) | PathMatch::Rpc(_) => None,
             },
@@ -149,22 +149,22 @@ impl CompiledMatch {
 
     /// Whether the path is the only condition.
     pub(super) fn is_path_only(&self) -> bool {
-        self.rest.is_none()
+        self.conditions.is_none()
     }
 
     /// The first method, header or query condition that the request fails.
-    pub(super) fn rest_lacks(&self, head: &RequestHead<'_>) -> Option<Lack<'_>> {
-        let rest = self.rest.as_deref()?;
+    pub(super) fn failed_condition(&self, head: &RequestHead<'_>) -> Option<Mismatch<'_>> {
+        let rest = self.conditions.as_deref()?;
         if let Some(method) = rest.method.as_ref().filter(|method| *method != head.method) {
-            return Some(Lack::Method(method));
+            return Some(Mismatch::Method(method));
         }
-        if let Some((name, _)) = rest.headers.iter().find(|(name, value)| !header_holds(head.headers, name, value)) {
-            return Some(Lack::Header(name));
+        if let Some((name, _)) = rest.headers.iter().find(|(name, value)| !header_matches(head.headers, name, value)) {
+            return Some(Mismatch::Header(name));
         }
         let missing = rest.query.iter().find(|(name, value)| {
-            !head.query.and_then(|query| query::first(query, name)).is_some_and(|raw| value.holds_for_query(raw))
+            !head.query.and_then(|query| query::first(query, name)).is_some_and(|raw| value.matches_query(raw))
         });
-        missing.map(|(name, _)| Lack::Query(name))
+        missing.map(|(name, _)| Mismatch::Query(name))
     }
 
     /// How the path is matched, for rewrites.
@@ -177,26 +177,26 @@ impl CompiledMatch {
     }
 
     /// Whether the path regex matches; false for other kinds of match.
-    pub(super) fn regex_holds(&self, path: &str) -> bool {
+    pub(super) fn regex_matches(&self, path: &str) -> bool {
         self.regex.as_ref().is_some_and(|regex| regex.is_match(path))
     }
 
     /// Whether the gRPC service and method match; false for other kinds of match.
-    pub(super) fn rpc_holds(&self, service: &str, method: &str) -> bool {
-        self.rpc.as_ref().is_some_and(|names| names.hold(service, method))
+    pub(super) fn rpc_matches(&self, service: &str, method: &str) -> bool {
+        self.rpc.as_ref().is_some_and(|names| names.matches(service, method))
     }
 }
 
 /// A repeated header matches if any one value does, or if all values joined by commas do (RFC 9110 5.3).
-fn header_holds(headers: &HeaderMap, name: &HeaderName, value: &Value) -> bool {
+fn header_matches(headers: &HeaderMap, name: &HeaderName, value: &Value) -> bool {
     let mut lines = headers.get_all(name).iter();
     let Some(first) = lines.next() else { return false };
-    if value.holds_for_bytes(first.as_bytes()) {
+    if value.matches_bytes(first.as_bytes()) {
         return true;
     }
     let mut joined: Vec<u8> = Vec::new();
     for line in lines {
-        if value.holds_for_bytes(line.as_bytes()) {
+        if value.matches_bytes(line.as_bytes()) {
             return true;
         }
         if joined.is_empty() {
@@ -205,20 +205,20 @@ fn header_holds(headers: &HeaderMap, name: &HeaderName, value: &Value) -> bool {
         joined.push(b',');
         joined.extend_from_slice(line.as_bytes());
     }
-    !joined.is_empty() && value.holds_for_bytes(&joined)
+    !joined.is_empty() && value.matches_bytes(&joined)
 }
 
-fn header(m: &ValueMatch, all: &Expressions) -> Result<(HeaderName, Value), String> {
+fn header(m: &ValueMatch, all: &RegexCache) -> Result<(HeaderName, Value), String> {
     let name = HeaderName::from_bytes(m.name.as_bytes()).map_err(|_| format!("header name {:?} is invalid", m.name))?;
     Ok((name, Value::compile(&m.value, all)?))
 }
 
-fn parameter(m: &ValueMatch, all: &Expressions) -> Result<(String, Value), String> {
+fn parameter(m: &ValueMatch, all: &RegexCache) -> Result<(String, Value), String> {
     Ok((m.name.clone(), Value::compile(&m.value, all)?))
 }
 
 /// Compiles a regex with the same rules and limits as the leader, so that what the leader accepts compiles here.
-pub(super) fn compiled(all: &Expressions, expression: &str, place: Place) -> Result<Expression, String> {
+pub(super) fn compiled(all: &RegexCache, expression: &str, place: RegexContext) -> Result<RouteRegex, String> {
     all.compile(expression, place).map_err(|problem| format!("regular expression {expression:?}: {problem}"))
 }
 
@@ -229,7 +229,7 @@ impl CompiledRule {
         key: &Key,
         number: usize,
         supported: bool,
-        known: Known<'_>,
+        known: CompileContext<'_>,
     ) -> Result<Self, String> {
         let matches = rule.matches.iter().enumerate();
         let backend = |backend: &Backend| {
@@ -258,7 +258,7 @@ impl CompiledRule {
                 session: rule.session.clone().map(Box::new),
                 broken: rule.broken || !supported,
                 guarded: rule.filters.iter().any(Filter::is_guard),
-                beside: Beside::default(),
+                beside: RuleExtension::default(),
             },
         })
     }
@@ -269,7 +269,7 @@ impl CompiledRoute {
     ///
     /// # Errors
     /// A regex, method or header name is invalid on this peer.
-    pub(super) fn compile(key: &Key, route: &Route, known: Known<'_>) -> Result<Arc<Self>, String> {
+    pub(super) fn compile(key: &Key, route: &Route, known: CompileContext<'_>) -> Result<Arc<Self>, String> {
         let supported = route.needs.iter().all(|feature| FEATURES.contains(feature));
         let rules = route.rules.iter().enumerate();
         let attachment = |attachment: &Attachment| {

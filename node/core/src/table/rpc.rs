@@ -1,7 +1,7 @@
 //! Matches of gRPC calls by service and method (GRPCRoute).
 
 use super::route::compiled;
-use crate::expression::{Expression, Expressions, Place};
+use crate::route_regex::{RegexCache, RegexContext, RouteRegex};
 use crate::snapshot::{RpcMatch, StringMatch};
 
 /// The compiled service and method conditions of a match.
@@ -14,21 +14,21 @@ pub(super) struct RpcNames {
 #[derive(Debug)]
 enum Name {
     Exact(String),
-    Regex(Expression),
+    Regex(RouteRegex),
     All,
 }
 
 impl Name {
-    fn compile(name: Option<&StringMatch>, all: &Expressions) -> Result<Self, String> {
+    fn compile(name: Option<&StringMatch>, all: &RegexCache) -> Result<Self, String> {
         Ok(match name {
             Some(StringMatch::Exact(name)) => Name::Exact(name.clone()),
             // A name is matched in full, like a path.
-            Some(StringMatch::Regex(expression)) => Name::Regex(compiled(all, expression, Place::Path)?),
+            Some(StringMatch::Regex(expression)) => Name::Regex(compiled(all, expression, RegexContext::Path)?),
             None => Name::All,
         })
     }
 
-    fn holds(&self, name: &str) -> bool {
+    fn matches(&self, name: &str) -> bool {
         match self {
             Name::Exact(wanted) => wanted == name,
             Name::Regex(regex) => regex.is_match(name),
@@ -38,15 +38,15 @@ impl Name {
 }
 
 impl RpcNames {
-    pub(super) fn compile(rpc: &RpcMatch, all: &Expressions) -> Result<Self, String> {
+    pub(super) fn compile(rpc: &RpcMatch, all: &RegexCache) -> Result<Self, String> {
         Ok(RpcNames {
             service: Name::compile(rpc.service.as_ref(), all)?,
             method: Name::compile(rpc.method.as_ref(), all)?,
         })
     }
 
-    pub(super) fn hold(&self, service: &str, method: &str) -> bool {
-        self.service.holds(service) && self.method.holds(method)
+    pub(super) fn matches(&self, service: &str, method: &str) -> bool {
+        self.service.matches(service) && self.method.matches(method)
     }
 }
 

@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::pods::{Pod, Slice};
 use super::shared::SharedMap;
-use super::topology::{Place, Wish};
+use super::topology::{Locality, TopologyPreference};
 use super::{Endpoint, Hosted, ServicePort};
 use crate::balance::EndpointState;
 use crate::session;
@@ -26,19 +26,19 @@ pub(super) struct Services {
     /// Endpoints by node; those without one are under the empty name.
     nodes: SharedMap<Arc<str>, Addresses>,
     /// The configured location of this peer.
-    place: Arc<Place>,
+    configured: Arc<Locality>,
     /// The effective location: the zone may be inferred from the endpoints on this node.
-    found: Arc<Place>,
+    effective: Arc<Locality>,
     /// The endpoints on this node changed, so the zone must be inferred again.
-    doubt: bool,
+    zone_is_stale: bool,
     /// Whether this index covers UDP ports instead of TCP ports.
     udp: bool,
 }
 
 /// An address and port. A `SocketAddr` would be about 50 % larger.
-type At = (IpAddr, u16);
+type IpPort = (IpAddr, u16);
 
-type Addresses = SharedMap<At, Address>;
+type Addresses = SharedMap<IpPort, Address>;
 
 /// An address on a node: its live state, and one entry for each Service that lists it.
 #[derive(Clone, Debug, Default)]
@@ -82,18 +82,18 @@ type Merged<'r> = BTreeMap<&'r str, Vec<(SocketAddr, &'r Pod)>>;
 
 impl Services {
     /// An empty TCP index for a peer at `place`.
-    pub(super) fn at(place: Place) -> Self {
+    pub(super) fn at(place: Locality) -> Self {
         let place = Arc::new(place);
-        Services { found: Arc::clone(&place), place, ..Services::default() }
+        Services { effective: Arc::clone(&place), configured: place, ..Services::default() }
     }
 
     /// An empty UDP index for a peer at `place`.
-    pub(super) fn of_udp(place: Place) -> Self {
+    pub(super) fn of_udp(place: Locality) -> Self {
         Services { udp: true, ..Services::at(place) }
     }
 
     /// Whether a resource is relevant to this index.
-    fn counts(&self, resource: &Resource) -> bool {
+    fn is_relevant(&self, resource: &Resource) -> bool {
         match resource {
             Resource::Endpoints(slice) => !self.udp || !slice.udp.is_empty(),
             Resource::Service(service) => !self.udp || !service.udp.is_empty(),
@@ -153,7 +153,7 @@ impl Services {
         let mut dirty: BTreeSet<Key> = BTreeSet::new();
         for (key, resource) in changes {
             // Most Services have no UDP ports and are left out of the UDP index.
-            match resource.filter(|resource| self.counts(resource)).map(|resource| &**resource) {
+            match resource.filter(|resource| self.is_relevant(resource)).map(|resource| &**resource) {
                 Some(Resource::Endpoints(slice)) => {
                     let service = next.key(&slice.service).unwrap_or(&slice.service).clone();
                     if next.owners.get(key) != Some(&service) {
@@ -180,15 +180,17 @@ impl Services {
         }
         let unlisted: usize = dirty.iter().map(|key| next.unlist(key, self)).sum();
         let listed: usize = dirty.iter().map(|key| next.rebuild(key, self)).sum();
-        let sorted = next.find_place();
+        let sorted = next.infer_zone();
         (next, unlisted + listed + sorted)
     }
 
     /// Infers the zone from the endpoints on this node, unless it is configured. In the rare case that the zone
     /// changes, all Services are rebuilt. Returns the number of endpoints visited.
-    fn find_place(&mut self) -> usize {
-        let doubt = std::mem::take(&mut self.doubt);
-        let Some(node) = self.place.node.as_deref().filter(|_| doubt && self.place.zone.is_none()) else { return 0 };
+    fn infer_zone(&mut self) -> usize {
+        let doubt = std::mem::take(&mut self.zone_is_stale);
+        let Some(node) = self.configured.node.as_deref().filter(|_| doubt && self.configured.zone.is_none()) else {
+            return 0;
+        };
         let listed = self.nodes.get(node).into_iter().flat_map(|addresses| addresses.values());
         let mut seen = 0;
         let listed = listed.inspect(|_| seen += 1).flat_map(|address| &address.listed);
@@ -197,15 +199,15 @@ impl Services {
         // Ties go to the first zone by name, so that the result is deterministic.
         let most = named.into_iter().max_by(|(a, m), (b, n)| m.cmp(n).then_with(|| b.cmp(a)));
         let zone = most.map(|(zone, _)| Arc::clone(zone));
-        if zone == self.found.zone {
+        if zone == self.effective.zone {
             return seen;
         }
-        self.found = Arc::new(Place { node: self.place.node.clone(), zone });
+        self.effective = Arc::new(Locality { node: self.configured.node.clone(), zone });
         let old = self.clone();
         let all: Vec<Key> = self.entries.iter().map(|(key, _)| key.clone()).collect();
         let unlisted: usize = all.iter().map(|key| self.unlist(key, &old)).sum();
         let listed: usize = all.iter().map(|key| self.rebuild(key, &old)).sum();
-        self.doubt = false;
+        self.zone_is_stale = false;
         seen + unlisted + listed
     }
 
@@ -215,7 +217,7 @@ impl Services {
     }
 
     fn is_own(&self, node: &str) -> bool {
-        self.place.node.as_deref() == Some(node)
+        self.configured.node.as_deref() == Some(node)
     }
 
     /// Removes a slice from its Service and returns that Service.
@@ -239,7 +241,7 @@ impl Services {
         for (address, pod) in merge(&entry.slices).into_values().flatten() {
             count += 1;
             let (node, address) = (pod.node.as_deref().unwrap_or_default(), at(address));
-            self.doubt |= self.is_own(node);
+            self.zone_is_stale |= self.is_own(node);
             let Some(addresses) = self.nodes.get_mut(node) else { continue };
             if let Some(found) = addresses.get_mut(&address) {
                 found.listed.retain(|listed| *listed.by != *service);
@@ -278,10 +280,10 @@ impl Services {
         }
         let ports = declared.map(|service| self.declared(service)).unwrap_or_default();
         let affinity = declared.map_or(SessionAffinity::default(), |service| service.affinity);
-        let wish = declared.map_or(Wish::default(), Wish::of);
+        let wish = declared.map_or(TopologyPreference::default(), TopologyPreference::of);
         let of = |port: &snapshot::ServicePort| {
             let all = merged.get(port.name.as_str()).map(Vec::as_slice).unwrap_or_default();
-            let (near, far) = wish.split(&self.found, eligible(all));
+            let (near, far) = wish.split(&self.effective, eligible(all));
             let made = |listed: &[&(SocketAddr, &Pod)]| -> Vec<Endpoint> {
                 listed.iter().filter_map(|(address, endpoint)| self.endpoint(*address, endpoint)).collect()
             };
@@ -308,7 +310,7 @@ impl Services {
         let (node, address) = (endpoint.node.clone().unwrap_or_default(), at(address));
         let known = old.nodes.get(&node).and_then(|addresses| addresses.get(&address));
         let is_own = self.is_own(&node);
-        self.doubt |= is_own;
+        self.zone_is_stale |= is_own;
         let zone = || endpoint.zone.clone().filter(|_| is_own);
         let addresses = self.nodes.get_or_default(&node);
         let new = addresses.as_ref().is_some_and(|addresses| addresses.get(&address).is_none());
@@ -338,7 +340,7 @@ impl Services {
     }
 }
 
-fn at(address: SocketAddr) -> At {
+fn at(address: SocketAddr) -> IpPort {
     (address.ip(), address.port())
 }
 

@@ -10,9 +10,9 @@ use crate::snapshot::{Backend, BackendTarget, Filter, Key, Kind};
 
 /// Maps a Service to its Gateways, sorted, each with the number of routes that connect the two.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Leads(SharedMap<Key, SmallVec<[(Key, usize); 1]>>);
+pub(super) struct GatewaysByService(SharedMap<Key, SmallVec<[(Key, usize); 1]>>);
 
-impl Leads {
+impl GatewaysByService {
     /// The Gateways from which a request can reach a Service.
     pub(super) fn to(&self, service: &Key) -> impl Iterator<Item = &Key> {
         self.0.get(service).into_iter().flatten().map(|(gateway, _)| gateway)
@@ -20,7 +20,7 @@ impl Leads {
 
     /// Updates the index for a route that was added, changed or removed.
     pub(super) fn replace(&mut self, before: Option<&CompiledRoute>, after: Option<&CompiledRoute>) {
-        let (before, after) = (ways(before), ways(after));
+        let (before, after) = (service_gateway_pairs(before), service_gateway_pairs(after));
         for (service, gateway) in before.difference(&after) {
             let Some(leading) = self.0.get_mut(*service) else { continue };
             leading.retain(|(known, routes)| {
@@ -42,7 +42,7 @@ impl Leads {
 }
 
 /// All (Service, Gateway) pairs that a route connects. Mirror and external authorization targets are included.
-fn ways(route: Option<&CompiledRoute>) -> BTreeSet<(&Key, &Key)> {
+fn service_gateway_pairs(route: Option<&CompiledRoute>) -> BTreeSet<(&Key, &Key)> {
     let Some(route) = route else { return BTreeSet::new() };
     let gateways = route.attachments.iter().map(|attachment| &attachment.gateway);
     let gateways: BTreeSet<&Key> = gateways.filter(|gateway| gateway.kind == Kind::Gateway).collect();

@@ -129,7 +129,7 @@ impl<K: Hash + Eq, V, const LEAF: usize> SharedMap<K, V, LEAF> {
 
     /// The entries that are missing from `other` or have a different value there, as compared by `same`. If one map was
     /// derived from the other, the cost is proportional to the changes between them.
-    pub(super) fn unlike(&self, other: &Self, same: impl Fn(&V, &V) -> bool) -> Vec<(&K, &V)> {
+    pub(super) fn diff(&self, other: &Self, same: impl Fn(&V, &V) -> bool) -> Vec<(&K, &V)> {
         let mut found = Vec::new();
         self.root.unshared(&other.root, &mut found);
         found.retain(|entry| !other.get(&entry.key).is_some_and(|value| same(value, &entry.value)));
@@ -385,7 +385,7 @@ mod tests {
         earlier.iter().for_each(|(map, model)| same(map, model));
         for (before, was) in &earlier {
             let expected: BTreeMap<_, _> = model.iter().filter(|(key, value)| was.get(key) != Some(value)).collect();
-            assert_eq!(BTreeMap::from_iter(map.unlike(before, u32::eq)), expected);
+            assert_eq!(BTreeMap::from_iter(map.diff(before, u32::eq)), expected);
         }
     }
 
@@ -411,6 +411,6 @@ mod tests {
         // Entries in a copied leaf have one more owner; the changed one may have been alone there.
         let copied = before.values().filter(|value| Arc::strong_count(value) > 1).count();
         assert!(copied <= LEAF, "{copied}");
-        assert!(map.unlike(&before, |_, _| false).len() <= LEAF, "only these are compared");
+        assert!(map.diff(&before, |_, _| false).len() <= LEAF, "only these are compared");
     }
 }

@@ -11,7 +11,7 @@ impl Table {
     /// The listener that `sni` selects on a Gateway's port: the one with the most specific matching hostname. A TLS
     /// host counts as a listener.
     pub fn listener(&self, gateway: &Key, port: u16, sni: Option<&str>) -> Option<&Listener> {
-        Some(self.meet(gateway, port, &server_name(sni.unwrap_or_default()))?.1)
+        Some(self.select_listener(gateway, port, &server_name(sni.unwrap_or_default()))?.1)
     }
 
     /// The certificate to present for `sni` on a Gateway's port: the listener's first certificate that covers the name,
@@ -67,7 +67,7 @@ impl Table {
 /// Whether a listener accepts requests from a client whose certificate was verified against `verified`. Bundles are
 /// compared by name, so a change to a bundle's content closes no connection. A listener that validates clients but has
 /// no trust bundle rejects all requests, in either mode.
-pub(super) fn vouched(listener: &Listener, verified: Option<&[Key]>) -> bool {
+pub(super) fn is_client_accepted(listener: &Listener, verified: Option<&[Key]>) -> bool {
     match &listener.clients {
         Some(ClientValidation { trust, .. }) if trust.is_empty() => false,
         Some(ClientValidation { trust, mode: ClientValidationMode::AllowValidOnly }) => {

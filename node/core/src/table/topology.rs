@@ -15,7 +15,7 @@ use crate::snapshot::{Service, TrafficDistribution};
 
 /// The location of a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct Locality {
     /// Its node.
     pub node: Option<Arc<str>>,
     /// Its zone. If unset, it is inferred from the endpoints on the node.
@@ -24,7 +24,7 @@ pub struct Place {
 
 /// A Service's topology preference.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Wish {
+pub(super) struct TopologyPreference {
     distribution: TrafficDistribution,
     /// `internalTrafficPolicy: Local`. The field covers in-cluster traffic, which Gateway traffic is not, so here it is
     /// only a preference: use the endpoints on this node if there are any.
@@ -34,15 +34,15 @@ pub(super) struct Wish {
 /// An endpoint as it is listed.
 type Listed<'m, 'r> = &'m (SocketAddr, &'r Pod);
 
-impl Wish {
+impl TopologyPreference {
     pub(super) fn of(service: &Service) -> Self {
-        Wish { distribution: service.distribution, local: service.internal_local }
+        TopologyPreference { distribution: service.distribution, local: service.internal_local }
     }
 
     /// Splits endpoints into those preferred at `place` and the others. Without a preference, all are preferred.
     pub(super) fn split<'m, 'r>(
         self,
-        place: &Place,
+        place: &Locality,
         endpoints: impl Iterator<Item = Listed<'m, 'r>>,
     ) -> (Vec<Listed<'m, 'r>>, Vec<Listed<'m, 'r>>) {
         let all: Vec<_> = endpoints.collect();
@@ -107,8 +107,8 @@ mod tests {
     }
 
     /// Indices of the preferred endpoints, as seen from node n1 in zone z1.
-    fn preferred(wish: Wish, endpoints: &[Pod]) -> Vec<u16> {
-        let place = Place { node: Some("n1".into()), zone: Some("z1".into()) };
+    fn preferred(wish: TopologyPreference, endpoints: &[Pod]) -> Vec<u16> {
+        let place = Locality { node: Some("n1".into()), zone: Some("z1".into()) };
         let listed: Vec<(SocketAddr, &Pod)> =
             endpoints.iter().zip(0u16..).map(|(one, n)| (SocketAddr::new(one.address, n), one)).collect();
         let (near, far) = wish.split(&place, listed.iter());
@@ -116,9 +116,11 @@ mod tests {
         near.iter().map(|(address, _)| address.port()).collect()
     }
 
-    const ANY: Wish = Wish { distribution: TrafficDistribution::Any, local: false };
-    const ZONE: Wish = Wish { distribution: TrafficDistribution::PreferSameZone, local: false };
-    const NODE: Wish = Wish { distribution: TrafficDistribution::PreferSameNode, local: false };
+    const ANY: TopologyPreference = TopologyPreference { distribution: TrafficDistribution::Any, local: false };
+    const ZONE: TopologyPreference =
+        TopologyPreference { distribution: TrafficDistribution::PreferSameZone, local: false };
+    const NODE: TopologyPreference =
+        TopologyPreference { distribution: TrafficDistribution::PreferSameNode, local: false };
 
     #[test]
     fn hints_decide_only_where_all_have_them_and_one_is_for_here() {
@@ -148,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_local_policy_prefers_the_own_node() {
-        let local = Wish { local: true, ..ZONE };
+        let local = TopologyPreference { local: true, ..ZONE };
         let all = [endpoint("n2", "z1", &[], &[]), endpoint("n1", "z1", &[], &[]), endpoint("n3", "z2", &[], &[])];
         assert_eq!(preferred(local, &all), [1]);
         assert_eq!(preferred(local, &[all[0].clone(), all[2].clone()]), [0]);

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::gateway::{ChangedRoute, GatewayEntry};
-use super::route::{CompiledRoute, Known};
+use super::route::{CompileContext, CompiledRoute};
 use super::shared::SharedMap;
-use super::{Bind, Change, Held, Table};
-use crate::snapshot::{Gateway, HeadId, Key, Kind, Resource};
+use super::{Bind, Change, HeldResource, Table};
+use crate::snapshot::{Gateway, Key, Kind, Resource, SnapshotId};
 
 /// The kinds whose resource is a route.
 macro_rules! route {
@@ -20,7 +20,7 @@ macro_rules! route {
 type Changed = HashMap<Key, ChangedRoute>;
 
 /// The table after `changes`; of several changes to one key the last counts.
-pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
+pub(super) fn update(old: &Table, head: SnapshotId, changes: &[Change]) -> Table {
     let mut next = Table { head, touched: changes.len(), ..old.clone() };
     let last: BTreeMap<&Key, Option<&Arc<Resource>>> =
         changes.iter().map(|(key, resource)| (key, resource.as_ref())).collect();
@@ -47,7 +47,7 @@ pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
             (Kind::Certificate, Some(Resource::Certificate(_)) | None)
             | (Kind::TrustBundle, Some(Resource::TrustBundle(_)) | None) => {
                 next.certificates.set(key.clone(), resource.cloned());
-                Arc::make_mut(&mut next.listening).look_at(key, &next.certificates);
+                Arc::make_mut(&mut next.listening).refresh(key, &next.certificates);
             }
             (Kind::TlsHost, Some(Resource::TlsHost(host))) => {
                 Arc::make_mut(&mut next.listening).put_host(key, Some(host), &next.certificates);
@@ -64,7 +64,7 @@ pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
             Kind::Service => next.services.key(key).cloned(),
             _ => next.gateways.get_key_value(key).map(|(key, _)| key.clone()),
         };
-        match CompiledRoute::compile(key, route, Known { key: &known, expressions: &old.expressions }) {
+        match CompiledRoute::compile(key, route, CompileContext { key: &known, expressions: &old.expressions }) {
             Ok(compiled) => next.replace_route(key, Some(compiled), &mut routes),
             Err(reason) => next.hold(key, reason),
         }
@@ -72,7 +72,7 @@ pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
     next.reroute(&gateways, &routes);
     let changed = |kind| gateways.keys().any(|key| key.kind == kind);
     if capture || changed(Kind::Frontend) {
-        next.mesh.capture(next.wants_captured());
+        next.mesh.capture(next.ports_to_capture());
     }
     if changed(Kind::Gateway) {
         next.listen(&gateways);
@@ -82,7 +82,7 @@ pub(super) fn update(old: &Table, head: HeadId, changes: &[Change]) -> Table {
 
 impl Table {
     fn hold(&mut self, key: &Key, reason: String) {
-        Arc::make_mut(&mut self.held).insert(key.clone(), Held { key: key.clone(), reason });
+        Arc::make_mut(&mut self.held).insert(key.clone(), HeldResource { key: key.clone(), reason });
     }
 
     fn unhold(&mut self, key: &Key) {
@@ -123,7 +123,7 @@ impl Table {
 
     fn replace_route(&mut self, key: &Key, compiled: Option<Arc<CompiledRoute>>, changed: &mut Changed) {
         let before = self.routes.set(key.clone(), compiled.clone());
-        self.leads.replace(before.as_deref(), compiled.as_deref());
+        self.gateways_by_service.replace(before.as_deref(), compiled.as_deref());
         changed.insert(key.clone(), (before, compiled));
     }
 

@@ -6,7 +6,7 @@ use crate::snapshot::HttpAttributes;
 
 /// The result of evaluating policies for a flow.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum PolicyVerdict {
     /// All traffic is allowed.
     Allowed,
     /// Only HTTP requests that match one of these are allowed.
@@ -60,16 +60,18 @@ impl Denial {
     }
 }
 
-impl Verdict {
+impl PolicyVerdict {
     /// The intersection of two verdicts. Two request lists must be identical, or the result is a denial.
-    pub(super) fn and(self, other: Verdict) -> Verdict {
+    pub(super) fn and(self, other: PolicyVerdict) -> PolicyVerdict {
         match (self, other) {
-            (Verdict::Allowed, other) | (other, Verdict::Allowed) => other,
+            (PolicyVerdict::Allowed, other) | (other, PolicyVerdict::Allowed) => other,
             // `UnknownPod` does not close open connections, so it must not mask a denial that does.
-            (Verdict::Denied(Denial::UnknownPod), Verdict::Denied(other)) => Verdict::Denied(other),
-            (Verdict::Denied(denial), _) | (_, Verdict::Denied(denial)) => Verdict::Denied(denial),
-            (Verdict::Requests(any), Verdict::Requests(others)) if any == others => Verdict::Requests(any),
-            (Verdict::Requests(_), Verdict::Requests(_)) => Verdict::Denied(Denial::Authorization),
+            (PolicyVerdict::Denied(Denial::UnknownPod), PolicyVerdict::Denied(other)) => PolicyVerdict::Denied(other),
+            (PolicyVerdict::Denied(denial), _) | (_, PolicyVerdict::Denied(denial)) => PolicyVerdict::Denied(denial),
+            (PolicyVerdict::Requests(any), PolicyVerdict::Requests(others)) if any == others => {
+                PolicyVerdict::Requests(any)
+            }
+            (PolicyVerdict::Requests(_), PolicyVerdict::Requests(_)) => PolicyVerdict::Denied(Denial::Authorization),
         }
     }
 
@@ -79,10 +81,10 @@ impl Verdict {
     /// The request is denied.
     pub fn of_request(&self, method: &str, path: &str) -> Result<(), Denial> {
         match self {
-            Verdict::Allowed => Ok(()),
-            Verdict::Requests(any) if any.iter().any(|http| http.hold_for(method, path)) => Ok(()),
-            Verdict::Requests(_) => Err(Denial::Authorization),
-            Verdict::Denied(denial) => Err(*denial),
+            PolicyVerdict::Allowed => Ok(()),
+            PolicyVerdict::Requests(any) if any.iter().any(|http| http.hold_for(method, path)) => Ok(()),
+            PolicyVerdict::Requests(_) => Err(Denial::Authorization),
+            PolicyVerdict::Denied(denial) => Err(*denial),
         }
     }
 
@@ -92,9 +94,9 @@ impl Verdict {
     /// The traffic is denied.
     pub fn of_bytes(&self) -> Result<(), Denial> {
         match self {
-            Verdict::Allowed => Ok(()),
-            Verdict::Requests(_) => Err(Denial::Authorization),
-            Verdict::Denied(denial) => Err(*denial),
+            PolicyVerdict::Allowed => Ok(()),
+            PolicyVerdict::Requests(_) => Err(Denial::Authorization),
+            PolicyVerdict::Denied(denial) => Err(*denial),
         }
     }
 }

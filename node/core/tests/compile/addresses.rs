@@ -1,6 +1,6 @@
 //! Gateway addresses on a cluster: the modes, requested addresses, and requests that cannot be met.
 
-use meshgate_core::compile::{AddressMode, Allocations, Asks, Reach, Settings, TARGET_PORTS};
+use meshgate_core::compile::{AddressMode, Allocations, Routability, ServiceRequirements, Settings, TARGET_PORTS};
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{GatewayAddress, Kind, Transport};
 
@@ -90,7 +90,7 @@ fn with_services_every_port_has_a_port_of_the_nodes() {
     assert_eq!(world.condition(G, "ns/h", "", "Programmed"), "");
     let asks = world.statuses.get(&ObjectRef::new(G, "ns", "h")).and_then(|status| status.asks.clone());
     let addresses = vec!["10.97.0.9".parse().unwrap()];
-    let expected = Asks { addresses, ..Asks::default() };
+    let expected = ServiceRequirements { addresses, ..ServiceRequirements::default() };
     assert_eq!(asks, Some(expected));
 
     world.apply(vec![put(asking("ns/a", &[])), put(asking("ns/h", &[]))]);
@@ -161,8 +161,8 @@ fn a_gateway_is_reached_from_where_it_asks_or_not_at_all() {
     };
     let services = || AddressMode::Service { ports: TARGET_PORTS };
     let (good, bad) = (["", ""].map(String::from), ["False AddressNotAssigned", "False NotAssigned"].map(String::from));
-    assert_eq!(reached(services(), &["Cluster"]), (good.clone(), Reach::Cluster));
-    assert_eq!(reached(services(), &["", "Cluster"]), (good, Reach::Both));
+    assert_eq!(reached(services(), &["Cluster"]), (good.clone(), Routability::Cluster));
+    assert_eq!(reached(services(), &["", "Cluster"]), (good, Routability::Both));
     for (mode, asked) in [(services(), "example.com/wan"), (pool(), "Cluster"), (AddressMode::Host, "Cluster")] {
         assert_eq!(reached(mode, &[asked]).0, bad, "{asked}");
     }

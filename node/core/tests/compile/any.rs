@@ -166,7 +166,8 @@ fn some_ingress(bits: &mut Bits) -> Object {
         ingress.options.closes_hosts = bits.below(4) == 0;
         ingress.options.app = [None, Some(AppProtocol::H2c)][bits.below(2)];
         let authorities = bits.maybe().then(|| reference("ConfigMap", "ca"));
-        ingress.options.pods = (bits.below(3) == 0).then(|| PodTls { authorities, ..PodTls::default() });
+        ingress.options.pods =
+            (bits.below(3) == 0).then(|| UpstreamTlsOptions { authorities, ..UpstreamTlsOptions::default() });
         let share = Canary { weight: 20, total: 100, ..Canary::default() };
         ingress.options.canary = (bits.below(3) == 0).then_some(share);
     });

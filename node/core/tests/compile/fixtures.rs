@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meshgate_core::compile::{
-    AddressMode, Allocations, Change, Compiled, Compiler, Condition, ObjectStatus, Refused, Settings,
+    AddressMode, Allocations, Change, Compiled, Compiler, Condition, ObjectStatus, RejectionChange, Settings,
 };
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{
@@ -301,11 +301,11 @@ pub fn put(object: Object) -> Change {
 }
 
 /// An object as it can't be used.
-pub fn refuse(object: Object) -> Refused {
+pub fn refuse(object: Object) -> RejectionChange {
     let name = object.meta.object.clone();
     let is_secret = matches!(object.spec, Spec::Certificate(_) | Spec::TrustBundle(_));
     let draft = (!is_secret).then(|| Box::new(object));
-    (name, Some(Refusal { generation: 7, message: "spec.x: is not allowed".into(), draft }))
+    (name, Some(ObjectRejection { generation: 7, message: "spec.x: is not allowed".into(), draft }))
 }
 
 pub fn gone(object: &Object) -> Change {
@@ -341,7 +341,7 @@ impl World {
         self.apply_all(changes, Vec::new());
     }
 
-    pub fn apply_all(&mut self, changes: Vec<Change>, refused: Vec<Refused>) {
+    pub fn apply_all(&mut self, changes: Vec<Change>, refused: Vec<RejectionChange>) {
         self.last = self.compiler.apply_all(changes, refused);
         for (object, findings) in &self.last.findings {
             assert!(findings.iter().all(|finding| finding.object.as_ref() == Some(object)), "{findings:?}");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meshgate_core::compile::{Allocations, Change, Refused};
+use meshgate_core::compile::{Allocations, Change, RejectionChange};
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{AppProtocol, Resource};
 use proptest::prelude::*;
@@ -18,14 +18,14 @@ fn change(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = Change> {
 }
 
 /// An object that is refused, or not any more.
-fn refusal(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = Refused> {
+fn refusal(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = RejectionChange> {
     (kind, any::<u64>(), any::<bool>()).prop_map(|(kind, bits, ends)| {
         let (name, refusal) = refuse(some_object(kind, bits));
         (name, refusal.filter(|_| !ends))
     })
 }
 
-fn steps(kind: impl Strategy<Value = u8> + Clone) -> impl Strategy<Value = Vec<(Vec<Change>, Vec<Refused>)>> {
+fn steps(kind: impl Strategy<Value = u8> + Clone) -> impl Strategy<Value = Vec<(Vec<Change>, Vec<RejectionChange>)>> {
     use prop::collection::vec;
     vec((vec(change(kind.clone()), 1..4), vec(refusal(kind), 0..2)), 0..25)
 }

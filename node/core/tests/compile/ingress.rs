@@ -306,7 +306,7 @@ fn nobody_turns_off_that_certificates_of_pods_are_checked() {
     let speaks = |name: &str, created, authorities| {
         let object = with_ingress(ingress(name, None, &[&format!("{}.com / web:80", &name[3..])]), |ingress| {
             ingress.options.app = Some(AppProtocol::Http1);
-            ingress.options.pods = Some(PodTls { name: None, authorities });
+            ingress.options.pods = Some(UpstreamTlsOptions { name: None, authorities });
         });
         born(object, created)
     };
@@ -329,7 +329,7 @@ fn nobody_turns_off_that_certificates_of_pods_are_checked() {
 
 #[test]
 fn an_ingress_says_what_pods_speak_where_their_service_does_not() {
-    let speaks = |name: &str, app, pods: Option<PodTls>| {
+    let speaks = |name: &str, app, pods: Option<UpstreamTlsOptions>| {
         with_ingress(ingress(name, None, &["a.com / web:80", "a.com /x web:http"]), |ingress| {
             (ingress.options.app, ingress.options.pods) = (Some(app), pods);
         })
@@ -341,11 +341,11 @@ fn an_ingress_says_what_pods_speak_where_their_service_does_not() {
     let mut world = world([speaks("ns/i", AppProtocol::H2c, None)]);
     assert_eq!(port(&world), (AppProtocol::H2c, None));
     assert_eq!(world.findings(), Vec::<String>::new());
-    world.apply(vec![put(speaks("ns/i", AppProtocol::Http1, Some(PodTls::default())))]);
+    world.apply(vec![put(speaks("ns/i", AppProtocol::Http1, Some(UpstreamTlsOptions::default())))]);
     let anybody = BackendTls { hostname: String::new(), names: vec![], authorities: Authorities::Anybody };
     assert_eq!(port(&world), (AppProtocol::Http1, Some(anybody)));
     // Whom to believe comes later than the Ingress.
-    let checked = PodTls { name: None, authorities: Some(reference("Secret", "ca")) };
+    let checked = UpstreamTlsOptions { name: None, authorities: Some(reference("Secret", "ca")) };
     world.apply(vec![put(speaks("ns/i", AppProtocol::Http1, Some(checked)))]);
     let trusted = |keys: &[&str]| BackendTls {
         hostname: "web.ns.svc".into(),

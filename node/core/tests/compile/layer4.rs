@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meshgate_core::intent::*;
-use meshgate_core::snapshot::{BackendTarget, HeadId, Key, Kind, Protocol};
+use meshgate_core::snapshot::{BackendTarget, Key, Kind, Protocol, SnapshotId};
 use meshgate_core::table::Table;
 
 use crate::fixtures::*;
@@ -60,7 +60,7 @@ fn world(listeners: Vec<Listener>, more: impl IntoIterator<Item = Object>) -> Wo
 fn table(world: &World) -> Table {
     let resources: Vec<_> =
         world.compiler.resources().iter().map(|(key, resource)| (key.clone(), Arc::new(resource.clone()))).collect();
-    Table::build(HeadId::default(), resources.iter().map(|(key, resource)| (key, resource))).0
+    Table::build(SnapshotId::default(), resources.iter().map(|(key, resource)| (key, resource))).0
 }
 
 fn met(table: &Table, port: u16, sni: Option<&str>) -> String {

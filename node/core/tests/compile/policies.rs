@@ -1,7 +1,9 @@
 //! Mirrors, client certificates, and the effects of Ingress annotations.
 
 use meshgate_core::intent::*;
-use meshgate_core::snapshot::{self, BackendTarget, ClientValidationMode, HeadId, HostPattern, Key, Kind, PathMatch};
+use meshgate_core::snapshot::{
+    self, BackendTarget, ClientValidationMode, HostPattern, Key, Kind, PathMatch, SnapshotId,
+};
 use meshgate_core::table::Table;
 
 use crate::fixtures::*;
@@ -103,7 +105,7 @@ fn a_hostname_that_wants_client_certificates_does_not_fall_to_a_neighbour() {
         let world = World::of(objects.into_iter().chain(secrets.iter().map(|name| secret(name))));
         let name = Key::new(Kind::Gateway, "gw", "g");
         let gateway = std::sync::Arc::new(snapshot::Resource::Gateway(world.gateway("gw/g").clone()));
-        let (table, _) = Table::build(HeadId::default(), [(&name, &gateway)]);
+        let (table, _) = Table::build(SnapshotId::default(), [(&name, &gateway)]);
         table.listener(&name, 443, Some("a.example")).map(|listener| listener.name.clone())
     };
     assert_eq!(meets(&[("ConfigMap", "gw/ca")], &["gw/cert"]).as_deref(), Some("a"));

@@ -142,7 +142,7 @@ proptest! {
                 }
                 changes.push((key, resource));
             }
-            let (next, held) = table.update(HeadId::default(), &changes);
+            let (next, held) = table.update(SnapshotId::default(), &changes);
             prop_assert!(held.is_empty(), "{:?}", held);
             check(&next, &world)?;
             let same = table.captured() == next.captured();

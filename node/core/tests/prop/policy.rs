@@ -332,7 +332,7 @@ proptest! {
                 }
                 changes.push((key, resource));
             }
-            let (next, held) = table.update(HeadId::default(), &changes);
+            let (next, held) = table.update(SnapshotId::default(), &changes);
             prop_assert!(held.is_empty(), "{:?}", held);
             prop_assert!(!Arc::ptr_eq(table.judges_by(), next.judges_by()), "whoever keeps verdicts must see it");
             check(&next, &world)?;
@@ -355,9 +355,9 @@ fn what_a_change_costs_does_not_grow_with_pods() {
     let policy =
         (Key::new(Kind::NetworkPolicy, "n1", "q"), Some(Arc::new(Resource::NetworkPolicy(Default::default()))));
     let costs = [2_u8, 200].map(|pods| {
-        let (table, _) = Table::default().update(HeadId::default(), &(0..pods).map(pod).collect::<Vec<_>>());
-        let (with_policy, _) = table.update(HeadId::default(), std::slice::from_ref(&policy));
-        let (with_pod, _) = with_policy.update(HeadId::default(), &[pod(250)]);
+        let (table, _) = Table::default().update(SnapshotId::default(), &(0..pods).map(pod).collect::<Vec<_>>());
+        let (with_policy, _) = table.update(SnapshotId::default(), std::slice::from_ref(&policy));
+        let (with_pod, _) = with_policy.update(SnapshotId::default(), &[pod(250)]);
         (with_policy.touched(), with_pod.touched())
     });
     assert_eq!(costs, [(1, 1); 2]);

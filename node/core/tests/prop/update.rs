@@ -7,11 +7,11 @@ use std::sync::{Arc, Weak};
 
 use meshgate_core::balance::EndpointState;
 use meshgate_core::snapshot::{
-    AppProtocol, Attachment, Endpoint, EndpointSlice, Frontend, Gateway, GatewayAddress, HeadId, HostPattern,
-    HttpMatch, Key, Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule, Service, ServicePort,
-    SessionAffinity, Timeouts, TlsVersions, Transport,
+    AppProtocol, Attachment, Endpoint, EndpointSlice, Frontend, Gateway, GatewayAddress, HostPattern, HttpMatch, Key,
+    Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule, Service, ServicePort, SessionAffinity,
+    SnapshotId, Timeouts, TlsVersions, Transport,
 };
-use meshgate_core::table::{Change, Decision, Place, RequestHead, Table};
+use meshgate_core::table::{Change, Decision, Locality, RequestHead, Table};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -57,7 +57,7 @@ proptest! {
         asked in vec(requests(), 12),
         node in prop::option::of(prop::sample::select(vec!["m1", "m2"])),
     ) {
-        let place = Place { node: node.map(Arc::from), zone: None };
+        let place = Locality { node: node.map(Arc::from), zone: None };
         let mut table = Table::at(place.clone());
         let mut resources: BTreeMap<Key, Arc<Resource>> = BTreeMap::new();
         for (rev, step) in steps.into_iter().enumerate() {
@@ -70,7 +70,7 @@ proptest! {
                 }
                 changes.push((key, stays.then_some(resource)));
             }
-            let head = HeadId { epoch: 1, rev: rev as u64 };
+            let head = SnapshotId { epoch: 1, rev: rev as u64 };
             let (next, held) = table.update(head, &changes);
             prop_assert!(held.is_empty(), "{:?}", held);
             prop_assert_eq!(next.head(), head);
@@ -133,8 +133,8 @@ fn of_services_with_one_endpoint_that_with_routes_was_asked() {
         parameters,
     };
     let changes = [service("s1"), slice("s1", &[1]), service("s2"), slice("s2", &[1])];
-    let (table, _) = Table::default().update(HeadId::default(), &changes);
-    let (meshed, _) = table.update(HeadId::default(), &[(frontend, Some(Arc::new(Resource::Gateway(gateway))))]);
+    let (table, _) = Table::default().update(SnapshotId::default(), &changes);
+    let (meshed, _) = table.update(SnapshotId::default(), &[(frontend, Some(Arc::new(Resource::Gateway(gateway))))]);
     let listed = |table: &Table, last| {
         let address = SocketAddr::from(([10, 0, 0, last], 8080));
         table.listed_by(NODE, address, [10, 0, 0, 9].into()).map(|service| service.name.to_string())
@@ -147,30 +147,30 @@ fn of_services_with_one_endpoint_that_with_routes_was_asked() {
 #[test]
 fn endpoint_state_outlives_tables() {
     let changes = [service("s1"), slice("s1", &[1, 2]), service("s2"), slice("s2", &[2])];
-    let (first, _) = Table::default().update(HeadId::default(), &changes);
+    let (first, _) = Table::default().update(SnapshotId::default(), &changes);
     let before = states(&first, "s1");
     assert!(Arc::ptr_eq(&before[1], &states(&first, "s2")[0]), "one endpoint of two Services is one endpoint");
 
     // The Service changes, an endpoint comes; and everything moves to another slice at once.
-    let (second, _) = first.update(HeadId::default(), &[service("s1"), slice("s1", &[1, 2, 3])]);
+    let (second, _) = first.update(SnapshotId::default(), &[service("s1"), slice("s1", &[1, 2, 3])]);
     let after = states(&second, "s1");
     assert!(Arc::ptr_eq(&before[0], &after[0]) && Arc::ptr_eq(&before[1], &after[1]));
     let budget = |table: &Table| Arc::clone(&table.service(&service("s1").0, 80).unwrap().retries);
     assert!(Arc::ptr_eq(&budget(&first), &budget(&second)), "a change gives no new retries");
-    let (third, _) = second.update(HeadId::default(), &[slice("s1", &[]), slice("s2", &[1, 2])]);
+    let (third, _) = second.update(SnapshotId::default(), &[slice("s1", &[]), slice("s2", &[1, 2])]);
     let moved = states(&third, "s2");
     assert!(Arc::ptr_eq(&before[0], &moved[0]) && Arc::ptr_eq(&before[1], &moved[1]));
 }
 
 #[test]
 fn the_state_of_a_dropped_endpoint_goes_with_it() {
-    let (first, _) = Table::default().update(HeadId::default(), &[service("s1"), slice("s1", &[1, 2])]);
+    let (first, _) = Table::default().update(SnapshotId::default(), &[service("s1"), slice("s1", &[1, 2])]);
     let weak: Vec<Weak<EndpointState>> = states(&first, "s1").iter().map(Arc::downgrade).collect();
-    let (second, _) = first.update(HeadId::default(), &[slice("s1", &[2])]);
+    let (second, _) = first.update(SnapshotId::default(), &[slice("s1", &[2])]);
     drop(first);
     assert!(weak[0].upgrade().is_none());
     assert!(weak[1].upgrade().is_some());
-    let (third, _) = second.update(HeadId::default(), &[(slice("s1", &[]).0, None)]);
+    let (third, _) = second.update(SnapshotId::default(), &[(slice("s1", &[]).0, None)]);
     drop(second);
     assert!(weak[1].upgrade().is_none());
     assert!(states(&third, "s1").is_empty());
@@ -180,7 +180,7 @@ fn the_state_of_a_dropped_endpoint_goes_with_it() {
 fn many(routes: u32) -> Table {
     let mut changes = vec![gateway([HostPattern::Any]), service("s1"), slice("s1", &[1, 2])];
     changes.extend((0..routes).map(|n| plain_route(n, &format!("/{n}"))));
-    Table::default().update(HeadId::default(), &changes).0
+    Table::default().update(SnapshotId::default(), &changes).0
 }
 
 /// With listeners `l0`, `l1` and so on.
@@ -230,9 +230,9 @@ fn plain_route(n: u32, path: &str) -> Change {
 fn what_a_change_costs_does_not_grow_with_the_table() {
     let costs = [20, 2000].map(|routes| {
         let table = many(routes);
-        let (edited, _) = table.update(HeadId::default(), &[plain_route(7, "/new")]);
-        let (gone, _) = edited.update(HeadId::default(), &[(plain_route(7, "").0, None)]);
-        let (moved, _) = gone.update(HeadId::default(), &[slice("s1", &[1, 2, 3])]);
+        let (edited, _) = table.update(SnapshotId::default(), &[plain_route(7, "/new")]);
+        let (gone, _) = edited.update(SnapshotId::default(), &[(plain_route(7, "").0, None)]);
+        let (moved, _) = gone.update(SnapshotId::default(), &[slice("s1", &[1, 2, 3])]);
         assert!(Arc::ptr_eq(table.listening(), moved.listening()), "no socket and no certificate changed");
         let (after, before) = (states(&moved, "s1"), states(&table, "s1"));
         assert!(before.iter().zip(&after).all(|(before, after)| Arc::ptr_eq(before, after)));
@@ -272,7 +272,7 @@ fn named(slice_name: &str, ports: &[(&str, u16)], targets: &[(&str, u16)], node:
 
 #[test]
 fn endpoint_state_stays_as_long_as_the_address_does() {
-    let first = many(3).update(HeadId::default(), &named("s1", &[("", 80)], &[("", 8080)], NODE)).0;
+    let first = many(3).update(SnapshotId::default(), &named("s1", &[("", 80)], &[("", 8080)], NODE)).0;
     let before = states(&first, "s1");
     before[0].observe(0, 7);
     let kept = |table: &Table| {
@@ -281,29 +281,30 @@ fn endpoint_state_stays_as_long_as_the_address_does() {
         assert!(before.iter().zip(&after).all(|(before, after)| Arc::ptr_eq(before, after)));
     };
     // A route changes, comes, goes.
-    let table =
-        first.update(HeadId::default(), &[plain_route(1, "/x"), plain_route(9, "/y"), (plain_route(2, "").0, None)]).0;
+    let table = first
+        .update(SnapshotId::default(), &[plain_route(1, "/x"), plain_route(9, "/y"), (plain_route(2, "").0, None)])
+        .0;
     kept(&table);
     // The slice gets another name, in one step and in two.
     let mut renamed = named("other", &[("", 80)], &[("", 8080)], NODE);
     renamed.push((slice("s1", &[]).0, None));
-    let table = table.update(HeadId::default(), &renamed).0;
+    let table = table.update(SnapshotId::default(), &renamed).0;
     kept(&table);
-    let table = table.update(HeadId::default(), &named("third", &[("", 80)], &[("", 8080)], NODE)).0;
-    let table = table.update(HeadId::default(), &[(Key::new(Kind::Endpoints, "n1", "other"), None)]).0;
+    let table = table.update(SnapshotId::default(), &named("third", &[("", 80)], &[("", 8080)], NODE)).0;
+    let table = table.update(SnapshotId::default(), &[(Key::new(Kind::Endpoints, "n1", "other"), None)]).0;
     kept(&table);
     // The Service's port gets a name; another port comes before it.
-    let table = table.update(HeadId::default(), &named("third", &[("web", 80)], &[("web", 8080)], NODE)).0;
+    let table = table.update(SnapshotId::default(), &named("third", &[("web", 80)], &[("web", 8080)], NODE)).0;
     kept(&table);
     let ports = [("admin", 81), ("web", 80)];
-    let table = table.update(HeadId::default(), &named("third", &ports, &[("web", 8080), ("admin", 9090)], NODE)).0;
+    let table = table.update(SnapshotId::default(), &named("third", &ports, &[("web", 8080), ("admin", 9090)], NODE)).0;
     kept(&table);
     // The Service goes and comes; its slices stay.
-    let table = table.update(HeadId::default(), &[(Key::new(Kind::Service, "n1", "s1"), None)]).0;
-    let table = table.update(HeadId::default(), &[service("s1"), slice("s1", &[1, 2])]).0;
+    let table = table.update(SnapshotId::default(), &[(Key::new(Kind::Service, "n1", "s1"), None)]).0;
+    let table = table.update(SnapshotId::default(), &[service("s1"), slice("s1", &[1, 2])]).0;
     kept(&table);
     // The Gateway goes.
-    let table = table.update(HeadId::default(), &[(Key::new(Kind::Gateway, "infra", "g1"), None)]).0;
+    let table = table.update(SnapshotId::default(), &[(Key::new(Kind::Gateway, "infra", "g1"), None)]).0;
     kept(&table);
 }
 
@@ -319,9 +320,9 @@ fn each_of_hundreds_of_listeners_has_its_own_routes() {
     };
     let mut changes = vec![gateway((0..200).map(|n| HostPattern::Exact(format!("h{n}.test"))))];
     changes.extend((0..200).map(|n| on_its_own(n, "/old")));
-    let (before, _) = Table::default().update(HeadId::default(), &changes);
+    let (before, _) = Table::default().update(SnapshotId::default(), &changes);
     let edited = [0, 63, 64, 199];
-    let (after, _) = before.update(HeadId::default(), &edited.map(|n| on_its_own(n, "/new")));
+    let (after, _) = before.update(SnapshotId::default(), &edited.map(|n| on_its_own(n, "/new")));
     let serves = |table: &Table, n: u32, path| {
         let (host, method, headers) = (&format!("h{n}.test"), &http::Method::GET, &http::HeaderMap::new());
         let head = RequestHead { host, path, query: None, method, headers, sni: None, verified: None };
@@ -339,12 +340,12 @@ fn hundreds_of_routes_with_one_path_stay_in_order() {
     let scattered = || (0..600).map(|step| 100 + step * 7 % 600);
     let mut table = many(0);
     for n in scattered() {
-        table = table.update(HeadId::default(), &[plain_route(n, "/same")]).0;
+        table = table.update(SnapshotId::default(), &[plain_route(n, "/same")]).0;
     }
     let whole = table.clone();
     let stays = |n: &u32| *n > 400 && n % 2 == 1;
     for n in scattered().filter(|n| !stays(n)) {
-        table = table.update(HeadId::default(), &[(plain_route(n, "").0, None)]).0;
+        table = table.update(SnapshotId::default(), &[(plain_route(n, "").0, None)]).0;
     }
     let served = |table: &Table| -> Vec<u32> {
         let lines = table.lines().into_iter().filter(|line| line.host.to_string() == "all.test");

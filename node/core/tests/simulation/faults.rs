@@ -1,10 +1,10 @@
 //! Fault injection: crashes, pauses, partitions, full disks, a deleted lease, replays, and a member that lies.
 
 use meshgate_core::replica::Serve;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 
 use crate::model::{Content, Disk, Head, NEW_FEATURE, Node, POISON, State, UNKNOWN_FIELD, pair, sign};
-use crate::peer::{Facts, Frame, Peer, Request};
+use crate::peer::{Frame, NodeMetadata, Peer, Request};
 use crate::world::{Event, World};
 
 /// Keys that objects have.
@@ -80,7 +80,7 @@ impl World {
                 self.note(|| format!("peer {node} loses its disk"));
                 let peer = &mut self.peers[node];
                 peer.disk = Disk::default();
-                (peer.fenced, peer.kept) = (0, HeadId::default());
+                (peer.fenced, peer.kept) = (0, SnapshotId::default());
             }
             4..=5 => {
                 self.note(|| format!("peer {node} is stopped for {} ms", long / 1000));
@@ -200,8 +200,8 @@ impl World {
     }
 
     /// A snapshot header that no leader signed.
-    fn forged(&mut self, held: HeadId) -> Head {
-        let id = HeadId { epoch: held.epoch + self.rng.below(3), rev: held.rev + 1 + self.rng.below(1 << 40) };
+    fn forged(&mut self, held: SnapshotId) -> Head {
+        let id = SnapshotId { epoch: held.epoch + self.rng.below(3), rev: held.rev + 1 + self.rng.below(1 << 40) };
         Head { signature: self.rng.next(), ..sign(id, self.desired.apply(&[(7, Some(77))]).roots()) }
     }
 
@@ -228,19 +228,19 @@ impl World {
     }
 
     /// The node metadata that a liar gossips.
-    pub fn lying_facts(&mut self, node: Node) -> Vec<Facts> {
+    pub fn lying_facts(&mut self, node: Node) -> Vec<NodeMetadata> {
         if self.peers[node].silent {
-            let head = HeadId { epoch: u64::MAX, rev: u64::MAX };
-            return vec![Facts { node, life: 1, serial: self.now, head, leads: None }];
+            let head = SnapshotId { epoch: u64::MAX, rev: u64::MAX };
+            return vec![NodeMetadata { node, life: 1, serial: self.now, head, leads: None }];
         }
         let head = match self.rng.below(3) {
-            0 => HeadId { epoch: u64::MAX, rev: u64::MAX },
-            1 => HeadId { epoch: self.epoch, rev: self.rng.below(1 << 20) },
-            _ => HeadId::default(),
+            0 => SnapshotId { epoch: u64::MAX, rev: u64::MAX },
+            1 => SnapshotId { epoch: self.epoch, rev: self.rng.below(1 << 20) },
+            _ => SnapshotId::default(),
         };
         // In some runs it claims to be the leader.
         let leads = (self.seed % 4 == 1).then_some(u64::MAX);
-        vec![Facts { node, life: 1, serial: self.now, head, leads }]
+        vec![NodeMetadata { node, life: 1, serial: self.now, head, leads }]
     }
 
     pub fn liar_ticks(&mut self, node: Node) {
@@ -257,7 +257,7 @@ impl World {
         let to = self.somebody();
         if asks < 4 && to != node && self.rng.chance(100) {
             let id = self.open(node, to);
-            self.send_up(id, Request::Hello { held: HeadId::default(), full: true });
+            self.send_up(id, Request::Hello { held: SnapshotId::default(), full: true });
         }
     }
 
@@ -265,7 +265,7 @@ impl World {
     pub fn lie(&mut self, id: u64, request: &Request) {
         let held = match request {
             Request::Hello { held, .. } => *held,
-            Request::Resend => HeadId::default(),
+            Request::Resend => SnapshotId::default(),
             Request::Ack(_) => return,
             Request::Closed => return self.close_server(id, false),
         };
@@ -280,7 +280,7 @@ impl World {
             (4, Some((head, _))) => Frame::Start { head },
             (5, _) => Frame::Start { head: self.forged(held) },
             (6, Some((head, _))) => {
-                Frame::Delta { head, base: HeadId { rev: held.rev + 1, ..held }, changes: Vec::new() }
+                Frame::Delta { head, base: SnapshotId { rev: held.rev + 1, ..held }, changes: Vec::new() }
             }
             (_, Some((head, state))) => Frame::End { head, state },
         };

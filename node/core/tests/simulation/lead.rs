@@ -1,7 +1,7 @@
 //! Simulates leader election and the leader's work.
 
-use meshgate_core::replica::{Attempt, first_rev, next_epoch};
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::replica::{LeaseAction, first_rev, next_epoch};
+use meshgate_core::snapshot::SnapshotId;
 
 use crate::model::{Node, sign};
 use crate::peer::{Commit, Session};
@@ -57,15 +57,15 @@ impl World {
             return;
         }
         match election.decide(clock, lease, stored.max(seen)) {
-            Attempt::Leave => {}
-            Attempt::Renew(record) => {
+            LeaseAction::Leave => {}
+            LeaseAction::Renew(record) => {
                 election.written(clock, record.clone());
                 let term = election.term(clock);
                 self.lease = Some(record);
                 let overtaken = term.is_some_and(|epoch| epoch < stored);
                 self.check(!overtaken, || format!("peer {node} renews the term {term:?}, {stored} has begun"));
             }
-            Attempt::Take(record) => {
+            LeaseAction::Take(record) => {
                 let epoch = next_epoch(stored, seen, announced);
                 election.written(clock, record.clone());
                 // The epoch could not be stored.
@@ -117,7 +117,7 @@ impl World {
         if changes.is_empty() && !session.first {
             return;
         }
-        let id = HeadId { epoch, rev: session.next_rev };
+        let id = SnapshotId { epoch, rev: session.next_rev };
         let state = published.apply(&changes);
         session.first = false;
         session.next_rev += 1;

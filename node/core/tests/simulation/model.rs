@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meshgate_core::replica::{Pair, Roots, Suspects};
-use meshgate_core::snapshot::{Digest, HeadId, Key, Kind};
+use meshgate_core::replica::{ResourceFingerprint, Roots, Suspects};
+use meshgate_core::snapshot::{Digest, Key, Kind, SnapshotId};
 
 /// A peer, by number.
 pub type Node = usize;
@@ -97,24 +97,24 @@ impl State {
 }
 
 /// A resource's identity for quarantine.
-pub fn pair(key: u16, value: u64) -> Pair {
+pub fn pair(key: u16, value: u64) -> ResourceFingerprint {
     (Key::new(Kind::Service, "sim", &key.to_string()), digest(value))
 }
 
 /// A signed snapshot header. Only [`sign`] can produce `signature`, and only leaders call it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    pub id: HeadId,
+    pub id: SnapshotId,
     pub roots: Roots,
     pub signature: u64,
 }
 
-fn words(id: HeadId, roots: Roots) -> [u64; 4] {
+fn words(id: SnapshotId, roots: Roots) -> [u64; 4] {
     let word = |digest: Digest| u64::from_be_bytes(digest.0[..8].try_into().unwrap());
     [id.epoch, id.rev, word(roots.0), word(roots.1)]
 }
 
-pub fn sign(id: HeadId, roots: Roots) -> Head {
+pub fn sign(id: SnapshotId, roots: Roots) -> Head {
     Head { id, roots, signature: fold(0x5ec2e7, &words(id, roots)) }
 }
 
@@ -125,7 +125,7 @@ pub fn verify(head: &Head) -> bool {
 /// The payload that accompanies a snapshot header.
 #[derive(Clone, Debug)]
 pub enum Content {
-    Delta { base: HeadId, changes: Vec<Change> },
+    Delta { base: SnapshotId, changes: Vec<Change> },
     Full(State),
 }
 
@@ -138,7 +138,7 @@ pub struct Disk {
     /// The crash marker.
     pub marker: Option<Suspects>,
     pub suspects: Suspects,
-    pub quarantine: BTreeSet<Pair>,
+    pub quarantine: BTreeSet<ResourceFingerprint>,
     /// Full: nothing can be written.
     pub full: bool,
 }

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use meshgate_core::replica::{
-    Death, Election, Event as Done, Follow, Next, Offered, Outcome, Pair, Replica, Serving, Suspects, Turns,
+    CrashOutcome, Election, Follow, Offered, Outcome, Replica, ReplicaAction, ReplicaEvent as Done,
+    ResourceFingerprint, Serving, SnapshotSlots, Suspects,
 };
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 
 use crate::model::{Change, Content, Disk, Head, Node, POISON, State, decode, pair, verify};
 use crate::world::{Event, World};
@@ -23,24 +24,24 @@ const COMMITS: usize = 16;
 #[derive(Clone, Debug)]
 pub struct Commit {
     pub head: Head,
-    pub base: HeadId,
+    pub base: SnapshotId,
     pub changes: Vec<Change>,
 }
 
 /// The node metadata that a process gossips.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts {
+pub struct NodeMetadata {
     pub node: Node,
     pub life: u64,
     pub serial: u64,
-    pub head: HeadId,
+    pub head: SnapshotId,
     pub leads: Option<u64>,
 }
 
 /// From server to follower.
 #[derive(Clone, Debug)]
 pub enum Frame {
-    Delta { head: Head, base: HeadId, changes: Vec<Change> },
+    Delta { head: Head, base: SnapshotId, changes: Vec<Change> },
     Start { head: Head },
     Chunk,
     End { head: Head, state: State },
@@ -51,9 +52,9 @@ pub enum Frame {
 /// From follower to server.
 #[derive(Clone, Debug)]
 pub enum Request {
-    Hello { held: HeadId, full: bool },
+    Hello { held: SnapshotId, full: bool },
     Resend,
-    Ack(HeadId),
+    Ack(SnapshotId),
     Closed,
 }
 
@@ -75,7 +76,7 @@ pub struct Stream {
     pub transfer: Option<(Head, VecDeque<Frame>, u64)>,
     pub announced_at: u64,
     pub taken_at: u64,
-    pub acked: HeadId,
+    pub acked: SnapshotId,
 }
 
 /// An offer that the replica is processing.
@@ -86,7 +87,7 @@ pub struct Work {
     pub stream: Option<u64>,
     pub next: State,
     pub changes: Vec<Change>,
-    pub base: HeadId,
+    pub base: SnapshotId,
     pub marked: bool,
 }
 
@@ -95,10 +96,10 @@ pub struct Work {
 pub struct Session {
     pub epoch: u64,
     pub begun: u64,
-    pub published: Option<(HeadId, State)>,
+    pub published: Option<(SnapshotId, State)>,
     pub next_rev: u64,
     pub first: bool,
-    pub progress: (HeadId, u64),
+    pub progress: (SnapshotId, u64),
 }
 
 /// In-memory state, lost with the process.
@@ -109,7 +110,7 @@ pub struct Process {
     /// The routing table.
     pub table: BTreeMap<u16, u64>,
     pub held: BTreeSet<u16>,
-    pub quarantine: BTreeSet<Pair>,
+    pub quarantine: BTreeSet<ResourceFingerprint>,
     pub suspects: Suspects,
     pub log: VecDeque<Commit>,
     pub offers: VecDeque<(Head, Content, Option<u64>)>,
@@ -117,8 +118,8 @@ pub struct Process {
     pub follow: Follow<Node>,
     pub following: Option<u64>,
     pub heard_at: u64,
-    pub turns: Turns<u64>,
-    pub view: BTreeMap<Node, (Facts, u64)>,
+    pub turns: SnapshotSlots<u64>,
+    pub view: BTreeMap<Node, (NodeMetadata, u64)>,
     pub serial: u64,
     pub gossip_at: u64,
     pub sync_at: u64,
@@ -154,7 +155,7 @@ pub struct Peer {
     /// The highest epoch that was on its disk.
     pub fenced: u64,
     /// The newest snapshot that it applied and persisted while its disk worked.
-    pub kept: HeadId,
+    pub kept: SnapshotId,
     /// Crashes during an apply.
     pub applying_deaths: u64,
 }
@@ -175,13 +176,13 @@ impl Peer {
             lease_cut: false,
             sending: 0,
             fenced: 0,
-            kept: HeadId::default(),
+            kept: SnapshotId::default(),
             applying_deaths: 0,
         }
     }
 
-    pub fn held(&self) -> HeadId {
-        self.process.as_ref().map_or_else(HeadId::default, |process| process.owner.held().id)
+    pub fn held(&self) -> SnapshotId {
+        self.process.as_ref().map_or_else(SnapshotId::default, |process| process.owner.held().id)
     }
 }
 
@@ -206,8 +207,8 @@ impl World {
         let mut framed = false;
         if let Some(marker) = peer.disk.marker.take() {
             match marker.died(&peer.disk.suspects) {
-                Death::Suspect(one) => peer.disk.suspects = one,
-                Death::Quarantine(pairs) => {
+                CrashOutcome::Suspect(one) => peer.disk.suspects = one,
+                CrashOutcome::Quarantine(pairs) => {
                     peer.disk.quarantine.extend(pairs);
                     peer.disk.suspects = Suspects::default();
                     framed = peer.applying_deaths < 2;
@@ -242,7 +243,7 @@ impl World {
             follow: Follow::default(),
             following: None,
             heard_at: 0,
-            turns: Turns::default(),
+            turns: SnapshotSlots::default(),
             view: BTreeMap::new(),
             serial: 0,
             gossip_at: now,
@@ -279,7 +280,7 @@ impl World {
             peer.disk.appended.truncate(keep);
             peer.disk.sync();
             // Whatever was not synced may be back to what it was.
-            peer.kept = peer.disk.newest().map_or_else(HeadId::default, |(head, _)| head.id);
+            peer.kept = peer.disk.newest().map_or_else(SnapshotId::default, |(head, _)| head.id);
             peer.disk.marker = None;
         }
         drop(process);
@@ -335,15 +336,15 @@ impl World {
             let next = process.owner.next(done);
             let Some(work) = &mut process.work else { return };
             done = match next {
-                Next::Verify => Done::Verified(verify(&work.head)),
-                Next::Resolve => {
+                ReplicaAction::Verify => Done::Verified(verify(&work.head)),
+                ReplicaAction::Resolve => {
                     (work.next, work.changes) = match &work.content {
                         Content::Delta { changes, .. } => (process.state.apply(changes), changes.clone()),
                         Content::Full(next) => (next.clone(), process.state.diff(next)),
                     };
                     Done::Resolved { roots: work.next.roots(), fits: true }
                 }
-                Next::Fence(epoch) => {
+                ReplicaAction::Fence(epoch) => {
                     process.fence_wanted = process.fence_wanted.max(epoch);
                     let full = self.peers[node].disk.full;
                     let latency = self.rng.between(1, 20) * if full { 100_000 } else { 1000 };
@@ -356,7 +357,7 @@ impl World {
                     }
                     return self.at(latency, Event::Step { node, life, done: Done::Fenced });
                 }
-                Next::Mark => {
+                ReplicaAction::Mark => {
                     let pairs = work.changes.iter().filter_map(|(key, value)| Some(pair(*key, (*value)?))).collect();
                     let marker = process.suspects.mark(pairs);
                     work.marked = true;
@@ -365,15 +366,15 @@ impl World {
                     }
                     Done::Marked
                 }
-                Next::Apply => {
+                ReplicaAction::Apply => {
                     let latency = self.rng.below(5000);
                     return self.at(latency, Event::Step { node, life, done: Done::Applied(true) });
                 }
-                Next::Keep => {
+                ReplicaAction::Keep => {
                     let latency = self.rng.below(1000);
                     return self.at(latency, Event::Step { node, life, done: Done::Kept });
                 }
-                Next::Done(outcome) => return self.finished(node, outcome),
+                ReplicaAction::Done(outcome) => return self.finished(node, outcome),
             };
         }
     }

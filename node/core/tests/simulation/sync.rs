@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 
-use meshgate_core::replica::{After, End, Outcome, Refusal, SILENCE, Serve, Serving, Sources, Stay, Turn};
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::replica::{
+    OfferRejection, Outcome, SILENCE_TIMEOUT, Serve, Serving, SlotDecision, SourceDecision, Sources, SyncEnd, SyncStep,
+};
+use meshgate_core::snapshot::SnapshotId;
 
 use crate::model::{Content, Head, Node, verify};
-use crate::peer::{Facts, Frame, Request, Stream};
+use crate::peer::{Frame, NodeMetadata, Request, Stream};
 use crate::world::World;
 
 /// A member that is silent for this long is considered dead.
@@ -20,7 +22,7 @@ const LONGEST: u64 = 10_000_000;
 
 impl World {
     /// The self-declared leader and all live members, according to gossip at `node`.
-    fn seen(&self, node: Node) -> (Option<Node>, Vec<(Node, HeadId)>) {
+    fn seen(&self, node: Node) -> (Option<Node>, Vec<(Node, SnapshotId)>) {
         let Some(process) = &self.peers[node].process else { return (None, Vec::new()) };
         let alive = || {
             let young = process.view.values().filter(|(_, heard)| self.now - heard < DEAD_AFTER);
@@ -32,7 +34,7 @@ impl World {
     }
 
     /// The newest snapshot that any member announces.
-    pub fn newest(&self, node: Node) -> HeadId {
+    pub fn newest(&self, node: Node) -> SnapshotId {
         self.seen(node).1.into_iter().map(|(_, head)| head).max().unwrap_or_default().max(self.peers[node].held())
     }
 
@@ -46,12 +48,12 @@ impl World {
             Sources { leader: leader.as_ref(), peers: peers.iter().map(|(node, head)| (node, *head)).collect() };
         let held = process.owner.held();
         if let Some(id) = process.following {
-            let silent = now.saturating_sub(process.heard_at) > u64::try_from(SILENCE.as_micros()).unwrap();
+            let silent = now.saturating_sub(process.heard_at) > u64::try_from(SILENCE_TIMEOUT.as_micros()).unwrap();
             let stay = process.follow.reconsider(&held, &sources, clock, entropy);
             match (silent, stay) {
-                (true, _) => self.leave(node, id, End::Broken, jitter),
-                (false, Stay::Leave(end)) => self.leave(node, id, end, jitter),
-                (false, Stay::Until(_)) => return,
+                (true, _) => self.leave(node, id, SyncEnd::Broken, jitter),
+                (false, SourceDecision::Leave(end)) => self.leave(node, id, end, jitter),
+                (false, SourceDecision::Until(_)) => return,
             }
         }
         let Some(process) = self.process(node) else { return };
@@ -84,13 +86,13 @@ impl World {
             transfer: None,
             announced_at: self.now,
             taken_at: self.now,
-            acked: HeadId::default(),
+            acked: SnapshotId::default(),
         };
         self.streams.insert(id, stream);
         id
     }
 
-    fn leave(&mut self, node: Node, id: u64, end: End, jitter: u64) {
+    fn leave(&mut self, node: Node, id: u64, end: SyncEnd, jitter: u64) {
         self.note(|| format!("peer {node} leaves stream {id}: {end:?}"));
         let clock = self.clock(node);
         if let Some(process) = self.process(node) {
@@ -175,9 +177,9 @@ impl World {
             let held = process.owner.held().id;
             match frame {
                 Frame::Announce => {}
-                Frame::Closed => self.leave(node, id, End::Broken, jitter),
+                Frame::Closed => self.leave(node, id, SyncEnd::Broken, jitter),
                 Frame::Start { head } if verify(&head) => process.follow.transfer(head.id > held, clock + longest),
-                Frame::Start { .. } => self.leave(node, id, End::False { ask_full: false }, jitter),
+                Frame::Start { .. } => self.leave(node, id, SyncEnd::False { ask_full: false }, jitter),
                 Frame::Chunk => process.follow.part(clock),
                 Frame::Delta { head, base, changes } => {
                     self.offer(node, id, head, Content::Delta { base, changes });
@@ -199,7 +201,7 @@ impl World {
         let (clock, jitter, now) = (self.clock(node), self.rng.next(), self.now);
         let source = self.streams.get(&id).map(|stream| stream.server);
         if let (Outcome::Refused(refusal), Some(source)) = (outcome, source) {
-            let innocent = matches!(refusal, Refusal::Stale(_) | Refusal::Fenced(_));
+            let innocent = matches!(refusal, OfferRejection::Stale(_) | OfferRejection::Fenced(_));
             self.check(innocent || self.peers[source].liar, || {
                 format!("peer {node} takes {source} for a liar, which it is not: {refusal}")
             });
@@ -209,9 +211,9 @@ impl World {
         process.heard_at = now;
         let held = process.owner.held().id;
         match process.follow.judged(&outcome, clock) {
-            After::Go => self.send_up(id, Request::Ack(held)),
-            After::AskFull => self.send_up(id, Request::Resend),
-            After::Leave(end) => self.leave(node, id, end, jitter),
+            SyncStep::Go => self.send_up(id, Request::Ack(held)),
+            SyncStep::AskFull => self.send_up(id, Request::Resend),
+            SyncStep::Leave(end) => self.leave(node, id, end, jitter),
         }
         self.read_inbox(node, id);
     }
@@ -249,7 +251,8 @@ impl World {
             Request::Ack(head) => {
                 stream.acked = head;
                 let (held, follower) = (self.peers[server].held(), stream.follower);
-                let told = self.peers[follower].liar || self.signed.contains_key(&head) || head == HeadId::default();
+                let told =
+                    self.peers[follower].liar || self.signed.contains_key(&head) || head == SnapshotId::default();
                 self.check(told, || format!("peer {server} (at {held}) is acknowledged {head}, which never was"));
             }
             Request::Closed => return self.close_server(id, false),
@@ -297,7 +300,7 @@ impl World {
     }
 
     /// One delta from `held` to now, if the log goes back so far.
-    fn delta(&self, server: Node, held: HeadId) -> Option<Frame> {
+    fn delta(&self, server: Node, held: SnapshotId) -> Option<Frame> {
         let log = &self.peers[server].process.as_ref()?.log;
         let start = log.iter().rposition(|commit| commit.base == held)?;
         let changes = log.iter().skip(start).flat_map(|commit| commit.changes.iter().copied()).collect();
@@ -314,9 +317,9 @@ impl World {
         let Some(process) = self.process(server) else { return };
         let Some(head) = process.head else { return };
         match process.turns.ask(id) {
-            Turn::Wait => return self.announce(id),
-            Turn::Elsewhere => return self.close_server(id, true),
-            Turn::Now => {}
+            SlotDecision::Wait => return self.announce(id),
+            SlotDecision::Elsewhere => return self.close_server(id, true),
+            SlotDecision::Now => {}
         }
         let mut parts: VecDeque<Frame> = (0..3).map(|_| Frame::Chunk).collect();
         parts.push_back(Frame::End { head, state: process.state.clone() });
@@ -370,11 +373,11 @@ impl World {
     }
 
     /// This node's metadata, and the freshest known of the others.
-    fn facts(&mut self, node: Node) -> Vec<Facts> {
+    fn facts(&mut self, node: Node) -> Vec<NodeMetadata> {
         let (life, clock) = (self.peers[node].life, self.clock(node));
         let Some(process) = self.process(node) else { return Vec::new() };
         process.serial += 1;
-        let own = Facts {
+        let own = NodeMetadata {
             node,
             life,
             serial: process.serial,
@@ -384,7 +387,8 @@ impl World {
         let now = self.now;
         let Some(process) = self.process(node) else { return Vec::new() };
         process.view.insert(node, (own, now));
-        let mut known: Vec<(u64, Facts)> = process.view.values().map(|(facts, heard)| (*heard, *facts)).collect();
+        let mut known: Vec<(u64, NodeMetadata)> =
+            process.view.values().map(|(facts, heard)| (*heard, *facts)).collect();
         known.retain(|(heard, facts)| facts.node != node && now - heard < DEAD_AFTER);
         known.sort_by_key(|(heard, _)| std::cmp::Reverse(*heard));
         std::iter::once(own).chain(known.into_iter().take(16).map(|(_, facts)| facts)).collect()
@@ -401,7 +405,7 @@ impl World {
         }
     }
 
-    pub fn hear(&mut self, to: Node, facts: &[Facts]) {
+    pub fn hear(&mut self, to: Node, facts: &[NodeMetadata]) {
         let now = self.now;
         let Some(process) = self.process(to) else { return };
         for facts in facts.iter().filter(|facts| facts.node != to) {

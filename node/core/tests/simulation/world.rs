@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use meshgate_core::replica::{MAX_SNAPSHOTS, Record, Roots};
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::replica::{LeaseRecord, MAX_SNAPSHOTS, Roots};
+use meshgate_core::snapshot::SnapshotId;
 
 use crate::model::{Head, Node, Rng, State};
-use crate::peer::{Commit, Facts, Frame, Peer, Request, Stream};
+use crate::peer::{Commit, Frame, NodeMetadata, Peer, Request, Stream};
 
 /// Events that are shown when an invariant breaks.
 const TRACE: usize = 80;
@@ -21,7 +21,7 @@ pub enum Event {
     },
     Gossip {
         to: Node,
-        facts: Vec<Facts>,
+        facts: Vec<NodeMetadata>,
     },
     /// The next frame from the server to the follower is there; or a request the other way.
     Down(u64),
@@ -30,7 +30,7 @@ pub enum Event {
     Step {
         node: Node,
         life: u64,
-        done: meshgate_core::replica::Event,
+        done: meshgate_core::replica::ReplicaEvent,
     },
     Commit {
         node: Node,
@@ -69,14 +69,14 @@ pub struct World {
     pub next_stream: u64,
     /// One-way cuts: from, to.
     pub cuts: BTreeSet<(Node, Node)>,
-    pub lease: Option<Record>,
+    pub lease: Option<LeaseRecord>,
     pub epoch: u64,
     /// The highest epoch that ever began.
     pub opened: u64,
     /// The stored epoch may be lost; then no disk is.
     pub forgets_epoch: bool,
     pub desired: State,
-    pub signed: HashMap<HeadId, (Roots, State)>,
+    pub signed: HashMap<SnapshotId, (Roots, State)>,
     pub history: Vec<(Head, State)>,
     pub rates: Rates,
     pub healed: bool,
@@ -271,7 +271,7 @@ impl World {
     }
 
     /// Sends what a peer knows of itself and others to somebody. May be lost, doubled, overtaken.
-    pub fn gossip_to(&mut self, from: Node, to: Node, facts: &[Facts]) {
+    pub fn gossip_to(&mut self, from: Node, to: Node, facts: &[NodeMetadata]) {
         let copies = if self.rng.chance(self.rates.duplicate) { 2 } else { 1 };
         for _ in 0..copies {
             if !self.cuts.contains(&(from, to)) && !self.rng.chance(self.rates.loss) {

@@ -11,10 +11,10 @@ use super::nft::NOT_PERMITTED;
 const LO: u32 = 1;
 
 /// `RTM_NEWADDR` with `NLM_F_REQUEST`, `NLM_F_ACK`, `NLM_F_CREATE` and `NLM_F_REPLACE`.
-const PUT: (u16, u16) = (20, 0x505);
+const NEW_ADDRESS: (u16, u16) = (20, 0x505);
 
 /// `RTM_DELADDR` with `NLM_F_REQUEST` and `NLM_F_ACK`.
-const TAKE: (u16, u16) = (21, 0x005);
+const DELETE_ADDRESS: (u16, u16) = (21, 0x005);
 
 /// `RT_SCOPE_HOST`: the node never uses the address as the source of traffic to other hosts.
 const HOST: u8 = 254;
@@ -23,8 +23,8 @@ const HOST: u8 = 254;
 ///
 /// # Errors
 /// The process lacks `NET_ADMIN`, or the kernel returned another error.
-pub fn put(address: IpAddr) -> Result<(), String> {
-    ask(PUT, address).map_err(|error| match error.kind() {
+pub fn add_to_loopback(address: IpAddr) -> Result<(), String> {
+    request(NEW_ADDRESS, address).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => NOT_PERMITTED.to_owned(),
         _ => format!("cannot add {address} to lo: {error}"),
     })
@@ -34,12 +34,12 @@ pub fn put(address: IpAddr) -> Result<(), String> {
 ///
 /// # Errors
 /// The kernel returned an error, for example because the address is not there.
-pub fn take(address: IpAddr) -> io::Result<()> {
-    ask(TAKE, address)
+pub fn remove_from_loopback(address: IpAddr) -> io::Result<()> {
+    request(DELETE_ADDRESS, address)
 }
 
 /// Sends a request and reads the kernel's acknowledgement, which is ready as soon as the send returns.
-fn ask(what: (u16, u16), address: IpAddr) -> io::Result<()> {
+fn request(what: (u16, u16), address: IpAddr) -> io::Result<()> {
     // Without a protocol it is NETLINK_ROUTE.
     let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     send(&socket, &message(what, address), SendFlags::empty())?;

@@ -18,24 +18,24 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use meshgate_config;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::{Captured, Table};
 use meshgate_runtime::drain::{Drain, Phase};
-use meshgate_runtime::watchdog::Vitals;
+use meshgate_runtime::watchdog::LivenessCheck;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::DropGuard;
 use tracing::{info, warn};
 
-pub use report::{Report, Reported};
+pub use report::{CaptureStatus, CaptureStatusHandle};
 use rules::Rules;
 
 /// Interval between renewals of the rules: a quarter of the time after which they expire.
-const BEAT: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Delay before a failed update is retried.
-const REST: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
@@ -46,22 +46,22 @@ pub struct Capture {
     /// The addresses that the installed rules capture. `None` if unknown, or if this process did not install them.
     applied: Option<Captured>,
     /// Whether all edge threads have run since the last check.
-    serves: bool,
+    edge_alive: bool,
     /// After a failure, the earliest time for the next attempt.
-    rests_until: Option<Instant>,
-    report: Reported,
+    retry_at: Option<Instant>,
+    report: CaptureStatusHandle,
 }
 
 /// The inputs of [`Capture::run`].
-pub struct Follows {
+pub struct CaptureDeps {
     /// Signals that the table was replaced.
-    pub changed: watch::Receiver<HeadId>,
+    pub changed: watch::Receiver<SnapshotId>,
     /// The current table.
     pub table: Arc<ArcSwap<Table>>,
     /// Number of connections captured so far.
     pub came: Arc<AtomicU64>,
     /// Liveness of the edge's threads.
-    pub serving: Vitals,
+    pub serving: LivenessCheck,
     /// The shutdown phase.
     pub drain: Drain,
 }
@@ -83,26 +83,26 @@ impl Capture {
                 }
             }
         }
-        let report = Reported::default();
+        let report = CaptureStatusHandle::default();
         if let Some(problem) = problem.filter(|_| entrances.is_empty()) {
-            report.tell(Err(problem));
+            report.publish(Err(problem));
         }
         let rules = Rules { entrances, host_network: config.host_network, fail_closed: config.fail_closed };
-        (Capture { rules, applied: None, serves: false, rests_until: None, report }, listeners)
+        (Capture { rules, applied: None, edge_alive: false, retry_at: None, report }, listeners)
     }
 
     /// Returns a handle to the capture status.
-    pub fn report(&self) -> Reported {
+    pub fn report(&self) -> CaptureStatusHandle {
         self.report.clone()
     }
 
     /// Maintains the rules until the drain, then removes them. `released` is dropped once no more connections are
     /// redirected here.
-    pub async fn run(mut self, mut follows: Follows, released: DropGuard) {
+    pub async fn run(mut self, mut follows: CaptureDeps, released: DropGuard) {
         if self.rules.entrances.is_empty() {
             return;
         }
-        let mut beat = interval(BEAT);
+        let mut beat = interval(HEARTBEAT_INTERVAL);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let due = tokio::select! {
@@ -111,20 +111,20 @@ impl Capture {
                 Ok(()) = follows.changed.changed() => false,
             };
             if due {
-                self.serves = follows.serving.ran();
+                self.edge_alive = follows.serving.ran();
             }
             let table = follows.table.load_full();
             let wanted = table.captured();
             // No snapshot has arrived while the table is empty. Rules left by a fail-closed peer stay until one does.
-            let known = table.head() != HeadId::default();
-            if known && self.rests_until.is_none_or(|until| until <= Instant::now()) {
-                let done = self.follow(wanted, due).await;
-                self.rests_until = done.is_err().then(|| Instant::now() + REST);
+            let known = table.head() != SnapshotId::default();
+            if known && self.retry_at.is_none_or(|until| until <= Instant::now()) {
+                let done = self.apply(wanted, due).await;
+                self.retry_at = done.is_err().then(|| Instant::now() + RETRY_DELAY);
                 let bypassed = || match follows.came.load(Ordering::Relaxed) {
-                    0 if !wanted.is_empty() => bypass::found(),
+                    0 if !wanted.is_empty() => bypass::detect(),
                     _ => None,
                 };
-                self.report.tell(done.and_then(|()| bypassed().map_or(Ok(wanted.len()), Err)));
+                self.report.publish(done.and_then(|()| bypassed().map_or(Ok(wanted.len()), Err)));
             }
         }
         self.release().await;
@@ -132,12 +132,12 @@ impl Capture {
         follows.drain.reached(Phase::Cut).await;
         for entrance in &self.rules.entrances {
             // An error means that the address is already gone.
-            let _ = address::take(entrance.ip());
+            let _ = address::remove_from_loopback(entrance.ip());
         }
     }
 
     /// Updates the rules to capture `wanted`, and renews them if `due`.
-    async fn follow(&mut self, wanted: &Captured, due: bool) -> Result<(), String> {
+    async fn apply(&mut self, wanted: &Captured, due: bool) -> Result<(), String> {
         let same = self.applied.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, wanted));
         if wanted.is_empty() {
             if !same {
@@ -146,19 +146,19 @@ impl Capture {
             }
             return Ok(());
         }
-        if !self.serves || same && !due {
+        if !self.edge_alive || same && !due {
             return Ok(());
         }
         // Add the address every time: if it has been removed, redirected connections go nowhere.
         for entrance in self.rules.entrances.iter().filter(|to| wanted.iter().any(|of| of.is_ipv4() == to.is_ipv4())) {
-            address::put(entrance.ip())?;
+            address::add_to_loopback(entrance.ip())?;
         }
         // A renewal fails if our nftables table was deleted. Firewalls often run `nft flush ruleset` on restart.
-        if same && nft::run(&self.rules.beat()).await.is_ok() {
+        if same && nft::run(&self.rules.heartbeat()).await.is_ok() {
             return Ok(());
         }
         self.applied = None;
-        nft::run(&self.rules.whole(wanted)).await?;
+        nft::run(&self.rules.replace_table(wanted)).await?;
         self.applied = Some(Arc::clone(wanted));
         info!(services = wanted.len(), "capturing connections to Services that have routes");
         Ok(())

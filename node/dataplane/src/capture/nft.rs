@@ -8,7 +8,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 /// Timeout for one run. `nft` first lists all tables, and waits for other processes that are changing them.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs one transaction.
 ///
@@ -25,13 +25,13 @@ pub async fn run(text: &str) -> Result<(), String> {
         }
         child.wait_with_output().await
     };
-    let output = match tokio::time::timeout(PATIENCE, done).await {
+    let output = match tokio::time::timeout(TIMEOUT, done).await {
         Ok(Ok(output)) => output,
         Ok(Err(error)) if error.kind() == ErrorKind::NotFound => {
             return Err("the program `nft` is missing (package nftables)".to_owned());
         }
         Ok(Err(error)) => return Err(format!("cannot run `nft`: {error}")),
-        Err(_) => return Err(format!("`nft` timed out after {} s", PATIENCE.as_secs())),
+        Err(_) => return Err(format!("`nft` timed out after {} s", TIMEOUT.as_secs())),
     };
     if output.status.success() {
         return Ok(());

@@ -9,29 +9,29 @@ use tracing::{info, warn};
 
 /// The capture status at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct CaptureStatus {
     /// Number of captured Service address and port pairs.
     pub services: usize,
     /// The reason why nothing is captured, if capture is failing.
     pub problem: Option<String>,
 }
 
-/// A shared handle to the current [`Report`].
+/// A shared handle to the current [`CaptureStatus`].
 #[derive(Clone, Debug, Default)]
-pub struct Reported {
-    now: Arc<watch::Sender<Report>>,
+pub struct CaptureStatusHandle {
+    now: Arc<watch::Sender<CaptureStatus>>,
     services: Gauge,
     broken: Gauge,
 }
 
-impl Reported {
+impl CaptureStatusHandle {
     /// Returns the current status.
-    pub fn now(&self) -> Report {
+    pub fn now(&self) -> CaptureStatus {
         self.now.borrow().clone()
     }
 
     /// Subscribes to status changes.
-    pub fn follow(&self) -> watch::Receiver<Report> {
+    pub fn follow(&self) -> watch::Receiver<CaptureStatus> {
         self.now.subscribe()
     }
 
@@ -44,7 +44,7 @@ impl Reported {
     }
 
     /// Publishes the number of captured ports, or a failure. A repeated failure is logged only once.
-    pub(super) fn tell(&self, done: Result<usize, String>) {
+    pub(super) fn publish(&self, done: Result<usize, String>) {
         let (services, problem) = match done {
             Ok(services) => (services, None),
             Err(problem) => (0, Some(problem)),
@@ -58,7 +58,7 @@ impl Reported {
             (Some(_), None) => info!("capture has recovered"),
             _ => {}
         }
-        let report = Report { services, problem };
+        let report = CaptureStatus { services, problem };
         self.now.send_if_modified(|now| {
             let news = *now != report;
             *now = report;

@@ -15,7 +15,7 @@ const TABLE: &str = "inet meshgate";
 const PRIORITY: i32 = -150;
 
 /// Lifetime of the rules without a heartbeat, in seconds.
-const HOLDS: u32 = 2;
+const LIFETIME_SECS: u32 = 2;
 
 /// The settings that the rules are rendered from.
 #[derive(Clone, Debug)]
@@ -47,7 +47,7 @@ fn family(address: IpAddr) -> &'static Family {
 
 impl Rules {
     /// Renders a transaction that replaces the whole table and sends a heartbeat.
-    pub fn whole(&self, services: &[SocketAddr]) -> String {
+    pub fn replace_table(&self, services: &[SocketAddr]) -> String {
         let mut text = format!("{}table {TABLE} {{\n", remove());
         for entrance in &self.entrances {
             let Family { set, kind, .. } = family(entrance.ip());
@@ -63,14 +63,14 @@ impl Rules {
         let hooks = if self.host_network { &["prerouting", "output"][..] } else { &["prerouting"] };
         for hook in hooks {
             let _ = writeln!(text, "chain {hook} {{ type nat hook {hook} priority {PRIORITY};");
-            self.entrances.iter().for_each(|entrance| self.lead(*entrance, &mut text));
+            self.entrances.iter().for_each(|entrance| self.write_redirect(*entrance, &mut text));
             text.push_str("}\n");
         }
         text.push_str("}\n");
-        text + &self.beat()
+        text + &self.heartbeat()
     }
 
-    fn lead(&self, entrance: SocketAddr, text: &mut String) {
+    fn write_redirect(&self, entrance: SocketAddr, text: &mut String) {
         let Family { header, set, .. } = family(entrance.ip());
         let captured = format!("{header} daddr . tcp dport @{set}");
         let _ = writeln!(text, "meta nfproto @alive {captured} dnat {header} to {entrance}");
@@ -80,9 +80,10 @@ impl Rules {
         }
     }
 
-    /// Renders a heartbeat, which keeps the rules active for another [`HOLDS`] seconds.
-    pub fn beat(&self) -> String {
-        let alive = self.entrances.iter().map(|entrance| format!("{} timeout {HOLDS}s", family(entrance.ip()).name));
+    /// Renders a heartbeat, which keeps the rules active for another [`LIFETIME_SECS`] seconds.
+    pub fn heartbeat(&self) -> String {
+        let alive =
+            self.entrances.iter().map(|entrance| format!("{} timeout {LIFETIME_SECS}s", family(entrance.ip()).name));
         let alive = alive.collect::<Vec<_>>().join(", ");
         format!("{}add element {TABLE} alive {{ {alive} }}\n", Rules::stop())
     }
@@ -107,7 +108,7 @@ mod tests {
         let entrances = vec!["169.254.77.1:15001".parse().unwrap(), "[fd00::1]:15001".parse().unwrap()];
         let mut rules = Rules { entrances, host_network: false, fail_closed: false };
         let services = ["10.96.0.10:80".parse().unwrap(), "10.96.0.10:81".parse().unwrap()];
-        let text = rules.whole(&services);
+        let text = rules.replace_table(&services);
         assert_eq!(
             text,
             "add table inet meshgate\n\
@@ -125,7 +126,7 @@ mod tests {
              add element inet meshgate alive { ipv4 timeout 2s, ipv6 timeout 2s }\n"
         );
         (rules.host_network, rules.fail_closed) = (true, true);
-        let text = rules.whole(&services);
+        let text = rules.replace_table(&services);
         assert!(text.contains("chain output { type nat hook output"), "{text}");
         assert_eq!(text.matches("ip daddr . tcp dport @services4 drop\n").count(), 2, "{text}");
     }

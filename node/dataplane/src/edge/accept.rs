@@ -9,15 +9,15 @@ use std::time::Duration;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 
-use super::bound::{Accepted, Bound};
-use super::http3::Quic;
-use super::stats::{Open, count};
-use super::udp::Datagrams;
+use super::bound::{Accepted, BoundSocket};
+use super::http3::Http3Socket;
+use super::stats::{OpenConnection, count};
+use super::udp::UdpListenerSocket;
 use super::worker::Shared;
 use super::worker_thread::{Work, WorkerHandle};
 
 /// Pause in accepting after file descriptors run out.
-const REST: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Connections accepted in a row before yielding to other tasks.
 const BATCH: usize = 64;
@@ -39,7 +39,7 @@ impl Dispatcher {
 
     /// Accepts until the socket is told to close. It then empties the accept queue, because closing a socket resets the
     /// connections that are queued on it.
-    pub async fn accept(self: Arc<Self>, listener: TcpListener, bound: Arc<Bound>) -> io::Result<()> {
+    pub async fn accept(self: Arc<Self>, listener: TcpListener, bound: Arc<BoundSocket>) -> io::Result<()> {
         let listener = watched(listener)?;
         loop {
             let mut ready = tokio::select! {
@@ -49,7 +49,7 @@ impl Dispatcher {
             match self.drain_queue(listener.get_ref(), &bound) {
                 Ok(()) => tokio::task::yield_now().await,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => ready.clear_ready(),
-                Err(error) => self.rest(&error, &bound).await,
+                Err(error) => self.back_off(&error, &bound).await,
             }
         }
         for _ in 0..LAST_BATCHES {
@@ -61,7 +61,7 @@ impl Dispatcher {
     }
 
     /// Accepts one batch. Returns the error that cut the batch short, if any.
-    fn drain_queue(&self, listener: &TcpListener, bound: &Arc<Bound>) -> io::Result<()> {
+    fn drain_queue(&self, listener: &TcpListener, bound: &Arc<BoundSocket>) -> io::Result<()> {
         for _ in 0..BATCH {
             match listener.accept() {
                 Ok((stream, client)) => self.hand_over(stream, client, bound),
@@ -73,10 +73,10 @@ impl Dispatcher {
     }
 
     /// Hands a UDP socket to the least loaded worker, and waits until the worker has closed it.
-    pub async fn serve_datagrams(self: Arc<Self>, socket: UdpSocket, bound: Arc<Bound>) -> io::Result<()> {
+    pub async fn serve_datagrams(self: Arc<Self>, socket: UdpSocket, bound: Arc<BoundSocket>) -> io::Result<()> {
         let Some(worker) = self.least_loaded() else { return Ok(()) };
         let (ended, end) = oneshot::channel();
-        let datagrams = Datagrams { socket, bound, drain: self.shared.drain.clone(), ended };
+        let datagrams = UdpListenerSocket { socket, bound, drain: self.shared.drain.clone(), ended };
         if worker.queue.send(Work::Datagrams(datagrams)).await.is_ok() {
             // The sender is only ever dropped.
             let _ = end.await;
@@ -85,10 +85,10 @@ impl Dispatcher {
     }
 
     /// Hands an HTTP/3 socket to the least loaded worker, and waits until the worker stops accepting on it.
-    pub async fn serve_http3(self: Arc<Self>, socket: UdpSocket, bound: Arc<Bound>) -> io::Result<()> {
+    pub async fn serve_http3(self: Arc<Self>, socket: UdpSocket, bound: Arc<BoundSocket>) -> io::Result<()> {
         let Some(worker) = self.least_loaded() else { return Ok(()) };
         let (ended, end) = oneshot::channel();
-        let quic = Quic { socket, bound, load: Arc::clone(&worker.load), ended };
+        let quic = Http3Socket { socket, bound, load: Arc::clone(&worker.load), ended };
         if worker.queue.send(Work::Http3(quic)).await.is_ok() {
             let _ = end.await;
         }
@@ -101,14 +101,14 @@ impl Dispatcher {
         running.min_by_key(|worker| worker.load.load(Ordering::Relaxed))
     }
 
-    async fn rest(&self, error: &io::Error, bound: &Bound) {
+    async fn back_off(&self, error: &io::Error, bound: &BoundSocket) {
         count(&self.shared.stats.no_descriptors);
         tracing::warn!(address = %bound.address, %error, "cannot accept connections; check the open file limit");
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(ACCEPT_BACKOFF).await;
     }
 
     /// Hands a connection to the least loaded worker, or closes it if a limit is reached.
-    fn hand_over(&self, stream: TcpStream, client: SocketAddr, bound: &Arc<Bound>) {
+    fn hand_over(&self, stream: TcpStream, client: SocketAddr, bound: &Arc<BoundSocket>) {
         let stats = &self.shared.stats;
         count(&stats.accepted);
         if stats.active.load(Ordering::Relaxed) >= self.shared.config.max_connections {
@@ -116,7 +116,7 @@ impl Dispatcher {
             return;
         }
         let Some(worker) = self.least_loaded() else { return };
-        let open = Open::new(stats, &worker.load, &self.shared.proxy.metrics.connections);
+        let open = OpenConnection::new(stats, &worker.load, &self.shared.proxy.metrics.connections);
         let accepted = Accepted { stream, client, bound: Arc::clone(bound), open };
         if worker.queue.try_send(Work::Connection(accepted)).is_err() {
             count(&stats.queue_full);

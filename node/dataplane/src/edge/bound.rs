@@ -6,11 +6,11 @@ use std::sync::Arc;
 use meshgate_core::snapshot::{Key, Protocol};
 use meshgate_http::h1::Closing;
 
-use super::stats::Open;
+use super::stats::OpenConnection;
 
 /// The properties of a listening socket that its connections need.
 #[derive(Debug)]
-pub struct Bound {
+pub struct BoundSocket {
     /// The Gateway that owns the socket.
     pub gateway: Key,
     /// The port as the Gateway declares it.
@@ -25,7 +25,7 @@ pub struct Bound {
     pub closing: Closing,
 }
 
-impl Bound {
+impl BoundSocket {
     /// Returns the address that clients dial, with the declared port.
     pub fn dialled(&self) -> SocketAddr {
         SocketAddr::new(self.address.ip(), self.port)
@@ -39,7 +39,7 @@ pub struct Accepted {
     /// The client's address.
     pub client: SocketAddr,
     /// The listening socket that accepted it.
-    pub bound: Arc<Bound>,
+    pub bound: Arc<BoundSocket>,
     /// Counts the connection as open until dropped.
-    pub open: Open,
+    pub open: OpenConnection,
 }

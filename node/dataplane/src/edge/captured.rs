@@ -12,14 +12,14 @@ use rustix::net::sockopt::{ip_original_dst, ipv6_original_dst};
 use socket2::SockRef;
 use tokio_util::sync::CancellationToken;
 
-use super::bound::{Accepted, Bound};
+use super::bound::{Accepted, BoundSocket};
 use super::stats::count;
 use super::worker::Worker;
 use super::{layer4, serve};
 
 /// The sockets that captured connections are redirected to.
 #[derive(Debug, Default)]
-pub struct Entrance {
+pub struct CaptureSockets {
     /// The sockets, already listening.
     pub listeners: Vec<TcpListener>,
     /// Cancelled once the capture rules no longer redirect here. The sockets stay open until then, because redirected
@@ -29,14 +29,14 @@ pub struct Entrance {
 
 /// Serves a captured connection until it ends.
 pub async fn serve_captured(worker: Arc<Worker>, accepted: Accepted) {
-    let Some(to) = meant_for(&accepted.stream, accepted.bound.address) else {
+    let Some(to) = original_destination(&accepted.stream, accepted.bound.address) else {
         // The client dialled the capture socket directly, and no Service is behind that address.
         return refuse(&worker, accepted);
     };
     count(&worker.stats.captured);
     let (table, client) = (&worker.local.context().table, accepted.client.ip());
     if !worker.config.node_addresses.contains(&client) {
-        worker.frontends.introduce(table, &worker.table_changed, client).await;
+        worker.frontends.wait_for_pod(table, &worker.table_changed, client).await;
     }
     if let Some(bound) = worker.frontends.find(table, to, client) {
         return serve::serve(worker, Accepted { bound, ..accepted }).await;
@@ -69,7 +69,7 @@ fn refuse(worker: &Worker, accepted: Accepted) {
 }
 
 /// Returns the address that the client dialled, from the kernel's connection tracking.
-fn meant_for(stream: &TcpStream, entrance: SocketAddr) -> Option<SocketAddr> {
+fn original_destination(stream: &TcpStream, entrance: SocketAddr) -> Option<SocketAddr> {
     let to: io::Result<SocketAddr> = match entrance {
         SocketAddr::V4(_) => ip_original_dst(stream).map(Into::into).map_err(Into::into),
         SocketAddr::V6(_) => ipv6_original_dst(stream).map(Into::into).map_err(Into::into),
@@ -79,8 +79,8 @@ fn meant_for(stream: &TcpStream, entrance: SocketAddr) -> Option<SocketAddr> {
 }
 
 /// Describes a capture socket. It stands in until a connection's frontend has been looked up.
-pub fn entrance(address: SocketAddr) -> Bound {
-    Bound {
+pub fn capture_socket(address: SocketAddr) -> BoundSocket {
+    BoundSocket {
         gateway: Frontend::all(),
         port: address.port(),
         protocol: Protocol::Tcp,

@@ -8,7 +8,7 @@ use http::HeaderValue;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::Protocol;
 
-use super::bound::Bound;
+use super::bound::BoundSocket;
 
 /// Default limit of concurrent connections per process. Further connections are closed at once.
 pub const MAX_CONNECTIONS: usize = 16_384;
@@ -58,7 +58,7 @@ impl EdgeConfig {
     }
 
     /// Returns the `Alt-Svc` value that advertises HTTP/3 to clients of an HTTPS port (RFC 7838).
-    pub(super) fn alternative(&self, bound: &Bound) -> Option<HeaderValue> {
+    pub(super) fn alt_svc(&self, bound: &BoundSocket) -> Option<HeaderValue> {
         if !self.http3 || bound.protocol != Protocol::Https {
             return None;
         }

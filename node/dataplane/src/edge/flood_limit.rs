@@ -19,7 +19,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 
 /// Bytes sent to a client that earn it one more control frame. Clients that estimate bandwidth send PINGs regularly
 /// during a large download.
-const EARNS: usize = 1024;
+const BYTES_PER_FRAME: usize = 1024;
 
 /// Bytes before the first frame (RFC 9113 3.4).
 const PREFACE: usize = 24;
@@ -28,7 +28,7 @@ const PREFACE: usize = 24;
 const HEADER: usize = 9;
 
 /// Wraps a client's stream, and fails reads once the client floods it with control frames.
-pub struct Guard<S> {
+pub struct FloodLimit<S> {
     inner: S,
     frames: Frames,
     stats: Arc<EdgeStats>,
@@ -46,7 +46,7 @@ struct Frames {
     flooded: bool,
 }
 
-impl<S> Guard<S> {
+impl<S> FloodLimit<S> {
     /// Wraps a stream that begins with the HTTP/2 preface. A flood is counted in `stats`.
     pub fn new(inner: S, stats: Arc<EdgeStats>) -> Self {
         let frames = Frames {
@@ -58,7 +58,7 @@ impl<S> Guard<S> {
             sent: 0,
             flooded: false,
         };
-        Guard { inner, frames, stats }
+        FloodLimit { inner, frames, stats }
     }
 }
 
@@ -100,13 +100,13 @@ impl Frames {
 
     fn wrote(&mut self, bytes: usize) {
         self.sent += bytes;
-        let earned = u32::try_from(self.sent / EARNS).unwrap_or(LIMIT);
-        self.sent %= EARNS;
+        let earned = u32::try_from(self.sent / BYTES_PER_FRAME).unwrap_or(LIMIT);
+        self.sent %= BYTES_PER_FRAME;
         self.left = (self.left + earned.min(LIMIT)).min(LIMIT);
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Guard<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for FloodLimit<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.inner).poll_read(cx, buf);
@@ -119,7 +119,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guard<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Guard<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for FloodLimit<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write(cx, buf);
         if let Poll::Ready(Ok(bytes)) = written {
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn frames_are_counted_however_they_are_cut() {
         for cut in [1, 2, 7, 9, 1000] {
-            let mut guard = Guard::new((), Arc::default()).frames;
+            let mut guard = FloodLimit::new((), Arc::default()).frames;
             let mut all = vec![b'P'; PREFACE];
             for _ in 0..LIMIT / 2 {
                 all.extend(frame(6, 8));
@@ -183,11 +183,11 @@ mod tests {
 
     #[test]
     fn what_is_sent_earns_frames() {
-        let mut guard = Guard::new((), Arc::default()).frames;
+        let mut guard = FloodLimit::new((), Arc::default()).frames;
         guard.skip = 0;
         for _ in 0..5 * LIMIT {
             guard.read(&frame(6, 8));
-            guard.wrote(EARNS);
+            guard.wrote(BYTES_PER_FRAME);
         }
         assert!(!guard.flooded);
     }

@@ -17,28 +17,28 @@ use tokio::sync::mpsc;
 use super::EdgeStats;
 
 /// Flows that a listener may have even when other listeners have used up the process's limit.
-const OWN_FLOWS: usize = 64;
+const RESERVED_FLOWS: usize = 64;
 
 /// A flow that gets a reply this long after it began is established.
-const CONVERSATION: Duration = Duration::from_secs(2);
+const ESTABLISHED_AFTER: Duration = Duration::from_secs(2);
 
 /// Idle timeout of an established flow.
-const CONVERSATION_IDLE: Duration = Duration::from_secs(120);
+const ESTABLISHED_IDLE: Duration = Duration::from_secs(120);
 
 /// Idle timeout of any other flow.
 const IDLE: Duration = Duration::from_secs(30);
 
 /// One eviction removes one in this many of a socket's evictable flows.
-const PART: usize = 8;
+const EVICTION_DIVISOR: usize = 8;
 
 /// Pause after an eviction that did not free enough.
-const REST: Duration = Duration::from_millis(100);
+const EVICTION_BACKOFF: Duration = Duration::from_millis(100);
 
 /// When a flow began and when each side last sent, in nanoseconds of the proxy's clock.
 #[derive(Debug)]
-pub struct Talk {
+pub struct FlowActivity {
     began: u64,
-    asked: AtomicU64,
+    last_request: AtomicU64,
     answered: AtomicU64,
 }
 
@@ -54,14 +54,14 @@ pub struct Flows {
 
 struct Flow {
     queue: mpsc::Sender<Bytes>,
-    talk: Arc<Talk>,
+    activity: Arc<FlowActivity>,
     _counted: Counted,
 }
 
-impl Talk {
+impl FlowActivity {
     /// Records the client's first datagram.
-    pub fn begin(now: u64) -> Arc<Talk> {
-        Arc::new(Talk { began: now, asked: AtomicU64::new(now), answered: AtomicU64::new(0) })
+    pub fn begin(now: u64) -> Arc<FlowActivity> {
+        Arc::new(FlowActivity { began: now, last_request: AtomicU64::new(now), answered: AtomicU64::new(0) })
     }
 
     /// Records a reply from the pod.
@@ -69,17 +69,17 @@ impl Talk {
         self.answered.store(now, Ordering::Relaxed);
     }
 
-    fn silence(&self, now: u64) -> u64 {
-        let last = self.asked.load(Ordering::Relaxed).max(self.answered.load(Ordering::Relaxed));
+    fn idle_for(&self, now: u64) -> u64 {
+        let last = self.last_request.load(Ordering::Relaxed).max(self.answered.load(Ordering::Relaxed));
         now.saturating_sub(last)
     }
 
-    fn is_conversation(&self) -> bool {
-        self.answered.load(Ordering::Relaxed) >= self.began + nanos(CONVERSATION)
+    fn is_established(&self) -> bool {
+        self.answered.load(Ordering::Relaxed) >= self.began + nanos(ESTABLISHED_AFTER)
     }
 
     fn is_over(&self, now: u64) -> bool {
-        self.silence(now) >= nanos(if self.is_conversation() { CONVERSATION_IDLE } else { IDLE })
+        self.idle_for(now) >= nanos(if self.is_established() { ESTABLISHED_IDLE } else { IDLE })
     }
 }
 
@@ -92,23 +92,28 @@ impl Flows {
     /// Returns the queue of a client's flow, if it has one, and records the client's activity.
     pub fn of(&self, client: SocketAddr, now: u64) -> Option<&mpsc::Sender<Bytes>> {
         let flow = self.open.get(&client).filter(|flow| !flow.queue.is_closed())?;
-        flow.talk.asked.store(now, Ordering::Relaxed);
+        flow.activity.last_request.store(now, Ordering::Relaxed);
         Some(&flow.queue)
     }
 
     /// Adds a flow. The flow's task ends when its queue is dropped.
-    pub fn add(&mut self, client: SocketAddr, queue: mpsc::Sender<Bytes>, talk: Arc<Talk>) -> &mpsc::Sender<Bytes> {
-        let flow = Flow { queue, talk, _counted: Counted::new(Arc::clone(&self.stats)) };
+    pub fn add(
+        &mut self,
+        client: SocketAddr,
+        queue: mpsc::Sender<Bytes>,
+        talk: Arc<FlowActivity>,
+    ) -> &mpsc::Sender<Bytes> {
+        let flow = Flow { queue, activity: talk, _counted: Counted::new(Arc::clone(&self.stats)) };
         &self.open.entry(client).insert_entry(flow).into_mut().queue
     }
 
     /// Returns whether another flow fits, after evicting flows if necessary.
-    pub fn have_room(&mut self, now: u64) -> bool {
+    pub fn ensure_capacity(&mut self, now: u64) -> bool {
         if !self.is_full() {
             return true;
         }
-        if self.full.is_none_or(|full| now.saturating_sub(full) >= nanos(REST)) {
-            self.make_room(now);
+        if self.full.is_none_or(|full| now.saturating_sub(full) >= nanos(EVICTION_BACKOFF)) {
+            self.evict(now);
             self.full = self.is_full().then_some(now);
         }
         self.full.is_none()
@@ -116,21 +121,21 @@ impl Flows {
 
     /// Removes flows that have ended or reached their idle timeout.
     pub fn sweep(&mut self, now: u64) {
-        self.open.retain(|_, flow| !flow.queue.is_closed() && !flow.talk.is_over(now));
+        self.open.retain(|_, flow| !flow.queue.is_closed() && !flow.activity.is_over(now));
     }
 
     fn is_full(&self) -> bool {
-        self.stats.flows.load(Ordering::Relaxed) >= self.max && self.open.len() >= OWN_FLOWS
+        self.stats.flows.load(Ordering::Relaxed) >= self.max && self.open.len() >= RESERVED_FLOWS
     }
 
-    fn make_room(&mut self, now: u64) {
+    fn evict(&mut self, now: u64) {
         self.sweep(now);
         if !self.is_full() {
             return;
         }
-        let others = self.open.iter().filter(|(_, flow)| !flow.talk.is_conversation());
-        let mut others: Vec<_> = others.map(|(client, flow)| (Reverse(flow.talk.silence(now)), *client)).collect();
-        let part = others.len().div_ceil(PART);
+        let others = self.open.iter().filter(|(_, flow)| !flow.activity.is_established());
+        let mut others: Vec<_> = others.map(|(client, flow)| (Reverse(flow.activity.idle_for(now)), *client)).collect();
+        let part = others.len().div_ceil(EVICTION_DIVISOR);
         if part > 0 {
             others.select_nth_unstable(part - 1);
         }
@@ -188,17 +193,17 @@ mod tests {
             if self.flows.of(client(n), now).is_some() {
                 return true;
             }
-            if !self.flows.have_room(now) {
+            if !self.flows.ensure_capacity(now) {
                 return false;
             }
             let (queue, end) = mpsc::channel(1);
             self.queues.push(end);
-            self.flows.add(client(n), queue, Talk::begin(now));
+            self.flows.add(client(n), queue, FlowActivity::begin(now));
             true
         }
 
         fn answer(&self, n: usize, now: u64) {
-            self.flows.open[&client(n)].talk.answered(now);
+            self.flows.open[&client(n)].activity.answered(now);
         }
 
         fn has(&self, n: usize) -> bool {
@@ -230,11 +235,11 @@ mod tests {
         }
         assert!(!socket.ask(MAX, 5 * S));
         let mut other = Socket::new(&stats);
-        for n in 0..4 * OWN_FLOWS {
+        for n in 0..4 * RESERVED_FLOWS {
             assert!(other.ask(n, 5 * S), "{n}");
         }
-        assert!(other.flows.open.len() <= OWN_FLOWS);
-        assert!(socket.ask(MAX, 4 * S + nanos(CONVERSATION_IDLE)), "silence ends them");
+        assert!(other.flows.open.len() <= RESERVED_FLOWS);
+        assert!(socket.ask(MAX, 4 * S + nanos(ESTABLISHED_IDLE)), "silence ends them");
     }
 
     #[test]

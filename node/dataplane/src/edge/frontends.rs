@@ -5,47 +5,47 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::Table;
 use meshgate_http::h1::Closing;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use super::bound::Bound;
-use crate::proxy::INTRODUCTION;
+use super::bound::BoundSocket;
+use crate::proxy::UNKNOWN_POD_GRACE;
 
 /// Maximum number of client addresses remembered as belonging to no pod.
-const MAX_STRANGERS: usize = 1024;
+const MAX_UNKNOWN_CLIENTS: usize = 1024;
 
 /// The frontends that have connections. A connection is closed when a different frontend applies to its client.
 #[derive(Debug, Default)]
-pub struct Frontends(Mutex<Open>);
+pub struct Frontends(Mutex<FrontendState>);
 
 #[derive(Debug, Default)]
-struct Open {
-    by_way: HashMap<Way, Arc<Bound>>,
+struct FrontendState {
+    by_key: HashMap<FrontendKey, Arc<BoundSocket>>,
     /// Clients whose pod did not appear in the table in time. Their later connections do not wait again.
-    strangers: HashSet<IpAddr>,
+    unknown_clients: HashSet<IpAddr>,
     /// The edge is shutting down.
-    ended: bool,
+    closed: bool,
 }
 
 /// A connection's original destination, and the client's namespace if the client is a pod.
-type Way = (SocketAddr, Option<Arc<str>>);
+type FrontendKey = (SocketAddr, Option<Arc<str>>);
 
 impl Frontends {
     /// Returns the frontend for a connection according to the current table, or `None` if no routes apply to it.
-    pub fn find(&self, table: &ArcSwap<Table>, to: SocketAddr, client: IpAddr) -> Option<Arc<Bound>> {
+    pub fn find(&self, table: &ArcSwap<Table>, to: SocketAddr, client: IpAddr) -> Option<Arc<BoundSocket>> {
         let mut open = self.lock();
         // Load the table under the lock, so that it is at least as new as the last one that `follow` saw.
         let table = table.load();
         let clients = table.workload(client).map(|(pod, _)| Arc::clone(&pod.namespace));
         let bind = table.frontend_of(to, clients.as_deref())?;
         let way = (to, clients);
-        if let Some(bound) = open.by_way.get(&way).filter(|bound| bound.gateway == bind.gateway) {
+        if let Some(bound) = open.by_key.get(&way).filter(|bound| bound.gateway == bind.gateway) {
             return Some(Arc::clone(bound));
         }
-        let bound = Bound {
+        let bound = BoundSocket {
             gateway: bind.gateway,
             port: bind.port,
             protocol: bind.protocol,
@@ -54,10 +54,10 @@ impl Frontends {
             closing: Closing::default(),
         };
         let bound = Arc::new(bound);
-        if open.ended {
+        if open.closed {
             bound.closing.close();
         }
-        if let Some(before) = open.by_way.insert(way, Arc::clone(&bound)) {
+        if let Some(before) = open.by_key.insert(way, Arc::clone(&bound)) {
             before.closing.close();
         }
         Some(bound)
@@ -65,7 +65,7 @@ impl Frontends {
 
     /// Gracefully closes connections whose clients now get a different frontend, or none.
     pub fn follow(&self, table: &Table) {
-        self.lock().by_way.retain(|(to, clients), bound| {
+        self.lock().by_key.retain(|(to, clients), bound| {
             let bind = table.frontend_of(*to, clients.as_deref());
             let same = bind.is_some_and(|bind| bind.gateway == bound.gateway);
             if !same {
@@ -79,32 +79,32 @@ impl Frontends {
     /// Gracefully closes all connections. Those that arrive later are closed after their first request.
     pub fn close(&self) {
         let mut open = self.lock();
-        open.ended = true;
-        open.by_way.drain().for_each(|(_, bound)| bound.closing.close());
+        open.closed = true;
+        open.by_key.drain().for_each(|(_, bound)| bound.closing.close());
     }
 
     /// Waits briefly for the client's pod to appear in the table. Routes, policies and other peers need its identity.
-    pub async fn introduce(&self, table: &ArcSwap<Table>, changed: &watch::Receiver<HeadId>, client: IpAddr) {
+    pub async fn wait_for_pod(&self, table: &ArcSwap<Table>, changed: &watch::Receiver<SnapshotId>, client: IpAddr) {
         if table.load().workload(client).is_some() {
             // The address may later be reused by a new pod, which must be waited for again.
-            self.lock().strangers.remove(&client);
+            self.lock().unknown_clients.remove(&client);
             return;
         }
-        if self.lock().strangers.contains(&client) {
+        if self.lock().unknown_clients.contains(&client) {
             return;
         }
         let mut changed = changed.clone();
         let known = changed.wait_for(|_| table.load().workload(client).is_some());
-        if tokio::time::timeout(INTRODUCTION, known).await.is_err() {
+        if tokio::time::timeout(UNKNOWN_POD_GRACE, known).await.is_err() {
             let mut open = self.lock();
-            if open.strangers.len() >= MAX_STRANGERS {
-                open.strangers.clear();
+            if open.unknown_clients.len() >= MAX_UNKNOWN_CLIENTS {
+                open.unknown_clients.clear();
             }
-            open.strangers.insert(client);
+            open.unknown_clients.insert(client);
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Open> {
+    fn lock(&self) -> MutexGuard<'_, FrontendState> {
         self.0.lock()
     }
 }

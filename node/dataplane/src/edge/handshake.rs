@@ -11,7 +11,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::edge::stats::count;
-use crate::edge::tls::Refusal;
+use crate::edge::tls::HelloRejection;
 use crate::edge::worker::Worker;
 use crate::proxy::ConnectionInfo;
 
@@ -27,27 +27,27 @@ const MAX_PLAIN: u64 = 64 * 1024;
 
 /// How long a handshake keeps its permit. The expensive work is done at the start, so a client that then stalls
 /// continues without a permit until the handshake timeout.
-const HELD: Duration = Duration::from_secs(2);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A failed handshake.
 #[derive(Debug)]
-struct Failure {
+struct HandshakeFailure {
     /// The metric's `reason` label.
     reason: &'static str,
     error: io::Error,
 }
 
-impl Refusal {
+impl HelloRejection {
     /// Returns the metric label, the alert (RFC 8446 6.2: `unrecognized_name`, `internal_error`) and the message.
-    fn told(self) -> (&'static str, u8, &'static str) {
+    fn details(self) -> (&'static str, u8, &'static str) {
         match self {
-            Refusal::UnknownName => ("unknown_sni", 112, "no listener matches the client's server name"),
-            Refusal::NoCertificate => ("no_certificate", 80, "the listener has no usable certificate"),
+            HelloRejection::UnknownName => ("unknown_sni", 112, "no listener matches the client's server name"),
+            HelloRejection::NoCertificate => ("no_certificate", 80, "the listener has no usable certificate"),
         }
     }
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for HandshakeFailure {
     fn from(error: io::Error) -> Self {
         use rustls::Error::{InvalidCertificate, NoCertificatesPresented};
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
@@ -56,7 +56,7 @@ impl From<io::Error> for Failure {
             Some(_) => "protocol",
             None => "other",
         };
-        Failure { reason, error }
+        HandshakeFailure { reason, error }
     }
 }
 
@@ -65,7 +65,7 @@ impl From<io::Error> for Failure {
 ///
 /// # Errors
 /// The handshake failed. The failure has been counted.
-pub async fn shake_hands(
+pub async fn accept_tls(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: TcpStream,
@@ -77,14 +77,14 @@ pub async fn shake_hands(
         }
         handshake(worker, info, stream).await
     };
-    in_time(worker, handshake).await
+    with_timeout(worker, handshake).await
 }
 
-/// Like [`shake_hands`], for a stream that is known to begin with a ClientHello.
+/// Like [`accept_tls`], for a stream that is known to begin with a ClientHello.
 ///
 /// # Errors
 /// The handshake failed. The failure has been counted.
-pub async fn shake_hands_behind<S>(
+pub async fn accept_tls_prefixed<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: S,
@@ -92,23 +92,33 @@ pub async fn shake_hands_behind<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    in_time(worker, handshake(worker, info, stream)).await
+    with_timeout(worker, handshake(worker, info, stream)).await
 }
 
-async fn in_time<T>(worker: &Worker, handshake: impl Future<Output = Result<T, Failure>>) -> io::Result<T> {
+async fn with_timeout<T>(
+    worker: &Worker,
+    handshake: impl Future<Output = Result<T, HandshakeFailure>>,
+) -> io::Result<T> {
     let handshake = tokio::time::timeout(worker.config.handshake_timeout, handshake);
-    let timeout = |_| Err(Failure { reason: "timeout", error: io::ErrorKind::TimedOut.into() });
-    handshake.await.unwrap_or_else(timeout).map_err(|Failure { reason, error }| failed(worker, reason, error))
+    let timeout = |_| Err(HandshakeFailure { reason: "timeout", error: io::ErrorKind::TimedOut.into() });
+    handshake
+        .await
+        .unwrap_or_else(timeout)
+        .map_err(|HandshakeFailure { reason, error }| count_failure(worker, reason, error))
 }
 
 /// Counts a failed handshake and returns its error.
-pub fn failed(worker: &Worker, reason: &'static str, error: io::Error) -> io::Error {
+pub fn count_failure(worker: &Worker, reason: &'static str, error: io::Error) -> io::Error {
     count(&worker.stats.handshakes_failed);
     worker.local.context().metrics.handshake_failed(reason);
     error
 }
 
-async fn handshake<S>(worker: &Arc<Worker>, info: &mut ConnectionInfo, stream: S) -> Result<TlsStream<S>, Failure>
+async fn handshake<S>(
+    worker: &Arc<Worker>,
+    info: &mut ConnectionInfo,
+    stream: S,
+) -> Result<TlsStream<S>, HandshakeFailure>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -123,7 +133,7 @@ where
     match selected {
         Ok(made) => {
             let mut accepting = pin!(start.into_stream(Arc::clone(&made.config)));
-            let stream = match tokio::time::timeout(HELD, &mut accepting).await {
+            let stream = match tokio::time::timeout(PERMIT_TIMEOUT, &mut accepting).await {
                 Ok(accepted) => accepted?,
                 Err(_) => {
                     drop(place);
@@ -140,10 +150,10 @@ where
             Ok(stream)
         }
         Err(refusal) => {
-            let (reason, alert, words) = refusal.told();
+            let (reason, alert, words) = refusal.details();
             start.io.write_all(&[21, 3, 3, 0, 2, 2, alert]).await?;
             start.io.shutdown().await?;
-            Err(Failure { reason, error: io::Error::other(words) })
+            Err(HandshakeFailure { reason, error: io::Error::other(words) })
         }
     }
 }
@@ -157,7 +167,7 @@ fn version_name(version: rustls::ProtocolVersion) -> &'static str {
 }
 
 /// Responds with 400 to a client that sent plain HTTP.
-async fn plain_http(worker: &Worker, mut stream: TcpStream) -> Failure {
+async fn plain_http(worker: &Worker, mut stream: TcpStream) -> HandshakeFailure {
     let told = async {
         stream.write_all(PLAIN_HTTP).await?;
         stream.shutdown().await?;
@@ -165,5 +175,5 @@ async fn plain_http(worker: &Worker, mut stream: TcpStream) -> Failure {
         tokio::io::copy(&mut (&mut stream).take(MAX_PLAIN), &mut tokio::io::sink()).await
     };
     let _ = tokio::time::timeout(worker.config.last_words, told).await;
-    Failure { reason: "protocol", error: io::Error::other("the client sent plain HTTP") }
+    HandshakeFailure { reason: "protocol", error: io::Error::other("the client sent plain HTTP") }
 }

@@ -15,13 +15,13 @@ use http::{Method, Response, StatusCode, request};
 use http_body::Body as _;
 use meshgate_http::BodyError;
 use meshgate_http::h1::{self, Closing};
-use meshgate_http::http2::{Duplex, Outgoing, Received, lost};
+use meshgate_http::http2::{Duplex, Outgoing, ReceivedBody, ping_timed_out};
 use meshgate_http::relay::{self, Interim, Upgraded};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::flood_limit::Guard;
+use super::flood_limit::FloodLimit;
 use super::responses::{self, Next};
-use super::streams::{Busy, MAX_STREAMS, Streams, WINDOWS, flooded, idle};
+use super::streams::{MAX_STREAMS, OpenStream, Streams, WINDOWS, flooded, idle};
 use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo, WEBSOCKET};
 
@@ -52,7 +52,7 @@ where
         .initial_connection_window_size(WINDOWS.1)
         .max_send_buffer_size(SEND_BUFFER)
         .enable_connect_protocol()
-        .handshake(Guard::new(stream, Arc::clone(&worker.stats)));
+        .handshake(FloodLimit::new(stream, Arc::clone(&worker.stats)));
     let mut connection = tokio::select! {
         biased;
         // Boxed, or the handshake's state would occupy memory for the whole life of the connection.
@@ -65,7 +65,7 @@ where
         tokio::select! {
             biased;
             () = streams.abused.cancelled() => flooded(worker),
-            () = lost(pings, PING, PING) => Err(io::ErrorKind::TimedOut.into()),
+            () = ping_timed_out(pings, PING, PING) => Err(io::ErrorKind::TimedOut.into()),
         }
     });
     let idled = tokio::select! {
@@ -94,7 +94,7 @@ async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     while let Some(accepted) = connection.accept().await {
         let (request, respond) = accepted.map_err(io::Error::other)?;
         let (head, stream) = request.into_parts();
-        let (head, info, busy) = (Box::new(head), Arc::clone(info), Busy::new(streams, worker));
+        let (head, info, busy) = (Box::new(head), Arc::clone(info), OpenStream::new(streams, worker));
         tokio::spawn(async move {
             if let Err(error) = exchange(head, (respond, stream), info, busy).await {
                 tracing::debug!(%error, "HTTP/2 request aborted");
@@ -109,9 +109,9 @@ async fn exchange(
     mut head: Box<request::Parts>,
     (mut respond, stream): (SendResponse<Bytes>, RecvStream),
     info: Arc<ConnectionInfo>,
-    busy: Busy,
+    busy: OpenStream,
 ) -> Result<(), BodyError> {
-    let received = Received::new(stream, &head.headers);
+    let received = ReceivedBody::new(stream, &head.headers);
     let (body, websocket) = if opens_websocket(&head) {
         // The proxy treats it like any other upgrade. Its `Protocol` stays in the extensions.
         head.method = Method::GET;

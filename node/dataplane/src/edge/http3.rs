@@ -25,15 +25,15 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use super::bound::Bound;
-use super::handshake::failed;
+use super::bound::BoundSocket;
+use super::handshake::count_failure;
 use super::responses::{self, Next};
-use super::serve::met;
-use super::stats::{Open, count};
-use super::streams::{Busy, MAX_STREAMS, Streams, WINDOWS, flooded, idle};
+use super::serve::connection_info;
+use super::stats::{OpenConnection, count};
+use super::streams::{MAX_STREAMS, OpenStream, Streams, WINDOWS, flooded, idle};
 use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo};
-use body::{Answer, Received};
+use body::{Http3Body, ResponseWriter};
 
 /// The ALPN protocol ID (RFC 9114 3.1).
 const ALPN: &[u8] = b"h3";
@@ -42,17 +42,17 @@ const ALPN: &[u8] = b"h3";
 const MAX_CONTROL_STREAMS: u32 = 8;
 
 /// The QUIC idle timeout and the keep-alive interval.
-const SILENCE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(10));
+const IDLE_AND_KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(10));
 
 /// An error on a connection or a request.
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type Http3Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// An HTTP/3 socket that is handed to a worker.
-pub struct Quic {
+pub struct Http3Socket {
     /// Bound, but not yet registered with a runtime.
     pub socket: std::net::UdpSocket,
     /// The listener that the socket belongs to.
-    pub bound: Arc<Bound>,
+    pub bound: Arc<BoundSocket>,
     /// The worker's count of open connections.
     pub load: Arc<AtomicUsize>,
     /// Dropped when the socket stops accepting connections.
@@ -60,8 +60,8 @@ pub struct Quic {
 }
 
 /// Serves a socket until its listener has closed and the last connection has ended.
-pub async fn serve(worker: Arc<Worker>, quic: Quic, running: TaskTracker) {
-    let Quic { socket, bound, load, ended } = quic;
+pub async fn serve(worker: Arc<Worker>, quic: Http3Socket, running: TaskTracker) {
+    let Http3Socket { socket, bound, load, ended } = quic;
     let endpoint = match config(&worker, &bound) {
         Ok(config) => Endpoint::new(EndpointConfig::default(), Some(config), socket, Arc::new(TokioRuntime)),
         Err(error) => return tracing::error!(address = %bound.address, %error, "cannot configure HTTP/3"),
@@ -85,7 +85,7 @@ pub async fn serve(worker: Arc<Worker>, quic: Quic, running: TaskTracker) {
             // Under load, make the client prove its address with a Retry packet, which needs no state here.
             let _ = incoming.retry();
         } else {
-            let open = Open::new(stats, &load, &worker.local.context().metrics.connections);
+            let open = OpenConnection::new(stats, &load, &worker.local.context().metrics.connections);
             running.spawn(connection(Arc::clone(&worker), Arc::clone(&bound), incoming, open));
         }
     }
@@ -94,9 +94,9 @@ pub async fn serve(worker: Arc<Worker>, quic: Quic, running: TaskTracker) {
     endpoint.wait_idle().await;
 }
 
-fn config(worker: &Arc<Worker>, bound: &Arc<Bound>) -> Result<ServerConfig, Failure> {
+fn config(worker: &Arc<Worker>, bound: &Arc<BoundSocket>) -> Result<ServerConfig, Http3Error> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let chosen = ByName { worker: Arc::clone(worker), bound: Arc::clone(bound) };
+    let chosen = SniResolver { worker: Arc::clone(worker), bound: Arc::clone(bound) };
     let mut tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()
@@ -109,8 +109,8 @@ fn config(worker: &Arc<Worker>, bound: &Arc<Bound>) -> Result<ServerConfig, Fail
         .stream_receive_window(WINDOWS.0.into())
         .receive_window(WINDOWS.1.into())
         .send_window(WINDOWS.1.into())
-        .max_idle_timeout(Some(IdleTimeout::try_from(SILENCE.0)?))
-        .keep_alive_interval(Some(SILENCE.1))
+        .max_idle_timeout(Some(IdleTimeout::try_from(IDLE_AND_KEEP_ALIVE.0)?))
+        .keep_alive_interval(Some(IDLE_AND_KEEP_ALIVE.1))
         .datagram_receive_buffer_size(None);
     let mut config = ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls)?));
     config.transport_config(Arc::new(transport));
@@ -118,33 +118,33 @@ fn config(worker: &Arc<Worker>, bound: &Arc<Bound>) -> Result<ServerConfig, Fail
 }
 
 /// Selects a certificate as over TCP: the SNI selects the listener. A listener that does not allow HTTP/3 yields none.
-struct ByName {
+struct SniResolver {
     worker: Arc<Worker>,
-    bound: Arc<Bound>,
+    bound: Arc<BoundSocket>,
 }
 
-impl ResolvesServerCert for ByName {
+impl ResolvesServerCert for SniResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().unwrap_or_default().to_ascii_lowercase();
-        let Bound { gateway, port, .. } = &*self.bound;
+        let BoundSocket { gateway, port, .. } = &*self.bound;
         let table = self.worker.local.table();
         let made = self.worker.certificates.select(&table, gateway, *port, Some(&name)).ok()?;
         if made.http3() { made.config.cert_resolver.resolve(hello) } else { None }
     }
 }
 
-impl fmt::Debug for ByName {
+impl fmt::Debug for SniResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ByName").field(&self.bound).finish()
+        f.debug_tuple("SniResolver").field(&self.bound).finish()
     }
 }
 
-async fn connection(worker: Arc<Worker>, bound: Arc<Bound>, incoming: Incoming, open: Open) {
+async fn connection(worker: Arc<Worker>, bound: Arc<BoundSocket>, incoming: Incoming, open: OpenConnection) {
     let client = incoming.remote_address();
-    let connection = match shake_hands(&worker, incoming).await {
+    let connection = match accept_quic(&worker, incoming).await {
         Ok(connection) => connection,
         Err(error) => {
-            let error = failed(&worker, "http3", std::io::Error::other(error));
+            let error = count_failure(&worker, "http3", std::io::Error::other(error));
             return tracing::debug!(%client, %error, "HTTP/3 handshake failed");
         }
     };
@@ -154,24 +154,24 @@ async fn connection(worker: Arc<Worker>, bound: Arc<Bound>, incoming: Incoming, 
     drop(open);
 }
 
-async fn shake_hands(worker: &Worker, incoming: Incoming) -> Result<quinn::Connection, Failure> {
+async fn accept_quic(worker: &Worker, incoming: Incoming) -> Result<quinn::Connection, Http3Error> {
     let _place = worker.handshakes.acquire().await?;
     Ok(timeout(worker.config.handshake_timeout, incoming.accept()?).await??)
 }
 
-fn info(worker: &Worker, bound: &Bound, connection: &quinn::Connection) -> Arc<ConnectionInfo> {
+fn info(worker: &Worker, bound: &BoundSocket, connection: &quinn::Connection) -> Arc<ConnectionInfo> {
     let said = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
     let name = said.and_then(|data| data.server_name).unwrap_or_default();
     Arc::new(ConnectionInfo {
         sni: Some(name.to_ascii_lowercase()),
         tls_version: Some("1.3"),
         alternative: None,
-        ..met(worker, bound, (connection.remote_address(), bound.dialled()))
+        ..connection_info(worker, bound, (connection.remote_address(), bound.dialled()))
     })
 }
 
 /// Serves a connection's requests until it ends, reaches its idle timeout, or its listener closes.
-async fn requests(worker: &Arc<Worker>, bound: &Bound, connection: &quinn::Connection) -> Result<(), Failure> {
+async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn::Connection) -> Result<(), Http3Error> {
     let streams = Streams::new(worker.local.context().clock.now());
     let mut codec = h3::server::builder();
     codec.max_field_section_size(MAX_HEAD as u64).send_grease(false);
@@ -188,7 +188,7 @@ async fn requests(worker: &Arc<Worker>, bound: &Bound, connection: &quinn::Conne
                 if connection.remote_address() != known.client {
                     known = info(worker, bound, connection);
                 }
-                let busy = Busy::new(&streams, worker);
+                let busy = OpenStream::new(&streams, worker);
                 tasks.spawn(exchange(request, Arc::clone(worker), Arc::clone(&known), busy));
             }
             Some(ended) = tasks.join_next() => match ended {
@@ -213,12 +213,12 @@ async fn exchange(
     request: RequestResolver<h3_quinn::Connection, Bytes>,
     worker: Arc<Worker>,
     info: Arc<ConnectionInfo>,
-    busy: Busy,
-) -> Result<(), Failure> {
+    busy: OpenStream,
+) -> Result<(), Http3Error> {
     let (request, stream) = timeout(info.header_timeout, request.resolve_request()).await??;
     let (send, receive) = stream.split();
-    let mut answer = Answer::new(send, request.method(), info.idle_timeout);
-    let body = timeout(info.header_timeout, Received::of(&request, receive)).await??;
+    let mut answer = ResponseWriter::new(send, request.method(), info.idle_timeout);
+    let body = timeout(info.header_timeout, Http3Body::of(&request, receive)).await??;
     let (head, ()) = request.into_parts();
     let body = ClientBody::Other(body.boxed_unsync());
     let interim = Interim::default();

@@ -6,29 +6,29 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use meshgate_core::client_hello::{Hello, MAX_HELLO, read};
+use meshgate_core::client_hello::{HelloScan, MAX_HELLO, read};
 use meshgate_core::snapshot::{Key, Protocol};
 use meshgate_http::h1::Prefixed;
-use meshgate_http::relay::Abrupt;
+use meshgate_http::relay::ResetOnDrop;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::TcpStream;
 
-use super::bound::Bound;
-use super::handshake::{failed, shake_hands_behind};
+use super::bound::BoundSocket;
+use super::handshake::{accept_tls_prefixed, count_failure};
 use super::serve;
 use super::stats::count;
 use super::worker::Worker;
-use crate::proxy::{Arrived, ConnectionInfo, Session};
+use crate::proxy::{ConnectionInfo, Layer4Session, SessionInfo};
 
 /// Relays a connection to a backend of its listener's route.
 pub async fn tcp(
     worker: &Arc<Worker>,
-    bound: &Bound,
+    bound: &BoundSocket,
     ends: (SocketAddr, SocketAddr),
     stream: TcpStream,
 ) -> io::Result<()> {
-    let mut stream = Abrupt::new(stream);
-    let Some(session) = Session::begin(&worker.local, arrived(bound, ends, Protocol::Tcp, None)) else {
+    let mut stream = ResetOnDrop::new(stream);
+    let Some(session) = Layer4Session::begin(&worker.local, arrived(bound, ends, Protocol::Tcp, None)) else {
         return Err(io::Error::other("no backend for the connection"));
     };
     if session.relay(&mut stream).await {
@@ -44,23 +44,28 @@ pub async fn unrouted(
     (client, dialled): (SocketAddr, SocketAddr),
     stream: TcpStream,
 ) -> io::Result<()> {
-    let mut stream = Abrupt::new(stream);
+    let mut stream = ResetOnDrop::new(stream);
     let (protocol, sni, tls_version) = (Protocol::Tcp, None, None);
-    let arrived = Arrived { gateway: service, port, protocol, client, dialled, sni, tls_version };
-    if Session::unrouted(&worker.local, arrived).relay(&mut stream).await {
+    let arrived = SessionInfo { gateway: service, port, protocol, client, dialled, sni, tls_version };
+    if Layer4Session::unrouted(&worker.local, arrived).relay(&mut stream).await {
         stream.ended();
     }
     Ok(())
 }
 
 /// Serves a connection on a port where the SNI selects the listener, and with it the protocol.
-pub async fn tls(worker: &Arc<Worker>, bound: &Bound, mut info: ConnectionInfo, stream: TcpStream) -> io::Result<()> {
+pub async fn tls(
+    worker: &Arc<Worker>,
+    bound: &BoundSocket,
+    mut info: ConnectionInfo,
+    stream: TcpStream,
+) -> io::Result<()> {
     let mut stream = stream;
     let limit = worker.config.handshake_timeout;
     let (name, prefix) = match tokio::time::timeout(limit, hello(&mut stream)).await {
         Ok(Ok(hello)) => hello,
-        Ok(Err(error)) => return Err(failed(worker, "protocol", error)),
-        Err(_) => return Err(failed(worker, "timeout", io::ErrorKind::TimedOut.into())),
+        Ok(Err(error)) => return Err(count_failure(worker, "protocol", error)),
+        Err(_) => return Err(count_failure(worker, "timeout", io::ErrorKind::TimedOut.into())),
     };
     let table = worker.local.table();
     let met = table.connection(&bound.gateway, bound.port, Some(&name));
@@ -71,23 +76,23 @@ pub async fn tls(worker: &Arc<Worker>, bound: &Bound, mut info: ConnectionInfo, 
     drop(table);
     if protocol == Protocol::Https {
         let stream = Prefixed { prefix, inner: stream };
-        let stream = shake_hands_behind(worker, &mut info, stream).await?;
+        let stream = accept_tls_prefixed(worker, &mut info, stream).await?;
         return serve::tls(worker, &bound.closing, info, stream).await;
     }
     let arrived = arrived(bound, (info.client, info.dialled), protocol, Some(name.clone()));
     // Pick the backend before the handshake, so that the client sees a closed connection if there is none.
-    let Some(mut session) = Session::begin(&worker.local, arrived) else { return unknown(worker, &name) };
-    let mut stream = Prefixed { prefix, inner: Abrupt::new(stream) };
+    let Some(mut session) = Layer4Session::begin(&worker.local, arrived) else { return unknown(worker, &name) };
+    let mut stream = Prefixed { prefix, inner: ResetOnDrop::new(stream) };
     if protocol == Protocol::TlsPassthrough {
         if session.relay(&mut stream).await {
             stream.inner.ended();
         }
         return Ok(());
     }
-    let mut stream = match shake_hands_behind(worker, &mut info, stream).await {
+    let mut stream = match accept_tls_prefixed(worker, &mut info, stream).await {
         Ok(stream) => stream,
         Err(error) => {
-            session.ends("handshake", meshgate_http::relay::Moved::default());
+            session.ends("handshake", meshgate_http::relay::RelayedBytes::default());
             return Err(error);
         }
     };
@@ -106,9 +111,14 @@ fn unknown(worker: &Worker, name: &str) -> io::Result<()> {
     Err(io::Error::other(format!("no route for the server name {name:?}")))
 }
 
-fn arrived(bound: &Bound, ends: (SocketAddr, SocketAddr), protocol: Protocol, sni: Option<String>) -> Arrived {
+fn arrived(
+    bound: &BoundSocket,
+    ends: (SocketAddr, SocketAddr),
+    protocol: Protocol,
+    sni: Option<String>,
+) -> SessionInfo {
     let (client, dialled) = ends;
-    Arrived { gateway: bound.gateway.clone(), port: bound.port, protocol, client, dialled, sni, tls_version: None }
+    SessionInfo { gateway: bound.gateway.clone(), port: bound.port, protocol, client, dialled, sni, tls_version: None }
 }
 
 /// Reads the ClientHello as far as the SNI. Returns the name and all bytes read.
@@ -116,9 +126,11 @@ async fn hello<S: AsyncRead + Unpin>(stream: &mut S) -> io::Result<(String, Byte
     let mut bytes = BytesMut::new();
     loop {
         match read(&bytes) {
-            Hello::Name(name) => return Ok((name, bytes)),
-            Hello::Not => return Err(io::Error::other("not a TLS ClientHello, or too large before the server name")),
-            Hello::More(need) => {
+            HelloScan::Name(name) => return Ok((name, bytes)),
+            HelloScan::Not => {
+                return Err(io::Error::other("not a TLS ClientHello, or too large before the server name"));
+            }
+            HelloScan::More(need) => {
                 while bytes.len() < need {
                     // Read little more than needed, because everything in this buffer is copied once more.
                     let room = (need - bytes.len()).max(MAX_HELLO / 8);

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshgate_core::snapshot::{GatewayAddress, HeadId, Protocol, Transport};
+use meshgate_core::snapshot::{GatewayAddress, Protocol, SnapshotId, Transport};
 use meshgate_core::table::{Bind, Listening, Table};
 use meshgate_http::h1::Closing;
 use meshgate_runtime::drain::Phase;
@@ -14,34 +14,34 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::accept::Dispatcher;
-use super::bound::Bound;
+use super::bound::BoundSocket;
 use super::worker::Shared;
-use super::{BindError, BoundListener, Entrance, LiveReport, SocketStore, captured};
+use super::{BindError, BoundListener, CaptureSockets, LiveReport, SocketStore, captured};
 
 /// The lowest port that needs no privilege to bind.
 const UNPRIVILEGED: u16 = 1024;
 
 /// Retry interval after a failed bind or a missing key.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Owns the listening sockets.
 pub struct Listeners {
     shared: Shared,
     sockets: SocketStore,
-    entrance: Entrance,
+    entrance: CaptureSockets,
     dispatcher: Arc<Dispatcher>,
-    open: BTreeMap<Place, Open>,
+    open: BTreeMap<SocketKey, OpenSocket>,
     report: watch::Sender<LiveReport>,
     /// The table's listener configuration, if it was last applied without errors.
     served: Option<Arc<Listening>>,
 }
 
 /// Identifies a socket by its bind, transport and configured address. HTTPS over UDP is HTTP/3.
-type Place = (Bind, Transport, SocketAddr);
+type SocketKey = (Bind, Transport, SocketAddr);
 
 /// A listening socket and the task that accepts on it.
-struct Open {
-    bound: Arc<Bound>,
+struct OpenSocket {
+    bound: Arc<BoundSocket>,
     accepting: JoinHandle<io::Result<()>>,
 }
 
@@ -50,7 +50,7 @@ impl Listeners {
     pub fn new(
         shared: Shared,
         sockets: SocketStore,
-        entrance: Entrance,
+        entrance: CaptureSockets,
         dispatcher: Dispatcher,
         report: watch::Sender<LiveReport>,
     ) -> Self {
@@ -59,7 +59,7 @@ impl Listeners {
     }
 
     /// Applies each new table until the drain, then closes all sockets. No connection is accepted after it returns.
-    pub async fn run(mut self, mut changed: watch::Receiver<HeadId>) {
+    pub async fn run(mut self, mut changed: watch::Receiver<SnapshotId>) {
         let (drain, abandoned) = (self.shared.drain.clone(), self.shared.abandoned.clone());
         let entrances = self.open_entrances();
         loop {
@@ -69,7 +69,7 @@ impl Listeners {
                 () = drain.reached(Phase::Draining) => break,
                 () = abandoned.cancelled() => break,
                 () = next(&mut changed) => {}
-                () = tokio::time::sleep(AGAIN), if !complete => {}
+                () = tokio::time::sleep(RETRY_INTERVAL), if !complete => {}
             }
         }
         self.close(|_| true).await;
@@ -87,11 +87,11 @@ impl Listeners {
     }
 
     /// Starts accepting captured connections.
-    fn open_entrances(&mut self) -> Vec<Open> {
+    fn open_entrances(&mut self) -> Vec<OpenSocket> {
         let accept = |listener: TcpListener| {
-            let bound = Arc::new(captured::entrance(listener.local_addr()?));
+            let bound = Arc::new(captured::capture_socket(listener.local_addr()?));
             let accepting = tokio::spawn(Arc::clone(&self.dispatcher).accept(listener, Arc::clone(&bound)));
-            io::Result::Ok(Open { bound, accepting })
+            io::Result::Ok(OpenSocket { bound, accepting })
         };
         std::mem::take(&mut self.entrance.listeners).into_iter().filter_map(|listener| accept(listener).ok()).collect()
     }
@@ -128,7 +128,7 @@ impl Listeners {
         complete
     }
 
-    fn wanted(&self, table: &Table, errors: &mut Vec<BindError>) -> Vec<Place> {
+    fn wanted(&self, table: &Table, errors: &mut Vec<BindError>) -> Vec<SocketKey> {
         let mut wanted = Vec::new();
         let binds = table.binds();
         for bind in &binds {
@@ -140,7 +140,7 @@ impl Listeners {
                 errors.push(BindError { gateway, port, address: None, message });
             }
             wanted.extend(addresses.into_iter().map(|address| (bind.clone(), transport, address)));
-            if self.http3_beside(bind, &binds) {
+            if self.serves_http3(bind, &binds) {
                 let beside = self.addresses(table, bind, Transport::Udp);
                 wanted.extend(beside.into_iter().map(|address| (bind.clone(), Transport::Udp, address)));
             }
@@ -149,7 +149,7 @@ impl Listeners {
     }
 
     /// Returns whether to serve HTTP/3 for an HTTPS bind: it is enabled, and no UDP listener uses the same port.
-    fn http3_beside(&self, bind: &Bind, binds: &[Bind]) -> bool {
+    fn serves_http3(&self, bind: &Bind, binds: &[Bind]) -> bool {
         let taken = |other: &Bind| {
             other.protocol == Protocol::Udp && (&other.gateway, other.port) == (&bind.gateway, bind.port)
         };
@@ -173,12 +173,12 @@ impl Listeners {
         ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
     }
 
-    fn bind(&mut self, place: &Place) -> io::Result<()> {
+    fn bind(&mut self, place: &SocketKey) -> io::Result<()> {
         let (bind, transport, address) = place;
         let bound = |address: SocketAddr| {
             let (gateway, port, protocol) = (bind.gateway.clone(), bind.port, bind.protocol);
             tracing::info!(%gateway, port, %address, "listening");
-            Arc::new(Bound { gateway, port, protocol, address, captures: false, closing: Closing::default() })
+            Arc::new(BoundSocket { gateway, port, protocol, address, captures: false, closing: Closing::default() })
         };
         let dispatcher = Arc::clone(&self.dispatcher);
         // The task is owned by `self.open`, and `close` waits for it.
@@ -198,7 +198,7 @@ impl Listeners {
                 (bound, accepting)
             }
         };
-        self.open.insert(place.clone(), Open { bound, accepting });
+        self.open.insert(place.clone(), OpenSocket { bound, accepting });
         Ok(())
     }
 
@@ -216,14 +216,14 @@ impl Listeners {
     }
 
     /// Closes the sockets for which `gone` is true. Their connections finish the requests in flight.
-    async fn close(&mut self, gone: impl Fn(&Place) -> bool) {
+    async fn close(&mut self, gone: impl Fn(&SocketKey) -> bool) {
         for (_, open) in self.open.extract_if(.., |place, _| gone(place)).collect::<Vec<_>>() {
             open.close().await;
         }
     }
 
     fn bound(&self) -> Vec<BoundListener> {
-        let bound = |open: &Open| BoundListener {
+        let bound = |open: &OpenSocket| BoundListener {
             gateway: open.bound.gateway.clone(),
             port: open.bound.port,
             protocol: open.bound.protocol,
@@ -235,7 +235,7 @@ impl Listeners {
     }
 }
 
-impl Open {
+impl OpenSocket {
     /// Accepts the connections that are already queued, then closes the socket.
     async fn close(self) {
         self.bound.closing.close();
@@ -249,13 +249,13 @@ impl Open {
 }
 
 /// Waits for the next table change. Never returns once the sender is gone.
-async fn next(changed: &mut watch::Receiver<HeadId>) {
+async fn next(changed: &mut watch::Receiver<SnapshotId>) {
     if changed.changed().await.is_err() {
         std::future::pending::<()>().await;
     }
 }
 
-fn bind_error(place: &Place, error: &io::Error) -> BindError {
+fn bind_error(place: &SocketKey, error: &io::Error) -> BindError {
     let (bind, _, address) = place;
     let hint = match error.kind() {
         ErrorKind::AddrInUse => "another socket is already listening on it",

@@ -35,11 +35,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use futures_util::future::BoxFuture;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::Drain;
 use meshgate_runtime::timer;
-use meshgate_runtime::watchdog::{LOOK, Pulse, Vitals, Watchdog};
+use meshgate_runtime::watchdog::{CHECK_INTERVAL, Heartbeat, LivenessCheck, Watchdog};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -49,7 +49,7 @@ use listen::Listeners;
 use tls::Certificates;
 use worker::Shared;
 
-pub use captured::Entrance;
+pub use captured::CaptureSockets;
 pub use config::{EdgeConfig, MAX_CONNECTIONS, MAX_FLOWS};
 pub use report::{BindError, BoundListener, LiveReport};
 pub use sockets::SocketStore;
@@ -61,7 +61,7 @@ const ACCEPTOR: &str = "edge-accept";
 /// The edge's dependencies.
 pub struct EdgeDeps {
     /// Signals that the proxy's table was replaced.
-    pub table_changed: watch::Receiver<HeadId>,
+    pub table_changed: watch::Receiver<SnapshotId>,
     /// Private keys of listeners.
     pub keys: Arc<KeyStore>,
     /// The proxy, which handles requests and holds the table.
@@ -69,7 +69,7 @@ pub struct EdgeDeps {
     /// Listening sockets that were opened before the start.
     pub sockets: SocketStore,
     /// The sockets that receive captured connections from this node's pods.
-    pub entrance: Entrance,
+    pub entrance: CaptureSockets,
     /// The shutdown phase.
     pub drain: Drain,
     /// Watches the runtime of every edge thread.
@@ -83,7 +83,7 @@ pub struct Edge {
     /// Connection counters.
     pub stats: Arc<EdgeStats>,
     /// Liveness of the edge's threads.
-    pub vitals: Vitals,
+    pub vitals: LivenessCheck,
     /// Resolves when the edge has shut down. Dropping it closes all connections at once.
     pub run: BoxFuture<'static, ()>,
 }
@@ -112,7 +112,7 @@ impl Edge {
         // Stops the threads if one of them fails to start, or when `run` is dropped.
         let guard = shared.abandoned.clone().drop_guard();
         let (alive, ended) = mpsc::channel(1);
-        let (mut workers, mut joins, mut vitals) = (Vec::new(), Vec::new(), Vitals::default());
+        let (mut workers, mut joins, mut vitals) = (Vec::new(), Vec::new(), LivenessCheck::default());
         for index in 0..threads {
             let (worker, join) = worker_thread::start(index, shared.clone(), alive.clone(), &mut vitals)?;
             workers.push(worker);
@@ -132,16 +132,16 @@ impl Edge {
 /// Starts the thread that owns the listening sockets.
 fn start_acceptor(
     listeners: Listeners,
-    changed: watch::Receiver<HeadId>,
+    changed: watch::Receiver<SnapshotId>,
     alive: mpsc::Sender<()>,
-    pulse: Pulse,
+    pulse: Heartbeat,
 ) -> io::Result<JoinHandle<()>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name(ACCEPTOR.to_owned()).spawn(move || {
         runtime.block_on(async {
             tokio::select! {
                 () = listeners.run(changed) => {}
-                never = pulse.keep(timer::every(LOOK)) => match never {},
+                never = pulse.keep(timer::every(CHECK_INTERVAL)) => match never {},
             }
         });
         drop(runtime);

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use meshgate_core::snapshot::{HeadId, Key, Protocol};
+use meshgate_core::snapshot::{Key, Protocol, SnapshotId};
 
 /// The state of this peer's listeners, which it acknowledges to the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LiveReport {
     /// The snapshot that this report is about.
-    pub head: HeadId,
+    pub head: SnapshotId,
     /// The sockets that are listening.
     pub bound: Vec<BoundListener>,
     /// The sockets that the table requires but this node could not bind.

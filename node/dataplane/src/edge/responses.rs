@@ -29,10 +29,10 @@ pub enum Next {
 
 /// A request in progress. Dropping it cancels the request to the backend.
 pub struct Responses<'a, F: Future> {
-    answer: MaybeDone<F>,
+    response: MaybeDone<F>,
     interim: &'a Interim,
     /// For a client that expects `100 Continue`: fires when the proxy starts waiting for the body.
-    asked: Option<oneshot::Receiver<()>>,
+    body_wanted: Option<oneshot::Receiver<()>>,
 }
 
 /// Hands a request to the proxy.
@@ -47,11 +47,11 @@ pub fn to<'a>(
     // The proxy rejects any expectation other than `100-continue` before it polls the body.
     if head.headers.contains_key(EXPECT) && !body.is_end_stream() {
         let (tell, told) = oneshot::channel();
-        (body, asked) = (ClientBody::Other(Expected { body, tell: Some(tell) }.boxed_unsync()), Some(told));
+        (body, asked) = (ClientBody::Other(ExpectContinueBody { body, tell: Some(tell) }.boxed_unsync()), Some(told));
     }
     // Boxed, because the future is large and would be copied when its task moves.
     let answer = Box::pin(handle(Arc::clone(&worker.local), info, head, body, interim));
-    Responses { answer: maybe_done(answer), interim, asked }
+    Responses { response: maybe_done(answer), interim, body_wanted: asked }
 }
 
 impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
@@ -59,9 +59,9 @@ impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
     pub fn next(&mut self) -> impl Future<Output = Next> {
         poll_fn(|cx| {
             // `MaybeDone` holds the final response until all interim ones have been returned.
-            let _ = self.answer.poll_unpin(cx);
-            if let Some(Poll::Ready(asked)) = self.asked.as_mut().map(|asked| asked.poll_unpin(cx)) {
-                self.asked = None;
+            let _ = self.response.poll_unpin(cx);
+            if let Some(Poll::Ready(asked)) = self.body_wanted.as_mut().map(|asked| asked.poll_unpin(cx)) {
+                self.body_wanted = None;
                 if asked.is_ok() {
                     return Poll::Ready(interim(StatusCode::CONTINUE, HeaderMap::new()));
                 }
@@ -69,7 +69,7 @@ impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
             if let Some((status, headers)) = self.interim.take() {
                 return Poll::Ready(interim(status, headers));
             }
-            let Some(mut response) = Pin::new(&mut self.answer).take_output() else { return Poll::Pending };
+            let Some(mut response) = Pin::new(&mut self.response).take_output() else { return Poll::Pending };
             http2::strip_connection_fields(response.headers_mut());
             response.headers_mut().entry(DATE).or_insert_with(h1::date);
             Poll::Ready(Next::Final(response))
@@ -84,12 +84,12 @@ fn interim(status: StatusCode, headers: HeaderMap) -> Next {
 }
 
 /// The body of a request that expects `100 Continue`. It signals if its first poll, in whichever task, has to wait.
-struct Expected {
+struct ExpectContinueBody {
     body: ClientBody,
     tell: Option<oneshot::Sender<()>>,
 }
 
-impl Body for Expected {
+impl Body for ExpectContinueBody {
     type Data = Bytes;
     type Error = BodyError;
 

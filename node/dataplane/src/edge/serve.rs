@@ -15,8 +15,8 @@ use meshgate_http::h1::{self, Closing, Interim, Socket};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-use super::bound::{Accepted, Bound};
-use super::handshake::shake_hands;
+use super::bound::{Accepted, BoundSocket};
+use super::handshake::accept_tls;
 use super::sniff::sniff;
 use super::worker::Worker;
 use super::{http2, layer4, proxy_protocol};
@@ -26,15 +26,15 @@ use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, ref
 pub async fn serve(worker: Arc<Worker>, accepted: Accepted) {
     let Accepted { stream, client, bound, open } = accepted;
     let Ok(mut stream) = prepare(stream) else { return };
-    let (client, dialled) = match ends(&worker, &bound, client, &mut stream).await {
+    let (client, dialled) = match addresses(&worker, &bound, client, &mut stream).await {
         Ok(ends) => ends,
         Err(error) => return tracing::debug!(%client, %error, "cannot read the PROXY protocol header"),
     };
-    let mut info = met(&worker, &bound, (client, dialled));
+    let mut info = connection_info(&worker, &bound, (client, dialled));
     let ended = match bound.protocol {
         // Each branch is boxed, so that a connection holds only the memory that its protocol needs.
         Protocol::Http => Box::pin(plain(&worker, &bound.closing, info, stream)).await,
-        Protocol::Https => match Box::pin(shake_hands(&worker, &mut info, stream)).await {
+        Protocol::Https => match Box::pin(accept_tls(&worker, &mut info, stream)).await {
             Ok(stream) => Box::pin(tls(&worker, &bound.closing, info, stream)).await,
             Err(error) => Err(error),
         },
@@ -50,9 +50,9 @@ pub async fn serve(worker: Arc<Worker>, accepted: Accepted) {
 }
 
 /// Returns the client's address and the address that it dialled, from the socket or the PROXY protocol header.
-async fn ends(
+async fn addresses(
     worker: &Worker,
-    bound: &Bound,
+    bound: &BoundSocket,
     client: SocketAddr,
     stream: &mut TcpStream,
 ) -> io::Result<(SocketAddr, SocketAddr)> {
@@ -79,7 +79,11 @@ pub(super) fn prepare(stream: std::net::TcpStream) -> io::Result<TcpStream> {
 }
 
 /// Describes a new connection. The Gateway's current connection parameters apply for the connection's whole life.
-pub(super) fn met(worker: &Worker, bound: &Bound, (client, dialled): (SocketAddr, SocketAddr)) -> ConnectionInfo {
+pub(super) fn connection_info(
+    worker: &Worker,
+    bound: &BoundSocket,
+    (client, dialled): (SocketAddr, SocketAddr),
+) -> ConnectionInfo {
     let table = worker.local.table();
     let none = Parameters::default();
     let parameters = table.parameters(&bound.gateway).unwrap_or(&none);
@@ -108,7 +112,7 @@ pub(super) fn met(worker: &Worker, bound: &Bound, (client, dialled): (SocketAddr
         idle_timeout: parameters.idle_timeout.unwrap_or(worker.config.idle_timeout),
         logged: parameters.access_log.unwrap_or(true),
         tls_version: None,
-        alternative: worker.config.alternative(bound),
+        alternative: worker.config.alt_svc(bound),
         verdicts: Arc::default(),
     }
 }
@@ -119,7 +123,7 @@ async fn plain(worker: &Arc<Worker>, closing: &Closing, info: ConnectionInfo, st
         biased;
         sniffed = sniff(stream) => sniffed?,
         () = deadline => return Err(io::ErrorKind::TimedOut.into()),
-        () = last_words(worker, closing) => return Ok(()),
+        () = close_grace_elapsed(worker, closing) => return Ok(()),
     };
     if is_h2 {
         Box::pin(http2::serve(worker, closing, info, stream)).await
@@ -129,7 +133,7 @@ async fn plain(worker: &Arc<Worker>, closing: &Closing, info: ConnectionInfo, st
 }
 
 /// Resolves when the grace period after the listener's closing is over.
-async fn last_words(worker: &Worker, closing: &Closing) {
+async fn close_grace_elapsed(worker: &Worker, closing: &Closing) {
     closing.closed().await;
     worker.local.timer.at(Instant::now() + worker.config.last_words).await;
 }
@@ -172,18 +176,18 @@ where
         closing,
         interim: &interim,
     };
-    let client = Client { worker: Arc::clone(worker), info: Arc::new(info), interim: interim.clone() };
+    let client = ProxyService { worker: Arc::clone(worker), info: Arc::new(info), interim: interim.clone() };
     h1::serve(stream, input, settings, &client).await
 }
 
 /// Passes a client's HTTP/1 requests to the proxy.
-struct Client {
+struct ProxyService {
     worker: Arc<Worker>,
     info: Arc<ConnectionInfo>,
     interim: Interim,
 }
 
-impl h1::Service for Client {
+impl h1::Service for ProxyService {
     type Body = ResponseBody;
 
     fn call(&self, head: Box<request::Parts>, body: h1::Body) -> impl Future<Output = Response<ResponseBody>> + Send {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use meshgate_http::relay::Waiting;
+use meshgate_http::relay::QueuedBytes;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
@@ -18,7 +18,7 @@ pub struct EdgeStats {
     /// UDP flows currently tracked.
     pub flows: AtomicUsize,
     /// Bytes of client datagrams that are queued for pods.
-    pub datagrams: Arc<Waiting>,
+    pub datagrams: Arc<QueuedBytes>,
     /// Connections accepted.
     pub accepted: AtomicU64,
     /// Connections closed at once because the process was at its connection limit.
@@ -86,23 +86,23 @@ pub(super) fn count(counter: &AtomicU64) {
 
 /// Counts one connection as open until dropped.
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct OpenConnection {
     stats: Arc<EdgeStats>,
     load: Arc<AtomicUsize>,
     gauge: Gauge,
 }
 
-impl Open {
+impl OpenConnection {
     /// Counts a new connection for the process and in one worker's `load`.
     pub(super) fn new(stats: &Arc<EdgeStats>, load: &Arc<AtomicUsize>, gauge: &Gauge) -> Self {
         stats.active.fetch_add(1, Ordering::Relaxed);
         load.fetch_add(1, Ordering::Relaxed);
         gauge.inc();
-        Open { stats: Arc::clone(stats), load: Arc::clone(load), gauge: gauge.clone() }
+        OpenConnection { stats: Arc::clone(stats), load: Arc::clone(load), gauge: gauge.clone() }
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenConnection {
     fn drop(&mut self) {
         self.stats.active.fetch_sub(1, Ordering::Relaxed);
         self.load.fetch_sub(1, Ordering::Relaxed);

@@ -21,7 +21,7 @@ pub(super) const WINDOWS: (u32, u32) = (64 * 1024, 1024 * 1024);
 ///
 /// A client can also provoke the server into resetting a stream (MadeYouReset, CVE-2025-8671), which drops the request
 /// just the same. So all aborted requests are counted, whichever side reset them.
-const IN_VAIN: i64 = 256;
+const MAX_ABORTED: i64 = 256;
 
 /// A connection's streams.
 pub struct Streams {
@@ -30,7 +30,7 @@ pub struct Streams {
     /// When a stream last ended, in nanoseconds of the context's clock.
     pub last: AtomicU64,
     /// The remaining budget of aborted requests.
-    patience: AtomicI64,
+    abort_budget: AtomicI64,
     /// Cancelled when that budget is used up.
     pub abused: CancellationToken,
 }
@@ -41,7 +41,7 @@ impl Streams {
         Arc::new(Streams {
             open: AtomicUsize::new(0),
             last: AtomicU64::new(now),
-            patience: AtomicI64::new(IN_VAIN),
+            abort_budget: AtomicI64::new(MAX_ABORTED),
             abused: CancellationToken::new(),
         })
     }
@@ -49,26 +49,26 @@ impl Streams {
     fn ended(&self, answered: bool) {
         if answered {
             let _ = self
-                .patience
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| (left < IN_VAIN).then_some(left + 1));
-        } else if self.patience.fetch_sub(1, Ordering::Relaxed) <= 1 {
+                .abort_budget
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| (left < MAX_ABORTED).then_some(left + 1));
+        } else if self.abort_budget.fetch_sub(1, Ordering::Relaxed) <= 1 {
             self.abused.cancel();
         }
     }
 }
 
 /// Counts a stream as open until dropped.
-pub struct Busy {
+pub struct OpenStream {
     streams: Arc<Streams>,
     pub(super) worker: Arc<Worker>,
     answered: bool,
 }
 
-impl Busy {
+impl OpenStream {
     /// Counts a new stream.
     pub fn new(streams: &Arc<Streams>, worker: &Arc<Worker>) -> Self {
         streams.open.fetch_add(1, Ordering::Relaxed);
-        Busy { streams: Arc::clone(streams), worker: Arc::clone(worker), answered: false }
+        OpenStream { streams: Arc::clone(streams), worker: Arc::clone(worker), answered: false }
     }
 
     /// Records that the request has its response, so it does not count as aborted.
@@ -78,7 +78,7 @@ impl Busy {
     }
 }
 
-impl Drop for Busy {
+impl Drop for OpenStream {
     fn drop(&mut self) {
         self.streams.open.fetch_sub(1, Ordering::Relaxed);
         self.streams.last.store(self.worker.local.context().clock.now(), Ordering::Relaxed);

@@ -10,26 +10,26 @@ mod listener;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use meshgate_core::snapshot::{Certificate, HeadId, Key, Listener};
+use meshgate_core::snapshot::{Certificate, Key, Listener, SnapshotId};
 use meshgate_core::table::{Listening, Table};
 use meshgate_identity::KeyStore;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
-use listener::{Made, Offer, Pair, Print};
+use listener::{CertifiedPair, Fingerprint, HandshakeConfig, ListenerTlsState};
 
 /// The TLS configurations of all listeners.
 pub struct Certificates {
     keys: Arc<KeyStore>,
     provider: Arc<CryptoProvider>,
     /// Read-locked once per handshake, and write-locked only while changed listeners are rebuilt.
-    served: RwLock<Served>,
+    served: RwLock<TlsState>,
 }
 
 /// The reason for rejecting a ClientHello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum HelloRejection {
     /// No listener of the port serves the name.
     UnknownName,
     /// The listener has no certificate with a private key, or no CA to verify clients with.
@@ -38,25 +38,25 @@ pub enum Refusal {
 
 /// The TLS state derived from one table.
 #[derive(Default)]
-struct Served {
-    head: HeadId,
+struct TlsState {
+    head: SnapshotId,
     /// That table's listener configuration. If another table has the same `Arc`, nothing has changed.
     wanted: Arc<Listening>,
-    offers: HashMap<Name, (Arc<Listener>, Offer)>,
+    offers: HashMap<ListenerId, (Arc<Listener>, ListenerTlsState)>,
     /// The listeners that refer to each certificate and bundle.
-    users: HashMap<Key, HashSet<Name>>,
+    users: HashMap<Key, HashSet<ListenerId>>,
     /// The key pair served for each certificate resource.
-    pairs: HashMap<Key, Pair>,
+    pairs: HashMap<Key, CertifiedPair>,
     /// Certificates whose private key has not arrived.
     missing: BTreeSet<Key>,
 }
 
 /// Identifies a listener by its Gateway and its name.
-type Name = (Key, String);
+type ListenerId = (Key, String);
 
-impl Served {
+impl TlsState {
     /// Removes and returns a listener's TLS state.
-    fn take(&mut self, name: &Name) -> Option<Offer> {
+    fn take(&mut self, name: &ListenerId) -> Option<ListenerTlsState> {
         let (listener, offer) = self.offers.remove(name)?;
         for key in listener.references() {
             if self.users.get_mut(key).is_some_and(|users| users.remove(name) && users.is_empty()) {
@@ -66,7 +66,7 @@ impl Served {
         Some(offer)
     }
 
-    fn put(&mut self, name: Name, listener: &Arc<Listener>, offer: Offer) {
+    fn put(&mut self, name: ListenerId, listener: &Arc<Listener>, offer: ListenerTlsState) {
         for key in listener.references() {
             self.users.entry(key.clone()).or_default().insert(name.clone());
         }
@@ -88,7 +88,7 @@ impl Certificates {
         if self.served.is_poisoned() {
             // A panic left an update half applied, so start from scratch.
             self.served.clear_poison();
-            *served = Served::default();
+            *served = TlsState::default();
         }
         // Never go back to an older table, which another thread may still hold.
         if table.head() >= served.head {
@@ -98,37 +98,38 @@ impl Certificates {
         served.missing.iter().cloned().collect()
     }
 
-    fn follow(&self, served: &mut Served, table: &Table) {
+    fn follow(&self, served: &mut TlsState, table: &Table) {
         let now = table.listening();
         let before = std::mem::replace(&mut served.wanted, Arc::clone(now));
         let name = |(gateway, listener): (&Key, &Arc<Listener>)| (gateway.clone(), listener.name.clone());
         let gone = before.listeners_unlike(now).into_iter().map(name);
-        let earlier: HashMap<Name, Offer> = gone.filter_map(|name| served.take(&name).map(|it| (name, it))).collect();
+        let earlier: HashMap<ListenerId, ListenerTlsState> =
+            gone.filter_map(|name| served.take(&name).map(|it| (name, it))).collect();
 
         let key_came = |key: &&Key| now.certificate(key).is_some_and(|one| self.keys.get(&one.key_hash).is_some());
         let changed = now.referred_unlike(&before).into_iter().chain(before.referred_unlike(now));
         let changed: BTreeSet<Key> = changed.chain(served.missing.iter().filter(key_came)).cloned().collect();
         changed.iter().for_each(|key| self.renew(served, key, now.certificate(key)));
-        let users: HashSet<&Name> = changed.iter().filter_map(|key| served.users.get(key)).flatten().collect();
+        let users: HashSet<&ListenerId> = changed.iter().filter_map(|key| served.users.get(key)).flatten().collect();
         for name in users {
             if let Some((listener, offer)) = served.offers.get_mut(name) {
-                *offer = Offer::new(&self.provider, table, listener, &served.pairs, Some(offer));
+                *offer = ListenerTlsState::new(&self.provider, table, listener, &served.pairs, Some(offer));
             }
         }
 
         for (gateway, listener) in now.listeners_unlike(&before) {
             let name = name((gateway, listener));
-            let offer = Offer::new(&self.provider, table, listener, &served.pairs, earlier.get(&name));
+            let offer = ListenerTlsState::new(&self.provider, table, listener, &served.pairs, earlier.get(&name));
             served.put(name, listener, offer);
         }
     }
 
     /// Updates the key pair of a resource to its current certificate.
-    fn renew(&self, served: &mut Served, key: &Key, certificate: Option<&Certificate>) {
+    fn renew(&self, served: &mut TlsState, key: &Key, certificate: Option<&Certificate>) {
         served.missing.remove(key);
         let Some(certificate) = certificate else { return drop(served.pairs.remove(key)) };
-        let print = Print::of_certificate(certificate);
-        if served.pairs.get(key).is_none_or(|pair| pair.print != print) {
+        let print = Fingerprint::of_certificate(certificate);
+        if served.pairs.get(key).is_none_or(|pair| pair.fingerprint != print) {
             match self.pair(certificate, print) {
                 Some(pair) => _ = served.pairs.insert(key.clone(), pair),
                 None => _ = served.missing.insert(key.clone()),
@@ -140,24 +141,31 @@ impl Certificates {
     ///
     /// # Errors
     /// No listener matches, or the listener has no usable configuration.
-    pub fn select(&self, table: &Table, gateway: &Key, port: u16, sni: Option<&str>) -> Result<Arc<Made>, Refusal> {
-        let listener = table.listener(gateway, port, sni).ok_or(Refusal::UnknownName)?;
+    pub fn select(
+        &self,
+        table: &Table,
+        gateway: &Key,
+        port: u16,
+        sni: Option<&str>,
+    ) -> Result<Arc<HandshakeConfig>, HelloRejection> {
+        let listener = table.listener(gateway, port, sni).ok_or(HelloRejection::UnknownName)?;
         let name = (gateway.clone(), listener.name.clone());
         let read = || self.served.read().unwrap_or_else(PoisonError::into_inner);
-        let key_came = |(_, offer): &(_, Offer)| offer.awaited.iter().any(|hash| self.keys.get(hash).is_some());
+        let key_came =
+            |(_, offer): &(_, ListenerTlsState)| offer.awaited.iter().any(|hash| self.keys.get(hash).is_some());
         let mut served = read();
         if !Arc::ptr_eq(&served.wanted, table.listening()) || served.offers.get(&name).is_some_and(key_came) {
             drop(served);
             self.refresh(table);
             served = read();
         }
-        served.offers.get(&name).and_then(|(_, offer)| offer.made.clone()).ok_or(Refusal::NoCertificate)
+        served.offers.get(&name).and_then(|(_, offer)| offer.config.clone()).ok_or(HelloRejection::NoCertificate)
     }
 
-    fn pair(&self, certificate: &Certificate, print: Print) -> Option<Pair> {
+    fn pair(&self, certificate: &Certificate, print: Fingerprint) -> Option<CertifiedPair> {
         let key = self.keys.get(&certificate.key_hash)?;
         let chain = certificate.chain.iter().map(|der| CertificateDer::from(der.clone())).collect();
         let certified = Arc::new(CertifiedKey::new(chain, key));
-        Some(Pair { print, certified, names: certificate.dns_names.as_slice().into() })
+        Some(CertifiedPair { fingerprint: print, certified, names: certificate.dns_names.as_slice().into() })
     }
 }

@@ -14,10 +14,10 @@ use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
-use super::bound::Bound;
-use super::flows::{Flows, Talk};
+use super::bound::BoundSocket;
+use super::flows::{FlowActivity, Flows};
 use super::worker::Worker;
-use crate::proxy::{Arrived, Session};
+use crate::proxy::{Layer4Session, SessionInfo};
 
 /// Datagrams queued per flow. Further ones are dropped.
 const QUEUE: usize = 64;
@@ -39,11 +39,11 @@ thread_local! {
 }
 
 /// A UDP listener's socket that is handed to a worker.
-pub struct Datagrams {
+pub struct UdpListenerSocket {
     /// Bound, but not yet registered with a runtime.
     pub socket: std::net::UdpSocket,
     /// The listener that the socket belongs to.
-    pub bound: Arc<Bound>,
+    pub bound: Arc<BoundSocket>,
     /// The shutdown phase.
     pub drain: Drain,
     /// Dropped when the socket is closed.
@@ -53,15 +53,15 @@ pub struct Datagrams {
 /// A socket and its flows.
 struct Listener {
     worker: Arc<Worker>,
-    bound: Arc<Bound>,
+    bound: Arc<BoundSocket>,
     socket: Arc<UdpSocket>,
     running: TaskTracker,
     flows: Flows,
 }
 
 /// Serves a socket until its listener closes. During a drain, flows get a short grace period for their replies.
-pub async fn serve(worker: Arc<Worker>, datagrams: Datagrams, running: TaskTracker) {
-    let Datagrams { socket, bound, drain, ended } = datagrams;
+pub async fn serve(worker: Arc<Worker>, datagrams: UdpListenerSocket, running: TaskTracker) {
+    let UdpListenerSocket { socket, bound, drain, ended } = datagrams;
     let socket = match socket.set_nonblocking(true).and_then(|()| UdpSocket::from_std(socket)) {
         Ok(socket) => Arc::new(socket),
         Err(error) => return tracing::error!(address = %bound.address, %error, "cannot serve the UDP socket"),
@@ -135,10 +135,10 @@ impl Listener {
 
     /// Starts a flow, if there is a route and the flow limit allows it.
     fn begin(&mut self, client: SocketAddr, now: u64) -> Option<&mpsc::Sender<Bytes>> {
-        if !self.flows.have_room(now) {
+        if !self.flows.ensure_capacity(now) {
             return None;
         }
-        let arrived = Arrived {
+        let arrived = SessionInfo {
             gateway: self.bound.gateway.clone(),
             port: self.bound.port,
             protocol: Protocol::Udp,
@@ -147,9 +147,9 @@ impl Listener {
             sni: None,
             tls_version: None,
         };
-        let session = Session::begin(&self.worker.local, arrived)?;
+        let session = Layer4Session::begin(&self.worker.local, arrived)?;
         let (sender, incoming) = mpsc::channel(QUEUE);
-        let talk = Talk::begin(now);
+        let talk = FlowActivity::begin(now);
         let (socket, local, told) = (Arc::clone(&self.socket), Arc::clone(&self.worker.local), Arc::clone(&talk));
         self.running.spawn(async move {
             let back = |datagram: &[u8]| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_runtime::drain::Drain;
 use meshgate_runtime::watchdog::Watchdog;
 use tokio::sync::{Semaphore, watch};
@@ -13,7 +13,7 @@ use super::config::EdgeConfig;
 use super::frontends::Frontends;
 use super::stats::EdgeStats;
 use super::tls::Certificates;
-use crate::proxy::{Local, ProxyContext};
+use crate::proxy::{LocalState, ProxyContext};
 
 /// The state shared by all threads of the edge.
 #[derive(Clone)]
@@ -29,7 +29,7 @@ pub struct Shared {
     /// The frontends of captured connections.
     pub frontends: Arc<Frontends>,
     /// Signals that the proxy's table was replaced.
-    pub table_changed: watch::Receiver<HeadId>,
+    pub table_changed: watch::Receiver<SnapshotId>,
     /// The shutdown phase.
     pub drain: Drain,
     /// Cancelled when the edge's owner drops it, which stops all threads.
@@ -43,7 +43,7 @@ pub struct Worker {
     /// Limits and timeouts.
     pub config: Arc<EdgeConfig>,
     /// This thread's proxy state.
-    pub local: Arc<Local>,
+    pub local: Arc<LocalState>,
     /// The listeners' TLS configurations.
     pub certificates: Arc<Certificates>,
     /// Counters.
@@ -51,7 +51,7 @@ pub struct Worker {
     /// The frontends of captured connections.
     pub frontends: Arc<Frontends>,
     /// Signals that the proxy's table was replaced.
-    pub table_changed: watch::Receiver<HeadId>,
+    pub table_changed: watch::Receiver<SnapshotId>,
     /// Limits concurrent TLS handshakes.
     pub handshakes: Semaphore,
     /// Shutdown has begun, so clients should send their next request elsewhere.

@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
 use meshgate_runtime::drain::{Drain, Phase};
-use meshgate_runtime::watchdog::{LOOK, Pulse, Vitals};
+use meshgate_runtime::watchdog::{CHECK_INTERVAL, Heartbeat, LivenessCheck};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::task::TaskTracker;
 
 use super::bound::Accepted;
 use super::captured::serve_captured;
-use super::http3::{self, Quic};
+use super::http3::{self, Http3Socket};
 use super::serve::serve;
-use super::udp::{self, Datagrams};
+use super::udp::{self, UdpListenerSocket};
 use super::worker::{Shared, Worker};
-use crate::proxy::Local;
+use crate::proxy::LocalState;
 
 /// Connections that may be queued for a worker.
 const QUEUE: usize = 1024;
@@ -30,9 +30,9 @@ pub enum Work {
     /// A connection.
     Connection(Accepted),
     /// The socket of a UDP listener.
-    Datagrams(Datagrams),
+    Datagrams(UdpListenerSocket),
     /// An HTTP/3 socket.
-    Http3(Quic),
+    Http3(Http3Socket),
 }
 
 /// The acceptor's handle to a worker.
@@ -52,7 +52,7 @@ pub fn start(
     index: usize,
     shared: Shared,
     alive: mpsc::Sender<()>,
-    vitals: &mut Vitals,
+    vitals: &mut LivenessCheck,
 ) -> io::Result<(WorkerHandle, JoinHandle<()>)> {
     let (queue, incoming) = mpsc::channel(QUEUE);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -67,9 +67,9 @@ pub fn start(
     Ok((WorkerHandle { queue, load: Arc::default() }, thread))
 }
 
-async fn run(shared: Shared, mut incoming: mpsc::Receiver<Work>, pulse: Pulse) {
+async fn run(shared: Shared, mut incoming: mpsc::Receiver<Work>, pulse: Heartbeat) {
     let worker = Arc::new(Worker {
-        local: Arc::new(Local::new(Arc::clone(&shared.proxy))),
+        local: Arc::new(LocalState::new(Arc::clone(&shared.proxy))),
         config: shared.config,
         certificates: shared.certificates,
         stats: shared.stats,
@@ -112,10 +112,10 @@ async fn leave(drain: &Drain, worker: &Worker) {
     std::future::pending::<()>().await;
 }
 
-async fn tick(local: &Local, pulse: &Pulse) {
+async fn tick(local: &LocalState, pulse: &Heartbeat) {
     loop {
         local.tick();
         pulse.beat();
-        local.timer.due(LOOK).await;
+        local.timer.due(CHECK_INTERVAL).await;
     }
 }

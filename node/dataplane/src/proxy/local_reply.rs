@@ -9,7 +9,7 @@ use meshgate_http::h1;
 
 /// A response that the proxy generates instead of a backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct LocalReply {
     /// The HTTP status.
     pub status: StatusCode,
     /// The `reason` value for logs and metrics.
@@ -19,14 +19,14 @@ pub struct Answer {
     /// Close the connection afterwards, because its framing cannot be trusted.
     pub close: bool,
     /// Additional response headers.
-    pub more: Option<Box<HeaderMap>>,
+    pub headers: Option<Box<HeaderMap>>,
     text: &'static str,
 }
 
-impl Answer {
+impl LocalReply {
     /// An error reply with a plain text body.
     pub const fn error(status: StatusCode, reason: &'static str, text: &'static str) -> Self {
-        Answer { status, reason, location: None, close: false, more: None, text }
+        LocalReply { status, reason, location: None, close: false, headers: None, text }
     }
 
     /// The reply to a request that the routing table rejected.
@@ -42,7 +42,7 @@ impl Answer {
             }
             _ => "this request cannot be routed as configured; check the route's status",
         };
-        Answer::error(status, reason, text)
+        LocalReply::error(status, reason, text)
     }
 
     /// A redirect.
@@ -50,30 +50,33 @@ impl Answer {
         let location = HeaderValue::from_str(location).ok();
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::FOUND);
         match location {
-            Some(location) => Answer { location: Some(location), ..Answer::error(status, "redirect", "") },
+            Some(location) => LocalReply { location: Some(location), ..LocalReply::error(status, "redirect", "") },
             None => RULE_BROKEN,
         }
     }
 
     /// A 401 that asks for Basic credentials (RFC 7617).
     pub fn unauthorized(realm: &str) -> Self {
-        Answer::stranger(HeaderValue::try_from(format!("Basic realm=\"{realm}\"")).ok().as_ref())
+        LocalReply::unauthenticated(HeaderValue::try_from(format!("Basic realm=\"{realm}\"")).ok().as_ref())
     }
 
     /// A 401 with an optional `WWW-Authenticate` challenge.
-    pub fn stranger(challenge: Option<&HeaderValue>) -> Self {
+    pub fn unauthenticated(challenge: Option<&HeaderValue>) -> Self {
         let text = "authentication is required; sign in or send valid credentials";
         let headers = challenge.map(|challenge| (header::WWW_AUTHENTICATE, challenge.clone())).into_iter().collect();
-        Answer { more: Some(Box::new(headers)), ..Answer::error(StatusCode::UNAUTHORIZED, "unauthorized", text) }
+        LocalReply {
+            headers: Some(Box::new(headers)),
+            ..LocalReply::error(StatusCode::UNAUTHORIZED, "unauthorized", text)
+        }
     }
 
     /// The reply to a CORS preflight.
     pub fn preflight(headers: HeaderMap) -> Self {
-        Answer { more: Some(Box::new(headers)), ..Answer::error(StatusCode::NO_CONTENT, "preflight", "") }
+        LocalReply { headers: Some(Box::new(headers)), ..LocalReply::error(StatusCode::NO_CONTENT, "preflight", "") }
     }
 
     /// Whether the reply reports a failure of the mesh or of a backend, rather than a client error.
-    pub fn failed(&self) -> bool {
+    pub fn is_failure(&self) -> bool {
         let clients = [StatusCode::NOT_IMPLEMENTED, StatusCode::HTTP_VERSION_NOT_SUPPORTED];
         self.status.is_server_error() && !clients.contains(&self.status) && self.reason != CLIENT_LIMITED.reason
     }
@@ -96,7 +99,7 @@ impl Answer {
         if self.status == StatusCode::SERVICE_UNAVAILABLE && self.reason == OVERLOADED.reason {
             headers.insert(header::RETRY_AFTER, RETRY_AFTER);
         }
-        if let Some(more) = &self.more {
+        if let Some(more) = &self.headers {
             for (name, value) in more.iter() {
                 headers.append(name.clone(), value.clone());
             }
@@ -112,13 +115,13 @@ impl Answer {
 }
 
 /// The reply to a request that `sanitize` refused.
-pub fn refused(refused: meshgate_core::sanitize::Refused) -> Answer {
+pub fn refused(refused: meshgate_core::sanitize::Refused) -> LocalReply {
     let text = "the request is invalid or uses an unsupported HTTP feature; do not retry it unchanged";
-    Answer { close: refused.close, ..Answer::error(refused.status, refused.reason, text) }
+    LocalReply { close: refused.close, ..LocalReply::error(refused.status, refused.reason, text) }
 }
 
 /// The reply to a request that a policy denies. `reason` names the kind of denial.
-pub fn denied(reason: &'static str) -> Answer {
+pub fn denied(reason: &'static str) -> LocalReply {
     let text = match Denial::named(reason) {
         Some(Denial::UnknownPod) => {
             "policies cannot be evaluated because the destination pod is not known yet; retry, and check that the Pod \
@@ -129,16 +132,16 @@ pub fn denied(reason: &'static str) -> Answer {
              AuthorizationPolicies of the destination"
         }
     };
-    Answer::error(StatusCode::FORBIDDEN, reason, text)
+    LocalReply::error(StatusCode::FORBIDDEN, reason, text)
 }
 
 /// The reply to bytes that the HTTP/1 parser refused.
-pub fn malformed(refused: h1::Refused) -> Answer {
-    Answer { close: true, ..Answer::error(refused.status, refused.reason, refused.text) }
+pub fn malformed(refused: h1::Refused) -> LocalReply {
+    LocalReply { close: true, ..LocalReply::error(refused.status, refused.reason, refused.text) }
 }
 
 /// The client's address is outside the route's allowed ranges, or inside its denied ranges.
-pub const CLIENT_DENIED: Answer = Answer::error(
+pub const CLIENT_DENIED: LocalReply = LocalReply::error(
     StatusCode::FORBIDDEN,
     "client_denied",
     "the route does not allow requests from this client address; check the route's source ranges, and that any proxies \
@@ -146,7 +149,7 @@ pub const CLIENT_DENIED: Answer = Answer::error(
 );
 
 /// The client exceeded the route's rate or concurrency limit.
-pub const CLIENT_LIMITED: Answer = Answer::error(
+pub const CLIENT_LIMITED: LocalReply = LocalReply::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "client_limited",
     "this client exceeded the route's rate or concurrency limit; nothing was sent to the backend, so it is safe to \
@@ -154,11 +157,11 @@ pub const CLIENT_LIMITED: Answer = Answer::error(
 );
 
 /// The external authentication service returned 403.
-pub const AUTH_DENIED: Answer =
-    Answer::error(StatusCode::FORBIDDEN, "auth_denied", "the route's authentication service denied this request");
+pub const AUTH_DENIED: LocalReply =
+    LocalReply::error(StatusCode::FORBIDDEN, "auth_denied", "the route's authentication service denied this request");
 
 /// The external authentication service is unreachable or returned an unexpected status.
-pub const AUTH_FAILED: Answer = Answer::error(
+pub const AUTH_FAILED: LocalReply = LocalReply::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "auth_failed",
     "the route's authentication service is unreachable or returned a status other than 2xx, 401 or 403; check the \
@@ -166,35 +169,35 @@ pub const AUTH_FAILED: Answer = Answer::error(
 );
 
 /// Too many requests are waiting for a password check.
-pub const PASSWORDS_BUSY: Answer = Answer::error(
+pub const PASSWORDS_BUSY: LocalReply = LocalReply::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "passwords_busy",
     "too many password checks are in progress; nothing was sent to the backend, so it is safe to retry shortly",
 );
 
 /// The request body exceeds the route's size limit.
-pub const BODY_TOO_LARGE: Answer = Answer::error(
+pub const BODY_TOO_LARGE: LocalReply = LocalReply::error(
     StatusCode::PAYLOAD_TOO_LARGE,
     "body_too_large",
     "the request body is larger than the route allows; check the route's proxy-body-size",
 );
 
 /// The rule cannot be served as configured.
-pub const RULE_BROKEN: Answer = Answer::error(
+pub const RULE_BROKEN: LocalReply = LocalReply::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "rule_broken",
     "the matching route rule cannot be served as configured; check the route's status",
 );
 
 /// The backend that was chosen by weight does not resolve.
-pub const BACKEND_INVALID: Answer = Answer::error(
+pub const BACKEND_INVALID: LocalReply = LocalReply::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "backend_invalid",
     "the route refers to a backend that does not resolve; check ResolvedRefs in the route's status",
 );
 
 /// The backend requires TLS, but no usable TLS configuration exists.
-pub const BACKEND_UNTRUSTED: Answer = Answer::error(
+pub const BACKEND_UNTRUSTED: LocalReply = LocalReply::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "backend_untrusted",
     "the backend requires TLS, but its CA certificates or the Gateway's client certificate are unavailable; check the \
@@ -202,21 +205,21 @@ pub const BACKEND_UNTRUSTED: Answer = Answer::error(
 );
 
 /// No backend has a weight above zero.
-pub const NO_BACKEND: Answer = Answer::error(
+pub const NO_BACKEND: LocalReply = LocalReply::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "no_backend",
     "the matching route rule has no backend with a weight above zero; check the route's backendRefs",
 );
 
 /// The Service has no endpoint that may be picked.
-pub const NO_ENDPOINTS: Answer = Answer::error(
+pub const NO_ENDPOINTS: LocalReply = LocalReply::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "no_endpoints",
     "the backend Service has no ready endpoint; nothing was sent to the backend, so it is safe to retry",
 );
 
 /// Every endpoint is at its limit of concurrent requests.
-pub const OVERLOADED: Answer = Answer::error(
+pub const OVERLOADED: LocalReply = LocalReply::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "overloaded",
     "every endpoint of the backend Service is at its maxRequestsPerEndpoint limit; nothing was sent to the backend, so \
@@ -227,34 +230,34 @@ pub const OVERLOADED: Answer = Answer::error(
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
 /// Every endpoint that was tried refused before any byte was sent.
-pub const ALL_REFUSED: Answer = Answer::error(
+pub const ALL_REFUSED: LocalReply = LocalReply::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "endpoints_refused",
     "no endpoint of the backend Service accepted the request; nothing was sent to the backend, so it is safe to retry",
 );
 
 /// The client aborted its request body. This is not a backend failure.
-pub const CLIENT_BROKEN: Answer = Answer {
+pub const CLIENT_BROKEN: LocalReply = LocalReply {
     status: StatusCode::BAD_REQUEST,
     reason: "client_broken",
     location: None,
     close: true,
-    more: None,
+    headers: None,
     text: "the request body was aborted or is not valid HTTP; the backend may have received part of it",
 };
 
 /// The request timed out before the client had sent its whole body. This is not a backend failure.
-pub const CLIENT_SLOW: Answer = Answer {
+pub const CLIENT_SLOW: LocalReply = LocalReply {
     status: StatusCode::REQUEST_TIMEOUT,
     reason: "client_slow",
     location: None,
     close: true,
-    more: None,
+    headers: None,
     text: "timed out waiting for the request body; the backend may have received part of it",
 };
 
 /// The connection to the backend failed before a response arrived.
-pub const UPSTREAM_BROKEN: Answer = Answer::error(
+pub const UPSTREAM_BROKEN: LocalReply = LocalReply::error(
     StatusCode::BAD_GATEWAY,
     "upstream_broken",
     "the connection to the backend failed before it responded; it may have received the request, so retry only if the \
@@ -262,21 +265,21 @@ pub const UPSTREAM_BROKEN: Answer = Answer::error(
 );
 
 /// The backend's response is invalid and must not be forwarded.
-pub const RESPONSE_REFUSED: Answer = Answer::error(
+pub const RESPONSE_REFUSED: LocalReply = LocalReply::error(
     StatusCode::BAD_GATEWAY,
     "response_refused",
     "the backend received the request, but its response is not valid HTTP",
 );
 
 /// The backend did not switch to the requested protocol.
-pub const UPGRADE_REFUSED: Answer = Answer::error(
+pub const UPGRADE_REFUSED: LocalReply = LocalReply::error(
     StatusCode::BAD_GATEWAY,
     "upgrade_refused",
     "the backend did not switch to the requested protocol; an h2c backend must allow extended CONNECT (RFC 8441)",
 );
 
 /// The backend did not respond in time.
-pub const TIMEOUT: Answer = Answer::error(
+pub const TIMEOUT: LocalReply = LocalReply::error(
     StatusCode::GATEWAY_TIMEOUT,
     "timeout",
     "the backend did not respond in time; it may have received the request, so retry only if the request is idempotent",

@@ -1,7 +1,7 @@
 //! The proxy: takes a request from its head to the end of its response.
 //!
 //! There are three entry points: [`handle()`] for HTTP requests of clients, [`PodHost`] for streams that other peers
-//! send through the tunnel, and [`Session`] for TCP, TLS and UDP routes.
+//! send through the tunnel, and [`Layer4Session`] for TCP, TLS and UDP routes.
 //!
 //! The folders are layered. Each imports only from those below it, except that `policy` and `state` use each other.
 //!
@@ -36,13 +36,13 @@ pub use exchange::client_body::ClientBody;
 pub use exchange::response_body::{self, ResponseBody};
 pub use inbound::pod_host::PodHost;
 pub use inbound::source::{PodSource, Source};
-pub use layer4::{Arrived, Session};
-pub use policy::authorization::INTRODUCTION;
+pub use layer4::{Layer4Session, SessionInfo};
+pub use policy::authorization::UNKNOWN_POD_GRACE;
 pub use request::{handle, refuse};
 pub use state::caller::Caller;
 pub use state::clock::Clock;
-pub use state::context::{ConnectionInfo, ExpectedPeers, Local, ProxyContext};
-pub use state::limits::Used;
+pub use state::context::{ConnectionInfo, ExpectedPeers, LocalState, ProxyContext};
+pub use state::limits::ClientLimiter;
 pub use telemetry::access_log::{self, AccessLog, AccessLogTarget};
 pub use telemetry::metrics::{self, ProxyMetrics, Totals};
 pub use telemetry::spans::Spans;

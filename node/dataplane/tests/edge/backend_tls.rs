@@ -12,7 +12,7 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use meshgate_core::snapshot::{
-    AppProtocol, Authorities, BackendTls, Certificate, Gateway, HeadId, Key, Kind, Resource, Service, SubjectName,
+    AppProtocol, Authorities, BackendTls, Certificate, Gateway, Key, Kind, Resource, Service, SnapshotId, SubjectName,
     TrustBundle,
 };
 use meshgate_dataplane::proxy::PodHost;
@@ -251,7 +251,7 @@ async fn the_peer_of_the_pods_node_speaks_tls() {
     show(&mut far, &keys, &clients);
     let options = Options { keys: Some(keys), ..Options::default() };
     let hosting = context("n2", far.table(1), &options, &mut Registry::default());
-    let (newer, applied) = watch::channel(HeadId { epoch: 1, rev: 1 });
+    let (newer, applied) = watch::channel(SnapshotId { epoch: 1, rev: 1 });
     let remote = Arc::new(Direct(PodHost::new(Arc::clone(&hosting), applied)));
     let options = Options { remote, expected: vec!["n2"], ..Options::default() };
     let (mut mesh, address) = start(options, &pod, AppProtocol::Http1, Some("n2")).await;
@@ -260,7 +260,7 @@ async fn the_peer_of_the_pods_node_speaks_tls() {
     mesh.apply().await;
     // The host must have seen as much as the sender before it decides.
     hosting.table.store(Arc::new(far.update(&hosting.table.load(), 9)));
-    newer.send_replace(HeadId { epoch: 1, rev: 9 });
+    newer.send_replace(SnapshotId { epoch: 1, rev: 9 });
     for _ in 0..3 {
         assert_eq!(ask(address).await, (200, "sni=pods.test alpn=http/1.1 shown=Some(1) read=0".to_owned()));
     }

@@ -3,7 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use meshgate_core::snapshot::{AppProtocol, Authorities, BackendTls, HeadId, HostPattern, Kind, Listener, Protocol};
+use meshgate_core::snapshot::{
+    AppProtocol, Authorities, BackendTls, HostPattern, Kind, Listener, Protocol, SnapshotId,
+};
 use meshgate_dataplane::proxy::PodHost;
 use meshgate_identity::KeyStore;
 use prometheus_client::registry::Registry;
@@ -176,7 +178,7 @@ async fn the_peer_of_the_pods_node_encrypts_its_streams() {
     show(&mut far, &keys, &clients);
     let options = Options { keys: Some(keys), ..Options::default() };
     let hosting = context("n2", far.table(9), &options, &mut Registry::default());
-    let (_newer, applied) = watch::channel(HeadId { epoch: 1, rev: 9 });
+    let (_newer, applied) = watch::channel(SnapshotId { epoch: 1, rev: 9 });
     let host = || PodHost::new(Arc::clone(&hosting), applied.clone());
     let wire = Wire::between(host(), host()).await;
     let options = Options { remote: Arc::new(wire.near.clone()), expected: vec!["n2"], ..Options::default() };

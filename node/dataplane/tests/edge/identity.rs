@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use meshgate_core::snapshot::{AppProtocol, HeadId};
+use meshgate_core::snapshot::{AppProtocol, SnapshotId};
 use meshgate_dataplane::proxy::{PodHost, ProxyContext};
 use meshgate_http::relay::Stream;
 use meshgate_identity::{
     Account, InstanceId, MeshCa, NodeIdentity, NodeKey, NodeName, RunDir, WorkloadCertificate, Workloads,
 };
 use meshgate_runtime::drain;
-use meshgate_tunnel::{Refusal, Speaker, StreamHeader, Tunnel, TunnelConfig, TunnelFailureKind};
+use meshgate_tunnel::{StreamHeader, StreamPrincipal, StreamRefusal, Tunnel, TunnelConfig, TunnelFailureKind};
 use prometheus_client::registry::Registry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
@@ -28,7 +28,7 @@ use crate::tunnel::Wire;
 pub struct Far {
     pub resources: Resources,
     context: Arc<ProxyContext>,
-    applied: watch::Sender<HeadId>,
+    applied: watch::Sender<SnapshotId>,
     rev: u64,
 }
 
@@ -37,7 +37,7 @@ impl Far {
         let mut resources = Resources::at("n2");
         resources.service("a", AppProtocol::Http1, &[(echo.address, Some("n2"))]);
         let context = context("n2", resources.table(1), &Options::default(), &mut Registry::default());
-        let (applied, follows) = watch::channel(HeadId { epoch: 1, rev: 1 });
+        let (applied, follows) = watch::channel(SnapshotId { epoch: 1, rev: 1 });
         let host = PodHost::new(Arc::clone(&context), follows);
         (Far { resources, context, applied, rev: 1 }, host)
     }
@@ -46,7 +46,7 @@ impl Far {
         self.rev += 1;
         let next = self.resources.update(&self.context.table.load(), self.rev);
         self.context.table.store(Arc::new(next));
-        self.applied.send_replace(HeadId { epoch: 1, rev: self.rev });
+        self.applied.send_replace(SnapshotId { epoch: 1, rev: self.rev });
     }
 }
 
@@ -54,11 +54,11 @@ pub fn header(endpoint: SocketAddr, client: &str) -> StreamHeader {
     StreamHeader {
         endpoint,
         client: client.parse().unwrap(),
-        chosen_by: HeadId::default(),
+        chosen_by: SnapshotId::default(),
         app: None,
         secure: None,
         proxied: None,
-        speaker: Speaker::default(),
+        speaker: StreamPrincipal::default(),
         carriage: None,
     }
 }
@@ -118,7 +118,7 @@ fn certificate(run: &RunDir, name: &str, life: Duration) -> WorkloadCertificate 
 }
 
 fn speaks(name: &str, endpoint: SocketAddr, client: &str) -> StreamHeader {
-    StreamHeader { speaker: Speaker::Pod(account(name)), ..header(endpoint, client) }
+    StreamHeader { speaker: StreamPrincipal::Pod(account(name)), ..header(endpoint, client) }
 }
 
 #[tokio::test]
@@ -143,7 +143,7 @@ async fn who_speaks_for_a_pod_proves_its_account_and_that_it_is_there() {
     echoes(&mut stream).await.unwrap();
     let refused =
         async |name: &str, client: &str| match wire.near.connect(&node, speaks(name, echo.address, client)).await {
-            Err(failure) => matches!(failure.kind, TunnelFailureKind::Refused(Refusal::Denied)),
+            Err(failure) => matches!(failure.kind, TunnelFailureKind::Refused(StreamRefusal::Denied)),
             Ok(_) => false,
         };
     for (client, reason) in
@@ -195,8 +195,10 @@ async fn a_new_pod_waits_for_its_certificate_and_for_the_word_about_it() {
     let echo = Echo::start("echo").await;
     let (mut far, host) = Far::hosting(&echo);
     let wire = Wire::between(host.clone(), host).await;
-    let header =
-        StreamHeader { chosen_by: HeadId { epoch: 1, rev: far.rev + 1 }, ..speaks("cart", echo.address, "10.1.0.7:1") };
+    let header = StreamHeader {
+        chosen_by: SnapshotId { epoch: 1, rev: far.rev + 1 },
+        ..speaks("cart", echo.address, "10.1.0.7:1")
+    };
     let near = wire.near.clone();
     let connecting = tokio::spawn(async move { near.connect(&"n2".into(), header).await });
     tokio::task::yield_now().await;

@@ -9,18 +9,18 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use http::{Request, Response, request};
 use http_body_util::BodyExt;
-use meshgate_core::snapshot::{HeadId, Key, Resource};
+use meshgate_core::snapshot::{Key, Resource, SnapshotId};
 use meshgate_core::table::Table;
-use meshgate_dataplane::edge::{Edge, EdgeConfig, EdgeDeps, EdgeStats, Entrance, LiveReport, SocketStore};
+use meshgate_dataplane::edge::{CaptureSockets, Edge, EdgeConfig, EdgeDeps, EdgeStats, LiveReport, SocketStore};
 use meshgate_dataplane::proxy::{
     AccessLog, Clock, PodHost, ProxyContext, ProxyMetrics, Remote, RemoteError, Spans, UpstreamTls,
 };
 use meshgate_http::Body;
-use meshgate_http::replay::Attempt;
+use meshgate_http::replay::AttemptBody;
 use meshgate_identity::{KeyStore, NodeName};
 use meshgate_runtime::drain::{self, DrainControl, Phase};
 use meshgate_runtime::watchdog::Watchdog;
-use meshgate_tunnel::{Host, StreamHeader};
+use meshgate_tunnel::{InboundConnector, StreamHeader};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -38,7 +38,7 @@ pub struct Mesh {
     pub drain: DrainControl,
     pub run: JoinHandle<()>,
     pub registry: Registry,
-    changed: watch::Sender<HeadId>,
+    changed: watch::Sender<SnapshotId>,
     sockets: SocketStore,
     rev: u64,
     _keys: tempfile::TempDir,
@@ -82,7 +82,7 @@ impl Remote for NoTunnel {
         _: &'a NodeName,
         _: StreamHeader,
         _: &'a request::Parts,
-        _: Attempt,
+        _: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
         Box::pin(async { Err(RemoteError::Unreachable("no tunnel".into())) })
     }
@@ -97,7 +97,7 @@ impl Remote for Direct {
         node: &'a NodeName,
         header: StreamHeader,
         head: &'a request::Parts,
-        body: Attempt,
+        body: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
         let connected = self.0.connect(node, header);
         Box::pin(async move {
@@ -141,7 +141,7 @@ impl Mesh {
         let keys = Arc::new(KeyStore::in_folder(folder.path().join("keys")).unwrap());
         options.keys.get_or_insert_with(|| Arc::clone(&keys));
         let context = context("n1", resources.table(1), &options, &mut registry);
-        let (changed, table_changed) = watch::channel(HeadId { epoch: 1, rev: 1 });
+        let (changed, table_changed) = watch::channel(SnapshotId { epoch: 1, rev: 1 });
         let (control, drain) = drain::channel();
         let sockets = SocketStore::default();
         let deps = EdgeDeps {
@@ -149,7 +149,7 @@ impl Mesh {
             keys: Arc::clone(&keys),
             proxy: Arc::clone(&context),
             sockets: sockets.clone(),
-            entrance: Entrance::default(),
+            entrance: CaptureSockets::default(),
             drain,
             watchdog: Watchdog::default(),
         };
@@ -181,7 +181,7 @@ impl Mesh {
     /// Makes the resources live and waits until the sockets are.
     pub async fn apply(&mut self) {
         self.swap();
-        let head = HeadId { epoch: 1, rev: self.rev };
+        let head = SnapshotId { epoch: 1, rev: self.rev };
         let live = self.live.wait_for(|live| live.head == head);
         let _ = tokio::time::timeout(PATIENCE, live).await.expect("the edge does not follow").unwrap();
     }
@@ -195,13 +195,13 @@ impl Mesh {
     /// Changes one resource and nothing else, as a head would, without waiting; `resources` know nothing of it.
     pub fn change(&mut self, key: Key, resource: Option<Resource>) {
         self.rev += 1;
-        let head = HeadId { epoch: 1, rev: self.rev };
+        let head = SnapshotId { epoch: 1, rev: self.rev };
         self.swap_to(self.context.table.load().update(head, &[(key, resource.map(Arc::new))]).0);
     }
 
     fn swap_to(&self, next: Table) {
         self.context.table.store(Arc::new(next));
-        self.changed.send_replace(HeadId { epoch: 1, rev: self.rev });
+        self.changed.send_replace(SnapshotId { epoch: 1, rev: self.rev });
     }
 
     /// Metrics as text.

@@ -14,7 +14,9 @@ use meshgate_core::snapshot::{
 };
 use meshgate_http::replay::empty;
 use meshgate_identity::NodeName;
-use meshgate_tunnel::{Host, Refusal, Revoked, Speaker, StreamHeader, TunnelFailure, TunnelFailureKind};
+use meshgate_tunnel::{
+    InboundConnector, Revoked, StreamHeader, StreamPrincipal, StreamRefusal, TunnelFailure, TunnelFailureKind,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -324,7 +326,7 @@ pub fn lead(resources: &mut Resources) {
 }
 
 fn is_denied<T>(opened: Result<T, TunnelFailure>) -> bool {
-    matches!(opened, Err(TunnelFailure { kind: TunnelFailureKind::Refused(Refusal::Denied), .. }))
+    matches!(opened, Err(TunnelFailure { kind: TunnelFailureKind::Refused(StreamRefusal::Denied), .. }))
 }
 
 #[tokio::test]
@@ -382,7 +384,7 @@ async fn a_node_is_allowed_what_the_gateways_are_that_lead_to_a_pod() {
     far.apply();
     let wire = Wire::between(host.clone(), host).await;
     let node = NodeName::from("n2");
-    for speaker in [Speaker::Node, Speaker::Unsaid] {
+    for speaker in [StreamPrincipal::Node, StreamPrincipal::Unsaid] {
         let header = StreamHeader { speaker, ..header(echo.address, "192.0.2.1:1") };
         let connect = async || wire.near.connect(&node, header.clone()).await;
         assert!(is_denied(connect().await), "no Gateway leads there, and NetworkPolicies hold for nodes");

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use meshgate_core::snapshot::{AppProtocol, HeadId, Resource, Service, ServicePort};
+use meshgate_core::snapshot::{AppProtocol, Resource, Service, ServicePort, SnapshotId};
 use meshgate_dataplane::edge::EdgeConfig;
 use meshgate_dataplane::proxy::PodHost;
 use prometheus_client::registry::Registry;
@@ -89,7 +89,7 @@ async fn ways(pod: SocketAddr, prepare: impl Fn(&mut Resources)) -> [(Options, O
     far.service("a", AppProtocol::Http1, &[(pod, Some("n2"))]);
     prepare(&mut far);
     let hosting = context("n2", far.table(9), &Options::default(), &mut Registry::default());
-    let (_, applied) = watch::channel(HeadId { epoch: 1, rev: 9 });
+    let (_, applied) = watch::channel(SnapshotId { epoch: 1, rev: 9 });
     let host = || PodHost::new(Arc::clone(&hosting), applied.clone());
     let wire = Wire::between(host(), host()).await;
     let options = Options { remote: Arc::new(wire.near.clone()), expected: vec!["n2"], ..Options::default() };

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 
 use meshgate_core::snapshot::{
     AppProtocol, Attachment, Backend, BackendTarget, Certificate, Endpoint, EndpointSlice, Filter, Gateway,
-    GatewayAddress, HeadId, HostPattern, HttpMatch, Key, Kind, Listener, PathMatch, Protocol, Resource, Route,
-    RouteHost, Rule, Service, ServicePort, SessionAffinity, Timeouts, Workload,
+    GatewayAddress, HostPattern, HttpMatch, Key, Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule,
+    Service, ServicePort, SessionAffinity, SnapshotId, Timeouts, Workload,
 };
-use meshgate_core::table::{Change, Place, Table};
+use meshgate_core::table::{Change, Locality, Table};
 
 /// The resources of a mesh.
 #[derive(Clone, Default)]
@@ -172,7 +172,7 @@ impl Resources {
 
     /// The table of these resources alone.
     pub fn table(&self, rev: u64) -> Table {
-        self.update(&Table::at(Place { node: self.node.clone(), zone: None }), rev)
+        self.update(&Table::at(Locality { node: self.node.clone(), zone: None }), rev)
     }
 
     /// The table after `old`.
@@ -182,7 +182,7 @@ impl Resources {
         let kept = self.all.iter().map(|(key, one)| (key.clone(), Some(Arc::clone(one))));
         let changes: Vec<Change> = gone.into_iter().map(|key| (key, None)).chain(kept).collect();
         self.told.lock().unwrap().extend(self.all.keys().cloned());
-        let (table, held) = old.update(HeadId { epoch: 1, rev }, &changes);
+        let (table, held) = old.update(SnapshotId { epoch: 1, rev }, &changes);
         assert!(held.is_empty(), "{held:?}");
         table
     }

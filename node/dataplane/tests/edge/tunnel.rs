@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Method, Response, request};
-use meshgate_core::snapshot::{AppProtocol, HeadId};
+use meshgate_core::snapshot::{AppProtocol, SnapshotId};
 use meshgate_dataplane::proxy::{PodHost, Remote, RemoteError};
 use meshgate_http::Body;
-use meshgate_http::replay::{Attempt, RETAIN_TOTAL};
+use meshgate_http::replay::{AttemptBody, RETAIN_TOTAL};
 use meshgate_identity::NodeName;
 use meshgate_runtime::drain::Phase;
-use meshgate_tunnel::{Host, Refusal, Speaker, StreamHeader};
+use meshgate_tunnel::{InboundConnector, StreamHeader, StreamPrincipal, StreamRefusal};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
@@ -36,7 +36,7 @@ pub fn host_of(pod: SocketAddr, app: AppProtocol) -> PodHost {
     let mut resources = Resources::default();
     resources.service("a", app, &[(pod, Some("n2"))]);
     let context = context("n2", resources.table(9), &Options::default(), &mut Registry::default());
-    let (_, applied) = watch::channel(HeadId { epoch: 1, rev: 9 });
+    let (_, applied) = watch::channel(SnapshotId { epoch: 1, rev: 9 });
     PodHost::new(context, applied)
 }
 
@@ -103,7 +103,7 @@ impl Remote for Dying {
         _: &'a NodeName,
         _: StreamHeader,
         _: &'a request::Parts,
-        _: Attempt,
+        _: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
         Box::pin(async { Err(RemoteError::Broken("the peer is silent".into())) })
     }
@@ -127,7 +127,7 @@ async fn what_may_be_repeated_survives_the_peer_of_the_only_pod() {
 }
 
 /// A peer that refuses everything for the same reason.
-struct Refusing(Refusal);
+struct Refusing(StreamRefusal);
 
 impl Remote for Refusing {
     fn send<'a>(
@@ -135,7 +135,7 @@ impl Remote for Refusing {
         _: &'a NodeName,
         _: StreamHeader,
         _: &'a request::Parts,
-        _: Attempt,
+        _: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
         let refusal = self.0;
         Box::pin(async move { Err(RemoteError::Refused(refusal)) })
@@ -147,8 +147,11 @@ async fn a_peer_that_takes_nothing_costs_no_request_however_many_pods_it_has() {
     let (near, far) = (Backend::start("near").await, Backend::start("far").await);
     let others = [Backend::start("b").await, Backend::start("c").await, Backend::start("d").await];
     let away: Vec<_> = others.iter().chain([&far]).map(|backend| (backend.address, Some("n2"))).collect();
-    let peers: [Arc<dyn Remote>; 3] =
-        [Arc::new(Refusing(Refusal::Draining)), Arc::new(Refusing(Refusal::Overloaded)), Arc::new(NoTunnel)];
+    let peers: [Arc<dyn Remote>; 3] = [
+        Arc::new(Refusing(StreamRefusal::Draining)),
+        Arc::new(Refusing(StreamRefusal::Overloaded)),
+        Arc::new(NoTunnel),
+    ];
     for (index, remote) in peers.into_iter().enumerate() {
         let options = Options { remote, expected: vec!["n2"], ..Options::default() };
         let (mut mesh, address) = one_with(options, &[("a", &near)], vec![prefix("/", "a")]).await;
@@ -224,16 +227,16 @@ async fn a_host_waits_for_the_head_that_chose_only_where_it_does_not_know_the_en
     let mut resources = Resources::default();
     resources.service("a", AppProtocol::Http1, &[(known.address, Some("n2"))]);
     let context = context("n2", resources.table(9), &Options::default(), &mut Registry::default());
-    let (newer, applied) = watch::channel(HeadId { epoch: 1, rev: 9 });
+    let (newer, applied) = watch::channel(SnapshotId { epoch: 1, rev: 9 });
     let host = PodHost::new(Arc::clone(&context), applied);
     let header = |endpoint| StreamHeader {
         endpoint,
         client: "192.0.2.7:4711".parse().unwrap(),
-        chosen_by: HeadId { epoch: 1, rev: 10 },
+        chosen_by: SnapshotId { epoch: 1, rev: 10 },
         app: None,
         secure: None,
         proxied: None,
-        speaker: Speaker::default(),
+        speaker: StreamPrincipal::default(),
         carriage: None,
     };
     let sender = NodeName::from("n1");
@@ -245,7 +248,7 @@ async fn a_host_waits_for_the_head_that_chose_only_where_it_does_not_know_the_en
     assert!(!waiting.is_finished(), "what is not known waits for the sender's head");
     resources.service("a", AppProtocol::Http1, &[(new.address, Some("n2"))]);
     context.table.store(Arc::new(resources.table(10)));
-    newer.send_replace(HeadId { epoch: 1, rev: 10 });
+    newer.send_replace(SnapshotId { epoch: 1, rev: 10 });
     assert!(waiting.await.unwrap().is_ok());
-    assert_eq!(host.connect(&sender, header(known.address)).await.err(), Some(Refusal::NotHere));
+    assert_eq!(host.connect(&sender, header(known.address)).await.err(), Some(StreamRefusal::NotHere));
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meshgate_core::snapshot::{
-    AppProtocol, EndpointSlice, HeadId, HostPattern, Key, Kind, Protocol, Resource, Service, ServicePort,
-    SessionAffinity,
+    AppProtocol, EndpointSlice, HostPattern, Key, Kind, Protocol, Resource, Service, ServicePort, SessionAffinity,
+    SnapshotId,
 };
 use meshgate_dataplane::edge::EdgeConfig;
 use meshgate_dataplane::proxy::PodHost;
@@ -192,7 +192,7 @@ pub fn host(pod: SocketAddr) -> PodHost {
     let mut resources = Resources::default();
     service(&mut resources, "a", &[(pod, Some("n2"))]);
     let context = context("n2", resources.table(9), &Options::default(), &mut Registry::default());
-    let (_, applied) = watch::channel(HeadId { epoch: 1, rev: 9 });
+    let (_, applied) = watch::channel(SnapshotId { epoch: 1, rev: 9 });
     PodHost::new(context, applied)
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_core::snapshot::{
-    AppProtocol, Filter, HeadId, HeaderModifier, HostPattern, PathMatch, PathRewrite, Redirect, Rewrite, Rule,
+    AppProtocol, Filter, HeaderModifier, HostPattern, PathMatch, PathRewrite, Redirect, Rewrite, Rule, SnapshotId,
 };
 use meshgate_dataplane::edge::EdgeConfig;
 use meshgate_dataplane::proxy::PodHost;
@@ -117,7 +117,7 @@ fn host(backends: &[SocketAddr]) -> PodHost {
     let endpoints: Vec<_> = backends.iter().map(|backend| (*backend, Some("n2"))).collect();
     resources.service("a", AppProtocol::Http1, &endpoints);
     let context = context("n2", resources.table(9), &Options::default(), &mut Registry::default());
-    let (_, applied) = watch::channel(HeadId { epoch: 1, rev: 9 });
+    let (_, applied) = watch::channel(SnapshotId { epoch: 1, rev: 9 });
     PodHost::new(context, applied)
 }
 

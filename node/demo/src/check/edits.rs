@@ -9,14 +9,14 @@ use meshgate_proto::admin::{Finding, WaitRequest};
 
 use super::super::fleet::NODES;
 use super::LIMIT;
-use super::context::{Bench, shown, until};
+use super::context::{CheckContext, format_duration, poll_until};
 use super::report::{Detail, Report};
 
 /// The file that is added, changed and removed, and its route's path.
 const FILE: &str = "90-live-edit.yaml";
 const PATH: &str = "/live-edit";
 /// The number of requests to each node that confirm a changed weight.
-const PROOF: usize = 10;
+const CONFIRMATIONS: usize = 10;
 /// The timeout of a `Wait` call, in milliseconds.
 const WAIT_MS: u64 = 5000;
 /// A file that is not valid YAML, and one with a mistake in one field.
@@ -32,7 +32,7 @@ const MISTAKEN: (&str, &str) = (
 ///
 /// # Errors
 /// The report cannot be written.
-pub async fn check<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
+pub async fn check<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     report.group("EDITS  changes to the copied manifests go live on every node")?;
     report.record("add a route", edit(bench, 100, 0).await)?;
     report.record("change a weight", edit(bench, 0, 100).await)?;
@@ -53,7 +53,7 @@ fn route(cart: u32, checkout: u32) -> String {
 }
 
 /// Writes the route with these weights. All requests must then go to the Service whose weight is not zero.
-async fn edit(bench: &Bench<'_>, cart: u32, checkout: u32) -> anyhow::Result<Detail> {
+async fn edit(bench: &CheckContext<'_>, cart: u32, checkout: u32) -> anyhow::Result<Detail> {
     let service = if checkout == 0 { "shop/cart" } else { "shop/checkout" };
     let start = Instant::now();
     bench.layout.put(FILE, &route(cart, checkout))?;
@@ -61,18 +61,27 @@ async fn edit(bench: &Bench<'_>, cart: u32, checkout: u32) -> anyhow::Result<Det
     let (slowest, said) = (live?, said?);
     for node in NODES {
         let ask = bench.shop(node, PATH)?;
-        for echo in try_join_all((0..PROOF).map(|_| async { ask.send().await?.echo() })).await? {
+        for echo in try_join_all((0..CONFIRMATIONS).map(|_| async { ask.send().await?.echo() })).await? {
             ensure!(echo.service == service, "{}: requests still go to {}", node.name, echo.service);
         }
     }
-    Ok(format!("shop.example{PATH} goes to {service} on all nodes {} after the write; {said}", shown(slowest)).into())
+    Ok(format!(
+        "shop.example{PATH} goes to {service} on all nodes {} after the write; {said}",
+        format_duration(slowest)
+    )
+    .into())
 }
 
 /// Waits until all nodes send a path of the shop to `service`. Returns the time of the slowest node.
-pub(super) async fn live_on(bench: &Bench<'_>, path: &str, service: &str, start: Instant) -> anyhow::Result<Duration> {
+pub(super) async fn live_on(
+    bench: &CheckContext<'_>,
+    path: &str,
+    service: &str,
+    start: Instant,
+) -> anyhow::Result<Duration> {
     let times = NODES.iter().map(|node| async move {
         let ask = bench.shop(*node, path)?;
-        until(LIMIT, || async {
+        poll_until(LIMIT, || async {
             let echo = ask.send().await?.echo()?;
             ensure!(echo.service == service, "requests still go to {}", echo.service);
             Ok(())
@@ -85,7 +94,7 @@ pub(super) async fn live_on(bench: &Bench<'_>, path: &str, service: &str, start:
 }
 
 /// Calls `Wait` for a route of the shop, and returns a summary of the response.
-async fn wait(bench: &Bench<'_>, name: &str, deleted: bool) -> anyhow::Result<String> {
+async fn wait(bench: &CheckContext<'_>, name: &str, deleted: bool) -> anyhow::Result<String> {
     let request = WaitRequest {
         kind: "HTTPRoute".to_owned(),
         namespace: "shop".to_owned(),
@@ -94,7 +103,7 @@ async fn wait(bench: &Bench<'_>, name: &str, deleted: bool) -> anyhow::Result<St
         deleted,
     };
     // Retry, because the leader does not know the route until it has read the source again.
-    let (said, _) = until(LIMIT, || async {
+    let (said, _) = poll_until(LIMIT, || async {
         let said = bench.admin(NODES[2])?.wait(request.clone()).await?;
         let head = said.head.unwrap_or_default();
         let gone = deleted && said.result == "not_found";
@@ -115,24 +124,24 @@ async fn wait(bench: &Bench<'_>, name: &str, deleted: bool) -> anyhow::Result<St
 }
 
 /// Removes the file, after which the storefront serves the path.
-async fn remove(bench: &Bench<'_>) -> anyhow::Result<Detail> {
+async fn remove(bench: &CheckContext<'_>) -> anyhow::Result<Detail> {
     let start = Instant::now();
     bench.layout.remove(FILE)?;
     let (live, said) = tokio::join!(live_on(bench, PATH, "shop/storefront", start), wait(bench, "live-edit", true));
     let (slowest, said) = (live?, said?);
-    Ok(format!("shop.example{PATH} goes to shop/storefront again after {}; {said}", shown(slowest)).into())
+    Ok(format!("shop.example{PATH} goes to shop/storefront again after {}; {said}", format_duration(slowest)).into())
 }
 
 /// Adds a broken file. A finding must name it, and all other routes must keep working.
 async fn broken(
-    bench: &Bench<'_>,
+    bench: &CheckContext<'_>,
     (file, text): (&str, &str),
     named: fn(&[Finding]) -> anyhow::Result<String>,
 ) -> anyhow::Result<Detail> {
     let ask = bench.shop(NODES[0], "/cart/items")?;
     let before = ask.send().await?.echo()?;
     bench.layout.put(file, text)?;
-    let found = until(LIMIT, || async { named(&bench.admin(NODES[1])?.findings().await?) }).await;
+    let found = poll_until(LIMIT, || async { named(&bench.admin(NODES[1])?.findings().await?) }).await;
     let mut served = Ok(());
     for node in NODES {
         let echo = bench.shop(node, "/cart/items")?.send().await?.echo();
@@ -145,14 +154,14 @@ async fn broken(
     bench.layout.remove(file)?;
     let (text, took) = found?;
     served?;
-    let gone = until(LIMIT, || async {
+    let gone = poll_until(LIMIT, || async {
         match named(&bench.admin(NODES[1])?.findings().await?) {
             Ok(still) => bail!("the finding remains after the file was removed: {still}"),
             Err(_) => Ok(()),
         }
     });
     gone.await?;
-    Ok(format!("{text} (reported after {}; other routes kept working)", shown(took)).into())
+    Ok(format!("{text} (reported after {}; other routes kept working)", format_duration(took)).into())
 }
 
 fn names_file(findings: &[Finding]) -> anyhow::Result<String> {

@@ -9,9 +9,9 @@ use anyhow::{Context, ensure};
 use futures_util::future::{join_all, try_join_all};
 use meshgate_proto::admin::GetLeaderResponse;
 
-use super::super::fleet::{NODES, Node, Order};
+use super::super::fleet::{NODES, Node, PeerCommand};
 use super::LIMIT;
-use super::context::{Bench, shown, until};
+use super::context::{CheckContext, format_duration, poll_until};
 use super::edits::live_on;
 use super::probe::Probe;
 use super::report::{Detail, Report};
@@ -21,13 +21,13 @@ const TAKEOVER: Duration = Duration::from_secs(2);
 /// The time allowed for a restarted peer to become ready.
 const RESTART: Duration = Duration::from_secs(2);
 /// The time allowed for a process to start or exit.
-const END: Duration = Duration::from_secs(10);
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The host that has a pod on each node.
 pub const HOST: &str = "v1.api.example";
 /// The duration of the requests that are in flight while a peer shuts down.
 const SLOW: Duration = Duration::from_millis(1500);
 /// The time allowed for a peer to exit after its last request.
-const IDLE_END: Duration = Duration::from_secs(1);
+const EXIT_AFTER_DRAIN: Duration = Duration::from_secs(1);
 /// The file that is added while a peer is down.
 const FILE: &str = "93-after-takeover.yaml";
 /// The file with the route for the requests that are in flight during a shutdown.
@@ -37,27 +37,27 @@ const DRAIN_FILE: &str = "94-drain.yaml";
 ///
 /// # Errors
 /// The report cannot be written.
-pub async fn check<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
+pub async fn check<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     report.group("FAILOVER  kill -9 of the leader, then graceful shutdown of another peer")?;
     match leader(bench, &NODES).await {
         Ok(first) => {
-            let killed = Bench::node(&first.node)?;
+            let killed = CheckContext::node(&first.node)?;
             kill(bench, report, killed, first.epoch).await?;
         }
         Err(error) => {
             report.record("leader", Err(error))?;
         }
     }
-    orderly(bench, report).await
+    graceful_shutdown(bench, report).await
 }
 
 /// The leader that all these nodes agree on.
-async fn leader(bench: &Bench<'_>, nodes: &[Node]) -> anyhow::Result<GetLeaderResponse> {
-    let (found, _) = until(LIMIT, || agreed(bench, nodes)).await?;
+async fn leader(bench: &CheckContext<'_>, nodes: &[Node]) -> anyhow::Result<GetLeaderResponse> {
+    let (found, _) = poll_until(LIMIT, || agreed(bench, nodes)).await?;
     Ok(found)
 }
 
-async fn agreed(bench: &Bench<'_>, nodes: &[Node]) -> anyhow::Result<GetLeaderResponse> {
+async fn agreed(bench: &CheckContext<'_>, nodes: &[Node]) -> anyhow::Result<GetLeaderResponse> {
     let all = try_join_all(nodes.iter().map(|node| async { bench.admin(*node)?.leader().await })).await?;
     let first = all.first().context("no nodes to query")?.clone();
     ensure!(!first.node.is_empty(), "there is no leader");
@@ -68,17 +68,22 @@ async fn agreed(bench: &Bench<'_>, nodes: &[Node]) -> anyhow::Result<GetLeaderRe
     Ok(first)
 }
 
-async fn kill<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>, killed: Node, epoch: u64) -> anyhow::Result<()> {
+async fn kill<W: Write>(
+    bench: &CheckContext<'_>,
+    report: &mut Report<'_, W>,
+    killed: Node,
+    epoch: u64,
+) -> anyhow::Result<()> {
     let others: Vec<Node> = NODES.into_iter().filter(|node| *node != killed).collect();
     let probe = Probe::start(bench, &others)?;
     probe.running().await?;
     let start = Instant::now();
-    let died = bench.fleet.order(killed, Order::Kill, END).await;
+    let died = bench.fleet.command(killed, PeerCommand::Kill, PROCESS_TIMEOUT).await;
     let was = format!("kill -9 {} (the leader at epoch {epoch})", killed.name);
     report.record("kill the leader", died.map(|_| Detail::Text(was)))?;
     report.record("new leader", takeover(bench, &others, killed, epoch, start).await)?;
     report.record("edit after takeover", edited(bench, &others).await)?;
-    report.record("killed peer is back", back(bench, killed).await)?;
+    report.record("killed peer is back", restart(bench, killed).await)?;
     report.record("serves the edit", serves_edit(bench, killed).await)?;
     let counted = probe.stop().await;
     report.record("traffic to other nodes", counted.map(Detail::Text))?;
@@ -92,13 +97,13 @@ async fn kill<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>, killed: N
 }
 
 async fn takeover(
-    bench: &Bench<'_>,
+    bench: &CheckContext<'_>,
     others: &[Node],
     killed: Node,
     epoch: u64,
     start: Instant,
 ) -> anyhow::Result<Detail> {
-    let (next, _) = until(LIMIT, || async {
+    let (next, _) = poll_until(LIMIT, || async {
         let next = agreed(bench, others).await?;
         ensure!(next.node != killed.name, "{} is still reported as the leader", killed.name);
         Ok(next)
@@ -110,14 +115,14 @@ async fn takeover(
         took <= TAKEOVER,
         "{} took {} to become the leader; the limit is {}",
         next.node,
-        shown(took),
-        shown(TAKEOVER)
+        format_duration(took),
+        format_duration(TAKEOVER)
     );
     Ok(format!(
         "{} became the leader {} after the kill (limit {}); epoch {epoch} -> {}",
         next.node,
-        shown(took),
-        shown(TAKEOVER),
+        format_duration(took),
+        format_duration(TAKEOVER),
         next.epoch
     )
     .into())
@@ -125,7 +130,7 @@ async fn takeover(
 
 /// Checks that an edit goes live on the remaining nodes. The cart and the checkout may be on the killed node, so this
 /// checks which route matched, not which pod responded.
-async fn edited(bench: &Bench<'_>, others: &[Node]) -> anyhow::Result<Detail> {
+async fn edited(bench: &CheckContext<'_>, others: &[Node]) -> anyhow::Result<Detail> {
     let start = Instant::now();
     bench.layout.put(FILE, &echo_route())?;
     let times = others.iter().map(|node| async move {
@@ -133,7 +138,7 @@ async fn edited(bench: &Bench<'_>, others: &[Node]) -> anyhow::Result<Detail> {
         anyhow::Ok(start.elapsed())
     });
     let slowest = try_join_all(times).await?.into_iter().max().unwrap_or_default();
-    Ok(format!("a new route is live on {} nodes {} after the write", others.len(), shown(slowest)).into())
+    Ok(format!("a new route is live on {} nodes {} after the write", others.len(), format_duration(slowest)).into())
 }
 
 /// A second rule for team B's Gateway, to the service that has a pod on each node.
@@ -144,9 +149,9 @@ fn echo_route() -> String {
         .to_owned()
 }
 
-async fn serves(bench: &Bench<'_>, node: Node) -> anyhow::Result<Duration> {
+async fn serves(bench: &CheckContext<'_>, node: Node) -> anyhow::Result<Duration> {
     let ask = bench.team_b(node, HOST, "/after-takeover")?;
-    let (_, took) = until(LIMIT, || async {
+    let (_, took) = poll_until(LIMIT, || async {
         let answer = ask.send().await?;
         answer.echo()?;
         let route = answer.via().map(|via| via.route).unwrap_or_default();
@@ -158,19 +163,31 @@ async fn serves(bench: &Bench<'_>, node: Node) -> anyhow::Result<Duration> {
 }
 
 /// Starts the killed peer again.
-async fn back(bench: &Bench<'_>, killed: Node) -> anyhow::Result<Detail> {
+async fn restart(bench: &CheckContext<'_>, killed: Node) -> anyhow::Result<Detail> {
     let start = Instant::now();
-    let process = bench.fleet.order(killed, Order::Start, END).await?;
+    let process = bench.fleet.command(killed, PeerCommand::Start, PROCESS_TIMEOUT).await?;
     ready(bench, killed).await?;
     let took = start.elapsed();
-    ensure!(took <= RESTART, "{} took {} to become ready; the limit is {}", killed.name, shown(took), shown(RESTART));
+    ensure!(
+        took <= RESTART,
+        "{} took {} to become ready; the limit is {}",
+        killed.name,
+        format_duration(took),
+        format_duration(RESTART)
+    );
     let pid = process.pid.unwrap_or_default();
-    Ok(format!("{} restarted (pid {pid}), ready after {} (limit {})", killed.name, shown(took), shown(RESTART)).into())
+    Ok(format!(
+        "{} restarted (pid {pid}), ready after {} (limit {})",
+        killed.name,
+        format_duration(took),
+        format_duration(RESTART)
+    )
+    .into())
 }
 
-async fn ready(bench: &Bench<'_>, node: Node) -> anyhow::Result<Duration> {
+async fn ready(bench: &CheckContext<'_>, node: Node) -> anyhow::Result<Duration> {
     let admin = bench.admin(node)?;
-    let (_, took) = until(LIMIT, || async {
+    let (_, took) = poll_until(LIMIT, || async {
         ensure!(admin.ready().await, "{} is not ready", node.name);
         Ok(())
     })
@@ -179,21 +196,25 @@ async fn ready(bench: &Bench<'_>, node: Node) -> anyhow::Result<Duration> {
 }
 
 /// A peer that reports ready must be up to date, so it must serve the edit that it missed.
-async fn serves_edit(bench: &Bench<'_>, killed: Node) -> anyhow::Result<Detail> {
+async fn serves_edit(bench: &CheckContext<'_>, killed: Node) -> anyhow::Result<Detail> {
     let took = serves(bench, killed).await?;
-    Ok(format!("{} serves the route that was added while it was down, {} after it was ready", killed.name, shown(took))
-        .into())
+    Ok(format!(
+        "{} serves the route that was added while it was down, {} after it was ready",
+        killed.name,
+        format_duration(took)
+    )
+    .into())
 }
 
 /// Sends SIGTERM to a peer that is not the leader, while requests are in flight.
-async fn orderly<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
+async fn graceful_shutdown<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     let leads = leader(bench, &NODES).await.map(|leader| leader.node).unwrap_or_default();
     let Some(ended) = NODES.into_iter().find(|node| node.name != leads) else { return Ok(()) };
     let others: Vec<Node> = NODES.into_iter().filter(|node| *node != ended).collect();
     let probe = Probe::start(bench, &others)?;
     probe.running().await?;
     report.record("SIGTERM drains", drained(bench, ended, &others).await)?;
-    report.record("drained peer is back", back(bench, ended).await)?;
+    report.record("drained peer is back", restart(bench, ended).await)?;
     let counted = probe.stop().await;
     report.record("traffic to other nodes", counted.map(Detail::Text))?;
     // These files are not part of the examples. Errors do not matter, as the directory is removed anyway.
@@ -208,7 +229,7 @@ const SLOW_EACH: usize = 8;
 
 /// Routes `/drain` of the shop to a Service whose pods are all on `node`. Given a choice, peers would avoid a node that
 /// was slow to respond when it was killed.
-async fn lead_to(bench: &Bench<'_>, node: Node) -> anyhow::Result<()> {
+async fn route_to_node(bench: &CheckContext<'_>, node: Node) -> anyhow::Result<()> {
     let pods = bench.echoes.backends();
     let only_there = |service: &&String| pods.iter().all(|pod| pod.service != **service || pod.node == node.name);
     let name = pods.iter().map(|pod| &pod.service).filter(only_there).find_map(|it| it.strip_prefix("shop/"));
@@ -222,8 +243,8 @@ async fn lead_to(bench: &Bench<'_>, node: Node) -> anyhow::Result<()> {
     live_on(bench, "/drain", &format!("shop/{name}"), Instant::now()).await.map(|_| ())
 }
 
-async fn drained(bench: &Bench<'_>, ended: Node, others: &[Node]) -> anyhow::Result<Detail> {
-    lead_to(bench, ended).await?;
+async fn drained(bench: &CheckContext<'_>, ended: Node, others: &[Node]) -> anyhow::Result<Detail> {
+    route_to_node(bench, ended).await?;
     let path = format!("/drain?delay-ms={}", SLOW.as_millis());
     let edges = std::iter::once(ended).chain(others.iter().flat_map(|node| [*node; SLOW_EACH]));
     let slow = edges.map(|node| bench.shop(node, &path)).collect::<anyhow::Result<Vec<_>>>()?;
@@ -231,7 +252,7 @@ async fn drained(bench: &Bench<'_>, ended: Node, others: &[Node]) -> anyhow::Res
     let before = bench.echoes.counters().slow.load(Ordering::Relaxed);
     let order = async {
         // Send SIGTERM only once all requests have reached their pods.
-        until(LIMIT, || async {
+        poll_until(LIMIT, || async {
             ensure!(
                 bench.echoes.counters().slow.load(Ordering::Relaxed) >= before + running,
                 "a slow request did not reach its pod"
@@ -240,7 +261,7 @@ async fn drained(bench: &Bench<'_>, ended: Node, others: &[Node]) -> anyhow::Res
         })
         .await?;
         let start = Instant::now();
-        let process = bench.fleet.order(ended, Order::Terminate, END).await?;
+        let process = bench.fleet.command(ended, PeerCommand::Terminate, PROCESS_TIMEOUT).await?;
         anyhow::Ok((process, start.elapsed()))
     };
     let (answers, order) = tokio::join!(join_all(slow.iter().map(|ask| ask.send())), order);
@@ -251,13 +272,19 @@ async fn drained(bench: &Bench<'_>, ended: Node, others: &[Node]) -> anyhow::Res
     }
     let how = process.ended.unwrap_or_default();
     ensure!(how == "exit code 0", "{} exited with {how}", ended.name);
-    let bar = SLOW + IDLE_END;
-    ensure!(took <= bar, "{} drained, but took {} to exit; the limit is {}", ended.name, shown(took), shown(bar));
+    let bar = SLOW + EXIT_AFTER_DRAIN;
+    ensure!(
+        took <= bar,
+        "{} drained, but took {} to exit; the limit is {}",
+        ended.name,
+        format_duration(took),
+        format_duration(bar)
+    );
     Ok(format!(
         "{} finished {running} in-flight requests of {} each, then stopped with {how} after {}",
         ended.name,
-        shown(SLOW),
-        shown(took)
+        format_duration(SLOW),
+        format_duration(took)
     )
     .into())
 }

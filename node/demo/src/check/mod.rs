@@ -10,12 +10,12 @@ mod routing;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use context::{Bench, shown};
+use context::{CheckContext, format_duration};
 
 use super::fleet::NODES;
 use super::layout::Layout;
 use super::screen::Screen;
-use crate::environment::{Access, Stage, log_end};
+use crate::environment::{Access, Environment, log_end};
 use report::Report;
 
 /// The longest wait for any one condition.
@@ -27,17 +27,17 @@ const LIMIT: Duration = Duration::from_secs(8);
 /// The report cannot be written.
 pub async fn run<W: Write>(
     layout: &Layout,
-    stage: &Stage,
+    stage: &Environment,
     access: &Access,
     screen: &mut Screen<W>,
 ) -> anyhow::Result<bool> {
     let start = Instant::now();
-    let bench = Bench::new(layout, stage, access)?;
+    let bench = CheckContext::new(layout, stage, access)?;
     let mut report = Report::new(screen);
     routing::check(&bench, &mut report).await?;
     edits::check(&bench, &mut report).await?;
     failover::check(&bench, &mut report).await?;
-    let passed = report.finish(&shown(start.elapsed()))?;
+    let passed = report.finish(&format_duration(start.elapsed()))?;
     if !passed {
         let logs = NODES.map(|node| format!("last lines of the log of {}:\n{}", node.name, log_end(&layout.log(node))));
         screen.print(&logs)?;

@@ -8,10 +8,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::super::client::Ask;
+use super::super::client::ProbeRequest;
 use super::super::fleet::Node;
 use super::LIMIT;
-use super::context::{Bench, shown};
+use super::context::{CheckContext, format_duration};
 use super::failover::HOST;
 
 /// Concurrent request loops for each node. A single loop would stall while one request waits for a dead peer.
@@ -43,12 +43,12 @@ impl Probe {
     ///
     /// # Errors
     /// A listener is not bound.
-    pub fn start(bench: &Bench<'_>, nodes: &[Node]) -> anyhow::Result<Self> {
+    pub fn start(bench: &CheckContext<'_>, nodes: &[Node]) -> anyhow::Result<Self> {
         let asks = nodes.iter().map(|node| bench.team_b(*node, HOST, "/probe")).collect::<anyhow::Result<Vec<_>>>()?;
         Ok(Self::with(asks))
     }
 
-    fn with(asks: Vec<Ask>) -> Self {
+    fn with(asks: Vec<ProbeRequest>) -> Self {
         let stop = CancellationToken::new();
         let count = Arc::new(watch::Sender::new(Count::default()));
         let (mut tasks, nodes) = (JoinSet::new(), asks.len());
@@ -86,7 +86,7 @@ impl Probe {
             count.requests,
             self.nodes,
             count.failed,
-            shown(count.slowest)
+            format_duration(count.slowest)
         );
         ensure!(count.failed == 0, "{text}: {}", count.quoted.join("; "));
         ensure!(count.requests > 0, "{text}");
@@ -94,7 +94,7 @@ impl Probe {
     }
 }
 
-async fn sequence(ask: Ask, count: Arc<watch::Sender<Count>>, stop: CancellationToken) {
+async fn sequence(ask: ProbeRequest, count: Arc<watch::Sender<Count>>, stop: CancellationToken) {
     while !stop.is_cancelled() {
         let start = Instant::now();
         let outcome = match ask.send().await {
@@ -129,7 +129,7 @@ mod tests {
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = free.local_addr().unwrap();
         drop(free);
-        let probe = Probe::with(vec![Ask::get(address, "a.example", "/")]);
+        let probe = Probe::with(vec![ProbeRequest::get(address, "a.example", "/")]);
         probe.running().await.unwrap();
         let message = format!("{:#}", probe.stop().await.unwrap_err());
         assert!(message.contains("failed") && message.contains(&address.to_string()), "{message}");

@@ -9,11 +9,11 @@ use futures_util::future::try_join_all;
 use http::Version;
 use tokio::io::AsyncReadExt;
 
-use super::super::client::{Answer, Ask};
+use super::super::client::{ProbeRequest, ProbeResponse};
 use super::super::echo::Echo;
 use super::super::fleet::{NODES, Node};
-use super::super::via::Way;
-use super::context::Bench;
+use super::super::via::Hop;
+use super::context::CheckContext;
 use super::report::{Detail, Report};
 
 const A: Node = NODES[0];
@@ -28,57 +28,57 @@ const CANARY: f64 = 20.0;
 const TOLERANCE: f64 = 10.0;
 
 /// The expected outcome of a request.
-struct Want {
+struct Expected {
     /// `namespace/name` of the Service.
     service: &'static str,
     /// Route and rule, or a prefix of them.
     route: &'static str,
     /// The path to the pod, if the placement of the pods determines it.
-    way: Option<Way>,
+    way: Option<Hop>,
     /// Further assertions.
-    also: fn(&Answer, &Echo) -> anyhow::Result<()>,
+    also: fn(&ProbeResponse, &Echo) -> anyhow::Result<()>,
 }
 
-const fn want(service: &'static str, route: &'static str, way: Option<Way>) -> Want {
-    Want { service, route, way, also: |_, _| Ok(()) }
+const fn want(service: &'static str, route: &'static str, way: Option<Hop>) -> Expected {
+    Expected { service, route, way, also: |_, _| Ok(()) }
 }
 
-const LOCAL: Option<Way> = Some(Way::Local);
-const TUNNEL: Option<Way> = Some(Way::Tunnel);
+const LOCAL: Option<Hop> = Some(Hop::Local);
+const TUNNEL: Option<Hop> = Some(Hop::Tunnel);
 
 /// Runs the checks of this group.
 ///
 /// # Errors
 /// The report cannot be written.
-pub async fn check<W: Write>(bench: &Bench<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
+pub async fn check<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     report.group("ROUTES  request, matching rule, node -> pod, path, time")?;
     let refused = bench.echoes.counters().refused.load(Ordering::Relaxed);
     for (what, node, ask, want) in served(bench) {
-        report.record(what, served_as(ask, node, want).await)?;
+        report.record(what, expect_served(ask, node, want).await)?;
     }
     report.record("weighted 80/20", weighted(bench).await)?;
-    for (what, node, ask, status, location) in answered(bench) {
-        report.record(what, answered_as(ask, node, status, location).await)?;
+    for (what, node, ask, status, location) in local_replies(bench) {
+        report.record(what, expect_local_reply(ask, node, status, location).await)?;
     }
     report.record("tunnel is not bypassed", refuses(bench, refused).await)?;
     Ok(())
 }
 
-type Served = (&'static str, Node, anyhow::Result<Ask>, Want);
+type Served = (&'static str, Node, anyhow::Result<ProbeRequest>, Expected);
 
 /// Requests that a pod serves.
-fn served(bench: &Bench<'_>) -> Vec<Served> {
-    let mut all = ways(bench);
+fn served(bench: &CheckContext<'_>) -> Vec<Served> {
+    let mut all = local_and_tunnel(bench);
     all.extend(paths_and_values(bench));
     all.extend(filters(bench));
-    all.extend(other_doors(bench));
+    all.extend(tls_and_other_gateways(bench));
     all
 }
 
 const CART: &str = "shop/cart#1";
 
 /// Same-node and cross-node requests, with each node as the edge.
-fn ways(bench: &Bench<'_>) -> Vec<Served> {
+fn local_and_tunnel(bench: &CheckContext<'_>) -> Vec<Served> {
     let canary = bench.shop(B, "/checkout").map(asks_for_canary);
     vec![
         ("same node", B, bench.shop(B, "/cart/items"), want("shop/cart", CART, LOCAL)),
@@ -88,12 +88,12 @@ fn ways(bench: &Bench<'_>) -> Vec<Served> {
     ]
 }
 
-fn asks_for_canary(ask: Ask) -> Ask {
+fn asks_for_canary(ask: ProbeRequest) -> ProbeRequest {
     ask.header("x-canary", "always")
 }
 
 /// Matching by path, header and query.
-fn paths_and_values(bench: &Bench<'_>) -> Vec<Served> {
+fn paths_and_values(bench: &CheckContext<'_>) -> Vec<Served> {
     let front = |way| want("shop/storefront", "shop/storefront#0", way);
     let canary = |rule| want("shop/checkout-canary", rule, LOCAL);
     let header = bench.shop(A, "/checkout/pay").map(asks_for_canary);
@@ -107,8 +107,8 @@ fn paths_and_values(bench: &Bench<'_>) -> Vec<Served> {
 }
 
 /// Filters that change the request or the response.
-fn filters(bench: &Bench<'_>) -> Vec<Served> {
-    let exact = Want {
+fn filters(bench: &CheckContext<'_>) -> Vec<Served> {
+    let exact = Expected {
         also: |answer, _| {
             let header = answer.header("cache-control");
             ensure!(header == "no-store", "cache-control is {header:?}, not set by the filter");
@@ -116,7 +116,7 @@ fn filters(bench: &Bench<'_>) -> Vec<Served> {
         },
         ..want("shop/cart", "shop/cart#0", LOCAL)
     };
-    let regex = Want {
+    let regex = Expected {
         also: |_, echo| {
             let page = echo.headers.get("x-page").map_or("", String::as_str);
             ensure!(page == "product", "x-page is {page:?} at the pod, not set by the filter");
@@ -124,7 +124,7 @@ fn filters(bench: &Bench<'_>) -> Vec<Served> {
         },
         ..want("shop/storefront", "shop/products#0", TUNNEL)
     };
-    let rewrite = Want {
+    let rewrite = Expected {
         also: |_, echo| {
             ensure!(echo.path == "/cart/items?n=1", "the pod saw {}", echo.path);
             Ok(())
@@ -139,9 +139,9 @@ fn filters(bench: &Bench<'_>) -> Vec<Served> {
 }
 
 /// TLS, another team's Gateway, Ingress.
-fn other_doors(bench: &Bench<'_>) -> Vec<Served> {
-    let http1 = Want { also: |answer, _| spoken(answer, Version::HTTP_11), ..want("shop/cart", CART, TUNNEL) };
-    let http2 = Want { also: |answer, _| spoken(answer, Version::HTTP_2), ..want("shop/cart", CART, LOCAL) };
+fn tls_and_other_gateways(bench: &CheckContext<'_>) -> Vec<Served> {
+    let http1 = Expected { also: |answer, _| has_version(answer, Version::HTTP_11), ..want("shop/cart", CART, TUNNEL) };
+    let http2 = Expected { also: |answer, _| has_version(answer, Version::HTTP_2), ..want("shop/cart", CART, LOCAL) };
     let intranet = |rule, way| want("legacy/intranet", rule, way);
     let ingress = |node, host, path| bench.ingress(node, host, path);
     vec![
@@ -155,29 +155,29 @@ fn other_doors(bench: &Bench<'_>) -> Vec<Served> {
     ]
 }
 
-fn spoken(answer: &Answer, version: Version) -> anyhow::Result<()> {
+fn has_version(answer: &ProbeResponse, version: Version) -> anyhow::Result<()> {
     ensure!(answer.version == version, "the response used {:?} instead of {version:?}", answer.version);
     Ok(())
 }
 
 /// Sends a request, and compares the pod's echo with the peer's `x-meshgate-via` header.
-async fn served_as(ask: anyhow::Result<Ask>, from: Node, want: Want) -> anyhow::Result<Detail> {
+async fn expect_served(ask: anyhow::Result<ProbeRequest>, from: Node, want: Expected) -> anyhow::Result<Detail> {
     let ask = ask?;
-    let answer = ask.send().await.with_context(|| ask.shown())?;
-    let echo = answer.echo().with_context(|| ask.shown())?;
+    let answer = ask.send().await.with_context(|| ask.url())?;
+    let echo = answer.echo().with_context(|| ask.url())?;
     let via = answer.via().with_context(|| format!("x-meshgate-via is {:?}", answer.header("x-meshgate-via")))?;
     ensure!(echo.service == want.service, "{} responded instead of {}", echo.service, want.service);
     ensure!(via.route.starts_with(want.route), "route {} matched instead of {}", via.route, want.route);
     ensure!(via.node == from.name, "x-meshgate-via names {} instead of {}", via.node, from.name);
     // The pod's node proves the path, because a pod accepts connections only from its own node's peer.
-    let way = if echo.node == from.name { Way::Local } else { Way::Tunnel };
+    let way = if echo.node == from.name { Hop::Local } else { Hop::Tunnel };
     ensure!(via.way == way, "the peer reports {}, but the request went from {} to {}", via.way, from.name, echo.node);
     if let Some(wanted) = want.way {
         ensure!(way == wanted, "the path was {way} instead of {wanted}");
     }
     (want.also)(&answer, &echo)?;
     Ok(Detail::Request {
-        asked: ask.shown(),
+        asked: ask.url(),
         from,
         via: Some(via),
         pod: format!("{}@{}", echo.pod, echo.node),
@@ -185,32 +185,42 @@ async fn served_as(ask: anyhow::Result<Ask>, from: Node, want: Want) -> anyhow::
     })
 }
 
-type Answered = (&'static str, Node, anyhow::Result<Ask>, u16, &'static str);
+type LocalReplyCase = (&'static str, Node, anyhow::Result<ProbeRequest>, u16, &'static str);
 
 /// Requests that get a local reply.
-fn answered(bench: &Bench<'_>) -> Vec<Answered> {
+fn local_replies(bench: &CheckContext<'_>) -> Vec<LocalReplyCase> {
     vec![
         ("redirect", A, bench.shop(A, "/old/chairs"), 301, "http://shop.example:8080/chairs"),
         ("redirect to HTTPS", C, bench.shop(C, "/account/me"), 308, "https://shop.example:8443/account/me"),
-        ("unknown host", A, bench.shop(A, "/").map(|ask| Ask { host: "nobody.example".to_owned(), ..ask }), 404, ""),
+        (
+            "unknown host",
+            A,
+            bench.shop(A, "/").map(|ask| ProbeRequest { host: "nobody.example".to_owned(), ..ask }),
+            404,
+            "",
+        ),
         ("Gateways are isolated", B, bench.team_b(B, "shop.example", "/"), 404, ""),
         ("wildcard, bare domain", C, bench.team_b(C, "api.example", "/"), 404, ""),
     ]
 }
 
-async fn answered_as(ask: anyhow::Result<Ask>, from: Node, status: u16, location: &str) -> anyhow::Result<Detail> {
+async fn expect_local_reply(
+    ask: anyhow::Result<ProbeRequest>,
+    from: Node,
+    status: u16,
+    location: &str,
+) -> anyhow::Result<Detail> {
     let ask = ask?;
-    let answer = ask.send().await.with_context(|| ask.shown())?;
-    ensure!(answer.status == status, "{}: got status {} instead of {status}", ask.shown(), answer.status);
+    let answer = ask.send().await.with_context(|| ask.url())?;
+    ensure!(answer.status == status, "{}: got status {} instead of {status}", ask.url(), answer.status);
     let said = answer.header("location");
     ensure!(said == location, "location is {said:?} instead of {location:?}");
     let arrow = if location.is_empty() { String::new() } else { format!(" -> {location}") };
-    Ok(format!("{} at {}: {status}{arrow}, {:.1} ms", ask.shown(), from.name, answer.took.as_secs_f64() * 1000.0)
-        .into())
+    Ok(format!("{} at {}: {status}{arrow}, {:.1} ms", ask.url(), from.name, answer.took.as_secs_f64() * 1000.0).into())
 }
 
 /// Checks each backend's share of many requests.
-async fn weighted(bench: &Bench<'_>) -> anyhow::Result<Detail> {
+async fn weighted(bench: &CheckContext<'_>) -> anyhow::Result<Detail> {
     let ask = bench.shop(A, "/checkout")?;
     let mut pods: BTreeMap<String, usize> = BTreeMap::new();
     for _ in 0..WEIGHTED / AT_ONCE {
@@ -224,11 +234,11 @@ async fn weighted(bench: &Bench<'_>) -> anyhow::Result<Detail> {
     let share = canary as f64 * 100.0 / WEIGHTED as f64;
     let shares: Vec<String> = pods.iter().map(|(pod, count)| format!("{pod} {count}")).collect();
     ensure!((share - CANARY).abs() <= TOLERANCE, "canary got {share:.0} %: {}", shares.join(", "));
-    Ok(format!("{WEIGHTED} x {}: {}", ask.shown(), shares.join(", ")).into())
+    Ok(format!("{WEIGHTED} x {}: {}", ask.url(), shares.join(", ")).into())
 }
 
 /// Checks that no pod was contacted directly from another node, and that a pod closes such a connection unread.
-async fn refuses(bench: &Bench<'_>, before: u64) -> anyhow::Result<Detail> {
+async fn refuses(bench: &CheckContext<'_>, before: u64) -> anyhow::Result<Detail> {
     let counters = bench.echoes.counters();
     let meanwhile = counters.refused.load(Ordering::Relaxed) - before;
     ensure!(meanwhile == 0, "{meanwhile} connections from other nodes bypassed the tunnel");

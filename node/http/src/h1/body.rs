@@ -10,7 +10,7 @@ use http_body::{Frame, SizeHint};
 use super::BodyError;
 
 /// A response body that the server can write.
-pub trait AnswerBody: http_body::Body<Data = Bytes, Error = BodyError> + Unpin {
+pub trait ServerBody: http_body::Body<Data = Bytes, Error = BodyError> + Unpin {
     /// Continues sending the request to the backend if the response began before the request ended. The server calls
     /// this while the client is not reading and the body is therefore not polled.
     fn poll_upload(&mut self, cx: &mut Context<'_>);

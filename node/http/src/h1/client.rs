@@ -13,11 +13,11 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::decode::{Decoded, Decoder};
 use super::encode::{self, Encoder};
-use super::framing::{Framing, Said};
+use super::framing::{Framing, HeaderSummary};
 use super::head::{self, Scan};
 use super::input::poll_fill;
 use super::prefixed::Prefixed;
-use super::write_buffer::Out;
+use super::write_buffer::WriteBuffer;
 use super::{BodyError, Interim, MAX_HEAD, Upgraded, buffer_pool};
 use crate::relay::MAX_INTERIM_READ;
 
@@ -51,7 +51,7 @@ struct Exchange<'a, S, B> {
     head: &'a request::Parts,
     input: BytesMut,
     scan: Scan,
-    heard: bool,
+    received_any: bool,
     skipped: usize,
     /// The error that stopped the request from being written. The pod may still have responded.
     broken: Option<io::Error>,
@@ -61,7 +61,7 @@ struct Exchange<'a, S, B> {
 struct Upload<B> {
     body: B,
     encoder: Encoder,
-    out: Out,
+    out: WriteBuffer,
     ended: bool,
 }
 
@@ -106,9 +106,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
     {
         let mut exchange = Exchange::new(self.stream, head, body);
-        match poll_fn(|cx| exchange.poll_answer(interim, cx)).await {
-            Ok(answer) => Ok(exchange.answered(answer)),
-            Err(error) => Err(SendFailure { written: exchange.upload.out.total > 0, heard: exchange.heard, error }),
+        match poll_fn(|cx| exchange.poll_response(interim, cx)).await {
+            Ok(answer) => Ok(exchange.into_response(answer)),
+            Err(error) => {
+                Err(SendFailure { written: exchange.upload.out.total > 0, heard: exchange.received_any, error })
+            }
         }
     }
 }
@@ -119,14 +121,14 @@ where
     B: Body<Data = Bytes, Error = BodyError> + Unpin,
 {
     fn new(stream: S, head: &'a request::Parts, body: B) -> Self {
-        let mut out = Out::default();
+        let mut out = WriteBuffer::default();
         let encoder = encode::request(head, body.is_end_stream(), body.size_hint().exact(), &mut out);
         let upload = Upload { ended: false, body, encoder, out };
         let (input, scan) = (BytesMut::new(), Scan::default());
-        Exchange { stream, upload, head, input, scan, heard: false, skipped: 0, broken: None }
+        Exchange { stream, upload, head, input, scan, received_any: false, skipped: 0, broken: None }
     }
 
-    fn poll_answer(
+    fn poll_response(
         &mut self,
         interim: Option<&Interim>,
         cx: &mut Context<'_>,
@@ -157,7 +159,7 @@ where
                     let error = self.broken.take().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into());
                     return Poll::Ready(Err(error.into()));
                 }
-                Poll::Ready(Ok(_)) => self.heard = true,
+                Poll::Ready(Ok(_)) => self.received_any = true,
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
                 Poll::Pending => {
                     if self.input.is_empty() {
@@ -181,14 +183,14 @@ where
         Ok(Some(parts))
     }
 
-    fn answered(self, mut parts: response::Parts) -> Response<Incoming<S, B>> {
+    fn into_response(self, mut parts: response::Parts) -> Response<Incoming<S, B>> {
         if parts.status == StatusCode::SWITCHING_PROTOCOLS {
             parts.extensions.insert(Upgraded::new(Prefixed { prefix: self.input, inner: self.stream }));
             let none = Decoder::new(Framing::None);
             let body = Incoming { connection: None, upload: None, failed: None, decoder: none, keep: false, read: 0 };
             return Response::from_parts(parts, body);
         }
-        let said = Said::by(&parts.headers);
+        let said = HeaderSummary::from_headers(&parts.headers);
         let framing = said.of_response(&self.head.method, parts.status, parts.version);
         let known = !matches!(framing, Framing::Unknown | Framing::UntilClose);
         let body = Incoming {

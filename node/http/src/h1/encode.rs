@@ -6,8 +6,8 @@ use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, Method, StatusCode, Version, request, response};
 use http_body::Frame;
 
-use super::framing::{self, Framing, Said};
-use super::write_buffer::Out;
+use super::framing::{self, Framing, HeaderSummary};
+use super::write_buffer::WriteBuffer;
 use super::{BodyError, date};
 
 /// The header line that must accompany `Upgrade`.
@@ -32,7 +32,7 @@ impl Encoder {
     ///
     /// # Errors
     /// The body is longer than the head declared.
-    pub(super) fn frame(&mut self, frame: Frame<Bytes>, out: &mut Out) -> Result<bool, BodyError> {
+    pub(super) fn frame(&mut self, frame: Frame<Bytes>, out: &mut WriteBuffer) -> Result<bool, BodyError> {
         let data = match frame.into_data() {
             Ok(data) => data,
             Err(frame) => {
@@ -67,7 +67,7 @@ impl Encoder {
     ///
     /// # Errors
     /// The body is shorter than the head declared.
-    pub(super) fn end(&self, out: &mut Out) -> Result<(), BodyError> {
+    pub(super) fn end(&self, out: &mut WriteBuffer) -> Result<(), BodyError> {
         match self.0 {
             Framing::Length(1..) => return Err("body is shorter than its Content-Length".into()),
             Framing::Chunked => last_chunk(&HeaderMap::new(), out),
@@ -77,7 +77,7 @@ impl Encoder {
     }
 }
 
-fn last_chunk(trailers: &HeaderMap, out: &mut Out) {
+fn last_chunk(trailers: &HeaderMap, out: &mut WriteBuffer) {
     let buffer = out.buffer();
     buffer.extend_from_slice(b"0\r\n");
     fields(trailers, buffer);
@@ -85,7 +85,7 @@ fn last_chunk(trailers: &HeaderMap, out: &mut Out) {
 }
 
 /// Writes a request head in origin form. Returns the encoder for its body.
-pub(super) fn request(head: &request::Parts, empty: bool, exact: Option<u64>, out: &mut Out) -> Encoder {
+pub(super) fn request(head: &request::Parts, empty: bool, exact: Option<u64>, out: &mut WriteBuffer) -> Encoder {
     let buffer = out.buffer();
     buffer.extend_from_slice(head.method.as_str().as_bytes());
     buffer.push(b' ');
@@ -112,7 +112,7 @@ pub(super) fn request(head: &request::Parts, empty: bool, exact: Option<u64>, ou
 
 /// The properties of the request and the connection that affect how a response is encoded.
 #[derive(Debug)]
-pub(super) struct Wire {
+pub(super) struct ResponseContext {
     /// The request's method.
     pub(super) method: Method,
     /// The client's HTTP version.
@@ -127,8 +127,8 @@ pub(super) fn response(
     head: &response::Parts,
     empty: bool,
     exact: Option<u64>,
-    wire: &mut Wire,
-    out: &mut Out,
+    wire: &mut ResponseContext,
+    out: &mut WriteBuffer,
 ) -> Encoder {
     let buffer = out.buffer();
     status_line(head.status, buffer);
@@ -167,7 +167,7 @@ pub(super) fn response(
 }
 
 /// Writes an interim response (RFC 9110 15.2).
-pub(super) fn interim(status: StatusCode, headers: &HeaderMap, out: &mut Out) {
+pub(super) fn interim(status: StatusCode, headers: &HeaderMap, out: &mut WriteBuffer) {
     let buffer = out.buffer();
     status_line(status, buffer);
     fields(headers, buffer);
@@ -186,8 +186,8 @@ fn status_line(status: StatusCode, buffer: &mut Vec<u8>) {
 }
 
 /// Writes header fields, and returns their summary.
-fn fields<'a>(headers: &'a HeaderMap, buffer: &mut Vec<u8>) -> Said<'a> {
-    let mut said = Said::default();
+fn fields<'a>(headers: &'a HeaderMap, buffer: &mut Vec<u8>) -> HeaderSummary<'a> {
+    let mut said = HeaderSummary::default();
     for (name, value) in headers {
         said.note(name, value);
         if *name == CONNECTION || *name == TRANSFER_ENCODING {

@@ -21,7 +21,7 @@ pub(super) enum Framing {
 /// A summary of the headers that affect framing and persistence. One pass over all headers is cheaper than a lookup for
 /// each of these.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Said<'a> {
+pub(super) struct HeaderSummary<'a> {
     length: Option<&'a HeaderValue>,
     /// There are `Content-Length` lines with different values.
     lengths_differ: bool,
@@ -35,10 +35,10 @@ pub(super) struct Said<'a> {
     pub(super) date: bool,
 }
 
-impl<'a> Said<'a> {
+impl<'a> HeaderSummary<'a> {
     /// Summarizes a header map.
-    pub(super) fn by(headers: &'a HeaderMap) -> Self {
-        let mut said = Said::default();
+    pub(super) fn from_headers(headers: &'a HeaderMap) -> Self {
+        let mut said = HeaderSummary::default();
         headers.iter().for_each(|(name, value)| said.note(name, value));
         said
     }

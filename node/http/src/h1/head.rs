@@ -96,7 +96,7 @@ fn check_request_line_length(input: &[u8]) -> Result<(), Refused> {
 pub(super) fn request(head: Bytes) -> Result<Box<request::Parts>, Refused> {
     let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
     let mut parsed = httparse::Request::new(&mut []);
-    let complete = parsed.parse_with_uninit_headers(&head, &mut fields).map_err(|error| flaw(error, &head))?;
+    let complete = parsed.parse_with_uninit_headers(&head, &mut fields).map_err(|error| rejection_for(error, &head))?;
     let (Some(method), Some(path), Some(version)) = (parsed.method, parsed.path, parsed.version) else {
         return Err(refused::REQUEST_LINE);
     };
@@ -118,7 +118,7 @@ pub(super) fn request(head: Bytes) -> Result<Box<request::Parts>, Refused> {
     Ok(parts)
 }
 
-fn flaw(error: httparse::Error, head: &[u8]) -> Refused {
+fn rejection_for(error: httparse::Error, head: &[u8]) -> Refused {
     match error {
         httparse::Error::TooManyHeaders => refused::HEAD_TOO_LARGE,
         httparse::Error::HeaderName => refused::FIELD_NAME,

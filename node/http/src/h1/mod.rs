@@ -28,7 +28,7 @@ mod socket;
 mod tests;
 mod write_buffer;
 
-pub use body::{AnswerBody, Body};
+pub use body::{Body, ServerBody};
 pub use client::{Connection, Incoming, SendFailure};
 pub use closing::Closing;
 pub use date::date;

@@ -17,10 +17,10 @@ use meshgate_runtime::timer::{CoarseTimer, Deadline};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::decode::Decoder;
-use super::encode::Wire;
-use super::framing::{self, Framing, Said};
+use super::encode::ResponseContext;
+use super::framing::{self, Framing, HeaderSummary};
 use super::shared::{Inner, READ_HEAD, Shared};
-use super::{AnswerBody, Body, Closing, Interim, Refused, Socket};
+use super::{Body, Closing, Interim, Refused, ServerBody, Socket};
 
 /// Pipelined bytes that are read ahead while a request is being handled.
 const AHEAD: usize = 16 * 1024;
@@ -28,7 +28,7 @@ const AHEAD: usize = 16 * 1024;
 /// Handles the requests of a connection.
 pub trait Service: Sync {
     /// The type of response bodies.
-    type Body: AnswerBody;
+    type Body: ServerBody;
 
     /// Handles a request. The future is dropped if the client disconnects.
     fn call(&self, head: Box<request::Parts>, body: Body) -> impl Future<Output = Response<Self::Body>> + Send;
@@ -101,15 +101,15 @@ where
             Head::Refused(refused) => return server.refuse(refused).await,
             Head::Request(parts) => parts,
         };
-        let said = Said::by(&parts.headers);
+        let said = HeaderSummary::from_headers(&parts.headers);
         let framing = said.of_request(parts.version);
         let keep = framing != Framing::Unknown && said.keeps_alive(parts.version);
-        let wire = Wire { method: parts.method.clone(), version: parts.version, keep };
-        let Some(response) = server.respond(parts, framing).await? else { return Ok(()) };
+        let wire = ResponseContext { method: parts.method.clone(), version: parts.version, keep };
+        let Some(response) = server.call_service(parts, framing).await? else { return Ok(()) };
         if let Some(upgraded) = response::upgraded(&response) {
             return server.upgrade(response, wire, upgraded).await;
         }
-        if !server.answer(response, wire).await? {
+        if !server.send_response(response, wire).await? {
             return Ok(());
         }
         server.served = true;
@@ -122,7 +122,11 @@ where
     V: Service,
 {
     /// Calls the service while watching the client. Returns `None` if the client disconnects.
-    async fn respond(&mut self, parts: Box<request::Parts>, framing: Framing) -> io::Result<Option<Response<V::Body>>> {
+    async fn call_service(
+        &mut self,
+        parts: Box<request::Parts>,
+        framing: Framing,
+    ) -> io::Result<Option<Response<V::Body>>> {
         let (body, version) = (self.begin(&parts, framing), parts.version);
         let mut answer = pin!(self.service.call(parts, body));
         let Server { shared, settings, deadline, .. } = self;
@@ -158,12 +162,12 @@ where
         if framing == Framing::None {
             return Body::empty();
         }
-        inner.turn += 1;
+        inner.request_number += 1;
         inner.abandoned = false;
         inner.body = Decoder::new(framing);
         let continues = framing::has_token(&parts.headers, EXPECT, b"100-continue");
         inner.expects = continues && parts.version == Version::HTTP_11 && inner.input.is_empty();
-        let turn = inner.turn;
+        let turn = inner.request_number;
         drop(inner);
         Body::of(Arc::clone(&self.shared) as Arc<_>, turn)
     }

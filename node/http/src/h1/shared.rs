@@ -14,7 +14,7 @@ use super::body::Source;
 use super::decode::{Decoded, Decoder};
 use super::framing::Framing;
 use super::input::poll_fill;
-use super::write_buffer::Out;
+use super::write_buffer::WriteBuffer;
 
 /// Read size while waiting for a head.
 pub(super) const READ_HEAD: usize = 8 * 1024;
@@ -32,11 +32,11 @@ pub(super) struct Shared<S>(Mutex<Inner<S>>);
 pub(super) struct Inner<S> {
     pub(super) stream: S,
     pub(super) input: BytesMut,
-    pub(super) out: Out,
+    pub(super) out: WriteBuffer,
     /// Decodes the current request's body.
     pub(super) body: Decoder,
     /// The current request's number. The body of an earlier request can no longer read.
-    pub(super) turn: u64,
+    pub(super) request_number: u64,
     /// The client waits for a 100 before it sends the body.
     pub(super) expects: bool,
     /// The client has closed its sending side.
@@ -52,9 +52,9 @@ impl<S> Shared<S> {
         Shared(Mutex::new(Inner {
             stream,
             input,
-            out: Out::default(),
+            out: WriteBuffer::default(),
             body: Decoder::new(Framing::None),
-            turn: 0,
+            request_number: 0,
             expects: false,
             ended: false,
             abandoned: false,
@@ -116,7 +116,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Inner<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Source for Shared<S> {
     fn poll_frame(&self, turn: u64, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let mut inner = self.lock();
-        if inner.turn != turn {
+        if inner.request_number != turn {
             return Poll::Ready(Some(Err("the request body is unavailable after the response was sent".into())));
         }
         let polled = inner.poll_body(cx);
@@ -130,7 +130,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Source for Shared<S> {
 
     fn abandon(&self, turn: u64) {
         let mut inner = self.lock();
-        if inner.turn == turn && !inner.body.is_done() {
+        if inner.request_number == turn && !inner.body.is_done() {
             inner.abandoned = true;
             if let Some(waiting) = inner.waiting.take() {
                 waiting.wake();
@@ -140,11 +140,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Source for Shared<S> {
 
     fn size_hint(&self, turn: u64) -> SizeHint {
         let inner = self.lock();
-        if inner.turn == turn { inner.body.size_hint() } else { SizeHint::new() }
+        if inner.request_number == turn { inner.body.size_hint() } else { SizeHint::new() }
     }
 
     fn is_end(&self, turn: u64) -> bool {
         let inner = self.lock();
-        inner.turn == turn && inner.body.is_done()
+        inner.request_number == turn && inner.body.is_done()
     }
 }

@@ -10,10 +10,10 @@ use http_body::Frame;
 use proptest::prelude::*;
 
 use super::decode::{BadBody, Decoded, Decoder};
-use super::encode::{self, Wire};
-use super::framing::{Framing, Said};
+use super::encode::{self, ResponseContext};
+use super::framing::{Framing, HeaderSummary};
 use super::head::{self, Scan};
-use super::write_buffer::Out;
+use super::write_buffer::WriteBuffer;
 use super::{MAX_EXTENSIONS, MAX_FIELDS, MAX_HEAD, MAX_TARGET, MAX_TRAILERS};
 
 /// Parses a head, or returns its rejection.
@@ -119,7 +119,7 @@ fn appended(list: &[(&'static str, &'static str)]) -> HeaderMap {
 #[test]
 fn framing_is_never_guessed() {
     let (te, cl) = ("transfer-encoding", "content-length");
-    let of = |list: &[_]| Said::by(&appended(list)).of_request(Version::HTTP_11);
+    let of = |list: &[_]| HeaderSummary::from_headers(&appended(list)).of_request(Version::HTTP_11);
     assert_eq!(of(&[]), Framing::None);
     assert_eq!(of(&[(cl, "0")]), Framing::None);
     assert_eq!(of(&[(cl, "7")]), Framing::Length(7));
@@ -138,13 +138,18 @@ fn framing_is_never_guessed() {
         &[(te, "xchunked")],
     ] {
         assert_eq!(of(unknown), Framing::Unknown, "{unknown:?}");
-        let answer = Said::by(&appended(unknown)).of_response(&Method::GET, StatusCode::OK, Version::HTTP_11);
+        let answer =
+            HeaderSummary::from_headers(&appended(unknown)).of_response(&Method::GET, StatusCode::OK, Version::HTTP_11);
         assert_eq!(answer, Framing::Unknown, "{unknown:?}");
-        let head = Said::by(&appended(unknown)).of_response(&Method::HEAD, StatusCode::OK, Version::HTTP_11);
+        let head = HeaderSummary::from_headers(&appended(unknown)).of_response(
+            &Method::HEAD,
+            StatusCode::OK,
+            Version::HTTP_11,
+        );
         assert_eq!(head, Framing::None);
     }
-    assert_eq!(Said::by(&fields(&[(te, "chunked")])).of_request(Version::HTTP_10), Framing::Unknown);
-    let answer = |status| Said::default().of_response(&Method::GET, status, Version::HTTP_11);
+    assert_eq!(HeaderSummary::from_headers(&fields(&[(te, "chunked")])).of_request(Version::HTTP_10), Framing::Unknown);
+    let answer = |status| HeaderSummary::default().of_response(&Method::GET, status, Version::HTTP_11);
     assert_eq!(answer(StatusCode::OK), Framing::UntilClose);
     assert_eq!(answer(StatusCode::NO_CONTENT), Framing::None);
     assert_eq!(answer(StatusCode::NOT_MODIFIED), Framing::None);
@@ -152,7 +157,7 @@ fn framing_is_never_guessed() {
 
 #[test]
 fn connections_live_as_long_as_the_head_says() {
-    let keeps = |version, list: &[_]| Said::by(&fields(list)).keeps_alive(version);
+    let keeps = |version, list: &[_]| HeaderSummary::from_headers(&fields(list)).keeps_alive(version);
     assert!(keeps(Version::HTTP_11, &[]) && !keeps(Version::HTTP_10, &[]));
     assert!(!keeps(Version::HTTP_11, &[("connection", "x, Close")]));
     assert!(keeps(Version::HTTP_10, &[("connection", "Keep-Alive")]));
@@ -233,7 +238,7 @@ fn bodies_that_could_be_read_two_ways_are_refused() {
 }
 
 /// Returns everything that is buffered as one string.
-fn written(out: &mut Out) -> String {
+fn written(out: &mut WriteBuffer) -> String {
     use futures_util::FutureExt;
     let mut bytes = Vec::new();
     std::future::poll_fn(|cx| out.poll_write(&mut bytes, cx)).now_or_never().unwrap().unwrap();
@@ -247,7 +252,7 @@ fn answers_are_framed_by_what_is_known() {
         parts.status = StatusCode::from_u16(status).unwrap();
         parts.headers = fields(list);
         parts.headers.insert(header::DATE, HeaderValue::from_static("now"));
-        let (mut out, mut wire) = (Out::default(), Wire { method, version, keep: true });
+        let (mut out, mut wire) = (WriteBuffer::default(), ResponseContext { method, version, keep: true });
         let mut encoder = encode::response(&parts, false, exact, &mut wire, &mut out);
         if !encoder.is_full() {
             encoder.frame(Frame::data(Bytes::from_static(b"abc")), &mut out).unwrap();
@@ -301,7 +306,7 @@ fn answers_are_framed_by_what_is_known() {
 fn bodies_keep_to_their_length() {
     let (mut parts, ()) = http::Request::new(()).into_parts();
     parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("3"));
-    let mut out = Out::default();
+    let mut out = WriteBuffer::default();
     let mut encoder = encode::request(&parts, false, None, &mut out);
     assert!(encoder.end(&mut out).is_err(), "too short");
     assert!(encoder.frame(Frame::data(Bytes::from_static(b"abcd")), &mut out).is_err(), "too long");
@@ -312,7 +317,7 @@ fn requests_say_what_frames_them() {
     let request = |method: Method, empty, exact| {
         let (mut parts, ()) = http::Request::new(()).into_parts();
         (parts.method, parts.uri) = (method, "/a?b".parse().unwrap());
-        let mut out = Out::default();
+        let mut out = WriteBuffer::default();
         encode::request(&parts, empty, exact, &mut out);
         written(&mut out)
     };

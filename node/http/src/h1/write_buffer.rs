@@ -11,14 +11,14 @@ use tokio::io::AsyncWrite;
 const COPIED: usize = 2 * 1024;
 
 /// Buffered bytes at which no more frames are accepted.
-const ROOM: usize = 16 * 1024;
+const HIGH_WATER_MARK: usize = 16 * 1024;
 
 /// Initial capacity of the buffer. Most heads fit.
 const FIRST: usize = 1024;
 
 /// Bytes to write, in order: coalesced bytes, at most one large piece, and the bytes coalesced after it.
 #[derive(Debug, Default)]
-pub(super) struct Out {
+pub(super) struct WriteBuffer {
     joined: Vec<u8>,
     written: usize,
     large: Bytes,
@@ -29,7 +29,7 @@ pub(super) struct Out {
     pub(super) total: u64,
 }
 
-impl Out {
+impl WriteBuffer {
     /// Returns the buffer to append small pieces to.
     pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
         if !self.large.is_empty() {
@@ -41,7 +41,7 @@ impl Out {
         &mut self.joined
     }
 
-    /// Appends a piece of a body. Check [`Out::has_room`] first.
+    /// Appends a piece of a body. Check [`WriteBuffer::has_room`] first.
     pub(super) fn data(&mut self, data: Bytes) {
         if data.len() <= COPIED || !self.large.is_empty() {
             self.buffer().extend_from_slice(&data);
@@ -52,7 +52,7 @@ impl Out {
 
     /// Whether more may be appended.
     pub(super) fn has_room(&self) -> bool {
-        self.large.is_empty() && self.joined.len() < ROOM
+        self.large.is_empty() && self.joined.len() < HIGH_WATER_MARK
     }
 
     /// Returns whether everything has been written and flushed.

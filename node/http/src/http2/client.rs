@@ -17,7 +17,7 @@ use http_body_util::BodyExt;
 use meshgate_runtime::timer::within;
 use tokio::sync::{Mutex, oneshot};
 
-use super::{BodyError, Outgoing, Received, strip_connection_fields};
+use super::{BodyError, Outgoing, ReceivedBody, strip_connection_fields};
 use crate::relay::{Interim, MAX_INTERIM_READ};
 
 /// How long a request body may stall after its response is complete. It is cancelled after one to two such periods.
@@ -56,18 +56,18 @@ impl Drop for Stream {
 
 /// A request that got no response.
 #[derive(Debug)]
-pub struct Failure {
+pub struct StreamFailure {
     /// The request was not sent, or the pod reports that it was not processed (RFC 9113 6.8 and 8.7). A retry is safe.
     pub unsent: bool,
     /// The cause.
     pub error: BodyError,
 }
 
-impl From<h2::Error> for Failure {
+impl From<h2::Error> for StreamFailure {
     fn from(error: h2::Error) -> Self {
         let left = error.is_go_away() && error.reason() == Some(Reason::NO_ERROR);
         let unsent = error.is_remote() && (left || error.reason() == Some(Reason::REFUSED_STREAM));
-        Failure { unsent, error: error.into() }
+        StreamFailure { unsent, error: error.into() }
     }
 }
 
@@ -107,7 +107,7 @@ impl Client {
         mut head: Request<()>,
         body: B,
         interim: Option<&Interim>,
-    ) -> Result<Response<Received>, Failure>
+    ) -> Result<Response<ReceivedBody>, StreamFailure>
     where
         B: Body<Data = Bytes, Error = BodyError> + Send + Unpin + 'static,
     {
@@ -118,11 +118,11 @@ impl Client {
         }
         let (response, outgoing) = self.open(head, body.is_end_stream()).await?;
         if outgoing.ended {
-            return answer(response, interim).await;
+            return final_response(response, interim).await;
         }
         let (whole, answered) = oneshot::channel();
         tokio::spawn(self.clone().upload(outgoing, body, answered));
-        let mut response = answer(response, interim).await?;
+        let mut response = final_response(response, interim).await?;
         response.body_mut().whole = Some(whole);
         Ok(response)
     }
@@ -152,15 +152,15 @@ impl Client {
     ///
     /// # Errors
     /// No response was received.
-    pub async fn connect(&self, head: Request<()>) -> Result<(Response<Received>, Outgoing), Failure> {
+    pub async fn connect(&self, head: Request<()>) -> Result<(Response<ReceivedBody>, Outgoing), StreamFailure> {
         let (response, outgoing) = self.open(head, false).await?;
-        Ok((answer(response, None).await?, outgoing))
+        Ok((final_response(response, None).await?, outgoing))
     }
 
     /// Opens a stream, waiting while the pod's stream limit is reached.
-    async fn open(&self, mut head: Request<()>, ends: bool) -> Result<(ResponseFuture, Outgoing), Failure> {
+    async fn open(&self, mut head: Request<()>, ends: bool) -> Result<(ResponseFuture, Outgoing), StreamFailure> {
         strip_connection_fields(head.headers_mut());
-        let unsent = |error: h2::Error| Failure { unsent: true, error: error.into() };
+        let unsent = |error: h2::Error| StreamFailure { unsent: true, error: error.into() };
         let mut opener = self.0.opener.lock().await;
         poll_fn(|cx| opener.poll_ready(cx)).await.map_err(unsent)?;
         let (response, stream) = opener.send_request(head, ends).map_err(unsent)?;
@@ -176,11 +176,14 @@ impl Client {
 }
 
 /// Waits for the final response. Interim responses go to `interim`.
-async fn answer(mut response: ResponseFuture, interim: Option<&Interim>) -> Result<Response<Received>, Failure> {
+async fn final_response(
+    mut response: ResponseFuture,
+    interim: Option<&Interim>,
+) -> Result<Response<ReceivedBody>, StreamFailure> {
     for _ in 0..=MAX_INTERIM_READ {
         let Some(early) = poll_fn(|cx| response.poll_informational(cx)).await else {
             let (head, stream) = response.await?.into_parts();
-            let body = Received::new(stream, &head.headers);
+            let body = ReceivedBody::new(stream, &head.headers);
             return Ok(Response::from_parts(head, body));
         };
         let (head, ()) = early?.into_parts();
@@ -188,5 +191,5 @@ async fn answer(mut response: ResponseFuture, interim: Option<&Interim>) -> Resu
             interim.put(head.status, head.headers);
         }
     }
-    Err(Failure { unsent: false, error: "too many interim responses".into() })
+    Err(StreamFailure { unsent: false, error: "too many interim responses".into() })
 }

@@ -12,10 +12,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::{Outgoing, Received};
+use super::{Outgoing, ReceivedBody};
 
 /// Delay before a reset. A reset discards unsent data, which may explain the closure, such as a WebSocket Close frame.
-const LAST_WORDS: Duration = Duration::from_millis(250);
+const RESET_DELAY: Duration = Duration::from_millis(250);
 
 /// Both halves of a stream. END_STREAM closes one direction, and a reset is an error. Dropping this before its shutdown
 /// resets the stream.
@@ -23,13 +23,13 @@ const LAST_WORDS: Duration = Duration::from_millis(250);
 pub struct Duplex {
     /// `None` once END_STREAM has been sent.
     outgoing: Option<Outgoing>,
-    received: Received,
+    received: ReceivedBody,
     unread: Bytes,
 }
 
 impl Duplex {
     /// Wraps a stream whose heads have been exchanged.
-    pub fn new(outgoing: Outgoing, received: Received) -> Self {
+    pub fn new(outgoing: Outgoing, received: ReceivedBody) -> Self {
         Duplex { outgoing: Some(outgoing), received, unread: Bytes::new() }
     }
 }
@@ -37,14 +37,14 @@ impl Duplex {
 impl Drop for Duplex {
     fn drop(&mut self) {
         if let Some(mut outgoing) = self.outgoing.take().filter(|_| Handle::try_current().is_ok()) {
-            tokio::spawn(async move { timeout(LAST_WORDS, poll_fn(|cx| outgoing.poll_reset(cx))).await });
+            tokio::spawn(async move { timeout(RESET_DELAY, poll_fn(|cx| outgoing.poll_reset(cx))).await });
         }
     }
 }
 
 /// Ignores a write error after a NO_ERROR reset, with which a side that has finished sending declines further data (RFC
 /// 9113 8.1). Failing would discard the data that it sent.
-fn forgiven(sent: Result<(), h2::Error>, outgoing: &mut Outgoing, cx: &mut Context<'_>) -> io::Result<()> {
+fn ignore_graceful_reset(sent: Result<(), h2::Error>, outgoing: &mut Outgoing, cx: &mut Context<'_>) -> io::Result<()> {
     sent.or_else(|error| match outgoing.poll_reset(cx) {
         Poll::Ready(reset) if reset.reason() == Some(Reason::NO_ERROR) => Ok(()),
         _ => Err(broken(error)),
@@ -70,8 +70,9 @@ impl AsyncRead for Duplex {
 impl AsyncWrite for Duplex {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let outgoing = self.outgoing.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
-        let sent = ready!(outgoing.poll_room(cx)).and_then(|()| outgoing.data(Bytes::copy_from_slice(buf), false));
-        Poll::Ready(forgiven(sent, outgoing, cx).map(|()| buf.len()))
+        let sent =
+            ready!(outgoing.poll_send_capacity(cx)).and_then(|()| outgoing.data(Bytes::copy_from_slice(buf), false));
+        Poll::Ready(ignore_graceful_reset(sent, outgoing, cx).map(|()| buf.len()))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -81,6 +82,6 @@ impl AsyncWrite for Duplex {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(mut outgoing) = self.outgoing.take() else { return Poll::Ready(Ok(())) };
-        Poll::Ready(forgiven(outgoing.data(Bytes::new(), true), &mut outgoing, cx))
+        Poll::Ready(ignore_graceful_reset(outgoing.data(Bytes::new(), true), &mut outgoing, cx))
     }
 }

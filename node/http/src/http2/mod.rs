@@ -2,7 +2,7 @@
 //! their limits. hyper is not used, because it neither sends nor exposes interim responses, and treats some resets as a
 //! normal end.
 //!
-//! [`Received`] is an incoming body, [`Outgoing`] is the sending half of a stream, and [`Duplex`] joins both into a
+//! [`ReceivedBody`] is an incoming body, [`Outgoing`] is the sending half of a stream, and [`Duplex`] joins both into a
 //! byte stream. [`Client`] sends requests to a pod. The server is `edge::http2` in the data plane.
 
 mod client;
@@ -10,10 +10,10 @@ mod duplex;
 mod outgoing;
 mod received;
 
-pub use client::{Client, Failure, Stream};
+pub use client::{Client, Stream, StreamFailure};
 pub use duplex::Duplex;
 pub use outgoing::Outgoing;
-pub use received::Received;
+pub use received::ReceivedBody;
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ pub fn strip_connection_fields(headers: &mut HeaderMap) {
 }
 
 /// Sends a PING at the interval `every`. Resolves when one is not acknowledged `within` the timeout.
-pub async fn lost(pings: Option<PingPong>, every: Duration, within: Duration) {
+pub async fn ping_timed_out(pings: Option<PingPong>, every: Duration, within: Duration) {
     let Some(mut pings) = pings else { return std::future::pending().await };
     loop {
         sleep(every).await;

@@ -42,7 +42,7 @@ impl Outgoing {
                 None => self.data(Bytes::new(), true)?,
                 Some(Ok(data)) if data.is_empty() => {}
                 Some(Ok(data)) => {
-                    self.room(patience).await?;
+                    self.wait_for_capacity(patience).await?;
                     self.data(data, body.is_end_stream())?;
                 }
                 Some(Err(frame)) => {
@@ -69,9 +69,9 @@ impl Outgoing {
         });
     }
 
-    async fn room(&mut self, patience: Option<(&CoarseTimer, Duration)>) -> Result<(), h2::Error> {
+    async fn wait_for_capacity(&mut self, patience: Option<(&CoarseTimer, Duration)>) -> Result<(), h2::Error> {
         let mut deadline = None;
-        poll_fn(|cx| match (self.poll_room(cx), patience) {
+        poll_fn(|cx| match (self.poll_send_capacity(cx), patience) {
             (Poll::Pending, Some((timer, limit))) => {
                 let late = Pin::new(deadline.get_or_insert_with(|| timer.after(limit))).poll(cx);
                 late.map(|()| Err(Reason::CANCEL.into()))
@@ -83,7 +83,7 @@ impl Outgoing {
 
     /// Ready when the window has capacity beyond the data already queued. Call it only with data to send, because
     /// capacity that one stream reserves is unavailable to the connection's other streams.
-    pub(super) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+    pub(super) fn poll_send_capacity(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         self.stream.reserve_capacity(1);
         if self.stream.capacity() > 0 {
             return Poll::Ready(Ok(()));

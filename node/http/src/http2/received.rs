@@ -15,7 +15,7 @@ use super::BodyError;
 /// An incoming body. Reading it releases flow-control capacity. Every reset before its end is an error, even one with
 /// NO_ERROR, because a truncated body must not look complete.
 #[derive(Debug)]
-pub struct Received {
+pub struct ReceivedBody {
     stream: RecvStream,
     /// Bytes still expected, if known. The codec rejects a body of any other length.
     left: Option<u64>,
@@ -23,11 +23,11 @@ pub struct Received {
     pub(super) whole: Option<oneshot::Sender<()>>,
 }
 
-impl Received {
+impl ReceivedBody {
     /// Creates the body that follows a head with these headers.
     pub fn new(stream: RecvStream, headers: &HeaderMap) -> Self {
         let said = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        Received { left: said.or_else(|| stream.is_end_stream().then_some(0)), stream, whole: None }
+        ReceivedBody { left: said.or_else(|| stream.is_end_stream().then_some(0)), stream, whole: None }
     }
 
     /// Polls the next data. Returns `None` after the last.
@@ -40,7 +40,7 @@ impl Received {
     }
 }
 
-impl Drop for Received {
+impl Drop for ReceivedBody {
     /// The request's upload continues after a complete response, and is cancelled with an abandoned one.
     fn drop(&mut self) {
         if let Some(whole) = self.whole.take().filter(|_| self.left == Some(0) || self.stream.is_end_stream()) {
@@ -50,7 +50,7 @@ impl Drop for Received {
     }
 }
 
-impl Body for Received {
+impl Body for ReceivedBody {
     type Data = Bytes;
     type Error = BodyError;
 

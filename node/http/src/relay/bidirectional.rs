@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 const BUFFER: usize = 32 * 1024;
 
 /// Reads in a row before yielding to other tasks.
-const TURNS: usize = 16;
+const READS_PER_POLL: usize = 16;
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; BUFFER].into_boxed_slice());
@@ -24,7 +24,7 @@ thread_local! {
 
 /// Bytes copied in each direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Moved {
+pub struct RelayedBytes {
     /// From the client to the pod.
     pub sent: u64,
     /// From the pod to the client.
@@ -33,7 +33,7 @@ pub struct Moved {
 
 /// The reason why copying stopped early.
 #[derive(Debug)]
-pub enum Broken {
+pub enum RelayError {
     /// The client's connection failed.
     Client(io::Error),
     /// The pod's connection failed.
@@ -44,9 +44,9 @@ pub enum Broken {
 
 /// The state of one direction.
 #[derive(Default)]
-struct Way {
+struct Direction {
     /// Bytes that were read but not yet written.
-    kept: BytesMut,
+    pending: BytesMut,
     /// The reader reached end of stream.
     ended: bool,
     /// The writer has been shut down.
@@ -68,26 +68,26 @@ enum Fault {
 pub async fn both_ways<C, P>(
     client: &mut C,
     pod: &mut P,
-    moved: &mut Moved,
+    moved: &mut RelayedBytes,
     idle: Option<(&CoarseTimer, Duration)>,
-) -> Result<(), Broken>
+) -> Result<(), RelayError>
 where
     C: AsyncRead + AsyncWrite + Unpin,
     P: AsyncRead + AsyncWrite + Unpin,
 {
-    let (mut up, mut down) = (Way::default(), Way::default());
+    let (mut up, mut down) = (Direction::default(), Direction::default());
     let mut deadline = idle.map(|(timer, limit)| (timer.after(limit), limit));
     poll_fn(|cx| {
         let before = up.bytes + down.bytes;
         let sent = up.poll(cx, client, pod);
         let received = down.poll(cx, pod, client);
-        *moved = Moved { sent: up.bytes, received: down.bytes };
+        *moved = RelayedBytes { sent: up.bytes, received: down.bytes };
         match (sent, received) {
             (Poll::Ready(Err(Fault::Reading(error))), _) | (_, Poll::Ready(Err(Fault::Writing(error)))) => {
-                return Poll::Ready(Err(Broken::Client(error)));
+                return Poll::Ready(Err(RelayError::Client(error)));
             }
             (Poll::Ready(Err(Fault::Writing(error))), _) | (_, Poll::Ready(Err(Fault::Reading(error)))) => {
-                return Poll::Ready(Err(Broken::Pod(error)));
+                return Poll::Ready(Err(RelayError::Pod(error)));
             }
             (Poll::Ready(Ok(())), Poll::Ready(Ok(()))) => return Poll::Ready(Ok(())),
             _ => {}
@@ -96,12 +96,12 @@ where
         if up.bytes + down.bytes != before {
             deadline.push(*limit);
         }
-        Pin::new(deadline).poll(cx).map(|()| Err(Broken::Idle))
+        Pin::new(deadline).poll(cx).map(|()| Err(RelayError::Idle))
     })
     .await
 }
 
-impl Way {
+impl Direction {
     fn poll<F, T>(&mut self, cx: &mut Context<'_>, from: &mut F, to: &mut T) -> Poll<Result<(), Fault>>
     where
         F: AsyncRead + Unpin,
@@ -110,19 +110,19 @@ impl Way {
         if self.done {
             return Poll::Ready(Ok(()));
         }
-        for _ in 0..TURNS {
-            while !self.kept.is_empty() {
-                let written = ready!(write(cx, to, &self.kept)).map_err(Fault::Writing)?;
-                self.kept.advance(written);
+        for _ in 0..READS_PER_POLL {
+            while !self.pending.is_empty() {
+                let written = ready!(write(cx, to, &self.pending)).map_err(Fault::Writing)?;
+                self.pending.advance(written);
             }
             // Free the buffer, so that an idle connection holds no memory.
-            self.kept = BytesMut::new();
+            self.pending = BytesMut::new();
             if self.ended {
                 ready!(Pin::new(&mut *to).poll_shutdown(cx)).map_err(Fault::Writing)?;
                 self.done = true;
                 return Poll::Ready(Ok(()));
             }
-            match self.turn(cx, from, to) {
+            match self.copy_once(cx, from, to) {
                 Poll::Ready(turned) => turned?,
                 Poll::Pending => {
                     ready!(Pin::new(&mut *to).poll_flush(cx)).map_err(Fault::Writing)?;
@@ -135,7 +135,7 @@ impl Way {
     }
 
     /// Reads once, writes as much as possible, and buffers the rest.
-    fn turn<F, T>(&mut self, cx: &mut Context<'_>, from: &mut F, to: &mut T) -> Poll<Result<(), Fault>>
+    fn copy_once<F, T>(&mut self, cx: &mut Context<'_>, from: &mut F, to: &mut T) -> Poll<Result<(), Fault>>
     where
         F: AsyncRead + Unpin,
         T: AsyncWrite + Unpin,
@@ -153,7 +153,7 @@ impl Way {
                     Poll::Ready(Ok(written)) => rest = rest.get(written..).unwrap_or_default(),
                     Poll::Ready(Err(error)) => return Poll::Ready(Err(Fault::Writing(error))),
                     Poll::Pending => {
-                        self.kept.extend_from_slice(rest);
+                        self.pending.extend_from_slice(rest);
                         break;
                     }
                 }
@@ -172,15 +172,15 @@ fn write<T: AsyncWrite + Unpin>(cx: &mut Context<'_>, to: &mut T, bytes: &[u8]) 
 
 /// A TCP connection that is reset when dropped, unless it ended normally. A truncated stream must not look complete.
 #[derive(Debug)]
-pub struct Abrupt {
+pub struct ResetOnDrop {
     stream: TcpStream,
     whole: bool,
 }
 
-impl Abrupt {
+impl ResetOnDrop {
     /// Wraps an open connection.
     pub fn new(stream: TcpStream) -> Self {
-        Abrupt { stream, whole: false }
+        ResetOnDrop { stream, whole: false }
     }
 
     /// Records that both directions ended normally, so that dropping does not reset the connection.
@@ -189,7 +189,7 @@ impl Abrupt {
     }
 }
 
-impl Drop for Abrupt {
+impl Drop for ResetOnDrop {
     fn drop(&mut self) {
         if !self.whole {
             let _ = self.stream.set_zero_linger();
@@ -197,13 +197,13 @@ impl Drop for Abrupt {
     }
 }
 
-impl AsyncRead for Abrupt {
+impl AsyncRead for ResetOnDrop {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Abrupt {
+impl AsyncWrite for ResetOnDrop {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }

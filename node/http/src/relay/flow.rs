@@ -27,30 +27,30 @@ pub async fn datagrams(socket: &UdpSocket) -> io::Result<()> {
 
 /// Counts the bytes of queued datagrams.
 #[derive(Debug, Default)]
-pub struct Waiting(AtomicUsize);
+pub struct QueuedBytes(AtomicUsize);
 
-struct Kept<T: AsRef<[u8]>> {
+struct QueuedDatagram<T: AsRef<[u8]>> {
     datagram: T,
-    among: Arc<Waiting>,
+    among: Arc<QueuedBytes>,
 }
 
-impl Waiting {
+impl QueuedBytes {
     /// Counts a datagram until the returned bytes are dropped. Returns `None` if the total would exceed `limit`.
     pub fn keep(self: &Arc<Self>, limit: usize, datagram: impl AsRef<[u8]> + Send + 'static) -> Option<Bytes> {
         let length = datagram.as_ref().len();
         let before = self.0.fetch_add(length, Ordering::Relaxed);
-        let kept = Kept { datagram, among: Arc::clone(self) };
+        let kept = QueuedDatagram { datagram, among: Arc::clone(self) };
         (before + length <= limit).then(|| Bytes::from_owner(kept))
     }
 }
 
-impl<T: AsRef<[u8]>> AsRef<[u8]> for Kept<T> {
+impl<T: AsRef<[u8]>> AsRef<[u8]> for QueuedDatagram<T> {
     fn as_ref(&self) -> &[u8] {
         self.datagram.as_ref()
     }
 }
 
-impl<T: AsRef<[u8]>> Drop for Kept<T> {
+impl<T: AsRef<[u8]>> Drop for QueuedDatagram<T> {
     fn drop(&mut self) {
         self.among.0.fetch_sub(self.datagram.as_ref().len(), Ordering::Relaxed);
     }
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn no_more_waits_than_may() {
-        let waiting = Arc::new(Waiting::default());
+        let waiting = Arc::new(QueuedBytes::default());
         let first = waiting.keep(10, [1; 6]).unwrap();
         assert!(waiting.keep(10, [2; 5]).is_none());
         let second = waiting.keep(10, [3; 4]).unwrap();

@@ -7,10 +7,10 @@ mod interim;
 mod pod_stream;
 mod upgrade;
 
-pub use bidirectional::{Abrupt, Broken, Moved, both_ways};
-pub use flow::{Flow, Waiting, datagrams};
+pub use bidirectional::{RelayError, RelayedBytes, ResetOnDrop, both_ways};
+pub use flow::{Flow, QueuedBytes, datagrams};
 pub use interim::Interim;
-pub use pod_stream::Wire;
+pub use pod_stream::PodStream;
 pub use upgrade::{Copied, IDLE, Io, Stream, Upgraded, copy};
 
 /// Maximum interim responses forwarded per request.

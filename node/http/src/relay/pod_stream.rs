@@ -8,17 +8,17 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use super::Abrupt;
+use super::ResetOnDrop;
 
 /// A stream to a pod.
-pub enum Wire<S = TcpStream> {
+pub enum PodStream<S = TcpStream> {
     /// Without TLS.
     Plain(S),
     /// With TLS.
     Tls(Box<TlsStream<S>>),
 }
 
-impl Wire {
+impl PodStream {
     /// Returns whether the connection is still open and has no unexpected data. It makes a system call only if the
     /// socket has signalled readiness. Data that it reads is lost, so close the connection if this returns false.
     pub fn is_idle(&mut self) -> bool {
@@ -26,8 +26,8 @@ impl Wire {
             stream.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
         };
         match self {
-            Wire::Plain(stream) => silent(stream),
-            Wire::Tls(stream) => {
+            PodStream::Plain(stream) => silent(stream),
+            PodStream::Tls(stream) => {
                 let (stream, session) = stream.get_mut();
                 let nothing = session.process_new_packets().is_ok_and(|state| state.plaintext_bytes_to_read() == 0);
                 nothing && silent(stream)
@@ -36,12 +36,12 @@ impl Wire {
     }
 }
 
-impl Wire<Abrupt> {
+impl PodStream<ResetOnDrop> {
     /// Records that both directions ended normally, so that dropping does not reset the connection.
     pub fn ended(&mut self) {
         match self {
-            Wire::Plain(stream) => stream.ended(),
-            Wire::Tls(stream) => stream.get_mut().0.ended(),
+            PodStream::Plain(stream) => stream.ended(),
+            PodStream::Tls(stream) => stream.get_mut().0.ended(),
         }
     }
 }
@@ -50,11 +50,11 @@ impl Wire<Abrupt> {
 macro_rules! within {
     ($wire:expr, $stream:ident => $call:expr) => {
         match $wire.get_mut() {
-            Wire::Plain($stream) => {
+            PodStream::Plain($stream) => {
                 let $stream = Pin::new($stream);
                 $call
             }
-            Wire::Tls($stream) => {
+            PodStream::Tls($stream) => {
                 let $stream = Pin::new(&mut **$stream);
                 $call
             }
@@ -62,13 +62,13 @@ macro_rules! within {
     };
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Wire<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PodStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         within!(self, stream => stream.poll_read(cx, into))
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Wire<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for PodStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         within!(self, stream => stream.poll_write(cx, bytes))
     }
@@ -83,8 +83,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Wire<S> {
 
     fn is_write_vectored(&self) -> bool {
         match self {
-            Wire::Plain(stream) => stream.is_write_vectored(),
-            Wire::Tls(stream) => stream.is_write_vectored(),
+            PodStream::Plain(stream) => stream.is_write_vectored(),
+            PodStream::Tls(stream) => stream.is_write_vectored(),
         }
     }
 

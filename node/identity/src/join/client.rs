@@ -14,12 +14,12 @@ use tokio::time::timeout;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use super::{JOIN_WITHIN, JoinError, MAX_MESSAGE, MAX_SEEDS};
+use super::{JOIN_TIMEOUT, JoinError, MAX_MESSAGE, MAX_SEEDS};
 use crate::{InstanceId, JoinTls, NodeKey, NodeName, Trust};
 
 /// A reconciler's response to a join request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct JoinGrant {
     /// The node that the certificate is for.
     pub node: NodeName,
     /// The certificate (DER).
@@ -38,14 +38,14 @@ pub async fn join(
     key: &NodeKey,
     token: &str,
     instance: InstanceId,
-) -> Result<Answer, JoinError> {
+) -> Result<JoinGrant, JoinError> {
     let csr = key.signing_request().map_err(|error| JoinError::Refused(error.to_string()))?;
     let request = pb::JoinRequest { csr: csr.into(), token: token.to_owned(), instance: instance.0 };
-    let asked = timeout(JOIN_WITHIN, ask(address, trust, request)).await;
-    asked.unwrap_or_else(|_| Err(JoinError::Unavailable(format!("no response from {address} within {JOIN_WITHIN:?}"))))
+    let asked = timeout(JOIN_TIMEOUT, send_request(address, trust, request)).await;
+    asked.unwrap_or_else(|_| Err(JoinError::Unavailable(format!("no response from {address} within {JOIN_TIMEOUT:?}"))))
 }
 
-async fn ask(address: SocketAddr, trust: &Trust, request: pb::JoinRequest) -> Result<Answer, JoinError> {
+async fn send_request(address: SocketAddr, trust: &Trust, request: pb::JoinRequest) -> Result<JoinGrant, JoinError> {
     let unreachable = |error: String| JoinError::Unavailable(format!("reconciler at {address}: {error}"));
     let stream = JoinTls::dial(trust, address).await.map_err(|error| unreachable(error.to_string()))?;
     // The channel gets only this stream, so it cannot reconnect by itself.
@@ -71,5 +71,5 @@ async fn ask(address: SocketAddr, trust: &Trust, request: pb::JoinRequest) -> Re
         )));
     }
     let seeds = answer.seeds.iter().take(MAX_SEEDS).filter_map(|seed| seed.parse().ok()).collect();
-    Ok(Answer { node: NodeName::from(answer.node.as_str()), certificate: answer.certificate, seeds })
+    Ok(JoinGrant { node: NodeName::from(answer.node.as_str()), certificate: answer.certificate, seeds })
 }

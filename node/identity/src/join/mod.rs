@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-pub use client::{Answer, join};
-pub use server::{Joining, serve};
+pub use client::{JoinGrant, join};
+pub use server::{JoinService, serve};
 
 use crate::NodeName;
 
@@ -26,10 +26,10 @@ const MAX_MESSAGE: usize = 64 * 1024;
 pub const MAX_SEEDS: usize = 256;
 
 /// Timeout of a token review.
-const REVIEW_WITHIN: Duration = Duration::from_secs(5);
+const REVIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout of a whole join, from connecting to the response.
-const JOIN_WITHIN: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Authenticates a service account token.
 #[async_trait]

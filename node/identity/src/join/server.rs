@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use meshgate_proto::join as pb;
-use meshgate_runtime::conn_limit::Seats;
+use meshgate_runtime::conn_limit::ConnectionLimiter;
 use meshgate_runtime::drain::{Drain, Phase};
 use parking_lot::Mutex;
 use pb::join_server::{Join, JoinServer};
@@ -25,7 +25,7 @@ use tonic::{Request, Response, Status};
 use tower::Service as _;
 use tracing::{debug, info, warn};
 
-use super::{JOIN_WITHIN, JoinError, MAX_MESSAGE, REVIEW_WITHIN, Reviewer, to_text};
+use super::{JOIN_TIMEOUT, JoinError, MAX_MESSAGE, REVIEW_TIMEOUT, Reviewer, to_text};
 use crate::{InstanceId, JoinTls, MeshCa, pem};
 
 /// Maximum concurrent connections, in total and from one address. A node needs only one.
@@ -46,18 +46,18 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The join service, which issues node certificates. Cheap to clone.
 #[derive(Clone)]
-pub struct Joining(Arc<Inner>);
+pub struct JoinService(Arc<Inner>);
 
 struct Inner {
     ca: MeshCa,
     reviewer: Arc<dyn Reviewer>,
     seeds: Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>,
     reviews: Semaphore,
-    rates: Mutex<Rates>,
-    answers: Family<[(&'static str, &'static str); 1], Counter>,
+    rates: Mutex<JoinRateLimiter>,
+    results: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
-impl Joining {
+impl JoinService {
     /// Creates a service that signs with `ca` for the nodes that `reviewer` authenticates. `seeds` returns the current
     /// gossip seeds.
     pub fn new(
@@ -68,11 +68,11 @@ impl Joining {
     ) -> Self {
         let answers = Family::default();
         registry.register("meshgate_joins", "Join and renewal requests from nodes, by result", Family::clone(&answers));
-        let (reviews, rates) = (Semaphore::new(MAX_REVIEWS), Mutex::new(Rates::new(Instant::now())));
-        Joining(Arc::new(Inner { ca, reviewer, seeds: Box::new(seeds), reviews, rates, answers }))
+        let (reviews, rates) = (Semaphore::new(MAX_REVIEWS), Mutex::new(JoinRateLimiter::new(Instant::now())));
+        JoinService(Arc::new(Inner { ca, reviewer, seeds: Box::new(seeds), reviews, rates, results: answers }))
     }
 
-    async fn answer(&self, from: IpAddr, request: pb::JoinRequest) -> Result<pb::JoinResponse, JoinError> {
+    async fn handle(&self, from: IpAddr, request: pb::JoinRequest) -> Result<pb::JoinResponse, JoinError> {
         let inner = &self.0;
         if request.token.is_empty() || request.token.len() > MAX_TOKEN {
             let why = format!("the token has {} bytes, 1 to {MAX_TOKEN} are allowed", request.token.len());
@@ -81,8 +81,8 @@ impl Joining {
         if !inner.rates.lock().take(from, Instant::now()) {
             return Err(JoinError::Unavailable("too many join requests; try again".into()));
         }
-        let busy = |_| JoinError::Unavailable(format!("the token review timed out after {REVIEW_WITHIN:?}"));
-        let reviewed = timeout(REVIEW_WITHIN, async {
+        let busy = |_| JoinError::Unavailable(format!("the token review timed out after {REVIEW_TIMEOUT:?}"));
+        let reviewed = timeout(REVIEW_TIMEOUT, async {
             let _permit = inner.reviews.acquire().await;
             inner.reviewer.review(&request.token).await
         });
@@ -106,21 +106,21 @@ impl Joining {
 }
 
 /// The gRPC service of one connection, with the client's address.
-struct Asking {
-    joining: Joining,
+struct JoinConnection {
+    joining: JoinService,
     from: IpAddr,
 }
 
 #[tonic::async_trait]
-impl Join for Asking {
+impl Join for JoinConnection {
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
-        let answer = self.joining.answer(self.from, request.into_inner()).await;
+        let answer = self.joining.handle(self.from, request.into_inner()).await;
         let word = match &answer {
             Ok(_) => "ok",
             Err(JoinError::Refused(_)) => "refused",
             Err(JoinError::Unavailable(_)) => "unavailable",
         };
-        self.joining.0.answers.get_or_create(&[("result", word)]).inc();
+        self.joining.0.results.get_or_create(&[("result", word)]).inc();
         answer.map(Response::new).map_err(|error| {
             warn!("join request failed: {error}");
             match error {
@@ -132,9 +132,9 @@ impl Join for Asking {
 }
 
 /// Serves join requests until the process starts to drain.
-pub async fn serve(listener: TcpListener, tls: JoinTls, joining: Joining, drain: Drain) {
+pub async fn serve(listener: TcpListener, tls: JoinTls, joining: JoinService, drain: Drain) {
     let mut connections = JoinSet::new();
-    let mut seats = Seats::new(MAX_CONNECTIONS_EACH);
+    let mut seats = ConnectionLimiter::new(MAX_CONNECTIONS_EACH);
     let mut draining = std::pin::pin!(drain.reached(Phase::Draining));
     loop {
         let accepted = tokio::select! {
@@ -150,13 +150,13 @@ pub async fn serve(listener: TcpListener, tls: JoinTls, joining: Joining, drain:
             debug!(%from, "join connection refused: the address already has {MAX_CONNECTIONS_EACH}");
             continue;
         };
-        let (tls, asking) = (tls.clone(), Asking { joining: joining.clone(), from: from.ip() });
+        let (tls, asking) = (tls.clone(), JoinConnection { joining: joining.clone(), from: from.ip() });
         connections.spawn(async move {
             let _seat = seat;
-            match timeout(JOIN_WITHIN, connection(stream, tls, asking)).await {
+            match timeout(JOIN_TIMEOUT, connection(stream, tls, asking)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => debug!(%from, "join connection failed: {error}"),
-                Err(_) => debug!(%from, "join connection timed out after {JOIN_WITHIN:?}"),
+                Err(_) => debug!(%from, "join connection timed out after {JOIN_TIMEOUT:?}"),
             }
         });
     }
@@ -165,7 +165,7 @@ pub async fn serve(listener: TcpListener, tls: JoinTls, joining: Joining, drain:
 async fn connection(
     stream: TcpStream,
     tls: JoinTls,
-    asking: Asking,
+    asking: JoinConnection,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let stream = tls.accept(stream).await?;
     let service = JoinServer::new(asking).max_decoding_message_size(MAX_MESSAGE).max_encoding_message_size(MAX_MESSAGE);
@@ -184,19 +184,19 @@ struct Limit {
 }
 
 /// A token bucket.
-struct Rate {
+struct TokenBucket {
     left: f64,
     at: Instant,
 }
 
-impl Rate {
+impl TokenBucket {
     fn full(limit: Limit, at: Instant) -> Self {
-        Rate { left: limit.burst, at }
+        TokenBucket { left: limit.burst, at }
     }
 
     fn refill(&mut self, limit: Limit, now: Instant) {
         let since = now.saturating_duration_since(self.at).as_secs_f64();
-        *self = Rate { left: (self.left + since * limit.each_second).min(limit.burst), at: now };
+        *self = TokenBucket { left: (self.left + since * limit.each_second).min(limit.burst), at: now };
     }
 
     fn take(&mut self, limit: Limit, now: Instant) -> bool {
@@ -210,14 +210,14 @@ impl Rate {
 }
 
 /// The global token bucket, and one for each recent client address.
-struct Rates {
-    all: Rate,
-    each: HashMap<IpAddr, Rate>,
+struct JoinRateLimiter {
+    all: TokenBucket,
+    each: HashMap<IpAddr, TokenBucket>,
 }
 
-impl Rates {
+impl JoinRateLimiter {
     fn new(now: Instant) -> Self {
-        Rates { all: Rate::full(ALL, now), each: HashMap::new() }
+        JoinRateLimiter { all: TokenBucket::full(ALL, now), each: HashMap::new() }
     }
 
     fn take(&mut self, from: IpAddr, now: Instant) -> bool {
@@ -230,7 +230,7 @@ impl Rates {
         if self.each.len() >= MAX_ADDRESSES && !self.each.contains_key(&from) {
             return false;
         }
-        self.each.entry(from).or_insert_with(|| Rate::full(EACH, now)).take(EACH, now) && self.all.take(ALL, now)
+        self.each.entry(from).or_insert_with(|| TokenBucket::full(EACH, now)).take(EACH, now) && self.all.take(ALL, now)
     }
 }
 
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn joins_are_limited_by_rate() {
         let now = Instant::now();
-        let mut rates = Rates::new(now);
+        let mut rates = JoinRateLimiter::new(now);
         assert_eq!((0..1_000).filter(|node| rates.take(address(*node), now)).count(), 400);
         let later = now + Duration::from_secs(1);
         assert_eq!((0..1_000).filter(|node| rates.take(address(*node), later)).count(), 50);
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn one_address_leaves_room_for_the_others() {
         let now = Instant::now();
-        let mut rates = Rates::new(now);
+        let mut rates = JoinRateLimiter::new(now);
         assert_eq!((0..10_000).filter(|_| rates.take(address(0), now)).count(), 20);
         assert_eq!((1..1_000).filter(|node| rates.take(address(*node), now)).count(), 380);
         let later = now + Duration::from_secs(3600);

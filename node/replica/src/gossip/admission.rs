@@ -15,11 +15,11 @@ use meshgate_identity::NodeName;
 use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum unsigned IDs that one member may introduce. A new node learns of this many members in each round.
-const UNSIGNED: usize = 128;
+const MAX_UNSIGNED: usize = 128;
 /// Maximum known incarnations of one node. Old ones stay in gossip's state for a grace period.
-const LIVES: usize = 64;
+const MAX_INCARNATIONS: usize = 64;
 /// How long an admitted ID may take to appear in gossip's state.
-const ON_ITS_WAY: Duration = Duration::from_secs(5);
+const IN_FLIGHT_GRACE: Duration = Duration::from_secs(5);
 /// Length of a message's magic number, version and type.
 const HEADER: usize = 4;
 /// The message types that carry a digest of IDs.
@@ -29,46 +29,46 @@ const NUMBERS: usize = 24;
 
 /// Filters the IDs in gossip messages. The runner and the transport share it.
 #[derive(Clone, Default)]
-pub(super) struct Guard(Arc<Mutex<Known>>);
+pub(super) struct MemberAdmission(Arc<Mutex<AdmittedIds>>);
 
 #[derive(Default)]
-struct Known {
+struct AdmittedIds {
     signed: HashSet<ChitchatId>,
     /// Unsigned IDs, with the member that first named each one and the time.
     unsigned: HashMap<ChitchatId, (NodeName, Instant)>,
 }
 
-impl Guard {
-    fn known(&self) -> MutexGuard<'_, Known> {
+impl MemberAdmission {
+    fn ids(&self) -> MutexGuard<'_, AdmittedIds> {
         self.0.lock()
     }
 
     /// Resets the filter for a new incarnation, which knows only its own ID.
     pub(super) fn begin(&self, own: ChitchatId) {
-        *self.known() = Known { signed: HashSet::from([own]), unsigned: HashMap::new() };
+        *self.ids() = AdmittedIds { signed: HashSet::from([own]), unsigned: HashMap::new() };
     }
 
     /// Records the IDs that are signed, and forgets those that have left gossip's state, as reported by `held`.
     pub(super) fn learn<'a>(&self, signed: impl Iterator<Item = &'a ChitchatId>, held: impl Fn(&ChitchatId) -> bool) {
-        let mut known = self.known();
-        let Known { signed: all, unsigned } = &mut *known;
+        let mut known = self.ids();
+        let AdmittedIds { signed: all, unsigned } = &mut *known;
         all.retain(|id| held(id));
         all.extend(signed.cloned());
-        unsigned.retain(|id, (_, named)| !all.contains(id) && (held(id) || named.elapsed() < ON_ITS_WAY));
+        unsigned.retain(|id, (_, named)| !all.contains(id) && (held(id) || named.elapsed() < IN_FLIGHT_GRACE));
     }
 
     /// Removes the IDs that a member may not introduce from its message. Returns the message and the number removed, or
     /// `None` if the message is malformed.
     pub(super) fn admit(&self, from: &NodeName, message: &[u8]) -> Option<(Vec<u8>, usize)> {
-        let mut known = self.known();
-        let Known { signed, unsigned } = &mut *known;
+        let mut known = self.ids();
+        let AdmittedIds { signed, unsigned } = &mut *known;
         let mut named = unsigned.values().filter(|(by, _)| by == from).count();
-        sift(message, |id| {
+        filter_digest(message, |id| {
             if signed.contains(id) || unsigned.contains_key(id) {
                 return true;
             }
             let lives = signed.iter().chain(unsigned.keys()).filter(|other| other.node_id == id.node_id).count();
-            if named >= UNSIGNED || lives >= LIVES {
+            if named >= MAX_UNSIGNED || lives >= MAX_INCARNATIONS {
                 return false;
             }
             named += 1;
@@ -78,14 +78,14 @@ impl Guard {
     }
 
     /// Removes unsigned IDs from an outgoing message.
-    pub(super) fn pass_on(&self, message: Vec<u8>) -> Vec<u8> {
-        let known = self.known();
-        sift(&message, |id| known.signed.contains(id)).map_or(message, |(sifted, _)| sifted)
+    pub(super) fn filter_outgoing(&self, message: Vec<u8>) -> Vec<u8> {
+        let known = self.ids();
+        filter_digest(&message, |id| known.signed.contains(id)).map_or(message, |(sifted, _)| sifted)
     }
 }
 
 /// Filters the IDs in a message's digest. This parses chitchat's wire format, so its version is pinned.
-fn sift(message: &[u8], mut keep: impl FnMut(&ChitchatId) -> bool) -> Option<(Vec<u8>, usize)> {
+fn filter_digest(message: &[u8], mut keep: impl FnMut(&ChitchatId) -> bool) -> Option<(Vec<u8>, usize)> {
     let (header, mut rest) = message.split_at_checked(HEADER)?;
     if !header.last().is_some_and(|kind| WITH_DIGEST.contains(kind)) {
         return Some((message.to_vec(), 0));
@@ -127,28 +127,28 @@ mod tests {
 
     #[test]
     fn a_member_names_few_ids_that_nobody_signed_for() {
-        let guard = Guard::default();
+        let guard = MemberAdmission::default();
         guard.begin(id("own", 1));
         let made_up: Vec<_> = (0..1000).map(|index| id(&index.to_string(), 1)).collect();
         let liar = NodeName::from("liar");
         let (admitted, dropped) = guard.admit(&liar, &message(&made_up)).unwrap();
-        assert_eq!((admitted, dropped), (message(&made_up[..UNSIGNED]), 1000 - UNSIGNED));
+        assert_eq!((admitted, dropped), (message(&made_up[..MAX_UNSIGNED]), 1000 - MAX_UNSIGNED));
         assert_eq!(guard.admit(&liar, &message(&made_up[500..])).unwrap().1, 500);
         // Other members can still introduce IDs.
         let real = [id("own", 1), id("real", 1)];
         assert_eq!(guard.admit(&"honest".into(), &message(&real)).unwrap(), (message(&real), 0));
         // Only signed IDs are relayed.
-        assert_eq!(guard.pass_on(message(&real)), message(&real[..1]));
+        assert_eq!(guard.filter_outgoing(message(&real)), message(&real[..1]));
         guard.learn([&real[1]].into_iter(), |_| true);
-        assert_eq!(guard.pass_on(message(&[&real, &made_up[..9]].concat())), message(&real));
+        assert_eq!(guard.filter_outgoing(message(&[&real, &made_up[..9]].concat())), message(&real));
         // The incarnations of one node are limited too.
         let lives: Vec<_> = (2..1000).map(|generation| id("real", generation)).collect();
-        assert_eq!(guard.admit(&"real".into(), &message(&lives)).unwrap().1, 998 - (LIVES - 1));
+        assert_eq!(guard.admit(&"real".into(), &message(&lives)).unwrap().1, 998 - (MAX_INCARNATIONS - 1));
     }
 
     #[test]
     fn what_can_not_be_read_is_nothing() {
-        let guard = Guard::default();
+        let guard = MemberAdmission::default();
         let whole = message(&[id("a", 1)]);
         for length in 0..whole.len() - 8 {
             assert!(guard.admit(&"a".into(), &whole[..length]).is_none(), "{length}");

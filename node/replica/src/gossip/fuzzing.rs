@@ -5,32 +5,33 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable as _, Serializable as _};
 use meshgate_identity::NodeIdentity;
 
-use super::admission::Guard;
-use super::metadata::{self, Facts, Life, Signed};
+use super::admission::MemberAdmission;
+use super::metadata::{self, Incarnation, NodeMetadata, Signed};
 
 /// The generation and address in the golden payload.
-const GOLDEN: Life = Life { generation: 7, address: SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 1, 0, 1)), 1) };
+const GOLDEN: Incarnation =
+    Incarnation { generation: 7, address: SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 1, 0, 1)), 1) };
 
 /// Verifies the two gossip values of `identity`'s node.
-pub fn verify(identity: &NodeIdentity, value: String, certificate: String) -> Option<Facts> {
-    let (id, signed) = (metadata::gossip_id(identity.node()), Signed { facts: value, certificate });
-    metadata::verify(identity.trust(), &id, GOLDEN, &signed).ok().map(|verified| verified.facts)
+pub fn verify(identity: &NodeIdentity, value: String, certificate: String) -> Option<NodeMetadata> {
+    let (id, signed) = (metadata::gossip_id(identity.node()), Signed { metadata: value, certificate });
+    metadata::verify(identity.trust(), &id, GOLDEN, &signed).ok().map(|verified| verified.metadata)
 }
 
 /// The two gossip values for this metadata. `None` if it is too large.
-pub fn sign(identity: &NodeIdentity, metadata: &Facts) -> Option<(String, String)> {
-    metadata::sign(identity, metadata, GOLDEN, 1).ok().map(|signed| (signed.facts, signed.certificate))
+pub fn sign(identity: &NodeIdentity, metadata: &NodeMetadata) -> Option<(String, String)> {
+    metadata::sign(identity, metadata, GOLDEN, 1).ok().map(|signed| (signed.metadata, signed.certificate))
 }
 
 /// Signs an arbitrary payload and verifies the result.
-pub fn sign_and_verify(identity: &NodeIdentity, payload: &[u8]) -> Option<Facts> {
+pub fn sign_and_verify(identity: &NodeIdentity, payload: &[u8]) -> Option<NodeMetadata> {
     let signed = metadata::sign_payload(identity, payload).expect("the key can sign");
-    verify(identity, signed.facts, signed.certificate)
+    verify(identity, signed.metadata, signed.certificate)
 }
 
 /// Filters a message as a node that knows no member does. Returns the message and the number of IDs removed.
 pub fn filter_message(message: &[u8]) -> Option<(Vec<u8>, usize)> {
-    Guard::default().admit(&"sender".into(), message)
+    MemberAdmission::default().admit(&"sender".into(), message)
 }
 
 /// Whether the gossip library can decode a message.

@@ -7,21 +7,21 @@ use std::time::Instant;
 use chitchat::{Chitchat, ChitchatId};
 use meshgate_identity::{NodeName, Trust};
 
-use super::metadata::{self, Facts, LeaderClaim, Life, Signed};
-use super::metrics::ClusterMetrics;
+use super::metadata::{self, Incarnation, LeaderClaim, NodeMetadata, Signed};
+use super::metrics::GossipMetrics;
 
 /// Maximum instances in the member list. A chitchat message has space for about 850, including recently dead ones.
 pub const MAX_MEMBERS: usize = 600;
 /// The gossip keys of a node's metadata and certificate.
-pub(super) const FACTS_KEY: &str = "facts";
+pub(super) const METADATA_KEY: &str = "facts";
 pub(super) const CERTIFICATE_KEY: &str = "cert";
 
 /// Drops unknown keys from other nodes' states. chitchat sends the node with the most pending updates first, so a
 /// member that invented thousands of keys would starve the others.
-pub(super) fn drop_surplus(chitchat: &mut Chitchat, metrics: &ClusterMetrics) {
+pub(super) fn drop_surplus(chitchat: &mut Chitchat, metrics: &GossipMetrics) {
     let own = chitchat.self_chitchat_id();
     let others = chitchat.node_states().iter().filter(|(id, _)| *id != own);
-    let known = |key: &str| key == FACTS_KEY || key == CERTIFICATE_KEY;
+    let known = |key: &str| key == METADATA_KEY || key == CERTIFICATE_KEY;
     let bloated = others.filter(|(_, state)| state.key_values_including_deleted().any(|(key, _)| !known(key)));
     let bloated: Vec<ChitchatId> = bloated.map(|(id, _)| id.clone()).collect();
     for id in bloated {
@@ -29,7 +29,7 @@ pub(super) fn drop_surplus(chitchat: &mut Chitchat, metrics: &ClusterMetrics) {
         // chitchat replaces a state only with one that looks newer.
         let Some(collected) = state.last_gc_version().checked_add(1) else { continue };
         let (version, all) = (state.max_version(), state.key_values_including_deleted().count());
-        let kept = [FACTS_KEY, CERTIFICATE_KEY].into_iter();
+        let kept = [METADATA_KEY, CERTIFICATE_KEY].into_iter();
         let kept: Vec<_> = kept.filter_map(|key| Some((key.to_owned(), state.get_versioned(key)?.clone()))).collect();
         metrics.surplus.inc_by((all - kept.len()) as u64);
         chitchat.reset_node_state_if_update(&id, kept.into_iter(), version, collected);
@@ -40,7 +40,7 @@ pub(super) fn drop_surplus(chitchat: &mut Chitchat, metrics: &ClusterMetrics) {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
     /// Its latest verified metadata.
-    pub facts: Facts,
+    pub facts: NodeMetadata,
     /// Whether the failure detector considers it alive.
     pub alive: bool,
     /// The local time of the last change of its metadata or liveness.
@@ -73,7 +73,7 @@ impl Members {
 
     /// One instance of each node, chosen as by [`Members::node`].
     pub fn nodes(&self) -> impl Iterator<Item = &Member> {
-        self.0.chunk_by(|a, b| a.facts.node == b.facts.node).filter_map(one)
+        self.0.chunk_by(|a, b| a.facts.node == b.facts.node).filter_map(preferred)
     }
 
     /// The live reconciler that claims leadership with the highest epoch. Only a node's claim about itself counts,
@@ -90,19 +90,19 @@ impl Members {
     pub fn node(&self, node: &NodeName) -> Option<&Member> {
         let first = self.0.partition_point(|member| member.facts.node < *node);
         let others = &self.0[first..];
-        one(&others[..others.partition_point(|member| member.facts.node == *node)])
+        preferred(&others[..others.partition_point(|member| member.facts.node == *node)])
     }
 }
 
 /// Chooses among a node's instances, given newest first: a ready one, else a live one, else the newest.
-fn one(instances: &[Member]) -> Option<&Member> {
+fn preferred(instances: &[Member]) -> Option<&Member> {
     let ready = instances.iter().find(|member| member.alive && member.facts.ready);
     ready.or_else(|| instances.iter().find(|member| member.alive)).or(instances.first())
 }
 
 /// Truncates the list to `most`. Dead members are dropped first, and older ones before newer ones. Reconcilers are
 /// dropped last, because one of them is the leader.
-fn cut(members: &mut Vec<Member>, most: usize) {
+fn truncate(members: &mut Vec<Member>, most: usize) {
     if members.len() > most {
         members.sort_by_key(|member| (!member.alive, !member.facts.roles.reconciler, Reverse(member.generation)));
         members.truncate(most);
@@ -112,29 +112,29 @@ fn cut(members: &mut Vec<Member>, most: usize) {
 /// Builds the member list from gossip's state. It caches results, so that each signature is verified once.
 #[derive(Default)]
 pub(super) struct Reader {
-    known: HashMap<ChitchatId, Known>,
+    entries: HashMap<ChitchatId, MemberEntry>,
 }
 
 #[derive(Default)]
-struct Known {
+struct MemberEntry {
     /// The values last seen, whether or not they verified.
     raw: Option<Signed>,
-    believed: Option<Member>,
+    verified: Option<Member>,
     serial: u64,
 }
 
 impl Reader {
     /// Returns the current member list.
-    pub(super) fn read(&mut self, chitchat: &Chitchat, trust: &Trust, metrics: &ClusterMetrics) -> Members {
+    pub(super) fn read(&mut self, chitchat: &Chitchat, trust: &Trust, metrics: &GossipMetrics) -> Members {
         let live: std::collections::HashSet<&ChitchatId> = chitchat.live_nodes().collect();
-        self.known.retain(|id, _| chitchat.node_states().contains_key(id));
+        self.entries.retain(|id, _| chitchat.node_states().contains_key(id));
         for (id, state) in chitchat.node_states() {
-            let known = self.known.entry(id.clone()).or_default();
-            if let (Some(facts), Some(certificate)) = (state.get(FACTS_KEY), state.get(CERTIFICATE_KEY)) {
-                known.look(id, facts, certificate, trust, metrics);
+            let known = self.entries.entry(id.clone()).or_default();
+            if let (Some(facts), Some(certificate)) = (state.get(METADATA_KEY), state.get(CERTIFICATE_KEY)) {
+                known.update(id, facts, certificate, trust, metrics);
             }
             let alive = live.contains(id);
-            if let Some(member) = known.believed.as_mut().filter(|member| member.alive != alive) {
+            if let Some(member) = known.verified.as_mut().filter(|member| member.alive != alive) {
                 member.alive = alive;
                 member.last_change = Instant::now();
             }
@@ -144,33 +144,34 @@ impl Reader {
 
     /// The IDs of instances with verified metadata.
     pub(super) fn signed(&self) -> impl Iterator<Item = &ChitchatId> {
-        self.known.iter().filter(|(_, known)| known.believed.is_some()).map(|(id, _)| id)
+        self.entries.iter().filter(|(_, known)| known.verified.is_some()).map(|(id, _)| id)
     }
 
-    fn members(&self, metrics: &ClusterMetrics) -> Members {
-        let mut members: Vec<Member> = self.known.values().filter_map(|known| known.believed.clone()).collect();
+    fn members(&self, metrics: &GossipMetrics) -> Members {
+        let mut members: Vec<Member> = self.entries.values().filter_map(|known| known.verified.clone()).collect();
         let over = members.len().saturating_sub(MAX_MEMBERS);
         metrics.over_limit.set(i64::try_from(over).unwrap_or(i64::MAX));
-        cut(&mut members, MAX_MEMBERS);
+        truncate(&mut members, MAX_MEMBERS);
         let alive = members.iter().filter(|member| member.alive).count();
         metrics.peers(alive, members.len() - alive);
         Members::of(members)
     }
 }
 
-impl Known {
-    fn look(&mut self, id: &ChitchatId, facts: &str, certificate: &str, trust: &Trust, metrics: &ClusterMetrics) {
-        if self.raw.as_ref().is_some_and(|raw| raw.facts == facts && raw.certificate == certificate) {
+impl MemberEntry {
+    fn update(&mut self, id: &ChitchatId, facts: &str, certificate: &str, trust: &Trust, metrics: &GossipMetrics) {
+        if self.raw.as_ref().is_some_and(|raw| raw.metadata == facts && raw.certificate == certificate) {
             return;
         }
-        let value = Signed { facts: facts.to_owned(), certificate: certificate.to_owned() };
-        let life = Life { generation: id.generation_id, address: id.gossip_advertise_addr };
+        let value = Signed { metadata: facts.to_owned(), certificate: certificate.to_owned() };
+        let life = Incarnation { generation: id.generation_id, address: id.gossip_advertise_addr };
         match metadata::verify(trust, &id.node_id, life, &value) {
             Ok(verified) if verified.serial >= self.serial => {
                 self.serial = verified.serial;
-                let alive = self.believed.as_ref().is_some_and(|member| member.alive);
+                let alive = self.verified.as_ref().is_some_and(|member| member.alive);
                 let generation = id.generation_id;
-                self.believed = Some(Member { facts: verified.facts, alive, last_change: Instant::now(), generation });
+                self.verified =
+                    Some(Member { facts: verified.metadata, alive, last_change: Instant::now(), generation });
             }
             // A replayed older value. The newer one stays in effect.
             Ok(_) => metrics.ignored("stale"),

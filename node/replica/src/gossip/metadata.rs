@@ -4,16 +4,16 @@ use std::net::{IpAddr, SocketAddr};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{IdentityError, InstanceId, NodeIdentity, NodeName, Trust};
 use serde::{Deserialize, Serialize};
 
-/// Maximum encoded size of [`Facts`], without signature and certificate.
-pub const MAX_FACTS: usize = 1024;
+/// Maximum encoded size of [`NodeMetadata`], without signature and certificate.
+pub const MAX_METADATA_BYTES: usize = 1024;
 
 /// The metadata that one instance (process) of a node publishes about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct NodeMetadata {
     /// The node.
     pub node: NodeName,
     /// Its process.
@@ -29,7 +29,7 @@ pub struct Facts {
     /// Its roles.
     pub roles: Roles,
     /// The snapshot version that it has applied.
-    pub head: HeadId,
+    pub head: SnapshotId,
     /// A short digest of that snapshot's root hashes.
     pub roots: String,
     /// The leader, as far as this node knows.
@@ -85,7 +85,7 @@ pub(super) fn gossip_id(node: &NodeName) -> String {
 
 /// One incarnation of a node in gossip. It is signed with the metadata, which prevents replay in another incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Life {
+pub(super) struct Incarnation {
     /// Its start time, in Unix milliseconds.
     pub generation: u64,
     /// The gossip address.
@@ -94,7 +94,7 @@ pub(super) struct Life {
 
 /// The JSON form of the metadata, with its incarnation. `serial` orders updates within the incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Wire {
+struct MetadataJson {
     generation: u64,
     gossip: SocketAddr,
     serial: u64,
@@ -125,7 +125,7 @@ struct Wire {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Signed {
     /// The base64 metadata and the base64 signature, separated by a dot.
-    pub facts: String,
+    pub metadata: String,
     /// The base64 certificate of the signing key. It changes only on renewal.
     pub certificate: String,
 }
@@ -133,7 +133,7 @@ pub(super) struct Signed {
 /// Metadata that was signed by the node that it describes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Verified {
-    pub facts: Facts,
+    pub metadata: NodeMetadata,
     pub serial: u64,
 }
 
@@ -168,12 +168,17 @@ pub(super) fn encoded(certificate: &[u8]) -> String {
 }
 
 /// Signs metadata for one incarnation.
-pub(super) fn sign(identity: &NodeIdentity, facts: &Facts, life: Life, serial: u64) -> Result<Signed, IdentityError> {
-    let payload =
-        serde_json::to_vec(&Wire::of(facts, life, serial)).map_err(|error| IdentityError::Issue(error.to_string()))?;
-    if payload.len() > MAX_FACTS {
+pub(super) fn sign(
+    identity: &NodeIdentity,
+    facts: &NodeMetadata,
+    life: Incarnation,
+    serial: u64,
+) -> Result<Signed, IdentityError> {
+    let payload = serde_json::to_vec(&MetadataJson::of(facts, life, serial))
+        .map_err(|error| IdentityError::Issue(error.to_string()))?;
+    if payload.len() > MAX_METADATA_BYTES {
         return Err(IdentityError::Issue(format!(
-            "node metadata has {} bytes; the limit is {MAX_FACTS}",
+            "node metadata has {} bytes; the limit is {MAX_METADATA_BYTES}",
             payload.len()
         )));
     }
@@ -184,39 +189,39 @@ pub(super) fn sign(identity: &NodeIdentity, facts: &Facts, life: Life, serial: u
 pub(super) fn sign_payload(identity: &NodeIdentity, payload: &[u8]) -> Result<Signed, IdentityError> {
     let (certificate, signature) = identity.sign_with_certificate(&message(identity.trust(), payload))?;
     let facts = format!("{}.{}", BASE64.encode(payload), BASE64.encode(signature));
-    Ok(Signed { facts, certificate: encoded(&certificate) })
+    Ok(Signed { metadata: facts, certificate: encoded(&certificate) })
 }
 
 /// Verifies and decodes the values stored under a gossip ID. That node must have signed them for this incarnation.
-pub(super) fn verify(trust: &Trust, id: &str, life: Life, value: &Signed) -> Result<Verified, Unverified> {
-    if value.facts.len() > MAX_VALUE || value.certificate.len() > MAX_VALUE {
+pub(super) fn verify(trust: &Trust, id: &str, life: Incarnation, value: &Signed) -> Result<Verified, Unverified> {
+    if value.metadata.len() > MAX_VALUE || value.certificate.len() > MAX_VALUE {
         return Err(Unverified::Unreadable);
     }
     let decode = |text: &str| BASE64.decode(text).map_err(|_| Unverified::Unreadable);
-    let (payload, signature) = value.facts.split_once('.').ok_or(Unverified::Unreadable)?;
+    let (payload, signature) = value.metadata.split_once('.').ok_or(Unverified::Unreadable)?;
     let (payload, signature, certificate) = (decode(payload)?, decode(signature)?, decode(&value.certificate)?);
-    if payload.len() > MAX_FACTS {
+    if payload.len() > MAX_METADATA_BYTES {
         return Err(Unverified::Unreadable);
     }
     let signer =
         trust.verify_signed_by(&certificate, &message(trust, &payload), &signature).map_err(Unverified::Signature)?;
-    let wire: Wire = serde_json::from_slice(&payload).map_err(|_| Unverified::Unreadable)?;
+    let wire: MetadataJson = serde_json::from_slice(&payload).map_err(|_| Unverified::Unreadable)?;
     if gossip_id(&signer) != id || *signer.0 != *wire.node {
         return Err(Unverified::Foreign(signer));
     }
     if (wire.generation, wire.gossip) != (life.generation, life.address) {
         return Err(Unverified::Generation);
     }
-    Ok(Verified { serial: wire.serial, facts: wire.facts() })
+    Ok(Verified { serial: wire.serial, metadata: wire.into_metadata() })
 }
 
 fn message(trust: &Trust, payload: &[u8]) -> Vec<u8> {
     [CONTEXT, trust.mesh_id().as_bytes(), b"\0", payload].concat()
 }
 
-impl Wire {
-    fn of(facts: &Facts, life: Life, serial: u64) -> Self {
-        Wire {
+impl MetadataJson {
+    fn of(facts: &NodeMetadata, life: Incarnation, serial: u64) -> Self {
+        MetadataJson {
             generation: life.generation,
             gossip: life.address,
             serial,
@@ -240,8 +245,8 @@ impl Wire {
         }
     }
 
-    fn facts(self) -> Facts {
-        Facts {
+    fn into_metadata(self) -> NodeMetadata {
+        NodeMetadata {
             node: NodeName::from(self.node.as_str()),
             instance: InstanceId(self.instance),
             tunnel: self.tunnel,
@@ -249,7 +254,7 @@ impl Wire {
             sync: self.sync,
             admin: self.admin,
             roles: self.roles,
-            head: HeadId { epoch: self.head.0, rev: self.head.1 },
+            head: SnapshotId { epoch: self.head.0, rev: self.head.1 },
             roots: self.roots,
             leader: self.leader.map(|(epoch, node, since_ms)| LeaderClaim {
                 epoch,
@@ -272,8 +277,8 @@ mod tests {
     use super::*;
     use meshgate_identity::RunDir;
 
-    fn facts(node: &str) -> Facts {
-        Facts {
+    fn facts(node: &str) -> NodeMetadata {
+        NodeMetadata {
             node: node.into(),
             instance: InstanceId(u64::MAX),
             tunnel: "127.1.0.1:1".parse().unwrap(),
@@ -281,7 +286,7 @@ mod tests {
             sync: "127.1.0.1:2".parse().unwrap(),
             admin: "127.1.0.1:3".into(),
             roles: Roles { gateway: true, reconciler: false },
-            head: HeadId { epoch: 1, rev: 2 },
+            head: SnapshotId { epoch: 1, rev: 2 },
             roots: "abcd".into(),
             leader: Some(LeaderClaim { epoch: 1, node: "x".into(), since_ms: 3 }),
             ready: true,
@@ -300,25 +305,25 @@ mod tests {
         let run = RunDir::open(folder.path().join("run")).unwrap();
         let [a, b] = ["a", "b"].map(|node| NodeIdentity::issue(&run, node.into(), InstanceId(1)).unwrap());
         let (id, trust) = (gossip_id(a.node()), run.trust());
-        let life = |generation| Life { generation, address: "127.1.0.1:1".parse().unwrap() };
+        let life = |generation| Incarnation { generation, address: "127.1.0.1:1".parse().unwrap() };
         let good = sign(&a, &facts("a"), life(7), 1).unwrap();
-        assert!(good.facts.len() < MAX_FACTS, "{}", good.facts.len());
-        assert_eq!(verify(trust, &id, life(7), &good).unwrap(), Verified { facts: facts("a"), serial: 1 });
+        assert!(good.metadata.len() < MAX_METADATA_BYTES, "{}", good.metadata.len());
+        assert_eq!(verify(trust, &id, life(7), &good).unwrap(), Verified { metadata: facts("a"), serial: 1 });
 
         let reason =
             |value: &Signed, id: &str, generation| verify(trust, id, life(generation), value).unwrap_err().reason();
         assert_eq!(reason(&good, &id, 8), "generation");
-        let moved = Life { address: "127.1.0.2:1".parse().unwrap(), ..life(7) };
+        let moved = Incarnation { address: "127.1.0.2:1".parse().unwrap(), ..life(7) };
         assert_eq!(verify(trust, &id, moved, &good).unwrap_err().reason(), "generation");
         assert_eq!(reason(&good, &gossip_id(b.node()), 7), "foreign");
         assert_eq!(reason(&sign(&b, &facts("a"), life(7), 1).unwrap(), &id, 7), "foreign");
         assert_eq!(reason(&sign(&b, &facts("b"), life(7), 1).unwrap(), &id, 7), "foreign");
         let other = sign(&a, &facts("a"), life(7), 2).unwrap();
-        let (payload, _) = other.facts.split_once('.').unwrap();
-        let (_, signature) = good.facts.split_once('.').unwrap();
-        let spliced = Signed { facts: format!("{payload}.{signature}"), ..good.clone() };
+        let (payload, _) = other.metadata.split_once('.').unwrap();
+        let (_, signature) = good.metadata.split_once('.').unwrap();
+        let spliced = Signed { metadata: format!("{payload}.{signature}"), ..good.clone() };
         assert_eq!(reason(&spliced, &id, 7), "signature");
-        assert_eq!(reason(&Signed { facts: "x".into(), ..good.clone() }, &id, 7), "unreadable");
+        assert_eq!(reason(&Signed { metadata: "x".into(), ..good.clone() }, &id, 7), "unreadable");
 
         let elsewhere = RunDir::open(folder.path().join("other")).unwrap();
         let stranger = NodeIdentity::issue(&elsewhere, "a".into(), InstanceId(1)).unwrap();
@@ -327,13 +332,18 @@ mod tests {
 
     #[test]
     fn facts_of_version_1_are_understood() {
-        let life = Life { generation: 7, address: "127.1.0.1:1".parse().unwrap() };
-        let now = serde_json::to_vec(&Wire::of(&facts("a"), life, 9)).unwrap();
-        let read: Wire = serde_json::from_slice(&crate::golden::frozen("gossip", "facts", &now)).unwrap();
+        let life = Incarnation { generation: 7, address: "127.1.0.1:1".parse().unwrap() };
+        let now = serde_json::to_vec(&MetadataJson::of(&facts("a"), life, 9)).unwrap();
+        let read: MetadataJson = serde_json::from_slice(&crate::golden::frozen("gossip", "facts", &now)).unwrap();
         assert_eq!((read.generation, read.gossip, read.serial), (7, life.address, 9));
-        let without =
-            Facts { more_addresses: vec![], authorities: vec![], settled: false, tls_hosts: false, ..facts("a") };
-        assert_eq!(read.facts(), without, "which it did not have");
+        let without = NodeMetadata {
+            more_addresses: vec![],
+            authorities: vec![],
+            settled: false,
+            tls_hosts: false,
+            ..facts("a")
+        };
+        assert_eq!(read.into_metadata(), without, "which it did not have");
     }
 
     #[test]
@@ -341,7 +351,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let run = RunDir::open(folder.path().join("run")).unwrap();
         let identity = NodeIdentity::issue(&run, "a".into(), InstanceId(1)).unwrap();
-        let long = Facts { admin: "x".repeat(MAX_FACTS), ..facts("a") };
-        assert!(sign(&identity, &long, Life { generation: 1, address: long.tunnel }, 1).is_err());
+        let long = NodeMetadata { admin: "x".repeat(MAX_METADATA_BYTES), ..facts("a") };
+        assert!(sign(&identity, &long, Incarnation { generation: 1, address: long.tunnel }, 1).is_err());
     }
 }

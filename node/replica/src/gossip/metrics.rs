@@ -23,7 +23,7 @@ struct ReasonLabel {
 
 /// Gossip's metrics. Clones share the same series.
 #[derive(Clone, Debug, Default)]
-pub struct ClusterMetrics {
+pub struct GossipMetrics {
     peers: Family<StateLabel, Gauge>,
     bytes: Family<DirectionLabel, Counter>,
     messages: Family<DirectionLabel, Counter>,
@@ -34,7 +34,7 @@ pub struct ClusterMetrics {
     pub(super) over_limit: Gauge,
 }
 
-impl ClusterMetrics {
+impl GossipMetrics {
     /// Registers the metrics under the prefix `meshgate_gossip`.
     pub fn register(&self, registry: &mut Registry) {
         let gossip = registry.sub_registry_with_prefix("meshgate_gossip");

@@ -24,18 +24,18 @@ use meshgate_identity::{NodeIdentity, NodeName};
 use tokio::sync::{mpsc, watch};
 
 pub use members::{MAX_MEMBERS, Member, Members};
-pub use metadata::{Facts, LeaderClaim, MAX_FACTS, Roles};
-pub use metrics::ClusterMetrics;
-pub use runner::ClusterRunner;
+pub use metadata::{LeaderClaim, MAX_METADATA_BYTES, NodeMetadata, Roles};
+pub use metrics::GossipMetrics;
+pub use runner::GossipRunner;
 
 /// How often a node gossips.
 pub const INTERVAL: Duration = Duration::from_millis(200);
-/// Capacity of the queue of [`Cluster::introduce`].
+/// Capacity of the queue of [`GossipHandle::introduce`].
 const INTRODUCTIONS: usize = 64;
 
 /// Configuration of gossip.
 #[derive(Clone, Debug)]
-pub struct ClusterConfig {
+pub struct GossipConfig {
     /// The node's identity, which names the mesh and signs the metadata.
     pub identity: NodeIdentity,
     /// The address at which peers reach this node, which is that of its tunnel.
@@ -48,35 +48,35 @@ pub struct ClusterConfig {
 
 /// A handle for publishing this node's metadata and reading the member list. Cheap to clone.
 #[derive(Clone)]
-pub struct Cluster {
-    facts: Arc<watch::Sender<Facts>>,
+pub struct GossipHandle {
+    metadata: Arc<watch::Sender<NodeMetadata>>,
     members: watch::Receiver<Arc<Members>>,
     introduce: mpsc::Sender<SocketAddr>,
-    metrics: ClusterMetrics,
+    metrics: GossipMetrics,
 }
 
-impl Cluster {
+impl GossipHandle {
     /// Creates the handle and the runner that drives it. Messages on `outgoing` and `incoming` carry the other side's
     /// gossip address, and incoming ones also its authenticated node name.
     pub fn start(
-        config: ClusterConfig,
+        config: GossipConfig,
         outgoing: mpsc::Sender<(SocketAddr, Bytes)>,
         incoming: mpsc::Receiver<(SocketAddr, NodeName, Bytes)>,
-        facts: Facts,
-    ) -> (Cluster, ClusterRunner) {
-        let metrics = ClusterMetrics::default();
+        facts: NodeMetadata,
+    ) -> (GossipHandle, GossipRunner) {
+        let metrics = GossipMetrics::default();
         let (facts, published) = watch::channel(facts);
         let (seen, members) = watch::channel(Arc::default());
         let (introduce, introduced) = mpsc::channel(INTRODUCTIONS);
         let rounds = rounds::Rounds::new(config.gossip_addr, config.interval);
         let transport = transport::Channels::new(outgoing, incoming, rounds, metrics.clone());
-        let runner = ClusterRunner::new(config, transport, published, seen, introduced, metrics.clone());
-        (Cluster { facts: Arc::new(facts), members, introduce, metrics }, runner)
+        let runner = GossipRunner::new(config, transport, published, seen, introduced, metrics.clone());
+        (GossipHandle { metadata: Arc::new(facts), members, introduce, metrics }, runner)
     }
 
     /// Updates this node's metadata. A change is pushed to peers at once.
-    pub fn publish(&self, change: impl FnOnce(&mut Facts)) {
-        self.facts.send_if_modified(|facts| {
+    pub fn publish(&self, change: impl FnOnce(&mut NodeMetadata)) {
+        self.metadata.send_if_modified(|facts| {
             let before = facts.clone();
             change(facts);
             *facts != before
@@ -94,13 +94,13 @@ impl Cluster {
     }
 
     /// Gossip's metrics.
-    pub fn metrics(&self) -> &ClusterMetrics {
+    pub fn metrics(&self) -> &GossipMetrics {
         &self.metrics
     }
 }
 
-impl fmt::Debug for Cluster {
+impl fmt::Debug for GossipHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster").field("members", &self.members.borrow().all().len()).finish_non_exhaustive()
+        f.debug_struct("GossipHandle").field("members", &self.members.borrow().all().len()).finish_non_exhaustive()
     }
 }

@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 pub(super) struct Rounds {
     own: SocketAddr,
     /// How long after a peer's SYN this node leaves the next exchange to that peer.
-    patience: Duration,
+    suppress_for: Duration,
     /// The time of each peer's last SYN.
     begun: Arc<Mutex<HashMap<SocketAddr, Instant>>>,
 }
@@ -24,7 +24,7 @@ pub(super) struct Rounds {
 impl Rounds {
     /// Creates the tracker for a node with this gossip address and interval.
     pub(super) fn new(own: SocketAddr, interval: Duration) -> Self {
-        Rounds { own, patience: interval * 3 / 2, begun: Arc::default() }
+        Rounds { own, suppress_for: interval * 3 / 2, begun: Arc::default() }
     }
 
     fn begun(&self) -> MutexGuard<'_, HashMap<SocketAddr, Instant>> {
@@ -32,25 +32,25 @@ impl Rounds {
     }
 
     /// Records a received message.
-    pub(super) fn came(&self, from: SocketAddr, message: &ChitchatMessage) {
+    pub(super) fn received(&self, from: SocketAddr, message: &ChitchatMessage) {
         if matches!(message, ChitchatMessage::Syn { .. }) {
             let mut begun = self.begun();
-            begun.retain(|_, at| at.elapsed() < self.patience);
+            begun.retain(|_, at| at.elapsed() < self.suppress_for);
             begun.insert(from, Instant::now());
         }
     }
 
     /// Lifts the suppression, because this node has an update to push.
-    pub(super) fn news(&self) {
+    pub(super) fn reset(&self) {
         self.begun().clear();
     }
 
     /// Whether a message can be skipped. Of two peers, the one with the lower address starts the exchanges, as long as
     /// it keeps doing so.
-    pub(super) fn spares(&self, to: SocketAddr, message: &ChitchatMessage) -> bool {
+    pub(super) fn is_redundant(&self, to: SocketAddr, message: &ChitchatMessage) -> bool {
         match message {
             ChitchatMessage::Syn { .. } => {
-                to < self.own && self.begun().get(&to).is_some_and(|at| at.elapsed() < self.patience)
+                to < self.own && self.begun().get(&to).is_some_and(|at| at.elapsed() < self.suppress_for)
             }
             ChitchatMessage::Ack { delta } => *delta == Default::default(),
             _ => false,
@@ -75,22 +75,22 @@ mod tests {
         let begins = message(0, &[0, 0, 0, 0]);
         let hour = Duration::from_secs(3600);
         let (of_low, of_high) = (Rounds::new(low, hour), Rounds::new(high, hour));
-        assert!(!of_high.spares(low, &begins), "nothing was heard");
-        of_high.came(low, &begins);
-        of_low.came(high, &begins);
-        assert!(of_high.spares(low, &begins) && !of_low.spares(high, &begins));
-        of_high.news();
-        assert!(!of_high.spares(low, &begins));
+        assert!(!of_high.is_redundant(low, &begins), "nothing was heard");
+        of_high.received(low, &begins);
+        of_low.received(high, &begins);
+        assert!(of_high.is_redundant(low, &begins) && !of_low.is_redundant(high, &begins));
+        of_high.reset();
+        assert!(!of_high.is_redundant(low, &begins));
         let impatient = Rounds::new(high, Duration::ZERO);
-        impatient.came(low, &begins);
-        assert!(!impatient.spares(low, &begins), "the other one is silent");
+        impatient.received(low, &begins);
+        assert!(!impatient.is_redundant(low, &begins), "the other one is silent");
     }
 
     #[test]
     fn what_says_nothing_is_not_sent() {
         let to = "127.0.0.1:1".parse().unwrap();
         let rounds = Rounds::new(to, Duration::ZERO);
-        assert!(rounds.spares(to, &message(2, &[0])));
-        assert!(!rounds.spares(to, &message(3, &[])));
+        assert!(rounds.is_redundant(to, &message(2, &[0])));
+        assert!(!rounds.is_redundant(to, &message(3, &[])));
     }
 }

@@ -10,10 +10,10 @@ use rand::seq::IteratorRandom as _;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::ClusterConfig;
-use super::members::{self, CERTIFICATE_KEY, FACTS_KEY, Members, Reader};
-use super::metadata::{self, Facts, Life, Signed};
-use super::metrics::ClusterMetrics;
+use super::GossipConfig;
+use super::members::{self, CERTIFICATE_KEY, METADATA_KEY, Members, Reader};
+use super::metadata::{self, Incarnation, NodeMetadata, Signed};
+use super::metrics::GossipMetrics;
 use super::transport::Channels;
 
 /// How long dead instances and deleted keys are remembered. They stay in every message's digest for half of this time,
@@ -25,7 +25,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(2);
 const PHI_THRESHOLD: f64 = 8.0;
 const PHI_WINDOW: usize = 1000;
 /// The number of peers to which a change is pushed at once. The others get it in the next rounds.
-const TOLD_AT_ONCE: usize = 16;
+const PUSH_FANOUT: usize = 16;
 /// Pause before gossip restarts after a failure.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 /// A version of this node's values above this can only come from a malicious member.
@@ -37,14 +37,14 @@ const MAX_IN_DIGEST: usize = 800;
 /// Minimum interval between rebuilds of the member list. It batches the updates that all nodes send after a snapshot.
 const READ_PAUSE: Duration = Duration::from_millis(25);
 
-/// Drives gossip for one node. See [`ClusterRunner::run`].
-pub struct ClusterRunner {
-    config: ClusterConfig,
+/// Drives gossip for one node. See [`GossipRunner::run`].
+pub struct GossipRunner {
+    config: GossipConfig,
     transport: Channels,
-    facts: watch::Receiver<Facts>,
+    metadata: watch::Receiver<NodeMetadata>,
     members: watch::Sender<Arc<Members>>,
     introduced: mpsc::Receiver<SocketAddr>,
-    metrics: ClusterMetrics,
+    metrics: GossipMetrics,
     generation: u64,
     serial: u64,
 }
@@ -55,16 +55,16 @@ enum End {
     Broken(String),
 }
 
-impl ClusterRunner {
+impl GossipRunner {
     pub(super) fn new(
-        config: ClusterConfig,
+        config: GossipConfig,
         transport: Channels,
-        facts: watch::Receiver<Facts>,
+        facts: watch::Receiver<NodeMetadata>,
         members: watch::Sender<Arc<Members>>,
         introduced: mpsc::Receiver<SocketAddr>,
-        metrics: ClusterMetrics,
+        metrics: GossipMetrics,
     ) -> Self {
-        ClusterRunner { config, transport, facts, members, introduced, metrics, generation: 0, serial: 0 }
+        GossipRunner { config, transport, metadata: facts, members, introduced, metrics, generation: 0, serial: 0 }
     }
 
     /// Gossips until the drain reaches [`Phase::Cut`]. If chitchat's task ends or its state is corrupted, gossip
@@ -72,7 +72,7 @@ impl ClusterRunner {
     pub async fn run(mut self, drain: Drain) {
         loop {
             self.generation = now_ms().max(self.generation + 1);
-            let end = self.live(&drain).await;
+            let end = self.run_incarnation(&drain).await;
             let End::Broken(reason) = end else { return };
             self.metrics.restarts.inc();
             tracing::warn!(%reason, "gossip failed; restarting");
@@ -83,13 +83,13 @@ impl ClusterRunner {
         }
     }
 
-    async fn live(&mut self, drain: &Drain) -> End {
+    async fn run_incarnation(&mut self, drain: &Drain) -> End {
         let mut published = match self.signed() {
             Ok(signed) => signed,
             Err(end) => return end,
         };
         let initial = pairs(&published);
-        self.transport.guard.begin(self.id());
+        self.transport.admission.begin(self.id());
         let handle = match spawn_chitchat(self.chitchat_config(), initial, &self.transport).await {
             Ok(handle) => handle,
             Err(error) => return End::Broken(error.to_string()),
@@ -99,7 +99,7 @@ impl ClusterRunner {
         let _listener = handle
             .with_chitchat(|chitchat| {
                 let notify = notify.clone();
-                chitchat.subscribe_event(FACTS_KEY, move |_| notify.notify_one())
+                chitchat.subscribe_event(METADATA_KEY, move |_| notify.notify_one())
             })
             .await;
         let mut reader = Reader::default();
@@ -119,7 +119,7 @@ impl ClusterRunner {
                     Ok(()) => "the gossip task ended".into(),
                     Err(error) => error.to_string(),
                 }),
-                Ok(()) = self.facts.changed() => {
+                Ok(()) = self.metadata.changed() => {
                     published = match self.signed() {
                         Ok(signed) => signed,
                         Err(end) => return end,
@@ -164,8 +164,8 @@ impl ClusterRunner {
     /// Signs the current metadata for this incarnation.
     fn signed(&mut self) -> Result<Signed, End> {
         self.serial += 1;
-        let facts = self.facts.borrow_and_update().clone();
-        let life = Life { generation: self.generation, address: self.config.gossip_addr };
+        let facts = self.metadata.borrow_and_update().clone();
+        let life = Incarnation { generation: self.generation, address: self.config.gossip_addr };
         metadata::sign(&self.config.identity, &facts, life, self.serial).map_err(|error| End::Broken(error.to_string()))
     }
 
@@ -194,12 +194,12 @@ impl ClusterRunner {
                 }
                 let me = chitchat.self_chitchat_id();
                 let others = chitchat.live_nodes().filter(|id| *id != me).map(|id| id.gossip_advertise_addr);
-                Ok(others.sample(&mut rand::rng(), TOLD_AT_ONCE))
+                Ok(others.sample(&mut rand::rng(), PUSH_FANOUT))
             })
             .await
             .map_err(End::Broken)?;
         if !peers.is_empty() {
-            self.transport.rounds.news();
+            self.transport.rounds.reset();
         }
         for peer in peers {
             // An error means that chitchat's task has ended, which the main loop detects.
@@ -213,7 +213,7 @@ impl ClusterRunner {
         let read = |chitchat: &mut Chitchat| {
             members::drop_surplus(chitchat, &self.metrics);
             let members = reader.read(chitchat, trust, &self.metrics);
-            self.transport.guard.learn(reader.signed(), |id| chitchat.node_states().contains_key(id));
+            self.transport.admission.learn(reader.signed(), |id| chitchat.node_states().contains_key(id));
             members
         };
         let members = handle.with_chitchat(read).await;
@@ -248,7 +248,7 @@ impl ClusterRunner {
 }
 
 fn pairs(signed: &Signed) -> Vec<(String, String)> {
-    vec![(CERTIFICATE_KEY.to_owned(), signed.certificate.clone()), (FACTS_KEY.to_owned(), signed.facts.clone())]
+    vec![(CERTIFICATE_KEY.to_owned(), signed.certificate.clone()), (METADATA_KEY.to_owned(), signed.metadata.clone())]
 }
 
 fn now_ms() -> u64 {

@@ -11,8 +11,8 @@ use meshgate_identity::NodeName;
 use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::admission::Guard;
-use super::metrics::ClusterMetrics;
+use super::admission::MemberAdmission;
+use super::metrics::GossipMetrics;
 use super::rounds::Rounds;
 
 /// The largest message that chitchat is designed to send.
@@ -23,9 +23,9 @@ const MAX_MESSAGE: usize = 65_507;
 pub(super) struct Channels {
     outgoing: Sender<(SocketAddr, Bytes)>,
     incoming: Arc<Mutex<Receiver<(SocketAddr, NodeName, Bytes)>>>,
-    pub(super) guard: Guard,
+    pub(super) admission: MemberAdmission,
     pub(super) rounds: Rounds,
-    metrics: ClusterMetrics,
+    metrics: GossipMetrics,
 }
 
 impl Channels {
@@ -33,9 +33,15 @@ impl Channels {
         outgoing: Sender<(SocketAddr, Bytes)>,
         incoming: Receiver<(SocketAddr, NodeName, Bytes)>,
         rounds: Rounds,
-        metrics: ClusterMetrics,
+        metrics: GossipMetrics,
     ) -> Self {
-        Channels { outgoing, incoming: Arc::new(Mutex::new(incoming)), guard: Guard::default(), rounds, metrics }
+        Channels {
+            outgoing,
+            incoming: Arc::new(Mutex::new(incoming)),
+            admission: MemberAdmission::default(),
+            rounds,
+            metrics,
+        }
     }
 }
 
@@ -44,26 +50,32 @@ impl Transport for Channels {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         let incoming = self.incoming.clone().lock_owned().await;
         let (outgoing, metrics) = (self.outgoing.clone(), self.metrics.clone());
-        Ok(Box::new(Open { outgoing, incoming, guard: self.guard.clone(), rounds: self.rounds.clone(), metrics }))
+        Ok(Box::new(Open {
+            outgoing,
+            incoming,
+            admission: self.admission.clone(),
+            rounds: self.rounds.clone(),
+            metrics,
+        }))
     }
 }
 
 struct Open {
     outgoing: Sender<(SocketAddr, Bytes)>,
     incoming: OwnedMutexGuard<Receiver<(SocketAddr, NodeName, Bytes)>>,
-    guard: Guard,
+    admission: MemberAdmission,
     rounds: Rounds,
-    metrics: ClusterMetrics,
+    metrics: GossipMetrics,
 }
 
 #[async_trait]
 impl Socket for Open {
     /// Never waits, because that would block chitchat's loop. The next round makes up for a dropped message.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        if self.rounds.spares(to, &message) {
+        if self.rounds.is_redundant(to, &message) {
             return Ok(());
         }
-        let bytes = self.guard.pass_on(message.serialize_to_vec());
+        let bytes = self.admission.filter_outgoing(message.serialize_to_vec());
         if bytes.len() > MAX_MESSAGE {
             self.metrics.dropped("too_long");
             return Ok(());
@@ -85,14 +97,14 @@ impl Socket for Open {
                 self.metrics.dropped("too_long");
                 continue;
             }
-            let admitted = self.guard.admit(&node, &bytes);
+            let admitted = self.admission.admit(&node, &bytes);
             let message = admitted.and_then(|(bytes, dropped)| {
                 self.metrics.surplus.inc_by(dropped as u64);
                 ChitchatMessage::deserialize(&mut &bytes[..]).ok()
             });
             match message {
                 Some(message) => {
-                    self.rounds.came(from, &message);
+                    self.rounds.received(from, &message);
                     return Ok((from, message));
                 }
                 None => self.metrics.dropped("unreadable"),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use meshgate_core::snapshot::{HeadId, Key};
-use meshgate_core::table::Held;
+use meshgate_core::snapshot::{Key, SnapshotId};
+use meshgate_core::table::HeldResource;
 use meshgate_identity::{InstanceId, NodeName};
 use tokio::sync::watch;
 
@@ -26,13 +26,13 @@ pub(super) const MAX_NAMED: usize = 256;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ack {
     /// The snapshot version in its table.
-    pub applied: HeadId,
+    pub applied: SnapshotId,
     /// The newest version whose listeners are bound and serving. It is at most `applied`.
-    pub live: HeadId,
+    pub live: SnapshotId,
     /// The time from receiving the update to swapping the table.
     pub took: Duration,
     /// Held-back resources, whose previous version is still served. The list may be truncated.
-    pub held: Vec<Held>,
+    pub held: Vec<HeldResource>,
     /// The total number of held-back resources.
     pub held_total: usize,
     /// Listeners that could not be bound. The list may be truncated.
@@ -232,7 +232,7 @@ impl AckSource {
             self.waiting = None;
             return None;
         }
-        let known_live = self.last.as_ref().map_or_else(HeadId::default, |last| last.live);
+        let known_live = self.last.as_ref().map_or_else(SnapshotId::default, |last| last.live);
         if ack.live >= ack.applied || ack.live > known_live {
             return Some(now);
         }

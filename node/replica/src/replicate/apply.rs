@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::LazyLock;
 
 use http::{HeaderMap, Method};
-use meshgate_core::snapshot::{HeadId, HostPattern, Key, Kind, PathMatch, Protocol, Resource};
-use meshgate_core::table::{Change, Held, RequestHead, Table};
+use meshgate_core::snapshot::{HostPattern, Key, Kind, PathMatch, Protocol, Resource, SnapshotId};
+use meshgate_core::table::{Change, HeldResource, RequestHead, Table};
 use meshgate_wire::{LeafChange, decode, leaf_hash};
 
-use super::store::Pair;
+use super::store::ResourceFingerprint;
 
 /// Maximum changed routes that the self-test sends a request through.
 const PROBES: usize = 64;
@@ -25,7 +25,7 @@ const STEP: usize = 128;
 pub(super) struct Built {
     pub(super) table: Table,
     /// The changed resources that were held back.
-    pub(super) held: Vec<Held>,
+    pub(super) held: Vec<HeldResource>,
 }
 
 /// Hashes of private keys that changed certificates need.
@@ -39,7 +39,7 @@ pub(super) fn key_hashes(changes: &[LeafChange]) -> Vec<[u8; 32]> {
 }
 
 /// The key and content hash of each added or changed resource, for the crash marker.
-pub(super) fn pairs(changes: &[LeafChange]) -> Vec<Pair> {
+pub(super) fn pairs(changes: &[LeafChange]) -> Vec<ResourceFingerprint> {
     changes
         .iter()
         .filter_map(|change| {
@@ -51,7 +51,12 @@ pub(super) fn pairs(changes: &[LeafChange]) -> Vec<Pair> {
 
 /// Decodes changes and builds the next table. It works in batches, because decoded resources are larger than their
 /// table entries and would fragment the heap. Returns `None` when [`build`] does.
-pub(super) fn make(table: &Table, head: HeadId, changes: &[LeafChange], quarantine: &BTreeSet<Pair>) -> Option<Built> {
+pub(super) fn make(
+    table: &Table,
+    head: SnapshotId,
+    changes: &[LeafChange],
+    quarantine: &BTreeSet<ResourceFingerprint>,
+) -> Option<Built> {
     let mut order: Vec<&LeafChange> = changes.iter().collect();
     if changes.len() > STEP {
         // Services go first, so that routes can share their keys.
@@ -74,7 +79,10 @@ pub(super) fn make(table: &Table, head: HeadId, changes: &[LeafChange], quaranti
 }
 
 /// Decodes changes. Resources that are undecodable or quarantined are held back.
-fn decode_changes(changes: &[&LeafChange], quarantine: &BTreeSet<Pair>) -> (Vec<Change>, Vec<Held>) {
+fn decode_changes(
+    changes: &[&LeafChange],
+    quarantine: &BTreeSet<ResourceFingerprint>,
+) -> (Vec<Change>, Vec<HeldResource>) {
     let mut decoded = Vec::with_capacity(changes.len());
     let mut held = Vec::new();
     for LeafChange { key, value } in changes {
@@ -87,7 +95,7 @@ fn decode_changes(changes: &[&LeafChange], quarantine: &BTreeSet<Pair>) -> (Vec<
             continue;
         }
         #[cfg(debug_assertions)]
-        die_of(value);
+        abort_if_marked(value);
         match decode(key.kind, value) {
             Ok(resource) => decoded.push((key.clone(), Some(Arc::new(resource)))),
             Err(error) => held.push(hold(key, &error.to_string())),
@@ -101,7 +109,7 @@ fn decode_changes(changes: &[&LeafChange], quarantine: &BTreeSet<Pair>) -> (Vec<
 const DEADLY: &str = "MESHGATE_DEADLY";
 
 #[cfg(debug_assertions)]
-fn die_of(value: &[u8]) {
+fn abort_if_marked(value: &[u8]) {
     static TEXT: LazyLock<Option<String>> =
         LazyLock::new(|| std::env::var(DEADLY).ok().filter(|text| !text.is_empty()));
     if let Some(text) = &*TEXT
@@ -114,7 +122,7 @@ fn die_of(value: &[u8]) {
 
 /// Builds and self-tests the next table. A resource that causes a panic is found by bisection and held back. Returns
 /// `None` if even an empty change panics.
-fn build(table: &Table, head: HeadId, changes: &[Change]) -> Option<Built> {
+fn build(table: &Table, head: SnapshotId, changes: &[Change]) -> Option<Built> {
     if let Some(built) = attempt(table, head, changes) {
         return Some(built);
     }
@@ -135,7 +143,7 @@ fn build(table: &Table, head: HeadId, changes: &[Change]) -> Option<Built> {
     }
 }
 
-fn attempt(table: &Table, head: HeadId, changes: &[Change]) -> Option<Built> {
+fn attempt(table: &Table, head: SnapshotId, changes: &[Change]) -> Option<Built> {
     let guarded = AssertUnwindSafe(|| {
         let (table, mut held) = table.update(head, changes);
         // The table also reports resources that were held back earlier.
@@ -180,8 +188,8 @@ fn probe(table: &Table, changes: &[Change]) {
     }
 }
 
-fn hold(key: &Key, reason: &str) -> Held {
-    Held { key: key.clone(), reason: reason.to_owned() }
+fn hold(key: &Key, reason: &str) -> HeldResource {
+    HeldResource { key: key.clone(), reason: reason.to_owned() }
 }
 
 #[cfg(test)]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meshgate_core::replica::{End, Follow, Held as HeldState, Sources, Stay};
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::replica::{AppliedState as HeldState, Follow, SourceDecision, Sources, SyncEnd};
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_wire::{LeaderVerifier, Snapshot};
@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::acks::AckSource;
-use super::inbound::Inbound;
+use super::inbound::SyncReader;
 use super::metrics::Metrics;
 use super::replica::Offer;
 use super::rpc::connect;
@@ -63,7 +63,7 @@ impl ClientTask {
         let following = Following::default();
         loop {
             let Some(source) = self.pick(&following) else {
-                self.wait_for_news(&following).await;
+                self.wait_for_change(&following).await;
                 continue;
             };
             following.lock().begin(source.node.clone(), Instant::now());
@@ -76,8 +76,8 @@ impl ClientTask {
         }
     }
 
-    fn held(&self) -> HeadId {
-        self.applied.borrow().as_ref().map_or_else(HeadId::default, |applied| applied.id())
+    fn held(&self) -> SnapshotId {
+        self.applied.borrow().as_ref().map_or_else(SnapshotId::default, |applied| applied.id())
     }
 
     fn pick(&self, following: &Following) -> Option<PeerInfo> {
@@ -94,7 +94,7 @@ impl ClientTask {
     }
 
     /// Waits until the choice may differ: the view has changed, or a source's backoff has ended.
-    async fn wait_for_news(&self, following: &Following) {
+    async fn wait_for_change(&self, following: &Following) {
         let mut view = self.view.clone();
         view.mark_unchanged();
         if self.pick(following).is_some() {
@@ -114,15 +114,15 @@ impl ClientTask {
     }
 
     /// Returns when another source should be followed.
-    async fn better_source(&self, following: &Following) -> End {
+    async fn better_source(&self, following: &Following) -> SyncEnd {
         let mut view = self.view.clone();
         loop {
             let now = Arc::clone(&view.borrow_and_update());
             let sources = self.sources(&now);
             let stay = following.lock().reconsider(&self.held_state(), &sources, Instant::now(), rand::random());
             let again = match stay {
-                Stay::Until(again) => again,
-                Stay::Leave(end) => return end,
+                SourceDecision::Until(again) => again,
+                SourceDecision::Leave(end) => return end,
             };
             tokio::select! {
                 changed = view.changed() => if changed.is_err() { std::future::pending::<()>().await },
@@ -132,8 +132,8 @@ impl ClientTask {
     }
 
     /// Runs one Sync stream until it ends.
-    async fn session(&self, source: &PeerInfo, following: &Following) -> End {
-        let broken = End::Broken;
+    async fn session(&self, source: &PeerInfo, following: &Following) -> SyncEnd {
+        let broken = SyncEnd::Broken;
         let mut client = match connect(self.dialer.as_ref(), &source.node, source.address).await {
             Ok(client) => client,
             Err(error) => {
@@ -159,7 +159,7 @@ impl ClientTask {
         following.lock().opened();
         tracing::info!(node = %source.node, "following a replication source");
         let is_leader = self.view.borrow().leader.as_ref() == Some(&source.node);
-        let mut inbound = Inbound {
+        let mut inbound = SyncReader {
             source: source.node.clone(),
             origin: if is_leader { Origin::Leader } else { Origin::Peer },
             verifier: Arc::clone(&self.verifier),
@@ -172,7 +172,7 @@ impl ClientTask {
         };
         tokio::select! {
             end = inbound.read(frames) => end,
-            () = self.acknowledge(requests) => End::Broken,
+            () = self.acknowledge(requests) => SyncEnd::Broken,
         }
     }
 
@@ -191,7 +191,7 @@ impl ClientTask {
         let fence = *self.fence.borrow();
         match self.applied.borrow().as_ref() {
             Some(applied) => HeldState { id: applied.id(), roots: applied.snapshot.roots(), fence },
-            None => HeldState { id: HeadId::default(), roots: Snapshot::default().roots(), fence },
+            None => HeldState { id: SnapshotId::default(), roots: Snapshot::default().roots(), fence },
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_wire::Commit;
 
 /// Maximum deltas in the shared part of the log.
@@ -51,7 +51,7 @@ impl DeltaLog {
     }
 
     /// Merges the deltas from `held` to the newest version. Returns `None` if they are not all logged or too large.
-    pub(super) fn since(&self, held: HeadId) -> Option<Commit> {
+    pub(super) fn since(&self, held: SnapshotId) -> Option<Commit> {
         let behind = self.deltas().rev().position(|commit| commit.base == held)?;
         let wanted = self.deltas().skip(self.older.len() + self.recent.len() - 1 - behind);
         let merged = wanted.map(|commit| Commit::clone(commit)).reduce(Commit::merge)?;
@@ -66,25 +66,25 @@ impl DeltaLog {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use meshgate_core::snapshot::{Digest, Head, Key, Kind};
-    use meshgate_wire::{LeafChange, SignedHead, encode_head};
+    use meshgate_core::snapshot::{Digest, Key, Kind, SnapshotHeader};
+    use meshgate_wire::{LeafChange, SignedHeader, encode_head};
 
     use super::*;
 
     const WHOLE: usize = 1024 * 1024 * 1024;
 
     fn commit(base: u64, rev: u64, bytes: usize) -> Arc<Commit> {
-        let id = |rev| HeadId { epoch: 1, rev };
+        let id = |rev| SnapshotId { epoch: 1, rev };
         let roots = Digest::default();
-        let head = Head { mesh_id: String::new(), id: id(rev), routes_root: roots, endpoints_root: roots };
-        let head = SignedHead::from_parts(encode_head(&head), Bytes::new(), Bytes::new()).unwrap();
+        let head = SnapshotHeader { mesh_id: String::new(), id: id(rev), routes_root: roots, endpoints_root: roots };
+        let head = SignedHeader::from_parts(encode_head(&head), Bytes::new(), Bytes::new()).unwrap();
         let key = Key::new(Kind::Service, "a", &format!("{}", rev % 2));
         let changes = vec![LeafChange { key, value: Some(vec![0; bytes].into()) }];
         Arc::new(Commit { head, base: id(base), changes })
     }
 
     fn since(log: &DeltaLog, rev: u64) -> Option<(u64, usize)> {
-        let merged = log.since(HeadId { epoch: 1, rev })?;
+        let merged = log.since(SnapshotId { epoch: 1, rev })?;
         Some((merged.head.id().rev, merged.changes.len()))
     }
 
@@ -101,7 +101,7 @@ mod tests {
         assert_eq!(since(&log, 9), None);
         assert_eq!(since(&log, 20), Some((21, 1)));
         (21..100).for_each(|rev| log.push(commit(rev, rev + 1, 1), WHOLE));
-        for held in (20..100).map(|rev| HeadId { epoch: 1, rev }) {
+        for held in (20..100).map(|rev| SnapshotId { epoch: 1, rev }) {
             assert_eq!(log.since(held).map(|merged| (merged.base, merged.head.id().rev)), Some((held, 100)));
         }
     }

@@ -12,14 +12,14 @@ use crate::gossip::{Member, Members};
 /// A peer that gossip considers dead is left out, because its stream may look open for a while. So is one that serves
 /// no traffic, because it is not a gateway or its Node was deleted.
 #[derive(Debug)]
-pub struct Expected {
+pub struct RequiredAcks {
     /// Each peer's acknowledgement state. `None` if its process has not followed this one.
     pub peers: BTreeMap<NodeName, Option<Follower>>,
     /// Whether the wait for those peers has timed out. They are then only reported, and no longer waited for.
     pub settled: bool,
 }
 
-impl Expected {
+impl RequiredAcks {
     /// Combines the followers with the gossip members. `nodes` holds the Kubernetes Node names, if they are known.
     pub fn new(followers: &FollowerMap, members: &Members, nodes: Option<&BTreeSet<String>>, settled: bool) -> Self {
         let serves = |member: &Member| {
@@ -35,6 +35,6 @@ impl Expected {
             let known = followers.get(node).filter(|follower| follower.instance == instance);
             peers.entry(node.clone()).or_insert_with(|| known.cloned());
         }
-        Expected { peers, settled }
+        RequiredAcks { peers, settled }
     }
 }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use meshgate_core::replica::Held as HeldState;
-use meshgate_core::snapshot::HeadId;
-use meshgate_core::table::{FEATURES, Held};
+use meshgate_core::replica::AppliedState as HeldState;
+use meshgate_core::snapshot::SnapshotId;
+use meshgate_core::table::{FEATURES, HeldResource};
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_proto::replication as pb;
-use meshgate_wire::{Commit, SignedHead, head_id_from_proto, head_id_to_proto, key_from_proto, key_to_proto};
+use meshgate_wire::{Commit, SignedHeader, head_id_from_proto, head_id_to_proto, key_from_proto, key_to_proto};
 use pb::sync_request::Message as Request;
 use pb::sync_response::Message as Response;
 
@@ -22,7 +22,7 @@ const MAX_TEXT: usize = 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
     pub(super) instance: InstanceId,
-    pub(super) held: HeadId,
+    pub(super) held: SnapshotId,
     pub(super) fence: u64,
     pub(super) want_full: bool,
 }
@@ -69,7 +69,7 @@ pub(super) fn ack(ack: &Ack) -> pb::SyncRequest {
         address: error.address.clone(),
         message: short(&error.message),
     };
-    let held = |held: &Held| pb::Held { key: Some(key_to_proto(&held.key)), reason: short(&held.reason) };
+    let held = |held: &HeldResource| pb::Held { key: Some(key_to_proto(&held.key)), reason: short(&held.reason) };
     request(Request::Ack(pb::Ack {
         applied: Some(head_id_to_proto(ack.applied)),
         live: Some(head_id_to_proto(ack.live)),
@@ -88,7 +88,7 @@ pub(super) fn read_ack(message: pb::Ack) -> Ack {
         .held
         .into_iter()
         .take(MAX_NAMED)
-        .filter_map(|held| Some(Held { key: key_from_proto(held.key?)?, reason: short(&held.reason) }));
+        .filter_map(|held| Some(HeldResource { key: key_from_proto(held.key?)?, reason: short(&held.reason) }));
     let bind_errors = message.bind_errors.into_iter().take(MAX_NAMED).filter_map(|error| {
         Some(BindError {
             gateway: key_from_proto(error.gateway?)?,
@@ -122,7 +122,7 @@ pub(super) fn delta(commit: &Commit) -> pb::SyncResponse {
 }
 
 /// Encodes the start of a full snapshot.
-pub(super) fn start(head: &SignedHead, leaves: usize, bytes: usize) -> pb::SyncResponse {
+pub(super) fn start(head: &SignedHeader, leaves: usize, bytes: usize) -> pb::SyncResponse {
     let start = pb::SnapshotStart { head: Some(head.to_proto()), leaves: leaves as u64, bytes: bytes as u64 };
     response(Response::Start(start))
 }
@@ -138,7 +138,7 @@ pub(super) fn end() -> pb::SyncResponse {
 }
 
 /// Encodes a keep-alive, which carries the sender's snapshot version.
-pub(super) fn announce(head: HeadId) -> pb::SyncResponse {
+pub(super) fn announce(head: SnapshotId) -> pb::SyncResponse {
     response(Response::Announce(pb::Announce { head: Some(head_id_to_proto(head)) }))
 }
 
@@ -150,16 +150,16 @@ mod tests {
     use super::*;
     use crate::golden::frozen;
 
-    const HELD: HeadId = HeadId { epoch: 3, rev: 70 };
+    const HELD: SnapshotId = SnapshotId { epoch: 3, rev: 70 };
 
     fn said() -> Ack {
         let key = |name| Key::new(Kind::Gateway, "shop", name);
         let (listener, address, message) = ("http".to_owned(), "192.0.2.1:80".to_owned(), "in use".to_owned());
         Ack {
             applied: HELD,
-            live: HeadId { epoch: 3, rev: 69 },
+            live: SnapshotId { epoch: 3, rev: 69 },
             took: Duration::from_micros(1234),
-            held: vec![Held { key: key("old"), reason: "newer".to_owned() }],
+            held: vec![HeldResource { key: key("old"), reason: "newer".to_owned() }],
             held_total: 7,
             bind_errors: vec![BindError { gateway: key("web"), listener, address, message }],
             table_ok: true,
@@ -186,17 +186,17 @@ mod tests {
             let response = pb::SyncResponse::decode(&frozen("sync", name, &now.encode_to_vec())[..]).unwrap();
             assert_eq!(response, *now, "{name}: nothing but new fields may be added");
         };
-        let head = meshgate_core::snapshot::Head {
+        let head = meshgate_core::snapshot::SnapshotHeader {
             mesh_id: "mesh-1".to_owned(),
             id: HELD,
             routes_root: Digest([1; 32]),
             endpoints_root: Digest([2; 32]),
         };
         let head = meshgate_wire::encode_head(&head);
-        let signed = SignedHead::from_parts(head, Bytes::from_static(&[3; 64]), Bytes::from_static(b"certificate"));
+        let signed = SignedHeader::from_parts(head, Bytes::from_static(&[3; 64]), Bytes::from_static(b"certificate"));
         let signed = signed.unwrap();
         let gone = meshgate_wire::LeafChange { key: Key::new(Kind::Service, "shop", "gone"), value: None };
-        let commit = Commit { head: signed.clone(), base: HeadId { epoch: 2, rev: 9 }, changes: vec![gone] };
+        let commit = Commit { head: signed.clone(), base: SnapshotId { epoch: 2, rev: 9 }, changes: vec![gone] };
         read("delta", &delta(&commit));
         read("start", &start(&signed, 5, 678));
         read("chunk", &chunk(Bytes::from_static(b"part")));

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use meshgate_core::replica::{After, End, Outcome, SILENCE};
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::replica::{Outcome, SILENCE_TIMEOUT, SyncEnd, SyncStep};
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
-use meshgate_wire::{Commit, LeaderVerifier, SignedHead, verify};
+use meshgate_wire::{Commit, LeaderVerifier, SignedHeader, verify};
 use pb::sync_response::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -24,7 +24,7 @@ use super::types::Origin;
 const AVOIDED: &str = "the replication source sent invalid data; avoiding it for a while";
 
 /// One stream's state.
-pub(super) struct Inbound<'a> {
+pub(super) struct SyncReader<'a> {
     pub(super) source: NodeName,
     pub(super) origin: Origin,
     pub(super) verifier: Arc<dyn LeaderVerifier>,
@@ -34,15 +34,15 @@ pub(super) struct Inbound<'a> {
     pub(super) following: &'a Following,
     pub(super) assembly: Option<Assembly>,
     /// The applied snapshot version, as far as this stream knows.
-    pub(super) held: HeadId,
+    pub(super) held: SnapshotId,
 }
 
-impl Inbound<'_> {
+impl SyncReader<'_> {
     /// Reads until the stream ends or the source sends invalid data.
-    pub(super) async fn read(&mut self, mut frames: Streaming<pb::SyncResponse>) -> End {
+    pub(super) async fn read(&mut self, mut frames: Streaming<pb::SyncResponse>) -> SyncEnd {
         loop {
-            let Ok(Ok(Some(frame))) = timeout(SILENCE, frames.message()).await else {
-                return End::Broken;
+            let Ok(Ok(Some(frame))) = timeout(SILENCE_TIMEOUT, frames.message()).await else {
+                return SyncEnd::Broken;
             };
             let taken = match frame.message {
                 Some(Message::Delta(delta)) => self.delta(delta).await,
@@ -58,44 +58,44 @@ impl Inbound<'_> {
         }
     }
 
-    async fn delta(&mut self, delta: pb::Delta) -> Result<(), End> {
+    async fn delta(&mut self, delta: pb::Delta) -> Result<(), SyncEnd> {
         let received = Instant::now();
-        let commit = Commit::from_proto(delta).map_err(|error| self.counted(Reason::Malformed, &error))?;
+        let commit = Commit::from_proto(delta).map_err(|error| self.reject(Reason::Malformed, &error))?;
         let content = Content::Delta { base: commit.base, changes: commit.changes };
         self.offer(commit.head, content, received).await
     }
 
-    fn start(&mut self, start: pb::SnapshotStart) -> Result<(), End> {
-        let head = SignedHead::from_proto(start.head.unwrap_or_default());
-        let head = head.map_err(|error| self.counted(Reason::Malformed, &error))?;
+    fn start(&mut self, start: pb::SnapshotStart) -> Result<(), SyncEnd> {
+        let head = SignedHeader::from_proto(start.head.unwrap_or_default());
+        let head = head.map_err(|error| self.reject(Reason::Malformed, &error))?;
         // Verify the signature before buffering any chunk.
-        verify(&head, self.verifier.as_ref()).map_err(|error| self.counted(Reason::Signature, &error))?;
-        let until = Instant::now() + transfer::longest(start.bytes);
+        verify(&head, self.verifier.as_ref()).map_err(|error| self.reject(Reason::Signature, &error))?;
+        let until = Instant::now() + transfer::time_limit(start.bytes);
         self.following.lock().transfer(head.id() > self.held, until);
         let assembly = Assembly::start(head, start.bytes);
         self.assembly =
-            Some(assembly.ok_or_else(|| self.counted(Reason::Limit, &"the snapshot exceeds the size limit"))?);
+            Some(assembly.ok_or_else(|| self.reject(Reason::Limit, &"the snapshot exceeds the size limit"))?);
         Ok(())
     }
 
-    fn chunk(&mut self, data: &[u8]) -> Result<(), End> {
+    fn chunk(&mut self, data: &[u8]) -> Result<(), SyncEnd> {
         self.following.lock().part(Instant::now());
         let added = self.assembly.as_mut().is_some_and(|assembly| assembly.add(data));
-        if added { Ok(()) } else { Err(self.counted(Reason::Malformed, &"unexpected snapshot chunk")) }
+        if added { Ok(()) } else { Err(self.reject(Reason::Malformed, &"unexpected snapshot chunk")) }
     }
 
-    async fn end(&mut self) -> Result<(), End> {
+    async fn end(&mut self) -> Result<(), SyncEnd> {
         let received = Instant::now();
         let assembly =
-            self.assembly.take().ok_or_else(|| self.counted(Reason::Malformed, &"snapshot end without a start"))?;
+            self.assembly.take().ok_or_else(|| self.reject(Reason::Malformed, &"snapshot end without a start"))?;
         let finished = tokio::task::spawn_blocking(move || assembly.finish()).await;
-        let finished = finished.map_err(|_| End::Broken)?;
-        let (head, snapshot) = finished.map_err(|error| self.counted(Reason::Malformed, &error))?;
+        let finished = finished.map_err(|_| SyncEnd::Broken)?;
+        let (head, snapshot) = finished.map_err(|error| self.reject(Reason::Malformed, &error))?;
         self.offer(head, Content::Full(snapshot), received).await
     }
 
     /// Offers an update to the replica and acts on the outcome.
-    async fn offer(&mut self, head: SignedHead, content: Content, received: Instant) -> Result<(), End> {
+    async fn offer(&mut self, head: SignedHeader, content: Content, received: Instant) -> Result<(), SyncEnd> {
         let (reply, outcome) = oneshot::channel();
         let source = Some(self.source.clone());
         let newer = head.id();
@@ -107,16 +107,16 @@ impl Inbound<'_> {
         };
         let Some(outcome) = judged.await else {
             self.following.lock().unjudged();
-            return Err(End::Broken);
+            return Err(SyncEnd::Broken);
         };
         if outcome == Outcome::Applied {
             self.held = newer;
         }
         let after = self.following.lock().judged(&outcome, Instant::now());
         match after {
-            After::Go => Ok(()),
-            After::AskFull => self.requests.send(frames::resend()).await.map_err(|_| End::Broken),
-            After::Leave(end) => {
+            SyncStep::Go => Ok(()),
+            SyncStep::AskFull => self.requests.send(frames::resend()).await.map_err(|_| SyncEnd::Broken),
+            SyncStep::Leave(end) => {
                 tracing::warn!(source = %self.source, ?outcome, "{AVOIDED}");
                 Err(end)
             }
@@ -124,9 +124,9 @@ impl Inbound<'_> {
     }
 
     /// Counts and logs an update that is rejected before it reaches the replica, and ends the stream.
-    fn counted(&self, reason: Reason, why: &dyn std::fmt::Display) -> End {
+    fn reject(&self, reason: Reason, why: &dyn std::fmt::Display) -> SyncEnd {
         self.metrics.rejected(reason);
         tracing::warn!(source = %self.source, %why, "{AVOIDED}");
-        End::False { ask_full: false }
+        SyncEnd::False { ask_full: false }
     }
 }

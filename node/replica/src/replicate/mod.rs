@@ -26,9 +26,9 @@ mod types;
 
 pub use acks::{Ack, Follower, FollowerMap, Followers};
 pub use client::ClientTask;
-pub use expected::Expected;
+pub use expected::RequiredAcks;
 pub use issue::{ISSUE, MAX_ISSUED, decode_issue, encode_issue};
-pub use rpc::Caller;
+pub use rpc::MeshRpcClient;
 pub use server::ServerTask;
 pub use start::{Handles, ReplicaTask, Tasks, start};
 #[cfg(feature = "fuzzing")]

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use meshgate_core::replica::{self as rules, Event, Next, Offered, Outcome, Refusal};
-use meshgate_core::snapshot::{HeadId, Key};
-use meshgate_core::table::{Held, Table};
+use meshgate_core::replica::{self as rules, OfferRejection, Offered, Outcome, ReplicaAction, ReplicaEvent};
+use meshgate_core::snapshot::{Key, SnapshotId};
+use meshgate_core::table::{HeldResource, Table};
 use meshgate_identity::NodeName;
-use meshgate_wire::{Commit, LeaderVerifier, LeafChange, SignedHead, Snapshot, verify};
+use meshgate_wire::{Commit, LeaderVerifier, LeafChange, SignedHeader, Snapshot, verify};
 use tokio::sync::{oneshot, watch};
 
 use super::apply::{self, Built};
 use super::delta_log::DeltaLog;
 use super::metrics::{Metrics, Reason, gauge};
-use super::store::{Marker, Pair, Serving, Store};
+use super::store::{CrashMarker, LastGoodVersions, ResourceFingerprint, Store};
 use super::types::{Applied, KeyEnsurer, Origin};
 
 /// How long an apply waits for private keys.
@@ -29,7 +29,7 @@ const INLINE_CHANGES: usize = 256;
 #[derive(Debug)]
 pub(super) enum Content {
     /// Changes from a base.
-    Delta { base: HeadId, changes: Vec<LeafChange> },
+    Delta { base: SnapshotId, changes: Vec<LeafChange> },
     /// A full snapshot.
     Full(Snapshot),
 }
@@ -37,7 +37,7 @@ pub(super) enum Content {
 /// An update offered to the replica.
 #[derive(Debug)]
 pub(super) struct Offer {
-    pub(super) head: SignedHead,
+    pub(super) head: SignedHeader,
     pub(super) content: Content,
     pub(super) origin: Origin,
     pub(super) source: Option<NodeName>,
@@ -46,16 +46,16 @@ pub(super) struct Offer {
     pub(super) reply: Option<oneshot::Sender<Outcome>>,
 }
 
-impl From<Refusal> for Reason {
-    fn from(refusal: Refusal) -> Reason {
+impl From<OfferRejection> for Reason {
+    fn from(refusal: OfferRejection) -> Reason {
         match refusal {
-            Refusal::Mesh => Reason::Mesh,
-            Refusal::Signature => Reason::Signature,
-            Refusal::Stale(_) | Refusal::Fenced(_) => Reason::Stale,
-            Refusal::Conflict => Reason::Conflict,
-            Refusal::Digest => Reason::Digest,
-            Refusal::Limit => Reason::Limit,
-            Refusal::Panic => Reason::Panic,
+            OfferRejection::Mesh => Reason::Mesh,
+            OfferRejection::Signature => Reason::Signature,
+            OfferRejection::Stale(_) | OfferRejection::Fenced(_) => Reason::Stale,
+            OfferRejection::Conflict => Reason::Conflict,
+            OfferRejection::Digest => Reason::Digest,
+            OfferRejection::Limit => Reason::Limit,
+            OfferRejection::Panic => Reason::Panic,
         }
     }
 }
@@ -66,7 +66,7 @@ struct Work {
     /// The resulting snapshot. It and `changes` are set by `Replica::resolve`.
     snapshot: Snapshot,
     changes: Vec<LeafChange>,
-    base: HeadId,
+    base: SnapshotId,
     marked: bool,
     /// Details of a rejection, for the log.
     why: Option<String>,
@@ -104,15 +104,15 @@ pub(super) struct Replica {
     pub(super) verifier: Arc<dyn LeaderVerifier>,
     pub(super) ensurer: Arc<dyn KeyEnsurer>,
     pub(super) store: Store,
-    pub(super) marker: Marker,
-    pub(super) quarantine: Arc<BTreeSet<Pair>>,
+    pub(super) marker: CrashMarker,
+    pub(super) quarantine: Arc<BTreeSet<ResourceFingerprint>>,
     pub(super) outlets: Outlets,
     pub(super) metrics: Metrics,
     pub(super) current: Option<Arc<Applied>>,
-    pub(super) held: BTreeMap<Key, Held>,
+    pub(super) held: BTreeMap<Key, HeldResource>,
     /// The last known good version of each held-back resource that has one. It is persisted separately, because the
     /// snapshot has only the newest version.
-    pub(super) serving: Serving,
+    pub(super) last_good: LastGoodVersions,
     pub(super) log: DeltaLog,
     /// Hashes of private keys that are needed and missing.
     pub(super) missing_keys: Vec<[u8; 32]>,
@@ -131,27 +131,27 @@ impl Replica {
         let base = self.rules.held().id;
         let (snapshot, changes) = (Snapshot::default(), Vec::new());
         let mut work = Work { offer, snapshot, changes, base, marked: false, why: None };
-        let mut event = Event::Offered(offered);
+        let mut event = ReplicaEvent::Offered(offered);
         loop {
             event = match self.rules.next(event) {
-                Next::Verify => Event::Verified(self.verified(&mut work)),
-                Next::Resolve => self.resolve(&mut work),
-                Next::Fence(epoch) => {
+                ReplicaAction::Verify => ReplicaEvent::Verified(self.verified(&mut work)),
+                ReplicaAction::Resolve => self.resolve(&mut work),
+                ReplicaAction::Fence(epoch) => {
                     self.store.fence(epoch).await;
-                    Event::Fenced
+                    ReplicaEvent::Fenced
                 }
-                Next::Mark => {
-                    self.tell_fence();
+                ReplicaAction::Mark => {
+                    self.publish_fence();
                     work.marked = true;
                     self.marker.set(apply::pairs(&work.changes));
-                    Event::Marked
+                    ReplicaEvent::Marked
                 }
-                Next::Apply => Event::Applied(self.apply(&mut work).await),
-                Next::Keep => {
-                    self.keep(&mut work);
-                    Event::Kept
+                ReplicaAction::Apply => ReplicaEvent::Applied(self.apply(&mut work).await),
+                ReplicaAction::Keep => {
+                    self.persist(&mut work);
+                    ReplicaEvent::Kept
                 }
-                Next::Done(outcome) => return self.done(work, outcome),
+                ReplicaAction::Done(outcome) => return self.done(work, outcome),
             };
         }
     }
@@ -163,7 +163,7 @@ impl Replica {
     }
 
     /// Computes the snapshot that the offer results in.
-    fn resolve(&self, work: &mut Work) -> Event {
+    fn resolve(&self, work: &mut Work) -> ReplicaEvent {
         let now = self.snapshot();
         (work.snapshot, work.changes) = match &mut work.offer.content {
             Content::Delta { changes, .. } => {
@@ -177,11 +177,11 @@ impl Replica {
         };
         let limits = work.snapshot.check_limits();
         work.why = limits.as_ref().err().map(ToString::to_string);
-        Event::Resolved { roots: work.snapshot.roots(), fits: limits.is_ok() }
+        ReplicaEvent::Resolved { roots: work.snapshot.roots(), fits: limits.is_ok() }
     }
 
     /// Publishes the fence. By now it is on disk, unless the disk has failed.
-    fn tell_fence(&self) {
+    fn publish_fence(&self) {
         let fence = self.rules.held().fence;
         self.outlets.fence.send_if_modified(|now| std::mem::replace(now, fence) != fence);
     }
@@ -197,7 +197,7 @@ impl Replica {
     }
 
     /// Logs, persists and announces an applied update.
-    fn keep(&mut self, work: &mut Work) {
+    fn persist(&mut self, work: &mut Work) {
         let changes = std::mem::take(&mut work.changes);
         let commit = Arc::new(Commit { head: work.offer.head.clone(), base: work.base, changes });
         self.log.push(Arc::clone(&commit), work.snapshot.bytes());
@@ -242,8 +242,8 @@ impl Replica {
     }
 
     /// Updates the held-back resources, and their last known good versions, for the changed keys.
-    pub(super) fn note_held(&mut self, changes: &[LeafChange], held: impl Iterator<Item = Held>) {
-        let (before, known) = (self.snapshot(), self.serving.len());
+    pub(super) fn note_held(&mut self, changes: &[LeafChange], held: impl Iterator<Item = HeldResource>) {
+        let (before, known) = (self.snapshot(), self.last_good.len());
         let gone = changes.iter().filter_map(|change| self.held.remove(&change.key));
         let mut were: BTreeSet<Key> = gone.map(|held| held.key).collect();
         let mut changed = false;
@@ -253,21 +253,21 @@ impl Replica {
             if were.insert(held.key.clone())
                 && let Some(leaf) = before.get(&held.key)
             {
-                self.serving.insert(held.key.clone(), leaf.value.clone());
+                self.last_good.insert(held.key.clone(), leaf.value.clone());
                 changed = true;
             }
             self.held.insert(held.key.clone(), held);
         }
-        self.serving.retain(|key, _| self.held.contains_key(key));
-        if changed || self.serving.len() != known {
-            self.store.keep_serving(self.serving.clone());
+        self.last_good.retain(|key, _| self.held.contains_key(key));
+        if changed || self.last_good.len() != known {
+            self.store.set_last_good(self.last_good.clone());
         }
     }
 
     /// Swaps in the table. Requests see it from here on.
     pub(super) fn publish(
         &mut self,
-        head: SignedHead,
+        head: SignedHeader,
         snapshot: Snapshot,
         table: Table,
         origin: Origin,
@@ -322,8 +322,8 @@ impl Replica {
     }
 
     /// Records the result of a key check.
-    pub(super) fn looked(&mut self, look: KeyLook) {
-        let KeyLook { asked, missing } = look;
+    pub(super) fn record_key_check(&mut self, look: KeyCheck) {
+        let KeyCheck { asked, missing } = look;
         // Keep the keys that went missing while the check ran.
         self.missing_keys.retain(|hash| !asked.contains(hash));
         self.missing_keys.extend(missing);
@@ -336,27 +336,23 @@ impl Replica {
 }
 
 /// The result of a key check: the keys that were checked, and those that are missing.
-pub(super) struct KeyLook {
+pub(super) struct KeyCheck {
     asked: BTreeSet<[u8; 32]>,
     missing: Vec<[u8; 32]>,
 }
 
 /// Checks that the keys of all certificates in the table are present, and fetches those that are not. A key may have
 /// been dropped as unused just before the table that needs it was swapped in.
-pub(super) async fn look_for_keys(
-    ensurer: Arc<dyn KeyEnsurer>,
-    table: Arc<ArcSwap<Table>>,
-    delay: Duration,
-) -> KeyLook {
+pub(super) async fn check_keys(ensurer: Arc<dyn KeyEnsurer>, table: Arc<ArcSwap<Table>>, delay: Duration) -> KeyCheck {
     tokio::time::sleep(delay).await;
     let asked: BTreeSet<[u8; 32]> = table.load_full().needed_keys().collect();
     if asked.is_empty() {
-        return KeyLook { asked, missing: Vec::new() };
+        return KeyCheck { asked, missing: Vec::new() };
     }
     let hashes: Vec<[u8; 32]> = asked.iter().copied().collect();
     match tokio::time::timeout(KEYS_WAIT, ensurer.ensure(&hashes, None)).await {
-        Ok(missing) => KeyLook { asked, missing },
+        Ok(missing) => KeyCheck { asked, missing },
         // On timeout, leave the list of missing keys as it is.
-        Err(_) => KeyLook { asked: BTreeSet::new(), missing: Vec::new() },
+        Err(_) => KeyCheck { asked: BTreeSet::new(), missing: Vec::new() },
     }
 }

@@ -59,14 +59,14 @@ pub(super) async fn connect(dialer: &dyn Dialer, node: &NodeName, addr: SocketAd
 
 /// Makes one-off calls to a peer's Mesh service: key fetches and forwarded calls.
 #[derive(Clone)]
-pub struct Caller {
+pub struct MeshRpcClient {
     dialer: Arc<dyn Dialer>,
 }
 
-impl Caller {
+impl MeshRpcClient {
     /// Creates a client that connects through `dialer`.
     pub fn new(dialer: Arc<dyn Dialer>) -> Self {
-        Caller { dialer }
+        MeshRpcClient { dialer }
     }
 
     /// Fetches those of the requested private keys that the peer has, as pairs of hash and PKCS#8 DER. A slow fetch may

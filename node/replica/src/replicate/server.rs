@@ -23,8 +23,8 @@ use super::acks::FollowerRegistry;
 use super::metrics::Metrics;
 use super::replica::Published;
 use super::rpc::{MAX_FORWARD_BYTES, MAX_KEYS, MAX_MESSAGE_BYTES, PeerIdentity, PeerIo, to_status};
-use super::session::Session;
-use super::transfer_slots::SnapshotTurns;
+use super::session::SyncSession;
+use super::transfer_slots::TransferSlots;
 use super::types::{BoxedIo, ForwardHandler, KeyLookup};
 
 /// Maximum concurrent followers.
@@ -92,7 +92,7 @@ pub(super) struct MeshService {
     pub(super) metrics: Metrics,
     pub(super) keys: Arc<dyn KeyLookup>,
     pub(super) forward: Arc<dyn ForwardHandler>,
-    pub(super) snapshots: Arc<SnapshotTurns>,
+    pub(super) snapshots: Arc<TransferSlots>,
     /// Permits for sending a delta of at least [`LARGE_DELTA`](super::session::LARGE_DELTA) bytes.
     pub(super) large_deltas: Arc<Semaphore>,
     sessions: Arc<Semaphore>,
@@ -139,7 +139,7 @@ impl Mesh for MeshService {
         let room = Arc::clone(&self.sessions).try_acquire_owned();
         let permit = room.map_err(|_| Status::resource_exhausted("too many followers; ask another peer"))?;
         let (frames, stream) = mpsc::channel(FRAMES);
-        let session = Session { shared: self.clone(), node, frames };
+        let session = SyncSession { shared: self.clone(), node, frames };
         self.tracker.spawn(async move {
             session.run(request.into_inner()).await;
             drop(permit);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_core::replica::{Serve, Serving};
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
 use pb::sync_request::Message;
@@ -33,13 +33,13 @@ pub(super) const LARGE_DELTA: usize = 256 * 1024;
 struct Gone;
 
 /// The server's side of one Sync stream.
-pub(super) struct Session {
+pub(super) struct SyncSession {
     pub(super) shared: MeshService,
     pub(super) node: NodeName,
     pub(super) frames: mpsc::Sender<Result<pb::SyncResponse, Status>>,
 }
 
-impl Session {
+impl SyncSession {
     /// Serves the follower until either side ends.
     pub(super) async fn run(self, mut requests: Streaming<pb::SyncRequest>) {
         let first = timeout(HELLO_WAIT, requests.message()).await;
@@ -83,12 +83,12 @@ impl Session {
     }
 
     /// Sends a delta if the log has one, or else a full snapshot. Returns the version that was sent.
-    async fn send_delta(&self, now: &Published, held: HeadId, tick: &mut Interval) -> Result<HeadId, Gone> {
+    async fn send_delta(&self, now: &Published, held: SnapshotId, tick: &mut Interval) -> Result<SnapshotId, Gone> {
         let Some(delta) = now.log.since(held) else { return self.send_snapshot(tick).await };
         if delta.bytes() < LARGE_DELTA {
             self.send(frames::delta(&delta)).await?;
         } else {
-            let _turn = self.meanwhile_alive(tick, self.shared.large_deltas.acquire()).await?;
+            let _turn = self.with_keep_alive(tick, self.shared.large_deltas.acquire()).await?;
             self.send(frames::delta(&delta)).await?;
             // Hold the permit until the delta has left. The queue holds one frame, so the second keep-alive is accepted
             // only when the connection has capacity again.
@@ -99,13 +99,13 @@ impl Session {
         Ok(delta.head.id())
     }
 
-    async fn send_snapshot(&self, tick: &mut Interval) -> Result<HeadId, Gone> {
-        let Some(turn) = self.shared.snapshots.ask(&self.node) else {
+    async fn send_snapshot(&self, tick: &mut Interval) -> Result<SnapshotId, Gone> {
+        let Some(turn) = self.shared.snapshots.request(&self.node) else {
             let _ =
                 self.frames.try_send(Err(Status::resource_exhausted("the snapshot queue is full; ask another peer")));
             return Err(Gone);
         };
-        if !self.meanwhile_alive(tick, turn.comes()).await? {
+        if !self.with_keep_alive(tick, turn.acquired()).await? {
             return Err(Gone);
         }
         let begun = Instant::now();
@@ -113,17 +113,17 @@ impl Session {
         let now = self.shared.published.borrow().clone().ok_or(Gone)?;
         let snapshot = now.applied.snapshot.clone();
         let compressing = tokio::task::spawn_blocking(move || transfer::compress(&snapshot));
-        let chunks = self.meanwhile_alive(tick, compressing).await?.map_err(|_| Gone)?.map_err(|_| Gone)?;
+        let chunks = self.with_keep_alive(tick, compressing).await?.map_err(|_| Gone)?.map_err(|_| Gone)?;
         let bytes = chunks.iter().map(bytes::Bytes::len).sum();
         // One deadline for the whole transfer, so that a slow follower cannot hold the slot.
-        let deadline = begun + transfer::longest(bytes as u64);
+        let deadline = begun + transfer::time_limit(bytes as u64);
         tokio::select! {
             sent = timeout_at(deadline, self.send_chunks(&now, chunks, bytes)) => sent.map_err(|_| {
                 tracing::info!(node = %self.node, bytes, "snapshot transfer timed out; disconnecting the follower");
                 Gone
             })??,
             // A newer stream from the same node has taken the slot.
-            () = turn.lost() => return Err(Gone),
+            () = turn.replaced() => return Err(Gone),
         }
         self.shared.metrics.sent("snapshot");
         Ok(now.applied.id())
@@ -138,7 +138,7 @@ impl Session {
     }
 
     /// Awaits slow work, and sends keep-alives to the follower meanwhile.
-    async fn meanwhile_alive<T>(&self, tick: &mut Interval, work: impl Future<Output = T>) -> Result<T, Gone> {
+    async fn with_keep_alive<T>(&self, tick: &mut Interval, work: impl Future<Output = T>) -> Result<T, Gone> {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
@@ -150,7 +150,7 @@ impl Session {
 
     async fn announce(&self) -> Result<(), Gone> {
         let now: Option<Arc<Published>> = self.shared.published.borrow().clone();
-        self.send(frames::announce(now.map_or_else(HeadId::default, |now| now.applied.id()))).await
+        self.send(frames::announce(now.map_or_else(SnapshotId::default, |now| now.applied.id()))).await
     }
 
     async fn send(&self, frame: pb::SyncResponse) -> Result<(), Gone> {

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use meshgate_core::replica::{Outcome, Replica as Rules};
-use meshgate_core::table::{Held, Table};
+use meshgate_core::table::{HeldResource, Table};
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
-use meshgate_wire::{Commit, LeafChange, SignedHead, Snapshot};
+use meshgate_wire::{Commit, LeafChange, SignedHeader, Snapshot};
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
@@ -19,9 +19,9 @@ use super::apply;
 use super::client::ClientTask;
 use super::delta_log::DeltaLog;
 use super::metrics::{Metrics, Reason};
-use super::replica::{Content, KeyLook, Offer, Outlets, Published, Replica, look_for_keys};
+use super::replica::{Content, KeyCheck, Offer, Outlets, Published, Replica, check_keys};
 use super::server::{MeshService, ServerTask};
-use super::store::{Marker, Store};
+use super::store::{CrashMarker, Store};
 use super::types::{Applied, LiveReport, Origin, RefusedCommit, ReplicaConfig};
 
 /// Capacity of the queue of commits from this process's reconciler.
@@ -32,7 +32,7 @@ const OFFERS: usize = 2;
 const KEYS_RETRY: Duration = Duration::from_secs(1);
 
 /// Interval of the check for slow disk writes.
-const DISK_LOOK: Duration = Duration::from_millis(500);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The handles through which the rest of the process reads the state and the reconciler commits to it.
 pub struct Handles {
@@ -80,7 +80,7 @@ pub fn start(config: ReplicaConfig, registry: &mut Registry) -> (Handles, Tasks)
     let metrics = Metrics::register(registry);
     let begun = Instant::now();
     let (store, loaded) = Store::open(&config.state_dir, &config.mesh_id, config.verifier.as_ref());
-    let (marker, quarantine) = Marker::open(&config.marker_dir, &config.state_dir);
+    let (marker, quarantine) = CrashMarker::open(&config.marker_dir, &config.state_dir);
     (0..loaded.damaged).for_each(|_| metrics.rejected(Reason::Disk));
     let outlets = Outlets::new(Table::at(config.place), loaded.fence);
     let followers = FollowerRegistry::new(metrics.clone());
@@ -123,7 +123,7 @@ pub fn start(config: ReplicaConfig, registry: &mut Registry) -> (Handles, Tasks)
         metrics,
         current: None,
         held: Default::default(),
-        serving: loaded.serving,
+        last_good: loaded.last_good,
         log: DeltaLog::default(),
         missing_keys: Vec::new(),
     };
@@ -145,12 +145,12 @@ pub fn start(config: ReplicaConfig, registry: &mut Registry) -> (Handles, Tasks)
 
 impl Replica {
     /// Applies the stored state, which is already verified.
-    fn bootstrap(&mut self, head: SignedHead, snapshot: Snapshot, begun: Instant) {
+    fn bootstrap(&mut self, head: SignedHeader, snapshot: Snapshot, begun: Instant) {
         let changes: Vec<LeafChange> = Snapshot::default().diff(&snapshot);
         let make = |table: &Table, changes: &[LeafChange]| apply::make(table, head.id(), changes, &self.quarantine);
         let Some(mut built) = make(&self.outlets.table.load(), &changes) else { return };
         // An empty table has no previous version of held-back resources, so apply their last known good versions.
-        let kept = |held: &Held| Some((held.key.clone(), self.serving.get(&held.key)?.clone()));
+        let kept = |held: &HeldResource| Some((held.key.clone(), self.last_good.get(&held.key)?.clone()));
         let kept = built.held.iter().filter_map(kept).map(|(key, value)| LeafChange { key, value: Some(value) });
         let previous: Vec<LeafChange> = kept.collect();
         if let Some(with) = make(&built.table, &previous).filter(|_| !previous.is_empty()) {
@@ -177,18 +177,18 @@ impl ReplicaTask {
             AckSource::new(self.replica.outlets.applied.subscribe(), self.live.clone()),
         );
         tokio::select! {
-            () = self.own(&drain) => {}
+            () = self.process_updates(&drain) => {}
             () = acknowledging => {}
         }
         self.replica.store.close().await;
     }
 
     /// Processes commits and offers one at a time. An apply in progress finishes before shutdown.
-    async fn own(&mut self, drain: &Drain) {
+    async fn process_updates(&mut self, drain: &Drain) {
         let mut alarm = self.replica.store.failed();
         alarm.mark_changed();
         let mut keys = self.next_keys(Duration::ZERO);
-        let mut look = tokio::time::interval(DISK_LOOK);
+        let mut look = tokio::time::interval(DISK_CHECK_INTERVAL);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -197,10 +197,10 @@ impl ReplicaTask {
                 Some(commit) = self.commits.recv() => self.commit(commit).await,
                 Some(offer) = self.offers.recv() => self.offer(offer).await,
                 look = &mut keys => {
-                    self.replica.looked(look);
+                    self.replica.record_key_check(look);
                     keys = self.next_keys(KEYS_RETRY);
                 }
-                _ = look.tick() => self.replica.store.look(),
+                _ = look.tick() => self.replica.store.check_stall(),
                 Ok(()) = alarm.changed() => {
                     let failed = alarm.borrow_and_update().is_some();
                     self.replica.metrics.persist_failed.set(i64::from(failed));
@@ -242,9 +242,9 @@ impl ReplicaTask {
     }
 
     /// Schedules the next check for missing private keys.
-    fn next_keys(&self, delay: Duration) -> BoxFuture<'static, KeyLook> {
+    fn next_keys(&self, delay: Duration) -> BoxFuture<'static, KeyCheck> {
         let (ensurer, table) = (Arc::clone(&self.replica.ensurer), Arc::clone(&self.replica.outlets.table));
-        Box::pin(look_for_keys(ensurer, table, delay))
+        Box::pin(check_keys(ensurer, table, delay))
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, BufReader};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use meshgate_wire::{MAX_SNAPSHOT_BYTES, SignedHead, Snapshot, StreamError, read_leaves, write_leaves};
+use meshgate_wire::{MAX_SNAPSHOT_BYTES, SignedHeader, Snapshot, StreamError, read_leaves, write_leaves};
 
 /// The largest chunk.
 const CHUNK_BYTES: usize = 256 * 1024;
@@ -19,7 +19,7 @@ const TRANSFER_BASE: Duration = Duration::from_secs(10);
 const TRANSFER_PACE: u64 = 4 * 1024 * 1024;
 
 /// The timeout for transferring a compressed snapshot of this size.
-pub(super) fn longest(bytes: u64) -> Duration {
+pub(super) fn time_limit(bytes: u64) -> Duration {
     TRANSFER_BASE + Duration::from_secs(bytes.min(MAX_SNAPSHOT_BYTES as u64) / TRANSFER_PACE)
 }
 
@@ -38,14 +38,14 @@ pub(super) fn compress(snapshot: &Snapshot) -> io::Result<Vec<Bytes>> {
 /// A full snapshot that is being received.
 #[derive(Debug)]
 pub(super) struct Assembly {
-    head: SignedHead,
+    head: SignedHeader,
     expected: usize,
     body: BytesMut,
 }
 
 impl Assembly {
     /// Starts a transfer. Returns `None` if the announced size is over the limit.
-    pub(super) fn start(head: SignedHead, bytes: u64) -> Option<Assembly> {
+    pub(super) fn start(head: SignedHeader, bytes: u64) -> Option<Assembly> {
         let expected = usize::try_from(bytes).ok().filter(|bytes| *bytes <= MAX_SNAPSHOT_BYTES)?;
         Some(Assembly { head, expected, body: BytesMut::new() })
     }
@@ -61,7 +61,7 @@ impl Assembly {
     }
 
     /// Decompresses the snapshot and computes its digests. This is slow, so call it on a blocking thread.
-    pub(super) fn finish(self) -> Result<(SignedHead, Snapshot), StreamError> {
+    pub(super) fn finish(self) -> Result<(SignedHeader, Snapshot), StreamError> {
         let mut decoder = zstd::stream::Decoder::with_buffer(&self.body[..])?;
         decoder.window_log_max(WINDOW_LOG_MAX)?;
         let leaves = read_leaves(&mut BufReader::new(decoder))?;

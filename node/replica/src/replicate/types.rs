@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use meshgate_core::snapshot::{HeadId, Key};
-use meshgate_core::table::{Held, Place, Table};
+use meshgate_core::snapshot::{Key, SnapshotId};
+use meshgate_core::table::{HeldResource, Locality, Table};
 use meshgate_identity::{InstanceId, NodeName};
-use meshgate_wire::{LeaderVerifier, SignedHead, Snapshot};
+use meshgate_wire::{LeaderVerifier, SignedHeader, Snapshot};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
@@ -21,13 +21,13 @@ use tokio::sync::watch;
 #[derive(Clone, Debug)]
 pub struct Applied {
     /// The snapshot header, as signed by the leader.
-    pub head: SignedHead,
+    pub head: SignedHeader,
     /// The encoded resources.
     pub snapshot: Snapshot,
     /// The table built from them.
     pub table: Arc<Table>,
     /// Held-back resources, whose previous version is still served, sorted by key.
-    pub held: Arc<Vec<Held>>,
+    pub held: Arc<Vec<HeldResource>>,
     /// When the table was swapped.
     pub applied_at: Instant,
     /// The time from receiving the update to the swap.
@@ -38,7 +38,7 @@ pub struct Applied {
 
 impl Applied {
     /// The snapshot version.
-    pub fn id(&self) -> HeadId {
+    pub fn id(&self) -> SnapshotId {
         self.head.id()
     }
 }
@@ -60,7 +60,7 @@ pub enum Origin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusedCommit {
     /// The commit's snapshot version.
-    pub head: HeadId,
+    pub head: SnapshotId,
     /// The reason, for logs.
     pub reason: String,
 }
@@ -82,24 +82,24 @@ pub struct PeerInfo {
     /// Where its Mesh service listens.
     pub address: SocketAddr,
     /// The snapshot version that it claims to have applied. This is only a hint.
-    pub head: HeadId,
+    pub head: SnapshotId,
 }
 
 /// The edge's report of what it serves. A peer without an edge uses [`LiveReport::always`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LiveReport {
     /// The newest snapshot version whose listeners are bound and serving.
-    pub head: HeadId,
+    pub head: SnapshotId,
     /// Listeners that could not be bound.
     pub bind_errors: Vec<BindError>,
     /// Resources in the table that the edge cannot fully serve, so that it still serves their previous version.
-    pub held: Vec<Held>,
+    pub held: Vec<HeldResource>,
 }
 
 impl LiveReport {
     /// The report of a peer that binds no listeners: every version is live as soon as it is applied.
     pub fn always() -> Self {
-        let head = HeadId { epoch: u64::MAX, rev: u64::MAX };
+        let head = SnapshotId { epoch: u64::MAX, rev: u64::MAX };
         LiveReport { head, bind_errors: Vec::new(), held: Vec::new() }
     }
 }
@@ -176,7 +176,7 @@ pub struct ReplicaConfig {
     /// This peer's node.
     pub node: NodeName,
     /// This peer's location in the cluster.
-    pub place: Place,
+    pub place: Locality,
     /// This process.
     pub instance: InstanceId,
     /// The mesh ID. Updates from other meshes are rejected.

@@ -4,7 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use meshgate_core::snapshot::{HeadId, HttpMatch, Key, Kind, PathMatch, Resource, Route, Rule};
+use meshgate_core::snapshot::{HttpMatch, Key, Kind, PathMatch, Resource, Route, Rule, SnapshotId};
 use meshgate_replica::replicate::Origin;
 use meshgate_wire::{LeafChange, encode};
 use tempfile::tempdir;
@@ -89,7 +89,7 @@ async fn a_damaged_base_falls_back_to_the_generation_before() {
     let peer = Peer::start("a", dir.path()).await;
     let fallen_back = peer.head();
     peer.shows("meshgate_config_rejected_total{reason=\"disk\"} 1").await;
-    assert!(fallen_back > HeadId { epoch: 1, rev: 4 } && fallen_back <= history.id, "{fallen_back}");
+    assert!(fallen_back > SnapshotId { epoch: 1, rev: 4 } && fallen_back <= history.id, "{fallen_back}");
     peer.stop().await;
     // A new generation was written from what was found.
     assert!(files(&folder, "base-").last() > bases.last());

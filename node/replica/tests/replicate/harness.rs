@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use aws_lc_rs::signature::Ed25519KeyPair;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use meshgate_core::snapshot::{Head, HeadId, Key, Kind, Resource, Service, SessionAffinity};
+use meshgate_core::snapshot::{Key, Kind, Resource, Service, SessionAffinity, SnapshotHeader, SnapshotId};
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_replica::replicate::{
     BoxedIo, Dialer, ForwardError, ForwardHandler, Handles, KeyEnsurer, KeyLookup, LiveReport, PeerInfo, PeerView,
@@ -63,13 +63,13 @@ pub fn signer(ca: &str, epoch: u64) -> Ed25519Signer {
 pub struct Leader {
     pub signer: Ed25519Signer,
     pub snapshot: Snapshot,
-    pub id: HeadId,
+    pub id: SnapshotId,
     pub epoch: u64,
 }
 
 impl Leader {
     pub fn new(epoch: u64) -> Leader {
-        Leader { signer: signer("ca", epoch), snapshot: Snapshot::default(), id: HeadId::default(), epoch }
+        Leader { signer: signer("ca", epoch), snapshot: Snapshot::default(), id: SnapshotId::default(), epoch }
     }
 
     /// The next leader, which goes on from this one.
@@ -81,8 +81,8 @@ impl Leader {
         self.snapshot = self.snapshot.apply(&changes);
         let (routes_root, endpoints_root) = self.snapshot.roots();
         let base = self.id;
-        self.id = HeadId { epoch: self.epoch, rev: base.rev + 1 };
-        let head = Head { mesh_id: MESH.to_owned(), id: self.id, routes_root, endpoints_root };
+        self.id = SnapshotId { epoch: self.epoch, rev: base.rev + 1 };
+        let head = SnapshotHeader { mesh_id: MESH.to_owned(), id: self.id, routes_root, endpoints_root };
         Commit { head: sign(&head, &self.signer).unwrap(), base, changes }
     }
 }
@@ -239,7 +239,7 @@ impl Peer {
         tokio::time::timeout(WAIT, ended).await.expect("every task ends on the cut");
     }
 
-    pub fn info(&self, head: HeadId) -> PeerInfo {
+    pub fn info(&self, head: SnapshotId) -> PeerInfo {
         PeerInfo { node: self.node.clone(), address: self.address, head }
     }
 
@@ -248,12 +248,12 @@ impl Peer {
         self.view.send_replace(Arc::new(PeerView { leader: leader.map(NodeName::from), peers }));
     }
 
-    pub fn head(&self) -> HeadId {
-        self.handles.applied.borrow().as_ref().map_or_else(HeadId::default, |applied| applied.id())
+    pub fn head(&self) -> SnapshotId {
+        self.handles.applied.borrow().as_ref().map_or_else(SnapshotId::default, |applied| applied.id())
     }
 
     /// Waits until a head is applied.
-    pub async fn reaches(&self, id: HeadId) {
+    pub async fn reaches(&self, id: SnapshotId) {
         let mut applied = self.handles.applied.clone();
         let reached = applied.wait_for(|applied| applied.as_ref().is_some_and(|applied| applied.id() >= id));
         tokio::time::timeout(WAIT, reached)
@@ -263,7 +263,7 @@ impl Peer {
     }
 
     /// Waits until followers acknowledge a head as live.
-    pub async fn acknowledged(&self, id: HeadId, nodes: &[&str]) {
+    pub async fn acknowledged(&self, id: SnapshotId, nodes: &[&str]) {
         let mut followers = self.handles.followers.clone();
         let all = followers.wait_for(|map| {
             nodes.iter().all(|node| map.get(&NodeName::from(*node)).is_some_and(|one| one.ack.live >= id))

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
 use meshgate_replica::replicate::{BoxedIo, PeerInfo};
-use meshgate_wire::{Commit, SignedHead};
+use meshgate_wire::{Commit, SignedHeader};
 use pb::mesh_server::{Mesh, MeshServer};
 use pb::sync_response::Message;
 use tempfile::tempdir;
@@ -41,7 +41,7 @@ impl Mesh for Liar {
         let frames = tokio_stream::iter(self.frames.clone()).map(Ok);
         // Goes on announcing itself: silence is not what it is left for.
         let alive = tokio::time::interval(Duration::from_millis(300));
-        let head = meshgate_wire::head_id_to_proto(HeadId { epoch: u64::MAX, rev: u64::MAX });
+        let head = meshgate_wire::head_id_to_proto(SnapshotId { epoch: u64::MAX, rev: u64::MAX });
         let announce = Message::Announce(pb::Announce { head: Some(head) });
         let alive = IntervalStream::new(alive).map(move |_| Ok(pb::SyncResponse { message: Some(announce.clone()) }));
         Ok(Response::new(frames.chain(alive).boxed()))
@@ -70,7 +70,7 @@ async fn serve(name: &str, frames: Vec<Message>) -> Served {
     let io = incoming.map(|(io, _): (BoxedIo, NodeName)| Ok::<_, std::io::Error>(Plain(io)));
     let server = tonic::transport::Server::builder().add_service(MeshServer::new(liar.clone()));
     tasks.spawn(async move { server.serve_with_incoming(io).await.unwrap() });
-    let head = HeadId { epoch: 9, rev: 99 };
+    let head = SnapshotId { epoch: 9, rev: 99 };
     Served { liar, info: PeerInfo { node: name.into(), address, head }, _tasks: tasks }
 }
 
@@ -137,14 +137,14 @@ fn lies(history: &Leader) -> Vec<(&'static str, &'static str, Commit)> {
         let commit = good();
         let head = commit.head;
         let signature = flip(head.signature(), 5);
-        let head = SignedHead::from_parts(head.head_bytes().clone(), signature, head.leader_certificate().clone());
+        let head = SignedHeader::from_parts(head.head_bytes().clone(), signature, head.leader_certificate().clone());
         Commit { head: head.unwrap(), ..commit }
     };
     let flipped_root = {
         let commit = good();
         let head = commit.head;
         let bytes = flip(head.head_bytes(), head.head_bytes().len() - 1);
-        let head = SignedHead::from_parts(bytes, head.signature().clone(), head.leader_certificate().clone());
+        let head = SignedHeader::from_parts(bytes, head.signature().clone(), head.leader_certificate().clone());
         Commit { head: head.unwrap(), ..commit }
     };
     let flipped_value = {
@@ -224,7 +224,7 @@ async fn damaged_snapshots_are_refused() {
         let liar = serve("liar", frames).await;
         peer.see(None, vec![liar.info.clone()]);
         eventually(|| peer.metrics().lines().any(rejected_once)).await;
-        assert_eq!(peer.head(), HeadId::default(), "{what}");
+        assert_eq!(peer.head(), SnapshotId::default(), "{what}");
         peer.stop().await;
     }
     let peer = Peer::start("good", dir.path()).await;
@@ -267,13 +267,13 @@ async fn an_older_epoch_is_refused_also_after_a_restart() {
         }
     }
     let peer = Peer::start("a", dir.path()).await;
-    assert_eq!(peer.head(), HeadId::default());
+    assert_eq!(peer.head(), SnapshotId::default());
     assert_eq!(*peer.handles.fence.borrow(), 3);
     let fresh = Leader::new(2).commit(vec![put("old", 10)]);
     let liar = serve("liar", vec![Message::Delta(fresh.to_proto())]).await;
     peer.see(None, vec![liar.info.clone()]);
     peer.shows("meshgate_config_rejected_total{reason=\"stale\"} 1").await;
-    assert_eq!(peer.head(), HeadId::default());
+    assert_eq!(peer.head(), SnapshotId::default());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,11 +9,11 @@ mod liars;
 
 use bytes::Bytes;
 use meshgate_core::snapshot::{
-    Certificate, Gateway, GatewayAddress, HeadId, HostPattern, Key, Kind, Listener, Protocol, Resource,
+    Certificate, Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Protocol, Resource, SnapshotId,
 };
-use meshgate_core::table::Held;
+use meshgate_core::table::HeldResource;
 use meshgate_proto::replication as pb;
-use meshgate_replica::replicate::{BindError, Caller, ForwardError, LiveReport, Origin};
+use meshgate_replica::replicate::{BindError, ForwardError, LiveReport, MeshRpcClient, Origin};
 use meshgate_wire::LeafChange;
 use tempfile::tempdir;
 
@@ -25,7 +25,7 @@ async fn followers_get_deltas_and_acknowledge() {
     let leader = Peer::start("a", dir.path()).await;
     let followers = [Peer::start("b", dir.path()).await, Peer::start("c", dir.path()).await];
     for follower in &followers {
-        follower.see(Some("a"), vec![leader.info(HeadId::default())]);
+        follower.see(Some("a"), vec![leader.info(SnapshotId::default())]);
     }
     let mut history = Leader::new(1);
     for round in 0..20 {
@@ -58,7 +58,7 @@ async fn a_large_delta_reaches_more_followers_than_get_it_at_once() {
     let mut followers = Vec::new();
     for name in &names {
         let follower = Peer::start(name, dir.path()).await;
-        follower.see(Some("a"), vec![leader.info(HeadId::default())]);
+        follower.see(Some("a"), vec![leader.info(SnapshotId::default())]);
         followers.push(follower);
     }
     let mut history = Leader::new(1);
@@ -95,7 +95,7 @@ async fn without_a_leader_any_peer_that_is_ahead_will_do() {
     let dir = tempdir().unwrap();
     let leader = Peer::start("a", dir.path()).await;
     let middle = Peer::start("b", dir.path()).await;
-    middle.see(Some("a"), vec![leader.info(HeadId::default())]);
+    middle.see(Some("a"), vec![leader.info(SnapshotId::default())]);
     let mut history = Leader::new(1);
     leader.handles.commits.send(history.commit(vec![put("x", 10)])).await.unwrap();
     middle.reaches(history.id).await;
@@ -149,7 +149,7 @@ async fn a_slow_follower_gets_one_merged_delta() {
 }
 
 /// A follower that reads only when told to.
-async fn follow_by_hand(leader: &Peer, held: HeadId) -> tonic::Streaming<pb::SyncResponse> {
+async fn follow_by_hand(leader: &Peer, held: SnapshotId) -> tonic::Streaming<pb::SyncResponse> {
     let io = harness::dial(&"slow".into(), leader.address).await.unwrap();
     let io = std::sync::Arc::new(std::sync::Mutex::new(Some(hyper_util::rt::TokioIo::new(io))));
     let connector = tower::service_fn(move |_: http::Uri| {
@@ -171,7 +171,7 @@ async fn acknowledgements_tell_what_is_held_and_what_is_live() {
     let leader = Peer::start("a", dir.path()).await;
     let follower = Peer::start("b", dir.path()).await;
     follower.live.send_replace(LiveReport::default());
-    follower.see(Some("a"), vec![leader.info(HeadId::default())]);
+    follower.see(Some("a"), vec![leader.info(SnapshotId::default())]);
     let mut history = Leader::new(1);
     let bad = LeafChange { key: Key::new(Kind::Service, "shop", "bad"), value: Some(Bytes::from_static(&[0xff])) };
     leader.handles.commits.send(history.commit(vec![bad.clone(), put("good", 1)])).await.unwrap();
@@ -182,10 +182,10 @@ async fn acknowledgements_tell_what_is_held_and_what_is_live() {
     let told = followers.wait_for(|map| map.get("b").is_some_and(|one| one.ack.applied == id));
     tokio::time::timeout(WAIT, told).await.unwrap();
     let ack = leader.handles.followers.snapshot()["b"].ack.clone();
-    assert_eq!(ack.live, HeadId::default());
+    assert_eq!(ack.live, SnapshotId::default());
     assert!(ack.table_ok && ack.holds(&bad.key) && !ack.holds(&put("good", 0).key));
     let held = follower.handles.applied.borrow().as_ref().unwrap().held.clone();
-    assert!(matches!(held.as_slice(), [Held { key, .. }] if *key == bad.key));
+    assert!(matches!(held.as_slice(), [HeldResource { key, .. }] if *key == bad.key));
 
     // Live, with a listener that can't be bound; then that is cured without a new head.
     let gateway = Key::new(Kind::Gateway, "shop", "web");
@@ -194,7 +194,7 @@ async fn acknowledgements_tell_what_is_held_and_what_is_live() {
     follower.live.send_replace(LiveReport { head: id, bind_errors: vec![error.clone()], ..LiveReport::default() });
     leader.acknowledged(id, &["b"]).await;
     assert_eq!(leader.handles.followers.snapshot()["b"].ack.bind_errors, [error]);
-    let held = Held { key: gateway.clone(), reason: "no key".to_owned() };
+    let held = HeldResource { key: gateway.clone(), reason: "no key".to_owned() };
     follower.live.send_replace(LiveReport { head: id, held: vec![held.clone()], ..LiveReport::default() });
     let cured = followers.wait_for(|map| map["b"].ack.bind_errors.is_empty());
     tokio::time::timeout(WAIT, cured).await.unwrap();
@@ -213,7 +213,7 @@ async fn keys_and_forwarded_calls() {
     let dir = tempdir().unwrap();
     let peer = Peer::start("a", dir.path()).await;
     peer.services.keys.lock().unwrap().insert([1; 32], Bytes::from_static(b"der"));
-    let caller = Caller::new(dialer("b"));
+    let caller = MeshRpcClient::new(dialer("b"));
     let keys = caller.fetch_keys(&peer.node, peer.address, &[[1; 32], [2; 32]]).await.unwrap();
     assert_eq!(keys, [([1; 32], Bytes::from_static(b"der"))]);
     let body = Bytes::from_static(b"hello");
@@ -237,7 +237,7 @@ async fn a_commit_that_starts_elsewhere_is_refused() {
     let mut refused = leader.handles.refused.clone();
     let refusal = tokio::time::timeout(WAIT, refused.wait_for(Option::is_some)).await.unwrap().unwrap().clone();
     assert_eq!(refusal.unwrap().head, history.id);
-    assert_eq!(leader.head(), HeadId::default());
+    assert_eq!(leader.head(), SnapshotId::default());
 }
 
 /// A Gateway with a certificate whose key has this hash; `referred`: the Gateway names it.
@@ -291,7 +291,7 @@ async fn a_key_goes_with_the_table_that_needed_it() {
     let dir = tempdir().unwrap();
     let peers = [Peer::start("a", dir.path()).await, Peer::start("b", dir.path()).await];
     let [leader, follower] = &peers;
-    follower.see(Some("a"), vec![leader.info(HeadId::default())]);
+    follower.see(Some("a"), vec![leader.info(SnapshotId::default())]);
     let mut history = Leader::new(1);
     let gone = LeafChange { key: Key::new(Kind::Certificate, "shop", "tls"), value: None };
     // The grant goes, then the Secret, then the certificate is renewed with another key.

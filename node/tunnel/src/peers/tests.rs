@@ -3,13 +3,13 @@
 use meshgate_identity::{InstanceId, NodeIdentity, RunDir, Workloads};
 
 use super::*;
-use crate::{Connected, Host, Hosted, Refusal, StreamHeader, Tunnel, TunnelConfig};
+use crate::{Connected, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelConfig};
 
 struct Nobody;
 
-impl Host for Nobody {
-    fn connect(&self, _: &NodeName, _: StreamHeader) -> Connected<Box<dyn Hosted>> {
-        Box::pin(async { Err(Refusal::NotHere) })
+impl InboundConnector for Nobody {
+    fn connect(&self, _: &NodeName, _: StreamHeader) -> Connected<Box<dyn PodConnection>> {
+        Box::pin(async { Err(StreamRefusal::NotHere) })
     }
 }
 
@@ -38,7 +38,7 @@ async fn connections_that_nobody_uses_are_closed_but_the_one_for_http() {
         let connections: Vec<Connection> = slots.iter().map(|slot| slot.link().connection.clone()).collect();
         let _in_use = slots.pop();
         drop(slots);
-        (0..SPARE_TICKS).for_each(|_| tunnel.shared.tick(false));
+        (0..IDLE_TICKS).for_each(|_| tunnel.shared.tick(false));
         let open: Vec<bool> = connections.iter().map(|connection| connection.close_reason().is_none()).collect();
         assert_eq!(open, [true, false, true]);
         assert_eq!(peer.demand.classes().collect::<Vec<_>>(), [Class::Http], "it would be dialled again");

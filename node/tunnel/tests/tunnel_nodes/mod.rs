@@ -16,7 +16,9 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::{InstanceId, NodeIdentity, NodeName, RunDir, Workloads};
 use meshgate_runtime::drain;
-use meshgate_tunnel::{Connected, GossipChannel, Host, Hosted, Refusal, StreamHeader, Tunnel, TunnelConfig};
+use meshgate_tunnel::{
+    Connected, GossipChannel, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelConfig,
+};
 use tokio::sync::{oneshot, watch};
 
 /// Waits for something that must become true.
@@ -193,14 +195,14 @@ impl EchoHost {
     }
 }
 
-impl Host for EchoHost {
-    fn connect(&self, peer: &NodeName, header: StreamHeader) -> Connected<Box<dyn Hosted>> {
+impl InboundConnector for EchoHost {
+    fn connect(&self, peer: &NodeName, header: StreamHeader) -> Connected<Box<dyn PodConnection>> {
         self.connects.fetch_add(1, Ordering::SeqCst);
         let refusal = match header.endpoint.port() {
-            1 => Some(Refusal::NotHere),
-            2 => Some(Refusal::Terminating),
-            3 => Some(Refusal::Denied),
-            4 => Some(Refusal::Overloaded),
+            1 => Some(StreamRefusal::NotHere),
+            2 => Some(StreamRefusal::Terminating),
+            3 => Some(StreamRefusal::Denied),
+            4 => Some(StreamRefusal::Overloaded),
             _ => None,
         };
         let upstream = Echo {
@@ -212,7 +214,7 @@ impl Host for EchoHost {
         let mut hold = self.hold.subscribe();
         async move {
             let _ = hold.wait_for(|hold| !hold).await;
-            refusal.map_or_else(|| Ok((Box::new(upstream) as Box<dyn Hosted>).into()), Err)
+            refusal.map_or_else(|| Ok((Box::new(upstream) as Box<dyn PodConnection>).into()), Err)
         }
         .boxed()
     }
@@ -237,7 +239,7 @@ fn full(text: impl Into<Bytes>) -> Body {
     Full::new(text.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-impl Hosted for Echo {
+impl PodConnection for Echo {
     fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>> {
         async move {
             let Echo { node, line, endless, dropped } = *self;

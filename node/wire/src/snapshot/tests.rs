@@ -131,7 +131,7 @@ fn a_root_is_the_hash_of_256_hashes_of_sorted_leaves() {
         .collect();
     let mut shards = vec![std::collections::BTreeSet::new(); 256];
     for change in &many {
-        shards[Place::of(&change.key).shard()].insert(Leaf::new(&change.key, Bytes::new()).hash);
+        shards[KeyHash::of(&change.key).shard()].insert(Leaf::new(&change.key, Bytes::new()).hash);
     }
     let mut root = blake3::Hasher::new_derive_key("meshgate.dev 2026 snapshot root v1");
     root.update(&[1]);

@@ -8,7 +8,7 @@ use crate::translate::check::{Checker, quote};
 use crate::translate::code;
 
 /// Builds the access filters. Returns `None` if a source range is invalid, because ignoring it could admit any client.
-pub(super) fn guards(nginx: &mut Annotations, check: &mut Checker) -> Option<Vec<Filter>> {
+pub(super) fn access_filters(nginx: &mut Annotations, check: &mut Checker) -> Option<Vec<Filter>> {
     let limits = limits(nginx, check);
     let clients = clients(nginx, check);
     let size = nginx.parsed("proxy-body-size", "bytes, or a number with k, m or g", check, size);

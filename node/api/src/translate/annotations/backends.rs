@@ -1,6 +1,6 @@
 //! The upstream protocol and TLS: `backend-protocol` and `proxy-ssl-*`.
 
-use meshgate_core::intent::{ObjectReference, PodTls};
+use meshgate_core::intent::{ObjectReference, UpstreamTlsOptions};
 use meshgate_core::snapshot::AppProtocol;
 
 use super::Annotations;
@@ -8,7 +8,10 @@ use crate::translate::check::Checker;
 use crate::translate::{code, pattern};
 
 /// Reads the upstream protocol, and the TLS settings if it uses TLS.
-pub(super) fn speak(nginx: &mut Annotations, check: &mut Checker) -> (Option<AppProtocol>, Option<PodTls>) {
+pub(super) fn upstream_protocol(
+    nginx: &mut Annotations,
+    check: &mut Checker,
+) -> (Option<AppProtocol>, Option<UpstreamTlsOptions>) {
     let protocol = nginx.parsed("backend-protocol", "HTTP, HTTPS, GRPC or GRPCS", check, |text| {
         match text.to_ascii_uppercase().as_str() {
             "HTTP" => Some((AppProtocol::Http1, false)),
@@ -42,7 +45,7 @@ pub(super) fn speak(nginx: &mut Annotations, check: &mut Checker) -> (Option<App
         check.warn(code::UNSUPPORTED, &nginx.field("proxy-ssl-secret"), message);
     }
     let authorities = verify.then(|| secret_reference(&secret.unwrap_or_default()));
-    (Some(app), Some(PodTls { name, authorities }))
+    (Some(app), Some(UpstreamTlsOptions { name, authorities }))
 }
 
 /// `NAME` or `NAMESPACE/NAME`.

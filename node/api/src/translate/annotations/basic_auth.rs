@@ -1,6 +1,6 @@
 //! HTTP basic authentication: `auth-type: basic` and its related annotations.
 
-use meshgate_core::intent::PasswordsFrom;
+use meshgate_core::intent::BasicAuthOptions;
 
 use super::Annotations;
 use super::backends::secret_reference;
@@ -9,7 +9,7 @@ use crate::translate::{code, pattern};
 
 /// Reads the basic authentication settings. The outer `None` means that they are unsupported and the Ingress must fail
 /// closed.
-pub(super) fn passwords(nginx: &mut Annotations, check: &mut Checker) -> Option<Option<PasswordsFrom>> {
+pub(super) fn passwords(nginx: &mut Annotations, check: &mut Checker) -> Option<Option<BasicAuthOptions>> {
     let kind = nginx.text("auth-type");
     let (secret, form) = (nginx.text("auth-secret"), nginx.text("auth-secret-type"));
     let realm = nginx.parsed("auth-realm", "visible characters without quotes", check, |text| {
@@ -37,5 +37,5 @@ pub(super) fn passwords(nginx: &mut Annotations, check: &mut Checker) -> Option<
         return refuse("auth-type", "needs auth-secret, which names the Secret with the passwords".to_owned());
     };
     let realm = realm.unwrap_or_else(|| "Authentication Required".to_owned());
-    Some(Some(PasswordsFrom { secret: secret_reference(&secret), realm }))
+    Some(Some(BasicAuthOptions { secret: secret_reference(&secret), realm }))
 }

@@ -1,7 +1,7 @@
 //! External authorization: `auth-url` and its related annotations.
 
 use meshgate_core::filter::{VARIABLES, modifiable};
-use meshgate_core::intent::{AuthFrom, BackendRef, PortRef};
+use meshgate_core::intent::{BackendRef, ExternalAuthOptions, PortRef};
 use meshgate_core::snapshot::ExternalAuth;
 
 use super::Annotations;
@@ -10,7 +10,7 @@ use crate::translate::{code, pattern};
 
 /// Reads the external authorization settings. The outer `None` means that they are unsupported and the Ingress must
 /// fail closed.
-pub(super) fn external(nginx: &mut Annotations, check: &mut Checker) -> Option<Option<Box<AuthFrom>>> {
+pub(super) fn external(nginx: &mut Annotations, check: &mut Checker) -> Option<Option<Box<ExternalAuthOptions>>> {
     let url = nginx.text("auth-url");
     let method = nginx.parsed("auth-method", "a method in upper case", check, |text| {
         text.bytes().all(|byte| byte.is_ascii_uppercase()).then(|| text.to_owned())
@@ -26,7 +26,7 @@ pub(super) fn external(nginx: &mut Annotations, check: &mut Checker) -> Option<O
         check.error(code::UNSUPPORTED, &nginx.field("auth-proxy-set-headers"), message);
         return None;
     }
-    let Some((service, host, path)) = asked(&url) else {
+    let Some((service, host, path)) = parse_auth_url(&url) else {
         let message = format!(
             "{} is not supported: use http://SERVICE.NAMESPACE.svc.cluster.local:PORT/PATH or https://$host/PATH; ignoring \
              it would admit any client, so the Ingress responds with 500",
@@ -47,11 +47,11 @@ pub(super) fn external(nginx: &mut Annotations, check: &mut Checker) -> Option<O
         return None;
     };
     let filter = ExternalAuth { target: None, host, path, method, headers, sign_in };
-    Some(Some(Box::new(AuthFrom { service, filter })))
+    Some(Some(Box::new(ExternalAuthOptions { service, filter })))
 }
 
 /// Splits `auth-url` into Service, host, and path with query. A missing Service stands for the request's own host.
-fn asked(url: &str) -> Option<(Option<BackendRef>, String, String)> {
+fn parse_auth_url(url: &str) -> Option<(Option<BackendRef>, String, String)> {
     let (scheme, rest) = url.split_once("://")?;
     let default = match scheme {
         "http" => 80,

@@ -54,7 +54,7 @@ const OF_RETRIES: &str =
     "a request that no pod accepted is always retried on another; for more, use the retry of an HTTPRoute";
 
 /// Annotations that are ignored with a warning, each with what happens instead or what replaces it.
-const WITHOUT: [(&str, &str); 44] = [
+const IGNORED: [(&str, &str); 44] = [
     ("auth-always-set-cookie", "cookies set by the auth-url service are added to backend responses"),
     ("auth-cache-duration", "authorization results are not cached"),
     ("auth-cache-key", "authorization results are not cached"),
@@ -119,7 +119,7 @@ fn is_for_hosts(name: &str) -> bool {
 
 /// Reports the annotations that are still unread. Returns whether the Ingress must fail closed, and whether all of its
 /// hosts must.
-pub(super) fn rest(annotations: Annotations, check: &mut Checker) -> (bool, bool) {
+pub(super) fn report_remaining(annotations: Annotations, check: &mut Checker) -> (bool, bool) {
     let (mut broken, mut closes_hosts) = (false, false);
     let of = |list: &[(&'static str, &'static str)], name: &str| {
         list.iter().find(|(known, _)| *known == name).map(|(_, action)| *action)
@@ -144,7 +144,7 @@ pub(super) fn rest(annotations: Annotations, check: &mut Checker) -> (bool, bool
             check.error(code::UNSUPPORTED, &field, message);
         } else {
             let action =
-                of(&WITHOUT, name).filter(|_| !ours).unwrap_or("this version of meshgate does not recognize it");
+                of(&IGNORED, name).filter(|_| !ours).unwrap_or("this version of meshgate does not recognize it");
             check.warn(code::UNSUPPORTED, &field, format!("is ignored: {action}"));
         }
     }

@@ -4,11 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use meshgate_core::snapshot::Key;
 
-use super::{Peer, Published};
+use super::{PublishedGateway, ServingPeer};
 
 /// An endpoint of a Gateway's port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct NodeEndpoint {
     /// Its address.
     pub(super) address: IpAddr,
     /// Its node; `None` for a pool address, which every node serves.
@@ -23,28 +23,32 @@ pub(super) struct Place {
 /// A new endpoint must have acknowledged the bind. An existing one stays until there is evidence against it, so that a
 /// leader without information does not remove what works. Endpoints that gossip has lost also stay while no peer at all
 /// is alive, because then it is this process that is partitioned.
-pub(super) fn places(
-    peers: &[Peer],
-    (key, gateway): (&Key, &Published),
+pub(super) fn node_endpoints(
+    peers: &[ServingPeer],
+    (key, gateway): (&Key, &PublishedGateway),
     target: u16,
-    before: &[Place],
+    before: &[NodeEndpoint],
     settled: bool,
-) -> Vec<Place> {
+) -> Vec<NodeEndpoint> {
     let isolated = !peers.iter().any(|peer| peer.alive);
-    let bound = |peer: &Peer, address: IpAddr| {
+    let bound = |peer: &ServingPeer, address: IpAddr| {
         // An address that is not the node's own belongs to a pool, which all nodes serve.
         let concerns = |at: SocketAddr| at.ip() == address || !peer.addresses.contains(&at.ip());
         let fails = |(failed, at): &(Key, Option<SocketAddr>)| {
             failed == key && at.is_none_or(|at| at.port() == target && concerns(at))
         };
         let acknowledged = peer.live.is_some_and(|live| live >= gateway.since);
-        let was = |place: &Place| place.node.as_deref() == Some(&peer.node) && place.address == address;
+        let was = |place: &NodeEndpoint| place.node.as_deref() == Some(&peer.node) && place.address == address;
         let known = before.iter().any(was);
         (peer.ready || peer.draining) && (acknowledged || known) && !peer.unbound.iter().any(fails)
     };
     let heard = peers.iter().filter(|peer| peer.alive).flat_map(|peer| {
         let addresses = peer.addresses.iter().filter(|address| bound(peer, **address));
-        addresses.map(|address| Place { address: *address, node: Some(peer.node.clone()), ready: !peer.draining })
+        addresses.map(|address| NodeEndpoint {
+            address: *address,
+            node: Some(peer.node.clone()),
+            ready: !peer.draining,
+        })
     });
     let lost = before.iter().filter(|place| {
         let peer = peers.iter().find(|peer| Some(peer.node.as_str()) == place.node.as_deref());
@@ -53,21 +57,21 @@ pub(super) fn places(
             None => !settled || isolated,
         }
     });
-    let mut places: Vec<Place> = heard.chain(lost.cloned()).collect();
+    let mut places: Vec<NodeEndpoint> = heard.chain(lost.cloned()).collect();
     places.sort();
     places
 }
 
 #[cfg(test)]
 mod tests {
-    use meshgate_core::snapshot::{GatewayAddress, HeadId, Kind};
+    use meshgate_core::snapshot::{GatewayAddress, Kind, SnapshotId};
 
     use super::*;
 
-    const SINCE: HeadId = HeadId { epoch: 2, rev: 7 };
+    const SINCE: SnapshotId = SnapshotId { epoch: 2, rev: 7 };
 
-    fn peer(node: &str) -> Peer {
-        Peer {
+    fn peer(node: &str) -> ServingPeer {
+        ServingPeer {
             node: node.to_owned(),
             addresses: vec![IpAddr::from([10, 88, 0, node.as_bytes()[0]])],
             alive: true,
@@ -78,30 +82,32 @@ mod tests {
         }
     }
 
-    fn nodes(peers: &[Peer], before: &[Place], settled: bool) -> String {
+    fn nodes(peers: &[ServingPeer], before: &[NodeEndpoint], settled: bool) -> String {
         let key = Key::new(Kind::Gateway, "ns", "g");
-        let gateway = Published { address: GatewayAddress::Node(Vec::new()), ports: Vec::new(), since: SINCE };
-        let places = places(peers, (&key, &gateway), 20_080, before, settled);
-        let word =
-            |place: &Place| format!("{}{}", place.node.as_deref().unwrap_or("?"), if place.ready { "" } else { "-" });
+        let gateway = PublishedGateway { address: GatewayAddress::Node(Vec::new()), ports: Vec::new(), since: SINCE };
+        let places = node_endpoints(peers, (&key, &gateway), 20_080, before, settled);
+        let word = |place: &NodeEndpoint| {
+            format!("{}{}", place.node.as_deref().unwrap_or("?"), if place.ready { "" } else { "-" })
+        };
         places.iter().map(word).collect::<Vec<_>>().join(" ")
     }
 
-    fn written(nodes: &str) -> Vec<Place> {
-        let place = |node: &str| Place { address: peer(node).addresses[0], node: Some(node.to_owned()), ready: true };
+    fn written(nodes: &str) -> Vec<NodeEndpoint> {
+        let place =
+            |node: &str| NodeEndpoint { address: peer(node).addresses[0], node: Some(node.to_owned()), ready: true };
         nodes.split_whitespace().map(place).collect()
     }
 
     #[test]
     fn a_new_node_must_have_acknowledged_the_bind() {
-        let behind = Peer { live: Some(HeadId { rev: 6, ..SINCE }), ..peer("b") };
-        let silent = Peer { live: None, ..peer("c") };
-        let starting = Peer { ready: false, ..peer("d") };
+        let behind = ServingPeer { live: Some(SnapshotId { rev: 6, ..SINCE }), ..peer("b") };
+        let silent = ServingPeer { live: None, ..peer("c") };
+        let starting = ServingPeer { ready: false, ..peer("d") };
         let key = Key::new(Kind::Gateway, "ns", "g");
         let at = |node: &str, port| Some(SocketAddr::new(peer(node).addresses[0], port));
-        let failing = Peer { unbound: vec![(key.clone(), at("e", 20_080))], ..peer("e") };
-        let without = Peer { unbound: vec![(key.clone(), None)], ..peer("f") };
-        let other_port = Peer { unbound: vec![(key, at("g", 20_443))], ..peer("g") };
+        let failing = ServingPeer { unbound: vec![(key.clone(), at("e", 20_080))], ..peer("e") };
+        let without = ServingPeer { unbound: vec![(key.clone(), None)], ..peer("f") };
+        let other_port = ServingPeer { unbound: vec![(key, at("g", 20_443))], ..peer("g") };
         let all = [peer("a"), behind, silent, starting, failing, without, other_port];
         assert_eq!(nodes(&all, &[], true), "a g");
     }
@@ -114,9 +120,10 @@ mod tests {
             [("[fd00::1]:20080", vec![four]), ("10.88.0.1:20080", vec![six]), ("10.97.0.1:20080", vec![])]
         {
             let unbound = vec![(key.clone(), Some(failed.parse().unwrap()))];
-            let both = Peer { addresses: vec![four, six], unbound, ..peer("a") };
-            let gateway = Published { address: GatewayAddress::Node(Vec::new()), ports: Vec::new(), since: SINCE };
-            let places = places(&[both], (&key, &gateway), 20_080, &[], true);
+            let both = ServingPeer { addresses: vec![four, six], unbound, ..peer("a") };
+            let gateway =
+                PublishedGateway { address: GatewayAddress::Node(Vec::new()), ports: Vec::new(), since: SINCE };
+            let places = node_endpoints(&[both], (&key, &gateway), 20_080, &[], true);
             assert_eq!(places.iter().map(|place| place.address).collect::<Vec<_>>(), left, "{failed}");
         }
     }
@@ -124,9 +131,9 @@ mod tests {
     #[test]
     fn after_a_takeover_what_works_stays_until_something_speaks_against_it() {
         let before = written("a b c d");
-        let unheard = Peer { live: None, ..peer("a") };
-        let restarted = Peer { live: Some(HeadId::default()), ready: false, ..peer("b") };
-        let dead = Peer { alive: false, ..peer("c") };
+        let unheard = ServingPeer { live: None, ..peer("a") };
+        let restarted = ServingPeer { live: Some(SnapshotId::default()), ready: false, ..peer("b") };
+        let dead = ServingPeer { alive: false, ..peer("c") };
         let all = [unheard, restarted, dead];
         assert_eq!(nodes(&all, &before, false), "a d", "nobody has heard of d yet");
         assert_eq!(nodes(&all, &before, true), "a");
@@ -134,14 +141,14 @@ mod tests {
 
     #[test]
     fn one_that_drains_serves_on_and_one_that_died_does_not() {
-        let draining = Peer { draining: true, ready: false, ..peer("a") };
+        let draining = ServingPeer { draining: true, ready: false, ..peer("a") };
         assert_eq!(nodes(&[draining, peer("b")], &written("a b"), true), "a- b");
-        assert_eq!(nodes(&[Peer { alive: false, ..peer("a") }, peer("b")], &written("a b"), true), "b");
+        assert_eq!(nodes(&[ServingPeer { alive: false, ..peer("a") }, peer("b")], &written("a b"), true), "b");
     }
 
     #[test]
     fn a_leader_that_hears_nobody_takes_nobody_away() {
-        let dead = |node| Peer { alive: false, ..peer(node) };
+        let dead = |node| ServingPeer { alive: false, ..peer(node) };
         assert_eq!(nodes(&[dead("a"), dead("b")], &written("a b c"), true), "a b c");
         assert_eq!(nodes(&[], &written("a"), true), "a");
     }

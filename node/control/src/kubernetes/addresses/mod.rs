@@ -1,7 +1,7 @@
 //! Gateway addresses: one Service for each Gateway, and its EndpointSlices.
 //!
 //! The Services have no selector, because selectors do not cross namespaces. Instead, the slices list the nodes on
-//! which a Gateway's port is bound. Only the leader writes ([`Writer`]). The desired state is computed without I/O
+//! which a Gateway's port is bound. Only the leader writes ([`ServiceWriter`]). The desired state is computed without I/O
 //! ([`mod@plan`], [`endpoints`], [`resolve`]).
 
 mod endpoints;
@@ -21,10 +21,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use meshgate_core::compile::Allocations;
 use meshgate_core::intent::ObjectKind;
-use meshgate_core::snapshot::{GatewayAddress, HeadId, Key, Transport};
+use meshgate_core::snapshot::{GatewayAddress, Key, SnapshotId, Transport};
 
-pub use resolve::{Address, Addresses, Unreached};
-pub use writer::Writer;
+pub use resolve::{Address, AddressError, Addresses};
+pub use writer::ServiceWriter;
 
 use self::plan::Present;
 use super::view::ObjectsView;
@@ -32,29 +32,29 @@ use meshgate_config::GatewayAddresses;
 
 /// The published Gateways and the peers that serve them, as this process sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Scene {
+pub struct PublishedState {
     /// The head at which this process's table last changed its epoch or its Gateways.
-    pub head: HeadId,
+    pub head: SnapshotId,
     /// The Gateways in that table.
-    pub gateways: BTreeMap<Key, Published>,
+    pub gateways: BTreeMap<Key, PublishedGateway>,
     /// The peers that carry traffic.
-    pub peers: Vec<Peer>,
+    pub peers: Vec<ServingPeer>,
 }
 
 /// A published Gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Published {
+pub struct PublishedGateway {
     /// Its address on the nodes.
     pub address: GatewayAddress,
     /// The ports of its listeners, sorted.
     pub ports: Vec<(u16, Transport)>,
     /// The first head with this address and these ports.
-    pub since: HeadId,
+    pub since: SnapshotId,
 }
 
 /// A peer that carries traffic, described by gossip and by its acknowledgements.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Peer {
+pub struct ServingPeer {
     /// Its node.
     pub node: String,
     /// The node's addresses.
@@ -65,16 +65,16 @@ pub struct Peer {
     pub ready: bool,
     /// It is shutting down, but still accepts connections for a while.
     pub draining: bool,
-    /// The newest head whose listeners it has bound, capped at [`Scene::head`]. `None` until it has reported to this
+    /// The newest head whose listeners it has bound, capped at [`PublishedState::head`]. `None` until it has reported to this
     /// process.
-    pub live: Option<HeadId>,
+    pub live: Option<SnapshotId>,
     /// Its bind failures: the Gateway, and the socket address if known.
     pub unbound: Vec<(Key, Option<SocketAddr>)>,
 }
 
 /// Settings from the configuration file.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct AddressOptions {
     /// How Gateways get addresses.
     pub addresses: GatewayAddresses,
     /// The namespace for the Services of IngressClasses, which are cluster-scoped.

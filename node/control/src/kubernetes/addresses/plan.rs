@@ -5,25 +5,25 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use meshgate_config::GatewayAddresses;
-use meshgate_core::compile::Reach;
+use meshgate_core::compile::Routability;
 use meshgate_core::intent::{Infrastructure, ObjectKind, ObjectRef, ServiceParameters};
 use meshgate_core::snapshot::{GatewayAddress, Key, Transport};
 use serde_json::{Value, json};
 
-use super::endpoints::{Place, places};
-use super::{Options, Peer, Published, names, service};
-use crate::kubernetes::view::{MANAGED_BY, Seen};
+use super::endpoints::{NodeEndpoint, node_endpoints};
+use super::{AddressOptions, PublishedGateway, ServingPeer, names, service};
+use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 
 /// The existing Services and EndpointSlices that meshgate manages.
-pub(super) type Present = BTreeMap<ObjectRef, Arc<Seen>>;
+pub(super) type Present = BTreeMap<ObjectRef, Arc<ObservedObject>>;
 
 /// A Gateway that needs a Service.
 #[derive(Clone, Debug)]
-pub(super) struct Wish {
+pub(super) struct ServiceRequest {
     /// Its key.
     pub(super) key: Key,
     /// Its published address and ports.
-    pub(super) gateway: Published,
+    pub(super) gateway: PublishedGateway,
     /// `metadata.uid` of the Gateway; `None` for that of an IngressClass.
     pub(super) uid: Option<String>,
     /// `spec.infrastructure`.
@@ -33,15 +33,15 @@ pub(super) struct Wish {
     /// The addresses that it requests.
     pub(super) addresses: Vec<IpAddr>,
     /// Its requested routability.
-    pub(super) reach: Reach,
+    pub(super) reach: Routability,
     /// Whether all of its Service settings are known. If not, no Service is created, and only the ports of an existing
     /// one are updated.
     pub(super) known: bool,
 }
 
-impl Wish {
+impl ServiceRequest {
     /// The configured address mode, with this Gateway's override of the Service type.
-    pub(super) fn mode(&self, options: &Options) -> GatewayAddresses {
+    pub(super) fn mode(&self, options: &AddressOptions) -> GatewayAddresses {
         let mut mode = options.addresses.clone();
         if let (GatewayAddresses::Service { service_type, .. }, Some(wanted)) = (&mut mode, self.service.service_type) {
             *service_type = wanted;
@@ -50,7 +50,7 @@ impl Wish {
     }
 
     /// The name of its Service.
-    pub(super) fn service(&self, options: &Options) -> ObjectRef {
+    pub(super) fn service(&self, options: &AddressOptions) -> ObjectRef {
         let namespace = if self.key.namespace.is_empty() { options.namespace.as_str() } else { &self.key.namespace };
         ObjectRef::new(ObjectKind::Service, namespace, &names::service(&self.key))
     }
@@ -71,7 +71,13 @@ pub(super) enum Write {
 pub(super) type Writes = BTreeMap<ObjectRef, Write>;
 
 /// Plans the writes that lead to the desired state. `settled` means that all peers have had time to report.
-pub(super) fn plan(options: &Options, wishes: &[Wish], peers: &[Peer], settled: bool, present: &Present) -> Writes {
+pub(super) fn plan(
+    options: &AddressOptions,
+    wishes: &[ServiceRequest],
+    peers: &[ServingPeer],
+    settled: bool,
+    present: &Present,
+) -> Writes {
     let mut writes = Writes::new();
     let mut kept: BTreeSet<ObjectRef> = BTreeSet::new();
     for wish in wishes {
@@ -118,8 +124,12 @@ pub(super) fn plan(options: &Options, wishes: &[Wish], peers: &[Peer], settled: 
 
 /// Protects from deletion the objects of Gateways that are not published now but `may_be_again`, by removing them from
 /// `present`. Deleting the Service would release the load balancer and its address.
-pub(super) fn spare(present: &mut Present, wished: &BTreeSet<ObjectRef>, may_be_again: impl Fn(&ObjectRef) -> bool) {
-    let of_gateway = |(name, seen): (&ObjectRef, &Arc<Seen>)| {
+pub(super) fn protect_from_deletion(
+    present: &mut Present,
+    wished: &BTreeSet<ObjectRef>,
+    may_be_again: impl Fn(&ObjectRef) -> bool,
+) {
+    let of_gateway = |(name, seen): (&ObjectRef, &Arc<ObservedObject>)| {
         let (namespace, gateway) = seen.annotations.get(names::GATEWAY)?.split_once('/')?;
         let gateway = ObjectRef::new(ObjectKind::Gateway, namespace, gateway);
         (name.kind == ObjectKind::Service && !wished.contains(name) && may_be_again(&gateway)).then(|| name.clone())
@@ -131,7 +141,7 @@ pub(super) fn spare(present: &mut Present, wished: &BTreeSet<ObjectRef>, may_be_
 }
 
 /// The addresses of the ready endpoints in all of a Gateway's slices.
-pub(super) fn nodes(options: &Options, wish: &Wish, present: &Present) -> Vec<IpAddr> {
+pub(super) fn nodes(options: &AddressOptions, wish: &ServiceRequest, present: &Present) -> Vec<IpAddr> {
     let slices = slices_of(&wish.service(options), present);
     let seen = slices.iter().filter_map(|slice| present.get(slice));
     let places = seen.flat_map(|seen| read(&seen.object()).1).filter(|place| place.ready);
@@ -140,7 +150,7 @@ pub(super) fn nodes(options: &Options, wish: &Wish, present: &Present) -> Vec<Ip
 }
 
 pub(super) fn slices_of(service: &ObjectRef, present: &Present) -> Vec<ObjectRef> {
-    let of_it = |(name, seen): &(&ObjectRef, &Arc<Seen>)| {
+    let of_it = |(name, seen): &(&ObjectRef, &Arc<ObservedObject>)| {
         name.kind == ObjectKind::EndpointSlice
             && name.namespace == service.namespace
             && seen.labels.get(names::SERVICE_NAME).map(String::as_str) == Some(&*service.name)
@@ -154,13 +164,13 @@ struct Slice {
     v4: bool,
     port: (u16, Transport),
     target: u16,
-    places: Vec<Place>,
+    endpoints: Vec<NodeEndpoint>,
 }
 
 fn wanted_slices(
-    wish: &Wish,
+    wish: &ServiceRequest,
     service: &ObjectRef,
-    peers: &[Peer],
+    peers: &[ServingPeer],
     settled: bool,
     present: &Present,
 ) -> impl Iterator<Item = Slice> {
@@ -171,16 +181,22 @@ fn wanted_slices(
         let name = ObjectRef::new(ObjectKind::EndpointSlice, &service.namespace, &name);
         let before = present.get(&name).map(|seen| read(&seen.object()));
         let before = before.filter(|(port, _)| *port == Some(target)).map(|(_, places)| places).unwrap_or_default();
-        let mut now = places(peers, (&wish.key, &wish.gateway), target, &before, settled);
+        let mut now = node_endpoints(peers, (&wish.key, &wish.gateway), target, &before, settled);
         if let GatewayAddress::Fixed(ips) = &wish.gateway.address {
             // Every node serves these addresses, but they are useless if no node listens.
             let somebody = !now.is_empty() || !before.is_empty() && !settled;
-            let place = |ip: &IpAddr| Place { address: *ip, node: None, ready: true };
+            let place = |ip: &IpAddr| NodeEndpoint { address: *ip, node: None, ready: true };
             now = ips.iter().filter(|_| somebody).map(place).collect();
             now.sort();
         }
         now.retain(|place| place.address.is_ipv4() == v4);
-        (present.contains_key(&name) || !now.is_empty()).then_some(Slice { name, v4, port: *port, target, places: now })
+        (present.contains_key(&name) || !now.is_empty()).then_some(Slice {
+            name,
+            v4,
+            port: *port,
+            target,
+            endpoints: now,
+        })
     };
     let slices: Vec<Slice> = wish
         .gateway
@@ -192,11 +208,15 @@ fn wanted_slices(
 }
 
 impl Slice {
-    fn write(&self, there: Option<&Arc<Seen>>, (service, owner): (&ObjectRef, &Seen)) -> Option<Write> {
+    fn write(
+        &self,
+        there: Option<&Arc<ObservedObject>>,
+        (service, owner): (&ObjectRef, &ObservedObject),
+    ) -> Option<Write> {
         let ports = json!([
             {"name": names::port(self.port), "port": self.target, "protocol": names::protocol(self.port.1)}
         ]);
-        let endpoints: Vec<Value> = self.places.iter().map(endpoint).collect();
+        let endpoints: Vec<Value> = self.endpoints.iter().map(endpoint).collect();
         let Some(seen) = there else {
             let labels = json!({
                 MANAGED_BY.0: MANAGED_BY.1,
@@ -224,7 +244,7 @@ impl Slice {
         {
             return (!seen.deleting).then(|| Write::Delete(seen.uid.clone()));
         }
-        if read(&object) == (Some(self.target), self.places.clone()) {
+        if read(&object) == (Some(self.target), self.endpoints.clone()) {
             return None;
         }
         let metadata = json!({"uid": seen.uid, "resourceVersion": seen.resource_version});
@@ -232,7 +252,7 @@ impl Slice {
     }
 }
 
-fn endpoint(place: &Place) -> Value {
+fn endpoint(place: &NodeEndpoint) -> Value {
     let conditions = json!({"ready": place.ready, "serving": true, "terminating": !place.ready});
     match &place.node {
         Some(node) => json!({"addresses": [place.address], "conditions": conditions, "nodeName": node}),
@@ -241,17 +261,17 @@ fn endpoint(place: &Place) -> Value {
 }
 
 /// The port and the sorted endpoints of an existing slice.
-pub(super) fn read(slice: &Value) -> (Option<u16>, Vec<Place>) {
+pub(super) fn read(slice: &Value) -> (Option<u16>, Vec<NodeEndpoint>) {
     let port = slice.pointer("/ports/0/port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
     let endpoints = slice.get("endpoints").and_then(Value::as_array).into_iter().flatten();
     let place = |endpoint: &Value| {
-        Some(Place {
+        Some(NodeEndpoint {
             address: endpoint.pointer("/addresses/0")?.as_str()?.parse().ok()?,
             node: endpoint.get("nodeName").and_then(Value::as_str).map(str::to_owned),
             ready: endpoint.pointer("/conditions/ready").and_then(Value::as_bool).unwrap_or(true),
         })
     };
-    let mut places: Vec<Place> = endpoints.filter_map(place).collect();
+    let mut places: Vec<NodeEndpoint> = endpoints.filter_map(place).collect();
     places.sort();
     (port, places)
 }

@@ -14,7 +14,7 @@ use meshgate_core::snapshot::{Key, Transport};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::{Address, Published};
+use super::{Address, PublishedGateway};
 
 /// Timeout of one connection attempt, and the pause before the next.
 const CONNECT: Duration = Duration::from_millis(200);
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// After this long, an address is reported even if it is unreachable. It may work for others, for example because of a
 /// network policy or a load balancer that is reachable only from outside.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum concurrent probes. Further addresses are reported without a probe.
 const PARALLEL: usize = 64;
@@ -31,14 +31,20 @@ const PARALLEL: usize = 64;
 #[derive(Default)]
 pub(super) struct Probes {
     proven: BTreeMap<Key, Vec<Address>>,
-    asked: BTreeMap<Key, Vec<Address>>,
+    probing: BTreeMap<Key, Vec<Address>>,
     flights: FuturesUnordered<BoxFuture<'static, (Key, Vec<Address>)>>,
 }
 
 impl Probes {
     /// Whether a Gateway's addresses may be reported; if not, starts a probe. `known` means that they predate this
     /// term.
-    pub(super) fn answers(&mut self, key: &Key, gateway: &Published, addresses: &[Address], known: bool) -> bool {
+    pub(super) fn is_reachable(
+        &mut self,
+        key: &Key,
+        gateway: &PublishedGateway,
+        addresses: &[Address],
+        known: bool,
+    ) -> bool {
         if self.proven.get(key).is_some_and(|proven| proven == addresses) {
             return true;
         }
@@ -53,11 +59,11 @@ impl Probes {
             self.proven.insert(key.clone(), addresses.to_vec());
             return true;
         }
-        if self.asked.get(key).is_none_or(|asked| asked != addresses) {
-            self.asked.insert(key.clone(), addresses.to_vec());
+        if self.probing.get(key).is_none_or(|asked| asked != addresses) {
+            self.probing.insert(key.clone(), addresses.to_vec());
             let (key, addresses) = (key.clone(), addresses.to_vec());
             self.flights.push(Box::pin(async move {
-                until_answered(targets).await;
+                until_reachable(targets).await;
                 (key, addresses)
             }));
         }
@@ -68,8 +74,8 @@ impl Probes {
     pub(super) async fn next(&mut self) {
         match self.flights.next().await {
             Some((key, addresses)) => {
-                if self.asked.get(&key).is_some_and(|asked| *asked == addresses) {
-                    self.asked.remove(&key);
+                if self.probing.get(&key).is_some_and(|asked| *asked == addresses) {
+                    self.probing.remove(&key);
                 }
                 self.proven.insert(key, addresses);
             }
@@ -80,13 +86,13 @@ impl Probes {
     /// Forgets Gateways that are gone.
     pub(super) fn keep(&mut self, there: impl Fn(&Key) -> bool) {
         self.proven.retain(|key, _| there(key));
-        self.asked.retain(|key, _| there(key));
+        self.probing.retain(|key, _| there(key));
     }
 }
 
-/// Retries until each address has accepted a connection, for at most [`PATIENCE`].
-async fn until_answered(targets: Vec<SocketAddr>) {
-    let end = Instant::now() + PATIENCE;
+/// Retries until each address has accepted a connection, for at most [`PROBE_TIMEOUT`].
+async fn until_reachable(targets: Vec<SocketAddr>) {
+    let end = Instant::now() + PROBE_TIMEOUT;
     for target in targets {
         while Instant::now() < end && !matches!(timeout(CONNECT, TcpStream::connect(target)).await, Ok(Ok(_))) {
             sleep(PAUSE).await;
@@ -96,7 +102,7 @@ async fn until_answered(targets: Vec<SocketAddr>) {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_core::snapshot::{GatewayAddress, HeadId, Kind};
+    use meshgate_core::snapshot::{GatewayAddress, Kind, SnapshotId};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -106,30 +112,30 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let key = Key::new(Kind::Gateway, "n", "g");
-        let gateway = |port, transport| Published {
+        let gateway = |port, transport| PublishedGateway {
             address: GatewayAddress::Loopback(1),
             ports: vec![(port, transport)],
-            since: HeadId::default(),
+            since: SnapshotId::default(),
         };
         let here = [Address::Ip([127, 0, 0, 1].into())];
         let mut probes = Probes::default();
-        assert!(!probes.answers(&key, &gateway(port, Transport::Tcp), &here, false), "it was not asked yet");
-        timeout(PATIENCE / 2, probes.next()).await.expect("it answers");
-        assert!(probes.answers(&key, &gateway(port, Transport::Tcp), &here, false));
+        assert!(!probes.is_reachable(&key, &gateway(port, Transport::Tcp), &here, false), "it was not asked yet");
+        timeout(PROBE_TIMEOUT / 2, probes.next()).await.expect("it answers");
+        assert!(probes.is_reachable(&key, &gateway(port, Transport::Tcp), &here, false));
 
         // Nothing listens there: the address is still reported, after the timeout.
         let there = [Address::Ip([127, 0, 0, 77].into())];
-        assert!(!probes.answers(&key, &gateway(port, Transport::Tcp), &there, false));
+        assert!(!probes.is_reachable(&key, &gateway(port, Transport::Tcp), &there, false));
         let begun = Instant::now();
-        timeout(PATIENCE * 2, probes.next()).await.expect("patience has an end");
-        assert!(begun.elapsed() >= PATIENCE / 2);
-        assert!(probes.answers(&key, &gateway(port, Transport::Tcp), &there, false));
+        timeout(PROBE_TIMEOUT * 2, probes.next()).await.expect("patience has an end");
+        assert!(begun.elapsed() >= PROBE_TIMEOUT / 2);
+        assert!(probes.is_reachable(&key, &gateway(port, Transport::Tcp), &there, false));
 
         // No probe for UDP, or for an address that an earlier leader reported.
         let other = Key::new(Kind::Gateway, "n", "h");
-        assert!(probes.answers(&other, &gateway(port, Transport::Udp), &here, false));
-        assert!(probes.answers(&other, &gateway(port, Transport::Tcp), &there, true));
+        assert!(probes.is_reachable(&other, &gateway(port, Transport::Udp), &here, false));
+        assert!(probes.is_reachable(&other, &gateway(port, Transport::Tcp), &there, true));
         probes.keep(|_| false);
-        assert!(probes.proven.is_empty() && probes.asked.is_empty());
+        assert!(probes.proven.is_empty() && probes.probing.is_empty());
     }
 }

@@ -12,13 +12,13 @@ use serde_json::Value;
 
 use super::names;
 use super::plan::{Present, read, slices_of};
-use crate::kubernetes::view::Seen;
+use crate::kubernetes::view::ObservedObject;
 
 /// Allocations by Gateway. In `pool` mode, the addresses are the endpoints without a node name. Otherwise the Service
 /// gives the target ports.
 pub(super) fn allocations(present: &Present) -> Allocations {
     let services = present.iter().filter(|(name, seen)| name.kind == ObjectKind::Service && !seen.deleting);
-    let allocation = |(name, seen): (_, &Arc<Seen>)| {
+    let allocation = |(name, seen): (_, &Arc<ObservedObject>)| {
         let (namespace, gateway) = seen.annotations.get(names::GATEWAY)?.split_once('/')?;
         let slices = slices_of(name, present);
         let places = slices.iter().filter_map(|slice| present.get(slice)).flat_map(|seen| read(&seen.object()).1);

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use meshgate_config::{GatewayAddresses, ServiceType};
-use meshgate_core::compile::Reach;
+use meshgate_core::compile::Routability;
 use meshgate_core::snapshot::{GatewayAddress, Key};
 use serde_json::Value;
 
-use super::plan::Wish;
+use super::plan::ServiceRequest;
 
 /// An address of a Gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum Address {
 
 /// Why a Gateway does not have the addresses that it needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unreached {
+pub struct AddressError {
     /// The Gateway API reason for the `Programmed` condition.
     pub reason: &'static str,
     /// The condition's message.
@@ -31,21 +31,21 @@ pub struct Unreached {
 }
 
 /// The addresses of Gateways, by key of their resource, or why there is none.
-pub type Addresses = BTreeMap<Key, Result<Vec<Address>, Unreached>>;
+pub type Addresses = BTreeMap<Key, Result<Vec<Address>, AddressError>>;
 
-pub(super) fn not_assigned(message: &str) -> Unreached {
-    Unreached { reason: "AddressNotAssigned", message: message.to_owned() }
+pub(super) fn not_assigned(message: &str) -> AddressError {
+    AddressError { reason: "AddressNotAssigned", message: message.to_owned() }
 }
 
 /// Determines a Gateway's addresses from its current Service and the nodes that serve it. `waited` means that a load
 /// balancer has had time to assign an address.
-pub(super) fn reach(
+pub(super) fn resolve_addresses(
     options: &GatewayAddresses,
-    wish: &Wish,
+    wish: &ServiceRequest,
     service: Option<&Value>,
     nodes: &[IpAddr],
     waited: bool,
-) -> Result<Vec<Address>, Unreached> {
+) -> Result<Vec<Address>, AddressError> {
     let all = |ips: &[IpAddr]| ips.iter().copied().map(Address::Ip).collect();
     match (&wish.gateway.address, options) {
         (GatewayAddress::Fixed(ips), _) => Ok(all(ips)),
@@ -56,10 +56,10 @@ pub(super) fn reach(
                 asked(&wish.addresses, given, *external_ips)
             };
             match wish.reach {
-                Reach::Default => given(),
-                Reach::Cluster => Ok(vec![within(service)?]),
-                Reach::Both => {
-                    let within = within(service)?;
+                Routability::Default => given(),
+                Routability::Cluster => Ok(vec![cluster_ip(service)?]),
+                Routability::Both => {
+                    let within = cluster_ip(service)?;
                     let mut all = given()?;
                     // Without a load balancer both are the cluster IP, which must be listed only once.
                     all.retain(
@@ -76,13 +76,13 @@ pub(super) fn reach(
 }
 
 /// The Service's cluster IP.
-fn within(service: &Value) -> Result<Address, Unreached> {
+fn cluster_ip(service: &Value) -> Result<Address, AddressError> {
     let ip = service.pointer("/spec/clusterIPs/0").and_then(Value::as_str).and_then(|ip| ip.parse().ok());
     ip.map(Address::Cluster).ok_or_else(|| not_assigned("the Gateway's Service has no cluster IP"))
 }
 
 /// The load balancer's addresses, or else the cluster IPs.
-fn of_service(service: &Value, service_type: ServiceType, waited: bool) -> Result<Vec<Address>, Unreached> {
+fn of_service(service: &Value, service_type: ServiceType, waited: bool) -> Result<Vec<Address>, AddressError> {
     let texts = |pointer: &str| service.pointer(pointer).and_then(Value::as_array).into_iter().flatten();
     let given = texts("/status/loadBalancer/ingress").filter_map(|ingress| {
         let text = |field| ingress.get(field).and_then(Value::as_str);
@@ -102,7 +102,7 @@ fn of_service(service: &Value, service_type: ServiceType, waited: bool) -> Resul
 }
 
 /// The requested addresses, if they are available. If none is requested, all `given` addresses.
-fn asked(asked: &[IpAddr], given: Vec<Address>, external_ips: bool) -> Result<Vec<Address>, Unreached> {
+fn asked(asked: &[IpAddr], given: Vec<Address>, external_ips: bool) -> Result<Vec<Address>, AddressError> {
     if asked.is_empty() {
         return Ok(given);
     }
@@ -117,5 +117,5 @@ fn asked(asked: &[IpAddr], given: Vec<Address>, external_ips: bool) -> Result<Ve
     }
     let message =
         format!("spec.addresses: {} not assigned to the Gateway; request another address, or none", missing.join(", "));
-    Err(Unreached { reason: "AddressNotUsable", message })
+    Err(AddressError { reason: "AddressNotUsable", message })
 }

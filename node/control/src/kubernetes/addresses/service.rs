@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 
 use meshgate_config::{GatewayAddresses, ServiceType};
-use meshgate_core::compile::Reach;
+use meshgate_core::compile::Routability;
 use meshgate_core::snapshot::GatewayAddress;
 use serde_json::{Map, Value, json};
 
-use super::Options;
+use super::AddressOptions;
 use super::names::{self, GATEWAY, GATEWAY_LABEL, INFRASTRUCTURE};
-use super::plan::Wish;
-use crate::kubernetes::view::{MANAGED_BY, Seen};
+use super::plan::ServiceRequest;
+use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 
 /// The `apiVersion` in owner references to Gateways.
 const OWNER_VERSION: &str = "gateway.networking.k8s.io/v1";
 
 /// A desired Service.
-pub(super) struct Service {
+pub(super) struct DesiredService {
     labels: BTreeMap<String, String>,
     annotations: BTreeMap<String, String>,
     owners: Value,
@@ -26,7 +26,7 @@ pub(super) struct Service {
 }
 
 /// Builds the desired Service of a Gateway.
-pub(super) fn wanted(options: &Options, wish: &Wish) -> Service {
+pub(super) fn wanted(options: &AddressOptions, wish: &ServiceRequest) -> DesiredService {
     let infrastructure = &wish.infrastructure;
     let mut labels = infrastructure.labels.clone();
     labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
@@ -42,10 +42,10 @@ pub(super) fn wanted(options: &Options, wish: &Wish) -> Service {
         }
         None => json!([]),
     };
-    Service { labels, annotations, owners, spec: spec(options, wish), known: wish.known }
+    DesiredService { labels, annotations, owners, spec: spec(options, wish), known: wish.known }
 }
 
-fn spec(options: &Options, wish: &Wish) -> Map<String, Value> {
+fn spec(options: &AddressOptions, wish: &ServiceRequest) -> Map<String, Value> {
     let port = |(port, transport): &(u16, _)| {
         Some(json!({
             "name": names::port((*port, *transport)),
@@ -59,7 +59,7 @@ fn spec(options: &Options, wish: &Wish) -> Map<String, Value> {
     let (balanced, external) = match (wish.mode(options), &wish.gateway.address) {
         // A cluster-internal Gateway gets no load balancer and no external IPs.
         (GatewayAddresses::Service { service_type, external_ips, .. }, GatewayAddress::Node(_))
-            if wish.reach != Reach::Cluster =>
+            if wish.reach != Routability::Cluster =>
         {
             (service_type == ServiceType::LoadBalancer, external_ips)
         }
@@ -86,7 +86,7 @@ fn spec(options: &Options, wish: &Wish) -> Map<String, Value> {
     }
 }
 
-impl Service {
+impl DesiredService {
     /// Whether it has a port. The API server rejects a Service without one.
     pub(super) fn has_ports(&self) -> bool {
         self.spec.get("ports").and_then(Value::as_array).is_some_and(|ports| !ports.is_empty())
@@ -115,7 +115,7 @@ impl Service {
     }
 
     /// The merge patch for the existing Service, or `None` if it is up to date. Fields set by others are preserved.
-    pub(super) fn patch(&self, seen: &Seen, present: &Value) -> Option<Value> {
+    pub(super) fn patch(&self, seen: &ObservedObject, present: &Value) -> Option<Value> {
         let said: Value =
             seen.annotations.get(INFRASTRUCTURE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
         let mut metadata = Map::new();

@@ -3,28 +3,28 @@
 use std::sync::Arc;
 
 use meshgate_config::{GatewayAddresses, ServiceType};
-use meshgate_core::compile::Reach;
+use meshgate_core::compile::Routability;
 use meshgate_core::intent::{Infrastructure, ObjectKind, ObjectRef, ServiceParameters};
-use meshgate_core::snapshot::{GatewayAddress, HeadId, Key, Kind, TargetPort, Transport};
+use meshgate_core::snapshot::{GatewayAddress, Key, Kind, SnapshotId, TargetPort, Transport};
 use serde_json::{Value, json};
 
-use super::plan::{Present, Wish, Write, Writes, nodes, plan, spare};
+use super::plan::{Present, ServiceRequest, Write, Writes, nodes, plan, protect_from_deletion};
 use super::recover::allocations;
-use super::resolve::{Address, reach};
-use super::{Options, Peer, Published, names};
-use crate::kubernetes::view::Seen;
+use super::resolve::{Address, resolve_addresses};
+use super::{AddressOptions, PublishedGateway, ServingPeer, names};
+use crate::kubernetes::view::ObservedObject;
 
-const SINCE: HeadId = HeadId { epoch: 1, rev: 1 };
+const SINCE: SnapshotId = SnapshotId { epoch: 1, rev: 1 };
 
-fn options() -> Options {
-    Options { addresses: GatewayAddresses::default(), namespace: "meshgate-system".to_owned() }
+fn options() -> AddressOptions {
+    AddressOptions { addresses: GatewayAddresses::default(), namespace: "meshgate-system".to_owned() }
 }
 
-fn wish(name: &str, ports: &[u16]) -> Wish {
+fn wish(name: &str, ports: &[u16]) -> ServiceRequest {
     let target = |port: &u16| TargetPort { port: *port, transport: Transport::Tcp, target: 20_000 + port };
-    Wish {
+    ServiceRequest {
         key: Key::new(Kind::Gateway, "shop", name),
-        gateway: Published {
+        gateway: PublishedGateway {
             address: GatewayAddress::Node(ports.iter().map(target).collect()),
             ports: ports.iter().map(|port| (*port, Transport::Tcp)).collect(),
             since: SINCE,
@@ -33,13 +33,13 @@ fn wish(name: &str, ports: &[u16]) -> Wish {
         infrastructure: Infrastructure::default(),
         service: ServiceParameters::default(),
         addresses: Vec::new(),
-        reach: Reach::Default,
+        reach: Routability::Default,
         known: true,
     }
 }
 
-fn peer(number: u8) -> Peer {
-    Peer {
+fn peer(number: u8) -> ServingPeer {
+    ServingPeer {
         node: format!("node{number}"),
         addresses: vec![[10, 88, 0, number].into()],
         alive: true,
@@ -78,7 +78,7 @@ fn merge(into: &mut Value, patch: &Value) {
 
 impl Server {
     fn present(&self) -> Present {
-        self.objects.iter().map(|(name, object)| (name.clone(), Arc::new(Seen::new(object, true)))).collect()
+        self.objects.iter().map(|(name, object)| (name.clone(), Arc::new(ObservedObject::new(object, true)))).collect()
     }
 
     fn take(&mut self, writes: Writes) {
@@ -110,7 +110,7 @@ impl Server {
     }
 
     /// Plans and writes until nothing is left to write. Returns the number of writes.
-    fn settle(&mut self, options: &Options, wishes: &[Wish], peers: &[Peer]) -> usize {
+    fn settle(&mut self, options: &AddressOptions, wishes: &[ServiceRequest], peers: &[ServingPeer]) -> usize {
         let before = self.writes;
         for _ in 0..5 {
             let writes = plan(options, wishes, peers, true, &self.present());
@@ -122,7 +122,7 @@ impl Server {
         panic!("it never ends: {:?}", plan(options, wishes, peers, true, &self.present()));
     }
 
-    fn service(&self, wish: &Wish) -> &Value {
+    fn service(&self, wish: &ServiceRequest) -> &Value {
         &self.objects[&wish.service(&options())]
     }
 
@@ -186,8 +186,8 @@ fn slices_follow_the_peers() {
     let (mut server, options, wish) = (Server::default(), options(), wish("web", &[80]));
     let wishes = std::slice::from_ref(&wish);
     server.settle(&options, wishes, &[peer(1), peer(2), peer(3)]);
-    let draining = Peer { draining: true, ready: false, ..peer(1) };
-    let dead = Peer { alive: false, ..peer(2) };
+    let draining = ServingPeer { draining: true, ready: false, ..peer(1) };
+    let dead = ServingPeer { alive: false, ..peer(2) };
     assert_eq!(server.settle(&options, wishes, &[draining, dead, peer(3)]), 1);
     assert_eq!(endpoint_nodes(server.slice("meshgate-web-tcp-80-ipv4")), "node1- node3");
     // After a takeover, before any peer has reported, nothing is written.
@@ -201,7 +201,7 @@ fn a_node_with_two_families_is_in_the_slices_of_both() {
     let (mut server, mut options, wish) = (Server::default(), options(), wish("web", &[80]));
     let wishes = std::slice::from_ref(&wish);
     let six: std::net::IpAddr = "fd00::1".parse().unwrap();
-    let both = Peer { addresses: vec![[10, 88, 0, 1].into(), six], ..peer(1) };
+    let both = ServingPeer { addresses: vec![[10, 88, 0, 1].into(), six], ..peer(1) };
     let peers = [both, peer(2)];
     assert_eq!(server.settle(&options, wishes, &peers), 3);
     assert_eq!(server.service(&wish)["spec"]["ipFamilyPolicy"], "PreferDualStack");
@@ -229,7 +229,9 @@ fn a_gateway_that_is_not_published_for_a_while_keeps_its_service() {
     server.settle(&options, std::slice::from_ref(&wish), &[peer(1)]);
     let without = |may_be_again: bool| {
         let mut present = server.present();
-        spare(&mut present, &Default::default(), |gateway| gateway.to_string() == "Gateway shop/web" && may_be_again);
+        protect_from_deletion(&mut present, &Default::default(), |gateway| {
+            gateway.to_string() == "Gateway shop/web" && may_be_again
+        });
         plan(&options, &[], &[peer(1)], true, &present).len()
     };
     assert_eq!((without(true), without(false)), (0, 2));
@@ -239,8 +241,8 @@ fn a_gateway_that_is_not_published_for_a_while_keeps_its_service() {
 fn a_service_stays_as_it_is_while_it_is_not_known_what_is_asked_of_it() {
     let (mut server, options, wish) = (Server::default(), options(), wish("web", &[80]));
     let within = ServiceParameters { service_type: Some(ServiceType::ClusterIP), ..Default::default() };
-    server.settle(&options, &[Wish { service: within, ..wish }], &[peer(1)]);
-    let unknown = Wish { known: false, ..self::wish("web", &[80, 443]) };
+    server.settle(&options, &[ServiceRequest { service: within, ..wish }], &[peer(1)]);
+    let unknown = ServiceRequest { known: false, ..self::wish("web", &[80, 443]) };
     assert_eq!(server.settle(&options, std::slice::from_ref(&unknown), &[peer(1)]), 2, "its ports, and a slice");
     let spec = &server.service(&unknown)["spec"];
     assert_eq!((&spec["type"], spec["ports"].as_array().unwrap().len()), (&json!("ClusterIP"), 2));
@@ -260,7 +262,7 @@ fn what_is_not_ours_is_left_alone() {
 #[test]
 fn a_class_has_its_service_with_meshgate() {
     let (mut server, options) = (Server::default(), options());
-    let class = Wish { key: Key::new(Kind::Gateway, "", "edge"), uid: None, ..wish("edge", &[80]) };
+    let class = ServiceRequest { key: Key::new(Kind::Gateway, "", "edge"), uid: None, ..wish("edge", &[80]) };
     server.settle(&options, std::slice::from_ref(&class), &[peer(1)]);
     let service = server.service(&class);
     assert_eq!(service["metadata"]["namespace"], "meshgate-system");
@@ -278,14 +280,14 @@ fn pools_and_hosts_have_services_within_the_cluster() {
     let slice = server.slice("meshgate-web-tcp-80-ipv4");
     assert_eq!((endpoint_nodes(slice).as_str(), &slice["endpoints"][0]["addresses"][0]), ("*", &json!("10.97.1.9")));
     assert_eq!(slice["ports"][0]["port"], 80);
-    let reached = reach(&options.addresses, &wish, Some(server.service(&wish)), &[], true);
+    let reached = resolve_addresses(&options.addresses, &wish, Some(server.service(&wish)), &[], true);
     assert_eq!(reached, Ok(vec![Address::Ip("10.97.1.9".parse().unwrap())]));
 
     options.addresses = GatewayAddresses::Host;
     let host = self::wish("web", &[80]);
     server.settle(&options, std::slice::from_ref(&host), &[peer(1), peer(2)]);
     let on = nodes(&options, &host, &server.present());
-    let reached = reach(&options.addresses, &host, Some(server.service(&host)), &on, true);
+    let reached = resolve_addresses(&options.addresses, &host, Some(server.service(&host)), &on, true);
     assert_eq!(reached, Ok(vec![Address::Ip([10, 88, 0, 1].into()), Address::Ip([10, 88, 0, 2].into())]));
 }
 
@@ -295,7 +297,7 @@ fn the_balancer_s_address_is_the_gateway_s_and_what_is_asked_for_must_be_given()
         let ingress: Vec<Value> = ips.iter().map(|ip| json!({"ip": ip})).collect();
         json!({"spec": {"clusterIPs": ["10.96.7.7"]}, "status": {"loadBalancer": {"ingress": ingress}}})
     };
-    let reached = |wish: &Wish, addresses: &GatewayAddresses, service: &Value, waited| match reach(
+    let reached = |wish: &ServiceRequest, addresses: &GatewayAddresses, service: &Value, waited| match resolve_addresses(
         addresses,
         wish,
         Some(service),
@@ -309,14 +311,14 @@ fn the_balancer_s_address_is_the_gateway_s_and_what_is_asked_for_must_be_given()
     assert_eq!(reached(&plain, &default, &balanced(&["10.97.0.1"]), false), "[Ip(10.97.0.1)]");
     assert_eq!(reached(&plain, &default, &balanced(&[]), false), "AddressNotAssigned");
     assert_eq!(reached(&plain, &default, &balanced(&[]), true), "[Ip(10.96.7.7)]", "no balancer came");
-    let asking = Wish { addresses: vec!["10.97.0.9".parse().unwrap()], ..plain.clone() };
+    let asking = ServiceRequest { addresses: vec!["10.97.0.9".parse().unwrap()], ..plain.clone() };
     assert_eq!(reached(&asking, &default, &balanced(&["10.97.0.1"]), true), "AddressNotUsable");
     assert_eq!(reached(&asking, &default, &balanced(&["10.97.0.1", "10.97.0.9"]), true), "[Ip(10.97.0.9)]");
     let target_ports = "20000-29999".to_owned();
     let external = GatewayAddresses::Service { service_type: ServiceType::ClusterIP, target_ports, external_ips: true };
     assert_eq!(reached(&asking, &external, &balanced(&[]), true), "[Ip(10.97.0.9)]");
     let mut server = Server::default();
-    let options = Options { addresses: external, ..options() };
+    let options = AddressOptions { addresses: external, ..options() };
     server.settle(&options, std::slice::from_ref(&asking), &[]);
     assert_eq!(server.service(&asking)["spec"]["externalIPs"], json!(["10.97.0.9"]));
     let mut server = Server::default();
@@ -329,9 +331,12 @@ fn parameters_say_how_a_gateway_s_service_is() {
     let (mut server, options) = (Server::default(), options());
     let with = |class: Option<&str>, service_type, any_node| {
         let load_balancer_class = class.map(Into::into);
-        Wish { service: ServiceParameters { service_type, load_balancer_class, any_node }, ..wish("web", &[80]) }
+        ServiceRequest {
+            service: ServiceParameters { service_type, load_balancer_class, any_node },
+            ..wish("web", &[80])
+        }
     };
-    let mut settle = |wish: &Wish| {
+    let mut settle = |wish: &ServiceRequest| {
         server.settle(&options, std::slice::from_ref(wish), &[peer(1)]);
         let spec = &server.service(wish)["spec"];
         ["type", "loadBalancerClass", "externalTrafficPolicy"]
@@ -348,8 +353,8 @@ fn parameters_say_how_a_gateway_s_service_is() {
 #[test]
 fn a_gateway_for_the_cluster_has_nothing_that_leads_there_from_outside() {
     let options = options();
-    let [of_all, of_cluster, of_both] =
-        [Reach::Default, Reach::Cluster, Reach::Both].map(|reach| Wish { reach, ..wish("web", &[80]) });
+    let [of_all, of_cluster, of_both] = [Routability::Default, Routability::Cluster, Routability::Both]
+        .map(|reach| ServiceRequest { reach, ..wish("web", &[80]) });
     let mut server = Server::default();
     server.settle(&options, std::slice::from_ref(&of_all), &[]);
     assert_eq!(server.service(&of_all)["spec"]["type"], "LoadBalancer");
@@ -358,7 +363,7 @@ fn a_gateway_for_the_cluster_has_nothing_that_leads_there_from_outside() {
     let mut service = server.service(&of_cluster).clone();
     assert_eq!((&service["spec"]["type"], service["spec"].get("externalTrafficPolicy")), (&json!("ClusterIP"), None));
     service["status"] = json!({"loadBalancer": {"ingress": [{"ip": "10.97.0.1"}]}});
-    let reached = |wish: &Wish| reach(&options.addresses, wish, Some(&service), &[], true);
+    let reached = |wish: &ServiceRequest| resolve_addresses(&options.addresses, wish, Some(&service), &[], true);
     let (within, outside) = (Address::Cluster([10, 96, 7, 7].into()), Address::Ip([10, 97, 0, 1].into()));
     assert_eq!(reached(&of_cluster), Ok(vec![within.clone()]));
     assert_eq!(reached(&of_both), Ok(vec![outside, within]));

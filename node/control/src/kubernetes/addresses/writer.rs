@@ -10,17 +10,17 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use kube::Client;
-use meshgate_core::compile::{Asks, codes};
+use meshgate_core::compile::{ServiceRequirements, codes};
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use super::plan::{Present, Wish, Write, nodes, plan, spare};
+use super::plan::{Present, ServiceRequest, Write, nodes, plan, protect_from_deletion};
 use super::probe::Probes;
 use super::request::send;
-use super::resolve::{Addresses, not_assigned, reach};
-use super::{Options, Scene, present};
+use super::resolve::{Addresses, not_assigned, resolve_addresses};
+use super::{AddressOptions, PublishedState, present};
 use crate::LeaderHandle;
 use crate::elect::Term;
 use crate::kubernetes::client::write_delay;
@@ -33,16 +33,16 @@ const PARALLEL: usize = 8;
 const COLLECT: Duration = Duration::from_millis(10);
 
 /// Interval of the leadership check.
-const LOOK_AROUND: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Interval of replanning without a change, for timers that have run out. A plan takes time linear in the Gateways.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+const REPLAN_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long the view may take to reflect a write. Also the base of the retry delay, which doubles with each failure.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Maximum retry delay.
-const RETRY_MOST: Duration = Duration::from_secs(30);
+const MAX_RETRY: Duration = Duration::from_secs(30);
 
 /// How long a new leader waits for peers that it has not heard from.
 const SETTLE: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ const SETTLE: Duration = Duration::from_secs(5);
 const BALANCER: Duration = Duration::from_secs(5);
 
 /// Maintains the Services and EndpointSlices of Gateways.
-pub struct Writer {
+pub struct ServiceWriter {
     /// The API server client.
     pub client: Client,
     /// The current objects on the API server.
@@ -59,46 +59,46 @@ pub struct Writer {
     /// Gives the current term and the Gateways' Service settings.
     pub leader: LeaderHandle,
     /// The published Gateways and the peers that serve them.
-    pub scene: watch::Receiver<Arc<Scene>>,
+    pub scene: watch::Receiver<Arc<PublishedState>>,
     /// Settings from the configuration file.
-    pub options: Options,
+    pub options: AddressOptions,
     /// Output: the addresses of each Gateway.
     pub told: watch::Sender<Arc<Addresses>>,
 }
 
 /// The state of the last write to an object.
 #[derive(Debug)]
-struct Record {
+struct ServiceWriteState {
     /// The `resourceVersion` that the write was based on; empty for a creation.
     from: String,
     /// Whether the write is in flight.
-    flies: bool,
+    in_flight: bool,
     /// Earliest time of the next attempt.
     again: Instant,
     failures: u32,
 }
 
-type Landed = (ObjectRef, Result<(), String>);
+type FinishedWrite = (ObjectRef, Result<(), String>);
 
-struct Session<'a> {
-    writer: &'a Writer,
+struct ServiceTerm<'a> {
+    writer: &'a ServiceWriter,
     began: Instant,
-    records: HashMap<ObjectRef, Record>,
-    flights: FuturesUnordered<BoxFuture<'static, Landed>>,
+    records: HashMap<ObjectRef, ServiceWriteState>,
+    flights: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
     /// When each Service was first seen, to time the wait for a load balancer's address.
-    bare: BTreeMap<ObjectRef, Instant>,
+    service_since: BTreeMap<ObjectRef, Instant>,
     probes: Probes,
     first: bool,
 }
 
-impl Writer {
+impl ServiceWriter {
     /// Writes in every term of this process, until it drains.
     pub async fn run(self, drain: Drain) {
         while drain.phase() < Phase::Draining {
             if let Some(term) = self.leader.term() {
                 self.write_while(&term, &drain).await;
             }
-            tokio::time::sleep(LOOK_AROUND).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -107,14 +107,14 @@ impl Writer {
         let (mut scene, mut view) = (self.scene.clone(), self.view.changed_for_addresses());
         // Wait for this term's first head. Before that the Gateways are unknown, so nothing may be deleted.
         while leads() && !(self.view.is_complete() && scene.borrow().head.epoch == term.epoch) {
-            tokio::time::sleep(LOOK_AROUND).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let mut session = Session {
+        let mut session = ServiceTerm {
             writer: self,
             began: Instant::now(),
             records: HashMap::new(),
             flights: FuturesUnordered::new(),
-            bare: BTreeMap::new(),
+            service_since: BTreeMap::new(),
             probes: Probes::default(),
             first: true,
         };
@@ -122,26 +122,26 @@ impl Writer {
         while leads() {
             // While the source is being read from scratch, the Gateways' settings are unknown.
             let entered = self.leader.book().entered(term.epoch);
-            if entered && looked.is_none_or(|at| at.elapsed() >= LOOK_AGAIN) {
+            if entered && looked.is_none_or(|at| at.elapsed() >= REPLAN_INTERVAL) {
                 scene.mark_unchanged();
                 view.mark_unchanged();
-                session.look();
+                session.reconcile();
                 looked = Some(Instant::now());
             }
             tokio::select! {
-                Some((object, landed)) = session.flights.next() => session.landed(&object, landed),
+                Some((object, landed)) = session.flights.next() => session.finish_write(&object, landed),
                 () = session.probes.next() => {}
                 Ok(()) = scene.changed() => tokio::time::sleep(COLLECT).await,
                 Ok(()) = view.changed() => tokio::time::sleep(COLLECT).await,
-                () = tokio::time::sleep(LOOK_AROUND) => continue,
+                () = tokio::time::sleep(POLL_INTERVAL) => continue,
             }
             looked = None;
         }
     }
 
     /// The published Gateways, with their Service settings.
-    fn wishes(&self, scene: &Scene) -> Vec<Wish> {
-        let wish = |(key, gateway): (&meshgate_core::snapshot::Key, &super::Published)| {
+    fn service_requests(&self, scene: &PublishedState) -> Vec<ServiceRequest> {
+        let wish = |(key, gateway): (&meshgate_core::snapshot::Key, &super::PublishedGateway)| {
             let of_class = key.namespace.is_empty();
             let kind = if of_class { ObjectKind::IngressClass } else { ObjectKind::Gateway };
             let object = ObjectRef::new(kind, &key.namespace, &key.name);
@@ -152,16 +152,17 @@ impl Writer {
                 return None;
             }
             let known = asks.as_ref().is_some_and(|asks| !asks.unsettled);
-            let Asks { infrastructure, service, addresses, reach, unsettled: _ } = asks.unwrap_or_default();
+            let ServiceRequirements { infrastructure, service, addresses, reach, unsettled: _ } =
+                asks.unwrap_or_default();
             let (key, gateway) = (key.clone(), gateway.clone());
-            Some(Wish { key, gateway, uid, infrastructure, service, addresses, reach, known })
+            Some(ServiceRequest { key, gateway, uid, infrastructure, service, addresses, reach, known })
         };
         scene.gateways.iter().filter_map(wish).collect()
     }
 
     /// Whether an unpublished Gateway may come back: it exists, and is ours or its class is missing and may be
     /// recreated.
-    fn may_be_again(&self, gateway: &ObjectRef) -> bool {
+    fn may_return(&self, gateway: &ObjectRef) -> bool {
         let book = self.leader.book();
         let without_class = || {
             let found = book.compiled(gateway).unwrap_or_default();
@@ -172,17 +173,17 @@ impl Writer {
     }
 }
 
-impl Session<'_> {
-    fn look(&mut self) {
+impl ServiceTerm<'_> {
+    fn reconcile(&mut self) {
         let scene = self.writer.scene.borrow().clone();
-        let wishes = self.writer.wishes(&scene);
+        let wishes = self.writer.service_requests(&scene);
         let mut present = present(&self.writer.view);
-        self.tell(&wishes, &present);
+        self.publish_addresses(&wishes, &present);
         let wished = wishes.iter().map(|wish| wish.service(&self.writer.options)).collect();
-        spare(&mut present, &wished, |gateway| self.writer.may_be_again(gateway));
+        protect_from_deletion(&mut present, &wished, |gateway| self.writer.may_return(gateway));
         let settled = self.began.elapsed() >= SETTLE;
         let writes = plan(&self.writer.options, &wishes, &scene.peers, settled, &present);
-        self.records.retain(|object, record| record.flies || writes.contains_key(object));
+        self.records.retain(|object, record| record.in_flight || writes.contains_key(object));
         for (object, write) in writes {
             let from = present.get(&object).map(|seen| seen.resource_version.clone()).unwrap_or_default();
             self.start(object, write, from);
@@ -197,11 +198,12 @@ impl Session<'_> {
             return;
         }
         let known = self.records.get(&object);
-        if known.is_some_and(|known| known.flies || now < known.again && (known.from == from || known.failures > 0)) {
+        if known.is_some_and(|known| known.in_flight || now < known.again && (known.from == from || known.failures > 0))
+        {
             return;
         }
         let failures = known.map_or(0, |known| known.failures);
-        self.records.insert(object.clone(), Record { from, flies: true, again: now + RETRY, failures });
+        self.records.insert(object.clone(), ServiceWriteState { from, in_flight: true, again: now + RETRY, failures });
         let client = self.writer.client.clone();
         self.flights.push(Box::pin(async move {
             let landed = send(&client, &object, &write).await;
@@ -212,14 +214,14 @@ impl Session<'_> {
         }));
     }
 
-    fn landed(&mut self, object: &ObjectRef, landed: Result<(), String>) {
+    fn finish_write(&mut self, object: &ObjectRef, landed: Result<(), String>) {
         let Some(record) = self.records.get_mut(object) else { return };
-        record.flies = false;
+        record.in_flight = false;
         match landed {
             Ok(()) => record.failures = 0,
             Err(error) => {
                 record.failures += 1;
-                let pause = write_delay(RETRY, record.failures, RETRY_MOST);
+                let pause = write_delay(RETRY, record.failures, MAX_RETRY);
                 record.again = Instant::now() + pause;
                 warn!("cannot write {object}; retrying in {pause:?}: {error}");
             }
@@ -227,7 +229,7 @@ impl Session<'_> {
     }
 
     /// Publishes the Gateways' addresses to the status writer.
-    fn tell(&mut self, wishes: &[Wish], present: &Present) {
+    fn publish_addresses(&mut self, wishes: &[ServiceRequest], present: &Present) {
         let options = &self.writer.options;
         let mut now = Addresses::new();
         for wish in wishes {
@@ -236,13 +238,13 @@ impl Session<'_> {
             // A Service from an earlier term has already waited long enough for its load balancer.
             let since = service.is_some().then(|| {
                 let begun = if self.first { self.began.checked_sub(BALANCER) } else { None };
-                *self.bare.entry(name.clone()).or_insert_with(|| begun.unwrap_or_else(Instant::now))
+                *self.service_since.entry(name.clone()).or_insert_with(|| begun.unwrap_or_else(Instant::now))
             });
             let waited = since.is_some_and(|since| since.elapsed() >= BALANCER);
             let nodes = nodes(options, wish, present);
-            let reached = reach(&wish.mode(options), wish, service.as_ref(), &nodes, waited);
+            let reached = resolve_addresses(&wish.mode(options), wish, service.as_ref(), &nodes, waited);
             let reached = reached.and_then(|addresses| {
-                let answers = self.probes.answers(&wish.key, &wish.gateway, &addresses, self.first);
+                let answers = self.probes.is_reachable(&wish.key, &wish.gateway, &addresses, self.first);
                 if answers {
                     Ok(addresses)
                 } else {
@@ -252,7 +254,7 @@ impl Session<'_> {
             now.insert(wish.key.clone(), reached);
         }
         self.probes.keep(|key| now.contains_key(key));
-        self.bare.retain(|name, _| present.contains_key(name));
+        self.service_since.retain(|name, _| present.contains_key(name));
         self.writer.told.send_if_modified(|told| {
             let news = **told != now;
             if news {

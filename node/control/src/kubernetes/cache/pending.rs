@@ -7,8 +7,8 @@ use meshgate_api::{Batch, PrivateKeyChange};
 use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::AuthorizationTarget;
 
-use super::{Cache, State};
-use crate::kubernetes::kinds::{KINDS, Keep, is_meshed};
+use super::{Cache, CacheState};
+use crate::kubernetes::kinds::{KINDS, WatchPolicy, is_meshed};
 
 impl Cache {
     /// Whether exactly one change is pending.
@@ -32,7 +32,7 @@ pub(super) fn note_change<T>(
     };
 }
 
-impl State {
+impl CacheState {
     /// Takes the changes since the last call.
     pub(super) fn take(&mut self) -> Batch {
         self.taken = true;
@@ -55,7 +55,7 @@ impl State {
     }
 
     /// Whether a batch would contain anything.
-    pub(super) fn has_news(&self) -> bool {
+    pub(super) fn has_pending(&self) -> bool {
         let may_capture = self.may_capture();
         let changes = self.changes.iter().any(|(object, now)| may_capture || !self.waits(object, now.as_ref()));
         changes || !self.keys.is_empty() || !self.refusals.is_empty() || self.stale
@@ -75,7 +75,7 @@ impl State {
     /// and a policy for pods would make every pod in its namespace unreachable.
     fn may_capture(&self) -> bool {
         let read = |kind: &ObjectKind| self.kinds.get(kind).is_some_and(|progress| progress.round > 0);
-        let meshed = || KINDS.iter().filter(|watched| watched.keep == Keep::Meshed);
+        let meshed = || KINDS.iter().filter(|watched| watched.keep == WatchPolicy::Meshed);
         self.meshing.is_empty() || meshed().all(|watched| read(&watched.kind))
     }
 
@@ -103,7 +103,7 @@ mod tests {
         let cache = Cache::new(Vec::new(), false);
         let session = cache.begin().session;
         let name = ObjectRef::new(ObjectKind::Namespace, "", "shop");
-        let come = |state: &mut State| {
+        let come = |state: &mut CacheState| {
             let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
             state.put(&name, "1", [0; 32], translate(namespace, ""));
         };
@@ -134,11 +134,11 @@ mod tests {
         put("gateways", json!({"kind": "Gateway", "name": "web"}));
         put("pods", json!({"kind": "Pod", "selector": {}}));
         assert_eq!(taken(), ["gateways"]);
-        assert!(!cache.lock().has_news());
+        assert!(!cache.lock().has_pending());
         for kind in [ObjectKind::Pod, ObjectKind::NetworkPolicy] {
             cache.with(session, |state| state.listed(kind, 1, &BTreeSet::new()));
         }
-        assert!(cache.lock().has_news());
+        assert!(cache.lock().has_pending());
         assert_eq!(taken(), ["pods"]);
 
         // It is recreated before its deletion was reported, and no pod counts as deleted until pods are listed.

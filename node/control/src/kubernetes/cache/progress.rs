@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 
-use super::State;
+use super::CacheState;
 use crate::kubernetes::watermarks::is_older;
 
-impl State {
+impl CacheState {
     /// The last round in which a kind was read completely; 0 before the first.
     pub(in crate::kubernetes) fn round(&self, kind: ObjectKind) -> u64 {
         self.kinds.get(&kind).map_or(0, |progress| progress.round)
@@ -27,7 +27,7 @@ impl State {
 
     /// Whether the watch has delivered everything in a list taken at version `at`. Watches are ordered, so it has if it
     /// reached that version, or if the cache matches the list.
-    pub(in crate::kubernetes) fn holds(
+    pub(in crate::kubernetes) fn has_caught_up(
         &self,
         kind: ObjectKind,
         at: Option<&str>,
@@ -37,7 +37,7 @@ impl State {
             self.entries.get(object).is_some_and(|entry| !is_older(&entry.version, version))
         };
         let in_order = self.kinds.get(&kind).is_some_and(|progress| !progress.listing);
-        in_order && at.is_some_and(|at| self.noted.has(kind, at))
+        in_order && at.is_some_and(|at| self.watermarks.has(kind, at))
             || self.count(kind) == listed.len() && listed.iter().all(known)
     }
 }
@@ -59,12 +59,12 @@ mod tests {
             let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
             cache.with(session, |state| {
                 state.put(&ObjectRef::new(kind, "", name), version, [0; 32], translate(namespace, ""));
-                state.noted.reached(kind, version);
+                state.watermarks.reached(kind, version);
             });
         };
         let holds = |at: &str, listed: &[(&str, &str)]| {
             let listed = listed.iter().map(|(name, version)| (ObjectRef::new(kind, "", name), (*version).to_owned()));
-            cache.with(session, |state| state.holds(kind, Some(at), &listed.collect())).unwrap()
+            cache.with(session, |state| state.has_caught_up(kind, Some(at), &listed.collect())).unwrap()
         };
         cache.with(session, |state| state.begin_list(kind));
         put("one", "5");

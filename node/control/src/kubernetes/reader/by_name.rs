@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use kube::Api;
 use kube::core::ApiResource;
 use meshgate_api::Translated;
-use meshgate_core::intent::{ObjectRef, Refusal};
+use meshgate_core::intent::{ObjectRef, ObjectRejection};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -49,7 +49,7 @@ impl Reader<'_> {
                 }
                 Some(target) = denied.next(), if !denied.is_empty() => {
                     resting.remove(&target);
-                    self.with(|state| state.references.look(&target));
+                    self.with(|state| state.references.refetch(&target));
                 }
                 () = self.cache.fetch.notified() => {}
             }
@@ -87,7 +87,7 @@ impl Reader<'_> {
                 Err(_) => break format!("no response within {GET_WITHIN:?}"),
             }
         };
-        self.with(|state| state.set_trouble(target.kind, Some(failed)));
+        self.with(|state| state.set_read_error(target.kind, Some(failed)));
         self.pause(&mut backoff).await;
         self.with(|state| state.references.failed(&target));
         None
@@ -95,7 +95,7 @@ impl Reader<'_> {
 
     /// Handles denied access. The previous version stays in use, unless the object was deleted.
     fn denied(&self, target: &ObjectRef, why: &str) {
-        let refusal = Refusal { generation: 0, message: format!("it can't be read: {why}"), draft: None };
+        let refusal = ObjectRejection { generation: 0, message: format!("it can't be read: {why}"), draft: None };
         let read = Translated { name: Some(target.clone()), refusal: Some(refusal), ..Translated::default() };
         let is_new = self.with(|state| {
             let is_new = !state.is_refused(target);
@@ -103,8 +103,8 @@ impl Reader<'_> {
                 true => state.remove(target),
                 false => state.put(target, "", [0; 32], read),
             }
-            state.set_trouble(target.kind, None);
-            state.references.got(target);
+            state.set_read_error(target.kind, None);
+            state.references.fetched(target);
             is_new
         });
         if is_new == Some(true) {
@@ -122,8 +122,8 @@ impl Reader<'_> {
             }
         }
         self.with(|state| {
-            state.set_trouble(target.kind, None);
-            state.references.got(target);
+            state.set_read_error(target.kind, None);
+            state.references.fetched(target);
         });
     }
 }

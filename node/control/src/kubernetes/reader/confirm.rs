@@ -13,10 +13,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
-use super::{PAGE_WITHIN, Reader, newer};
-use crate::kubernetes::kinds::{Keep, Watched};
+use super::{PAGE_TIMEOUT, Reader, newer};
+use crate::kubernetes::kinds::{WatchPolicy, Watched};
 use crate::kubernetes::raw::Raw;
-use crate::kubernetes::watch_request::Wanted;
+use crate::kubernetes::watch_request::WatchRequest;
 use crate::kubernetes::watermarks::is_older;
 
 /// Page size of metadata lists.
@@ -24,7 +24,7 @@ const PAGE: u32 = 2000;
 
 /// How long a watch may lag behind the list, and how often to check.
 const BEHIND: Duration = Duration::from_millis(200);
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Deserialize)]
 struct Page {
@@ -55,7 +55,7 @@ impl Reader<'_> {
         &self,
         watched: &Watched,
         resource: &ApiResource,
-        mut wanted: watch::Receiver<Wanted>,
+        mut wanted: watch::Receiver<WatchRequest>,
         mut round: u64,
     ) {
         loop {
@@ -63,7 +63,7 @@ impl Reader<'_> {
             let asked = wanted.borrow_and_update().round;
             let listed = self.with(|state| state.round(watched.kind) >= round) == Some(true);
             // Kinds that are fetched by name list only metadata anyway, so a relist costs no more.
-            if !listed || watched.keep == Keep::Referenced {
+            if !listed || watched.keep == WatchPolicy::Referenced {
                 return;
             }
             if !self.is_current(watched.kind, resource).await {
@@ -77,8 +77,8 @@ impl Reader<'_> {
 
     /// Whether the watch has delivered everything that the API server now holds of a kind.
     async fn is_current(&self, kind: ObjectKind, resource: &ApiResource) -> bool {
-        let before = self.with(|state| state.noted.of(kind));
-        let Ok(Ok((at, there))) = timeout(PAGE_WITHIN, self.versions(kind, resource)).await else { return false };
+        let before = self.with(|state| state.watermarks.of(kind));
+        let Ok(Ok((at, there))) = timeout(PAGE_TIMEOUT, self.versions(kind, resource)).await else { return false };
         // The version goes back when etcd is restored from a backup. The watch then waits for version numbers that will
         // be reused, and may have delivered changes that no longer exist.
         let went_back = |before: &str| at.as_deref().is_none_or(|at| is_older(at, before));
@@ -87,8 +87,8 @@ impl Reader<'_> {
         }
         let give_up = Instant::now() + BEHIND;
         loop {
-            match self.with(|state| state.holds(kind, at.as_deref(), &there)) {
-                Some(false) if Instant::now() < give_up => sleep(LOOK).await,
+            match self.with(|state| state.has_caught_up(kind, at.as_deref(), &there)) {
+                Some(false) if Instant::now() < give_up => sleep(POLL_INTERVAL).await,
                 held => return held == Some(true),
             }
         }

@@ -31,7 +31,7 @@ const MAX_MESSAGE: usize = 32_768;
 
 /// A desired condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Wanted<'a> {
+pub(super) struct DesiredCondition<'a> {
     pub(super) kind: &'static str,
     pub(super) status: bool,
     pub(super) reason: &'static str,
@@ -49,7 +49,7 @@ pub(super) struct Stamp<'a> {
 
 /// Updates the conditions in `present` to match `wanted`, keeping their order and appending new ones.
 /// `lastTransitionTime` changes only with the status.
-pub(super) fn merge(present: Option<&Value>, wanted: &[Wanted<'_>], stamp: Stamp<'_>) -> Value {
+pub(super) fn merge(present: Option<&Value>, wanted: &[DesiredCondition<'_>], stamp: Stamp<'_>) -> Value {
     let present = present.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let kind_of = |condition: &Value| condition.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
     let mut merged = Vec::with_capacity(present.len().max(wanted.len()));
@@ -61,12 +61,12 @@ pub(super) fn merge(present: Option<&Value>, wanted: &[Wanted<'_>], stamp: Stamp
             None => merged.push(before.clone()),
         }
     }
-    let is_new = |wanted: &&Wanted<'_>| !present.iter().any(|before| kind_of(before) == wanted.kind);
+    let is_new = |wanted: &&DesiredCondition<'_>| !present.iter().any(|before| kind_of(before) == wanted.kind);
     merged.extend(wanted.iter().filter(is_new).map(|wanted| condition(None, wanted, stamp)));
     Value::Array(merged)
 }
 
-fn condition(before: Option<&Value>, wanted: &Wanted<'_>, stamp: Stamp<'_>) -> Value {
+fn condition(before: Option<&Value>, wanted: &DesiredCondition<'_>, stamp: Stamp<'_>) -> Value {
     let status = if wanted.status { "True" } else { "False" };
     let same = before.filter(|before| before.get("status").and_then(Value::as_str) == Some(status));
     let since = same.and_then(|before| before.get("lastTransitionTime")?.as_str()).unwrap_or(stamp.now);
@@ -90,7 +90,7 @@ fn cut(message: &str) -> &str {
 }
 
 /// Whether the list has this condition as `True` for this generation.
-pub(super) fn holds(present: Option<&Value>, kind: &str, generation: u64) -> bool {
+pub(super) fn is_true(present: Option<&Value>, kind: &str, generation: u64) -> bool {
     let is = |condition: &Value| {
         let text = |field: &str| condition.get(field).and_then(Value::as_str);
         text("type") == Some(kind)

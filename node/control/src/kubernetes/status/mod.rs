@@ -1,6 +1,6 @@
 //! The `.status` of users' objects, which the leader writes to the API server.
 //!
-//! [`mod@patch`] computes the change without I/O, [`Programmed`] sums up the peers' acknowledgements, and [`Writer`]
+//! [`mod@patch`] computes the change without I/O, [`Programmed`] sums up the peers' acknowledgements, and [`StatusWriter`]
 //! sends the requests.
 
 mod conditions;
@@ -10,6 +10,6 @@ mod queue;
 mod request;
 mod writer;
 
-pub use patch::{Facts, patch};
-pub use programmed::{Answer, Peers, PeersNow, Programmed, Verdict};
-pub use writer::Writer;
+pub use patch::{StatusInputs, patch};
+pub use programmed::{PeerAck, PeerAcks, Peers, Programmed, StatusVerdict};
+pub use writer::StatusWriter;

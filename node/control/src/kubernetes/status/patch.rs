@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use meshgate_core::compile::{ListenerStatus, ObjectStatus, ParentStatus, Reach, served_name};
+use meshgate_core::compile::{ListenerStatus, ObjectStatus, ParentStatus, Routability, served_name};
 use meshgate_core::intent::{ObjectKind, ParentRef};
 use serde_json::{Map, Value, json};
 
-use super::conditions::{CAPTURED, HELD_BACK, Stamp, Wanted, holds, merge, put};
+use super::conditions::{CAPTURED, DesiredCondition, HELD_BACK, Stamp, is_true, merge, put};
 use super::programmed::Programmed;
-use crate::kubernetes::addresses::{Address, Unreached};
+use crate::kubernetes::addresses::{Address, AddressError};
 
 /// The condition of Gateways and listeners that depends on the peers' acknowledgements.
 const PROGRAMMED: &str = "Programmed";
@@ -25,7 +25,7 @@ const MAX_ADDRESSES: usize = 16;
 
 /// The inputs to a status, other than the compiler's conditions.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts<'a> {
+pub struct StatusInputs<'a> {
     /// meshgate's `controllerName`.
     pub controller: &'a str,
     /// Now, in RFC 3339 and whole seconds.
@@ -33,7 +33,7 @@ pub struct Facts<'a> {
     /// The peers' acknowledgements.
     pub programmed: &'a Programmed,
     /// The addresses of the object's Gateway, or why there is none; `None` if not yet determined.
-    pub addresses: Option<&'a Result<Vec<Address>, Unreached>>,
+    pub addresses: Option<&'a Result<Vec<Address>, AddressError>>,
     /// The version of the installed Gateway API CRDs, if known.
     pub bundle: Option<&'a str>,
 }
@@ -76,14 +76,19 @@ fn shape(kind: ObjectKind) -> Option<Shape> {
 }
 
 /// Whether the status already has `Programmed=True` for this generation; `None` for kinds without that condition.
-pub(super) fn told_live(kind: ObjectKind, present: &Value, generation: u64) -> Option<bool> {
+pub(super) fn reported_live(kind: ObjectKind, present: &Value, generation: u64) -> Option<bool> {
     let says = matches!(shape(kind), Some(Shape::Gateway | Shape::ListenerSet));
-    says.then(|| holds(present.get("conditions"), PROGRAMMED, generation))
+    says.then(|| is_true(present.get("conditions"), PROGRAMMED, generation))
 }
 
 /// The patch for an object's `present` status, or `None` if it is up to date. If `status` is `None`, the object is not
 /// meshgate's, and its earlier entries are removed.
-pub fn patch(kind: ObjectKind, status: Option<&ObjectStatus>, present: &Value, facts: Facts<'_>) -> Option<Value> {
+pub fn patch(
+    kind: ObjectKind,
+    status: Option<&ObjectStatus>,
+    present: &Value,
+    facts: StatusInputs<'_>,
+) -> Option<Value> {
     let mut patch = Map::new();
     match (shape(kind)?, status) {
         (Shape::Class, Some(status)) => {
@@ -134,9 +139,9 @@ pub fn patch(kind: ObjectKind, status: Option<&ObjectStatus>, present: &Value, f
 }
 
 /// The compiler's conditions for a scope.
-fn compiled<'a>(status: &'a ObjectStatus, scope: &str) -> Vec<Wanted<'a>> {
+fn compiled<'a>(status: &'a ObjectStatus, scope: &str) -> Vec<DesiredCondition<'a>> {
     let of_scope = status.conditions.iter().filter(|condition| condition.scope == scope);
-    let wanted = of_scope.map(|condition| Wanted {
+    let wanted = of_scope.map(|condition| DesiredCondition {
         kind: condition.kind,
         status: condition.status,
         reason: condition.reason,
@@ -145,11 +150,16 @@ fn compiled<'a>(status: &'a ObjectStatus, scope: &str) -> Vec<Wanted<'a>> {
     wanted.collect()
 }
 
-fn wanted<'a>(kind: &'static str, status: bool, reason: &'static str, message: impl Into<Cow<'a, str>>) -> Wanted<'a> {
-    Wanted { kind, status, reason, message: message.into() }
+fn wanted<'a>(
+    kind: &'static str,
+    status: bool,
+    reason: &'static str,
+    message: impl Into<Cow<'a, str>>,
+) -> DesiredCondition<'a> {
+    DesiredCondition { kind, status, reason, message: message.into() }
 }
 
-fn class_conditions(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -> Value {
+fn class_conditions(status: &ObjectStatus, present: &Value, facts: StatusInputs<'_>) -> Value {
     let mut conditions = compiled(status, "");
     if let Some(bundle) = facts.bundle.filter(|bundle| !is_known(bundle)) {
         let message =
@@ -161,7 +171,7 @@ fn class_conditions(status: &ObjectStatus, present: &Value, facts: Facts<'_>) ->
 }
 
 /// The conditions of a Gateway or ListenerSet as a whole.
-fn object_conditions(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -> Value {
+fn object_conditions(status: &ObjectStatus, present: &Value, facts: StatusInputs<'_>) -> Value {
     let mut conditions = compiled(status, "");
     if !conditions.iter().any(|condition| condition.kind == PROGRAMMED) {
         conditions.push(whole(status, facts));
@@ -172,8 +182,12 @@ fn object_conditions(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -
 }
 
 /// `AddressesAssigned` of a Gateway that specifies its routability (GEP-5093).
-fn assigned<'a>(status: &ObjectStatus, said: &[Wanted<'_>], facts: Facts<'a>) -> Option<Wanted<'a>> {
-    status.asks.as_ref().filter(|asks| asks.reach != Reach::Default)?;
+fn assigned<'a>(
+    status: &ObjectStatus,
+    said: &[DesiredCondition<'_>],
+    facts: StatusInputs<'a>,
+) -> Option<DesiredCondition<'a>> {
+    status.asks.as_ref().filter(|asks| asks.reach != Routability::Default)?;
     if said.iter().any(|condition| condition.kind == ASSIGNED) {
         return None;
     }
@@ -184,7 +198,7 @@ fn assigned<'a>(status: &ObjectStatus, said: &[Wanted<'_>], facts: Facts<'a>) ->
 }
 
 /// `Programmed` of a Gateway or ListenerSet for which the compiler did not set it.
-fn whole<'a>(status: &ObjectStatus, facts: Facts<'a>) -> Wanted<'a> {
+fn whole<'a>(status: &ObjectStatus, facts: StatusInputs<'a>) -> DesiredCondition<'a> {
     let Programmed { pending, unbound, .. } = facts.programmed;
     if let Some(message) = pending {
         return wanted(PROGRAMMED, false, "Pending", message.as_str());
@@ -200,7 +214,7 @@ fn whole<'a>(status: &ObjectStatus, facts: Facts<'a>) -> Wanted<'a> {
     }
 }
 
-fn listeners(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -> Value {
+fn listeners(status: &ObjectStatus, present: &Value, facts: StatusInputs<'_>) -> Value {
     let before = present.get("listeners").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let named = |name: &str| before.iter().find(|entry| entry.get("name").and_then(Value::as_str) == Some(name));
     let one = |listener: &ListenerStatus| {
@@ -228,7 +242,7 @@ fn concerns(status: &ObjectStatus, listener: &str) -> bool {
 }
 
 /// `Programmed` of a listener that is in the snapshot.
-fn of_listener<'a>(name: &str, programmed: &'a Programmed) -> Wanted<'a> {
+fn of_listener<'a>(name: &str, programmed: &'a Programmed) -> DesiredCondition<'a> {
     if let Some(message) = &programmed.pending {
         return wanted(PROGRAMMED, false, "Pending", message.as_str());
     }
@@ -238,7 +252,7 @@ fn of_listener<'a>(name: &str, programmed: &'a Programmed) -> Wanted<'a> {
     }
 }
 
-fn gateway_addresses(addresses: &Result<Vec<Address>, Unreached>) -> Value {
+fn gateway_addresses(addresses: &Result<Vec<Address>, AddressError>) -> Value {
     let one = |address: &Address| match address {
         Address::Ip(ip) => json!({"type": "IPAddress", "value": ip.to_string()}),
         Address::Hostname(name) => json!({"type": "Hostname", "value": name}),
@@ -247,7 +261,7 @@ fn gateway_addresses(addresses: &Result<Vec<Address>, Unreached>) -> Value {
     addresses.iter().flatten().take(MAX_ADDRESSES).map(one).collect()
 }
 
-fn ingress_addresses(addresses: &Result<Vec<Address>, Unreached>) -> Value {
+fn ingress_addresses(addresses: &Result<Vec<Address>, AddressError>) -> Value {
     let one = |address: &Address| match address {
         Address::Ip(ip) | Address::Cluster(ip) => json!({"ip": ip.to_string()}),
         Address::Hostname(name) => json!({"hostname": name}),
@@ -261,7 +275,7 @@ fn entries(
     most: usize,
     status: Option<&ObjectStatus>,
     present: &Value,
-    facts: Facts<'_>,
+    facts: StatusInputs<'_>,
 ) -> Value {
     let before = present.get(list).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let is_ours = |entry: &&Value| entry.get("controllerName").and_then(Value::as_str) == Some(facts.controller);

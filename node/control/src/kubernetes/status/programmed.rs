@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use meshgate_core::snapshot::{Frontend, HeadId, Key};
+use meshgate_core::snapshot::{Frontend, Key, SnapshotId};
 
-use crate::status_store::Changed;
+use crate::status_store::ChangeStamp;
 
 /// How long peers may take to acknowledge a change before the status reports it as pending.
-const SILENCE: Duration = Duration::from_millis(500);
+const ACK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a new leader waits for each peer's first acknowledgement.
-pub(super) const ANSWERS: Duration = Duration::from_secs(5);
+pub(super) const FIRST_ACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum peers named in one message. The rest are counted.
 const NAMED: usize = 5;
 
 /// A peer's latest acknowledgement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct PeerAck {
     /// The head in its table.
-    pub applied: HeadId,
+    pub applied: SnapshotId,
     /// The newest head that it serves.
-    pub live: HeadId,
+    pub live: SnapshotId,
     /// Resources of which it still serves the previous version, with the reason.
     pub held: BTreeMap<Key, String>,
     /// Its bind failures: Gateway, listener (empty for all) and reason.
@@ -31,12 +31,12 @@ pub struct Answer {
 }
 
 /// The expected peers by node; `None` for one that has not reported to this leader yet.
-pub type PeersNow = BTreeMap<String, Option<Answer>>;
+pub type PeerAcks = BTreeMap<String, Option<PeerAck>>;
 
 /// The peers on which a resource must be live: this leader's followers, and every gateway that gossip considers alive.
 pub trait Peers: Send + Sync {
     /// Their current acknowledgements.
-    fn now(&self) -> PeersNow;
+    fn now(&self) -> PeerAcks;
     /// Returns after the next change since [`Peers::now`] or the last call.
     fn changed(&mut self) -> BoxFuture<'_, ()>;
 }
@@ -55,7 +55,7 @@ pub struct Programmed {
 }
 
 /// The nodes on which connections to Services are not captured, and why.
-pub(super) fn uncaptured(peers: &PeersNow) -> Option<String> {
+pub(super) fn uncaptured(peers: &PeerAcks) -> Option<String> {
     let all = Frontend::all();
     let said = peers.iter().filter_map(|(node, answer)| Some((node, answer.as_ref()?)));
     let said = said.flat_map(|(node, answer)| answer.unbound.iter().map(move |(key, _, why)| (node, key, why)));
@@ -66,7 +66,7 @@ pub(super) fn uncaptured(peers: &PeersNow) -> Option<String> {
 
 /// The decision whether to write a status now or wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum StatusVerdict {
     /// Write this state.
     Say(Programmed),
     /// Acknowledgements are expected soon. Check again when they arrive, or at this instant.
@@ -77,13 +77,13 @@ pub enum Verdict {
 /// generation was already reported as live, which a missing acknowledgement does not revoke. `led` is the start of the
 /// term.
 pub(super) fn verdict(
-    peers: &PeersNow,
+    peers: &PeerAcks,
     key: &Key,
-    changed: Changed,
+    changed: ChangeStamp,
     told: bool,
     led: Instant,
     now: Instant,
-) -> Verdict {
+) -> StatusVerdict {
     let mut said = Programmed::default();
     let (mut refusing, mut late, mut silent, mut live) = (Vec::new(), Vec::new(), Vec::new(), 0_usize);
     for (node, answer) in peers {
@@ -104,35 +104,35 @@ pub(super) fn verdict(
     if !refusing.is_empty() {
         said.refused = true;
         said.pending = Some(list(&refusing, "; "));
-        return Verdict::Say(said);
+        return StatusVerdict::Say(said);
     }
-    let settled = led + ANSWERS;
+    let settled = led + FIRST_ACK_TIMEOUT;
     // After the wait, peers that never reported are no longer expected.
     let missing = !late.is_empty() || (!silent.is_empty() && now < settled) || live == 0;
     if !missing || told {
-        return Verdict::Say(said);
+        return StatusVerdict::Say(said);
     }
-    let patience = changed.read_at + SILENCE;
+    let patience = changed.read_at + ACK_TIMEOUT;
     let patience = if silent.is_empty() && !peers.is_empty() { patience } else { patience.max(settled) };
     if now < patience {
-        return Verdict::Wait(patience);
+        return StatusVerdict::Wait(patience);
     }
     late.extend(silent);
     said.pending = Some(match late.is_empty() {
         true => "no gateway peer is available to serve it".to_owned(),
         false => format!("not acknowledged by {}", list(&late, ", ")),
     });
-    Verdict::Say(said)
+    StatusVerdict::Say(said)
 }
 
 /// Adapts a verdict for a status without `Programmed`. It waits briefly for peers, so that a route is normally served
 /// by the time it shows as accepted, but does not report missing acknowledgements.
-pub(super) fn brief(verdict: Verdict, changed: Changed, now: Instant) -> Verdict {
-    let patience = changed.read_at + SILENCE;
+pub(super) fn brief(verdict: StatusVerdict, changed: ChangeStamp, now: Instant) -> StatusVerdict {
+    let patience = changed.read_at + ACK_TIMEOUT;
     match verdict {
-        Verdict::Wait(until) if now < patience => Verdict::Wait(until.min(patience)),
-        Verdict::Wait(_) => Verdict::Say(Programmed::default()),
-        said @ Verdict::Say(_) => said,
+        StatusVerdict::Wait(until) if now < patience => StatusVerdict::Wait(until.min(patience)),
+        StatusVerdict::Wait(_) => StatusVerdict::Say(Programmed::default()),
+        said @ StatusVerdict::Say(_) => said,
     }
 }
 
@@ -152,26 +152,26 @@ mod tests {
 
     use super::*;
 
-    const HEAD: HeadId = HeadId { epoch: 2, rev: 7 };
-    const BEFORE: HeadId = HeadId { epoch: 2, rev: 6 };
+    const HEAD: SnapshotId = SnapshotId { epoch: 2, rev: 7 };
+    const BEFORE: SnapshotId = SnapshotId { epoch: 2, rev: 6 };
 
-    fn answer(live: HeadId) -> Option<Answer> {
-        Some(Answer { applied: live, live, ..Answer::default() })
+    fn answer(live: SnapshotId) -> Option<PeerAck> {
+        Some(PeerAck { applied: live, live, ..PeerAck::default() })
     }
 
-    fn peers(all: &[(&str, Option<Answer>)]) -> PeersNow {
+    fn peers(all: &[(&str, Option<PeerAck>)]) -> PeerAcks {
         all.iter().map(|(node, answer)| ((*node).to_owned(), answer.clone())).collect()
     }
 
     /// The verdict at the given times after the change and the takeover; in `wait MS`, the time counts from the change.
-    fn said(peers: &PeersNow, told: bool, since: u64, led: u64) -> String {
+    fn said(peers: &PeerAcks, told: bool, since: u64, led: u64) -> String {
         let now = Instant::now() + Duration::from_secs(100);
         let read_at = now.checked_sub(Duration::from_millis(since)).unwrap();
         let began = now.checked_sub(Duration::from_millis(led)).unwrap();
         let key = Key::new(Kind::Gateway, "ns", "g");
-        match verdict(peers, &key, Changed { head: HEAD, read_at }, told, began, now) {
-            Verdict::Wait(until) => format!("wait {}", until.duration_since(now).as_millis()),
-            Verdict::Say(said) => {
+        match verdict(peers, &key, ChangeStamp { head: HEAD, read_at }, told, began, now) {
+            StatusVerdict::Wait(until) => format!("wait {}", until.duration_since(now).as_millis()),
+            StatusVerdict::Say(said) => {
                 let unbound = said.unbound.iter().map(|(name, why)| format!(" [{name}: {why}]"));
                 format!("{}{}", said.pending.as_deref().unwrap_or("live"), unbound.collect::<String>())
             }
@@ -183,7 +183,7 @@ mod tests {
         let both = peers(&[("a", answer(HEAD)), ("b", answer(HEAD))]);
         let behind = peers(&[("a", answer(HEAD)), ("b", answer(BEFORE))]);
         let silent = peers(&[("a", answer(HEAD)), ("b", None)]);
-        let later = peers(&[("a", answer(HeadId { epoch: 3, rev: 1 })), ("b", answer(HEAD))]);
+        let later = peers(&[("a", answer(SnapshotId { epoch: 3, rev: 1 })), ("b", answer(HEAD))]);
         for (peers, told, since, led, expected) in [
             (&both, false, 0, 60_000, "live"),
             (&later, false, 0, 60_000, "live"),
@@ -208,19 +208,19 @@ mod tests {
     fn who_refuses_is_named() {
         let key = Key::new(Kind::Gateway, "ns", "g");
         let held = BTreeMap::from([(key.clone(), "no such cipher".to_owned())]);
-        let refusing = |head| Some(Answer { applied: head, live: head, held: held.clone(), unbound: vec![] });
+        let refusing = |head| Some(PeerAck { applied: head, live: head, held: held.clone(), unbound: vec![] });
         let all = peers(&[("a", answer(HEAD)), ("b", refusing(HEAD))]);
         assert_eq!(said(&all, true, 0, 60_000), "b holds it back: no such cipher", "even if it was live before");
         let of_before = peers(&[("a", answer(HEAD)), ("b", refusing(BEFORE))]);
         assert_eq!(said(&of_before, false, 0, 60_000), "wait 500", "that was said of an earlier version");
 
         let unbound = vec![(key, "http".to_owned(), "address in use".to_owned())];
-        let can_not = Some(Answer { applied: HEAD, live: HEAD, held: BTreeMap::new(), unbound });
+        let can_not = Some(PeerAck { applied: HEAD, live: HEAD, held: BTreeMap::new(), unbound });
         let all = peers(&[("a", answer(HEAD)), ("b", can_not)]);
         assert_eq!(said(&all, false, 0, 60_000), "live [http: b can't listen: address in use]");
 
         let many: Vec<String> = (0..9).map(|n| format!("n{n}")).collect();
-        let many: Vec<(&str, Option<Answer>)> = many.iter().map(|node| (node.as_str(), answer(BEFORE))).collect();
+        let many: Vec<(&str, Option<PeerAck>)> = many.iter().map(|node| (node.as_str(), answer(BEFORE))).collect();
         assert_eq!(said(&peers(&many), false, 500, 60_000), "not acknowledged by n0, n1, n2, n3, n4, and 4 more");
     }
 }

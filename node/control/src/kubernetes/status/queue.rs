@@ -13,7 +13,7 @@ pub(super) struct Queue {
     later: BTreeMap<ObjectRef, Instant>,
     /// No entry of `later` is before this.
     next: Option<Instant>,
-    flying: BTreeSet<ObjectRef>,
+    in_flight: BTreeSet<ObjectRef>,
 }
 
 impl Queue {
@@ -46,19 +46,19 @@ impl Queue {
             });
             self.next = self.later.values().min().copied();
         }
-        let object = self.ready.iter().find(|object| !self.flying.contains(*object))?.clone();
+        let object = self.ready.iter().find(|object| !self.in_flight.contains(*object))?.clone();
         self.ready.remove(&object);
         Some(object)
     }
 
-    /// Marks a write as in flight. The object is not taken again until [`Queue::landed`].
-    pub(super) fn fly(&mut self, object: ObjectRef) {
-        self.flying.insert(object);
+    /// Marks a write as in flight. The object is not taken again until [`Queue::finish_write`].
+    pub(super) fn start_write(&mut self, object: ObjectRef) {
+        self.in_flight.insert(object);
     }
 
     /// Marks the write as finished.
-    pub(super) fn landed(&mut self, object: &ObjectRef) {
-        self.flying.remove(object);
+    pub(super) fn finish_write(&mut self, object: &ObjectRef) {
+        self.in_flight.remove(object);
     }
 
     /// When the next deferred entry may be due.
@@ -85,10 +85,10 @@ mod tests {
         queue.push(route.clone());
         queue.push(gateway.clone());
         assert_eq!(queue.take(now), Some(gateway.clone()), "Gateways first");
-        queue.fly(gateway.clone());
+        queue.start_write(gateway.clone());
         queue.push(gateway.clone());
         assert_eq!((queue.take(now), queue.take(now)), (Some(route.clone()), None));
-        queue.landed(&gateway);
+        queue.finish_write(&gateway);
         assert_eq!((queue.take(now), queue.take(now)), (Some(gateway), None));
 
         let soon = now + Duration::from_millis(10);

@@ -16,7 +16,7 @@ const MANAGER: &str = "meshgate-status";
 
 /// Why a status was not written.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(super) enum StatusWriteError {
     /// The object changed after it was read.
     Conflict,
     /// The object no longer exists.
@@ -27,7 +27,7 @@ pub(super) enum Failure {
 
 /// The part of the response that is needed.
 #[derive(Deserialize)]
-struct Answer {
+struct WriteResponse {
     metadata: Metadata,
 }
 
@@ -63,7 +63,7 @@ struct Annotations {
 
 /// A status update.
 #[derive(Clone, Debug)]
-pub(super) struct Wish {
+pub(super) struct StatusUpdate {
     /// The object's `metadata.uid`.
     pub uid: String,
     /// The version that the update is based on, so that a concurrent write is not lost.
@@ -74,12 +74,12 @@ pub(super) struct Wish {
     pub patch: Value,
 }
 
-impl Wish {
+impl StatusUpdate {
     /// The method, content type and body of the request. A PUT costs the API server half as much as a PATCH, and
     /// changes only the status of a custom resource. On built-in kinds it also replaces the metadata, so those need a
     /// PATCH.
-    fn said(self, object: &ObjectRef, version: &str) -> (Method, &'static str, Value) {
-        let Wish { uid, resource_version, mut present, patch } = self;
+    fn into_request(self, object: &ObjectRef, version: &str) -> (Method, &'static str, Value) {
+        let StatusUpdate { uid, resource_version, mut present, patch } = self;
         let mut metadata = json!({"uid": uid, "resourceVersion": resource_version});
         if object.kind == ObjectKind::Ingress {
             let body = json!({"metadata": metadata, "status": patch});
@@ -115,26 +115,26 @@ fn merge(target: &mut Value, patch: Value) {
 }
 
 /// Writes a status; returns the new `resourceVersion`.
-pub(super) async fn write(client: &Client, object: &ObjectRef, wish: Wish) -> Result<String, Failure> {
+pub(super) async fn write(client: &Client, object: &ObjectRef, wish: StatusUpdate) -> Result<String, StatusWriteError> {
     for version in versions(object.kind) {
         let Some(path) = path(object, version) else { break };
-        let (method, kind, body) = wish.clone().said(object, version);
+        let (method, kind, body) = wish.clone().into_request(object, version);
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header(http::header::CONTENT_TYPE, kind)
             .header(http::header::ACCEPT, "application/json")
             .body(body.to_string().into_bytes())
-            .map_err(|error| Failure::Other(error.to_string()))?;
-        match client.request::<Answer>(request).await {
+            .map_err(|error| StatusWriteError::Other(error.to_string()))?;
+        match client.request::<WriteResponse>(request).await {
             Ok(answer) => return Ok(answer.metadata.resource_version),
-            Err(Error::Api(status)) if status.code == 409 => return Err(Failure::Conflict),
+            Err(Error::Api(status)) if status.code == 409 => return Err(StatusWriteError::Conflict),
             // Either the object or this API version does not exist.
             Err(Error::Api(status)) if status.code == 404 => {}
-            Err(error) => return Err(Failure::Other(error.to_string())),
+            Err(error) => return Err(StatusWriteError::Other(error.to_string())),
         }
     }
-    Err(Failure::Gone)
+    Err(StatusWriteError::Gone)
 }
 
 /// The path of an object's status, if its kind is one that is watched.

@@ -19,14 +19,14 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use super::patch::{Facts, patch, told_live};
-use super::programmed::{Peers, PeersNow, Programmed, Verdict, brief, uncaptured, verdict};
+use super::patch::{StatusInputs, patch, reported_live};
+use super::programmed::{PeerAcks, Peers, Programmed, StatusVerdict, brief, uncaptured, verdict};
 use super::queue::Queue;
-use super::request::{Failure, Wish, bundle, write};
+use super::request::{StatusUpdate, StatusWriteError, bundle, write};
 use crate::elect::Term;
 use crate::kubernetes::addresses::Addresses;
 use crate::kubernetes::client::write_delay;
-use crate::kubernetes::view::{ObjectsView, Seen};
+use crate::kubernetes::view::{ObjectsView, ObservedObject};
 use crate::{LeaderHandle, status_store};
 
 /// Maximum concurrent writes.
@@ -42,16 +42,16 @@ const COLLECT: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(250);
 
 /// Maximum retry delay.
-const RETRY_MOST: Duration = Duration::from_secs(60);
+const MAX_RETRY: Duration = Duration::from_secs(60);
 
 /// How long a status waits for its Gateway's addresses to be determined.
 const ADDRESSES: Duration = Duration::from_secs(2);
 
 /// Interval of the leadership check.
-const LOOK_AROUND: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Writes the statuses of users' objects.
-pub struct Writer {
+pub struct StatusWriter {
     /// The API server client.
     pub client: Client,
     /// The current objects on the API server.
@@ -66,13 +66,13 @@ pub struct Writer {
 
 /// The write state of one object.
 #[derive(Debug, Default)]
-struct Record {
+struct StatusWriteState {
     /// The last `resourceVersion` whose status was correct or was written here.
     right: String,
     /// The version that the last write was based on.
     from: String,
     /// The status last written, compared by pointer.
-    said: Option<Arc<ObjectStatus>>,
+    written: Option<Arc<ObjectStatus>>,
     written_at: Option<Instant>,
     /// Failed writes in a row.
     failures: u32,
@@ -81,35 +81,35 @@ struct Record {
 }
 
 /// The outcome of a write, with the new `resourceVersion` on success.
-type Landed = (ObjectRef, Result<String, Failure>);
+type FinishedWrite = (ObjectRef, Result<String, StatusWriteError>);
 
 /// The writer's state during one term.
-struct Session<'a> {
-    writer: &'a Writer,
+struct StatusTerm<'a> {
+    writer: &'a StatusWriter,
     term: &'a Term,
     /// The version of the CRDs.
     bundle: Option<String>,
     began: Instant,
     queue: Queue,
-    records: HashMap<ObjectRef, Record>,
+    records: HashMap<ObjectRef, StatusWriteState>,
     /// Statuses that must be reconsidered when a peer acknowledges.
     waiting: BTreeSet<ObjectRef>,
-    peers: PeersNow,
+    peers: PeerAcks,
     /// Resources that a peer holds back or cannot bind.
     troubled: BTreeSet<Key>,
     /// Why routes attached to Services have no effect on some nodes.
     uncaptured: Option<String>,
-    flights: FuturesUnordered<BoxFuture<'static, Landed>>,
+    flights: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
 }
 
-impl Writer {
+impl StatusWriter {
     /// Writes in every term of this process, until it drains. `peers` supplies the acknowledgements.
     pub async fn run(self, mut peers: Box<dyn Peers>, drain: Drain) {
         while drain.phase() < Phase::Draining {
             if let Some(term) = self.leader.term() {
                 self.write_while(&term, peers.as_mut(), &drain).await;
             }
-            tokio::time::sleep(LOOK_AROUND).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -119,19 +119,19 @@ impl Writer {
         let mut view = self.view.changed();
         let mut addresses = self.addresses.clone();
         while leads(term) && !(self.view.is_complete() && self.leader.book().entered(term.epoch)) {
-            tokio::time::sleep(LOOK_AROUND).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let mut session = Session::new(self, term, bundle(&self.client).await);
+        let mut session = StatusTerm::new(self, term, bundle(&self.client).await);
         session.begin(peers.now());
         view.mark_unchanged();
         let mut look = None;
         while leads(term) {
             session.start_writes();
             let wake = [session.queue.next(), look].into_iter().flatten().min();
-            let wake = wake.unwrap_or_else(|| Instant::now() + LOOK_AROUND).min(Instant::now() + LOOK_AROUND);
+            let wake = wake.unwrap_or_else(|| Instant::now() + POLL_INTERVAL).min(Instant::now() + POLL_INTERVAL);
             tokio::select! {
-                Some((object, landed)) = session.flights.next() => session.landed(&object, landed),
-                Ok(()) = news.changed() => session.hear(),
+                Some((object, landed)) = session.flights.next() => session.finish_write(&object, landed),
+                Ok(()) = news.changed() => session.queue_changed_statuses(),
                 () = peers.changed() => session.peers_moved(peers.now()),
                 Ok(()) = addresses.changed() => session.addresses_moved(&addresses),
                 Ok(()) = view.changed(), if look.is_none() => look = Some(Instant::now() + COLLECT),
@@ -140,18 +140,18 @@ impl Writer {
             if look.is_some_and(|at| at <= Instant::now()) {
                 look = None;
                 view.mark_unchanged();
-                session.look_through();
+                session.queue_changed_objects();
             }
         }
         // Writes in flight are dropped; the next leader writes those statuses.
     }
 }
 
-impl<'a> Session<'a> {
-    fn new(writer: &'a Writer, term: &'a Term, bundle: Option<String>) -> Self {
+impl<'a> StatusTerm<'a> {
+    fn new(writer: &'a StatusWriter, term: &'a Term, bundle: Option<String>) -> Self {
         let (queue, records, waiting, peers, troubled, uncaptured) = Default::default();
         let flights = FuturesUnordered::new();
-        Session {
+        StatusTerm {
             writer,
             term,
             bundle,
@@ -167,16 +167,16 @@ impl<'a> Session<'a> {
     }
 
     /// Queues every object, including those that are no longer meshgate's but may have a status from an earlier leader.
-    fn begin(&mut self, peers: PeersNow) {
+    fn begin(&mut self, peers: PeerAcks) {
         self.peers_moved(peers);
         self.writer.view.all().into_iter().for_each(|(object, _)| self.queue.push(object));
     }
 
-    fn hear(&mut self) {
+    fn queue_changed_statuses(&mut self) {
         self.writer.leader.book().take_status_news().into_iter().for_each(|object| self.queue.push(object));
     }
 
-    fn peers_moved(&mut self, peers: PeersNow) {
+    fn peers_moved(&mut self, peers: PeerAcks) {
         self.peers = peers;
         std::mem::take(&mut self.waiting).into_iter().for_each(|object| self.queue.push(object));
         let answers = || self.peers.values().flatten();
@@ -207,7 +207,7 @@ impl<'a> Session<'a> {
     }
 
     /// Queues every object that changed on the API server since its status was last found correct or written.
-    fn look_through(&mut self) {
+    fn queue_changed_objects(&mut self) {
         let book = self.writer.leader.book();
         // The store is empty while the source is read from scratch. Refilling it queues the objects anyway.
         for object in self.writer.view.take_news().into_iter().filter(|object| book.status(object).is_some()) {
@@ -224,14 +224,14 @@ impl<'a> Session<'a> {
             let now = Instant::now();
             let Some(object) = self.queue.take(now) else { return };
             if let Some(flight) = self.consider(&object, now) {
-                self.queue.fly(object);
+                self.queue.start_write(object);
                 self.flights.push(flight);
             }
         }
     }
 
     /// Decides what to do about an object's status now.
-    fn consider(&mut self, object: &ObjectRef, now: Instant) -> Option<BoxFuture<'static, Landed>> {
+    fn consider(&mut self, object: &ObjectRef, now: Instant) -> Option<BoxFuture<'static, FinishedWrite>> {
         let Some(seen) = self.writer.view.get(object) else {
             // The object is gone or not yet visible. A change of the view will queue it again.
             self.records.remove(object);
@@ -240,7 +240,7 @@ impl<'a> Session<'a> {
         let book = self.writer.leader.book();
         if !book.entered(self.term.epoch) {
             // The source is being read from scratch, so a missing status does not mean that it was removed.
-            self.queue.defer(object.clone(), now + LOOK_AROUND);
+            self.queue.defer(object.clone(), now + POLL_INTERVAL);
             return None;
         }
         let status = book.status(object);
@@ -259,11 +259,11 @@ impl<'a> Session<'a> {
         }
         let present = seen.status();
         let programmed = match self.programmed(object, status.as_deref(), &present, now) {
-            Verdict::Say(programmed) if status.as_deref().is_some_and(of_service) => {
+            StatusVerdict::Say(programmed) if status.as_deref().is_some_and(of_service) => {
                 Programmed { uncaptured: self.uncaptured.clone(), ..programmed }
             }
-            Verdict::Say(programmed) => programmed,
-            Verdict::Wait(until) => {
+            StatusVerdict::Say(programmed) => programmed,
+            StatusVerdict::Wait(until) => {
                 self.waiting.insert(object.clone());
                 self.queue.defer(object.clone(), until);
                 return None;
@@ -275,32 +275,38 @@ impl<'a> Session<'a> {
         } else {
             self.waiting.insert(object.clone());
         }
-        let said = self.say(object, status.as_deref(), &present, &programmed);
+        let said = self.status_patch(object, status.as_deref(), &present, &programmed);
         self.compose(object, &seen, status, said, now)
     }
 
-    fn programmed(&self, object: &ObjectRef, status: Option<&ObjectStatus>, present: &Value, now: Instant) -> Verdict {
+    fn programmed(
+        &self,
+        object: &ObjectRef,
+        status: Option<&ObjectStatus>,
+        present: &Value,
+        now: Instant,
+    ) -> StatusVerdict {
         let Some((status, key)) = status.and_then(|status| Some((status, status.key.as_ref()?))) else {
-            return Verdict::Say(Programmed::default());
+            return StatusVerdict::Say(Programmed::default());
         };
         let book = self.writer.leader.book();
         if let Some(why) = book.withheld(key) {
-            return Verdict::Say(Programmed { refused: true, pending: Some(why), ..Programmed::default() });
+            return StatusVerdict::Say(Programmed { refused: true, pending: Some(why), ..Programmed::default() });
         }
         // Publishing failed and will be retried.
-        let Some(changed) = book.published(key) else { return Verdict::Wait(now + COLLECT) };
+        let Some(changed) = book.published(key) else { return StatusVerdict::Wait(now + COLLECT) };
         // A Gateway is not programmed until its addresses are determined.
         let addressed = |key| self.writer.addresses.borrow().contains_key(key);
         if !status.gateway.as_ref().is_none_or(addressed) && now < changed.read_at + ADDRESSES {
-            return Verdict::Wait(now + COLLECT);
+            return StatusVerdict::Wait(now + COLLECT);
         }
-        match told_live(object.kind, present, status.generation) {
+        match reported_live(object.kind, present, status.generation) {
             Some(told) => verdict(&self.peers, key, changed, told, self.began, now),
             None => brief(verdict(&self.peers, key, changed, false, self.began, now), changed, now),
         }
     }
 
-    fn say(
+    fn status_patch(
         &self,
         object: &ObjectRef,
         status: Option<&ObjectStatus>,
@@ -308,7 +314,7 @@ impl<'a> Session<'a> {
         programmed: &Programmed,
     ) -> Option<Value> {
         let addresses = self.writer.addresses.borrow().clone();
-        let facts = Facts {
+        let facts = StatusInputs {
             controller: &self.writer.controller,
             now: &now_text(),
             programmed,
@@ -322,34 +328,34 @@ impl<'a> Session<'a> {
     fn compose(
         &mut self,
         object: &ObjectRef,
-        seen: &Seen,
+        seen: &ObservedObject,
         status: Option<Arc<ObjectStatus>>,
         said: Option<Value>,
         now: Instant,
-    ) -> Option<BoxFuture<'static, Landed>> {
+    ) -> Option<BoxFuture<'static, FinishedWrite>> {
         let record = self.records.entry(object.clone()).or_default();
         let Some(said) = said else {
             record.right.clone_from(&seen.resource_version);
-            if record.written_at.is_some_and(|at| at + RETRY_MOST < now) {
+            if record.written_at.is_some_and(|at| at + MAX_RETRY < now) {
                 record.undone = 0;
             }
             return None;
         };
         let same = |said: &Arc<ObjectStatus>| status.as_ref().is_some_and(|status| Arc::ptr_eq(said, status));
-        let undone = record.said.as_ref().is_some_and(same) && record.right != seen.resource_version;
+        let undone = record.written.as_ref().is_some_and(same) && record.right != seen.resource_version;
         if let Some(at) = record.written_at.filter(|_| undone) {
-            let until = at + write_delay(RETRY, record.undone, RETRY_MOST);
+            let until = at + write_delay(RETRY, record.undone, MAX_RETRY);
             if until > now {
                 self.queue.defer(object.clone(), until);
                 return None;
             }
             record.undone += 1;
         }
-        record.said = status;
+        record.written = status;
         record.from.clone_from(&seen.resource_version);
         record.written_at = Some(now);
         let (uid, resource_version) = (seen.uid.clone(), seen.resource_version.clone());
-        let wish = Wish { uid, resource_version, present: seen.status(), patch: said };
+        let wish = StatusUpdate { uid, resource_version, present: seen.status(), patch: said };
         let (client, object) = (self.writer.client.clone(), object.clone());
         Some(Box::pin(async move {
             let written = write(&client, &object, wish).await;
@@ -357,8 +363,8 @@ impl<'a> Session<'a> {
         }))
     }
 
-    fn landed(&mut self, object: &ObjectRef, landed: Result<String, Failure>) {
-        self.queue.landed(object);
+    fn finish_write(&mut self, object: &ObjectRef, landed: Result<String, StatusWriteError>) {
+        self.queue.finish_write(object);
         let Some(record) = self.records.get_mut(object) else { return };
         match landed {
             Ok(version) => {
@@ -373,14 +379,14 @@ impl<'a> Session<'a> {
                 return;
             }
             // The view will show a deletion. While it still has the object, the CRD may just have been reinstalled.
-            Err(Failure::Gone) => {
+            Err(StatusWriteError::Gone) => {
                 debug!(%object, "status write found no object; retrying while the watch still has it")
             }
-            Err(Failure::Conflict) => debug!(%object, "status write conflicted; retrying"),
-            Err(Failure::Other(error)) => warn!("can't write the status of {object}: {error}"),
+            Err(StatusWriteError::Conflict) => debug!(%object, "status write conflicted; retrying"),
+            Err(StatusWriteError::Other(error)) => warn!("can't write the status of {object}: {error}"),
         }
         record.from.clear();
-        let pause = write_delay(RETRY, record.failures, RETRY_MOST);
+        let pause = write_delay(RETRY, record.failures, MAX_RETRY);
         record.failures += 1;
         self.queue.defer(object.clone(), Instant::now() + pause);
     }

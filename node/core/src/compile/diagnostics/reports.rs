@@ -9,24 +9,24 @@ use crate::intent::ObjectRef;
 
 /// Findings and statuses by object. Objects with neither have no entry.
 #[derive(Debug, Default)]
-pub(crate) struct Verdicts {
+pub(crate) struct Reports {
     findings: BTreeMap<ObjectRef, Vec<Finding>>,
     statuses: HashMap<ObjectRef, Arc<ObjectStatus>>,
-    /// The values at the last [`Verdicts::news`] of the entries touched since, so that a change that is undone again is
+    /// The values at the last [`Reports::take_changes`] of the entries touched since, so that a change that is undone again is
     /// not reported.
-    before: News,
+    before: ReportChanges,
 }
 
 /// The findings and statuses of the objects that changed.
 #[derive(Debug, Default)]
-pub(crate) struct News {
+pub(crate) struct ReportChanges {
     pub(crate) findings: BTreeMap<ObjectRef, Vec<Finding>>,
     pub(crate) statuses: BTreeMap<ObjectRef, Option<Arc<ObjectStatus>>>,
 }
 
-impl Verdicts {
+impl Reports {
     /// Replaces all findings of an object. They may be in any order.
-    pub(crate) fn find(&mut self, object: &ObjectRef, mut findings: Vec<Finding>) {
+    pub(crate) fn set_findings(&mut self, object: &ObjectRef, mut findings: Vec<Finding>) {
         findings.sort();
         findings.dedup();
         if self.findings.get(object).map(Vec::as_slice).unwrap_or_default() == findings {
@@ -62,7 +62,7 @@ impl Verdicts {
     }
 
     /// Returns the current values of the entries that changed since the last call.
-    pub(crate) fn news(&mut self) -> News {
+    pub(crate) fn take_changes(&mut self) -> ReportChanges {
         let before = std::mem::take(&mut self.before);
         let found = before.findings.into_iter().filter_map(|(object, before)| {
             let now = self.findings.get(&object).cloned().unwrap_or_default();
@@ -72,7 +72,7 @@ impl Verdicts {
             let now = self.statuses.get(&object).cloned();
             (now != before).then_some((object, now))
         });
-        News { findings: found.collect(), statuses: said.collect() }
+        ReportChanges { findings: found.collect(), statuses: said.collect() }
     }
 }
 
@@ -89,13 +89,13 @@ mod tests {
             let meta = Meta { object: object.clone(), generation, created: None, labels: BTreeMap::new() };
             Some(status(&meta, None, Vec::new()))
         };
-        let mut verdicts = Verdicts::default();
+        let mut verdicts = Reports::default();
         verdicts.set_status(&object, status(1));
-        assert_eq!(verdicts.news().statuses.len(), 1);
+        assert_eq!(verdicts.take_changes().statuses.len(), 1);
         verdicts.set_status(&object, status(2));
         verdicts.set_status(&object, status(1));
-        assert!(verdicts.news().statuses.is_empty());
+        assert!(verdicts.take_changes().statuses.is_empty());
         verdicts.set_status(&object, None);
-        assert_eq!(verdicts.news().statuses.get(&object), Some(&None));
+        assert_eq!(verdicts.take_changes().statuses.get(&object), Some(&None));
     }
 }

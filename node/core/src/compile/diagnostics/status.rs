@@ -1,6 +1,6 @@
 //! Object statuses, and constructors for their conditions.
 
-use crate::compile::Asks;
+use crate::compile::ServiceRequirements;
 use crate::intent::{Meta, ObjectKind, ObjectRef, ParentRef};
 use crate::snapshot::Key;
 
@@ -16,7 +16,7 @@ pub struct ObjectStatus {
     /// The Gateway whose addresses the status shows: a Gateway's own, or that of an Ingress's class.
     pub gateway: Option<Key>,
     /// For a Gateway or IngressClass: the requirements for the Service that is created for it.
-    pub asks: Option<Asks>,
+    pub asks: Option<ServiceRequirements>,
     /// Conditions, sorted by scope and kind.
     pub conditions: Vec<Condition>,
     /// Listeners in declared order; each name is a scope of conditions.
@@ -90,17 +90,27 @@ pub(crate) const SUPPORTED_VERSION: &str = "SupportedVersion";
 pub(crate) const PARTIALLY_INVALID: &str = "PartiallyInvalid";
 
 /// Returns a True condition.
-pub(crate) fn yes(scope: &str, kind: &'static str, reason: &'static str) -> Condition {
+pub(crate) fn condition_true(scope: &str, kind: &'static str, reason: &'static str) -> Condition {
     Condition { scope: scope.to_owned(), kind, status: true, reason, message: String::new() }
 }
 
 /// Returns a True condition with a message.
-pub(crate) fn but(scope: &str, kind: &'static str, reason: &'static str, message: impl Into<String>) -> Condition {
+pub(crate) fn condition_true_with(
+    scope: &str,
+    kind: &'static str,
+    reason: &'static str,
+    message: impl Into<String>,
+) -> Condition {
     Condition { scope: scope.to_owned(), kind, status: true, reason, message: message.into() }
 }
 
 /// Returns a False condition.
-pub(crate) fn no(scope: &str, kind: &'static str, reason: &'static str, message: impl Into<String>) -> Condition {
+pub(crate) fn condition_false(
+    scope: &str,
+    kind: &'static str,
+    reason: &'static str,
+    message: impl Into<String>,
+) -> Condition {
     Condition { scope: scope.to_owned(), kind, status: false, reason, message: message.into() }
 }
 

@@ -19,7 +19,7 @@ const LAST: u8 = 254;
 
 /// A Gateway that needs an address.
 #[derive(Debug)]
-pub(crate) struct Wanted<'a> {
+pub(crate) struct AllocationRequest<'a> {
     /// The Gateway's key.
     pub(crate) key: Key,
     /// When it was created.
@@ -32,31 +32,31 @@ pub(crate) struct Wanted<'a> {
 
 /// The result of allocation for one Gateway.
 #[derive(Debug, Default)]
-pub(crate) struct Allotment {
+pub(crate) struct Allocation {
     /// The address, or `None` if the Gateway cannot be served.
     pub(crate) address: Option<GatewayAddress>,
     /// Problems with the requested addresses.
-    pub(crate) troubles: Vec<Trouble>,
+    pub(crate) problems: Vec<AddressProblem>,
     /// The ports that could not be allocated, each with a message.
-    pub(crate) lost: BTreeMap<(u16, Transport), String>,
+    pub(crate) unavailable_ports: BTreeMap<(u16, Transport), String>,
 }
 
 /// A problem with the addresses of a Gateway.
 #[derive(Debug)]
-pub(crate) struct Trouble {
+pub(crate) struct AddressProblem {
     /// The finding code.
     pub(crate) code: codes::Code,
     /// The field.
     pub(crate) field: String,
     /// The effect on the Gateway's conditions.
-    pub(crate) effect: Effect,
+    pub(crate) effect: AddressEffect,
     /// The message for the user.
     pub(crate) message: String,
 }
 
 /// How an address problem shows in a Gateway's conditions, ordered from most to least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Effect {
+pub(crate) enum AddressEffect {
     /// Not accepted: `UnsupportedAddress`.
     Unsupported,
     /// Not programmed, and no address at all: `AddressNotAssigned`.
@@ -71,23 +71,23 @@ pub(crate) enum Effect {
 
 /// A Gateway's `spec.addresses`, parsed.
 #[derive(Debug, Default)]
-struct Request {
+struct ParsedAddresses {
     /// Specific addresses, each with its index in the list.
     fixed: Vec<(usize, IpAddr)>,
     /// The number of entries without a value, which accept any address.
     any: usize,
     /// Whether a cluster-internal address is requested (GEP-5093).
     cluster: bool,
-    troubles: Vec<Trouble>,
+    problems: Vec<AddressProblem>,
 }
 
 /// The only supported value of `routability`.
 pub(crate) const CLUSTER: &str = "Cluster";
 
-impl Request {
+impl ParsedAddresses {
     /// `services` is true if each Gateway has a Service, and so a cluster-internal address.
     fn read(requested: &[RequestedAddress], services: bool) -> Self {
-        let mut request = Request::default();
+        let mut request = ParsedAddresses::default();
         for (index, address) in requested.iter().enumerate() {
             if let Some(routability) = &address.routability {
                 request.routable(index, address, routability, services);
@@ -107,7 +107,7 @@ impl Request {
                     let message = format!("address type {other} is not supported; use IPAddress");
                     let field = format!("spec.addresses[{index}].type");
                     let code = codes::ADDRESS_UNSUPPORTED;
-                    request.troubles.push(Trouble { code, field, effect: Effect::Unsupported, message });
+                    request.problems.push(AddressProblem { code, field, effect: AddressEffect::Unsupported, message });
                 }
             }
         }
@@ -128,21 +128,21 @@ impl Request {
             (other, ..) => format!("routability {other} is not supported; use {CLUSTER}"),
         };
         let (code, field) = (codes::ADDRESS_ROUTABILITY, format!("spec.addresses[{index}].routability"));
-        self.troubles.push(Trouble { code, field, effect: Effect::Unroutable, message });
+        self.problems.push(AddressProblem { code, field, effect: AddressEffect::Unroutable, message });
     }
 
     fn unusable(&mut self, index: usize, message: String) {
-        self.troubles.push(not_usable(index, message));
+        self.problems.push(not_usable(index, message));
     }
 
     fn supported(&self) -> bool {
-        self.troubles.iter().all(|trouble| trouble.effect > Effect::Unroutable)
+        self.problems.iter().all(|trouble| trouble.effect > AddressEffect::Unroutable)
     }
 }
 
-fn not_usable(index: usize, message: String) -> Trouble {
+fn not_usable(index: usize, message: String) -> AddressProblem {
     let (code, field) = (codes::ADDRESS_NOT_USABLE, format!("spec.addresses[{index}].value"));
-    Trouble { code, field, effect: Effect::NotUsable, message }
+    AddressProblem { code, field, effect: AddressEffect::NotUsable, message }
 }
 
 /// Returns the ports of listeners with a supported protocol, including the UDP port that HTTP/3 adds to HTTPS.
@@ -152,7 +152,7 @@ pub(crate) fn declared_ports<'a>(
 ) -> BTreeSet<(u16, Transport)> {
     let transports = |protocol: &str| -> &'static [Transport] {
         match protocol {
-            "HTTPS" => carriers(Protocol::Https, http3),
+            "HTTPS" => listener_transports(Protocol::Https, http3),
             "HTTP" | "TLS" | "TCP" => &[Transport::Tcp],
             "UDP" => &[Transport::Udp],
             _ => &[],
@@ -162,7 +162,7 @@ pub(crate) fn declared_ports<'a>(
 }
 
 /// Returns the transports that a listener of this protocol binds.
-pub(crate) fn carriers(protocol: Protocol, http3: bool) -> &'static [Transport] {
+pub(crate) fn listener_transports(protocol: Protocol, http3: bool) -> &'static [Transport] {
     match protocol.transport() {
         Transport::Tcp if http3 && protocol == Protocol::Https => &[Transport::Tcp, Transport::Udp],
         Transport::Tcp => &[Transport::Tcp],
@@ -173,9 +173,9 @@ pub(crate) fn carriers(protocol: Protocol, http3: bool) -> &'static [Transport] 
 /// Allocates an address to each Gateway, while addresses last.
 pub(crate) fn allocate(
     mode: &AddressMode,
-    mut wanted: Vec<Wanted<'_>>,
+    mut wanted: Vec<AllocationRequest<'_>>,
     earlier: &Allocations,
-) -> BTreeMap<Key, Allotment> {
+) -> BTreeMap<Key, Allocation> {
     // Gateways of IngressClasses (without namespace) choose last.
     wanted.sort_by(|a, b| (a.key.namespace.is_empty(), &a.key).cmp(&(b.key.namespace.is_empty(), &b.key)));
     match mode {
@@ -187,7 +187,7 @@ pub(crate) fn allocate(
 }
 
 /// Mode `loopback`: a Gateway keeps its previous number or gets the lowest free one. Removed Gateways free theirs.
-fn loopback(wanted: &[Wanted<'_>], earlier: &Allocations) -> BTreeMap<Key, Allotment> {
+fn loopback(wanted: &[AllocationRequest<'_>], earlier: &Allocations) -> BTreeMap<Key, Allocation> {
     let mut numbers: BTreeMap<u8, &Key> = BTreeMap::new();
     for key in wanted.iter().map(|wanted| &wanted.key) {
         if let Some(GatewayAddress::Loopback(number @ 1..=LAST)) = earlier.get(key) {
@@ -199,31 +199,36 @@ fn loopback(wanted: &[Wanted<'_>], earlier: &Allocations) -> BTreeMap<Key, Allot
     let without = wanted.iter().map(|wanted| &wanted.key).filter(|key| !kept.contains(key));
     numbers.extend(free.into_iter().zip(without));
     let by_key: BTreeMap<&Key, u8> = numbers.into_iter().map(|(number, key)| (key, number)).collect();
-    let allotment = |wanted: &Wanted<'_>| {
-        let mut allotment = Allotment {
+    let allotment = |wanted: &AllocationRequest<'_>| {
+        let mut allotment = Allocation {
             address: by_key.get(&wanted.key).map(|number| GatewayAddress::Loopback(*number)),
-            ..Allotment::default()
+            ..Allocation::default()
         };
         if !wanted.requested.is_empty() {
             let message = "is ignored: in directory mode, Gateway addresses are assigned automatically".to_owned();
             let (code, field) = (codes::ADDRESSES_IGNORED, "spec.addresses".to_owned());
-            allotment.troubles.push(Trouble { code, field, effect: Effect::Nothing, message });
+            allotment.problems.push(AddressProblem { code, field, effect: AddressEffect::Nothing, message });
         }
         if allotment.address.is_none() {
             let message = "all 254 loopback addresses are taken; remove a Gateway that is not needed";
-            allotment.troubles.push(exhausted(message.to_owned()));
+            allotment.problems.push(exhausted(message.to_owned()));
         }
         (wanted.key.clone(), allotment)
     };
     wanted.iter().map(allotment).collect()
 }
 
-fn exhausted(message: String) -> Trouble {
-    Trouble { code: codes::ADDRESSES_EXHAUSTED, field: String::new(), effect: Effect::NotAssigned, message }
+fn exhausted(message: String) -> AddressProblem {
+    AddressProblem {
+        code: codes::ADDRESSES_EXHAUSTED,
+        field: String::new(),
+        effect: AddressEffect::NotAssigned,
+        message,
+    }
 }
 
 /// Hashes a Gateway's name (FNV-1a) to the position in a range where the search starts.
-fn place(key: &Key, more: &[u8]) -> u64 {
+fn search_start(key: &Key, more: &[u8]) -> u64 {
     let bytes = key.namespace.bytes().chain([b'/']).chain(key.name.bytes()).chain(more.iter().copied());
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
@@ -238,7 +243,8 @@ mod tests {
     }
 
     fn numbers(keys: &[Key], earlier: &[(Key, u8)]) -> Vec<Option<u8>> {
-        let wanted = |key: &Key| Wanted { key: key.clone(), created: None, requested: &[], ports: BTreeSet::new() };
+        let wanted =
+            |key: &Key| AllocationRequest { key: key.clone(), created: None, requested: &[], ports: BTreeSet::new() };
         let earlier = earlier.iter().map(|(key, number)| (key.clone(), GatewayAddress::Loopback(*number))).collect();
         let given = allocate(&AddressMode::Loopback, keys.iter().map(wanted).collect(), &earlier);
         let number = |key| match given.get(key).and_then(|allotment| allotment.address.as_ref()) {
@@ -281,15 +287,15 @@ mod tests {
             routability: None,
         };
         let good = [ask("IPAddress", Some("10.0.0.1")), ask("IPAddress", None), ask("IPAddress", Some("10.0.0.1"))];
-        let request = Request::read(&good, false);
-        assert_eq!((request.fixed.len(), request.any, request.troubles.len(), request.supported()), (1, 1, 0, true));
+        let request = ParsedAddresses::read(&good, false);
+        assert_eq!((request.fixed.len(), request.any, request.problems.len(), request.supported()), (1, 1, 0, true));
         let bad = [ask("IPAddress", Some("x")), ask("Hostname", Some("a.example")), ask("example.com/pool", None)];
-        let request = Request::read(&bad, false);
-        let seen: Vec<_> = request.troubles.iter().map(|trouble| (trouble.field.as_str(), trouble.effect)).collect();
+        let request = ParsedAddresses::read(&bad, false);
+        let seen: Vec<_> = request.problems.iter().map(|trouble| (trouble.field.as_str(), trouble.effect)).collect();
         let expected = [
-            ("spec.addresses[0].value", Effect::NotUsable),
-            ("spec.addresses[1].value", Effect::NotUsable),
-            ("spec.addresses[2].type", Effect::Unsupported),
+            ("spec.addresses[0].value", AddressEffect::NotUsable),
+            ("spec.addresses[1].value", AddressEffect::NotUsable),
+            ("spec.addresses[2].type", AddressEffect::Unsupported),
         ];
         assert_eq!((seen.as_slice(), request.supported()), (expected.as_slice(), false));
     }
@@ -302,13 +308,16 @@ mod tests {
             routability: (!routability.is_empty()).then(|| routability.to_owned()),
         };
         let within = [ask("", None), ask(CLUSTER, None)];
-        let request = Request::read(&within, true);
+        let request = ParsedAddresses::read(&within, true);
         assert_eq!((request.any, request.cluster, request.supported()), (1, true, true));
-        assert!(!Request::read(&within, false).supported(), "there is none within the cluster");
+        assert!(!ParsedAddresses::read(&within, false).supported(), "there is none within the cluster");
         for bad in [ask(CLUSTER, Some("10.96.0.7")), ask("example.com/wan", None)] {
-            let request = Request::read(&[bad], true);
-            assert_eq!((request.troubles[0].effect, request.supported()), (Effect::Unroutable, false));
+            let request = ParsedAddresses::read(&[bad], true);
+            assert_eq!((request.problems[0].effect, request.supported()), (AddressEffect::Unroutable, false));
         }
-        assert!(!Request::read(&[ask(CLUSTER, None), ask(CLUSTER, None)], true).supported(), "there is but one");
+        assert!(
+            !ParsedAddresses::read(&[ask(CLUSTER, None), ask(CLUSTER, None)], true).supported(),
+            "there is but one"
+        );
     }
 }

@@ -11,13 +11,13 @@ pub(crate) type ListenerRef = (ObjectRef, String);
 
 /// Route counts by listener.
 #[derive(Debug, Default)]
-pub(crate) struct Attached {
+pub(crate) struct AttachedRoutes {
     counts: HashMap<ObjectRef, HashMap<String, u32>>,
     /// Gateways and ListenerSets whose statuses have outdated counts.
     stale: BTreeSet<ObjectRef>,
 }
 
-impl Attached {
+impl AttachedRoutes {
     /// Resets all counts.
     pub(crate) fn clear(&mut self) {
         self.counts.clear();

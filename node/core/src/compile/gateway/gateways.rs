@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::addresses::{Allotment, Wanted};
+use super::addresses::{Allocation, AllocationRequest};
 use super::listeners::{self, Section};
 use super::{addresses, listener_sets, parameters, unavailable};
 use crate::compile::diagnostics::status::{
-    ACCEPTED, DEFAULT_GATEWAY, INSECURE_FRONTEND, PROGRAMMED, RESOLVED_REFS, SUPPORTED_VERSION, but, no, status, yes,
+    ACCEPTED, DEFAULT_GATEWAY, INSECURE_FRONTEND, PROGRAMMED, RESOLVED_REFS, SUPPORTED_VERSION, condition_false,
+    condition_true, condition_true_with, status,
 };
-use crate::compile::objects::certificates::{self, Unresolved};
+use crate::compile::objects::certificates::{self, CertificateRefError};
 use crate::compile::objects::store::Objects;
-use crate::compile::{Asks, Condition, Finding, MESH_CONTROLLER, ObjectStatus, Reach, Settings, codes, features};
+use crate::compile::{
+    Condition, Finding, MESH_CONTROLLER, ObjectStatus, Routability, ServiceRequirements, Settings, codes, features,
+};
 use crate::intent::{self, GatewayParameters, Meta, ObjectKind, ObjectRef, ParentRef, ServiceParameters, Spec};
 use crate::snapshot::{self, ClientValidationMode, Gateway, Key, Kind, Resource};
 
@@ -102,8 +105,13 @@ fn meshes(objects: &Objects) -> impl Iterator<Item = ObjectStatus> {
     objects.of(ObjectKind::Mesh).filter_map(|object| match &object.spec {
         Spec::Mesh(mesh) if mesh.controller_name == MESH_CONTROLLER => {
             let accepted = match &mesh.parameters {
-                Some(_) => no("", ACCEPTED, "InvalidParameters", "an XMesh takes no parameters; remove parametersRef"),
-                None => but("", ACCEPTED, "Accepted", "meshgate serves the routes of Services"),
+                Some(_) => condition_false(
+                    "",
+                    ACCEPTED,
+                    "InvalidParameters",
+                    "an XMesh takes no parameters; remove parametersRef",
+                ),
+                None => condition_true_with("", ACCEPTED, "Accepted", "meshgate serves the routes of Services"),
             };
             Some(ObjectStatus { features: features::MESH, ..status(&object.meta, None, vec![accepted]) })
         }
@@ -119,18 +127,18 @@ pub(crate) fn is_ours(objects: &Objects, controller: &str, gateway: &intent::Gat
 /// The status of a GatewayClass.
 fn class(meta: &Meta, unresolved: Option<String>) -> ObjectStatus {
     let accepted = match unresolved {
-        Some(message) => no("", ACCEPTED, "InvalidParameters", message),
-        None => yes("", ACCEPTED, "Accepted"),
+        Some(message) => condition_false("", ACCEPTED, "InvalidParameters", message),
+        None => condition_true("", ACCEPTED, "Accepted"),
     };
-    let conditions = vec![accepted, yes("", SUPPORTED_VERSION, "SupportedVersion")];
+    let conditions = vec![accepted, condition_true("", SUPPORTED_VERSION, "SupportedVersion")];
     ObjectStatus { features: features::SUPPORTED, ..status(meta, None, conditions) }
 }
 
 /// Returns the address and port requirements of this controller's Gateways.
-pub(crate) fn wanted<'a>(objects: &'a Objects, settings: &Settings) -> Vec<Wanted<'a>> {
+pub(crate) fn wanted<'a>(objects: &'a Objects, settings: &Settings) -> Vec<AllocationRequest<'a>> {
     let classes = classes(objects, &settings.controller_name);
     let ours = objects.gateways().filter(|(_, gateway)| classes.contains(gateway.class.as_str()));
-    let wanted = ours.map(|(meta, gateway)| Wanted {
+    let wanted = ours.map(|(meta, gateway)| AllocationRequest {
         key: key(meta),
         created: meta.created,
         requested: &gateway.addresses,
@@ -143,7 +151,7 @@ pub(crate) fn wanted<'a>(objects: &'a Objects, settings: &Settings) -> Vec<Wante
 }
 
 /// Compiles this controller's Gateways.
-pub(crate) fn compile(objects: &Objects, controller: &str, mut allotments: BTreeMap<Key, Allotment>) -> Output {
+pub(crate) fn compile(objects: &Objects, controller: &str, mut allotments: BTreeMap<Key, Allocation>) -> Output {
     let classes = classes(objects, controller);
     let mut output = Output::default();
     for (meta, spec) in our_classes(objects, controller) {
@@ -172,10 +180,10 @@ pub(crate) fn compile(objects: &Objects, controller: &str, mut allotments: BTree
 }
 
 impl Output {
-    fn add(&mut self, objects: &Objects, meta: &Meta, gateway: &intent::Gateway, allotment: Allotment) {
+    fn add(&mut self, objects: &Objects, meta: &Meta, gateway: &intent::Gateway, allotment: Allocation) {
         let key = key(meta);
         let (mut checked, places) = listeners::check(objects, meta, gateway);
-        checked.lose(meta, &gateway.listeners, &allotment);
+        checked.remove_unavailable(meta, &gateway.listeners, &allotment);
         let mut sets = listener_sets::check(objects, meta, gateway, places, &allotment);
         let of_sets: Vec<snapshot::Listener> =
             sets.iter().flat_map(|set| set.checked.listeners.iter().cloned()).collect();
@@ -201,10 +209,10 @@ impl Output {
             let field = "spec.infrastructure.parametersRef";
             self.findings.push(codes::PARAMETERS_UNKNOWN.at(&meta.object, field, message));
             conditions.retain(|condition| condition.kind != PROGRAMMED);
-            conditions.push(no("", PROGRAMMED, "Invalid", "the Gateway is not accepted"));
+            conditions.push(condition_false("", PROGRAMMED, "Invalid", "the Gateway is not accepted"));
             address = None;
         } else if programmable && checked.listeners.is_empty() && of_sets.is_empty() {
-            conditions.push(no("", PROGRAMMED, "Invalid", "no listener can be served"));
+            conditions.push(condition_false("", PROGRAMMED, "Invalid", "no listener can be served"));
         }
         let has_address = address.is_some();
         let service = parameters.service;
@@ -234,7 +242,7 @@ impl Output {
         self.statuses.push(ObjectStatus {
             gateway: Some(key.clone()),
             listeners: checked.statuses,
-            asks: Some(asks(objects, (meta, gateway), service)),
+            asks: Some(service_requirements(objects, (meta, gateway), service)),
             attached_sets,
             ..status(meta, has_address.then(|| key.clone()), conditions)
         });
@@ -255,33 +263,41 @@ fn client_certificate(
     let Some(reference) = &gateway.client_certificate else { return (None, None) };
     match certificates::certificate(objects, meta, reference) {
         Ok(key) => (Some(key), None),
-        Err(Unresolved { code, part, reason, message, kept }) => {
+        Err(CertificateRefError { code, part, reason, message, last_good: kept }) => {
             let field = format!("spec.tls.backend.clientCertificateRef.{part}");
             findings.push(code.at(&meta.object, field, message.clone()));
             let reason = if reason == "InvalidCertificateRef" { "InvalidClientCertificateRef" } else { reason };
-            (kept.map(|key| *key), Some(no("", RESOLVED_REFS, reason, message)))
+            (kept.map(|key| *key), Some(condition_false("", RESOLVED_REFS, reason, message)))
         }
     }
 }
 
-fn asks(objects: &Objects, (meta, gateway): (&Meta, &intent::Gateway), service: ServiceParameters) -> Asks {
+fn service_requirements(
+    objects: &Objects,
+    (meta, gateway): (&Meta, &intent::Gateway),
+    service: ServiceParameters,
+) -> ServiceRequirements {
     let addresses = gateway.addresses.iter().filter_map(|address| address.value.as_deref()?.parse().ok());
     let within = gateway.addresses.iter().filter(|address| address.routability.is_some()).count();
     let reach = match within {
-        0 => Reach::Default,
-        all if all == gateway.addresses.len() => Reach::Cluster,
-        _ => Reach::Both,
+        0 => Routability::Default,
+        all if all == gateway.addresses.len() => Routability::Cluster,
+        _ => Routability::Both,
     };
     let (infrastructure, addresses) = (gateway.infrastructure.clone(), addresses.collect());
     let of_class = parameters::of_class(objects, ObjectKind::GatewayClass, &gateway.class);
     let unsettled = of_class.is_err() || parameters::of(objects, meta, gateway).is_err();
-    Asks { infrastructure, service, addresses, reach, unsettled }
+    ServiceRequirements { infrastructure, service, addresses, reach, unsettled }
 }
 
 /// Returns the Gateway-level conditions that do not depend on its address.
-fn conditions(gateway: &intent::Gateway, checked: &listeners::Checked, refusal: Option<&str>) -> Vec<Condition> {
+fn conditions(
+    gateway: &intent::Gateway,
+    checked: &listeners::ValidatedListeners,
+    refusal: Option<&str>,
+) -> Vec<Condition> {
     let accepted = match refusal {
-        Some(message) => no("", ACCEPTED, "InvalidParameters", message),
+        Some(message) => condition_false("", ACCEPTED, "InvalidParameters", message),
         None => accepted(checked.accepted, gateway.listeners.len()),
     };
     let mut conditions = vec![accepted];
@@ -289,25 +305,37 @@ fn conditions(gateway: &intent::Gateway, checked: &listeners::Checked, refusal: 
     conditions.push(match checked.conditions.iter().find(unresolved) {
         Some(condition) => {
             let message = format!("listener {}: {}", condition.scope, condition.message);
-            no("", RESOLVED_REFS, "ListenersNotResolved", message)
+            condition_false("", RESOLVED_REFS, "ListenersNotResolved", message)
         }
-        None => yes("", RESOLVED_REFS, "ResolvedRefs"),
+        None => condition_true("", RESOLVED_REFS, "ResolvedRefs"),
     });
     if gateway.is_default {
-        conditions.push(but("", DEFAULT_GATEWAY, DEFAULT_GATEWAY, "the Gateway has the default scope All"));
+        conditions.push(condition_true_with(
+            "",
+            DEFAULT_GATEWAY,
+            DEFAULT_GATEWAY,
+            "the Gateway has the default scope All",
+        ));
     }
     let insecure = |clients: &intent::ClientValidation| clients.mode == ClientValidationMode::AllowInsecureFallback;
     if gateway.listeners.iter().any(|listener| listener.clients.as_ref().is_some_and(insecure)) {
         let message = "clients without a valid certificate are allowed";
-        conditions.push(but("", INSECURE_FRONTEND, "ConfigurationChanged", message));
+        conditions.push(condition_true_with("", INSECURE_FRONTEND, "ConfigurationChanged", message));
     }
     conditions
 }
 
 fn accepted(accepted: usize, declared: usize) -> Condition {
     match declared - accepted {
-        0 => yes("", ACCEPTED, "Accepted"),
-        bad if accepted == 0 => no("", ACCEPTED, "ListenersNotValid", format!("none of the {bad} listeners is valid")),
-        bad => but("", ACCEPTED, "ListenersNotValid", format!("{bad} of {declared} listeners are not valid")),
+        0 => condition_true("", ACCEPTED, "Accepted"),
+        bad if accepted == 0 => {
+            condition_false("", ACCEPTED, "ListenersNotValid", format!("none of the {bad} listeners is valid"))
+        }
+        bad => condition_true_with(
+            "",
+            ACCEPTED,
+            "ListenersNotValid",
+            format!("{bad} of {declared} listeners are not valid"),
+        ),
     }
 }

@@ -3,10 +3,12 @@
 //! Sets are merged after the Gateway's own listeners, oldest first, and the later listener loses a conflict. Only sets
 //! that the Gateway allows are merged.
 
-use super::addresses::Allotment;
+use super::addresses::Allocation;
 use super::gateways::Parent;
-use super::listeners::{self, Checked, Taken};
-use crate::compile::diagnostics::status::{ACCEPTED, PROGRAMMED, but, no, status, yes};
+use super::listeners::{self, ListenerBindings, ValidatedListeners};
+use crate::compile::diagnostics::status::{
+    ACCEPTED, PROGRAMMED, condition_false, condition_true, condition_true_with, status,
+};
 use crate::compile::objects::grants::selected;
 use crate::compile::objects::store::Objects;
 use crate::compile::{Condition, Finding, ObjectStatus, codes};
@@ -18,7 +20,7 @@ pub(crate) struct Set<'a> {
     meta: &'a Meta,
     spec: &'a ListenerSet,
     /// The validated listeners. Empty if the set is not allowed.
-    pub(crate) checked: Checked,
+    pub(crate) checked: ValidatedListeners,
     allowed: bool,
 }
 
@@ -73,12 +75,12 @@ pub(crate) fn check<'a>(
     objects: &'a Objects,
     meta: &Meta,
     gateway: &Gateway,
-    mut places: Taken,
-    allotment: &Allotment,
+    mut places: ListenerBindings,
+    allotment: &Allocation,
 ) -> Vec<Set<'a>> {
     let check = |(set, spec): (&'a Meta, &'a ListenerSet)| {
         let allowed = allows(objects, meta, gateway, &set.object.namespace);
-        let mut checked = Checked::default();
+        let mut checked = ValidatedListeners::default();
         if allowed {
             let mut declared = spec.listeners.clone();
             for listener in declared.iter_mut().filter(|listener| listener.protocol == "HTTPS") {
@@ -86,7 +88,7 @@ pub(crate) fn check<'a>(
                 listener.clients = gateway.frontend.of(listener.port).cloned();
             }
             checked = listeners::check_list(objects, (set, &meta.object), &declared, &mut places);
-            checked.lose(set, &declared, allotment);
+            checked.remove_unavailable(set, &declared, allotment);
         } else {
             let message = format!("{} does not allow ListenerSets from this namespace (allowedListeners)", meta.object);
             checked.findings.push(codes::LISTENER_SET_NOT_ALLOWED.at(&set.object, "spec.parentRef", message));
@@ -116,8 +118,9 @@ impl Set<'_> {
     }
 
     fn conditions(&self, served: bool) -> Vec<Condition> {
-        let refused =
-            |reason, message: &str| vec![no("", ACCEPTED, reason, message), no("", PROGRAMMED, reason, message)];
+        let refused = |reason, message: &str| {
+            vec![condition_false("", ACCEPTED, reason, message), condition_false("", PROGRAMMED, reason, message)]
+        };
         let (declared, valid) = (self.spec.listeners.len(), self.checked.listeners.len());
         if !self.allowed {
             return refused("NotAllowed", "the Gateway does not allow ListenerSets from this namespace");
@@ -129,8 +132,13 @@ impl Set<'_> {
             return refused("ParentNotAccepted", "the Gateway is not served");
         }
         match declared - valid {
-            0 => vec![yes("", ACCEPTED, "Accepted")],
-            bad => vec![but("", ACCEPTED, "ListenersNotValid", format!("{bad} of {declared} listeners are not valid"))],
+            0 => vec![condition_true("", ACCEPTED, "Accepted")],
+            bad => vec![condition_true_with(
+                "",
+                ACCEPTED,
+                "ListenersNotValid",
+                format!("{bad} of {declared} listeners are not valid"),
+            )],
         }
     }
 }

@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::compile::diagnostics::status::{
-    ACCEPTED, CONFLICTED, OVERLAPPING_TLS, PROGRAMMED, RESOLVED_REFS, but, no, yes,
+    ACCEPTED, CONFLICTED, OVERLAPPING_TLS, PROGRAMMED, RESOLVED_REFS, condition_false, condition_true,
+    condition_true_with,
 };
-use crate::compile::objects::certificates::{Unresolved, bundle, certificate};
+use crate::compile::objects::certificates::{CertificateRefError, bundle, certificate};
 use crate::compile::objects::store::Objects;
 use crate::compile::{Condition, Finding, ListenerStatus, codes};
 use crate::intent::{AllowedNamespaces, Gateway, Listener, Meta, ObjectKind, ObjectRef};
 use crate::snapshot::{self, ClientValidation, HostPattern, Key, Protocol, Transport};
 
 /// The reason and message of the first problem, for a condition.
-type Problem = Option<(&'static str, String)>;
+type FirstProblem = Option<(&'static str, String)>;
 
 /// A listener that routes can refer to. Conflicted listeners have none.
 #[derive(Clone, Debug)]
@@ -35,7 +36,7 @@ pub(crate) struct Section {
 
 /// The validated listeners of a Gateway or ListenerSet.
 #[derive(Debug, Default)]
-pub(crate) struct Checked {
+pub(crate) struct ValidatedListeners {
     /// The listeners that routes can refer to.
     pub(crate) sections: Vec<Section>,
     /// The listeners for the snapshot.
@@ -49,7 +50,7 @@ pub(crate) struct Checked {
     /// One status for each distinct listener name, in declared order.
     pub(crate) statuses: Vec<ListenerStatus>,
     /// The Gateway, which holds the CA references for client certificate validation.
-    asker: Option<ObjectRef>,
+    gateway: Option<ObjectRef>,
 }
 
 /// Returns the route kinds that can attach to a protocol. Empty if the protocol is not supported.
@@ -64,7 +65,7 @@ fn served_kinds(protocol: &str) -> &'static [ObjectKind] {
 }
 
 /// The reason why a listener is not accepted.
-struct Refusal {
+struct ListenerRejection {
     code: codes::Code,
     field: String,
     reason: &'static str,
@@ -74,25 +75,25 @@ struct Refusal {
 
 /// The ports and hostnames in use, with the names of the listeners that use them.
 #[derive(Default)]
-pub(crate) struct Taken {
+pub(crate) struct ListenerBindings {
     ports: BTreeMap<u16, Vec<(Protocol, String)>>,
     hosts: BTreeMap<(u16, Transport, HostPattern), Vec<String>>,
 }
 
-impl Taken {
+impl ListenerBindings {
     fn take(&mut self, listener: &Listener, protocol: Protocol) {
         let (port, name) = (listener.port, &listener.name);
         self.ports.entry(port).or_default().push((protocol, name.clone()));
         self.hosts.entry((port, protocol.transport(), hostname(listener))).or_default().push(name.clone());
     }
 
-    fn append(&mut self, others: Taken) {
+    fn append(&mut self, others: ListenerBindings) {
         others.ports.into_iter().for_each(|(port, mut owners)| self.ports.entry(port).or_default().append(&mut owners));
         others.hosts.into_iter().for_each(|(host, mut owners)| self.hosts.entry(host).or_default().append(&mut owners));
     }
 
     /// Returns a listener's conflict with any listener that is not named `itself`.
-    fn conflict(&self, listener: &Listener, protocol: Protocol, itself: &str) -> Option<Refusal> {
+    fn conflict(&self, listener: &Listener, protocol: Protocol, itself: &str) -> Option<ListenerRejection> {
         let (port, host) = (listener.port, hostname(listener));
         let mut owners = self.ports.get(&port).into_iter().flatten().filter(|(_, owner)| owner != itself);
         if let Some((_, owner)) = owners.find(|(other, _)| !protocol.shares_port(*other)) {
@@ -108,8 +109,8 @@ impl Taken {
 
 /// Validates the listeners of a Gateway. Of conflicting listeners none is served (Gateway API, "Handling indistinct
 /// Listeners").
-pub(crate) fn check(objects: &Objects, meta: &Meta, gateway: &Gateway) -> (Checked, Taken) {
-    let mut taken = Taken::default();
+pub(crate) fn check(objects: &Objects, meta: &Meta, gateway: &Gateway) -> (ValidatedListeners, ListenerBindings) {
+    let mut taken = ListenerBindings::default();
     (check_list(objects, (meta, &meta.object), &gateway.listeners, &mut taken), taken)
 }
 
@@ -119,10 +120,10 @@ pub(crate) fn check_list(
     objects: &Objects,
     (meta, asker): (&Meta, &ObjectRef),
     listeners: &[Listener],
-    taken: &mut Taken,
-) -> Checked {
-    let mut checked = Checked { asker: Some(asker.clone()), ..Checked::default() };
-    let (mut names, mut own) = (BTreeSet::new(), Taken::default());
+    taken: &mut ListenerBindings,
+) -> ValidatedListeners {
+    let mut checked = ValidatedListeners { gateway: Some(asker.clone()), ..ValidatedListeners::default() };
+    let (mut names, mut own) = (BTreeSet::new(), ListenerBindings::default());
     for listener in listeners {
         if names.insert(listener.name.as_str())
             && let Ok(protocol) = protocol(listener)
@@ -158,12 +159,12 @@ pub(crate) fn check_list(
     checked
 }
 
-fn refusal(code: codes::Code, field: &str, reason: &'static str, conflict: bool, message: String) -> Refusal {
-    Refusal { code, field: field.to_owned(), reason, conflict, message }
+fn refusal(code: codes::Code, field: &str, reason: &'static str, conflict: bool, message: String) -> ListenerRejection {
+    ListenerRejection { code, field: field.to_owned(), reason, conflict, message }
 }
 
 /// Returns the listener's protocol, or the reason why it cannot be served as declared.
-fn protocol(listener: &Listener) -> Result<Protocol, Refusal> {
+fn protocol(listener: &Listener) -> Result<Protocol, ListenerRejection> {
     let protocol = match listener.protocol.as_str() {
         "HTTP" => Protocol::Http,
         "HTTPS" if listener.tls_terminate => Protocol::Https,
@@ -205,21 +206,21 @@ fn hostname(listener: &Listener) -> HostPattern {
     listener.hostname.as_deref().map_or(HostPattern::Any, HostPattern::of_gateway)
 }
 
-impl Checked {
-    fn refused(&mut self, meta: &Meta, listener: &Listener, refusal: Refusal, field: &str) {
-        let Refusal { code, field: part, reason, conflict, message } = refusal;
+impl ValidatedListeners {
+    fn refused(&mut self, meta: &Meta, listener: &Listener, refusal: ListenerRejection, field: &str) {
+        let ListenerRejection { code, field: part, reason, conflict, message } = refusal;
         let name = listener.name.as_str();
         self.findings.push(code.at(&meta.object, format!("{field}{part}"), message.clone()));
-        self.conditions.push(no(name, ACCEPTED, reason, message.clone()));
+        self.conditions.push(condition_false(name, ACCEPTED, reason, message.clone()));
         let programmed = if conflict { reason } else { "Invalid" };
-        self.conditions.push(no(name, PROGRAMMED, programmed, "the listener is not accepted"));
-        self.conditions.push(yes(name, RESOLVED_REFS, "ResolvedRefs"));
+        self.conditions.push(condition_false(name, PROGRAMMED, programmed, "the listener is not accepted"));
+        self.conditions.push(condition_true(name, RESOLVED_REFS, "ResolvedRefs"));
         self.conditions.push(if conflict {
-            but(name, CONFLICTED, reason, message)
+            condition_true_with(name, CONFLICTED, reason, message)
         } else {
             // Routes can still refer to it, so that their status says why they cannot attach.
             self.sections.push(section(meta, listener, Vec::new(), false));
-            no(name, CONFLICTED, "NoConflicts", "")
+            condition_false(name, CONFLICTED, "NoConflicts", "")
         });
     }
 
@@ -229,11 +230,11 @@ impl Checked {
         meta: &Meta,
         listener: &Listener,
         protocol: Protocol,
-        (route_kinds, kinds): (Vec<ObjectKind>, Problem),
+        (route_kinds, kinds): (Vec<ObjectKind>, FirstProblem),
         field: &str,
     ) {
         let name = listener.name.as_str();
-        self.conditions.push(no(name, CONFLICTED, "NoConflicts", ""));
+        self.conditions.push(condition_false(name, CONFLICTED, "NoConflicts", ""));
         let (certificates, refs) =
             if protocol.ends_tls() { self.certificates(objects, meta, listener, field) } else { Default::default() };
         let (clients, authorities) = self.clients(objects, meta, listener);
@@ -241,18 +242,23 @@ impl Checked {
         let closed = listener.clients.is_some() && clients.is_none();
         self.accepted += usize::from(!closed);
         self.conditions.push(if closed {
-            no(name, ACCEPTED, "NoValidCACertificate", "caCertificateRefs has no usable CA certificate")
+            condition_false(name, ACCEPTED, "NoValidCACertificate", "caCertificateRefs has no usable CA certificate")
         } else {
-            yes(name, ACCEPTED, "Accepted")
+            condition_true(name, ACCEPTED, "Accepted")
         });
         self.conditions.push(match refs.or(authorities).or(kinds) {
-            Some((reason, message)) => no(name, RESOLVED_REFS, reason, message),
-            None => yes(name, RESOLVED_REFS, "ResolvedRefs"),
+            Some((reason, message)) => condition_false(name, RESOLVED_REFS, reason, message),
+            None => condition_true(name, RESOLVED_REFS, "ResolvedRefs"),
         });
         let usable = !closed && (!protocol.ends_tls() || !certificates.is_empty());
         if !usable {
             let what = if closed { "CA certificate" } else { "certificate" };
-            self.conditions.push(no(name, PROGRAMMED, "Invalid", format!("the listener has no usable {what}")));
+            self.conditions.push(condition_false(
+                name,
+                PROGRAMMED,
+                "Invalid",
+                format!("the listener has no usable {what}"),
+            ));
         }
         // A listener that validates client certificates is served even when it is unusable, and then rejects every
         // client. Otherwise its hostname would fall through to a listener that may not validate them.
@@ -289,21 +295,31 @@ impl Checked {
                  retry on a new connection",
                 declared_name(other)
             );
-            self.conditions.push(but(declared_name(one), OVERLAPPING_TLS, "OverlappingHostnames", message));
+            self.conditions.push(condition_true_with(
+                declared_name(one),
+                OVERLAPPING_TLS,
+                "OverlappingHostnames",
+                message,
+            ));
         }
     }
 
     /// Resolves `caCertificateRefs`. Returns the client validation (`None` if no reference resolves) and the first
     /// problem.
-    fn clients(&mut self, objects: &Objects, meta: &Meta, listener: &Listener) -> (Option<ClientValidation>, Problem) {
+    fn clients(
+        &mut self,
+        objects: &Objects,
+        meta: &Meta,
+        listener: &Listener,
+    ) -> (Option<ClientValidation>, FirstProblem) {
         let Some(declared) = &listener.clients else { return (None, None) };
         let mut trust = Vec::new();
         let mut problem = None;
         for (index, reference) in declared.refs.iter().enumerate() {
-            match bundle(objects, self.asker.as_ref().unwrap_or(&meta.object), reference) {
+            match bundle(objects, self.gateway.as_ref().unwrap_or(&meta.object), reference) {
                 Ok(key) if trust.contains(&key) => {}
                 Ok(key) => trust.push(key),
-                Err(Unresolved { code, part, reason, message, kept }) => {
+                Err(CertificateRefError { code, part, reason, message, last_good: kept }) => {
                     trust.extend(kept.map(|key| *key).filter(|key| !trust.contains(key)));
                     let field = format!("{}.caCertificateRefs[{index}].{part}", declared.field);
                     self.findings.push(code.at(&meta.object, field, message.clone()));
@@ -316,7 +332,7 @@ impl Checked {
     }
 
     /// Returns the allowed route kinds, and the first problem in `allowedRoutes.kinds`.
-    fn route_kinds(&mut self, meta: &Meta, listener: &Listener, field: &str) -> (Vec<ObjectKind>, Problem) {
+    fn route_kinds(&mut self, meta: &Meta, listener: &Listener, field: &str) -> (Vec<ObjectKind>, FirstProblem) {
         let served = served_kinds(&listener.protocol);
         if served.is_empty() || listener.allowed_kinds.is_empty() {
             return (served.to_vec(), None);
@@ -345,7 +361,7 @@ impl Checked {
         meta: &Meta,
         listener: &Listener,
         field: &str,
-    ) -> (Vec<Key>, Problem) {
+    ) -> (Vec<Key>, FirstProblem) {
         let mut keys = Vec::new();
         let mut problem = None;
         if listener.certificates.is_empty() {
@@ -359,7 +375,7 @@ impl Checked {
             match certificate(objects, meta, reference) {
                 Ok(key) if keys.contains(&key) => {}
                 Ok(key) => keys.push(key),
-                Err(Unresolved { code, part, reason, message, kept }) => {
+                Err(CertificateRefError { code, part, reason, message, last_good: kept }) => {
                     keys.extend(kept.map(|key| *key).filter(|key| !keys.contains(key)));
                     let field = format!("{field}.tls.certificateRefs[{index}].{part}");
                     self.findings.push(code.at(&meta.object, field, message.clone()));

@@ -1,16 +1,16 @@
 //! Turns failed address and port allocations into findings and conditions.
 
-use super::addresses::{Allotment, Effect};
-use super::listeners::{Checked, declared_name};
-use crate::compile::diagnostics::status::{ACCEPTED, ADDRESSES_ASSIGNED, PROGRAMMED, no};
+use super::addresses::{AddressEffect, Allocation};
+use super::listeners::{ValidatedListeners, declared_name};
+use crate::compile::diagnostics::status::{ACCEPTED, ADDRESSES_ASSIGNED, PROGRAMMED, condition_false};
 use crate::compile::{Condition, Finding, codes};
 use crate::intent::{Listener, Meta};
 
-impl Checked {
+impl ValidatedListeners {
     /// Removes the listeners whose port could not be allocated.
-    pub(crate) fn lose(&mut self, meta: &Meta, declared: &[Listener], allotment: &Allotment) {
+    pub(crate) fn remove_unavailable(&mut self, meta: &Meta, declared: &[Listener], allotment: &Allocation) {
         let why = |listener: &crate::snapshot::Listener| {
-            allotment.lost.get(&(listener.port, listener.protocol.transport())).cloned()
+            allotment.unavailable_ports.get(&(listener.port, listener.protocol.transport())).cloned()
         };
         let lost = |listener| Some((declared_name(listener).to_owned(), why(listener)?));
         let lost: Vec<(String, String)> = self.listeners.iter().filter_map(lost).collect();
@@ -23,34 +23,39 @@ impl Checked {
             let accepted = self.conditions.iter().any(|condition| of_it(condition, ACCEPTED) && condition.status);
             self.accepted -= usize::from(accepted);
             self.conditions.retain(|condition| !of_it(condition, ACCEPTED) && !of_it(condition, PROGRAMMED));
-            self.conditions.push(no(&name, ACCEPTED, "PortUnavailable", message));
-            self.conditions.push(no(&name, PROGRAMMED, "Invalid", "the listener is not accepted"));
+            self.conditions.push(condition_false(&name, ACCEPTED, "PortUnavailable", message));
+            self.conditions.push(condition_false(&name, PROGRAMMED, "Invalid", "the listener is not accepted"));
             self.sections.iter_mut().filter(|section| section.name == name).for_each(|section| section.served = false);
         }
     }
 }
 
 /// Returns the findings about a Gateway's addresses.
-pub(crate) fn findings(meta: &Meta, allotment: &Allotment) -> Vec<Finding> {
-    let finding = |trouble: &super::addresses::Trouble| {
+pub(crate) fn findings(meta: &Meta, allotment: &Allocation) -> Vec<Finding> {
+    let finding = |trouble: &super::addresses::AddressProblem| {
         trouble.code.at(&meta.object, trouble.field.clone(), trouble.message.clone())
     };
-    allotment.troubles.iter().map(finding).collect()
+    allotment.problems.iter().map(finding).collect()
 }
 
 /// Returns the Gateway conditions for its most severe address problem.
-pub(crate) fn conditions(allotment: &Allotment) -> Vec<Condition> {
-    let worst = allotment.troubles.iter().min_by_key(|trouble| trouble.effect);
+pub(crate) fn conditions(allotment: &Allocation) -> Vec<Condition> {
+    let worst = allotment.problems.iter().min_by_key(|trouble| trouble.effect);
     match worst.map(|trouble| (trouble.effect, trouble.message.as_str())) {
-        Some((Effect::Unsupported, message)) => vec![
-            no("", ACCEPTED, "UnsupportedAddress", message),
-            no("", PROGRAMMED, "Invalid", "the Gateway is not accepted"),
+        Some((AddressEffect::Unsupported, message)) => vec![
+            condition_false("", ACCEPTED, "UnsupportedAddress", message),
+            condition_false("", PROGRAMMED, "Invalid", "the Gateway is not accepted"),
         ],
-        Some((Effect::Unroutable, message)) => {
-            vec![no("", PROGRAMMED, "AddressNotAssigned", message), no("", ADDRESSES_ASSIGNED, "NotAssigned", message)]
+        Some((AddressEffect::Unroutable, message)) => {
+            vec![
+                condition_false("", PROGRAMMED, "AddressNotAssigned", message),
+                condition_false("", ADDRESSES_ASSIGNED, "NotAssigned", message),
+            ]
         }
-        Some((Effect::NotUsable, message)) => vec![no("", PROGRAMMED, "AddressNotUsable", message)],
-        Some((Effect::NotAssigned, message)) => vec![no("", PROGRAMMED, "AddressNotAssigned", message)],
-        Some((Effect::Nothing, _)) | None => Vec::new(),
+        Some((AddressEffect::NotUsable, message)) => vec![condition_false("", PROGRAMMED, "AddressNotUsable", message)],
+        Some((AddressEffect::NotAssigned, message)) => {
+            vec![condition_false("", PROGRAMMED, "AddressNotAssigned", message)]
+        }
+        Some((AddressEffect::Nothing, _)) | None => Vec::new(),
     }
 }

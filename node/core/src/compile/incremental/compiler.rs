@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::dirty::Dirty;
 use super::rejections;
 use crate::collections::{Counts, HashMap};
-use crate::compile::diagnostics::reports::Verdicts;
-use crate::compile::gateway::attached_routes::Attached;
+use crate::compile::diagnostics::reports::Reports;
+use crate::compile::gateway::attached_routes::AttachedRoutes;
 use crate::compile::ingress::rules;
 use crate::compile::matching::hosts::HostSets;
-use crate::compile::matching::regexes::Regexes;
+use crate::compile::matching::regexes::RegexValidator;
 use crate::compile::objects::{certificates, convert};
-use crate::compile::policy::ancestors::Users;
+use crate::compile::policy::ancestors::ServiceAncestors;
 use crate::compile::policy::authorization;
 use crate::compile::route::frontends::Frontends;
-use crate::compile::route::routes::{self, Unit};
-use crate::compile::route::shadowing::Shadows;
+use crate::compile::route::routes::{self, RouteOutput};
+use crate::compile::route::shadowing::ShadowIndex;
 use crate::compile::world::World;
-use crate::compile::{Allocations, Change, Compiled, ObjectStatus, Refused, Settings};
+use crate::compile::{Allocations, Change, Compiled, ObjectStatus, RejectionChange, Settings};
 use crate::intent::{Finding, Object, ObjectKind, ObjectRef, ServicePort, Spec};
 use crate::snapshot::{Key, Kind, Resource, Route};
 
@@ -34,20 +34,20 @@ pub struct Compiler {
     /// Reference counts of the certificates and CA bundles that Gateways and TLS hosts use.
     referred: Counts<Key>,
     /// The side results of compiling each route and Ingress.
-    units: HashMap<Key, Unit>,
-    /// Ingresses, indexed by their [`Unit::hosts`].
+    units: HashMap<Key, RouteOutput>,
+    /// Ingresses, indexed by their [`RouteOutput::hosts`].
     ingresses_by_host: HostSets<Key>,
     /// Findings about Gateways, classes and policies.
     findings: HashMap<ObjectRef, Vec<Finding>>,
     /// Tracks identical matches across routes.
-    shadows: Shadows,
-    users: Users,
+    shadows: ShadowIndex,
+    ancestors: ServiceAncestors,
     frontends: Frontends,
     /// The features in use that need pod information.
-    matters: Matters,
-    verdicts: Verdicts,
-    attached: Attached,
-    regexes: Regexes,
+    mesh_features: MeshFeatures,
+    reports: Reports,
+    attached: AttachedRoutes,
+    regexes: RegexValidator,
     /// See [`Compiler::serve_older_peers`].
     older_peers: bool,
     effort: usize,
@@ -63,27 +63,27 @@ struct Delta {
     affected: BTreeSet<Key>,
 }
 
-/// The kinds that are compiled last, because their resources or statuses depend on [`Matters`].
+/// The kinds that are compiled last, because their resources or statuses depend on [`MeshFeatures`].
 const OF_MESH: [ObjectKind; 4] =
     [ObjectKind::Pod, ObjectKind::Namespace, ObjectKind::NetworkPolicy, ObjectKind::AuthorizationPolicy];
 
 /// The features in use that need information about pods, their labels and their namespaces' labels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Matters {
+struct MeshFeatures {
     /// Connections to Services with routes are captured, so peers must evaluate NetworkPolicies.
     captures: bool,
     /// There are AuthorizationPolicies.
     authorizes: bool,
 }
 
-impl Matters {
+impl MeshFeatures {
     fn pods(self) -> bool {
         self.captures || self.authorizes
     }
 }
 
 /// A compiled route or Ingress.
-type Made = (Option<Resource>, Unit);
+type CompiledUnit = (Option<Resource>, RouteOutput);
 
 impl Compiler {
     /// Creates an empty compiler. `allocations` come from the last snapshot.
@@ -99,13 +99,13 @@ impl Compiler {
             units: HashMap::default(),
             ingresses_by_host: HostSets::default(),
             findings: HashMap::default(),
-            shadows: Shadows::default(),
-            users: Users::default(),
+            shadows: ShadowIndex::default(),
+            ancestors: ServiceAncestors::default(),
             frontends: Frontends::default(),
-            matters: Matters::default(),
-            verdicts: Verdicts::default(),
-            attached: Attached::default(),
-            regexes: Regexes::default(),
+            mesh_features: MeshFeatures::default(),
+            reports: Reports::default(),
+            attached: AttachedRoutes::default(),
+            regexes: RegexValidator::default(),
             older_peers: false,
             effort: 0,
         }
@@ -125,17 +125,17 @@ impl Compiler {
 
     /// Like [`Self::apply`], and also records rejected objects. The last known good version of a rejected object stays
     /// in use. Its status, and those of objects that refer to it, report the error.
-    pub fn apply_all(&mut self, changes: Vec<Change>, refused: Vec<Refused>) -> Compiled {
+    pub fn apply_all(&mut self, changes: Vec<Change>, refused: Vec<RejectionChange>) -> Compiled {
         let all = std::mem::replace(&mut self.world.older_peers, self.older_peers) != self.older_peers;
         let mut dirty = Dirty { all, ..Dirty::default() };
         for (name, refusal) in refused {
-            let refusals = &mut self.world.objects.refusals;
+            let refusals = &mut self.world.objects.rejections;
             let before = match refusal.clone() {
                 Some(refusal) => refusals.insert(name.clone(), refusal),
                 None => refusals.remove(&name),
             };
             if before != refusal {
-                dirty.refuse(&self.world.objects, &name);
+                dirty.note_rejection(&self.world.objects, &name);
             }
         }
         for (name, object) in changes {
@@ -143,11 +143,11 @@ impl Compiler {
             dirty.note(&mut self.world, name, old.as_ref());
         }
         let mut delta = Delta::default();
-        self.hear_ingresses(&mut dirty, &mut delta);
+        self.update_ingress_state(&mut dirty, &mut delta);
         dirty.spread(&self.world);
         // Whether pod information is needed is known only after the routes are compiled.
         let (last, alone): (BTreeSet<ObjectRef>, BTreeSet<_>) =
-            std::mem::take(&mut dirty.alone).into_iter().partition(|name| OF_MESH.contains(&name.kind));
+            std::mem::take(&mut dirty.standalone).into_iter().partition(|name| OF_MESH.contains(&name.kind));
         for name in &alone {
             self.compile_alone(name, &mut delta);
         }
@@ -158,21 +158,21 @@ impl Compiler {
                 self.compile_unit(name, &mut delta);
             }
             for key in std::mem::take(&mut delta.affected) {
-                self.judge(&key);
+                self.report_route(&key);
             }
-            let services = self.users.take_changes();
-            let of_policies: Vec<_> = self.world.policies.statuses_of(&services, &self.users).collect();
+            let services = self.ancestors.take_changes();
+            let of_policies: Vec<_> = self.world.policies.statuses_of(&services, &self.ancestors).collect();
             for status in of_policies {
                 self.effort += 1;
                 self.set_status(&status.object.clone(), Some(status));
             }
             if !services.is_empty() {
-                self.judge_drafts();
+                self.report_drafts();
             }
             self.count_routes();
         }
         self.compile_mesh(last, &mut delta);
-        let news = self.verdicts.news();
+        let news = self.reports.take_changes();
         Compiled {
             resources: delta.resources.into_iter().collect(),
             findings: news.findings.into_iter().collect(),
@@ -181,12 +181,12 @@ impl Compiler {
     }
 
     /// Updates the statuses of BackendTLSPolicies that never had a valid version. These also list ancestor Gateways.
-    fn judge_drafts(&mut self) {
+    fn report_drafts(&mut self) {
         let objects = &self.world.objects;
         let never_good = |name: &&ObjectRef| {
             name.kind == ObjectKind::BackendTlsPolicy && objects.get(name.kind, &name.namespace, &name.name).is_none()
         };
-        let drafts: Vec<ObjectRef> = objects.refusals.keys().filter(never_good).cloned().collect();
+        let drafts: Vec<ObjectRef> = objects.rejections.keys().filter(never_good).cloned().collect();
         drafts.iter().for_each(|name| self.set_status(name, None));
     }
 
@@ -209,12 +209,12 @@ impl Compiler {
     /// Compiles the Service frontends that changed, and the `changed` pods, namespaces and policies. If the need for
     /// one of these kinds has changed, all of its objects are compiled.
     fn compile_mesh(&mut self, mut changed: BTreeSet<ObjectRef>, delta: &mut Delta) {
-        for (key, resource) in self.frontends.news() {
+        for (key, resource) in self.frontends.take_changes() {
             self.put(delta, key, resource);
         }
         let authorizes = self.world.objects.of(ObjectKind::AuthorizationPolicy).next().is_some();
-        let matters = Matters { captures: !self.frontends.is_empty(), authorizes };
-        let before = std::mem::replace(&mut self.matters, matters);
+        let matters = MeshFeatures { captures: !self.frontends.is_empty(), authorizes };
+        let before = std::mem::replace(&mut self.mesh_features, matters);
         let of_pods = before.pods() != matters.pods();
         let of_captures = before.captures != matters.captures;
         let other = |kind: &ObjectKind| if *kind == ObjectKind::Pod { of_pods } else { of_captures };
@@ -224,7 +224,7 @@ impl Compiler {
         for name in changed {
             self.compile_alone(&name, delta);
             if name.kind == ObjectKind::AuthorizationPolicy {
-                self.judge_policy(&name);
+                self.report_policy(&name);
             }
         }
     }
@@ -248,7 +248,7 @@ impl Compiler {
             ObjectKind::AuthorizationPolicy => Kind::AuthorizationPolicy,
             _ => Kind::Endpoints,
         };
-        let Matters { captures, .. } = self.matters;
+        let MeshFeatures { captures, .. } = self.mesh_features;
         let key = Key { kind, namespace: name.namespace.clone(), name: name.name.clone() };
         let policies = &self.world.policies;
         let spoken = |port: &ServicePort| (policies.app(&key, port), policies.of(&key, port).cloned());
@@ -256,7 +256,7 @@ impl Compiler {
         let resource = object.and_then(|object| match &object.spec {
             Spec::Service(service) => Some(convert::service(service, spoken)),
             Spec::EndpointSlice(slice) => convert::slice(&object.meta, slice),
-            Spec::Pod(pod) if self.matters.pods() => convert::workload(&object.meta, pod),
+            Spec::Pod(pod) if self.mesh_features.pods() => convert::workload(&object.meta, pod),
             Spec::Namespace if captures => Some(Resource::Namespace(object.meta.labels.iter().collect())),
             Spec::NetworkPolicy(policy) if captures => Some(Resource::NetworkPolicy(policy.clone())),
             Spec::AuthorizationPolicy(policy) => Some(Resource::AuthorizationPolicy(policy.policy.clone())),
@@ -269,7 +269,7 @@ impl Compiler {
     fn compile_unit(&mut self, name: &ObjectRef, delta: &mut Delta) {
         let key = routes::key(name);
         let mut made = self.make(name);
-        if let Some(rivals) = self.world.rivals.as_mut().filter(|_| name.kind != ObjectKind::Ingress) {
+        if let Some(rivals) = self.world.conflicts.as_mut().filter(|_| name.kind != ObjectKind::Ingress) {
             let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
             let claims = made.as_ref().map(|(_, unit)| unit.claims.as_slice()).unwrap_or_default();
             let (mut changed, looked) = rivals.claim(&key, object.and_then(|object| object.meta.created), claims);
@@ -287,15 +287,15 @@ impl Compiler {
     }
 
     /// Compiles a route or Ingress without storing the result. Returns `None` if it was deleted.
-    fn make(&mut self, name: &ObjectRef) -> Option<Made> {
+    fn make(&mut self, name: &ObjectRef) -> Option<CompiledUnit> {
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name)?;
         Some(make(&self.world, &mut self.regexes, object))
     }
 
-    fn replace(&mut self, name: &ObjectRef, key: &Key, made: Option<Made>, delta: &mut Delta) {
+    fn replace(&mut self, name: &ObjectRef, key: &Key, made: Option<CompiledUnit>, delta: &mut Delta) {
         let (resource, mut unit) = made.map_or((None, None), |(resource, unit)| (resource, Some(unit)));
         self.set_status(name, unit.as_mut().and_then(|unit| unit.status.take()));
-        let none = Unit::default();
+        let none = RouteOutput::default();
         let [before, now] = [self.units.get(key), unit.as_ref()].map(|unit| unit.unwrap_or(&none));
         self.attached.change(&before.attached, &now.attached);
         if before.hosts != now.hosts {
@@ -303,7 +303,7 @@ impl Compiler {
             now.hosts.iter().for_each(|host| self.ingresses_by_host.insert(host, key));
         }
         match unit {
-            Some(unit) => self.units.insert(key.clone(), Unit { claims: Vec::new(), ..unit }),
+            Some(unit) => self.units.insert(key.clone(), RouteOutput { claims: Vec::new(), ..unit }),
             None => self.units.remove(key),
         };
         delta.affected.insert(key.clone());
@@ -312,19 +312,19 @@ impl Compiler {
 
     /// Records an object's status. If the object's current version is rejected, the status reports that.
     fn set_status(&mut self, object: &ObjectRef, status: Option<ObjectStatus>) {
-        let status = match self.world.objects.refusals.get(object) {
+        let status = match self.world.objects.rejections.get(object) {
             None => status,
             Some(refusal) => {
                 let in_use = self.world.objects.get(object.kind, &object.namespace, &object.name).is_some();
                 let said = status.or_else(|| {
                     let draft = refusal.draft.as_deref().filter(|_| !in_use)?;
                     let made = |draft: &Object| make(&self.world, &mut self.regexes, draft).1.status;
-                    rejections::draft(&self.world, &self.settings.controller_name, &self.users, draft, made)
+                    rejections::draft(&self.world, &self.settings.controller_name, &self.ancestors, draft, made)
                 });
                 said.map(|said| rejections::refused(refusal, said, in_use))
             }
         };
-        self.verdicts.set_status(object, status);
+        self.reports.set_status(object, status);
     }
 
     /// Inserts or removes a resource, and records it in `delta` if it differs.
@@ -341,7 +341,7 @@ impl Compiler {
         self.referred.remove(old.iter().flat_map(certificates::referred_by));
         let (before, after) = (old.as_ref().and_then(route), resource.as_ref().and_then(route));
         self.effort += self.shadows.change(&key, before, after, &mut delta.affected);
-        self.effort += self.users.change(before, after);
+        self.effort += self.ancestors.update(before, after);
         self.frontends.change(before, after);
         match *delta.before.entry(key.clone()).or_insert(old) == resource {
             true => delta.resources.remove(&key),
@@ -350,7 +350,7 @@ impl Compiler {
     }
 
     /// Records all findings of a route or Ingress, including its shadowed matches.
-    fn judge(&mut self, key: &Key) {
+    fn report_route(&mut self, key: &Key) {
         self.effort += 1;
         let Some(object) = made_from(key) else { return };
         let unit = self.units.get(key);
@@ -358,32 +358,32 @@ impl Compiler {
         if let Some(route) = self.resources.get(key).and_then(route) {
             findings.extend(self.shadows.findings(key, route, unit));
         }
-        self.verdicts.find(&object, findings);
+        self.reports.set_findings(&object, findings);
     }
 
     /// Returns the current objects and rejections, to be passed to a new compiler.
-    pub fn into_objects(self) -> (Vec<Change>, Vec<Refused>) {
+    pub fn into_objects(self) -> (Vec<Change>, Vec<RejectionChange>) {
         let (objects, refusals) = self.world.objects.into_all();
         let objects = objects.map(|object| (object.meta.object.clone(), Some(object)));
         (objects.collect(), refusals.into_iter().map(|(name, refusal)| (name, Some(refusal))).collect())
     }
 
     /// Records the status and findings of an AuthorizationPolicy.
-    fn judge_policy(&mut self, name: &ObjectRef) {
+    fn report_policy(&mut self, name: &ObjectRef) {
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
-        let said = object.and_then(|object| authorization::said(object, !self.frontends.is_empty()));
+        let said = object.and_then(|object| authorization::evaluate(object, !self.frontends.is_empty()));
         let (status, finding) = said.unzip();
         let findings: Vec<Finding> = finding.flatten().into_iter().collect();
         self.findings.remove(name);
         self.findings.extend((!findings.is_empty()).then(|| (name.clone(), findings.clone())));
-        self.verdicts.find(name, findings);
+        self.reports.set_findings(name, findings);
         self.set_status(name, status);
     }
 
     /// Updates `attachedRoutes` in the statuses of Gateways and ListenerSets.
     fn count_routes(&mut self) {
         for owner in self.attached.stale() {
-            let Some(mut status) = self.verdicts.status(&owner).cloned() else { continue };
+            let Some(mut status) = self.reports.status(&owner).cloned() else { continue };
             self.effort += 1;
             self.attached.fill(&mut status);
             self.set_status(&owner, Some(status));
@@ -391,7 +391,7 @@ impl Compiler {
     }
 }
 
-fn make(world: &World, regexes: &mut Regexes, object: &Object) -> Made {
+fn make(world: &World, regexes: &mut RegexValidator, object: &Object) -> CompiledUnit {
     match (&object.spec, routes::of(object)) {
         (Spec::Ingress(declared), _) => rules::compile(world, regexes, &object.meta, declared),
         (_, Some(route)) => routes::compile(world, regexes, &object.meta, route),

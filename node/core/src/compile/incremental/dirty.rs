@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use crate::compile::ingress_class::classes::Classes;
-use crate::compile::ingress_class::members::{self, Member, as_member, gateway_key};
+use crate::compile::ingress_class::members::{self, IngressEntry, as_member, gateway_key};
 use crate::compile::objects::convert;
 use crate::compile::objects::store::Objects;
 use crate::compile::route::routes;
@@ -20,7 +20,7 @@ use crate::snapshot::Key;
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
     /// Objects that map directly to a resource.
-    pub(crate) alone: BTreeSet<ObjectRef>,
+    pub(crate) standalone: BTreeSet<ObjectRef>,
     /// Routes and Ingresses.
     pub(crate) units: BTreeSet<ObjectRef>,
     /// Whether a full compilation is needed.
@@ -39,31 +39,31 @@ impl Dirty {
             ObjectKind::EndpointSlice
             | ObjectKind::Pod
             | ObjectKind::NetworkPolicy
-            | ObjectKind::AuthorizationPolicy => drop(self.alone.insert(name)),
+            | ObjectKind::AuthorizationPolicy => drop(self.standalone.insert(name)),
             ObjectKind::Service => {
                 if !same_shape(old, new) {
-                    self.concern(objects.referrers.of(&name));
+                    self.mark(objects.referrers.of(&name));
                 }
-                self.alone.insert(name);
+                self.standalone.insert(name);
             }
             ObjectKind::Secret | ObjectKind::ConfigMap => {
                 if !same_use(old, new) {
-                    self.concern(objects.referrers.of(&name));
+                    self.mark(objects.referrers.of(&name));
                 }
-                self.alone.insert(name);
+                self.standalone.insert(name);
             }
-            ObjectKind::ReferenceGrant => self.concern(objects.referrers.outsiders(&name.namespace)),
+            ObjectKind::ReferenceGrant => self.mark(objects.referrers.cross_namespace(&name.namespace)),
             ObjectKind::Namespace => {
                 // Its labels decide which listeners allow its routes, and which Gateways allow its ListenerSets.
                 let in_it = |kind| objects.in_namespace(kind, &name.name).map(|object| &object.meta.object);
-                routes::KINDS.into_iter().for_each(|kind| self.concern(in_it(kind)));
-                self.concern(in_it(ObjectKind::ListenerSet));
-                self.alone.insert(name);
+                routes::KINDS.into_iter().for_each(|kind| self.mark(in_it(kind)));
+                self.mark(in_it(ObjectKind::ListenerSet));
+                self.standalone.insert(name);
             }
             ObjectKind::Ingress => self.ingress(objects, &mut world.classes, name, (old, new)),
             kind if routes::KINDS.contains(&kind) => {
                 // Hostname conflicts are tracked only while a GRPCRoute exists.
-                self.all |= objects.of(ObjectKind::GrpcRoute).next().is_some() != world.rivals.is_some();
+                self.all |= objects.of(ObjectKind::GrpcRoute).next().is_some() != world.conflicts.is_some();
                 // A GRPCRoute also takes Service ports away from HTTPRoutes.
                 let for_mesh = old.into_iter().chain(new).any(Object::is_for_mesh);
                 self.all |= kind == ObjectKind::GrpcRoute && for_mesh;
@@ -78,22 +78,22 @@ impl Dirty {
         let ingresses = self.units.iter().filter(|name| name.kind == ObjectKind::Ingress);
         let company = ingresses.filter_map(|name| {
             let (meta, ingress) = as_member(objects.get(name.kind, &name.namespace, &name.name)?)?;
-            let class = members::of(objects, (meta, ingress)).ok()?;
-            Some(classes.get(&gateway_key(class))?.company(ingress))
+            let class = members::class_of(objects, (meta, ingress)).ok()?;
+            Some(classes.get(&gateway_key(class))?.canary_group(ingress))
         });
         let company: Vec<Key> = company.flatten().collect();
         self.units.extend(company.into_iter().map(ingress_name));
     }
 
     /// Records that an object's rejection was added, changed or removed.
-    pub(crate) fn refuse(&mut self, objects: &Objects, name: &ObjectRef) {
+    pub(crate) fn note_rejection(&mut self, objects: &Objects, name: &ObjectRef) {
         match name.kind {
-            ObjectKind::Secret | ObjectKind::ConfigMap => self.concern(objects.referrers.of(name)),
-            _ => self.concern([name].into_iter()),
+            ObjectKind::Secret | ObjectKind::ConfigMap => self.mark(objects.referrers.of(name)),
+            _ => self.mark([name].into_iter()),
         }
     }
 
-    fn concern<'a>(&mut self, objects: impl Iterator<Item = &'a ObjectRef>) {
+    fn mark<'a>(&mut self, objects: impl Iterator<Item = &'a ObjectRef>) {
         for object in objects {
             if is_unit(object) {
                 self.units.insert(object.clone());
@@ -114,7 +114,7 @@ impl Dirty {
     ) {
         let (old, new) = (old.and_then(as_member), new.and_then(as_member));
         self.units.insert(name);
-        let class = |member: Option<Member<'_>>| members::of(objects, member?).ok().map(gateway_key);
+        let class = |member: Option<IngressEntry<'_>>| members::class_of(objects, member?).ok().map(gateway_key);
         let (was, is) = (class(old), class(new));
         if was == is {
             self.replace(classes, is, old, new);
@@ -124,7 +124,13 @@ impl Dirty {
         }
     }
 
-    fn replace(&mut self, classes: &mut Classes, class: Option<Key>, old: Option<Member<'_>>, new: Option<Member<'_>>) {
+    fn replace(
+        &mut self,
+        classes: &mut Classes,
+        class: Option<Key>,
+        old: Option<IngressEntry<'_>>,
+        new: Option<IngressEntry<'_>>,
+    ) {
         let Some(class) = class.and_then(|key| classes.get_mut(&key)) else { return };
         let unused = class.is_unused();
         self.units.extend(class.replace(old, new).into_iter().map(ingress_name));

@@ -1,15 +1,17 @@
 //! Statuses of objects whose current version is rejected. The last known good version of such an object stays in use.
 
 use crate::compile::ObjectStatus;
-use crate::compile::diagnostics::status::{ACCEPTED, PARTIALLY_INVALID, PROGRAMMED, no, status, yes};
+use crate::compile::diagnostics::status::{
+    ACCEPTED, PARTIALLY_INVALID, PROGRAMMED, condition_false, condition_true, status,
+};
 use crate::compile::gateway::gateways;
-use crate::compile::policy::ancestors::Users;
-use crate::compile::policy::backend_tls::Policies;
+use crate::compile::policy::ancestors::ServiceAncestors;
+use crate::compile::policy::backend_tls::BackendPolicies;
 use crate::compile::world::World;
-use crate::intent::{Object, ObjectKind, Refusal, Spec};
+use crate::intent::{Object, ObjectKind, ObjectRejection, Spec};
 
 /// Derives a rejected object's status from that of its last known good version (if `in_use`) or of its draft.
-pub(crate) fn refused(refusal: &Refusal, said: ObjectStatus, in_use: bool) -> ObjectStatus {
+pub(crate) fn refused(refusal: &ObjectRejection, said: ObjectStatus, in_use: bool) -> ObjectStatus {
     let kind = said.object.kind;
     let reason = match kind {
         ObjectKind::GatewayClass => "Unsupported",
@@ -24,9 +26,9 @@ pub(crate) fn refused(refusal: &Refusal, said: ObjectStatus, in_use: bool) -> Ob
     for condition in said.conditions {
         match condition.kind {
             ACCEPTED => {
-                conditions.push(no(&condition.scope, ACCEPTED, reason, message.clone()));
+                conditions.push(condition_false(&condition.scope, ACCEPTED, reason, message.clone()));
                 if matches!(kind, ObjectKind::Gateway | ObjectKind::ListenerSet) {
-                    conditions.push(no(&condition.scope, PROGRAMMED, "Invalid", message.clone()));
+                    conditions.push(condition_false(&condition.scope, PROGRAMMED, "Invalid", message.clone()));
                 }
             }
             PROGRAMMED | PARTIALLY_INVALID => {}
@@ -44,7 +46,7 @@ pub(crate) fn refused(refusal: &Refusal, said: ObjectStatus, in_use: bool) -> Ob
 pub(crate) fn draft(
     world: &World,
     controller: &str,
-    users: &Users,
+    users: &ServiceAncestors,
     draft: &Object,
     made: impl FnOnce(&Object) -> Option<ObjectStatus>,
 ) -> Option<ObjectStatus> {
@@ -57,8 +59,8 @@ pub(crate) fn draft(
             let namespace = set.parent.namespace.as_deref().unwrap_or(&meta.object.namespace);
             world.gateways.get(namespace, &set.parent.name).is_some()
         }
-        Spec::BackendTlsPolicy(policy) => return Policies::of_one(objects, meta, policy).statuses(users).next(),
+        Spec::BackendTlsPolicy(policy) => return BackendPolicies::of_one(objects, meta, policy).statuses(users).next(),
         _ => return made(draft),
     };
-    ours.then(|| status(meta, None, vec![yes("", ACCEPTED, "Accepted")]))
+    ours.then(|| status(meta, None, vec![condition_true("", ACCEPTED, "Accepted")]))
 }

@@ -1,24 +1,24 @@
 //! Canary Ingresses, which take a share of the requests for the paths of a main Ingress. A canary has no resource of
 //! its own: its rules go into the main Ingress's resource.
 
-use crate::compile::diagnostics::status::{ACCEPTED, RESOLVED_REFS, no, status, yes};
-use crate::compile::ingress_class::classes::Class;
-use crate::compile::ingress_class::members::{self, Member, member};
+use crate::compile::diagnostics::status::{ACCEPTED, RESOLVED_REFS, condition_false, condition_true, status};
+use crate::compile::ingress_class::classes::ClassState;
+use crate::compile::ingress_class::members::{self, IngressEntry, member};
 use crate::compile::ingress_class::paths::host;
-use crate::compile::matching::regexes::Regexes;
-use crate::compile::route::backends::{self, Style};
-use crate::compile::route::routes::Unit;
+use crate::compile::matching::regexes::RegexValidator;
+use crate::compile::route::backends::{self, ReferenceStyle};
+use crate::compile::route::routes::RouteOutput;
 use crate::compile::world::World;
 use crate::compile::{ObjectStatus, codes};
-use crate::expression::Place;
 use crate::intent::{Canary, Ingress, IngressPath, Meta, ObjectKind};
+use crate::route_regex::RegexContext;
 use crate::snapshot::{Backend, BackendTarget, HostPattern, Key, Rule, StringMatch, ValueMatch};
 
 /// Returns the canary of a main Ingress's path, and its backend. A canary whose backend does not resolve gets no
 /// requests.
 pub(crate) fn of<'a>(
     world: &'a World,
-    class: &Class,
+    class: &ClassState,
     meta: &Meta,
     path: &IngressPath,
 ) -> Option<(&'a Canary, BackendTarget)> {
@@ -28,18 +28,18 @@ pub(crate) fn of<'a>(
         Some((meta, ingress, own))
     })?;
     let from = (ObjectKind::Ingress, &*meta.object.namespace);
-    let target = backends::resolve(world, from, &own.backend, Style::Ingress).ok()?;
+    let target = backends::resolve(world, from, &own.backend, ReferenceStyle::Ingress).ok()?;
     Some((ingress.options.canary.as_ref()?, target))
 }
 
 /// Returns the canaries on a host from the Ingress's own namespace. Other namespaces must not divert its requests.
-fn on<'a>(world: &'a World, class: &Class, meta: &Meta, host: &HostPattern) -> Vec<Member<'a>> {
+fn on<'a>(world: &'a World, class: &ClassState, meta: &Meta, host: &HostPattern) -> Vec<IngressEntry<'a>> {
     let here = class.canaries(host).filter(|key| key.namespace == meta.object.namespace);
     here.filter_map(|key| member(&world.objects, &key)).collect()
 }
 
 /// Expands a path's rule with its canary. The header matches give the added rules precedence over the original.
-pub(crate) fn share(mut rule: Rule, canary: &Canary, target: BackendTarget, regexes: &mut Regexes) -> Vec<Rule> {
+pub(crate) fn share(mut rule: Rule, canary: &Canary, target: BackendTarget, regexes: &mut RegexValidator) -> Vec<Rule> {
     let only = vec![Backend { target: target.clone(), weight: 1, filters: Vec::new() }];
     let mut rules = Vec::new();
     let mut asks = |name: &str, value: StringMatch, backends: &Vec<Backend>| {
@@ -71,27 +71,27 @@ pub(crate) fn share(mut rule: Rule, canary: &Canary, target: BackendTarget, rege
     rules
 }
 
-fn problem(value: &StringMatch, regexes: &mut Regexes) -> Option<String> {
+fn problem(value: &StringMatch, regexes: &mut RegexValidator) -> Option<String> {
     match value {
         StringMatch::Exact(_) => None,
-        StringMatch::Regex(pattern) => regexes.problem(pattern, Place::Value),
+        StringMatch::Regex(pattern) => regexes.problem(pattern, RegexContext::Value),
     }
 }
 
 /// Returns the findings and status of a canary.
-pub(crate) fn judge(
+pub(crate) fn validate(
     world: &World,
-    class: &Class,
+    class: &ClassState,
     gateway: Key,
-    regexes: &mut Regexes,
+    regexes: &mut RegexValidator,
     meta: &Meta,
     ingress: &Ingress,
-) -> Unit {
-    let mut unit = Unit::default();
+) -> RouteOutput {
+    let mut unit = RouteOutput::default();
     let mut unresolved = None;
     let from = (ObjectKind::Ingress, &*meta.object.namespace);
     for path in &ingress.paths {
-        if let Err(problem) = backends::resolve(world, from, &path.backend, Style::Ingress) {
+        if let Err(problem) = backends::resolve(world, from, &path.backend, ReferenceStyle::Ingress) {
             let field = format!("{}.backend{}", path.field, problem.field);
             unit.findings.push(problem.code.at(&meta.object, field, problem.message.clone()));
             unresolved.get_or_insert((problem.reason, problem.message));
@@ -107,17 +107,17 @@ pub(crate) fn judge(
         unit.findings.push(codes::REGEX_INVALID.at(&meta.object, field, message));
     }
     let resolved = match unresolved {
-        Some((reason, message)) => no("", RESOLVED_REFS, reason, message),
-        None => yes("", RESOLVED_REFS, "ResolvedRefs"),
+        Some((reason, message)) => condition_false("", RESOLVED_REFS, reason, message),
+        None => condition_true("", RESOLVED_REFS, "ResolvedRefs"),
     };
-    let status = status(meta, None, vec![yes("", ACCEPTED, "Accepted"), resolved]);
+    let status = status(meta, None, vec![condition_true("", ACCEPTED, "Accepted"), resolved]);
     let borrowed = members::is_borrowed(&world.objects, &class.meta, ingress);
     unit.status = (!borrowed).then_some(ObjectStatus { gateway: Some(gateway), ..status });
     unit
 }
 
 /// Returns a message if a canary's path gets no requests.
-fn unused(world: &World, class: &Class, meta: &Meta, path: &IngressPath) -> Option<String> {
+fn unused(world: &World, class: &ClassState, meta: &Meta, path: &IngressPath) -> Option<String> {
     let host = host(path);
     let canaries = on(world, class, meta, &host);
     let first = canaries.iter().find(|(_, other)| other.paths.iter().any(|other| other.is_same(path)));

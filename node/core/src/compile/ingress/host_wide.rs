@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::compile::ingress_class::classes::Class;
+use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::member;
 use crate::compile::ingress_class::paths::host;
 use crate::compile::world::World;
@@ -13,7 +13,7 @@ use crate::intent::{Ingress, IngressPath, Meta};
 use crate::snapshot::HostPattern;
 
 /// The effects of other Ingresses' host-wide annotations on one Ingress.
-pub(crate) struct WholeHosts<'a> {
+pub(crate) struct HostWideEffects<'a> {
     /// The Ingress, with its paths repeated under the aliases that other Ingresses give its hosts.
     pub(crate) ingress: Cow<'a, Ingress>,
     /// The paths on hosts where another Ingress has an unsupported restriction. They are identified by field path,
@@ -21,20 +21,20 @@ pub(crate) struct WholeHosts<'a> {
     closed: BTreeSet<String>,
 }
 
-impl<'a> WholeHosts<'a> {
+impl<'a> HostWideEffects<'a> {
     /// Collects the effects. Ingresses in other namespaces have none; their restrictions, which ingress-nginx would
     /// apply, are reported as findings.
     pub(crate) fn read(
         world: &World,
-        class: &Class,
+        class: &ClassState,
         (meta, ingress): (&Meta, &'a Ingress),
         findings: &mut Vec<Finding>,
     ) -> Self {
-        let mut said = WholeHosts { ingress: Cow::Borrowed(ingress), closed: BTreeSet::new() };
+        let mut said = HostWideEffects { ingress: Cow::Borrowed(ingress), closed: BTreeSet::new() };
         let hosts: BTreeSet<HostPattern> = ingress.paths.iter().filter(|path| !path.alias).map(host).collect();
         let mut names: BTreeMap<HostPattern, Vec<String>> = BTreeMap::new();
         for at in hosts {
-            for key in class.speakers(&at) {
+            for key in class.host_wide_ingresses(&at) {
                 let Some((other, by)) = member(&world.objects, &key).filter(|(other, _)| other.object != meta.object)
                 else {
                     continue;

@@ -3,27 +3,29 @@
 use std::collections::BTreeSet;
 
 use super::canaries;
-use super::host_wide::WholeHosts;
-use crate::compile::diagnostics::status::{ACCEPTED, PROGRAMMED, RESOLVED_REFS, no, status, yes};
-use crate::compile::ingress_class::classes::Class;
-use crate::compile::ingress_class::members::{self, Member, gateway_key, key};
+use super::host_wide::HostWideEffects;
+use crate::compile::diagnostics::status::{
+    ACCEPTED, PROGRAMMED, RESOLVED_REFS, condition_false, condition_true, status,
+};
+use crate::compile::ingress_class::classes::ClassState;
+use crate::compile::ingress_class::members::{self, IngressEntry, gateway_key, key};
 use crate::compile::ingress_class::older_peers;
 use crate::compile::ingress_class::paths::{
     common_start, host, is_challenge, on_path, other_way, path_match, prefix, stand_in,
 };
-use crate::compile::matching::regexes::{NEVER, Regexes};
+use crate::compile::matching::regexes::{NEVER, RegexValidator};
 use crate::compile::objects::grants::permitted;
 use crate::compile::policy::backend_tls;
-use crate::compile::route::backends::{self, Style};
-use crate::compile::route::routes::{self, Unit};
+use crate::compile::route::backends::{self, ReferenceStyle};
+use crate::compile::route::routes::{self, RouteOutput};
 use crate::compile::world::World;
 use crate::compile::{Finding, ObjectStatus, codes};
-use crate::expression::Place;
 use crate::htpasswd::{self, Scheme};
 use crate::intent::{
-    AuthFrom, BackendRef, Canary, HttpsRedirect, Ingress, IngressPath, IngressPathType, IngressTls, Meta, ObjectKind,
-    PasswordsFrom,
+    BackendRef, BasicAuthOptions, Canary, ExternalAuthOptions, HttpsRedirect, Ingress, IngressPath, IngressPathType,
+    IngressTls, Meta, ObjectKind,
 };
+use crate::route_regex::RegexContext;
 use crate::snapshot::{
     AppProtocol, Attachment, Backend, BackendTarget, BasicAuth, ExternalAuth, Filter, HostPattern, HttpMatch, Key,
     Listener, Passwords, PathMatch, PathRewrite, Protocol, Redirect, Resource, Route, RouteHost, Rule,
@@ -34,17 +36,17 @@ use crate::snapshot::{
 /// controller.
 pub(crate) fn compile(
     world: &World,
-    regexes: &mut Regexes,
+    regexes: &mut RegexValidator,
     meta: &Meta,
     ingress: &Ingress,
-) -> (Option<Resource>, Unit) {
-    let class = match members::of(&world.objects, (meta, ingress)) {
+) -> (Option<Resource>, RouteOutput) {
+    let class = match members::class_of(&world.objects, (meta, ingress)) {
         Ok(class) => world.classes.get(&gateway_key(class)),
-        Err(finding) => return (None, Unit { findings: vec![*finding], ..Unit::default() }),
+        Err(finding) => return (None, RouteOutput { findings: vec![*finding], ..RouteOutput::default() }),
     };
     let Some(class) = class else { return Default::default() };
     let (resource, mut unit) = match ingress.options.canary {
-        Some(_) => (None, canaries::judge(world, class, gateway_key(&class.meta), regexes, meta, ingress)),
+        Some(_) => (None, canaries::validate(world, class, gateway_key(&class.meta), regexes, meta, ingress)),
         None => route(world, class, regexes, (meta, ingress)),
     };
     unit.findings.extend(class.tls.findings(&world.objects, (meta, ingress)));
@@ -53,14 +55,28 @@ pub(crate) fn compile(
 }
 
 /// Compiles an Ingress that is not a canary.
-fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): Member<'_>) -> (Option<Resource>, Unit) {
-    let mut unit = Unit::default();
-    let whole = WholeHosts::read(world, class, (meta, ingress), &mut unit.findings);
+fn route(
+    world: &World,
+    class: &ClassState,
+    regexes: &mut RegexValidator,
+    (meta, ingress): IngressEntry<'_>,
+) -> (Option<Resource>, RouteOutput) {
+    let mut unit = RouteOutput::default();
+    let whole = HostWideEffects::read(world, class, (meta, ingress), &mut unit.findings);
     let (declared, ingress) = (ingress, &*whole.ingress);
     let passwords = passwords(world, meta, ingress, &mut unit.findings);
     let auth = auth(world, meta, ingress, &mut unit.findings);
     let locks = passwords.map(|passwords| passwords.into_iter().chain(auth).collect());
-    let mut body = Body { world, meta, ingress, class, locks, unit, rules: Vec::new(), unresolved: None };
+    let mut body = IngressRuleCompiler {
+        world,
+        meta,
+        ingress,
+        class,
+        auth_filters: locks,
+        unit,
+        rules: Vec::new(),
+        unresolved: None,
+    };
     let paths = body.paths(declared);
     let mut hosts: BTreeSet<HostPattern> = paths.iter().map(|path| host(path)).collect();
     hosts.extend(ingress.default_backend.is_some().then_some(HostPattern::Any));
@@ -83,10 +99,10 @@ fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): M
     hosts.extend(others);
     let gateway = &gateway_key(&class.meta);
     let mut attachments = attachments(gateway, class, &hosts);
-    if class.spelled_out {
-        older_peers::spell_out_attachments(&mut attachments, &class.tls);
+    if class.per_host_listeners {
+        older_peers::expand_attachments(&mut attachments, &class.tls);
     }
-    let Body { mut unit, rules, unresolved, .. } = body;
+    let IngressRuleCompiler { mut unit, rules, unresolved, .. } = body;
     unit.hosts.extend(hosts);
     let resource = (!attachments.is_empty() && !rules.is_empty()).then(|| {
         Resource::Route(Route {
@@ -98,14 +114,19 @@ fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): M
         })
     });
     let mut conditions = vec![
-        yes("", ACCEPTED, "Accepted"),
+        condition_true("", ACCEPTED, "Accepted"),
         match unresolved {
-            Some((reason, message)) => no("", RESOLVED_REFS, reason, message),
-            None => yes("", RESOLVED_REFS, "ResolvedRefs"),
+            Some((reason, message)) => condition_false("", RESOLVED_REFS, reason, message),
+            None => condition_true("", RESOLVED_REFS, "ResolvedRefs"),
         },
     ];
     if resource.is_none() {
-        conditions.push(no("", PROGRAMMED, "Invalid", "the Ingress has no rules, or its class has no address"));
+        conditions.push(condition_false(
+            "",
+            PROGRAMMED,
+            "Invalid",
+            "the Ingress has no rules, or its class has no address",
+        ));
     }
     let status = status(meta, resource.as_ref().map(|_| key(meta)), conditions);
     let borrowed = members::is_borrowed(&world.objects, &class.meta, ingress);
@@ -117,9 +138,9 @@ fn route(world: &World, class: &Class, regexes: &mut Regexes, (meta, ingress): M
 
 /// Builds the external authorization filter (`auth-url`). If its Service does not resolve, requests get 500.
 fn auth(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<Finding>) -> Option<Filter> {
-    let AuthFrom { service, filter } = ingress.options.auth.as_deref()?;
+    let ExternalAuthOptions { service, filter } = ingress.options.auth.as_deref()?;
     let from = (ObjectKind::Ingress, &*meta.object.namespace);
-    let resolved = service.as_ref().map(|service| backends::resolve(world, from, service, Style::Route));
+    let resolved = service.as_ref().map(|service| backends::resolve(world, from, service, ReferenceStyle::Route));
     let target = resolved.map(|resolved| {
         resolved.unwrap_or_else(|problem| {
             let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-url\"]";
@@ -132,7 +153,7 @@ fn auth(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<Findin
 
 /// Builds the basic authentication filter. Returns `Err` if its Secret is missing or not permitted.
 fn passwords(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<Finding>) -> Result<Option<Filter>, ()> {
-    let Some(PasswordsFrom { secret, realm }) = &ingress.options.passwords else { return Ok(None) };
+    let Some(BasicAuthOptions { secret, realm }) = &ingress.options.passwords else { return Ok(None) };
     let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-secret\"]";
     let own = &*meta.object.namespace;
     let (namespace, name) = (secret.namespace.as_deref().unwrap_or(own), secret.name.as_str());
@@ -160,28 +181,28 @@ fn passwords(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<F
 
 /// Attaches the hosts to each listener that can serve them. They are not narrowed to the TLS hosts, because a rule's
 /// host must equal one of its attachment's hosts.
-fn attachments(gateway: &Key, class: &Class, hosts: &BTreeSet<HostPattern>) -> Vec<Attachment> {
+fn attachments(gateway: &Key, class: &ClassState, hosts: &BTreeSet<HostPattern>) -> Vec<Attachment> {
     let on = |listener: &Listener| {
-        let meets = |host: &&HostPattern| listener.protocol == Protocol::Http || class.tls.meets(host);
+        let meets = |host: &&HostPattern| listener.protocol == Protocol::Http || class.tls.overlaps(host);
         let hosts: Vec<RouteHost> = hosts.iter().filter(meets).cloned().map(RouteHost::named).collect();
         (!hosts.is_empty()).then(|| Attachment { gateway: gateway.clone(), listener: listener.name.clone(), hosts })
     };
     class.listeners.iter().filter_map(on).collect()
 }
 
-struct Body<'a> {
+struct IngressRuleCompiler<'a> {
     world: &'a World,
     meta: &'a Meta,
     ingress: &'a Ingress,
-    class: &'a Class,
+    class: &'a ClassState,
     /// The authentication filters. `Err` means that no client can authenticate.
-    locks: Result<Vec<Filter>, ()>,
-    unit: Unit,
+    auth_filters: Result<Vec<Filter>, ()>,
+    unit: RouteOutput,
     rules: Vec<Rule>,
-    unresolved: routes::Unresolved,
+    unresolved: routes::RouteProblem,
 }
 
-impl<'a> Body<'a> {
+impl<'a> IngressRuleCompiler<'a> {
     /// Adds the default backend for the Ingress's hosts and for all hosts that no Ingress names. It skips hosts where
     /// another Ingress has a catch-all rule, so that an older default backend cannot win against that rule.
     fn default_backend(&mut self, hosts: &BTreeSet<HostPattern>, backend: &BackendRef) {
@@ -217,7 +238,7 @@ impl<'a> Body<'a> {
     }
 
     /// Adds the rule for a path. If `is_closed`, its requests get 500.
-    fn serve(&mut self, regexes: &mut Regexes, path: &IngressPath, is_closed: bool) {
+    fn serve(&mut self, regexes: &mut RegexValidator, path: &IngressPath, is_closed: bool) {
         let (matching, is_readable) = self.path(regexes, path);
         let below = format!("{}.backend", path.field);
         self.rule(&below, &path.field, Some(host(path)), matching, &path.backend);
@@ -228,7 +249,7 @@ impl<'a> Body<'a> {
 
     /// Returns a path's match and whether its requests may be served. Reports invalid regexes and differences from
     /// ingress-nginx.
-    fn path(&mut self, regexes: &mut Regexes, path: &IngressPath) -> (PathMatch, bool) {
+    fn path(&mut self, regexes: &mut RegexValidator, path: &IngressPath) -> (PathMatch, bool) {
         let matching = path_match(self.ingress, path);
         let field = format!("{}.path", path.field);
         if self.ingress.options.regex && path.path_type == IngressPathType::Exact {
@@ -238,9 +259,9 @@ impl<'a> Body<'a> {
             self.unit.findings.push(codes::REGEX_DIFFERS.at(&self.meta.object, field, message));
         }
         let PathMatch::RegexPrefix(expression) = &matching else { return (matching, true) };
-        if let Some(problem) = regexes.problem(expression, Place::PathPrefix) {
+        if let Some(problem) = regexes.problem(expression, RegexContext::PathPrefix) {
             // Fail closed: restricted requests must not fall through to a shorter, unrestricted path.
-            let (instead, then) = match self.is_guarded() {
+            let (instead, then) = match self.restricts_access() {
                 true => {
                     let start = common_start(expression);
                     let then = format!("this Ingress restricts access, so paths that begin with {start} get 500");
@@ -263,8 +284,8 @@ impl<'a> Body<'a> {
     }
 
     /// Returns whether the Ingress restricts access.
-    fn is_guarded(&self) -> bool {
-        let is_open = self.locks.as_ref().is_ok_and(Vec::is_empty);
+    fn restricts_access(&self) -> bool {
+        let is_open = self.auth_filters.as_ref().is_ok_and(Vec::is_empty);
         let by_address = self.ingress.options.filters.iter().any(|filter| matches!(filter, Filter::Clients(_)));
         self.ingress.options.broken || !is_open || by_address
     }
@@ -355,7 +376,7 @@ impl<'a> Body<'a> {
     /// Adds a rule. `below` is the field path of the backend, and `field` that of the rule.
     fn rule(&mut self, below: &str, field: &str, host: Option<HostPattern>, path: PathMatch, backend: &BackendRef) {
         let from = (ObjectKind::Ingress, &*self.meta.object.namespace);
-        let target = backends::resolve(self.world, from, backend, Style::Ingress).unwrap_or_else(|problem| {
+        let target = backends::resolve(self.world, from, backend, ReferenceStyle::Ingress).unwrap_or_else(|problem| {
             let field = format!("{below}{}", problem.field);
             self.unit.findings.push(problem.code.at(&self.meta.object, field, problem.message.clone()));
             self.unresolved.get_or_insert((problem.reason, problem.message));
@@ -365,7 +386,7 @@ impl<'a> Body<'a> {
         let options = &self.ingress.options;
         let redirect = self.to_https(host.as_ref().unwrap_or(&HostPattern::Any)).filter(|_| !is_challenge(&path));
         let cors = options.cors.clone().map(Filter::Cors);
-        let locks = self.locks.iter().flatten().cloned();
+        let locks = self.auth_filters.iter().flatten().cloned();
         let filters = options.filters.iter().filter_map(|filter| on_path(filter, &path));
         let filters = redirect.into_iter().chain(filters).chain(locks).chain(cors).collect();
         self.unit.fields.push(field.to_owned());
@@ -373,7 +394,7 @@ impl<'a> Body<'a> {
     }
 
     /// Splits the last rule's requests with a canary.
-    fn share(&mut self, canary: &Canary, target: BackendTarget, regexes: &mut Regexes) {
+    fn share(&mut self, canary: &Canary, target: BackendTarget, regexes: &mut RegexValidator) {
         let (Some(rule), Some(field)) = (self.rules.pop(), self.unit.fields.pop()) else { return };
         self.rules.extend(canaries::share(rule, canary, target, regexes));
         self.unit.fields.resize(self.rules.len(), field);
@@ -403,7 +424,7 @@ impl<'a> Body<'a> {
             timeouts: self.ingress.options.timeouts,
             retry: None,
             session,
-            broken: self.ingress.options.broken || self.locks.is_err(),
+            broken: self.ingress.options.broken || self.auth_filters.is_err(),
         });
     }
 }

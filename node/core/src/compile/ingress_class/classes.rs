@@ -2,53 +2,53 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::members::{self, Member, gateway_key, key};
+use super::members::{self, IngressEntry, gateway_key, key};
 use super::paths::{host, other_way, path_match};
 use super::tls_hosts::{TlsHosts, claims};
 use crate::collections::HashMap;
 use crate::compile::codes;
-use crate::compile::gateway::addresses::{Allotment, Wanted, carriers};
+use crate::compile::gateway::addresses::{Allocation, AllocationRequest, listener_transports};
 use crate::compile::gateway::unavailable;
-use crate::compile::matching::candidate::Entrant;
+use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::objects::store::Objects;
 use crate::intent::{Finding, Ingress, Meta};
 use crate::snapshot::{Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, PathMatch, Protocol, TlsHost};
 
 /// Classes by the key of their implicit Gateway.
-pub(crate) type Classes = BTreeMap<Key, Class>;
+pub(crate) type Classes = BTreeMap<Key, ClassState>;
 
 /// An IngressClass of this controller.
 #[derive(Debug)]
-pub(crate) struct Class {
+pub(crate) struct ClassState {
     /// The IngressClass's metadata.
     pub(crate) meta: Meta,
     pub(crate) tls: TlsHosts,
     /// The listeners whose ports were allocated. Empty if the class has no address.
     pub(crate) listeners: Vec<Listener>,
     /// Whether its TLS hosts are published as separate listeners, for [`super::older_peers`].
-    pub(crate) spelled_out: bool,
-    hosts: HashMap<HostPattern, Uses>,
+    pub(crate) per_host_listeners: bool,
+    hosts: HashMap<HostPattern, HostUsers>,
     members: usize,
 }
 
 /// The Ingresses that use one host, by role.
 #[derive(Debug, Default)]
-struct Uses {
+struct HostUsers {
     /// Ingresses with a catch-all rule, which overrides the default backends of others.
-    roots: BTreeSet<Entrant>,
+    roots: BTreeSet<RouteCandidate>,
     /// Ingresses with a default backend.
-    defaults: BTreeSet<Entrant>,
+    defaults: BTreeSet<RouteCandidate>,
     /// Ingresses that use the host as an alias, which applies only if no Ingress has it in its rules. Those in
     /// `redirects` redirect from the host, which applies only if no Ingress serves it at all.
-    aliases: BTreeSet<Entrant>,
-    redirects: BTreeSet<Entrant>,
+    aliases: BTreeSet<RouteCandidate>,
+    redirects: BTreeSet<RouteCandidate>,
     /// Ingresses with literal paths. Those in `expressions` have regex paths.
-    plain: BTreeSet<Entrant>,
-    expressions: BTreeSet<Entrant>,
+    plain: BTreeSet<RouteCandidate>,
+    expressions: BTreeSet<RouteCandidate>,
     /// Canary Ingresses.
-    canaries: BTreeSet<Entrant>,
+    canaries: BTreeSet<RouteCandidate>,
     /// Ingresses with host-wide annotations.
-    speakers: BTreeSet<Entrant>,
+    host_wide: BTreeSet<RouteCandidate>,
 }
 
 /// How an Ingress uses a host.
@@ -68,7 +68,7 @@ struct Roles {
 }
 
 impl Roles {
-    fn speaks(&self) -> bool {
+    fn is_host_wide(&self) -> bool {
         self.closes || !self.names.is_empty()
     }
 }
@@ -107,14 +107,14 @@ fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
     all
 }
 
-impl Uses {
+impl HostUsers {
     fn is_empty(&self) -> bool {
         let all = [&self.roots, &self.defaults, &self.aliases, &self.redirects, &self.plain, &self.expressions];
-        all.into_iter().chain([&self.canaries, &self.speakers]).all(BTreeSet::is_empty)
+        all.into_iter().chain([&self.canaries, &self.host_wide]).all(BTreeSet::is_empty)
     }
 
     /// Adds (`comes`) or removes an Ingress, and collects the affected Ingresses in `concerned`.
-    fn turn(&mut self, who: &Entrant, roles: &Roles, comes: bool, concerned: &mut BTreeSet<Key>) {
+    fn update(&mut self, who: &RouteCandidate, roles: &Roles, comes: bool, concerned: &mut BTreeSet<Key>) {
         let first = self.plain.first().cloned();
         let sets = [
             (&mut self.roots, roles.root),
@@ -124,7 +124,7 @@ impl Uses {
             (&mut self.plain, roles.plain),
             (&mut self.expressions, roles.expression),
             (&mut self.canaries, roles.canary),
-            (&mut self.speakers, roles.speaks()),
+            (&mut self.host_wide, roles.is_host_wide()),
         ];
         for (set, _) in sets.into_iter().filter(|(_, has)| *has) {
             if comes {
@@ -134,39 +134,39 @@ impl Uses {
             };
         }
         if roles.root {
-            concerned.extend(self.defaults.iter().map(Entrant::key));
+            concerned.extend(self.defaults.iter().map(RouteCandidate::key));
         }
         if roles.plain || roles.expression {
-            concerned.extend(self.aliases.iter().map(Entrant::key));
+            concerned.extend(self.aliases.iter().map(RouteCandidate::key));
         }
         if roles.plain || roles.expression || roles.alias {
-            concerned.extend(self.redirects.iter().map(Entrant::key));
+            concerned.extend(self.redirects.iter().map(RouteCandidate::key));
         }
         if self.plain.first() != first.as_ref() {
-            concerned.extend(self.expressions.iter().map(Entrant::key));
+            concerned.extend(self.expressions.iter().map(RouteCandidate::key));
         }
-        if roles.speaks() {
+        if roles.is_host_wide() {
             concerned.extend(self.mains());
         }
-        concerned.extend(self.company(roles.canary));
+        concerned.extend(self.canary_group(roles.canary));
     }
 
     /// Returns the non-canary Ingresses with paths on this host.
     fn mains(&self) -> impl Iterator<Item = Key> {
-        [&self.plain, &self.expressions, &self.aliases].into_iter().flatten().map(Entrant::key)
+        [&self.plain, &self.expressions, &self.aliases].into_iter().flatten().map(RouteCandidate::key)
     }
 
     /// Returns the canaries on this host and, if `canary` is true, the main Ingresses too.
-    fn company(&self, canary: bool) -> impl Iterator<Item = Key> {
+    fn canary_group(&self, canary: bool) -> impl Iterator<Item = Key> {
         let others = [&self.plain, &self.expressions, &self.aliases].into_iter().filter(move |_| canary);
-        others.chain([&self.canaries]).flatten().map(Entrant::key)
+        others.chain([&self.canaries]).flatten().map(RouteCandidate::key)
     }
 }
 
-impl Class {
+impl ClassState {
     fn new(meta: &Meta) -> Self {
         let (tls, listeners, hosts) = Default::default();
-        Class { meta: meta.clone(), tls, listeners, spelled_out: false, hosts, members: 0 }
+        ClassState { meta: meta.clone(), tls, listeners, per_host_listeners: false, hosts, members: 0 }
     }
 
     /// Returns whether the class has TLS hosts and got its HTTPS port.
@@ -187,8 +187,8 @@ impl Class {
     }
 
     /// Records that an Ingress of the class changed from `old` to `new`. Returns the Ingresses that this affects.
-    pub(crate) fn replace(&mut self, old: Option<Member<'_>>, new: Option<Member<'_>>) -> BTreeSet<Key> {
-        let uses = |(meta, ingress): Member<'_>| (Entrant::new(&key(meta), meta.created), roles(ingress));
+    pub(crate) fn replace(&mut self, old: Option<IngressEntry<'_>>, new: Option<IngressEntry<'_>>) -> BTreeSet<Key> {
+        let uses = |(meta, ingress): IngressEntry<'_>| (RouteCandidate::new(&key(meta), meta.created), roles(ingress));
         let (old, new) = (old.map(uses), new.map(uses));
         let (mut concerned, mut renamed) = (BTreeSet::new(), BTreeSet::new());
         if old == new {
@@ -198,10 +198,10 @@ impl Class {
         for ((who, hosts), comes) in old.into_iter().map(|old| (old, false)).chain(new.map(|new| (new, true))) {
             for (host, roles) in hosts {
                 let uses = self.hosts.entry(host.clone()).or_default();
-                uses.turn(&who, &roles, comes, &mut concerned);
+                uses.update(&who, &roles, comes, &mut concerned);
                 if roles.plain || roles.expression {
                     // A host in a rule takes that name away from every Ingress that got it as an alias.
-                    renamed.extend(uses.speakers.intersection(&uses.aliases).cloned());
+                    renamed.extend(uses.host_wide.intersection(&uses.aliases).cloned());
                 }
                 if uses.is_empty() {
                     self.hosts.remove(&host);
@@ -209,33 +209,33 @@ impl Class {
             }
         }
         if !renamed.is_empty() {
-            let named = self.hosts.values().filter(|uses| !uses.speakers.is_disjoint(&renamed));
-            concerned.extend(named.flat_map(Uses::mains));
+            let named = self.hosts.values().filter(|uses| !uses.host_wide.is_disjoint(&renamed));
+            concerned.extend(named.flat_map(HostUsers::mains));
         }
         concerned
     }
 
     /// Returns the Ingresses with host-wide annotations on a host.
-    pub(crate) fn speakers(&self, host: &HostPattern) -> impl Iterator<Item = Key> {
-        self.hosts.get(host).into_iter().flat_map(|uses| &uses.speakers).map(Entrant::key)
+    pub(crate) fn host_wide_ingresses(&self, host: &HostPattern) -> impl Iterator<Item = Key> {
+        self.hosts.get(host).into_iter().flat_map(|uses| &uses.host_wide).map(RouteCandidate::key)
     }
 
     /// Returns the canaries on an Ingress's hosts and, for a canary, the main Ingresses there. They must be recompiled
     /// together.
-    pub(crate) fn company(&self, ingress: &Ingress) -> BTreeSet<Key> {
+    pub(crate) fn canary_group(&self, ingress: &Ingress) -> BTreeSet<Key> {
         let uses = ingress.paths.iter().filter_map(|path| self.hosts.get(&host(path)));
-        uses.flat_map(|uses| uses.company(ingress.options.canary.is_some())).collect()
+        uses.flat_map(|uses| uses.canary_group(ingress.options.canary.is_some())).collect()
     }
 
     /// Returns the non-canary Ingresses with paths on a host.
     pub(crate) fn mains(&self, host: &HostPattern) -> impl Iterator<Item = Key> {
-        self.hosts.get(host).into_iter().flat_map(Uses::mains)
+        self.hosts.get(host).into_iter().flat_map(HostUsers::mains)
     }
 
     /// Returns the first other Ingress that has a host in its rules.
     pub(crate) fn owner(&self, meta: &Meta, host: &HostPattern) -> Option<Key> {
         let (uses, own) = (self.hosts.get(host)?, key(meta));
-        uses.plain.iter().chain(&uses.expressions).map(Entrant::key).find(|owner| *owner != own)
+        uses.plain.iter().chain(&uses.expressions).map(RouteCandidate::key).find(|owner| *owner != own)
     }
 
     /// Returns whether another Ingress serves this host, by a rule or an alias.
@@ -246,7 +246,7 @@ impl Class {
 
     /// The canaries on a host, the oldest first.
     pub(crate) fn canaries(&self, host: &HostPattern) -> impl Iterator<Item = Key> {
-        self.hosts.get(host).into_iter().flat_map(|uses| &uses.canaries).map(Entrant::key)
+        self.hosts.get(host).into_iter().flat_map(|uses| &uses.canaries).map(RouteCandidate::key)
     }
 
     /// Returns whether the class has no Ingresses.
@@ -256,45 +256,47 @@ impl Class {
 
     /// Returns whether another Ingress has a catch-all rule on this host.
     pub(crate) fn taken_from(&self, meta: &Meta, host: &HostPattern) -> bool {
-        let own = Entrant::new(&key(meta), meta.created);
+        let own = RouteCandidate::new(&key(meta), meta.created);
         self.hosts.get(host).is_some_and(|uses| uses.roots.iter().any(|owner| *owner != own))
     }
 
     /// Returns the oldest Ingress with literal paths on a host.
     pub(crate) fn plain(&self, host: &HostPattern) -> Option<Key> {
-        self.hosts.get(host)?.plain.first().map(Entrant::key)
+        self.hosts.get(host)?.plain.first().map(RouteCandidate::key)
     }
 
     /// Returns the address and port requirements of the implicit Gateway.
-    pub(crate) fn wanted<'a>(&self, http3: bool) -> Wanted<'a> {
+    pub(crate) fn wanted<'a>(&self, http3: bool) -> AllocationRequest<'a> {
         let carried = |one: Listener| {
             let port = one.port;
-            carriers(one.protocol, http3).iter().map(move |transport| (port, *transport))
+            listener_transports(one.protocol, http3).iter().map(move |transport| (port, *transport))
         };
         let ports = self.wanted_listeners().flat_map(carried).collect();
-        Wanted { key: gateway_key(&self.meta), created: self.meta.created, requested: &[], ports }
+        AllocationRequest { key: gateway_key(&self.meta), created: self.meta.created, requested: &[], ports }
     }
 
     /// Enables the listeners whose ports were allocated. Returns the findings about the allocation.
-    pub(crate) fn serve(&mut self, allotment: &Allotment) -> Vec<Finding> {
+    pub(crate) fn serve(&mut self, allotment: &Allocation) -> Vec<Finding> {
         let got = |one: &Listener| {
-            allotment.address.is_some() && !allotment.lost.contains_key(&(one.port, one.protocol.transport()))
+            allotment.address.is_some()
+                && !allotment.unavailable_ports.contains_key(&(one.port, one.protocol.transport()))
         };
         self.listeners = self.wanted_listeners().filter(got).collect();
         let mut findings = unavailable::findings(&self.meta, allotment);
-        let lost = allotment.lost.values();
+        let lost = allotment.unavailable_ports.values();
         findings.extend(lost.map(|message| codes::PORT_UNAVAILABLE.at(&self.meta.object, "", message.clone())));
         findings
     }
 }
 
 /// Builds all classes of this controller, used or not, from their Ingresses. The caller must still call
-/// [`TlsHosts::settle`] on each.
+/// [`TlsHosts::resolve`] on each.
 pub(crate) fn all(objects: &Objects, controller: &str) -> Classes {
     let ours = objects.ingress_classes().filter(|(_, class)| class.controller == controller);
-    let mut classes: Classes = ours.map(|(meta, _)| (gateway_key(meta), Class::new(meta))).collect();
+    let mut classes: Classes = ours.map(|(meta, _)| (gateway_key(meta), ClassState::new(meta))).collect();
     for member in objects.ingresses() {
-        let Some(class) = members::of(objects, member).ok().and_then(|class| classes.get_mut(&gateway_key(class)))
+        let Some(class) =
+            members::class_of(objects, member).ok().and_then(|class| classes.get_mut(&gateway_key(class)))
         else {
             continue;
         };

@@ -6,7 +6,7 @@ use crate::intent::{Finding, Ingress, IngressClass, Meta, Object, ObjectKind, Sp
 use crate::snapshot::{Key, Kind};
 
 /// An Ingress with its metadata.
-pub(crate) type Member<'a> = (&'a Meta, &'a Ingress);
+pub(crate) type IngressEntry<'a> = (&'a Meta, &'a Ingress);
 
 /// Returns the key of an Ingress's resource.
 pub(crate) fn key(meta: &Meta) -> Key {
@@ -14,12 +14,12 @@ pub(crate) fn key(meta: &Meta) -> Key {
 }
 
 /// Looks up an Ingress by its key.
-pub(crate) fn member<'a>(objects: &'a Objects, key: &Key) -> Option<Member<'a>> {
+pub(crate) fn member<'a>(objects: &'a Objects, key: &Key) -> Option<IngressEntry<'a>> {
     as_member(objects.get(ObjectKind::Ingress, &key.namespace, &key.name)?)
 }
 
 /// Returns the object as an Ingress, if it is one.
-pub(crate) fn as_member(object: &Object) -> Option<Member<'_>> {
+pub(crate) fn as_member(object: &Object) -> Option<IngressEntry<'_>> {
     match &object.spec {
         Spec::Ingress(ingress) => Some((&object.meta, ingress)),
         _ => None,
@@ -32,7 +32,7 @@ pub(crate) fn gateway_key(class: &Meta) -> Key {
 }
 
 /// Returns the class that serves an Ingress, whichever controller it belongs to, or a finding if there is none.
-pub(crate) fn of<'a>(objects: &'a Objects, (meta, ingress): Member<'_>) -> Result<&'a Meta, Box<Finding>> {
+pub(crate) fn class_of<'a>(objects: &'a Objects, (meta, ingress): IngressEntry<'_>) -> Result<&'a Meta, Box<Finding>> {
     let field = "spec.ingressClassName";
     let served_by = |class: &'a Meta| {
         let also = |spec: &IngressClass| spec.also.iter().any(|name| **name == *class.object.name);
@@ -63,8 +63,8 @@ pub(crate) fn is_borrowed(objects: &Objects, class: &Meta, ingress: &Ingress) ->
 }
 
 /// Returns whether a class of this controller serves the Ingress.
-pub(crate) fn is_of(objects: &Objects, controller: &str, member: Member<'_>) -> bool {
-    let Ok(class) = of(objects, member) else { return false };
+pub(crate) fn is_of(objects: &Objects, controller: &str, member: IngressEntry<'_>) -> bool {
+    let Ok(class) = class_of(objects, member) else { return false };
     objects.ingress_classes().any(|(meta, spec)| meta.object == class.object && spec.controller == controller)
 }
 

@@ -13,7 +13,7 @@ use crate::snapshot::{Attachment, Gateway, HostPattern, Key, Listener, Route, Tl
 const PREFIX: &str = "https-";
 
 /// The bytes that these listeners may use of a resource's 1.5 MiB limit.
-const ROOM: usize = 1532 * 1024;
+const MAX_LISTENER_BYTES: usize = 1532 * 1024;
 
 fn name(host: &HostPattern) -> String {
     match host {
@@ -30,7 +30,7 @@ pub(crate) fn fit(tls: &TlsHosts) -> bool {
         let of_certificates = certificates.iter().map(|key| key.namespace.len() + key.name.len() + 10);
         2 * host.to_string().len() + 23 + of_certificates.sum::<usize>()
     };
-    tls.meeting(&HostPattern::Any).into_iter().map(of_host).sum::<usize>() <= ROOM
+    tls.overlapping(&HostPattern::Any).into_iter().map(of_host).sum::<usize>() <= MAX_LISTENER_BYTES
 }
 
 /// Returns whether an Ingress's route was compiled for peers that do not understand [`TlsHost`] resources.
@@ -39,23 +39,25 @@ pub fn is_for_older_peers(route: &Route) -> bool {
 }
 
 /// Gives a class's Gateway a listener for each host.
-pub(crate) fn spell_out_gateway(gateway: &mut Gateway, tls: &TlsHosts) {
+pub(crate) fn expand_listeners(gateway: &mut Gateway, tls: &TlsHosts) {
     if !std::mem::take(&mut gateway.tls_hosts) {
         return;
     }
     gateway.listeners.retain(|listener| listener.name != TlsHost::LISTENER);
-    for (host, certificates) in tls.meeting(&HostPattern::Any) {
+    for (host, certificates) in tls.overlapping(&HostPattern::Any) {
         let (name, hostname, certificates) = (name(host), host.clone(), certificates.to_vec());
         gateway.listeners.push(Listener { name, hostname, certificates, ..TlsHost::listener() });
     }
 }
 
 /// Attaches a route to the per-host listeners in place of the shared one.
-pub(crate) fn spell_out_attachments(attachments: &mut Vec<Attachment>, tls: &TlsHosts) {
+pub(crate) fn expand_attachments(attachments: &mut Vec<Attachment>, tls: &TlsHosts) {
     let Some(shared) = attachments.extract_if(.., |one| one.listener == TlsHost::LISTENER).next() else { return };
     let mut by_listener = BTreeMap::<_, Vec<_>>::new();
     for host in &shared.hosts {
-        tls.meeting(&host.served).into_keys().for_each(|met| by_listener.entry(met).or_default().push(host.clone()));
+        tls.overlapping(&host.served)
+            .into_keys()
+            .for_each(|met| by_listener.entry(met).or_default().push(host.clone()));
     }
     for (host, hosts) in by_listener {
         attachments.push(Attachment { gateway: shared.gateway.clone(), listener: name(host), hosts });

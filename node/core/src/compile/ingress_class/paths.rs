@@ -1,7 +1,7 @@
 //! Interprets the hosts and paths of an Ingress. Where the specification leaves a choice, this follows ingress-nginx.
 
-use crate::expression::literal_start;
 use crate::intent::{Ingress, IngressPath, IngressPathType};
+use crate::route_regex::literal_prefix;
 use crate::snapshot::{Filter, HostPattern, PathMatch, PathRewrite, Rewrite};
 
 /// Returns the host pattern of a path.
@@ -65,7 +65,7 @@ pub(crate) fn on_path(filter: &Filter, path: &PathMatch) -> Option<Filter> {
 
 /// Returns a literal prefix of every path that a regex can match. It also works for regexes that only PCRE can parse.
 pub(crate) fn common_start(expression: &str) -> &str {
-    Some(literal_start(expression)).filter(|start| !start.is_empty()).unwrap_or("/")
+    Some(literal_prefix(expression)).filter(|start| !start.is_empty()).unwrap_or("/")
 }
 
 /// Returns a replacement for an invalid regex that matches at least the same paths. Precedence depends on length, so

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::members::{Member, key};
+use super::members::{IngressEntry, key};
 use crate::collections::{HashMap, HashSet};
-use crate::compile::matching::candidate::Entrant;
+use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::objects::certificates::{certificate_key, no_certificate};
 use crate::compile::objects::store::Objects;
 use crate::compile::{Finding, codes};
@@ -16,23 +16,23 @@ use crate::snapshot::{HostPattern, Key, Resource, TlsHost};
 
 /// An Ingress's request to serve a certificate for a host.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Claim {
+pub(crate) struct TlsClaim {
     host: HostPattern,
-    rank: Rank,
+    rank: ClaimRank,
     certificate: Key,
 }
 
 /// The order of claims to a host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Rank {
+struct ClaimRank {
     /// An alias counts only if no Ingress names the host directly.
     is_alias: bool,
-    by: Entrant,
+    by: RouteCandidate,
     /// The index in `spec.tls`, and the index in that entry's `hosts`.
     at: (usize, Option<usize>),
 }
 
-impl Rank {
+impl ClaimRank {
     fn field(&self) -> String {
         match self.at {
             (entry, Some(host)) if !self.is_alias => format!("spec.tls[{entry}].hosts[{host}]"),
@@ -42,13 +42,13 @@ impl Rank {
 }
 
 /// Returns the claims of those TLS entries of an Ingress that have a certificate.
-pub(crate) fn claims(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Claim> {
+pub(crate) fn claims(objects: &Objects, (meta, ingress): IngressEntry<'_>) -> Vec<TlsClaim> {
     let mut claims = Vec::new();
     for (entry, tls) in ingress.tls.iter().enumerate() {
         let Ok(certificate) = certificate(objects, meta, tls, entry) else { continue };
         let mut claim = |host, is_alias, index| {
-            let rank = Rank { is_alias, by: Entrant::new(&key(meta), meta.created), at: (entry, index) };
-            claims.push(Claim { host, rank, certificate: certificate.clone() });
+            let rank = ClaimRank { is_alias, by: RouteCandidate::new(&key(meta), meta.created), at: (entry, index) };
+            claims.push(TlsClaim { host, rank, certificate: certificate.clone() });
         };
         if tls.hosts.is_empty() {
             claim(HostPattern::Any, false, None);
@@ -79,27 +79,27 @@ fn certificate(objects: &Objects, meta: &Meta, tls: &IngressTls, entry: usize) -
 /// The claims of a class's Ingresses, and the resulting TLS hosts.
 #[derive(Debug, Default)]
 pub(crate) struct TlsHosts {
-    by_ingress: HashMap<Key, Vec<Claim>>,
+    by_ingress: HashMap<Key, Vec<TlsClaim>>,
     /// The same claims by host and certificate, because thousands of Ingresses may name one wildcard.
-    by_host: HashMap<HostPattern, BTreeMap<Key, BTreeSet<Rank>>>,
-    /// Hosts whose claims changed since the last [`TlsHosts::settle`].
-    unsettled: BTreeSet<HostPattern>,
-    settled: HashMap<HostPattern, Settled>,
+    by_host: HashMap<HostPattern, BTreeMap<Key, BTreeSet<ClaimRank>>>,
+    /// Hosts whose claims changed since the last [`TlsHosts::resolve`].
+    pending: BTreeSet<HostPattern>,
+    resolved: HashMap<HostPattern, ResolvedHost>,
     /// The exact hosts of `settled`, by the wildcard that would cover them.
     below: HashMap<HostPattern, HashSet<HostPattern>>,
 }
 
 /// The winning claims for a host.
 #[derive(Debug, PartialEq)]
-struct Settled {
+struct ResolvedHost {
     certificates: Vec<Key>,
     /// The first claim for each of its certificates.
-    firsts: Vec<Rank>,
+    firsts: Vec<ClaimRank>,
 }
 
 /// The effects of changed claims.
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
+pub(crate) struct TlsHostChanges {
     /// Hosts that were added, removed or moved to another namespace.
     pub(crate) hosts: Vec<HostPattern>,
     /// Ingresses whose findings may have changed.
@@ -109,20 +109,20 @@ pub(crate) struct Outcome {
 }
 
 impl TlsHosts {
-    /// Replaces an Ingress's claims. They take effect at the next [`TlsHosts::settle`].
-    pub(crate) fn set(&mut self, ingress: &Key, claims: Vec<Claim>) {
+    /// Replaces an Ingress's claims. They take effect at the next [`TlsHosts::resolve`].
+    pub(crate) fn set(&mut self, ingress: &Key, claims: Vec<TlsClaim>) {
         if self.of(ingress) == claims {
             return;
         }
-        for Claim { host, rank, certificate } in self.by_ingress.remove(ingress).unwrap_or_default() {
+        for TlsClaim { host, rank, certificate } in self.by_ingress.remove(ingress).unwrap_or_default() {
             if let Some(ranks) = self.by_host.get_mut(&host).and_then(|all| all.get_mut(&certificate)) {
                 ranks.remove(&rank);
             }
-            self.unsettled.insert(host);
+            self.pending.insert(host);
         }
-        for Claim { host, rank, certificate } in &claims {
+        for TlsClaim { host, rank, certificate } in &claims {
             self.by_host.entry(host.clone()).or_default().entry(certificate.clone()).or_default().insert(rank.clone());
-            self.unsettled.insert(host.clone());
+            self.pending.insert(host.clone());
         }
         if !claims.is_empty() {
             self.by_ingress.insert(ingress.clone(), claims);
@@ -130,12 +130,12 @@ impl TlsHosts {
     }
 
     /// Resolves the hosts whose claims changed. `gateway` is the key of the class's implicit Gateway.
-    pub(crate) fn settle(&mut self, gateway: &Key) -> Outcome {
-        let mut outcome = Outcome::default();
-        for host in std::mem::take(&mut self.unsettled) {
+    pub(crate) fn resolve(&mut self, gateway: &Key) -> TlsHostChanges {
+        let mut outcome = TlsHostChanges::default();
+        for host in std::mem::take(&mut self.pending) {
             let mut claims = self.by_host.remove(&host).unwrap_or_default();
             claims.retain(|_, ranks| !ranks.is_empty());
-            let (before, now) = (self.settled.remove(&host), Settled::of(&host, &claims));
+            let (before, now) = (self.resolved.remove(&host), ResolvedHost::of(&host, &claims));
             let both = [before.as_ref(), now.as_ref()];
             let namespaces = both.map(|one| Some(one?.firsts.first()?.by.key().namespace));
             let shown = both.map(|one| one.map_or(&[][..], |one| &one.certificates));
@@ -157,7 +157,7 @@ impl TlsHosts {
             self.note_below(&host, now.is_some());
             if let Some(now) = now {
                 self.by_host.insert(host.clone(), claims);
-                self.settled.insert(host, now);
+                self.resolved.insert(host, now);
             }
         }
         outcome
@@ -175,26 +175,26 @@ impl TlsHosts {
 
     /// Returns whether there are no TLS hosts.
     pub(crate) fn is_empty(&self) -> bool {
-        self.settled.is_empty()
+        self.resolved.is_empty()
     }
 
     /// The hosts that cover all names of this one, with their certificates.
     pub(crate) fn covering(&self, host: &HostPattern) -> impl Iterator<Item = (&HostPattern, &[Key])> + use<'_> {
         let wider = wildcard_of(host).into_iter().chain((*host != HostPattern::Any).then_some(HostPattern::Any));
-        let wider = wider.filter_map(|wider| self.settled.get_key_value(&wider));
-        let all = self.settled.get_key_value(host).into_iter().chain(wider);
+        let wider = wider.filter_map(|wider| self.resolved.get_key_value(&wider));
+        let all = self.resolved.get_key_value(host).into_iter().chain(wider);
         all.map(|(host, settled)| (host, settled.certificates.as_slice()))
     }
 
     /// Returns the hosts that overlap this one, with their certificates.
-    pub(crate) fn meeting(&self, host: &HostPattern) -> BTreeMap<&HostPattern, &[Key]> {
-        let all = self.settled.keys().take_while(|_| *host == HostPattern::Any);
+    pub(crate) fn overlapping(&self, host: &HostPattern) -> BTreeMap<&HostPattern, &[Key]> {
+        let all = self.resolved.keys().take_while(|_| *host == HostPattern::Any);
         let covered = all.chain(self.below.get(host).into_iter().flatten());
         covered.chain([host]).flat_map(|host| self.covering(host)).collect()
     }
 
     /// Returns whether any TLS host overlaps this one.
-    pub(crate) fn meets(&self, host: &HostPattern) -> bool {
+    pub(crate) fn overlaps(&self, host: &HostPattern) -> bool {
         match host {
             HostPattern::Any => !self.is_empty(),
             _ => self.covering(host).next().is_some() || self.below.contains_key(host),
@@ -202,28 +202,28 @@ impl TlsHosts {
     }
 
     /// Returns the findings about an Ingress's `spec.tls`. Its claims must already be resolved.
-    pub(crate) fn findings(&self, objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Finding> {
+    pub(crate) fn findings(&self, objects: &Objects, (meta, ingress): IngressEntry<'_>) -> Vec<Finding> {
         let entries = ingress.tls.iter().enumerate();
         let missing = entries.filter_map(|(entry, tls)| Some(*certificate(objects, meta, tls, entry).err()?));
         let judged = |claim| self.taken(meta, claim).or_else(|| self.under_wildcard(meta, claim));
         missing.chain(self.of(&key(meta)).iter().filter_map(judged)).collect()
     }
 
-    fn of(&self, ingress: &Key) -> &[Claim] {
+    fn of(&self, ingress: &Key) -> &[TlsClaim] {
         self.by_ingress.get(ingress).map_or(&[], Vec::as_slice)
     }
 
-    fn owner(&self, host: &HostPattern) -> Option<&Rank> {
-        self.settled.get(host)?.firsts.first()
+    fn owner(&self, host: &HostPattern) -> Option<&ClaimRank> {
+        self.resolved.get(host)?.firsts.first()
     }
 
     /// The first claims to the hosts that a wildcard covers.
-    fn owners_under(&self, host: &HostPattern) -> impl Iterator<Item = &Rank> {
+    fn owners_under(&self, host: &HostPattern) -> impl Iterator<Item = &ClaimRank> {
         self.below.get(host).into_iter().flatten().filter_map(|host| self.owner(host))
     }
 
     /// Returns a finding if a claim names a different certificate for a host that another Ingress owns.
-    fn taken(&self, meta: &Meta, Claim { host, rank, certificate }: &Claim) -> Option<Finding> {
+    fn taken(&self, meta: &Meta, TlsClaim { host, rank, certificate }: &TlsClaim) -> Option<Finding> {
         let owner = self.owner(host).filter(|owner| owner.by != rank.by && !rank.is_alias)?.by.key();
         let then = match is_open(host, &owner, certificate) {
             // An older Ingress added the same certificate, and gets the finding.
@@ -237,7 +237,7 @@ impl TlsHosts {
 
     /// Returns a finding for a host's first claim if an older Ingress in another namespace has a wildcard that covers
     /// the host.
-    fn under_wildcard(&self, meta: &Meta, Claim { host, rank, .. }: &Claim) -> Option<Finding> {
+    fn under_wildcard(&self, meta: &Meta, TlsClaim { host, rank, .. }: &TlsClaim) -> Option<Finding> {
         let owner = self.owner(&wildcard_of(host)?).filter(|owner| *owner < rank)?.by.key();
         (owner.namespace != meta.object.namespace && self.owner(host) == Some(rank)).then(|| {
             let message = format!(
@@ -249,17 +249,17 @@ impl TlsHosts {
     }
 }
 
-impl Settled {
+impl ResolvedHost {
     /// `None` without claims.
-    fn of(host: &HostPattern, claims: &BTreeMap<Key, BTreeSet<Rank>>) -> Option<Settled> {
-        let firsts: BTreeMap<&Rank, &Key> =
+    fn of(host: &HostPattern, claims: &BTreeMap<Key, BTreeSet<ClaimRank>>) -> Option<ResolvedHost> {
+        let firsts: BTreeMap<&ClaimRank, &Key> =
             claims.iter().filter_map(|(certificate, ranks)| Some((ranks.first()?, certificate))).collect();
         let (is_alias, owner) = firsts.keys().next().map(|first| (first.is_alias, first.by.key()))?;
         let counts =
-            |(rank, certificate): &(&Rank, &Key)| rank.is_alias == is_alias && is_open(host, &owner, certificate);
+            |(rank, certificate): &(&ClaimRank, &Key)| rank.is_alias == is_alias && is_open(host, &owner, certificate);
         let (firsts, certificates) =
             firsts.into_iter().filter(counts).map(|(rank, certificate)| (rank.clone(), certificate.clone())).unzip();
-        Some(Settled { certificates, firsts })
+        Some(ResolvedHost { certificates, firsts })
     }
 
     /// Returns the resource key. A host counts against the quota of its certificates' namespace; the catch-all host

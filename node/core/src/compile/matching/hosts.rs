@@ -76,14 +76,14 @@ impl<T: Ord + Clone> HostSets<T> {
     }
 
     /// Returns the set of each pattern that overlaps `host`.
-    pub(crate) fn meeting(&self, host: &HostPattern) -> Vec<&BTreeSet<T>> {
-        let mut sets = self.naming(host);
+    pub(crate) fn overlapping(&self, host: &HostPattern) -> Vec<&BTreeSet<T>> {
+        let mut sets = self.overlapping_named(host);
         sets.insert(0, &self.any);
         sets
     }
 
-    /// Like [`Self::meeting`], without the set for [`HostPattern::Any`].
-    pub(crate) fn naming(&self, host: &HostPattern) -> Vec<&BTreeSet<T>> {
+    /// Like [`Self::overlapping`], without the set for [`HostPattern::Any`].
+    pub(crate) fn overlapping_named(&self, host: &HostPattern) -> Vec<&BTreeSet<T>> {
         let mut sets = Vec::new();
         match host {
             HostPattern::Any => sets.extend(self.exact.values().chain(self.wildcard.values())),
@@ -158,7 +158,7 @@ mod tests {
         let check = |sets: &HostSets<&str>, there: &[&str]| {
             for name in names {
                 let host = HostPattern::of_gateway(name);
-                let met: BTreeSet<&str> = sets.meeting(&host).into_iter().flatten().copied().collect();
+                let met: BTreeSet<&str> = sets.overlapping(&host).into_iter().flatten().copied().collect();
                 let common = |other: &&str| intersect(&HostPattern::of_gateway(other), &host).is_some();
                 assert_eq!(met, there.iter().copied().filter(|other| common(other)).collect(), "{name}");
             }

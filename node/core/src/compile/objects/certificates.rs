@@ -6,11 +6,13 @@ use super::convert;
 use super::grants::permitted;
 use super::store::Objects;
 use crate::compile::codes;
-use crate::intent::{Certificate, Meta, Object, ObjectKind, ObjectRef, ObjectReference, Refusal, Spec, TrustBundle};
+use crate::intent::{
+    Certificate, Meta, Object, ObjectKind, ObjectRef, ObjectReference, ObjectRejection, Spec, TrustBundle,
+};
 use crate::snapshot::{self, Key, Kind, Resource};
 
 /// Why a reference does not resolve.
-pub(crate) struct Unresolved {
+pub(crate) struct CertificateRefError {
     /// The finding code.
     pub(crate) code: codes::Code,
     /// The field within the reference.
@@ -20,12 +22,16 @@ pub(crate) struct Unresolved {
     /// The message for the user.
     pub(crate) message: String,
     /// The last known good version, which stays in use if the object was changed to something invalid.
-    pub(crate) kept: Option<Box<Key>>,
+    pub(crate) last_good: Option<Box<Key>>,
 }
 
 /// Resolves a reference to a TLS Secret.
-pub(crate) fn certificate(objects: &Objects, meta: &Meta, reference: &ObjectReference) -> Result<Key, Unresolved> {
-    let fail = |code, part, reason, message| Unresolved { code, part, reason, message, kept: None };
+pub(crate) fn certificate(
+    objects: &Objects,
+    meta: &Meta,
+    reference: &ObjectReference,
+) -> Result<Key, CertificateRefError> {
+    let fail = |code, part, reason, message| CertificateRefError { code, part, reason, message, last_good: None };
     let own = &*meta.object.namespace;
     let namespace = reference.namespace.as_deref().unwrap_or(own);
     let name = reference.name.as_str();
@@ -43,25 +49,29 @@ pub(crate) fn certificate(objects: &Objects, meta: &Meta, reference: &ObjectRefe
     }
     let kept = objects.certificate(namespace, name).map(|(secret, _)| certificate_key(secret));
     let (code, part, reason) = (codes::CERTIFICATE_NOT_FOUND, "name", "InvalidCertificateRef");
-    match (kept, objects.refusal(ObjectKind::Secret, namespace, name)) {
+    match (kept, objects.rejection(ObjectKind::Secret, namespace, name)) {
         (Some(key), None) => Ok(key),
         (None, None) => Err(fail(code, part, reason, no_certificate(namespace, name))),
         (kept, Some(refusal)) => {
-            let message = spoiled(&format!("Secret {namespace}/{name}"), refusal, kept.is_some());
-            Err(Unresolved { kept: kept.map(Box::new), ..fail(code, part, reason, message) })
+            let message = rejected_message(&format!("Secret {namespace}/{name}"), refusal, kept.is_some());
+            Err(CertificateRefError { last_good: kept.map(Box::new), ..fail(code, part, reason, message) })
         }
     }
 }
 
 /// Returns the message for a Secret or ConfigMap whose current version is rejected.
-fn spoiled(object: &str, refusal: &Refusal, kept: bool) -> String {
+fn rejected_message(object: &str, refusal: &ObjectRejection, kept: bool) -> String {
     let then = if kept { "; its last valid version stays in use until this is fixed" } else { "" };
     format!("{object} is invalid: {}{then}", refusal.message)
 }
 
 /// Resolves a reference to a ConfigMap or Secret with CA certificates.
-pub(crate) fn bundle(objects: &Objects, from: &ObjectRef, reference: &ObjectReference) -> Result<Key, Unresolved> {
-    let fail = |code, part, reason, message| Unresolved { code, part, reason, message, kept: None };
+pub(crate) fn bundle(
+    objects: &Objects,
+    from: &ObjectRef,
+    reference: &ObjectReference,
+) -> Result<Key, CertificateRefError> {
+    let fail = |code, part, reason, message| CertificateRefError { code, part, reason, message, last_good: None };
     let own = &*from.namespace;
     let (namespace, name) = (reference.namespace.as_deref().unwrap_or(own), reference.name.as_str());
     let kind = match (reference.group.as_str(), reference.kind.as_str()) {
@@ -82,15 +92,15 @@ pub(crate) fn bundle(objects: &Objects, from: &ObjectRef, reference: &ObjectRefe
     }
     let kept = objects.authorities(kind, namespace, name).map(|_| trust_key(kind, namespace, name));
     let (code, part, reason) = (codes::AUTHORITY_NOT_FOUND, "name", "InvalidCACertificateRef");
-    match (kept, objects.refusal(kind, namespace, name)) {
+    match (kept, objects.rejection(kind, namespace, name)) {
         (Some(key), None) => Ok(key),
         (None, None) => {
             let message = format!("{object} does not exist or has no PEM certificates under the key ca.crt");
             Err(fail(code, part, reason, message))
         }
         (kept, Some(refusal)) => {
-            let message = spoiled(&object, refusal, kept.is_some());
-            Err(Unresolved { kept: kept.map(Box::new), ..fail(code, part, reason, message) })
+            let message = rejected_message(&object, refusal, kept.is_some());
+            Err(CertificateRefError { last_good: kept.map(Box::new), ..fail(code, part, reason, message) })
         }
     }
 }
@@ -111,7 +121,7 @@ pub(crate) fn referred_by(resource: &Resource) -> Vec<&Key> {
 
 /// Restores a Secret or ConfigMap from its published resources. A leader uses this when the object is rejected and it
 /// has never read a valid version. Passwords are not restored.
-pub fn recall(object: &ObjectRef, published: impl Fn(&Key) -> Option<Resource>) -> Option<Object> {
+pub fn restore_certificates(object: &ObjectRef, published: impl Fn(&Key) -> Option<Resource>) -> Option<Object> {
     let [certificate, bundle] = keys(object);
     let authorities = match published(&bundle) {
         Some(Resource::TrustBundle(bundle)) => bundle.certificates,

@@ -39,12 +39,12 @@ pub(crate) fn app_protocol(name: Option<&str>) -> AppProtocol {
 }
 
 /// Returns whether an `appProtocol` is plaintext HTTP of any version.
-pub(crate) fn speaks_http(name: Option<&str>) -> bool {
+pub(crate) fn is_plaintext_http(name: Option<&str>) -> bool {
     app_protocol(name) == AppProtocol::H2c || matches!(name, Some("http" | "HTTP" | "http2" | "kubernetes.io/ws"))
 }
 
 /// Returns whether an `appProtocol` implies TLS.
-pub(crate) fn speaks_tls(name: Option<&str>) -> bool {
+pub(crate) fn is_tls(name: Option<&str>) -> bool {
     matches!(name, Some("https" | "HTTPS" | "tls" | "TLS" | "kubernetes.io/wss"))
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn workload(meta: &Meta, pod: &Pod) -> Option<Resource> {
 
 /// Returns the reason, if any, why a route kind cannot use a port with this `appProtocol` (KEP-3726 and the IANA
 /// names). `over_tls` is true if upstream TLS is configured for the port.
-pub(crate) fn unspoken(from: ObjectKind, app: &str, over_tls: bool) -> Option<&'static str> {
+pub(crate) fn app_protocol_error(from: ObjectKind, app: &str, over_tls: bool) -> Option<&'static str> {
     if matches!(from, ObjectKind::TlsRoute | ObjectKind::TcpRoute | ObjectKind::UdpRoute) {
         return None;
     }

@@ -38,7 +38,7 @@ impl Referrers {
     }
 
     /// Returns the objects in other namespaces that refer into `namespace`. A ReferenceGrant there affects only these.
-    pub(crate) fn outsiders(&self, namespace: &Arc<str>) -> impl Iterator<Item = &ObjectRef> {
+    pub(crate) fn cross_namespace(&self, namespace: &Arc<str>) -> impl Iterator<Item = &ObjectRef> {
         let kinds = [ObjectKind::Service, ObjectKind::Secret, ObjectKind::ConfigMap];
         let all = kinds.into_iter().flat_map(move |kind| {
             let first = ObjectRef { kind, namespace: Arc::clone(namespace), name: "".into() };

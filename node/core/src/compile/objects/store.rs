@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::referrers::Referrers;
 use crate::intent::{
     BackendTlsPolicy, Certificate, Gateway, Ingress, IngressClass, ListenerSet, Meta, Object, ObjectKind, ObjectRef,
-    Passwords, ReferenceGrant, Refusal, Service, Spec,
+    ObjectRejection, Passwords, ReferenceGrant, Service, Spec,
 };
 
 type ByName<T> = BTreeMap<Arc<str>, T>;
@@ -20,7 +20,7 @@ pub(crate) struct Objects {
     /// The reverse index of references.
     pub(crate) referrers: Referrers,
     /// The objects whose current version is rejected.
-    pub(crate) refusals: BTreeMap<ObjectRef, Refusal>,
+    pub(crate) rejections: BTreeMap<ObjectRef, ObjectRejection>,
 }
 
 impl Objects {
@@ -36,9 +36,9 @@ impl Objects {
     }
 
     /// Returns all objects, sorted by kind, namespace and name, and the rejections.
-    pub(crate) fn into_all(self) -> (impl Iterator<Item = Object>, BTreeMap<ObjectRef, Refusal>) {
+    pub(crate) fn into_all(self) -> (impl Iterator<Item = Object>, BTreeMap<ObjectRef, ObjectRejection>) {
         let by_name = self.kinds.into_values().flat_map(BTreeMap::into_values);
-        (by_name.flat_map(BTreeMap::into_values), self.refusals)
+        (by_name.flat_map(BTreeMap::into_values), self.rejections)
     }
 
     /// One object.
@@ -52,9 +52,9 @@ impl Objects {
     }
 
     /// Returns the rejection of an object's current version, if any.
-    pub(crate) fn refusal(&self, kind: ObjectKind, namespace: &str, name: &str) -> Option<&Refusal> {
+    pub(crate) fn rejection(&self, kind: ObjectKind, namespace: &str, name: &str) -> Option<&ObjectRejection> {
         // Usually there are none, so avoid allocating the key.
-        if self.refusals.is_empty() { None } else { self.refusals.get(&ObjectRef::new(kind, namespace, name)) }
+        if self.rejections.is_empty() { None } else { self.rejections.get(&ObjectRef::new(kind, namespace, name)) }
     }
 
     /// All objects of a kind in a namespace.

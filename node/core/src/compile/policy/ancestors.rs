@@ -7,16 +7,16 @@ use crate::snapshot::{Backend, BackendTarget, Filter, Key, Kind, Route};
 
 /// Gateways by Service.
 #[derive(Debug, Default)]
-pub(crate) struct Users {
+pub(crate) struct ServiceAncestors {
     /// How many routes lead from each Gateway to a Service.
     counts: HashMap<Key, BTreeMap<Key, u32>>,
-    /// Services whose Gateways changed since the last [`Users::take_changes`].
+    /// Services whose Gateways changed since the last [`ServiceAncestors::take_changes`].
     changed: BTreeSet<Key>,
 }
 
-impl Users {
+impl ServiceAncestors {
     /// Records that a route changed from `old` to `new`. Returns the number of pairs visited.
-    pub(crate) fn change(&mut self, old: Option<&Route>, new: Option<&Route>) -> usize {
+    pub(crate) fn update(&mut self, old: Option<&Route>, new: Option<&Route>) -> usize {
         // Most edits change neither.
         if old.zip(new).is_some_and(|(old, new)| services(old).eq(services(new)) && gateways(old).eq(gateways(new))) {
             return 1;

@@ -1,6 +1,6 @@
 //! Statuses of AuthorizationPolicies. A policy that cannot be enforced as declared denies everything.
 
-use crate::compile::diagnostics::status::{ACCEPTED, but, no, status, yes};
+use crate::compile::diagnostics::status::{ACCEPTED, condition_false, condition_true, condition_true_with, status};
 use crate::compile::{Finding, ObjectStatus, codes};
 use crate::intent::{Object, Spec};
 use crate::snapshot::{AuthorizationTarget, Key, Kind};
@@ -10,19 +10,22 @@ const FOR_PODS: &str = "applies to traffic through Gateways and to Services with
     node addresses or other Services does not pass through meshgate";
 
 /// Returns a policy's status and finding. `captures` is true if connections to any Service are captured.
-pub(crate) fn said(object: &Object, captures: bool) -> Option<(ObjectStatus, Option<Finding>)> {
+pub(crate) fn evaluate(object: &Object, captures: bool) -> Option<(ObjectStatus, Option<Finding>)> {
     let Object { meta, spec: Spec::AuthorizationPolicy(declared) } = object else { return None };
     let for_pods = matches!(declared.policy.target, AuthorizationTarget::Pods(_));
     let (accepted, finding) = match &declared.broken {
-        Some(why) => (no("", ACCEPTED, "Invalid", format!("{why}; all requests are denied until this is fixed")), None),
+        Some(why) => (
+            condition_false("", ACCEPTED, "Invalid", format!("{why}; all requests are denied until this is fixed")),
+            None,
+        ),
         None if for_pods && !captures => {
             let message = "applies only to traffic through Gateways: no Service has routes, so traffic between pods \
                 is not checked";
             let finding = codes::POLICY_UNSEEN.at(&meta.object, "spec.targetRefs", message);
-            (but("", ACCEPTED, "Accepted", message), Some(finding))
+            (condition_true_with("", ACCEPTED, "Accepted", message), Some(finding))
         }
-        None if for_pods => (but("", ACCEPTED, "Accepted", FOR_PODS), None),
-        None => (yes("", ACCEPTED, "Accepted"), None),
+        None if for_pods => (condition_true_with("", ACCEPTED, "Accepted", FOR_PODS), None),
+        None => (condition_true("", ACCEPTED, "Accepted"), None),
     };
     let key = Key::new(Kind::AuthorizationPolicy, &meta.object.namespace, &meta.object.name);
     Some((status(meta, Some(key), vec![accepted]), finding))

@@ -6,12 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ancestors::Users;
+use super::ancestors::ServiceAncestors;
 use crate::collections::Counts;
-use crate::compile::diagnostics::status::{ACCEPTED, RESOLVED_REFS, no, status, yes};
-use crate::compile::ingress_class::members::{self, Member, key};
-use crate::compile::matching::candidate::Entrant;
-use crate::compile::objects::certificates::{Unresolved, bundle};
+use crate::compile::diagnostics::status::{ACCEPTED, RESOLVED_REFS, condition_false, condition_true, status};
+use crate::compile::ingress_class::members::{self, IngressEntry, key};
+use crate::compile::matching::candidate::RouteCandidate;
+use crate::compile::objects::certificates::{CertificateRefError, bundle};
 use crate::compile::objects::convert;
 use crate::compile::objects::store::Objects;
 use crate::compile::{Condition, Finding, ObjectStatus, ParentStatus, codes};
@@ -20,13 +20,13 @@ use crate::snapshot::{AppProtocol, Authorities, BackendTls, Key, Kind};
 
 /// Upstream TLS and protocol settings by Service.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Policies {
+pub(crate) struct BackendPolicies {
     services: BTreeMap<Key, Ports>,
-    judged: Vec<Judged>,
+    validated: Vec<ValidatedPolicy>,
     /// Indexes into `judged`, by target Service.
     of_service: BTreeMap<Key, Vec<usize>>,
     /// The backend settings that each Ingress declares.
-    heard: BTreeMap<Key, Vec<Said>>,
+    by_ingress: BTreeMap<Key, Vec<IngressPortSettings>>,
     /// Reference counts of the CA bundles that policies and Ingresses trust.
     pub(crate) bundles: Counts<Key>,
     /// Findings about the policies.
@@ -39,29 +39,29 @@ struct Ports {
     /// Settings from policies, by port name. The key `None` covers all other ports.
     sections: BTreeMap<Option<String>, BackendTls>,
     /// Settings from Ingresses, by port reference. The first in rank wins.
-    from_ingresses: BTreeMap<PortRef, BTreeMap<Rank, Spoken>>,
+    from_ingresses: BTreeMap<PortRef, BTreeMap<Rank, UpstreamSettings>>,
 }
 
 /// The settings that an Ingress declares for one backend port.
 #[derive(Clone, Debug, PartialEq)]
-struct Said {
-    by: Entrant,
+struct IngressPortSettings {
+    by: RouteCandidate,
     service: Key,
     port: PortRef,
-    spoken: Spoken,
+    settings: UpstreamSettings,
 }
 
 /// Ingresses that verify certificates rank first, so that no other Ingress can turn verification off. Then the oldest
 /// wins.
-type Rank = (bool, Entrant);
+type Rank = (bool, RouteCandidate);
 
-impl Said {
+impl IngressPortSettings {
     fn rank(&self) -> Rank {
-        (self.spoken.tls.as_ref().is_none_or(|tls| tls.authorities == Authorities::Anybody), self.by.clone())
+        (self.settings.tls.as_ref().is_none_or(|tls| tls.authorities == Authorities::Anybody), self.by.clone())
     }
 
     fn bundles(&self) -> impl Iterator<Item = &Key> {
-        self.spoken.tls.iter().flat_map(bundles)
+        self.settings.tls.iter().flat_map(bundles)
     }
 }
 
@@ -72,7 +72,7 @@ fn names(port: &ServicePort) -> [PortRef; 2] {
 
 /// The protocol and TLS settings of a backend, according to an Ingress.
 #[derive(Clone, Debug, PartialEq)]
-struct Spoken {
+struct UpstreamSettings {
     app: AppProtocol,
     tls: Option<BackendTls>,
 }
@@ -82,7 +82,7 @@ impl Ports {
         self.sections.get(&Some(port.name.clone())).or_else(|| self.sections.get(&None))
     }
 
-    fn ingress_winner(&self, port: &ServicePort) -> Option<&Spoken> {
+    fn ingress_winner(&self, port: &ServicePort) -> Option<&UpstreamSettings> {
         let firsts = names(port).into_iter().filter_map(|name| self.from_ingresses.get(&name)?.first_key_value());
         firsts.min_by_key(|(rank, _)| *rank).map(|(_, spoken)| spoken)
     }
@@ -90,33 +90,35 @@ impl Ports {
 
 /// The outcome of validating a policy. It is the same for every ancestor Gateway.
 #[derive(Debug, PartialEq)]
-struct Judged {
+struct ValidatedPolicy {
     meta: Meta,
     services: Vec<Key>,
-    accepted: Verdict,
-    resolved: Verdict,
+    accepted: ConditionFailure,
+    resolved: ConditionFailure,
 }
 
 /// The reason and message of a condition that is False, or `None` if it is True.
-type Verdict = Option<(&'static str, String)>;
+type ConditionFailure = Option<(&'static str, String)>;
 
-impl Policies {
+impl BackendPolicies {
     /// Resolves all policies, and the annotations of this controller's Ingresses.
     pub(crate) fn compile(objects: &Objects, controller: &str) -> Self {
         let mut all: Vec<(&Meta, &BackendTlsPolicy)> = objects.backend_tls_policies().collect();
         all.sort_by_key(|(meta, _)| (meta.created.unwrap_or(0), &meta.object.namespace, &meta.object.name));
-        let mut policies = Policies::default();
+        let mut policies = BackendPolicies::default();
         all.into_iter().for_each(|(meta, policy)| policies.add(objects, meta, policy));
-        let speaks = |member: &Member<'_>| member.1.options.speaks() && members::is_of(objects, controller, *member);
+        let speaks = |member: &IngressEntry<'_>| {
+            member.1.options.sets_backend_protocol() && members::is_of(objects, controller, *member)
+        };
         for member in objects.ingresses().filter(speaks) {
-            policies.hear(&key(member.0), says(objects, member));
+            policies.replace_ingress(&key(member.0), ingress_settings(objects, member));
         }
         policies
     }
 
     /// Resolves one policy in isolation.
     pub(crate) fn of_one(objects: &Objects, meta: &Meta, policy: &BackendTlsPolicy) -> Self {
-        let mut policies = Policies::default();
+        let mut policies = BackendPolicies::default();
         policies.add(objects, meta, policy);
         policies
     }
@@ -142,26 +144,30 @@ impl Policies {
             return false;
         };
         let holds = ports.ingress_winner(port).map(|spoken| &spoken.tls);
-        let mut own = self.heard.get(by).into_iter().flatten().filter(|said| said.service == *service);
-        own.any(|said| Some(&said.spoken.tls) != holds && names(port).contains(&said.port))
+        let mut own = self.by_ingress.get(by).into_iter().flatten().filter(|said| said.service == *service);
+        own.any(|said| Some(&said.settings.tls) != holds && names(port).contains(&said.port))
     }
 
     /// Returns the Services whose settings differ from those in `before`.
-    pub(crate) fn differing<'a>(&'a self, before: &'a Policies) -> impl Iterator<Item = &'a Key> {
+    pub(crate) fn differing<'a>(&'a self, before: &'a BackendPolicies) -> impl Iterator<Item = &'a Key> {
         let all: BTreeSet<&Key> = self.services.keys().chain(before.services.keys()).collect();
         all.into_iter().filter(|service| self.services.get(service) != before.services.get(service))
     }
 
     /// Returns every policy's status, with conditions for each Gateway that routes to one of its Services.
-    pub(crate) fn statuses(&self, users: &Users) -> impl Iterator<Item = ObjectStatus> {
-        self.judged.iter().map(|judged| judged.status(users))
+    pub(crate) fn statuses(&self, users: &ServiceAncestors) -> impl Iterator<Item = ObjectStatus> {
+        self.validated.iter().map(|judged| judged.status(users))
     }
 
     /// Like [`Self::statuses`], for the policies that target one of `services`.
-    pub(crate) fn statuses_of(&self, services: &BTreeSet<Key>, users: &Users) -> impl Iterator<Item = ObjectStatus> {
+    pub(crate) fn statuses_of(
+        &self,
+        services: &BTreeSet<Key>,
+        users: &ServiceAncestors,
+    ) -> impl Iterator<Item = ObjectStatus> {
         let which: BTreeSet<usize> =
             services.iter().filter_map(|service| self.of_service.get(service)).flatten().copied().collect();
-        which.into_iter().filter_map(|index| self.judged.get(index)).map(|judged| judged.status(users))
+        which.into_iter().filter_map(|index| self.validated.get(index)).map(|judged| judged.status(users))
     }
 
     fn add(&mut self, objects: &Objects, meta: &Meta, policy: &BackendTlsPolicy) {
@@ -210,45 +216,45 @@ impl Policies {
             accepted = Some(("TargetNotFound", "no target of this policy exists".to_owned()));
         }
         for service in &services {
-            self.of_service.entry(service.clone()).or_default().push(self.judged.len());
+            self.of_service.entry(service.clone()).or_default().push(self.validated.len());
         }
-        self.judged.push(Judged { meta: meta.clone(), services, accepted, resolved });
+        self.validated.push(ValidatedPolicy { meta: meta.clone(), services, accepted, resolved });
     }
 
     /// Updates the settings from one Ingress. `now` is `None` if it was deleted or belongs to another controller.
     ///
     /// Returns the Services whose effective settings changed, and the bundles that the Ingress started or stopped
     /// trusting.
-    pub(crate) fn hear_again(
+    pub(crate) fn update_ingress(
         &mut self,
         objects: &Objects,
         ingress: &Key,
-        now: Option<Member<'_>>,
+        now: Option<IngressEntry<'_>>,
     ) -> (Vec<Key>, Vec<Key>) {
-        let now = now.map(|member| says(objects, member)).unwrap_or_default();
-        let before = self.heard.get(ingress).map_or(&[][..], Vec::as_slice);
+        let now = now.map(|member| ingress_settings(objects, member)).unwrap_or_default();
+        let before = self.by_ingress.get(ingress).map_or(&[][..], Vec::as_slice);
         if before == now {
             return Default::default();
         }
-        let trusted = [before, &now].map(|all| BTreeSet::from_iter(all.iter().flat_map(Said::bundles)));
+        let trusted = [before, &now].map(|all| BTreeSet::from_iter(all.iter().flat_map(IngressPortSettings::bundles)));
         let trusted = trusted[0].symmetric_difference(&trusted[1]).copied().cloned().collect();
         let services: BTreeSet<&Key> = before.iter().chain(&now).map(|said| &said.service).collect();
         let mut services: BTreeMap<Key, _> =
-            services.into_iter().map(|service| (service.clone(), self.holds(objects, service))).collect();
-        self.hear(ingress, now);
-        services.retain(|service, held| self.holds(objects, service) != *held);
+            services.into_iter().map(|service| (service.clone(), self.effective_settings(objects, service))).collect();
+        self.replace_ingress(ingress, now);
+        services.retain(|service, held| self.effective_settings(objects, service) != *held);
         (services.into_keys().collect(), trusted)
     }
 
     /// Returns the winning Ingress settings for each port of a Service.
-    fn holds(&self, objects: &Objects, service: &Key) -> Vec<Option<Spoken>> {
+    fn effective_settings(&self, objects: &Objects, service: &Key) -> Vec<Option<UpstreamSettings>> {
         let ports = objects.service(&service.namespace, &service.name).into_iter().flat_map(|(_, found)| &found.ports);
         ports.map(|port| self.services.get(service)?.ingress_winner(port).cloned()).collect()
     }
 
     /// Replaces the settings that an Ingress declares.
-    fn hear(&mut self, ingress: &Key, now: Vec<Said>) {
-        for said in self.heard.remove(ingress).unwrap_or_default() {
+    fn replace_ingress(&mut self, ingress: &Key, now: Vec<IngressPortSettings>) {
+        for said in self.by_ingress.remove(ingress).unwrap_or_default() {
             self.bundles.remove(said.bundles());
             let Some(ports) = self.services.get_mut(&said.service) else { continue };
             let Some(ranked) = ports.from_ingresses.get_mut(&said.port) else { continue };
@@ -263,10 +269,10 @@ impl Policies {
         for said in &now {
             self.bundles.add(said.bundles());
             let ports = self.services.entry(said.service.clone()).or_default();
-            ports.from_ingresses.entry(said.port.clone()).or_default().insert(said.rank(), said.spoken.clone());
+            ports.from_ingresses.entry(said.port.clone()).or_default().insert(said.rank(), said.settings.clone());
         }
         if !now.is_empty() {
-            self.heard.insert(ingress.clone(), now);
+            self.by_ingress.insert(ingress.clone(), now);
         }
     }
 
@@ -286,7 +292,7 @@ impl Policies {
         objects: &Objects,
         meta: &Meta,
         policy: &BackendTlsPolicy,
-    ) -> (Option<Authorities>, Verdict) {
+    ) -> (Option<Authorities>, ConditionFailure) {
         match policy.well_known.as_deref() {
             Some("System") => return (Some(Authorities::System), None),
             Some(other) => {
@@ -302,7 +308,7 @@ impl Policies {
             match bundle(objects, &meta.object, reference) {
                 Ok(key) if bundles.contains(&key) => {}
                 Ok(key) => bundles.push(key),
-                Err(Unresolved { code, part, reason, message, kept }) => {
+                Err(CertificateRefError { code, part, reason, message, last_good: kept }) => {
                     bundles.extend(kept.map(|key| *key).filter(|key| !bundles.contains(key)));
                     let field = format!("spec.validation.caCertificateRefs[{index}].{part}");
                     self.findings.push(code.at(&meta.object, field, message.clone()));
@@ -323,12 +329,12 @@ fn bundles(tls: &BackendTls) -> &[Key] {
 }
 
 /// Returns the CAs that an Ingress trusts for its backends, and a finding if the reference does not resolve.
-pub(crate) fn trusted_by(objects: &Objects, (meta, ingress): Member<'_>) -> (Authorities, Option<Finding>) {
+pub(crate) fn trusted_by(objects: &Objects, (meta, ingress): IngressEntry<'_>) -> (Authorities, Option<Finding>) {
     let reference = ingress.options.pods.as_ref().and_then(|tls| tls.authorities.as_ref());
     match reference.map(|reference| bundle(objects, &meta.object, reference)) {
         None => (Authorities::Anybody, None),
         Some(Ok(key)) => (Authorities::Bundles(vec![key]), None),
-        Some(Err(Unresolved { code, message, kept, .. })) => {
+        Some(Err(CertificateRefError { code, message, last_good: kept, .. })) => {
             let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/proxy-ssl-secret\"]";
             let kept = kept.into_iter().map(|key| *key).collect();
             (Authorities::Bundles(kept), Some(code.at(&meta.object, field, message)))
@@ -337,8 +343,8 @@ pub(crate) fn trusted_by(objects: &Objects, (meta, ingress): Member<'_>) -> (Aut
 }
 
 /// Returns the settings that an Ingress declares for its backends.
-fn says(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Said> {
-    if !ingress.options.speaks() {
+fn ingress_settings(objects: &Objects, (meta, ingress): IngressEntry<'_>) -> Vec<IngressPortSettings> {
+    if !ingress.options.sets_backend_protocol() {
         return Vec::new();
     }
     let (authorities, _) = trusted_by(objects, (meta, ingress));
@@ -354,8 +360,13 @@ fn says(objects: &Objects, (meta, ingress): Member<'_>) -> Vec<Said> {
             names: Vec::new(),
             authorities: authorities.clone(),
         });
-        let spoken = Spoken { app: ingress.options.app.unwrap_or_default(), tls };
-        Some(Said { by: Entrant::new(&key(meta), meta.created), service, port: backend.port.clone()?, spoken })
+        let spoken = UpstreamSettings { app: ingress.options.app.unwrap_or_default(), tls };
+        Some(IngressPortSettings {
+            by: RouteCandidate::new(&key(meta), meta.created),
+            service,
+            port: backend.port.clone()?,
+            settings: spoken,
+        })
     };
     ingress.paths.iter().map(|path| &path.backend).chain(&ingress.default_backend).filter_map(of).collect()
 }
@@ -383,8 +394,8 @@ fn ancestor(gateway: &Key) -> ParentStatus {
     ParentStatus { scope: format!("{}/{}", gateway.namespace, gateway.name), reference }
 }
 
-impl Judged {
-    fn status(&self, users: &Users) -> ObjectStatus {
+impl ValidatedPolicy {
+    fn status(&self, users: &ServiceAncestors) -> ObjectStatus {
         let ancestors = self.services.iter().flat_map(|service| users.of(service));
         // The Gateway of an IngressClass has no namespace and is not an object that a status could name.
         let ancestors: BTreeSet<&Key> = ancestors.filter(|gateway| !gateway.namespace.is_empty()).collect();
@@ -396,12 +407,12 @@ impl Judged {
     fn conditions(&self, scope: &str) -> [Condition; 2] {
         [
             match &self.accepted {
-                Some((reason, message)) => no(scope, ACCEPTED, reason, message.clone()),
-                None => yes(scope, ACCEPTED, "Accepted"),
+                Some((reason, message)) => condition_false(scope, ACCEPTED, reason, message.clone()),
+                None => condition_true(scope, ACCEPTED, "Accepted"),
             },
             match &self.resolved {
-                Some((reason, message)) => no(scope, RESOLVED_REFS, reason, message.clone()),
-                None => yes(scope, RESOLVED_REFS, "ResolvedRefs"),
+                Some((reason, message)) => condition_false(scope, RESOLVED_REFS, reason, message.clone()),
+                None => condition_true(scope, RESOLVED_REFS, "ResolvedRefs"),
             },
         ]
     }

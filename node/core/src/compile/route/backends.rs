@@ -9,7 +9,7 @@ use crate::snapshot::{BackendTarget, Key, Kind};
 
 /// The kind of backend reference, which decides its field paths and cross-namespace rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Style {
+pub(crate) enum ReferenceStyle {
     /// As in an HTTPRoute: `.name`, `.port`.
     Route,
     /// As in a route whose parents are all Services. Its clients can reach other Services directly anyway, so no
@@ -21,7 +21,7 @@ pub(crate) enum Style {
 
 /// Why a backend does not resolve.
 #[derive(Debug)]
-pub(crate) struct Problem {
+pub(crate) struct BackendError {
     /// The finding code.
     pub(crate) code: Code,
     /// The field path within the reference, with its leading dot.
@@ -37,21 +37,21 @@ pub(crate) fn resolve(
     world: &World,
     from: (ObjectKind, &str),
     reference: &BackendRef,
-    style: Style,
-) -> Result<BackendTarget, Problem> {
+    style: ReferenceStyle,
+) -> Result<BackendTarget, BackendError> {
     let fields = Fields::of(style, reference.port.as_ref());
     let (namespace, name) = (reference.namespace.as_deref().unwrap_or(from.1), reference.name.as_str());
-    let fail = |code, field, reason, message| Problem { code, field, reason, message };
+    let fail = |code, field, reason, message| BackendError { code, field, reason, message };
     if !reference.group.is_empty() || reference.kind != ObjectKind::Service.name() {
         let message = format!("a backend of kind {} is not supported; name a Service", reference.kind);
         return Err(fail(codes::BACKEND_KIND, fields.kind, "InvalidKind", message));
     }
-    if style == Style::Ingress && namespace != from.1 {
+    if style == ReferenceStyle::Ingress && namespace != from.1 {
         let message = format!("Service {namespace}/{name} is in another namespace, which an Ingress cannot refer to");
         return Err(fail(codes::BACKEND_NOT_PERMITTED, fields.namespace, "RefNotPermitted", message));
     }
     // Check permission first, so that findings reveal nothing about the other namespace.
-    if style != Style::Mesh && !permitted(&world.objects, from, (ObjectKind::Service, namespace, name)) {
+    if style != ReferenceStyle::Mesh && !permitted(&world.objects, from, (ObjectKind::Service, namespace, name)) {
         let message = format!(
             "Service {namespace}/{name} is in another namespace; a ReferenceGrant in {namespace} must allow \
              {}s of {} to use it",
@@ -78,7 +78,7 @@ pub(crate) fn resolve(
     let service = Key { kind: Kind::Service, namespace: meta.object.namespace.clone(), name: meta.object.name.clone() };
     let over_tls = world.policies.of(&service, port).is_some();
     if let Some(app) = port.app_protocol.as_deref()
-        && let Some(problem) = convert::unspoken(from.0, app, over_tls)
+        && let Some(problem) = convert::app_protocol_error(from.0, app, over_tls)
     {
         let message = format!("port {} of {service} has the appProtocol {app}, {problem}", port.port);
         return Err(fail(codes::BACKEND_APP_PROTOCOL, fields.port, "UnsupportedProtocol", message));
@@ -123,12 +123,12 @@ struct Fields {
 }
 
 impl Fields {
-    fn of(style: Style, port: Option<&PortRef>) -> Self {
+    fn of(style: ReferenceStyle, port: Option<&PortRef>) -> Self {
         match (style, port) {
-            (Style::Route | Style::Mesh, _) => {
+            (ReferenceStyle::Route | ReferenceStyle::Mesh, _) => {
                 Fields { kind: ".kind", name: ".name", namespace: ".namespace", port: ".port" }
             }
-            (Style::Ingress, port) => Fields {
+            (ReferenceStyle::Ingress, port) => Fields {
                 kind: ".resource",
                 name: ".service.name",
                 namespace: ".service.name",

@@ -23,7 +23,7 @@ impl Frontends {
 
     /// Records that a route changed from `old` to `new`.
     pub(crate) fn change(&mut self, old: Option<&Route>, new: Option<&Route>) {
-        let (old, new) = (places(old), places(new));
+        let (old, new) = (frontend_ports(old), frontend_ports(new));
         for (key, port) in old.difference(&new) {
             let Some(ports) = self.ports.get_mut(*key) else { continue };
             if let Some(count) = ports.get_mut(port).filter(|count| **count > 1) {
@@ -46,7 +46,7 @@ impl Frontends {
     }
 
     /// Returns the frontends that changed since the last call.
-    pub(crate) fn news(&mut self) -> Vec<(Key, Option<Resource>)> {
+    pub(crate) fn take_changes(&mut self) -> Vec<(Key, Option<Resource>)> {
         let now = |key: Key| {
             let resource = self.ports.get(&key).map(resource);
             (key, resource)
@@ -56,7 +56,7 @@ impl Frontends {
 }
 
 /// Returns the frontends and ports that a route is attached to.
-fn places(route: Option<&Route>) -> BTreeSet<(&Key, u16)> {
+fn frontend_ports(route: Option<&Route>) -> BTreeSet<(&Key, u16)> {
     let attachments = route.into_iter().flat_map(|route| &route.attachments);
     let here = attachments.filter(|attachment| attachment.gateway.kind == Kind::Frontend);
     here.filter_map(|attachment| Some((&attachment.gateway, attachment.listener.parse().ok()?))).collect()

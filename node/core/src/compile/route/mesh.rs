@@ -3,10 +3,10 @@
 //! Without `port` or `sectionName`, a route attaches to the ports that are known to carry HTTP (HTTP/2 for a
 //! GRPCRoute), or to the Service's only port. Traffic to other ports passes through unchanged.
 
-use super::parents::Answer;
+use super::parents::AttachResult;
 use super::routes;
 use crate::compile::codes::{self, Code};
-use crate::compile::objects::convert::{app_protocol, speaks_http, speaks_tls};
+use crate::compile::objects::convert::{app_protocol, is_plaintext_http, is_tls};
 use crate::compile::objects::store::Objects;
 use crate::intent::{Meta, Object, ObjectKind, ObjectRef, ParentRef, Service, ServicePort};
 use crate::snapshot::{AppProtocol, Attachment, Frontend, HostPattern, RouteHost};
@@ -17,11 +17,11 @@ fn service(meta: &Meta, reference: &ParentRef) -> ObjectRef {
 }
 
 /// Attaches a route to the Service in `spec.parentRefs[index]`.
-pub(crate) fn ask(objects: &Objects, meta: &Meta, reference: &ParentRef, index: usize) -> Answer {
+pub(crate) fn attach(objects: &Objects, meta: &Meta, reference: &ParentRef, index: usize) -> AttachResult {
     let (object, kind) = (service(meta, reference), meta.object.kind);
     let refuse = |code: Code, part: &str, reason, message| {
         let field = format!("spec.parentRefs[{index}]{part}");
-        Answer::Refused { code, field, reason, message }
+        AttachResult::Refused { code, field, reason, message }
     };
     let unsupported = |part, message| refuse(codes::SERVICE_PARENT, part, "UnsupportedValue", message);
     if !matches!(kind, ObjectKind::HttpRoute | ObjectKind::GrpcRoute) {
@@ -61,7 +61,7 @@ pub(crate) fn ask(objects: &Objects, meta: &Meta, reference: &ParentRef, index: 
     }
 }
 
-fn take(object: &ObjectRef, meta: &Meta, ports: &[&ServicePort]) -> Answer {
+fn take(object: &ObjectRef, meta: &Meta, ports: &[&ServicePort]) -> AttachResult {
     let (namespace, service, routes) = (&*object.namespace, &*object.name, &*meta.object.namespace);
     let gateway = Frontend { namespace, service, routes }.key();
     // A route's hostnames are ignored for a Service parent (GEP-1294, "`hostnames` field").
@@ -71,7 +71,7 @@ fn take(object: &ObjectRef, meta: &Meta, ports: &[&ServicePort]) -> Answer {
         listener: port.port.to_string(),
         hosts: hosts.clone(),
     };
-    Answer::Taken { attachments: ports.iter().map(attachment).collect(), places: Vec::new() }
+    AttachResult::Taken { attachments: ports.iter().map(attachment).collect(), places: Vec::new() }
 }
 
 /// Returns the ports that a route attaches to. The list is never empty.
@@ -96,14 +96,14 @@ fn ports<'s>(service: &'s Service, kind: ObjectKind, reference: &ParentRef) -> R
             let number = reference.port.map(|port| format!(" {port}")).unwrap_or_default();
             return Err(format!("has no TCP port{number}{name}; it has {}", has()));
         };
-        if speaks_tls(port.app_protocol.as_deref()) {
+        if is_tls(port.app_protocol.as_deref()) {
             return Err(format!("uses TLS on port {}, so its requests cannot be routed", port.port));
         }
         return Ok(vec![port]);
     }
     let known = |port: &&ServicePort| match kind {
         ObjectKind::GrpcRoute => app_protocol(port.app_protocol.as_deref()) == AppProtocol::H2c,
-        _ => speaks_http(port.app_protocol.as_deref()),
+        _ => is_plaintext_http(port.app_protocol.as_deref()),
     };
     let mut found: Vec<&ServicePort> = tcp().filter(known).collect();
     if found.is_empty()

@@ -12,7 +12,7 @@ use crate::snapshot::{Attachment, HostPattern};
 
 /// The result of attaching a route to one parent.
 #[derive(Debug)]
-pub(crate) enum Answer {
+pub(crate) enum AttachResult {
     /// The parent belongs to another controller.
     Foreign,
     /// The parent does not exist.
@@ -38,17 +38,17 @@ pub(crate) enum Answer {
 }
 
 /// Attaches a route to the parent in `spec.parentRefs[index]`.
-pub(crate) fn ask(
+pub(crate) fn attach(
     objects: &Objects,
     gateways: &Gateways,
     route: (&Meta, &[HostPattern]),
     reference: &ParentRef,
     index: usize,
-) -> Answer {
+) -> AttachResult {
     let (meta, hosts) = route;
     let kinds = [ObjectKind::Gateway, ObjectKind::ListenerSet];
     let of_kind = |kind: &ObjectKind| reference.group == kind.group() && reference.kind == kind.name();
-    let Some(kind) = kinds.into_iter().find(of_kind) else { return Answer::Foreign };
+    let Some(kind) = kinds.into_iter().find(of_kind) else { return AttachResult::Foreign };
     let namespace = reference.namespace.as_deref().unwrap_or(&meta.object.namespace);
     let parent = match kind {
         ObjectKind::ListenerSet => gateways.set(namespace, &reference.name),
@@ -56,7 +56,7 @@ pub(crate) fn ask(
     };
     let Some(parent) = parent else {
         let exists = objects.get(kind, namespace, &reference.name).is_some();
-        return if exists { Answer::Foreign } else { Answer::Missing };
+        return if exists { AttachResult::Foreign } else { AttachResult::Missing };
     };
     let mut sections: Vec<&Section> = parent.sections.iter().filter(|section| named(reference, section)).collect();
     if sections.is_empty() {
@@ -78,7 +78,7 @@ pub(crate) fn ask(
             attachments.push(Attachment { gateway: parent.key.clone(), listener: section.served_as.clone(), hosts });
         }
     }
-    if places.is_empty() { no_hostname(parent, hosts, &sections) } else { Answer::Taken { attachments, places } }
+    if places.is_empty() { no_hostname(parent, hosts, &sections) } else { AttachResult::Taken { attachments, places } }
 }
 
 fn named(reference: &ParentRef, section: &Section) -> bool {
@@ -96,7 +96,7 @@ fn allowed(objects: &Objects, section: &Section, gateway: &str, route: &ObjectRe
         }
 }
 
-fn no_listener(parent: &Parent, reference: &ParentRef, index: usize) -> Answer {
+fn no_listener(parent: &Parent, reference: &ParentRef, index: usize) -> AttachResult {
     let wanted = match (&reference.section_name, reference.port) {
         (Some(name), Some(port)) => format!("listener named {name} on port {port}"),
         (Some(name), None) => format!("listener named {name}"),
@@ -111,7 +111,7 @@ fn no_listener(parent: &Parent, reference: &ParentRef, index: usize) -> Answer {
     let has: Vec<String> =
         parent.sections.iter().map(|section| format!("{} (port {})", section.name, section.port)).collect();
     let has = if has.is_empty() { "no usable listener".to_owned() } else { has.join(", ") };
-    Answer::Refused {
+    AttachResult::Refused {
         code: codes::NO_MATCHING_LISTENER,
         field: format!("spec.parentRefs[{index}]{part}"),
         reason: "NoMatchingParent",
@@ -119,8 +119,8 @@ fn no_listener(parent: &Parent, reference: &ParentRef, index: usize) -> Answer {
     }
 }
 
-fn not_allowed(parent: &Parent, meta: &Meta, index: usize) -> Answer {
-    Answer::Refused {
+fn not_allowed(parent: &Parent, meta: &Meta, index: usize) -> AttachResult {
+    AttachResult::Refused {
         code: codes::NOT_ALLOWED_BY_LISTENERS,
         field: format!("spec.parentRefs[{index}]"),
         reason: "NotAllowedByListeners",
@@ -133,10 +133,10 @@ fn not_allowed(parent: &Parent, meta: &Meta, index: usize) -> Answer {
     }
 }
 
-fn no_hostname(parent: &Parent, hosts: &[HostPattern], sections: &[&Section]) -> Answer {
+fn no_hostname(parent: &Parent, hosts: &[HostPattern], sections: &[&Section]) -> AttachResult {
     let route: Vec<String> = hosts.iter().map(ToString::to_string).collect();
     let listeners: Vec<String> = sections.iter().map(|section| section.hostname.to_string()).collect();
-    Answer::Refused {
+    AttachResult::Refused {
         code: codes::NO_MATCHING_HOSTNAME,
         field: "spec.hostnames".to_owned(),
         reason: "NoMatchingListenerHostname",

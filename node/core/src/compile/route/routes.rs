@@ -2,19 +2,21 @@
 
 use std::borrow::Cow;
 
-use super::backends::{self, Style};
+use super::backends::{self, ReferenceStyle};
 use super::mesh;
-use super::parents::{self, Answer};
-use crate::compile::diagnostics::status::{ACCEPTED, PARTIALLY_INVALID, RESOLVED_REFS, but, no, status, yes};
+use super::parents::{self, AttachResult};
+use crate::compile::diagnostics::status::{
+    ACCEPTED, PARTIALLY_INVALID, RESOLVED_REFS, condition_false, condition_true, condition_true_with, status,
+};
 use crate::compile::gateway::attached_routes::ListenerRef;
 use crate::compile::gateway::listeners::served_name;
-use crate::compile::matching::regexes::{NEVER, Regexes};
+use crate::compile::matching::regexes::{NEVER, RegexValidator};
 use crate::compile::world::World;
 use crate::compile::{Condition, Finding, ObjectStatus, ParentStatus, codes};
-use crate::expression::Place;
 use crate::intent::{
     BackendRef, DEFAULT_GATEWAYS, Filter, HttpRoute, HttpRule, Meta, Object, ObjectKind, ObjectRef, ParentRef, Spec,
 };
+use crate::route_regex::RegexContext;
 use crate::session::default_name;
 use crate::snapshot::{
     self, Attachment, Backend, BackendTarget, HostPattern, HttpMatch, Key, Kind, Mirror, PathMatch, Resource, Route,
@@ -23,7 +25,7 @@ use crate::snapshot::{
 
 /// The results of compiling a route or Ingress, other than its resource.
 #[derive(Debug, Default)]
-pub(crate) struct Unit {
+pub(crate) struct RouteOutput {
     /// For an Ingress: the hosts whose TLS configuration it depends on.
     pub(crate) hosts: Vec<HostPattern>,
     /// Its findings.
@@ -39,7 +41,7 @@ pub(crate) struct Unit {
 }
 
 /// The reason and message of the first problem, for a condition.
-pub(crate) type Unresolved = Option<(&'static str, String)>;
+pub(crate) type RouteProblem = Option<(&'static str, String)>;
 
 /// The kinds of routes.
 pub(crate) const KINDS: [ObjectKind; 5] =
@@ -73,17 +75,18 @@ pub(crate) fn key(object: &ObjectRef) -> Key {
 /// Compiles one route. It reads only the objects that the route refers to, and the outcome of hostname conflicts.
 pub(crate) fn compile(
     world: &World,
-    regexes: &mut Regexes,
+    regexes: &mut RegexValidator,
     meta: &Meta,
     route: &HttpRoute,
-) -> (Option<Resource>, Unit) {
-    let mut unit = Unit::default();
+) -> (Option<Resource>, RouteOutput) {
+    let mut unit = RouteOutput::default();
     let parents = unit.parents(world, meta, route);
-    if parents.answers.is_empty() {
+    if parents.results.is_empty() {
         return (None, unit);
     }
-    let style = if route.parents.iter().all(ParentRef::is_service) { Style::Mesh } else { Style::Route };
-    let mut body = Body { world, meta, style, regexes, unit: &mut unit, unresolved: None, broken: Vec::new() };
+    let style =
+        if route.parents.iter().all(ParentRef::is_service) { ReferenceStyle::Mesh } else { ReferenceStyle::Route };
+    let mut body = RuleCompiler { world, meta, style, regexes, unit: &mut unit, unresolved: None, broken: Vec::new() };
     let rules: Vec<Rule> = route.rules.iter().enumerate().map(|(index, rule)| body.rule(index, rule)).collect();
     let (unresolved, broken) = (body.unresolved, body.broken);
 
@@ -99,8 +102,8 @@ pub(crate) fn compile(
     if !all_broken(&broken, route.rules.len()) {
         unit.attached = parents.places;
     }
-    let conditions = conditions(&parents.answers, unresolved.as_ref(), &broken, route.rules.len());
-    let parents = parents.answers.into_iter().map(|(parent, _)| parent).collect();
+    let conditions = conditions(&parents.results, unresolved.as_ref(), &broken, route.rules.len());
+    let parents = parents.results.into_iter().map(|(parent, _)| parent).collect();
     let key = resource.as_ref().map(|_| key(&meta.object));
     unit.status = Some(ObjectStatus { parents, ..status(meta, key, conditions) });
     (resource, unit)
@@ -113,7 +116,7 @@ fn all_broken(broken: &[usize], rules: usize) -> bool {
 
 /// Returns the conditions for each parent. `broken` lists the rules that respond with 500, out of `rules` in total.
 fn conditions(
-    answers: &[(ParentStatus, Unresolved)],
+    answers: &[(ParentStatus, RouteProblem)],
     unresolved: Option<&(&'static str, String)>,
     broken: &[usize],
     rules: usize,
@@ -121,22 +124,25 @@ fn conditions(
     let mut conditions = Vec::new();
     for (ParentStatus { scope, .. }, refusal) in answers {
         conditions.push(match refusal {
-            Some((reason, message)) => no(scope, ACCEPTED, reason, message),
-            None if all_broken(broken, rules) => {
-                no(scope, ACCEPTED, "UnsupportedValue", "no rule can be served as declared; requests get 500")
-            }
-            None => yes(scope, ACCEPTED, "Accepted"),
+            Some((reason, message)) => condition_false(scope, ACCEPTED, reason, message),
+            None if all_broken(broken, rules) => condition_false(
+                scope,
+                ACCEPTED,
+                "UnsupportedValue",
+                "no rule can be served as declared; requests get 500",
+            ),
+            None => condition_true(scope, ACCEPTED, "Accepted"),
         });
         // RouteConditionPartiallyInvalid is set only on an accepted route, and must begin with "Dropped Rule".
         if refusal.is_none() && !broken.is_empty() && !all_broken(broken, rules) {
             let list: Vec<String> = broken.iter().map(ToString::to_string).collect();
             let message =
                 format!("Dropped Rule: requests get 500 from invalid or unsupported rules {}", list.join(", "));
-            conditions.push(but(scope, PARTIALLY_INVALID, "UnsupportedValue", message));
+            conditions.push(condition_true_with(scope, PARTIALLY_INVALID, "UnsupportedValue", message));
         }
         conditions.push(match unresolved {
-            Some((reason, message)) => no(scope, RESOLVED_REFS, reason, message.clone()),
-            None => yes(scope, RESOLVED_REFS, "ResolvedRefs"),
+            Some((reason, message)) => condition_false(scope, RESOLVED_REFS, reason, message.clone()),
+            None => condition_true(scope, RESOLVED_REFS, "ResolvedRefs"),
         });
     }
     conditions
@@ -157,16 +163,16 @@ fn references<'a>(world: &World, route: &'a HttpRoute) -> Vec<(usize, Cow<'a, Pa
 
 /// The combined results of attaching a route to this controller's parents.
 #[derive(Default)]
-struct Parents {
-    answers: Vec<(ParentStatus, Unresolved)>,
+struct ParentResults {
+    results: Vec<(ParentStatus, RouteProblem)>,
     attachments: Vec<Attachment>,
     places: Vec<ListenerRef>,
 }
 
-impl Unit {
-    fn parents(&mut self, world: &World, meta: &Meta, route: &HttpRoute) -> Parents {
+impl RouteOutput {
+    fn parents(&mut self, world: &World, meta: &Meta, route: &HttpRoute) -> ParentResults {
         let hosts: Vec<HostPattern> = route.hostnames.iter().map(|name| HostPattern::of_gateway(name)).collect();
-        let mut parents = Parents::default();
+        let mut parents = ParentResults::default();
         let references = references(world, route);
         if references.is_empty() {
             let message = "the route names no parent, so it serves nothing; name a Gateway or a Service";
@@ -175,20 +181,20 @@ impl Unit {
         for (index, reference) in &references {
             let (index, by_default) = (*index, matches!(reference, Cow::Owned(_)));
             let scope = parents::scope(meta, reference);
-            if parents.answers.iter().any(|(other, _)| other.scope == scope) {
+            if parents.results.iter().any(|(other, _)| other.scope == scope) {
                 continue;
             }
             let parent = ParentStatus { scope, reference: reference.as_ref().clone() };
             let answer = match reference.is_service() && world.objects.mesh {
-                true => mesh::ask(&world.objects, meta, reference, index),
+                true => mesh::attach(&world.objects, meta, reference, index),
                 false => {
-                    let answer = parents::ask(&world.objects, &world.gateways, (meta, &hosts), reference, index);
+                    let answer = parents::attach(&world.objects, &world.gateways, (meta, &hosts), reference, index);
                     self.contested(world, meta, index, answer)
                 }
             };
             match answer {
-                Answer::Foreign => {}
-                Answer::Missing => {
+                AttachResult::Foreign => {}
+                AttachResult::Missing => {
                     let namespace = reference.namespace.as_deref().unwrap_or(&meta.object.namespace);
                     let message = format!(
                         "{} {namespace}/{} does not exist; create it or correct the name",
@@ -197,16 +203,16 @@ impl Unit {
                     let field = format!("spec.parentRefs[{index}].name");
                     self.findings.push(codes::PARENT_NOT_FOUND.at(&meta.object, field, message));
                 }
-                Answer::Taken { attachments, places } => {
-                    parents.answers.push((parent, None));
+                AttachResult::Taken { attachments, places } => {
+                    parents.results.push((parent, None));
                     // Two references may lead to one listener.
                     add(&mut parents.attachments, attachments);
                     add(&mut parents.places, places);
                 }
-                Answer::Refused { code, field, reason, message } => {
+                AttachResult::Refused { code, field, reason, message } => {
                     let field = if by_default { "spec.useDefaultGateways".to_owned() } else { field };
                     self.findings.push(code.at(&meta.object, field, message.clone()));
-                    parents.answers.push((parent, Some((reason, message))));
+                    parents.results.push((parent, Some((reason, message))));
                 }
             }
         }
@@ -214,11 +220,11 @@ impl Unit {
     }
 }
 
-impl Unit {
+impl RouteOutput {
     /// Removes the listeners that a route of the other kind has won. If none is left, the parent rejects the route.
-    fn contested(&mut self, world: &World, meta: &Meta, index: usize, answer: Answer) -> Answer {
-        let Some(rivals) = &world.rivals else { return answer };
-        let Answer::Taken { mut attachments, mut places } = answer else { return answer };
+    fn contested(&mut self, world: &World, meta: &Meta, index: usize, answer: AttachResult) -> AttachResult {
+        let Some(rivals) = &world.conflicts else { return answer };
+        let AttachResult::Taken { mut attachments, mut places } = answer else { return answer };
         self.claims.extend(attachments.iter().cloned());
         let (key, mut refused) = (key(&meta.object), None);
         attachments.retain(|attachment| {
@@ -228,17 +234,17 @@ impl Unit {
             refused.get_or_insert((attachment.listener.clone(), winner));
             false
         });
-        let Some((listener, winner)) = refused else { return Answer::Taken { attachments, places } };
+        let Some((listener, winner)) = refused else { return AttachResult::Taken { attachments, places } };
         let message = format!(
             "{winner} is older and has overlapping hostnames on listener {listener}; an HTTPRoute and a GRPCRoute \
              cannot share a host, so change the hostnames of one"
         );
         let (code, field) = (codes::ROUTE_KIND_CONFLICT, format!("spec.parentRefs[{index}]"));
         if places.is_empty() {
-            return Answer::Refused { code, field, reason: "HostnameConflict", message };
+            return AttachResult::Refused { code, field, reason: "HostnameConflict", message };
         }
         self.findings.push(code.at(&meta.object, field, message));
-        Answer::Taken { attachments, places }
+        AttachResult::Taken { attachments, places }
     }
 }
 
@@ -252,18 +258,18 @@ fn add<T: PartialEq>(all: &mut Vec<T>, more: Vec<T>) {
 }
 
 /// Compiles the rules of a route.
-struct Body<'a> {
+struct RuleCompiler<'a> {
     world: &'a World,
     meta: &'a Meta,
     /// How its backends are resolved.
-    style: Style,
-    regexes: &'a mut Regexes,
-    unit: &'a mut Unit,
-    unresolved: Unresolved,
+    style: ReferenceStyle,
+    regexes: &'a mut RegexValidator,
+    unit: &'a mut RouteOutput,
+    unresolved: RouteProblem,
     broken: Vec<usize>,
 }
 
-impl Body<'_> {
+impl RuleCompiler<'_> {
     fn rule(&mut self, index: usize, rule: &HttpRule) -> Rule {
         if rule.backends.is_empty()
             && !rule.filters.iter().any(|filter| matches!(filter, Filter::Plain(snapshot::Filter::Redirect(_))))
@@ -280,7 +286,7 @@ impl Body<'_> {
         }
         let mut matches = rule.matches.clone();
         for (number, one) in matches.iter_mut().enumerate() {
-            broken |= self.expressions(one, (index, number));
+            broken |= self.replace_invalid_regexes(one, (index, number));
         }
         if broken {
             self.broken.push(index);
@@ -309,18 +315,22 @@ impl Body<'_> {
     }
 
     /// Replaces invalid regexes with [`NEVER`]. Returns whether there were any.
-    fn expressions(&mut self, one: &mut HttpMatch, (rule, number): (usize, usize)) -> bool {
+    fn replace_invalid_regexes(&mut self, one: &mut HttpMatch, (rule, number): (usize, usize)) -> bool {
         let mut bad = false;
         let field = || format!("spec.rules[{rule}].matches[{number}]");
         match &mut one.path {
-            PathMatch::Regex(pattern) => bad |= self.expression(pattern, Place::Path, || field() + ".path.value"),
+            PathMatch::Regex(pattern) => {
+                bad |= self.replace_invalid_regex(pattern, RegexContext::Path, || field() + ".path.value")
+            }
             PathMatch::RegexPrefix(pattern) => {
-                bad |= self.expression(pattern, Place::PathPrefix, || field() + ".path.value");
+                bad |= self.replace_invalid_regex(pattern, RegexContext::PathPrefix, || field() + ".path.value");
             }
             PathMatch::Rpc(rpc) => {
                 for (name, part) in [(&mut rpc.service, "service"), (&mut rpc.method, "method")] {
                     if let Some(StringMatch::Regex(pattern)) = name {
-                        bad |= self.expression(pattern, Place::Path, || format!("{}.method.{part}", field()));
+                        bad |= self.replace_invalid_regex(pattern, RegexContext::Path, || {
+                            format!("{}.method.{part}", field())
+                        });
                     }
                 }
             }
@@ -329,14 +339,16 @@ impl Body<'_> {
         for (values, name) in [(&mut one.headers, "headers"), (&mut one.query, "queryParams")] {
             for (index, value) in values.iter_mut().enumerate() {
                 if let StringMatch::Regex(pattern) = &mut value.value {
-                    bad |= self.expression(pattern, Place::Value, || format!("{}.{name}[{index}].value", field()));
+                    bad |= self.replace_invalid_regex(pattern, RegexContext::Value, || {
+                        format!("{}.{name}[{index}].value", field())
+                    });
                 }
             }
         }
         bad
     }
 
-    fn expression(&mut self, pattern: &mut String, place: Place, field: impl Fn() -> String) -> bool {
+    fn replace_invalid_regex(&mut self, pattern: &mut String, place: RegexContext, field: impl Fn() -> String) -> bool {
         let Some(problem) = self.regexes.problem(pattern, place) else { return false };
         let message = format!(
             "the regular expression {pattern:?} is invalid: {problem}; this match gets no requests, and requests to \

@@ -8,9 +8,9 @@ use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 
 use smallvec::SmallVec;
 
-use super::routes::Unit;
+use super::routes::RouteOutput;
 use crate::collections::{HashMap, HashSet};
-use crate::compile::matching::candidate::Entrant;
+use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::matching::regexes::NEVER;
 use crate::compile::{Finding, codes};
 use crate::intent::{ObjectKind, ObjectRef};
@@ -18,17 +18,17 @@ use crate::snapshot::{HostPattern, HttpMatch, Key, Kind, PathMatch, Route, Route
 
 /// Identifies a match on one host of one listener. It is a 128-bit keyed hash, so collisions cannot be forced. Storing
 /// the match itself would take most of the memory that a route needs here.
-type Contest = [u64; 2];
+type MatchHash = [u64; 2];
 
 /// An index of the objects that declare each match.
 #[derive(Debug, Default)]
-pub(crate) struct Shadows {
+pub(crate) struct ShadowIndex {
     /// The candidates for each match, sorted and without duplicates.
-    contests: HashMap<Contest, SmallVec<[Entrant; 1]>>,
+    contests: HashMap<MatchHash, SmallVec<[RouteCandidate; 1]>>,
     hasher: RandomState,
 }
 
-impl Shadows {
+impl ShadowIndex {
     /// Records a changed route, and adds the routes that may win or lose a match to `affected`. Returns the number of
     /// matches visited.
     pub(crate) fn change(
@@ -38,11 +38,11 @@ impl Shadows {
         new: Option<&Route>,
         affected: &mut BTreeSet<Key>,
     ) -> usize {
-        let entered = |route: Option<&Route>| -> HashSet<Contest> {
+        let entered = |route: Option<&Route>| -> HashSet<MatchHash> {
             route.into_iter().flat_map(|route| self.contests_of(route)).map(|(contest, ..)| contest).collect()
         };
         let (mut left, now) = (entered(old), entered(new));
-        let [was, is] = [old, new].map(|route| route.map(|route| Entrant::new(key, route.created)));
+        let [was, is] = [old, new].map(|route| route.map(|route| RouteCandidate::new(key, route.created)));
         let mut looked = left.len() + now.len();
         for contest in now {
             // Most edits leave most matches as they are.
@@ -56,13 +56,13 @@ impl Shadows {
     /// Removes one candidate for a match, if present, and adds another. Returns the number of candidates affected.
     fn replace(
         &mut self,
-        contest: Contest,
-        leaves: Option<&Entrant>,
-        comes: Option<&Entrant>,
+        contest: MatchHash,
+        leaves: Option<&RouteCandidate>,
+        comes: Option<&RouteCandidate>,
         affected: &mut BTreeSet<Key>,
     ) -> usize {
         let mut entrants = self.contests.remove(&contest).unwrap_or_default();
-        let owner = entrants.first().map(Entrant::key);
+        let owner = entrants.first().map(RouteCandidate::key);
         entrants.retain(|other| Some(&*other) != leaves);
         if let Some(entrant) = comes
             && let Err(at) = entrants.binary_search(entrant)
@@ -70,8 +70,8 @@ impl Shadows {
             entrants.insert(at, entrant.clone());
         }
         // Each loser's finding names the winner, so a new winner affects all of them.
-        let told = if entrants.first().map(Entrant::key) == owner { 0 } else { entrants.len() };
-        affected.extend(entrants[..told].iter().map(Entrant::key));
+        let told = if entrants.first().map(RouteCandidate::key) == owner { 0 } else { entrants.len() };
+        affected.extend(entrants[..told].iter().map(RouteCandidate::key));
         if !entrants.is_empty() {
             self.contests.insert(contest, entrants);
         }
@@ -80,7 +80,7 @@ impl Shadows {
 
     /// Returns a finding for each shadowed match of a route. They are unordered and may repeat for each listener; the
     /// caller sorts and deduplicates them.
-    pub(crate) fn findings(&self, key: &Key, route: &Route, unit: Option<&Unit>) -> Vec<Finding> {
+    pub(crate) fn findings(&self, key: &Key, route: &Route, unit: Option<&RouteOutput>) -> Vec<Finding> {
         let lost = self.contests_of(route).filter_map(|(contest, host, at)| {
             let owner = self.contests.get(&contest)?.first()?.key();
             (owner != *key).then(|| finding(key, &owner, &host.served, at, unit))
@@ -89,7 +89,7 @@ impl Shadows {
     }
 
     /// Returns all matches of a route on all its hosts, each with the host and its rule and match indexes.
-    fn contests_of<'a>(&self, route: &'a Route) -> impl Iterator<Item = (Contest, &'a RouteHost, (usize, usize))> {
+    fn contests_of<'a>(&self, route: &'a Route) -> impl Iterator<Item = (MatchHash, &'a RouteHost, (usize, usize))> {
         let places =
             route.attachments.iter().flat_map(|attachment| attachment.hosts.iter().map(move |host| (attachment, host)));
         places.flat_map(move |(attachment, host)| {
@@ -149,7 +149,7 @@ fn finding(
     owner: &Key,
     host: &HostPattern,
     (rule, index): (usize, usize),
-    unit: Option<&Unit>,
+    unit: Option<&RouteOutput>,
 ) -> Finding {
     let (kind, code, field) = match loser.kind {
         Kind::Ingress => {

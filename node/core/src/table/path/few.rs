@@ -4,7 +4,7 @@ use std::cmp::{Ordering, Reverse};
 
 use smallvec::SmallVec;
 
-use super::{Candidate, Reach, segments, stem};
+use super::{Candidate, PathKind, segments, stem};
 use crate::snapshot::PathMatch;
 use crate::table::{RequestHead, Text};
 
@@ -29,17 +29,17 @@ struct Item {
 }
 
 impl Item {
-    fn holds(&self, path: &str) -> bool {
-        match self.candidate.reach {
-            Reach::Whole => path == self.text,
-            Reach::Segments => segments(path, self.text.len()) == Some(&self.text),
-            Reach::Text | Reach::Other => path.starts_with(&*self.text),
+    fn matches(&self, path: &str) -> bool {
+        match self.candidate.kind {
+            PathKind::Whole => path == self.text,
+            PathKind::Segments => segments(path, self.text.len()) == Some(&self.text),
+            PathKind::Text | PathKind::Other => path.starts_with(&*self.text),
         }
     }
 
     /// Orders by hostname specificity, then exact paths before prefixes, then longest first.
     fn compare(&self, other: &Item) -> Ordering {
-        let is_prefix = |item: &Item| item.candidate.reach != Reach::Whole;
+        let is_prefix = |item: &Item| item.candidate.kind != PathKind::Whole;
         let precedence = |item: &Item| (item.candidate.declared, is_prefix(item), Reverse(item.text.len()));
         let by_path = precedence(self).cmp(&precedence(other));
         by_path.then_with(|| self.candidate.compiled().precedence.cmp(&other.candidate.compiled().precedence))
@@ -81,7 +81,7 @@ impl Few {
         let Some(text) = text(candidate) else { return };
         let here = |item: &Item| {
             let of = &item.candidate;
-            (of.declared, of.reach) == (candidate.declared, candidate.reach)
+            (of.declared, of.kind) == (candidate.declared, candidate.kind)
                 && item.text == text
                 && of.is_of_same_route(candidate)
         };
@@ -92,7 +92,7 @@ impl Few {
 
     /// The first candidate that matches the request.
     pub(super) fn find(&self, head: &RequestHead<'_>) -> Option<&Candidate> {
-        let holds = |item: &&Item| item.holds(head.path) && item.candidate.rest_holds(head);
+        let holds = |item: &&Item| item.matches(head.path) && item.candidate.conditions_match(head);
         self.items().find(holds).map(|item| &item.candidate)
     }
 

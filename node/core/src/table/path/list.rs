@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::Candidate;
 
 /// The maximum number of candidates per chunk.
-const PIECE: usize = 128;
+const CHUNK_SIZE: usize = 128;
 
 /// A sorted, chunked list. No chunk is empty.
 #[derive(Clone, Debug, Default)]
@@ -27,14 +27,14 @@ impl List {
 
     /// Inserts a candidate in order. Returns false if it was already present.
     pub(super) fn put(&mut self, candidate: Candidate) -> bool {
-        let (number, Err(at)) = self.place(&candidate) else { return false };
+        let (number, Err(at)) = self.locate(&candidate) else { return false };
         let Some(piece) = self.0.get_mut(number).map(Arc::make_mut) else {
             self.0.push(Arc::new(vec![candidate]));
             return true;
         };
         piece.insert(at, candidate);
-        if piece.len() > PIECE {
-            let behind = piece.split_off(PIECE / 2);
+        if piece.len() > CHUNK_SIZE {
+            let behind = piece.split_off(CHUNK_SIZE / 2);
             self.0.insert(number + 1, Arc::new(behind));
         }
         true
@@ -42,7 +42,7 @@ impl List {
 
     /// Removes a candidate. Returns false if it was not present.
     pub(super) fn take(&mut self, candidate: &Candidate) -> bool {
-        let (number, Ok(at)) = self.place(candidate) else { return false };
+        let (number, Ok(at)) = self.locate(candidate) else { return false };
         match self.0[number].len() {
             1 => _ = self.0.remove(number),
             _ => _ = Arc::make_mut(&mut self.0[number]).remove(at),
@@ -51,7 +51,7 @@ impl List {
     }
 
     /// The index of a candidate's chunk, and the result of a binary search within it.
-    fn place(&self, candidate: &Candidate) -> (usize, Result<usize, usize>) {
+    fn locate(&self, candidate: &Candidate) -> (usize, Result<usize, usize>) {
         let order = |other: &Candidate| other.compiled().precedence.cmp(&candidate.compiled().precedence);
         let number = self.0.partition_point(|piece| order(&piece[0]).is_le()).saturating_sub(1);
         (number, self.0.get(number).map_or(Err(0), |piece| piece.binary_search_by(order)))

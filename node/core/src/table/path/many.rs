@@ -3,7 +3,7 @@
 
 use super::list::List;
 use super::rpc::RpcIndex;
-use super::{Candidate, prefix_or_regex_holds, segments, stem};
+use super::{Candidate, prefix_or_regex_matches, segments, stem};
 use crate::snapshot::PathMatch;
 use crate::table::shared::SharedMap;
 use crate::table::{RequestHead, Text};
@@ -119,11 +119,11 @@ impl Many {
 
     /// The highest-precedence candidate that matches the request.
     pub(super) fn find(&self, head: &RequestHead<'_>) -> Option<&Candidate> {
-        let holds = |c: &&Candidate| c.rest_holds(head);
+        let holds = |c: &&Candidate| c.conditions_match(head);
         if let Some(found) = self.exact.get(head.path).and_then(|list| list.iter().find(holds)) {
             return Some(found);
         }
-        let matches = |c: &&Candidate| c.compiled().regex_holds(head.path) && c.rest_holds(head);
+        let matches = |c: &&Candidate| c.compiled().regex_matches(head.path) && c.conditions_match(head);
         if let Some(found) = self.regex.iter().find(matches) {
             return Some(found);
         }
@@ -140,7 +140,7 @@ impl Many {
                 return Some(found);
             }
         }
-        self.mixed.iter().find(|c| prefix_or_regex_holds(c, head.path) && c.rest_holds(head))
+        self.mixed.iter().find(|c| prefix_or_regex_matches(c, head.path) && c.conditions_match(head))
     }
 
     /// All candidates.

@@ -45,7 +45,7 @@ impl RpcIndex {
     /// The highest-precedence match. A match with an exact service name precedes all others.
     pub(super) fn find(&self, head: &RequestHead<'_>) -> Option<&Candidate> {
         let (service, method) = names(head.path)?;
-        let holds = |c: &&Candidate| c.compiled().rpc_holds(service, method) && c.rest_holds(head);
+        let holds = |c: &&Candidate| c.compiled().rpc_matches(service, method) && c.conditions_match(head);
         let named = self.services.get(service).and_then(|list| list.iter().find(holds));
         named.or_else(|| self.others.iter().find(holds))
     }

@@ -15,11 +15,11 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use tokio::time::timeout;
 
-use super::Failure;
+use super::Http3Error;
 use crate::proxy::ResponseBody;
 
 /// A request's body.
-pub struct Received {
+pub struct Http3Body {
     stream: RequestStream<h3_quinn::RecvStream, Bytes>,
     /// Data that was read ahead to find out whether there is a body.
     first: Option<Bytes>,
@@ -35,7 +35,7 @@ enum Phase {
     Ended,
 }
 
-impl Received {
+impl Http3Body {
     /// Creates the body of a request. HTTP/3 has no end-of-stream flag on a head, so this reads ahead unless
     /// `Content-Length` announces a body.
     ///
@@ -44,9 +44,9 @@ impl Received {
     pub async fn of(
         request: &Request<()>,
         stream: RequestStream<h3_quinn::RecvStream, Bytes>,
-    ) -> Result<Received, Failure> {
+    ) -> Result<Http3Body, Http3Error> {
         let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        let mut body = Received { stream, first: None, left: length, phase: Phase::Data };
+        let mut body = Http3Body { stream, first: None, left: length, phase: Phase::Data };
         let bare = matches!(*request.method(), Method::GET | Method::HEAD | Method::DELETE | Method::OPTIONS);
         if length.is_some_and(|length| length > 0) {
             return Ok(body);
@@ -63,7 +63,7 @@ impl Received {
         Ok(body)
     }
 
-    fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Failure>> {
+    fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Http3Error>> {
         let Some(mut data) = ready!(self.stream.poll_recv_data(cx))? else {
             let whole = self.left.is_none_or(|left| left == 0);
             return Poll::Ready(if whole { Ok(None) } else { Err("body is shorter than its Content-Length".into()) });
@@ -76,11 +76,11 @@ impl Received {
     }
 }
 
-impl Body for Received {
+impl Body for Http3Body {
     type Data = Bytes;
-    type Error = Failure;
+    type Error = Http3Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Failure>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Http3Error>>> {
         if let Some(first) = self.first.take() {
             return Poll::Ready(Some(Ok(Frame::data(first))));
         }
@@ -109,60 +109,60 @@ impl Body for Received {
 }
 
 /// Writes a response. Dropping it early resets the stream, because QUIC would otherwise end the stream normally.
-pub struct Answer {
+pub struct ResponseWriter {
     stream: RequestStream<h3_quinn::SendStream<Bytes>, Bytes>,
     /// The request's method is `HEAD`, so no body is sent.
-    bare: bool,
+    is_head: bool,
     /// Timeout for each write to the client.
-    patience: Duration,
-    whole: bool,
+    write_timeout: Duration,
+    complete: bool,
 }
 
-impl Answer {
+impl ResponseWriter {
     /// Wraps a stream on which nothing has been written yet.
     pub fn new(
         stream: RequestStream<h3_quinn::SendStream<Bytes>, Bytes>,
         method: &Method,
         patience: Duration,
-    ) -> Answer {
-        Answer { stream, bare: *method == Method::HEAD, patience, whole: false }
+    ) -> ResponseWriter {
+        ResponseWriter { stream, is_head: *method == Method::HEAD, write_timeout: patience, complete: false }
     }
 
     /// Writes an interim or final response head.
     ///
     /// # Errors
     /// The client reset the stream or stopped reading.
-    pub async fn head(&mut self, head: Response<()>) -> Result<(), Failure> {
-        Ok(timeout(self.patience, self.stream.send_response(head)).await??)
+    pub async fn head(&mut self, head: Response<()>) -> Result<(), Http3Error> {
+        Ok(timeout(self.write_timeout, self.stream.send_response(head)).await??)
     }
 
     /// Writes the final response, including its body.
     ///
     /// # Errors
     /// The client reset the stream or stopped reading, or the backend's body failed.
-    pub async fn write(&mut self, response: Response<ResponseBody>) -> Result<(), Failure> {
+    pub async fn write(&mut self, response: Response<ResponseBody>) -> Result<(), Http3Error> {
         let (parts, mut body) = response.into_parts();
-        let bare = self.bare || matches!(parts.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
+        let bare = self.is_head || matches!(parts.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
         self.head(Response::from_parts(parts, ())).await?;
         while !bare && let Some(frame) = body.frame().await {
             match frame?.into_data() {
-                Ok(data) => timeout(self.patience, self.stream.send_data(data)).await??,
+                Ok(data) => timeout(self.write_timeout, self.stream.send_data(data)).await??,
                 Err(frame) => {
                     let trailers = frame.into_trailers().unwrap_or_default();
-                    timeout(self.patience, self.stream.send_trailers(trailers)).await??;
+                    timeout(self.write_timeout, self.stream.send_trailers(trailers)).await??;
                     break;
                 }
             }
         }
-        timeout(self.patience, self.stream.finish()).await??;
-        self.whole = true;
+        timeout(self.write_timeout, self.stream.finish()).await??;
+        self.complete = true;
         Ok(())
     }
 }
 
-impl Drop for Answer {
+impl Drop for ResponseWriter {
     fn drop(&mut self) {
-        if !self.whole {
+        if !self.complete {
             self.stream.stop_stream(Code::H3_INTERNAL_ERROR);
         }
     }

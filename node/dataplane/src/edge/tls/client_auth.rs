@@ -17,13 +17,13 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 const MAX_HINTS: usize = 64;
 
 /// How a listener checks its clients' certificates.
-pub struct Clients {
+pub struct ClientVerifier {
     checks: Arc<dyn ClientCertVerifier>,
     mode: ClientValidationMode,
     trust: Arc<[Key]>,
 }
 
-impl Clients {
+impl ClientVerifier {
     /// Builds the verifier from the table's CA bundles. Returns `None` if they contain no usable CA.
     pub fn new(provider: &Arc<CryptoProvider>, table: &Table, validation: &ClientValidation) -> Option<Self> {
         let mut roots = RootCertStore::empty();
@@ -45,7 +45,7 @@ impl Clients {
         }
         let checks = builder.build();
         let checks = checks.inspect_err(|error| tracing::warn!(%error, "cannot verify client certificates")).ok()?;
-        Some(Clients { checks, mode: validation.mode, trust: validation.trust.as_slice().into() })
+        Some(ClientVerifier { checks, mode: validation.mode, trust: validation.trust.as_slice().into() })
     }
 
     /// Returns the verifier for the handshake.
@@ -74,7 +74,7 @@ struct Lenient(Arc<dyn ClientCertVerifier>);
 impl Lenient {
     /// Enforces the handshake signature for any certificate that parses. Such a certificate may be valid, and a client
     /// without its key could otherwise impersonate its owner.
-    fn let_in(
+    fn check_signature(
         &self,
         certificate: &CertificateDer<'_>,
         checked: Result<HandshakeSignatureValid, Error>,
@@ -110,7 +110,7 @@ impl ClientCertVerifier for Lenient {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.let_in(certificate, self.0.verify_tls12_signature(message, certificate, signed))
+        self.check_signature(certificate, self.0.verify_tls12_signature(message, certificate, signed))
     }
 
     fn verify_tls13_signature(
@@ -119,7 +119,7 @@ impl ClientCertVerifier for Lenient {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.let_in(certificate, self.0.verify_tls13_signature(message, certificate, signed))
+        self.check_signature(certificate, self.0.verify_tls13_signature(message, certificate, signed))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -13,16 +13,18 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ProducesTickets, Resol
 use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, SignatureAlgorithm, SupportedProtocolVersion, version};
 
-use super::client_auth::Clients;
+use super::client_auth::ClientVerifier;
 
 /// A content hash, used to detect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Print([u8; 32]);
+pub struct Fingerprint([u8; 32]);
 
-impl Print {
+impl Fingerprint {
     /// Hashes a certificate's key and chain.
     pub fn of_certificate(certificate: &Certificate) -> Self {
-        Print::of(std::iter::once(certificate.key_hash.as_slice()).chain(certificate.chain.iter().map(Vec::as_slice)))
+        Fingerprint::of(
+            std::iter::once(certificate.key_hash.as_slice()).chain(certificate.chain.iter().map(Vec::as_slice)),
+        )
     }
 
     fn of<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Self {
@@ -31,15 +33,15 @@ impl Print {
             hasher.update(&(part.len() as u64).to_le_bytes());
             hasher.update(part);
         }
-        Print(*hasher.finalize().as_bytes())
+        Fingerprint(*hasher.finalize().as_bytes())
     }
 }
 
 /// A certificate with its private key.
 #[derive(Clone, Debug)]
-pub struct Pair {
+pub struct CertifiedPair {
     /// The fingerprint of the certificate that it was built from.
-    pub print: Print,
+    pub fingerprint: Fingerprint,
     /// Chain and key.
     pub certified: Arc<CertifiedKey>,
     /// DNS names of the leaf.
@@ -47,26 +49,26 @@ pub struct Pair {
 }
 
 /// A listener's TLS configuration, with the inputs that it was built from.
-pub struct Offer {
-    policy: Policy,
-    pairs: Vec<Print>,
+pub struct ListenerTlsState {
+    policy: ResumptionPolicy,
+    pairs: Vec<Fingerprint>,
     /// Private keys that the listener needs and that have not arrived.
     pub awaited: Vec<KeyHash>,
     /// `None` if there is no usable certificate, or no CA to verify clients with.
-    pub made: Option<Arc<Made>>,
+    pub config: Option<Arc<HandshakeConfig>>,
 }
 
 /// The configuration that a listener's handshakes use.
-pub struct Made {
+pub struct HandshakeConfig {
     /// The rustls configuration.
     pub config: Arc<ServerConfig>,
     /// The verifier of client certificates, if the listener requests them.
-    pub clients: Option<Clients>,
+    pub clients: Option<ClientVerifier>,
     tickets: Option<Arc<dyn ProducesTickets>>,
     http3: bool,
 }
 
-impl Made {
+impl HandshakeConfig {
     /// Returns whether clients may use HTTP/3. It requires TLS 1.3, and is served without client certificates.
     pub fn http3(&self) -> bool {
         self.http3
@@ -76,22 +78,22 @@ impl Made {
 /// The settings that must be unchanged for a session to be resumed. The listener's certificate is not among them, so
 /// tickets survive its renewal.
 #[derive(PartialEq)]
-struct Policy {
+struct ResumptionPolicy {
     protocol: Protocol,
     port: u16,
     hostname: HostPattern,
     versions: TlsVersions,
-    clients: Option<(ClientValidation, Print)>,
+    clients: Option<(ClientValidation, Fingerprint)>,
 }
 
-impl Policy {
+impl ResumptionPolicy {
     fn of(table: &Table, listener: &Listener) -> Self {
         let clients = listener.clients.as_ref().map(|clients| {
             let bundles = clients.trust.iter().filter_map(|key| table.trust_bundle(key));
             let certificates = bundles.flat_map(|TrustBundle { certificates }| certificates);
-            (clients.clone(), Print::of(certificates.map(Vec::as_slice)))
+            (clients.clone(), Fingerprint::of(certificates.map(Vec::as_slice)))
         });
-        Policy {
+        ResumptionPolicy {
             protocol: listener.protocol,
             port: listener.port,
             hostname: listener.hostname.clone(),
@@ -101,36 +103,36 @@ impl Policy {
     }
 }
 
-impl Offer {
+impl ListenerTlsState {
     /// Builds a listener's TLS state. `known` is its previous state, which is reused if nothing changed. The session
-    /// ticket keys are reused for as long as the [`Policy`] is the same.
+    /// ticket keys are reused for as long as the [`ResumptionPolicy`] is the same.
     pub fn new(
         provider: &Arc<CryptoProvider>,
         table: &Table,
         listener: &Listener,
-        pairs: &HashMap<Key, Pair>,
-        known: Option<&Offer>,
+        pairs: &HashMap<Key, CertifiedPair>,
+        known: Option<&ListenerTlsState>,
     ) -> Self {
         let (mut shown, mut awaited) = (Vec::new(), Vec::new());
         for (key, certificate) in table.offered(listener) {
             let pair = pairs.get(key);
             shown.extend(pair.cloned());
-            if pair.is_none_or(|pair| pair.print != Print::of_certificate(certificate)) {
+            if pair.is_none_or(|pair| pair.fingerprint != Fingerprint::of_certificate(certificate)) {
                 awaited.push(certificate.key_hash);
             }
         }
-        let policy = Policy::of(table, listener);
-        let prints: Vec<Print> = shown.iter().map(|pair| pair.print).collect();
+        let policy = ResumptionPolicy::of(table, listener);
+        let prints: Vec<Fingerprint> = shown.iter().map(|pair| pair.fingerprint).collect();
         let known = known.filter(|known| known.policy == policy);
         let made = match known {
-            Some(known) if known.pairs == prints => known.made.clone(),
+            Some(known) if known.pairs == prints => known.config.clone(),
             _ if shown.is_empty() => None,
             _ => {
-                let tickets = known.and_then(|known| known.made.as_ref()?.tickets.clone());
+                let tickets = known.and_then(|known| known.config.as_ref()?.tickets.clone());
                 make(provider, table, listener, shown, tickets).map(Arc::new)
             }
         };
-        Offer { policy, pairs: prints, awaited, made }
+        ListenerTlsState { policy, pairs: prints, awaited, config: made }
     }
 }
 
@@ -138,12 +140,12 @@ fn make(
     provider: &Arc<CryptoProvider>,
     table: &Table,
     listener: &Listener,
-    pairs: Vec<Pair>,
+    pairs: Vec<CertifiedPair>,
     tickets: Option<Arc<dyn ProducesTickets>>,
-) -> Option<Made> {
+) -> Option<HandshakeConfig> {
     let clients = match &listener.clients {
         // Fail closed: without a CA to verify clients with, there is no handshake.
-        Some(validation) => Some(Clients::new(provider, table, validation)?),
+        Some(validation) => Some(ClientVerifier::new(provider, table, validation)?),
         None => None,
     };
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
@@ -168,7 +170,7 @@ fn make(
     }
     let newest = versions(listener.versions).contains(&&version::TLS13);
     let http3 = listener.protocol == Protocol::Https && clients.is_none() && newest;
-    Some(Made { config: Arc::new(config), clients, tickets, http3 })
+    Some(HandshakeConfig { config: Arc::new(config), clients, tickets, http3 })
 }
 
 /// Creates session ticket keys for one listener, so that another listener's tickets are not valid on it.
@@ -189,7 +191,7 @@ fn versions(wanted: TlsVersions) -> Vec<&'static SupportedProtocolVersion> {
 
 /// Chooses among a listener's certificates, in declared order.
 #[derive(Debug)]
-struct Resolver(Vec<Pair>);
+struct Resolver(Vec<CertifiedPair>);
 
 impl ResolvesServerCert for Resolver {
     /// Prefers a certificate that the client can verify, then one that covers the name, then ECDSA over RSA, whose

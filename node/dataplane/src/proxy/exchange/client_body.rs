@@ -15,7 +15,7 @@ pub enum ClientBody {
     /// An HTTP/1 body.
     H1(h1::Body),
     /// An HTTP/2 body.
-    H2(http2::Received),
+    H2(http2::ReceivedBody),
     /// Any other body, such as an HTTP/3 one.
     Other(meshgate_http::Body),
     /// A base64-encoded gRPC-Web body, decoded as it is read.

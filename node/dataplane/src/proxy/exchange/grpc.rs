@@ -13,7 +13,7 @@ use meshgate_core::snapshot::Timeouts;
 use super::response_body::ResponseBody;
 
 pub use web::Decoded;
-pub(crate) use web::{Encoder, Web};
+pub(crate) use web::{Encoder, GrpcWeb};
 
 const GRPC: &[u8] = b"application/grpc";
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -22,7 +22,7 @@ const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
 /// The gRPC variant that a content type names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Family {
+enum GrpcVariant {
     /// gRPC itself.
     Grpc,
     /// gRPC-Web.
@@ -32,12 +32,13 @@ enum Family {
 }
 
 /// Splits a content type into its gRPC variant and its suffix, such as `+proto`.
-fn family(value: &HeaderValue) -> Option<(Family, &[u8])> {
+fn parse_content_type(value: &HeaderValue) -> Option<(GrpcVariant, &[u8])> {
     let (start, rest) = value.as_bytes().split_at_checked(GRPC.len())?;
     if !start.eq_ignore_ascii_case(GRPC) {
         return None;
     }
-    let families: [(&[u8], Family); 3] = [(b"-web-text", Family::WebText), (b"-web", Family::Web), (b"", Family::Grpc)];
+    let families: [(&[u8], GrpcVariant); 3] =
+        [(b"-web-text", GrpcVariant::WebText), (b"-web", GrpcVariant::Web), (b"", GrpcVariant::Grpc)];
     families.into_iter().find_map(|(name, family)| {
         let (found, format) = rest.split_at_checked(name.len())?;
         let ends = matches!(format.first(), None | Some(b'+' | b';' | b' ' | b','));
@@ -52,24 +53,24 @@ fn status_fields() -> [HeaderName; 3] {
 
 /// The protocol of a gRPC call.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Call {
+pub(crate) enum GrpcProtocol {
     /// Native gRPC: HTTP/2 with trailers.
     Grpc,
     /// gRPC-Web, as browsers use it.
-    Web(Web),
+    Web(GrpcWeb),
 }
 
-impl Call {
+impl GrpcProtocol {
     /// Detects the protocol from the request headers. Returns `None` if the request is not a gRPC call.
-    pub(crate) fn of(headers: &HeaderMap) -> Option<Call> {
-        let (family, _) = family(headers.get(CONTENT_TYPE)?)?;
-        if family == Family::Grpc { Some(Call::Grpc) } else { Web::of(headers).map(Call::Web) }
+    pub(crate) fn of(headers: &HeaderMap) -> Option<GrpcProtocol> {
+        let (family, _) = parse_content_type(headers.get(CONTENT_TYPE)?)?;
+        if family == GrpcVariant::Grpc { Some(GrpcProtocol::Grpc) } else { GrpcWeb::of(headers).map(GrpcProtocol::Web) }
     }
 }
 
 /// Shortens the rule's request timeout to the client's `grpc-timeout`, if that is shorter.
 pub(crate) fn timeouts(mut timeouts: Timeouts, headers: &HeaderMap) -> Timeouts {
-    let requested = headers.get(GRPC_TIMEOUT).and_then(|value| timeout(value.as_bytes()));
+    let requested = headers.get(GRPC_TIMEOUT).and_then(|value| parse_timeout(value.as_bytes()));
     if let Some(requested) = requested {
         let of_rule = timeouts.request.filter(|of_rule| !of_rule.is_zero());
         timeouts.request = Some(of_rule.map_or(requested, |of_rule| of_rule.min(requested)));
@@ -79,7 +80,7 @@ pub(crate) fn timeouts(mut timeouts: Timeouts, headers: &HeaderMap) -> Timeouts 
 
 /// Parses `TimeoutValue TimeoutUnit`: at most eight digits and one letter. Zero becomes one nanosecond, because a zero
 /// timeout would mean no timeout.
-fn timeout(text: &[u8]) -> Option<Duration> {
+fn parse_timeout(text: &[u8]) -> Option<Duration> {
     let (unit, digits) = text.split_last()?;
     if digits.is_empty() || digits.len() > 8 || !digits.iter().all(u8::is_ascii_digit) {
         return None;
@@ -98,30 +99,30 @@ fn timeout(text: &[u8]) -> Option<Duration> {
 }
 
 /// Converts a local error reply into a gRPC status. Responses from a backend are not changed.
-pub(crate) fn shape(call: Call, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
+pub(crate) fn to_grpc_reply(call: GrpcProtocol, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
     let status = response.status();
     if !status.is_client_error() && !status.is_server_error() {
         return response;
     }
-    let Some(text) = response.body_mut().own_text() else { return response };
+    let Some(text) = response.body_mut().local_text() else { return response };
     // The texts are printable ASCII, so they are valid header values as they are.
     let message = HeaderValue::from_bytes(text.trim_ascii()).ok();
-    let mut fields = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(code(status)))]);
+    let mut fields = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(grpc_code(status)))]);
     fields.extend(message.map(|message| (GRPC_MESSAGE, message)));
     *text = match call {
-        Call::Grpc => Bytes::new(),
-        Call::Web(web) => web.trailers(&fields),
+        GrpcProtocol::Grpc => Bytes::new(),
+        GrpcProtocol::Web(web) => web.trailers(&fields),
     };
     let length = text.len();
     *response.status_mut() = StatusCode::OK;
     let headers = response.headers_mut();
     match call {
-        Call::Grpc => {
+        GrpcProtocol::Grpc => {
             headers.remove(CONTENT_LENGTH);
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
             headers.extend(fields);
         }
-        Call::Web(web) => {
+        GrpcProtocol::Web(web) => {
             headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
             headers.insert(CONTENT_TYPE, web.content_type(b"+proto"));
         }
@@ -130,7 +131,7 @@ pub(crate) fn shape(call: Call, mut response: Response<ResponseBody>) -> Respons
 }
 
 /// Maps an HTTP status to a gRPC status as a gRPC client would, except for 504 and 500.
-fn code(status: StatusCode) -> u16 {
+fn grpc_code(status: StatusCode) -> u16 {
     match status {
         StatusCode::BAD_REQUEST => 13,
         StatusCode::UNAUTHORIZED => 16,

@@ -16,13 +16,13 @@ use http::{Method, StatusCode, Version, header, request};
 use meshgate_core::balance::EndpointState;
 use meshgate_core::snapshot::Backend;
 use meshgate_core::table::{Endpoint, Matched, OwnedMatch, Table};
-use meshgate_tunnel::Carriage;
+use meshgate_tunnel::StreamIdCell;
 
-use super::state::context::{ConnectionInfo, Local, ProxyContext};
-use super::state::limits::Seat;
-use super::telemetry::access_log::{BodyBytes, Judged, Record, pod_of, reporter, text, timestamp, trace};
-use super::telemetry::mesh_metrics::{Call, account_of, gateway_name};
-use super::telemetry::metrics::{End, OK, Via, backend_name};
+use super::state::context::{ConnectionInfo, LocalState, ProxyContext};
+use super::state::limits::ConcurrencyPermit;
+use super::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, reporter, text, timestamp, trace};
+use super::telemetry::mesh_metrics::{MeshRequest, account_of, gateway_name};
+use super::telemetry::metrics::{OK, RequestOutcome, Via, backend_name};
 use super::telemetry::spans::{Span, TRACEPARENT};
 
 /// The default reason: the exchange was dropped before its response was complete.
@@ -30,14 +30,14 @@ const CLIENT_GONE: &str = "client_gone";
 
 /// The telemetry and timing of one request and its response.
 pub struct Exchange {
-    local: Arc<Local>,
+    local: Arc<LocalState>,
     connection: Arc<ConnectionInfo>,
     started: u64,
     /// The last reading of the clock.
     now: u64,
     version: Version,
     /// A local reply must have no body. Set for HEAD over HTTP/2, where the server does not strip the body itself.
-    pub bare: bool,
+    pub omit_body: bool,
     rule: Option<OwnedMatch>,
     status: Option<StatusCode>,
     reason: &'static str,
@@ -48,7 +48,7 @@ pub struct Exchange {
     /// Total time spent waiting for response heads from backends.
     upstream: u64,
     /// When the response head was sent.
-    answered: u64,
+    responded: u64,
     retries: u32,
     /// Response body bytes sent so far.
     sent_bytes: u64,
@@ -59,7 +59,7 @@ pub struct Exchange {
     /// Request body bytes read so far. Counted only for the access log and mesh metrics.
     read: Option<BodyBytes>,
     /// Counts the request against the client's concurrency limit, if there is one.
-    seat: Option<Seat>,
+    permit: Option<ConcurrencyPermit>,
     /// Set only if the request is sampled for tracing.
     span: Option<Box<Span>>,
     /// Set only if the request is written to the access log.
@@ -86,7 +86,7 @@ impl Drop for InFlight {
 impl Exchange {
     /// Starts an exchange when a request head arrives. It is boxed because it is moved many times.
     pub fn begin(
-        local: &Arc<Local>,
+        local: &Arc<LocalState>,
         connection: &Arc<ConnectionInfo>,
         parts: &request::Parts,
         span: Option<Span>,
@@ -100,7 +100,7 @@ impl Exchange {
             started: now,
             now,
             version: parts.version,
-            bare: parts.version == Version::HTTP_2 && parts.method == Method::HEAD,
+            omit_body: parts.version == Version::HTTP_2 && parts.method == Method::HEAD,
             rule: None,
             status: None,
             reason: CLIENT_GONE,
@@ -108,25 +108,25 @@ impl Exchange {
             via: None,
             sent: 0,
             upstream: 0,
-            answered: 0,
+            responded: 0,
             retries: 0,
             sent_bytes: 0,
             backend: None,
             endpoint: None,
             read: (logged || connection.caller.is_some()).then(BodyBytes::default),
-            seat: None,
+            permit: None,
             span: span.map(Box::new),
             record: logged.then(|| Box::new(record(context, connection, parts))),
         })
     }
 
     /// Holds the client's concurrency permit until the exchange ends.
-    pub fn hold(&mut self, permit: Option<Seat>) {
-        self.seat = permit;
+    pub fn hold_permit(&mut self, permit: Option<ConcurrencyPermit>) {
+        self.permit = permit;
     }
 
     /// The state of the thread that serves the request.
-    pub fn local(&self) -> &Local {
+    pub fn local(&self) -> &LocalState {
         &self.local
     }
 
@@ -136,7 +136,7 @@ impl Exchange {
     }
 
     /// Whether the request head arrived less than `age` ago.
-    pub fn is_younger(&self, age: Duration) -> bool {
+    pub fn is_younger_than(&self, age: Duration) -> bool {
         u128::from(self.local.context().clock.now().saturating_sub(self.started)) < age.as_nanos()
     }
 
@@ -146,11 +146,11 @@ impl Exchange {
     }
 
     /// Records the requested host and path, and the revision of the table that routes them.
-    pub fn asks(&mut self, host: &str, path: &str, table: &Table) {
+    pub fn record_target(&mut self, host: &str, path: &str, table: &Table) {
         if let Some(span) = &mut self.span {
-            span.note("server.address", text(host.as_bytes()));
-            span.note("url.path", text(path.as_bytes()));
-            span.note("meshgate.gateway", gateway_name(&self.connection.gateway));
+            span.set_attribute("server.address", text(host.as_bytes()));
+            span.set_attribute("url.path", text(path.as_bytes()));
+            span.set_attribute("meshgate.gateway", gateway_name(&self.connection.gateway));
         }
         if let Some(record) = &mut self.record {
             record.host = text(host.as_bytes());
@@ -163,10 +163,10 @@ impl Exchange {
     }
 
     /// Records the rule that matched.
-    pub fn matched(&mut self, matched: &Matched<'_>) {
+    pub fn record_match(&mut self, matched: &Matched<'_>) {
         self.rule = Some(matched.owned());
         if let Some(span) = &mut self.span {
-            span.note("meshgate.route", format!("{}/{}", matched.route.namespace, matched.route.name));
+            span.set_attribute("meshgate.route", format!("{}/{}", matched.route.namespace, matched.route.name));
         }
         if let Some(record) = &mut self.record {
             record.listener = matched.listener.to_owned();
@@ -176,10 +176,10 @@ impl Exchange {
     }
 
     /// Records the chosen backend.
-    pub fn chose(&mut self, index: usize, backend: &Backend) {
+    pub fn record_backend(&mut self, index: usize, backend: &Backend) {
         self.backend = Some(index);
         if let Some(span) = &mut self.span {
-            span.note("meshgate.backend", backend_name(backend));
+            span.set_attribute("meshgate.backend", backend_name(backend));
         }
         if let Some(record) = &mut self.record {
             record.backend = Some(backend_name(backend));
@@ -202,13 +202,13 @@ impl Exchange {
     }
 
     /// Counts the ejection of one of the chosen backend's endpoints.
-    pub fn ejected(&self) {
+    pub fn record_ejection(&self) {
         let backend = self.rule.as_ref().and_then(|rule| rule.matched().action.backends.get(self.backend?));
         self.local.context().metrics.ejected(&backend.map(backend_name).unwrap_or_default());
     }
 
     /// Records the start of an attempt.
-    pub fn sends(&mut self, endpoint: &Endpoint, via: Via) {
+    pub fn record_attempt(&mut self, endpoint: &Endpoint, via: Via) {
         self.via = Some(via);
         self.endpoint = Some(endpoint.address.ip());
         self.sent = self.tick();
@@ -218,17 +218,17 @@ impl Exchange {
             record.dst_pod.clone_from(&endpoint.pod);
             record.dst_node.clone_from(&endpoint.node);
             record.dst_workload = account_of(&self.local.table(), endpoint.address.ip());
-            record.tunnel = (via == Via::Tunnel).then(Carriage::default);
+            record.tunnel = (via == Via::Tunnel).then(StreamIdCell::default);
         }
     }
 
     /// The slot in which the tunnel reports its stream ID, if the access log needs it.
-    pub fn carriage(&self) -> Option<Carriage> {
+    pub fn carriage(&self) -> Option<StreamIdCell> {
         self.record.as_ref()?.tunnel.clone()
     }
 
     /// Records the end of an attempt, successful or not. Returns the current time and the attempt's duration.
-    pub fn waited(&mut self) -> (u64, u64) {
+    pub fn record_attempt_end(&mut self) -> (u64, u64) {
         let now = self.tick();
         let waited = now.saturating_sub(self.sent);
         self.upstream += waited;
@@ -236,29 +236,29 @@ impl Exchange {
     }
 
     /// Records that another attempt will follow.
-    pub fn again(&mut self, reason: &'static str) {
+    pub fn record_retry(&mut self, reason: &'static str) {
         self.retries += 1;
         self.local.context().metrics.retried(reason, "again");
     }
 
     /// Records the response head. `reason` is [`OK`] or the cause of the failure.
-    pub fn answers(&mut self, status: StatusCode, reason: &'static str, failed: bool) {
+    pub fn record_response(&mut self, status: StatusCode, reason: &'static str, failed: bool) {
         self.status = Some(status);
         self.reason = reason;
         self.failed = failed;
         // A backend's response is sent as soon as it arrives, so the last clock reading is still current.
-        self.answered = if reason == OK { self.now } else { self.tick() };
-        // If the body is dropped before its end, `Exchange::abandoned` changes the reason.
+        self.responded = if reason == OK { self.now } else { self.tick() };
+        // If the body is dropped before its end, `Exchange::record_client_gone` changes the reason.
     }
 
     /// Records that the response body was aborted.
-    pub fn broke(&mut self, reason: &'static str) {
+    pub fn record_abort(&mut self, reason: &'static str) {
         self.reason = reason;
         self.failed = true;
     }
 
     /// Records that the client left before the end of the response.
-    pub fn abandoned(&mut self) {
+    pub fn record_client_gone(&mut self) {
         if self.reason == OK {
             self.reason = CLIENT_GONE;
         }
@@ -270,12 +270,12 @@ impl Exchange {
     }
 
     /// Adds the outcome to the span.
-    fn shown(&self, span: &mut Span) {
+    fn annotate_span(&self, span: &mut Span) {
         if let Some(status) = self.status {
-            span.note("http.response.status_code", i64::from(status.as_u16()));
+            span.set_attribute("http.response.status_code", i64::from(status.as_u16()));
         }
         if let Some(via) = self.via {
-            span.note("meshgate.via", via.name());
+            span.set_attribute("meshgate.via", via.name());
         }
         if self.failed || self.reason != OK {
             span.failed(self.reason);
@@ -284,8 +284,8 @@ impl Exchange {
 
     fn end(&mut self) {
         let now = self.local.context().clock.now();
-        let answered = if self.answered == 0 { now } else { self.answered };
-        let end = End {
+        let answered = if self.responded == 0 { now } else { self.responded };
+        let end = RequestOutcome {
             status: self.status,
             version: self.version,
             reason: self.reason,
@@ -304,15 +304,19 @@ impl Exchange {
             let called = self.endpoint.map(|endpoint| (endpoint, self.via == Some(Via::Local)));
             let sent = self.read.as_ref().map_or(0, |read| read.0.load(Ordering::Relaxed));
             let received = self.sent_bytes;
-            caller.finished(&self.local, called, &Call { status: end.status, duration: end.duration, sent, received });
+            caller.finished(
+                &self.local,
+                called,
+                &MeshRequest { status: end.status, duration: end.duration, sent, received },
+            );
         }
         if let Some(mut span) = self.span.take() {
-            self.shown(&mut span);
+            self.annotate_span(&mut span);
         }
         if let Some(mut record) = self.record.take() {
             record.status = self.status.map_or(0, |status| status.as_u16());
             record.reason = self.reason;
-            record.judged = Judged::by(self.reason, self.failed || record.status >= 500);
+            record.judged = LogOutcome::by(self.reason, self.failed || record.status >= 500);
             record.dur_us = end.duration / 1_000;
             record.proxy_us = end.own / 1_000;
             record.ttfb_us = answered.saturating_sub(self.started) / 1_000;
@@ -373,7 +377,7 @@ fn record(context: &ProxyContext, connection: &ConnectionInfo, parts: &request::
         tls_version: connection.tls_version,
         sni: connection.sni.as_deref().map(|name| text(name.as_bytes())),
         reason: OK,
-        judged: Judged::default(),
+        judged: LogOutcome::default(),
         epoch: 0,
         rev: 0,
         trace_id: trace.as_ref().map(|(trace, _)| trace.clone()),

@@ -10,24 +10,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use meshgate_http::BodyError;
-use meshgate_http::h1::AnswerBody;
+use meshgate_http::h1::ServerBody;
 use meshgate_http::relay::Copied;
 use meshgate_runtime::timer::Deadline;
 use meshgate_tunnel::Revoked;
 
 use super::grpc::Encoder;
 use super::{Exchange, InFlight};
-use crate::proxy::policy::revocation::Lasts;
+use crate::proxy::policy::revocation::RevocationWatch;
 use crate::proxy::reason::REVOKED;
-use crate::proxy::transport::clean;
 use crate::proxy::transport::pool::PooledBody;
+use crate::proxy::transport::sanitize_trailers;
 
 /// A response body. It is kept small because it is moved many times along with the response head.
 pub struct ResponseBody {
-    inner: Inner,
+    inner: BodySource,
     exchange: Option<Box<Exchange>>,
     in_flight: Option<InFlight>,
-    times: Option<Box<Times>>,
+    limits: Option<Box<BodyLimits>>,
     /// Bytes still expected, if the length is known. The server stops polling after the last byte, so the end must be
     /// detected by counting.
     left: Option<u64>,
@@ -36,7 +36,7 @@ pub struct ResponseBody {
 }
 
 /// The source of a response body.
-pub enum Inner {
+pub enum BodySource {
     /// A local reply.
     Own(Bytes),
     /// A direct connection to a pod.
@@ -54,58 +54,58 @@ pub(crate) struct Guards {
     /// The request's share of the endpoint's in-flight count.
     pub in_flight: InFlight,
     /// The timeouts and the revocation watch, if any apply.
-    pub times: Option<Box<Times>>,
+    pub limits: Option<Box<BodyLimits>>,
 }
 
 /// The conditions that abort a response body early.
-pub(crate) struct Times {
+pub(crate) struct BodyLimits {
     /// When the body must be complete.
     pub deadline: Option<Deadline>,
     /// The idle timeout, and when it next expires.
     pub idle: Option<(Duration, Deadline)>,
     /// Set if the body may outlive a policy change.
-    pub lasts: Option<Lasts>,
+    pub revocation: Option<RevocationWatch>,
 }
 
-impl Times {
+impl BodyLimits {
     /// Polls both timeouts while the body is pending. Returns whether one has expired.
-    fn late(&mut self, cx: &mut Context<'_>) -> bool {
+    fn poll_expired(&mut self, cx: &mut Context<'_>) -> bool {
         let mut over = |deadline: &mut Deadline| Pin::new(deadline).poll(cx).is_ready();
         self.deadline.as_mut().is_some_and(&mut over) || self.idle.as_mut().is_some_and(|(_, silent)| over(silent))
     }
 
     /// Whether the deadline has passed. Unlike polling, this also stops a body that is never pending.
-    fn over(&self) -> bool {
+    fn is_past_deadline(&self) -> bool {
         self.deadline.as_ref().is_some_and(Deadline::is_over)
     }
 }
 
 impl ResponseBody {
     /// The body of a local reply.
-    pub(crate) fn own(bytes: Bytes, exchange: Box<Exchange>) -> Self {
+    pub(crate) fn local(bytes: Bytes, exchange: Box<Exchange>) -> Self {
         let mut body = ResponseBody::none();
-        (body.inner, body.exchange) = (Inner::Own(bytes), Some(exchange));
+        (body.inner, body.exchange) = (BodySource::Own(bytes), Some(exchange));
         body
     }
 
     /// The empty body of an upgraded connection. The exchange lasts as long as the connection, with no deadline.
     pub(crate) fn upgraded(exchange: Box<Exchange>, in_flight: InFlight, copied: &Arc<Copied>) -> Self {
-        let mut body = ResponseBody::own(Bytes::new(), exchange);
-        body.inner = Inner::Switched(Arc::clone(copied));
+        let mut body = ResponseBody::local(Bytes::new(), exchange);
+        body.inner = BodySource::Switched(Arc::clone(copied));
         body.in_flight = Some(in_flight);
         body
     }
 
     /// The text of a local reply, or `None` for a backend's body.
-    pub(crate) fn own_text(&mut self) -> Option<&mut Bytes> {
+    pub(crate) fn local_text(&mut self) -> Option<&mut Bytes> {
         match &mut self.inner {
-            Inner::Own(bytes) => Some(bytes),
+            BodySource::Own(bytes) => Some(bytes),
             _ => None,
         }
     }
 
     /// Translates the body to gRPC-Web with `encoder`.
-    pub(crate) fn for_browser(mut self, encoder: Encoder) -> Self {
+    pub(crate) fn into_grpc_web(mut self, encoder: Encoder) -> Self {
         self.web = Some(Box::new(encoder));
         self
     }
@@ -113,51 +113,51 @@ impl ResponseBody {
     /// An empty body that belongs to no exchange.
     pub fn none() -> Self {
         ResponseBody {
-            inner: Inner::Own(Bytes::new()),
+            inner: BodySource::Own(Bytes::new()),
             exchange: None,
             in_flight: None,
-            times: None,
+            limits: None,
             left: None,
             web: None,
         }
     }
 
     /// A backend's body of `length` bytes, if that is known. With a length of zero the exchange ends at once.
-    pub(crate) fn backend(inner: Inner, guards: Guards, length: Option<u64>) -> Self {
-        let Guards { exchange, in_flight, times } = guards;
+    pub(crate) fn backend(inner: BodySource, guards: Guards, length: Option<u64>) -> Self {
+        let Guards { exchange, in_flight, limits: times } = guards;
         let (exchange, in_flight) = (Some(exchange), Some(in_flight));
-        let mut body = ResponseBody { inner, exchange, in_flight, times, left: length, web: None };
+        let mut body = ResponseBody { inner, exchange, in_flight, limits: times, left: length, web: None };
         if length == Some(0) || body.is_end_stream() {
-            body.ended();
+            body.finish();
         }
         body
     }
 
-    fn ended(&mut self) {
+    fn finish(&mut self) {
         self.exchange = None;
         self.in_flight = None;
-        self.times = None;
+        self.limits = None;
     }
 
-    fn broke(&mut self, reason: &'static str) {
+    fn abort(&mut self, reason: &'static str) {
         if let Some(exchange) = &mut self.exchange {
-            exchange.broke(reason);
+            exchange.record_abort(reason);
         }
-        self.ended();
+        self.finish();
     }
 }
 
-impl Body for Inner {
+impl Body for BodySource {
     type Data = Bytes;
     type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self {
-            Inner::Switched(_) => Poll::Ready(None),
-            Inner::Own(bytes) if bytes.is_empty() => Poll::Ready(None),
-            Inner::Own(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Inner::Pooled(body) => Pin::new(body).poll_frame(cx),
-            Inner::Remote(body) => Pin::new(body).poll_frame(cx),
+            BodySource::Switched(_) => Poll::Ready(None),
+            BodySource::Own(bytes) if bytes.is_empty() => Poll::Ready(None),
+            BodySource::Own(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            BodySource::Pooled(body) => Pin::new(body).poll_frame(cx),
+            BodySource::Remote(body) => Pin::new(body).poll_frame(cx),
         }
     }
 }
@@ -165,21 +165,21 @@ impl Body for Inner {
 impl ResponseBody {
     /// Polls the backend for the next frame, and enforces timeouts and revocation.
     fn poll_backend(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let over = self.times.as_ref().is_some_and(|times| times.over());
-        let polled = if over { Poll::Pending } else { clean(Pin::new(&mut self.inner).poll_frame(cx)) };
-        if self.is_forbidden(polled.is_pending(), cx) {
-            self.broke(REVOKED);
+        let over = self.limits.as_ref().is_some_and(|times| times.is_past_deadline());
+        let polled = if over { Poll::Pending } else { sanitize_trailers(Pin::new(&mut self.inner).poll_frame(cx)) };
+        if self.is_revoked(polled.is_pending(), cx) {
+            self.abort(REVOKED);
             return Poll::Ready(Some(Err(Revoked.into())));
         }
         match &polled {
-            Poll::Pending if over || self.times.as_mut().is_some_and(|times| times.late(cx)) => {
-                self.broke("timeout");
+            Poll::Pending if over || self.limits.as_mut().is_some_and(|times| times.poll_expired(cx)) => {
+                self.abort("timeout");
                 return Poll::Ready(Some(Err("timed out reading the response body from the backend".into())));
             }
             Poll::Pending => {}
-            Poll::Ready(None) => self.ended(),
+            Poll::Ready(None) => self.finish(),
             Poll::Ready(Some(Ok(frame))) => {
-                if let Some((idle, silent)) = self.times.as_mut().and_then(|times| times.idle.as_mut()) {
+                if let Some((idle, silent)) = self.limits.as_mut().and_then(|times| times.idle.as_mut()) {
                     silent.push(*idle);
                 }
                 let read = frame.data_ref().map_or(0, |data| data.len() as u64);
@@ -189,11 +189,11 @@ impl ResponseBody {
                 self.left = self.left.map(|left| left.saturating_sub(read));
                 // The server does not poll again after trailers.
                 if self.left == Some(0) || frame.is_trailers() || self.inner_ended() {
-                    self.ended();
+                    self.finish();
                 }
             }
             Poll::Ready(Some(Err(error))) => {
-                self.broke(if error.is::<Revoked>() { REVOKED } else { "upstream_broken" });
+                self.abort(if error.is::<Revoked>() { REVOKED } else { "upstream_broken" });
             }
         }
         polled
@@ -224,18 +224,18 @@ impl Body for ResponseBody {
             return SizeHint::default();
         }
         match &self.inner {
-            Inner::Own(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Inner::Switched(_) => SizeHint::with_exact(0),
-            Inner::Pooled(body) => body.size_hint(),
-            Inner::Remote(body) => body.size_hint(),
+            BodySource::Own(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            BodySource::Switched(_) => SizeHint::with_exact(0),
+            BodySource::Pooled(body) => body.size_hint(),
+            BodySource::Remote(body) => body.size_hint(),
         }
     }
 }
 
-impl AnswerBody for ResponseBody {
+impl ServerBody for ResponseBody {
     fn poll_upload(&mut self, cx: &mut Context<'_>) {
         // Other kinds of body have their own task that sends the request.
-        if let Inner::Pooled(body) = &mut self.inner {
+        if let BodySource::Pooled(body) = &mut self.inner {
             body.poll_upload(cx);
         }
     }
@@ -243,12 +243,12 @@ impl AnswerBody for ResponseBody {
 
 impl ResponseBody {
     /// Whether a policy change has revoked the response. `idle` means that the body is pending.
-    fn is_forbidden(&mut self, idle: bool, cx: &mut Context<'_>) -> bool {
-        let lasts = self.times.as_mut().and_then(|times| times.lasts.as_mut());
+    fn is_revoked(&mut self, idle: bool, cx: &mut Context<'_>) -> bool {
+        let lasts = self.limits.as_mut().and_then(|times| times.revocation.as_mut());
         match (lasts, &self.exchange) {
             (Some(lasts), Some(exchange)) if idle || lasts.is_due() => {
                 let local = exchange.local();
-                lasts.is_forbidden(&local.permits, local.context(), cx)
+                lasts.poll_revoked(&local.permits, local.context(), cx)
             }
             _ => false,
         }
@@ -256,10 +256,10 @@ impl ResponseBody {
 
     fn inner_ended(&self) -> bool {
         match &self.inner {
-            Inner::Own(bytes) => bytes.is_empty(),
-            Inner::Switched(_) => true,
-            Inner::Pooled(body) => body.is_end_stream(),
-            Inner::Remote(body) => body.is_end_stream(),
+            BodySource::Own(bytes) => bytes.is_empty(),
+            BodySource::Switched(_) => true,
+            BodySource::Pooled(body) => body.is_end_stream(),
+            BodySource::Remote(body) => body.is_end_stream(),
         }
     }
 }
@@ -268,14 +268,14 @@ impl Drop for ResponseBody {
     fn drop(&mut self) {
         let Some(exchange) = &mut self.exchange else { return };
         match &self.inner {
-            Inner::Own(_) => {}
-            Inner::Switched(copied) => {
+            BodySource::Own(_) => {}
+            BodySource::Switched(copied) => {
                 exchange.add_sent_bytes(copied.received.load(Ordering::Relaxed));
                 if let Some(count) = exchange.count_body() {
                     count.fetch_add(copied.sent.load(Ordering::Relaxed), Ordering::Relaxed);
                 }
             }
-            Inner::Pooled(_) | Inner::Remote(_) => exchange.abandoned(),
+            BodySource::Pooled(_) | BodySource::Remote(_) => exchange.record_client_gone(),
         }
     }
 }

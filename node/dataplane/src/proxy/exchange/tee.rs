@@ -12,14 +12,14 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use meshgate_http::BodyError;
-use meshgate_http::replay::PIECE;
+use meshgate_http::replay::FRAME_OVERHEAD;
 use parking_lot::Mutex;
 
 /// The number of bytes that a copy may fall behind.
 pub const MAX_LAG: usize = 256 * 1024;
 
 /// A body whose bytes are counted and copied as it is read.
-pub struct Watched<B> {
+pub struct TeeBody<B> {
     inner: B,
     copies: Vec<Writer>,
     count: Option<Arc<AtomicU64>>,
@@ -29,13 +29,13 @@ pub struct Watched<B> {
 struct Writer(Arc<Mutex<State>>);
 
 /// A copy of a body.
-pub struct Copy(Arc<Mutex<State>>);
+pub struct BodyCopy(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
     queue: VecDeque<Bytes>,
     bytes: usize,
-    end: Option<End>,
+    end: Option<CopyEnd>,
     /// Bytes not yet read, if the body's length is known.
     left: Option<u64>,
     reader: Option<Waker>,
@@ -43,40 +43,40 @@ struct State {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+enum CopyEnd {
     /// The body is complete.
-    Whole,
+    Complete,
     /// The body failed or was dropped before its end.
     Broken,
     /// The reader was too slow.
     Lagged,
 }
 
-impl<B: Body> Watched<B> {
+impl<B: Body> TeeBody<B> {
     /// Wraps `inner`. Each byte that is read is added to `count`.
     pub fn new(inner: B, count: Option<Arc<AtomicU64>>) -> Self {
-        Watched { inner, copies: Vec::new(), count }
+        TeeBody { inner, copies: Vec::new(), count }
     }
 
     /// Adds a copy.
-    pub fn copy(&mut self) -> Copy {
+    pub fn copy(&mut self) -> BodyCopy {
         let left = self.inner.size_hint().exact();
         let state = Arc::new(Mutex::new(State { left, ..State::default() }));
         self.copies.push(Writer(Arc::clone(&state)));
-        Copy(state)
+        BodyCopy(state)
     }
 }
 
-impl Copy {
+impl BodyCopy {
     /// A copy of an empty body.
     pub fn empty() -> Self {
-        Copy(Arc::new(Mutex::new(State { end: Some(End::Whole), left: Some(0), ..State::default() })))
+        BodyCopy(Arc::new(Mutex::new(State { end: Some(CopyEnd::Complete), left: Some(0), ..State::default() })))
     }
 
     /// Returns a function that reports whether the copy failed because it was read too slowly.
     pub fn lagged(&self) -> impl Fn() -> bool + Send + 'static + use<> {
         let state = Arc::clone(&self.0);
-        move || state.lock().end == Some(End::Lagged)
+        move || state.lock().end == Some(CopyEnd::Lagged)
     }
 }
 
@@ -87,11 +87,11 @@ impl Writer {
         if state.reader_gone || state.end.is_some() {
             return false;
         }
-        let cost = data.len() + PIECE;
+        let cost = data.len() + FRAME_OVERHEAD;
         if state.bytes + cost > MAX_LAG {
             state.queue.clear();
             state.bytes = 0;
-            state.finish(End::Lagged);
+            state.finish(CopyEnd::Lagged);
             return false;
         }
         state.bytes += cost;
@@ -102,7 +102,7 @@ impl Writer {
 }
 
 impl State {
-    fn finish(&mut self, end: End) {
+    fn finish(&mut self, end: CopyEnd) {
         self.end = self.end.or(Some(end));
         self.wake();
     }
@@ -116,11 +116,11 @@ impl State {
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.0.lock().finish(End::Broken);
+        self.0.lock().finish(CopyEnd::Broken);
     }
 }
 
-impl Drop for Copy {
+impl Drop for BodyCopy {
     fn drop(&mut self) {
         let mut state = self.0.lock();
         state.reader_gone = true;
@@ -128,7 +128,7 @@ impl Drop for Copy {
     }
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for Watched<B> {
+impl<B: Body<Data = Bytes> + Unpin> Body for TeeBody<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -144,10 +144,10 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Watched<B> {
                 }
                 // Trailers are not copied: they could only affect the mirror's response, which is ignored.
                 if frame.is_trailers() || self.inner.is_end_stream() {
-                    self.copies.drain(..).for_each(|copy| copy.0.lock().finish(End::Whole));
+                    self.copies.drain(..).for_each(|copy| copy.0.lock().finish(CopyEnd::Complete));
                 }
             }
-            Poll::Ready(None) => self.copies.drain(..).for_each(|copy| copy.0.lock().finish(End::Whole)),
+            Poll::Ready(None) => self.copies.drain(..).for_each(|copy| copy.0.lock().finish(CopyEnd::Complete)),
             Poll::Ready(Some(Err(_))) => self.copies.clear(),
             Poll::Pending => {}
         }
@@ -163,21 +163,23 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Watched<B> {
     }
 }
 
-impl Body for Copy {
+impl Body for BodyCopy {
     type Data = Bytes;
     type Error = BodyError;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let mut state = self.0.lock();
         if let Some(data) = state.queue.pop_front() {
-            state.bytes -= data.len() + PIECE;
+            state.bytes -= data.len() + FRAME_OVERHEAD;
             state.left = state.left.map(|left| left.saturating_sub(data.len() as u64));
             return Poll::Ready(Some(Ok(Frame::data(data))));
         }
         match state.end {
-            Some(End::Whole) => Poll::Ready(None),
-            Some(End::Broken) => Poll::Ready(Some(Err("the mirrored request was aborted".into()))),
-            Some(End::Lagged) => Poll::Ready(Some(Err("the mirror fell too far behind the original request".into()))),
+            Some(CopyEnd::Complete) => Poll::Ready(None),
+            Some(CopyEnd::Broken) => Poll::Ready(Some(Err("the mirrored request was aborted".into()))),
+            Some(CopyEnd::Lagged) => {
+                Poll::Ready(Some(Err("the mirror fell too far behind the original request".into())))
+            }
             None => {
                 state.reader = Some(cx.waker().clone());
                 Poll::Pending
@@ -187,7 +189,7 @@ impl Body for Copy {
 
     fn is_end_stream(&self) -> bool {
         let state = self.0.lock();
-        state.queue.is_empty() && state.end == Some(End::Whole)
+        state.queue.is_empty() && state.end == Some(CopyEnd::Complete)
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -211,7 +213,7 @@ mod tests {
     #[tokio::test]
     async fn copies_get_what_the_first_reader_gets() {
         let count = Arc::new(AtomicU64::new(0));
-        let mut watched = Watched::new(chunks(&[10, 20, 30]), Some(Arc::clone(&count)));
+        let mut watched = TeeBody::new(chunks(&[10, 20, 30]), Some(Arc::clone(&count)));
         let copies = [watched.copy(), watched.copy()];
         let abandoned = watched.copy();
         drop(abandoned);
@@ -224,17 +226,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_copy_that_lags_is_lost_and_nobody_waits() {
-        let mut watched = Watched::new(chunks(&[MAX_LAG - PIECE, 1, 1]), None);
+        let mut watched = TeeBody::new(chunks(&[MAX_LAG - FRAME_OVERHEAD, 1, 1]), None);
         let copy = watched.copy();
         let lagged = copy.lagged();
-        assert_eq!(watched.collect().await.unwrap().to_bytes().len(), MAX_LAG - PIECE + 2);
+        assert_eq!(watched.collect().await.unwrap().to_bytes().len(), MAX_LAG - FRAME_OVERHEAD + 2);
         assert!(copy.collect().await.is_err());
         assert!(lagged());
     }
 
     #[tokio::test]
     async fn a_copy_that_is_read_in_step_never_lags() {
-        let mut watched = Watched::new(chunks(&[1; 2 * MAX_LAG / PIECE]), None);
+        let mut watched = TeeBody::new(chunks(&[1; 2 * MAX_LAG / FRAME_OVERHEAD]), None);
         let mut copy = watched.copy();
         while watched.frame().await.is_some() {
             if !copy.is_end_stream() {
@@ -245,7 +247,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_that_is_not_read_to_its_end_is_no_whole_copy() {
-        let mut watched = Watched::new(chunks(&[10, 20]), None);
+        let mut watched = TeeBody::new(chunks(&[10, 20]), None);
         let mut copy = watched.copy();
         assert!(copy.frame().now_or_never().is_none());
         watched.frame().await.unwrap().unwrap();

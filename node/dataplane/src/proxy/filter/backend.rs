@@ -1,11 +1,11 @@
 //! Chooses the backend of a rule, between the rule's access filters and the backend's own filters.
 
 use meshgate_core::balance::choose_backend;
-use meshgate_core::session::Session;
+use meshgate_core::session::SessionToken;
 use meshgate_core::snapshot::{Backend, BackendTarget, Key};
 use meshgate_core::table::{Action, ServicePort, Table};
 
-use crate::proxy::local_reply::{self, Answer};
+use crate::proxy::local_reply::{self, LocalReply};
 
 /// The backend that serves a request.
 #[derive(Clone, Copy)]
@@ -26,8 +26,8 @@ pub(crate) struct Choice<'t> {
 pub(super) fn choose<'t>(
     table: &'t Table,
     action: &'t Action,
-    session: Option<&Session>,
-) -> Result<Choice<'t>, Answer> {
+    session: Option<&SessionToken>,
+) -> Result<Choice<'t>, LocalReply> {
     if action.broken {
         return Err(local_reply::RULE_BROKEN);
     }
@@ -40,7 +40,7 @@ pub(super) fn choose<'t>(
 }
 
 /// The backend of the client's sticky session, or else one by weight.
-fn pick<'t>(table: &Table, action: &'t Action, session: Option<&Session>) -> Option<(usize, &'t Backend)> {
+fn pick<'t>(table: &Table, action: &'t Action, session: Option<&SessionToken>) -> Option<(usize, &'t Backend)> {
     if let Some(index) = session.and_then(|session| session.backend(&action.backends, table)) {
         return Some((index, action.backends.get(index)?));
     }

@@ -3,9 +3,9 @@
 use meshgate_core::snapshot::ClientRanges;
 
 use super::request::FilteredRequest;
-use crate::proxy::local_reply::{self, Answer};
+use crate::proxy::local_reply::{self, LocalReply};
 
-pub(super) async fn apply(ranges: &ClientRanges, request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+pub(super) async fn apply(ranges: &ClientRanges, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let client = request.routed.connection.client_address(&request.parts.headers);
     if ranges.admits(client) { Ok(()) } else { Err(local_reply::CLIENT_DENIED) }
 }

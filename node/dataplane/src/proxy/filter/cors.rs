@@ -5,11 +5,11 @@ use meshgate_core::filter::{allow_origin, preflight};
 use meshgate_core::snapshot::Cors;
 
 use super::request::FilteredRequest;
-use crate::proxy::local_reply::Answer;
+use crate::proxy::local_reply::LocalReply;
 
-pub(super) async fn apply<'a>(cors: &'a Cors, request: &mut FilteredRequest<'a>) -> Result<(), Answer> {
+pub(super) async fn apply<'a>(cors: &'a Cors, request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
     if let Some(headers) = preflight(cors, &request.parts.method, &request.parts.headers) {
-        return Err(Answer::preflight(headers));
+        return Err(LocalReply::preflight(headers));
     }
     // Read now: a later filter may change the header.
     let origin = request.parts.headers.get(ORIGIN).cloned();

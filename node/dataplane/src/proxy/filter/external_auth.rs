@@ -11,9 +11,9 @@ use meshgate_core::table::Decision;
 use meshgate_http::replay::{self, Replay};
 
 use super::request::{FilteredRequest, Routed};
-use crate::proxy::local_reply::{self, Answer};
+use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::upstream::forward::DEFAULT_HEAD_TIMEOUT;
-use crate::proxy::upstream::subrequest::{Errand, discard};
+use crate::proxy::upstream::subrequest::{Subrequest, discard};
 
 /// How long a request waits for the body of the service's response, which is read only to reuse the connection.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
@@ -28,7 +28,7 @@ const BODY_HEADERS: [HeaderName; 6] = [
     header::TRANSFER_ENCODING,
 ];
 
-pub(super) async fn apply(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+pub(super) async fn apply(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     // Boxed, to keep the future of every other request small.
     let cookies = Box::pin(check(auth, request.routed, request.parts)).await?;
     if !cookies.is_empty() {
@@ -47,14 +47,14 @@ async fn check(
     auth: &ExternalAuth,
     routed: Routed<'_>,
     parts: &mut request::Parts,
-) -> Result<Vec<HeaderValue>, Answer> {
+) -> Result<Vec<HeaderValue>, LocalReply> {
     let mut head = subrequest_head(auth, routed, parts).ok_or(local_reply::RULE_BROKEN)?;
     let (service, port) = match &auth.target {
         Some(BackendTarget::Service { service, port }) => (service.clone(), *port),
         Some(BackendTarget::Invalid { .. }) => return Err(local_reply::AUTH_FAILED),
         None => route_on_own_host(routed, &mut head).await.ok_or(local_reply::AUTH_FAILED)?,
     };
-    let subrequest = Errand {
+    let subrequest = Subrequest {
         local: Arc::clone(routed.local),
         connection: Arc::clone(routed.connection),
         view: Arc::clone(routed.view),
@@ -81,9 +81,9 @@ async fn check(
         StatusCode::UNAUTHORIZED => Err(match &auth.sign_in {
             Some(template) => {
                 let scheme = routed.connection.scheme(&parts.headers);
-                Answer::redirect(302, &sign_in(template, scheme, host(parts), &target(routed.canonical)))
+                LocalReply::redirect(302, &sign_in(template, scheme, host(parts), &target(routed.canonical)))
             }
-            None => Answer::stranger(response.headers.get(header::WWW_AUTHENTICATE)),
+            None => LocalReply::unauthenticated(response.headers.get(header::WWW_AUTHENTICATE)),
         }),
         StatusCode::FORBIDDEN => Err(local_reply::AUTH_DENIED),
         _ => Err(local_reply::AUTH_FAILED),

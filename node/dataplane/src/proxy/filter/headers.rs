@@ -4,9 +4,9 @@ use meshgate_core::filter::modify_headers;
 use meshgate_core::snapshot::HeaderModifier;
 
 use super::request::FilteredRequest;
-use crate::proxy::local_reply::Answer;
+use crate::proxy::local_reply::LocalReply;
 
-pub(super) async fn on_request(modifier: &HeaderModifier, request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+pub(super) async fn on_request(modifier: &HeaderModifier, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     modify_headers(modifier, &mut request.parts.headers);
     Ok(())
 }
@@ -14,7 +14,7 @@ pub(super) async fn on_request(modifier: &HeaderModifier, request: &mut Filtered
 pub(super) async fn on_response<'a>(
     modifier: &'a HeaderModifier,
     request: &mut FilteredRequest<'a>,
-) -> Result<(), Answer> {
+) -> Result<(), LocalReply> {
     request.hooks.on_upstream_response(move |headers| modify_headers(modifier, headers));
     Ok(())
 }

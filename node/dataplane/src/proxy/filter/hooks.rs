@@ -9,7 +9,7 @@ use meshgate_http::replay::Replay;
 
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::response_body::ResponseBody;
-use crate::proxy::exchange::tee::{Copy, Watched};
+use crate::proxy::exchange::tee::{BodyCopy, TeeBody};
 use crate::proxy::upstream::forward::ResponseHeadHook;
 
 type BodyHook<'a> = Box<dyn FnOnce(&request::Parts, &mut OutgoingBody) + Send + Sync + 'a>;
@@ -53,7 +53,7 @@ impl<'a> Hooks<'a> {
         if self.request_body.is_empty() && count.is_none() {
             return Replay::new(body, retained);
         }
-        let mut body = OutgoingBody { body: Watched::new(body, count), limit: None };
+        let mut body = OutgoingBody { body: TeeBody::new(body, count), limit: None };
         self.request_body.drain(..).for_each(|hook| hook(parts, &mut body));
         Replay::new(body.body, retained).at_most(body.limit)
     }
@@ -73,14 +73,14 @@ impl<'a> Hooks<'a> {
 
 /// A request body that is about to be sent.
 pub(super) struct OutgoingBody {
-    body: Watched<ClientBody>,
+    body: TeeBody<ClientBody>,
     limit: Option<u64>,
 }
 
 impl OutgoingBody {
     /// A copy that fills as the body is read.
-    pub(super) fn copy(&mut self) -> Copy {
-        if self.body.is_end_stream() { Copy::empty() } else { self.body.copy() }
+    pub(super) fn copy(&mut self) -> BodyCopy {
+        if self.body.is_end_stream() { BodyCopy::empty() } else { self.body.copy() }
     }
 
     /// Fails the request once the body exceeds `bytes`.

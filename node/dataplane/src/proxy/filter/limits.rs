@@ -3,9 +3,9 @@
 use meshgate_core::snapshot::ClientLimits;
 
 use super::request::{FilteredRequest, Routed};
-use crate::proxy::local_reply::{self, Answer};
+use crate::proxy::local_reply::{self, LocalReply};
 
-pub(super) async fn apply(limits: &ClientLimits, request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+pub(super) async fn apply(limits: &ClientLimits, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let Routed { local, connection, matched, .. } = request.routed;
     let (context, client) = (local.context(), connection.client_address(&request.parts.headers));
     let taken = context.used.take(limits, matched.route, client, context.clock.now());

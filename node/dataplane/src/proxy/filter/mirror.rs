@@ -12,11 +12,11 @@ use meshgate_http::replay::Replay;
 
 use super::hooks::OutgoingBody;
 use super::request::{FilteredRequest, Routed};
-use crate::proxy::local_reply::Answer;
+use crate::proxy::local_reply::LocalReply;
 use crate::proxy::upstream::forward::{DEFAULT_HEAD_TIMEOUT, positive};
-use crate::proxy::upstream::subrequest::{Errand, discard};
+use crate::proxy::upstream::subrequest::{Subrequest, discard};
 
-pub(super) async fn apply<'a>(mirror: &'a Mirror, request: &mut FilteredRequest<'a>) -> Result<(), Answer> {
+pub(super) async fn apply<'a>(mirror: &'a Mirror, request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
     if mirror.samples(rand::random()) {
         let routed = request.routed;
         request.hooks.on_request_body(move |parts, body| send_copy(routed, &mirror.target, parts, body));
@@ -30,12 +30,12 @@ fn send_copy(routed: Routed<'_>, target: &BackendTarget, parts: &request::Parts,
     let BackendTarget::Service { service, port } = target else {
         return metrics.mirrored("invalid");
     };
-    let Some(slot) = local.mirrors.place() else {
+    let Some(slot) = local.mirrors.try_acquire() else {
         return metrics.mirrored("skipped");
     };
     let body = body.copy();
     let lagged = body.lagged();
-    let subrequest = Errand {
+    let subrequest = Subrequest {
         local: Arc::clone(&local),
         connection: Arc::clone(routed.connection),
         view: Arc::clone(routed.view),

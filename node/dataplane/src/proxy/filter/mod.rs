@@ -1,6 +1,6 @@
 //! The filter pipeline: one list says which code enforces each filter, and in which order.
 //!
-//! A filter is a function `async fn(&Config, &mut FilteredRequest) -> Result<(), Answer>`. That is its request phase:
+//! A filter is a function `async fn(&Config, &mut FilteredRequest) -> Result<(), LocalReply>`. That is its request phase:
 //! it may change the request head, wait, or end the request with a local reply. To act on the request body or on the
 //! response, it registers a hook on [`FilteredRequest::hooks`]. A rule without filters allocates nothing.
 //!
@@ -20,10 +20,10 @@ mod redirect;
 mod request;
 mod rewrite;
 
-use meshgate_core::session::Session;
+use meshgate_core::session::SessionToken;
 use meshgate_core::snapshot::Filter;
 
-use super::local_reply::{self, Answer};
+use super::local_reply::{self, LocalReply};
 
 pub(super) use backend::Choice;
 pub(super) use request::{FilteredRequest, Routed};
@@ -46,7 +46,7 @@ macro_rules! pipeline {
 
         $(
             $(#[$doc])*
-            async fn $run<'a>(filters: &'a [Filter], request: &mut FilteredRequest<'a>) -> Result<(), Answer> {
+            async fn $run<'a>(filters: &'a [Filter], request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
                 $(for filter in filters {
                     if let Filter::$variant(config) = filter {
                         $enforce(config, request).await?;
@@ -85,12 +85,12 @@ pipeline! {
 }
 
 /// Runs the filters that come before AuthorizationPolicies.
-pub(super) async fn before_authorization(request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+pub(super) async fn before_authorization(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     run_preflight(request.routed.filters(), request).await
 }
 
 /// Runs the filters that decide whether the request goes to a backend at all.
-pub(super) async fn admit(request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+pub(super) async fn admit(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let filters = request.routed.filters();
     run_redirect(filters, request).await?;
     run_access(filters, request).await?;
@@ -101,8 +101,8 @@ pub(super) async fn admit(request: &mut FilteredRequest<'_>) -> Result<(), Answe
 /// Chooses one of the rule's backends and runs the remaining filters: afterwards the head is what the pod will get.
 pub(super) async fn prepare<'a>(
     request: &mut FilteredRequest<'a>,
-    session: Option<&Session>,
-) -> Result<Choice<'a>, Answer> {
+    session: Option<&SessionToken>,
+) -> Result<Choice<'a>, LocalReply> {
     let choice = backend::choose(&request.routed.view.table, request.routed.matched.action, session)?;
     // A backend's own filters apply to the requests that would go to it (HTTPBackendRef.filters).
     let of_backend = &choice.backend.filters;

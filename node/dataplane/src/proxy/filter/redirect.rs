@@ -4,9 +4,9 @@ use meshgate_core::filter::{RedirectContext, redirect_location};
 use meshgate_core::snapshot::Redirect;
 
 use super::request::{FilteredRequest, Routed};
-use crate::proxy::local_reply::{self, Answer};
+use crate::proxy::local_reply::{self, LocalReply};
 
-pub(super) async fn apply(redirect: &Redirect, request: &mut FilteredRequest<'_>) -> Result<(), Answer> {
+pub(super) async fn apply(redirect: &Redirect, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let (Routed { connection, canonical, matched, .. }, headers) = (request.routed, &request.parts.headers);
     if redirect.unless_tls && connection.is_secure(headers) {
         return Ok(());
@@ -22,5 +22,5 @@ pub(super) async fn apply(redirect: &Redirect, request: &mut FilteredRequest<'_>
         query: canonical.query.as_deref(),
         matched: matched.path(),
     };
-    Err(Answer::redirect(redirect.status, &redirect_location(redirect, &context)))
+    Err(LocalReply::redirect(redirect.status, &redirect_location(redirect, &context)))
 }

@@ -9,16 +9,16 @@ use meshgate_core::snapshot::Filter;
 use meshgate_core::table::Matched;
 
 use super::hooks::Hooks;
-use crate::proxy::local_reply::{self, Answer};
-use crate::proxy::state::context::{ConnectionInfo, Local};
-use crate::proxy::state::limits::Seat;
+use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::state::context::{ConnectionInfo, LocalState};
+use crate::proxy::state::limits::ConcurrencyPermit;
 use crate::proxy::state::view::View;
 
 /// The facts about a routed request that no filter changes.
 #[derive(Clone, Copy)]
 pub(crate) struct Routed<'a> {
     /// The state of this thread.
-    pub local: &'a Arc<Local>,
+    pub local: &'a Arc<LocalState>,
     /// The client's connection.
     pub connection: &'a Arc<ConnectionInfo>,
     /// The table that routed the request.
@@ -49,7 +49,7 @@ pub(crate) struct FilteredRequest<'a> {
     /// The later phases of the filters that have run.
     pub hooks: Hooks<'a>,
     /// Counts the request against its client's concurrency limit until the response ends.
-    pub permit: Option<Seat>,
+    pub permit: Option<ConcurrencyPermit>,
     /// The path, if a filter has rewritten it.
     pub(super) rewritten_path: Option<String>,
     consumed: Vec<(HeaderName, HeaderValue)>,
@@ -79,7 +79,7 @@ impl<'a> FilteredRequest<'a> {
     }
 
     /// Puts the final target into the head. Fails if a rewrite made an invalid one.
-    pub(super) fn finish_head(&mut self) -> Result<(), Answer> {
+    pub(super) fn finish_head(&mut self) -> Result<(), LocalReply> {
         let sent = std::mem::take(&mut self.parts.uri);
         let target = origin_form(self.routed.canonical, self.rewritten_path.take(), sent);
         self.parts.uri = target.ok_or(local_reply::RULE_BROKEN)?;

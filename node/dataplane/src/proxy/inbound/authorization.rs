@@ -12,18 +12,18 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use meshgate_core::snapshot::{Frontend, Transport};
-use meshgate_core::table::{Flow, Table, Verdict};
+use meshgate_core::table::{Flow, PolicyVerdict, Table};
 use meshgate_http::{Body, BodyError};
 use meshgate_tunnel::Revoked;
 
 use super::source::Source;
-use crate::proxy::policy::authorization::{Began, Lasting, Opener, Permits, Verdicts};
-use crate::proxy::policy::revocation::Lasts;
+use crate::proxy::policy::authorization::{ActiveStream, Initiator, Permits, PolicyRequest, VerdictCache};
+use crate::proxy::policy::revocation::RevocationWatch;
 use crate::proxy::state::context::ProxyContext;
 
 /// A stream from another node to a pod of this node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Arrival<'a> {
+pub(crate) struct InboundStream<'a> {
     /// The verified source.
     pub source: &'a Source,
     /// The client address that the stream header claims.
@@ -36,71 +36,76 @@ pub(crate) struct Arrival<'a> {
 
 /// Authorizes inbound streams and caches the verdicts.
 #[derive(Default)]
-pub(crate) struct Arrivals {
-    verdicts: Verdicts<(Opener, SocketAddr, Transport)>,
+pub(crate) struct InboundAuthorizer {
+    verdicts: VerdictCache<(Initiator, SocketAddr, Transport)>,
     /// The long-lived streams, which are checked again when policies change.
     pub permits: Permits,
 }
 
-impl Arrival<'_> {
-    fn opener(&self, context: &ProxyContext, table: &Table) -> Opener {
-        let Source::Node(peer) = self.source else { return Opener::Pod(self.client) };
+impl InboundStream<'_> {
+    fn initiator(&self, context: &ProxyContext, table: &Table) -> Initiator {
+        let Source::Node(peer) = self.source else { return Initiator::Pod(self.client) };
         let gateways = table.gateways_to(&context.node.0, self.to, self.transport);
         match table.workload(self.client) {
-            _ if !gateways.is_empty() => Opener::Gateways(gateways),
+            _ if !gateways.is_empty() => Initiator::Gateways(gateways),
             // The sending node did not know the pod yet, so it did not name it.
-            Some((_, pod)) if *pod.node == *peer.0 => Opener::Pod(self.client),
-            _ => Opener::Node(Arc::clone(&peer.0), self.client),
+            Some((_, pod)) if *pod.node == *peer.0 => Initiator::Pod(self.client),
+            _ => Initiator::Node(Arc::clone(&peer.0), self.client),
         }
     }
 
     /// Describes the stream for later policy checks. `opener` is its initiator when it opened, if there were policies
     /// then. Gateways are kept as they were, because other routes may lead to the pod by now. Any other initiator is
     /// looked up again, because more may be known about a pod.
-    pub fn going_on(&self, context: &ProxyContext, opener: Option<Opener>, request: Option<Began>) -> Lasting {
-        let Arrival { client, to, transport, .. } = *self;
+    pub fn describe(
+        &self,
+        context: &ProxyContext,
+        opener: Option<Initiator>,
+        request: Option<PolicyRequest>,
+    ) -> ActiveStream {
+        let InboundStream { client, to, transport, .. } = *self;
         let (gateway, port, node) = (Frontend::all(), to.port(), Some(Arc::clone(&context.node.0)));
-        let gateways = opener.filter(|opener| matches!(opener, Opener::Gateways(_)));
-        let far = gateways.or_else(|| Some(self.opener(context, &context.table.load())));
-        Lasting { gateway, port, client, far, transport, to, node, request }
+        let gateways = opener.filter(|opener| matches!(opener, Initiator::Gateways(_)));
+        let far = gateways.or_else(|| Some(self.initiator(context, &context.table.load())));
+        ActiveStream { gateway, port, client, initiator: far, transport, to, node, request }
     }
 }
 
-impl Arrivals {
+impl InboundAuthorizer {
     /// Returns the policy verdict for a stream, and its initiator. The initiator is `None` if there are no policies.
-    pub fn judge(&self, context: &ProxyContext, stream: &Arrival<'_>) -> (Verdict, Option<Opener>) {
+    pub fn authorize(&self, context: &ProxyContext, stream: &InboundStream<'_>) -> (PolicyVerdict, Option<Initiator>) {
         let table = context.table.load();
         if !table.has_policies(true) {
-            return (Verdict::Allowed, None);
+            return (PolicyVerdict::Allowed, None);
         }
-        let (opener, to, transport) = (stream.opener(context, &table), stream.to, stream.transport);
+        let (opener, to, transport) = (stream.initiator(context, &table), stream.to, stream.transport);
         let flow = Flow { origin: opener.origin(), to, transport, node: Some(&context.node.0), to_own_node: false };
         let key = (opener.clone(), to, transport);
-        let verdict = self.verdicts.ask(&table, key, || table.judge(&flow), Verdict::clone);
+        let verdict = self.verdicts.with_verdict(&table, key, || table.judge(&flow), PolicyVerdict::clone);
         (verdict, Some(opener))
     }
 }
 
 /// A pod's response body that is aborted when a policy change denies its request.
-pub(crate) struct Guarded {
+pub(crate) struct RevocableBody {
     /// The pod's body.
     pub body: Body,
     /// Watches for revocation.
-    pub lasts: Lasts,
+    pub revocation: RevocationWatch,
     /// Holds the permits of inbound streams.
-    pub arrivals: Arc<Arrivals>,
+    pub authorizer: Arc<InboundAuthorizer>,
     /// Provides the current table.
     pub context: Arc<ProxyContext>,
 }
 
-impl http_body::Body for Guarded {
+impl http_body::Body for RevocableBody {
     type Data = Bytes;
     type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let Guarded { body, lasts, arrivals, context } = &mut *self;
+        let RevocableBody { body, revocation: lasts, authorizer: arrivals, context } = &mut *self;
         let polled = Pin::new(body).poll_frame(cx);
-        if (polled.is_pending() || lasts.is_due()) && lasts.is_forbidden(&arrivals.permits, context, cx) {
+        if (polled.is_pending() || lasts.is_due()) && lasts.poll_revoked(&arrivals.permits, context, cx) {
             return Poll::Ready(Some(Err(Revoked.into())));
         }
         polled

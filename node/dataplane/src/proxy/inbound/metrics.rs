@@ -12,36 +12,36 @@ use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_http::{Body, BodyError};
-use meshgate_tunnel::{Hosted, StreamHeader};
+use meshgate_tunnel::{PodConnection, StreamHeader};
 use parking_lot::Mutex;
 
-use crate::proxy::exchange::tee::Watched;
+use crate::proxy::exchange::tee::TeeBody;
 use crate::proxy::state::context::ProxyContext;
-use crate::proxy::telemetry::mesh_metrics::{Call, Pair, Side};
+use crate::proxy::telemetry::mesh_metrics::{MeshRequest, Pair, Side};
 
 /// The most source and destination pairs that are cached. At the limit the cache is cleared.
-const MAX_KNOWN: usize = 4_096;
+const MAX_CACHED_PAIRS: usize = 4_096;
 
 /// Caches the counters of each source and destination pair for the current table.
 #[derive(Default)]
-pub struct Called(Mutex<Known>);
+pub struct InboundMetrics(Mutex<PairCache>);
 
 #[derive(Default)]
-struct Known {
-    head: HeadId,
+struct PairCache {
+    head: SnapshotId,
     pairs: HashMap<(IpAddr, SocketAddr), Option<Arc<Pair>>>,
 }
 
-impl Called {
+impl InboundMetrics {
     /// Wraps a pod connection so that its request is counted, if both pods are known.
     pub fn count(
         &self,
         context: &Arc<ProxyContext>,
         header: &StreamHeader,
-        hosted: Box<dyn Hosted>,
-    ) -> Box<dyn Hosted> {
+        hosted: Box<dyn PodConnection>,
+    ) -> Box<dyn PodConnection> {
         match self.pair(context, header.client.ip(), header.endpoint) {
             Some(pair) => Box::new(Counted { hosted, pair, context: Arc::clone(context) }),
             None => hosted,
@@ -51,9 +51,9 @@ impl Called {
     fn pair(&self, context: &ProxyContext, caller: IpAddr, called: SocketAddr) -> Option<Arc<Pair>> {
         let table = context.table.load();
         let mut cache = self.0.lock();
-        if cache.head != table.head() || cache.pairs.len() >= MAX_KNOWN {
+        if cache.head != table.head() || cache.pairs.len() >= MAX_CACHED_PAIRS {
             // No counts are lost: the counters are found again by their labels.
-            *cache = Known { head: table.head(), pairs: HashMap::new() };
+            *cache = PairCache { head: table.head(), pairs: HashMap::new() };
         }
         let find = || Pair::hosted(&table, &context.node.0, caller, called).map(Arc::new);
         cache.pairs.entry((caller, called)).or_insert_with(find).clone()
@@ -62,27 +62,27 @@ impl Called {
 
 /// A pod's connection whose request is counted.
 struct Counted {
-    hosted: Box<dyn Hosted>,
+    hosted: Box<dyn PodConnection>,
     pair: Arc<Pair>,
     context: Arc<ProxyContext>,
 }
 
-impl Hosted for Counted {
+impl PodConnection for Counted {
     fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>> {
         let Counted { hosted, pair, context } = *self;
         let (started, sent) = (context.clock.now(), Arc::new(AtomicU64::new(0)));
-        let request = request.map(|body| Watched::new(body, Some(Arc::clone(&sent))).boxed_unsync());
-        let mut counting = Counting { pair, context, started, sent, received: 0, status: None };
+        let request = request.map(|body| TeeBody::new(body, Some(Arc::clone(&sent))).boxed_unsync());
+        let mut counting = RecordOnDrop { pair, context, started, sent, received: 0, status: None };
         Box::pin(async move {
             let response = hosted.send(request).await?;
             counting.status = Some(response.status());
-            Ok(response.map(|body| Answer { body, counting }.boxed_unsync()))
+            Ok(response.map(|body| CountedBody { body, counting }.boxed_unsync()))
         })
     }
 }
 
 /// Records the request's metrics on drop.
-struct Counting {
+struct RecordOnDrop {
     pair: Arc<Pair>,
     context: Arc<ProxyContext>,
     started: u64,
@@ -91,9 +91,9 @@ struct Counting {
     status: Option<StatusCode>,
 }
 
-impl Drop for Counting {
+impl Drop for RecordOnDrop {
     fn drop(&mut self) {
-        let call = Call {
+        let call = MeshRequest {
             status: self.status,
             duration: self.context.clock.now().saturating_sub(self.started),
             sent: self.sent.load(Ordering::Relaxed),
@@ -104,12 +104,12 @@ impl Drop for Counting {
 }
 
 /// A response body that counts its bytes.
-struct Answer {
+struct CountedBody {
     body: Body,
-    counting: Counting,
+    counting: RecordOnDrop,
 }
 
-impl http_body::Body for Answer {
+impl http_body::Body for CountedBody {
     type Data = Bytes;
     type Error = BodyError;
 

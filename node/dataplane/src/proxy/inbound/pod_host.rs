@@ -13,57 +13,68 @@ use http::{Method, Request, Response, Uri, Version, request};
 use http_body::Body as _;
 use http_body_util::{BodyExt, Full};
 use meshgate_core::sanitize::path::normalise;
-use meshgate_core::snapshot::{AppProtocol, HeadId, Transport};
-use meshgate_core::table::{Denial, Hosted as Known, Verdict};
+use meshgate_core::snapshot::{AppProtocol, SnapshotId, Transport};
+use meshgate_core::table::{Denial, Hosted as Known, PolicyVerdict};
 use meshgate_http::h1::Interim;
-use meshgate_http::relay::{Abrupt, Upgraded, Wire};
+use meshgate_http::relay::{PodStream, ResetOnDrop, Upgraded};
 use meshgate_http::replay::Replay;
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
 use meshgate_runtime::timer::CoarseTimer;
-use meshgate_tunnel::{Admitted, Connected as Answer, Garbled, Host, Hosted, Refusal, Revoked, StreamHeader, Unsent};
+use meshgate_tunnel::{
+    Admitted, Connected as Answer, InboundConnector, InvalidResponse, PodConnection, Revoked, StreamHeader,
+    StreamRefusal, Unsent,
+};
 use prometheus_client::registry::Registry;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::authorization::{Arrival, Arrivals, Guarded};
-use super::metrics::Called;
+use super::authorization::{InboundAuthorizer, InboundStream, RevocableBody};
+use super::metrics::InboundMetrics;
 use super::source::{Source, Sources};
 use crate::proxy::layer4::dial_udp;
 use crate::proxy::local_reply;
-use crate::proxy::policy::authorization::{Began, Opener};
-use crate::proxy::policy::revocation::{Lasts, may_last, while_allowed};
+use crate::proxy::policy::authorization::{Initiator, PolicyRequest};
+use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived, while_allowed};
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::transport::pool::{Lease, Pool, PooledBody, RequestBody, SendError, Target, connect};
-use crate::proxy::transport::proxy_protocol::Ends;
-use crate::proxy::transport::tls::Secure;
+use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
+use crate::proxy::transport::tls::UpstreamTlsConfig;
 
 /// How long a stream waits for this peer to reach the table revision that the sender used.
-const WAIT_FOR_HEAD: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often idle connections are swept.
-const SWEEP: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Serves other peers' requests. Cheap to clone.
 #[derive(Clone)]
 pub struct PodHost {
     context: Arc<ProxyContext>,
-    applied: watch::Receiver<HeadId>,
+    applied: watch::Receiver<SnapshotId>,
     pool: Pool,
     sources: Arc<Sources>,
-    called: Arc<Called>,
-    arrivals: Arc<Arrivals>,
+    metrics: Arc<InboundMetrics>,
+    authorizer: Arc<InboundAuthorizer>,
     /// The timer of the tunnel's runtime.
     timer: CoarseTimer,
 }
 
 impl PodHost {
     /// Creates a host. `applied` reports the revision of the context's table.
-    pub fn new(context: Arc<ProxyContext>, applied: watch::Receiver<HeadId>) -> Self {
+    pub fn new(context: Arc<ProxyContext>, applied: watch::Receiver<SnapshotId>) -> Self {
         let pool = Pool::new(context.source);
         let (sources, arrivals, called) = (Arc::default(), Arc::default(), Arc::default());
-        PodHost { context, applied, pool, sources, arrivals, called, timer: CoarseTimer::default() }
+        PodHost {
+            context,
+            applied,
+            pool,
+            sources,
+            authorizer: arrivals,
+            metrics: called,
+            timer: CoarseTimer::default(),
+        }
     }
 
     /// Runs until dropped, on the tunnel's runtime. Closes idle connections, and ends streams whose source pod has
@@ -72,14 +83,14 @@ impl PodHost {
         let host = self.clone();
         async move {
             let (mut applied, mut followed) = (host.applied.clone(), true);
-            let mut sweep = tokio::time::interval(SWEEP);
+            let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
             loop {
                 tokio::select! {
                     _ = sweep.tick() => host.pool.sweep(),
-                    () = host.timer.due(SWEEP) => host.timer.tick(),
+                    () = host.timer.due(SWEEP_INTERVAL) => host.timer.tick(),
                     changed = applied.changed(), if followed => {
-                        host.sources.follow(&host.context.table.load());
-                        host.arrivals.permits.follow(&host.context);
+                        host.sources.apply_table(&host.context.table.load());
+                        host.authorizer.permits.revoke_denied(&host.context);
                         followed = changed.is_ok();
                     }
                 }
@@ -94,7 +105,7 @@ impl PodHost {
 
     /// Verifies the source of a stream. The sender may have learned of a new pod first, so a failure is checked again
     /// with the sender's table revision.
-    async fn source(&self, peer: &NodeName, header: &StreamHeader) -> Result<Source, Refusal> {
+    async fn source(&self, peer: &NodeName, header: &StreamHeader) -> Result<Source, StreamRefusal> {
         let verified = || self.sources.verify(&self.context.table, peer, header);
         let mut source = verified();
         if source.is_err() && self.context.table.load().head() < header.chosen_by {
@@ -103,67 +114,72 @@ impl PodHost {
         }
         source.map_err(|unbound| {
             self.sources.refuse(peer, header, unbound);
-            Refusal::Denied
+            StreamRefusal::Denied
         })
     }
 
-    async fn reach(self, peer: NodeName, header: StreamHeader) -> Result<Admitted<Box<dyn Hosted>>, Refusal> {
+    async fn open_http(
+        self,
+        peer: NodeName,
+        header: StreamHeader,
+    ) -> Result<Admitted<Box<dyn PodConnection>>, StreamRefusal> {
         let target = self.target(&header).await?;
         let source = self.source(&peer, &header).await?;
-        let (verdict, opener) = self.judged(&source, &header, Transport::Tcp).await?;
+        let (verdict, opener) = self.authorize(&source, &header, Transport::Tcp).await?;
         let lease = self.pool.checkout(&target).await.map_err(|error| {
             tracing::debug!(endpoint = %header.endpoint, %error, "cannot connect to local pod");
-            Refusal::NotHere
+            StreamRefusal::NotHere
         })?;
-        let (context, called) = (Arc::clone(&self.context), Arc::clone(&self.called));
+        let (context, called) = (Arc::clone(&self.context), Arc::clone(&self.metrics));
         let ended = source.ended().cloned();
-        let hosted = Connected { host: self, target, lease, verdict, opener, source, client: header.client.ip() };
+        let hosted =
+            Connected { host: self, target, lease, verdict, initiator: opener, source, client: header.client.ip() };
         let pod = called.count(&context, &header, Box::new(hosted));
         Ok(Admitted { pod, ended, held: None })
     }
 
     /// Returns the policy verdict for a stream, and its initiator. The sender may have allowed it under newer policies,
     /// so a denial is checked again with the sender's table revision.
-    async fn judged(
+    async fn authorize(
         &self,
         source: &Source,
         header: &StreamHeader,
         transport: Transport,
-    ) -> Result<(Verdict, Option<Opener>), Refusal> {
-        let authorize = || self.arrivals.judge(&self.context, &arrival(source, header, transport));
+    ) -> Result<(PolicyVerdict, Option<Initiator>), StreamRefusal> {
+        let authorize = || self.authorizer.authorize(&self.context, &inbound_stream(source, header, transport));
         let (mut verdict, mut opener) = authorize();
-        if matches!(verdict, Verdict::Denied(_)) && self.context.table.load().head() < header.chosen_by {
+        if matches!(verdict, PolicyVerdict::Denied(_)) && self.context.table.load().head() < header.chosen_by {
             self.catch_up(header.chosen_by).await;
             (verdict, opener) = authorize();
         }
         match verdict {
-            Verdict::Denied(denial) => Err(forbidden(header, denial)),
+            PolicyVerdict::Denied(denial) => Err(deny_stream(header, denial)),
             verdict => Ok((verdict, opener)),
         }
     }
 
     /// Admits a connection or flow until policies deny it or its source pod changes.
-    fn lasting<T>(&self, pod: T, stream: &Arrival<'_>, opener: Option<Opener>) -> Admitted<T> {
+    fn admit<T>(&self, pod: T, stream: &InboundStream<'_>, opener: Option<Initiator>) -> Admitted<T> {
         let ended = stream.source.ended().map_or_else(CancellationToken::new, CancellationToken::child_token);
-        let active = stream.going_on(&self.context, opener, None);
-        let permit = self.arrivals.permits.grant(active, &self.context, ended.clone());
+        let active = stream.describe(&self.context, opener, None);
+        let permit = self.authorizer.permits.grant(active, &self.context, ended.clone());
         Admitted { pod, ended: Some(ended), held: Some(Box::new(permit)) }
     }
 
     /// The endpoint, with the protocol options that the sender asked for.
-    async fn target(&self, header: &StreamHeader) -> Result<Target, Refusal> {
-        let listed = self.known(header, Self::look_up).await?;
-        let tls = self.secure(header).await?;
-        let proxied = header.proxied.map(|dialled| Ends { client: header.client, dialled });
+    async fn target(&self, header: &StreamHeader) -> Result<Target, StreamRefusal> {
+        let listed = self.find_endpoint(header, Self::look_up).await?;
+        let tls = self.tls_config(header).await?;
+        let proxied = header.proxied.map(|dialled| ProxiedAddresses { client: header.client, dialled });
         Ok(Target { address: header.endpoint, app: header.app.unwrap_or(listed), tls, proxied })
     }
 
     /// Looks up the endpoint. If it is not found and the sender's table is newer, waits for that table and tries again.
-    async fn known(
+    async fn find_endpoint(
         &self,
         header: &StreamHeader,
         look_up: impl Fn(&Self, SocketAddr) -> Known,
-    ) -> Result<AppProtocol, Refusal> {
+    ) -> Result<AppProtocol, StreamRefusal> {
         let known = look_up(self, header.endpoint);
         let known = match known {
             Known::Here(app) => return Ok(app),
@@ -175,21 +191,21 @@ impl PodHost {
         };
         match known {
             Known::Here(app) => Ok(app),
-            Known::Terminating => Err(Refusal::Terminating),
-            Known::NotHere => Err(Refusal::NotHere),
+            Known::Terminating => Err(StreamRefusal::Terminating),
+            Known::NotHere => Err(StreamRefusal::NotHere),
         }
     }
 
     /// Waits for a table revision. After a timeout, or if updates have stopped, the caller uses the current table.
-    async fn catch_up(&self, wanted: HeadId) {
+    async fn catch_up(&self, wanted: SnapshotId) {
         let mut applied = self.applied.clone();
         let newer = applied.wait_for(|head| *head >= wanted);
-        let _ = tokio::time::timeout(WAIT_FOR_HEAD, newer).await;
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, newer).await;
     }
 
     /// The TLS configuration for the endpoint, if the sender asked for TLS. Refuses the stream if none is usable. It
     /// never falls back to plain text, whatever this peer's table says.
-    async fn secure(&self, header: &StreamHeader) -> Result<Option<Arc<Secure>>, Refusal> {
+    async fn tls_config(&self, header: &StreamHeader) -> Result<Option<Arc<UpstreamTlsConfig>>, StreamRefusal> {
         let Some(target) = &header.secure else { return Ok(None) };
         let now = || {
             let table = self.context.table.load();
@@ -199,7 +215,7 @@ impl PodHost {
         if self.context.table.load().head() < header.chosen_by {
             self.catch_up(header.chosen_by).await;
         }
-        now().ok_or(Refusal::NotHere).map(Some)
+        now().ok_or(StreamRefusal::NotHere).map(Some)
     }
 
     fn look_up(&self, address: SocketAddr) -> Known {
@@ -211,20 +227,20 @@ impl PodHost {
     }
 }
 
-impl Host for PodHost {
-    fn connect(&self, peer: &NodeName, header: StreamHeader) -> Answer<Box<dyn Hosted>> {
-        self.clone().reach(peer.clone(), header).boxed()
+impl InboundConnector for PodHost {
+    fn connect(&self, peer: &NodeName, header: StreamHeader) -> Answer<Box<dyn PodConnection>> {
+        self.clone().open_http(peer.clone(), header).boxed()
     }
 
-    fn connect_tcp(&self, peer: &NodeName, header: StreamHeader) -> Answer<Wire<Abrupt>> {
+    fn connect_tcp(&self, peer: &NodeName, header: StreamHeader) -> Answer<PodStream<ResetOnDrop>> {
         let (host, peer) = (self.clone(), peer.clone());
         let connected = async move {
             let target = host.target(&header).await?;
             let source = host.source(&peer, &header).await?;
-            let (verdict, opener) = host.judged(&source, &header, Transport::Tcp).await?;
-            verdict.of_bytes().map_err(|denial| forbidden(&header, denial))?;
-            let pod = connect(&target, host.context.source).await.map_err(|_| Refusal::NotHere)?;
-            Ok(host.lasting(pod, &arrival(&source, &header, Transport::Tcp), opener))
+            let (verdict, opener) = host.authorize(&source, &header, Transport::Tcp).await?;
+            verdict.of_bytes().map_err(|denial| deny_stream(&header, denial))?;
+            let pod = connect(&target, host.context.source).await.map_err(|_| StreamRefusal::NotHere)?;
+            Ok(host.admit(pod, &inbound_stream(&source, &header, Transport::Tcp), opener))
         };
         connected.boxed()
     }
@@ -232,26 +248,26 @@ impl Host for PodHost {
     fn connect_udp(&self, peer: &NodeName, header: StreamHeader) -> Answer<UdpSocket> {
         let (host, peer) = (self.clone(), peer.clone());
         let connected = async move {
-            host.known(&header, Self::look_up_udp).await?;
+            host.find_endpoint(&header, Self::look_up_udp).await?;
             let source = host.source(&peer, &header).await?;
-            let (verdict, opener) = host.judged(&source, &header, Transport::Udp).await?;
-            verdict.of_bytes().map_err(|denial| forbidden(&header, denial))?;
-            let pod = dial_udp(header.endpoint, host.context.source).map_err(|_| Refusal::NotHere)?;
-            Ok(host.lasting(pod, &arrival(&source, &header, Transport::Udp), opener))
+            let (verdict, opener) = host.authorize(&source, &header, Transport::Udp).await?;
+            verdict.of_bytes().map_err(|denial| deny_stream(&header, denial))?;
+            let pod = dial_udp(header.endpoint, host.context.source).map_err(|_| StreamRefusal::NotHere)?;
+            Ok(host.admit(pod, &inbound_stream(&source, &header, Transport::Udp), opener))
         };
         connected.boxed()
     }
 }
 
-fn arrival<'a>(source: &'a Source, header: &StreamHeader, transport: Transport) -> Arrival<'a> {
-    Arrival { source, client: header.client.ip(), to: header.endpoint, transport }
+fn inbound_stream<'a>(source: &'a Source, header: &StreamHeader, transport: Transport) -> InboundStream<'a> {
+    InboundStream { source, client: header.client.ip(), to: header.endpoint, transport }
 }
 
 /// Logs a policy denial and returns the refusal for the sender.
-fn forbidden(header: &StreamHeader, denial: Denial) -> Refusal {
+fn deny_stream(header: &StreamHeader, denial: Denial) -> StreamRefusal {
     let StreamHeader { client, endpoint, .. } = header;
     tracing::debug!(%client, %endpoint, reason = denial.name(), "inbound stream denied by policy");
-    Refusal::Denied
+    StreamRefusal::Denied
 }
 
 /// A connection to a local pod, ready for one request.
@@ -260,17 +276,17 @@ struct Connected {
     target: Target,
     lease: Lease<'static>,
     /// Which requests policies allow.
-    verdict: Verdict,
+    verdict: PolicyVerdict,
     /// The initiator, if there were policies when the stream opened.
-    opener: Option<Opener>,
+    initiator: Option<Initiator>,
     source: Source,
     client: IpAddr,
 }
 
-impl Hosted for Connected {
+impl PodConnection for Connected {
     fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>> {
         match request.headers().contains_key(UPGRADE) {
-            true => self.switch(request).boxed(),
+            true => self.send_upgrade(request).boxed(),
             false => self.exchange(request).boxed(),
         }
     }
@@ -278,15 +294,15 @@ impl Hosted for Connected {
 
 impl Connected {
     /// Sends an upgrade request. The upgraded connection ends when policies deny that request.
-    async fn switch(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
+    async fn send_upgrade(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
         let (host, source, client, to) = (self.host.clone(), self.source.clone(), self.client, self.target.address);
-        let opener = self.opener.clone();
-        let described = Began::seen(request.method(), request.uri());
+        let opener = self.initiator.clone();
+        let described = PolicyRequest::inbound(request.method(), request.uri());
         let mut response = self.exchange(request).await?;
         if let Some(upgraded) = response.extensions_mut().remove::<Upgraded>() {
-            let stream = Arrival { source: &source, client, to, transport: Transport::Tcp };
-            let active = stream.going_on(&host.context, opener, Some(described));
-            let permit = host.arrivals.permits.grant(active, &host.context, CancellationToken::new());
+            let stream = InboundStream { source: &source, client, to, transport: Transport::Tcp };
+            let active = stream.describe(&host.context, opener, Some(described));
+            let permit = host.authorizer.permits.grant(active, &host.context, CancellationToken::new());
             response.extensions_mut().insert(upgraded.until(async move { permit.revoked().await }));
         }
         Ok(response)
@@ -294,40 +310,40 @@ impl Connected {
 
     /// Sends the request, and aborts it as soon as policies deny it.
     async fn exchange(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
-        let Connected { host, target, lease, verdict, opener, source, client } = *self;
+        let Connected { host, target, lease, verdict, initiator: opener, source, client } = *self;
         host.context.metrics.hosted();
         let (parts, body) = request.into_parts();
-        if let Err(denial) = judged(&verdict, &parts) {
-            return Ok(denied(denial.name()));
+        if let Err(denial) = authorize_request(&verdict, &parts) {
+            return Ok(denied_response(denial.name()));
         }
         let (context, to) = (Arc::clone(&host.context), target.address);
         let describe = move |context: &ProxyContext, source: &Source, (method, uri): (&Method, &Uri)| {
-            let stream = Arrival { source, client, to, transport: Transport::Tcp };
-            stream.going_on(context, opener.clone(), Some(Began::seen(method, uri)))
+            let stream = InboundStream { source, client, to, transport: Transport::Tcp };
+            stream.describe(context, opener.clone(), Some(PolicyRequest::inbound(method, uri)))
         };
         let permit = || {
             let active = describe(&context, &source, (&parts.method, &parts.uri));
-            host.arrivals.permits.grant(active, &context, CancellationToken::new())
+            host.authorizer.permits.grant(active, &context, CancellationToken::new())
         };
         let result = {
-            let sending = pin!(host.ask(&target, lease, &parts, body));
+            let sending = pin!(host.send_to_pod(&target, lease, &parts, body));
             while_allowed(&host.timer, sending, permit).await
         };
         let Some(result) = result else { return Err(Revoked.into()) };
         let response = result?;
-        if response.body().is_end_stream() || !may_last(response.body().size_hint().exact()) {
+        if response.body().is_end_stream() || !may_be_long_lived(response.body().size_hint().exact()) {
             return Ok(response);
         }
         let request::Parts { method, uri, .. } = parts;
-        let lasts = Lasts::new(&host.timer, move |context| describe(context, &source, (&method, &uri)));
-        let arrivals = Arc::clone(&host.arrivals);
-        Ok(response.map(|body| Guarded { body, lasts, arrivals, context }.boxed_unsync()))
+        let lasts = RevocationWatch::new(&host.timer, move |context| describe(context, &source, (&method, &uri)));
+        let arrivals = Arc::clone(&host.authorizer);
+        Ok(response.map(|body| RevocableBody { body, revocation: lasts, authorizer: arrivals, context }.boxed_unsync()))
     }
 }
 
 impl PodHost {
     /// Sends a request to a pod. Retries once on a new connection if the pooled one was stale and a retry is safe.
-    async fn ask(
+    async fn send_to_pod(
         &self,
         target: &Target,
         lease: Lease<'static>,
@@ -337,7 +353,7 @@ impl PodHost {
         let interim = parts.extensions.get::<Interim>();
         let lease = lease.interim(interim);
         if !lease.reused() {
-            return answered(lease.send(parts, RequestBody::Other(body)).await, true);
+            return into_tunnel_result(lease.send(parts, RequestBody::Other(body)).await, true);
         }
         let replay = Replay::new(body, &self.context.retained);
         let first = replay.attempt().ok_or("cannot read the request body")?;
@@ -345,29 +361,29 @@ impl PodHost {
             Err(failed) => failed,
             sent => {
                 replay.forget();
-                return answered(sent, true);
+                return into_tunnel_result(sent, true);
             }
         };
         let safe = parts.method.is_safe() && replay.is_empty();
-        match (may_repeat(&failed, safe), replay.attempt()) {
+        match (may_retry(&failed, safe), replay.attempt()) {
             (true, Some(second)) => {
-                let lease = self.pool.fresh(target).await.map_err(|error| told(error.into(), failed.unsent))?;
-                answered(lease.interim(interim).send(parts, RequestBody::from(second)).await, failed.unsent)
+                let lease = self.pool.fresh(target).await.map_err(|error| mark_unsent(error.into(), failed.unsent))?;
+                into_tunnel_result(lease.interim(interim).send(parts, RequestBody::from(second)).await, failed.unsent)
             }
-            _ => answered(Err(failed), true),
+            _ => into_tunnel_result(Err(failed), true),
         }
     }
 }
 
 /// The response that tells the sending node that policies deny its request.
-fn denied(reason: &'static str) -> Response<Body> {
+fn denied_response(reason: &'static str) -> Response<Body> {
     let (head, text) = local_reply::denied(reason).response();
     head.map(|()| Full::new(text).map_err(|never| match never {}).boxed_unsync())
 }
 
 /// Checks a request against the verdict. The sending peer may be compromised. So if rules inspect requests, the path
 /// must be normalized, and an `h2c` upgrade is denied because the requests after it would not be inspected.
-fn judged(verdict: &Verdict, parts: &request::Parts) -> Result<(), Denial> {
+fn authorize_request(verdict: &PolicyVerdict, parts: &request::Parts) -> Result<(), Denial> {
     let path = parts.uri.path();
     let is_inspectable = || {
         let mut protocols =
@@ -376,32 +392,35 @@ fn judged(verdict: &Verdict, parts: &request::Parts) -> Result<(), Denial> {
             && !protocols.any(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"h2c"))
     };
     match verdict {
-        Verdict::Requests(_) if !is_inspectable() => Err(Denial::Authorization),
+        PolicyVerdict::Requests(_) if !is_inspectable() => Err(Denial::Authorization),
         _ => verdict.of_request(parts.method.as_str(), path),
     }
 }
 
 /// Whether a request may be retried: nothing was sent, or it is a safe request that got no response.
-fn may_repeat(failed: &SendError, safe: bool) -> bool {
+fn may_retry(failed: &SendError, safe: bool) -> bool {
     failed.unsent || failed.silent && safe
 }
 
 /// Converts the pod's result into the one for the sender. `unsent` means that no earlier attempt sent anything.
-fn answered(sent: Result<Response<PooledBody>, SendError>, unsent: bool) -> Result<Response<Body>, BodyError> {
+fn into_tunnel_result(
+    sent: Result<Response<PooledBody>, SendError>,
+    unsent: bool,
+) -> Result<Response<Body>, BodyError> {
     match sent {
         // The tunnel does not carry the HTTP version, so this faulty framing can only be detected here (RFC 9112 6.1).
         Ok(response)
             if response.version() == Version::HTTP_10 && response.headers().contains_key(TRANSFER_ENCODING) =>
         {
-            Err(Garbled("Transfer-Encoding in HTTP/1.0".into()).into())
+            Err(InvalidResponse("Transfer-Encoding in HTTP/1.0".into()).into())
         }
         Ok(response) => Ok(response.map(|body| body.boxed_unsync())),
-        Err(failed) if !failed.silent => Err(Garbled(failed.error).into()),
-        Err(failed) => Err(told(failed.error, unsent && failed.unsent)),
+        Err(failed) if !failed.silent => Err(InvalidResponse(failed.error).into()),
+        Err(failed) => Err(mark_unsent(failed.error, unsent && failed.unsent)),
     }
 }
 
 /// Marks the error as [`Unsent`] if nothing reached the pod.
-fn told(error: BodyError, unsent: bool) -> BodyError {
+fn mark_unsent(error: BodyError, unsent: bool) -> BodyError {
     if unsent { Unsent(error).into() } else { error }
 }

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use meshgate_core::snapshot::{Key, Workload};
 use meshgate_core::table::Table;
 use meshgate_identity::{Account, NodeName};
-use meshgate_tunnel::{Speaker, StreamHeader};
+use meshgate_tunnel::{StreamHeader, StreamPrincipal};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
@@ -68,7 +68,7 @@ impl PodSource {
 
 /// Why a peer may not claim a pod's identity. The value is a `reason` label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unbound(pub &'static str);
+pub struct InvalidClaim(pub &'static str);
 
 /// The source pods seen so far, by address. There is at most one entry for each pod of the mesh.
 #[derive(Debug, Default)]
@@ -86,25 +86,30 @@ impl Sources {
     }
 
     /// Verifies the identity that a peer claims for a stream.
-    pub fn verify(&self, tables: &ArcSwap<Table>, peer: &NodeName, header: &StreamHeader) -> Result<Source, Unbound> {
+    pub fn verify(
+        &self,
+        tables: &ArcSwap<Table>,
+        peer: &NodeName,
+        header: &StreamHeader,
+    ) -> Result<Source, InvalidClaim> {
         let pod = || self.pod(tables, header.client.ip());
         match &header.speaker {
-            Speaker::Node => Ok(Source::Node(peer.clone())),
+            StreamPrincipal::Node => Ok(Source::Node(peer.clone())),
             // The client may be a pod of another node, whose identity this peer may not claim.
-            Speaker::Unsaid => {
+            StreamPrincipal::Unsaid => {
                 Ok(pod().filter(|pod| pod.on(peer)).map_or_else(|| Source::Node(peer.clone()), Source::Pod))
             }
-            Speaker::Pod(account) => match pod() {
-                None => Err(Unbound("unknown_address")),
-                Some(pod) if !pod.on(peer) => Err(Unbound("other_node")),
-                Some(pod) if pod.account != *account => Err(Unbound("other_account")),
+            StreamPrincipal::Pod(account) => match pod() {
+                None => Err(InvalidClaim("unknown_address")),
+                Some(pod) if !pod.on(peer) => Err(InvalidClaim("other_node")),
+                Some(pod) if pod.account != *account => Err(InvalidClaim("other_account")),
                 Some(pod) => Ok(Source::Pod(pod)),
             },
         }
     }
 
     /// Logs and counts a refused claim.
-    pub fn refuse(&self, peer: &NodeName, header: &StreamHeader, Unbound(reason): Unbound) {
+    pub fn refuse(&self, peer: &NodeName, header: &StreamHeader, InvalidClaim(reason): InvalidClaim) {
         let (client, speaker) = (header.client, &header.speaker);
         tracing::debug!(%peer, %client, ?speaker, reason, "peer may not claim this pod's identity");
         self.refused.get_or_create(&[("reason", reason)]).inc();
@@ -117,7 +122,7 @@ impl Sources {
             let now = table.workload(address)?;
             match self.pods.load().get(&address) {
                 Some(known) if known.is(now) => return Some(Arc::clone(known)),
-                Some(_) => self.follow(&table),
+                Some(_) => self.apply_table(&table),
                 None => {}
             }
             let new = Arc::new(PodSource::of(now));
@@ -127,12 +132,12 @@ impl Sources {
                 all
             });
             // A newer table may have been applied before the entry was inserted.
-            self.follow(&tables.load());
+            self.apply_table(&tables.load());
         }
     }
 
     /// Removes the pods whose identity differs in `table`, and ends their streams.
-    pub fn follow(&self, table: &Table) {
+    pub fn apply_table(&self, table: &Table) {
         let holds = |address: &IpAddr, source: &PodSource| table.workload(*address).is_some_and(|now| source.is(now));
         if self.pods.load().iter().all(|(address, source)| holds(address, source)) {
             return;

@@ -7,60 +7,60 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use meshgate_core::balance::{self, Asked, Picked, pick};
-use meshgate_core::snapshot::{AppProtocol, HeadId, Protocol};
+use meshgate_core::balance::{self, PickRequest, Picked, pick};
+use meshgate_core::snapshot::{AppProtocol, Protocol, SnapshotId};
 use meshgate_core::table::{Denial, Endpoint, ServicePort, Table};
-use meshgate_http::relay::{Abrupt, Stream, Wire};
+use meshgate_http::relay::{PodStream, ResetOnDrop, Stream};
 use meshgate_identity::NodeName;
-use meshgate_tunnel::{Refusal, SecureTarget, StreamHeader};
+use meshgate_tunnel::{StreamHeader, StreamRefusal, UpstreamTlsTarget};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
-use super::session::{Arrived, Session};
+use super::session::{Layer4Session, SessionInfo};
 use crate::proxy::exchange::InFlight;
-use crate::proxy::policy::authorization::{INTRODUCTION, Lasting, Permit};
+use crate::proxy::policy::authorization::{ActiveStream, Permit, UNKNOWN_POD_GRACE};
 use crate::proxy::reason::DENIED_BY_PEER;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::pool::{Target, connect};
-use crate::proxy::transport::proxy_protocol::Ends;
-use crate::proxy::transport::tls::Secure;
+use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
+use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
-use crate::proxy::upstream::attempt::way;
-use crate::proxy::upstream::forward::LOOK;
-use crate::proxy::upstream::retry::RENEWAL;
+use crate::proxy::upstream::attempt::choose_via;
+use crate::proxy::upstream::forward::TABLE_POLL_INTERVAL;
+use crate::proxy::upstream::retry::ROLLOUT_GRACE;
 
 /// The most endpoints that are tried for one connection.
-const MAX_ASKED: usize = 8;
+const MAX_ENDPOINTS_TRIED: usize = 8;
 
 /// An established connection to a pod.
-pub(super) struct Reached {
-    pub(super) pod: Pod,
+pub(super) struct Established {
+    pub(super) pod: PodConnection,
     pub(super) in_flight: InFlight,
     pub(super) permit: Permit,
 }
 
 /// The byte stream to a pod.
-pub(super) enum Pod {
+pub(super) enum PodConnection {
     /// A direct connection from this peer.
-    Direct(Wire<Abrupt>),
+    Direct(PodStream<ResetOnDrop>),
     /// A tunnel stream to the pod's peer. It is reset if it is dropped before its end.
     Tunnel(Stream),
 }
 
 /// An endpoint to try, and how to connect to it.
-pub(super) struct Next {
+pub(super) struct Candidate {
     pub(super) endpoint: Endpoint,
     pub(super) via: Via,
     /// The TLS configuration, if a BackendTLSPolicy applies.
-    tls: Option<Arc<Secure>>,
+    tls: Option<Arc<UpstreamTlsConfig>>,
     /// The addresses for a PROXY protocol header, if the Service wants one.
-    pub(super) proxied: Option<Ends>,
+    pub(super) proxied: Option<ProxiedAddresses>,
     /// The revision of the table that chose the endpoint.
-    head: HeadId,
+    head: SnapshotId,
 }
 
 /// Why connecting to an endpoint failed.
-pub(super) enum Failure {
+pub(super) enum ConnectFailure {
     /// The endpoint itself refused the connection.
     Refused,
     /// The endpoint's peer is unavailable. The endpoint may still be dialled directly.
@@ -73,41 +73,41 @@ pub(super) enum Failure {
 
 /// The endpoints that have failed so far.
 #[derive(Default)]
-pub(super) struct Tried {
+pub(super) struct FailedEndpoints {
     addresses: Vec<SocketAddr>,
     /// An endpoint whose peer is unavailable. It is dialled directly as a last resort.
-    unreached: Option<Endpoint>,
+    fallback: Option<Endpoint>,
     /// The reason, if policies denied any of them.
     denied: Option<&'static str>,
     /// Endpoints whose pods are not known yet, so policies cannot be evaluated.
-    new: Vec<SocketAddr>,
+    unknown_pods: Vec<SocketAddr>,
 }
 
-impl Tried {
+impl FailedEndpoints {
     /// Makes the endpoints of unknown pods eligible again. Returns false if there are none.
-    fn look_again(&mut self) -> bool {
-        let new = std::mem::take(&mut self.new);
+    fn retry_unknown_pods(&mut self) -> bool {
+        let new = std::mem::take(&mut self.unknown_pods);
         self.addresses.retain(|address| !new.contains(address));
         !new.is_empty()
     }
 }
 
-impl Session {
+impl Layer4Session {
     /// Connects to a pod, before any byte is sent.
     ///
     /// # Errors
     /// Returns the `reason` value if no endpoint accepts the connection.
-    pub(super) async fn connect(&mut self) -> Result<Reached, &'static str> {
-        let (mut tried, begun) = (Tried::default(), Instant::now());
+    pub(super) async fn connect(&mut self) -> Result<Established, &'static str> {
+        let (mut tried, begun) = (FailedEndpoints::default(), Instant::now());
         loop {
-            let next = match self.next(&mut tried) {
-                Err(_) if begun.elapsed() < INTRODUCTION && tried.look_again() => {
-                    tokio::time::sleep(LOOK).await;
+            let next = match self.next_candidate(&mut tried) {
+                Err(_) if begun.elapsed() < UNKNOWN_POD_GRACE && tried.retry_unknown_pods() => {
+                    tokio::time::sleep(TABLE_POLL_INTERVAL).await;
                     continue;
                 }
                 // During a rollout, a table with new endpoints may be about to arrive.
-                Err("all_refused") if begun.elapsed() < RENEWAL => {
-                    tokio::time::sleep(LOOK).await;
+                Err("all_refused") if begun.elapsed() < ROLLOUT_GRACE => {
+                    tokio::time::sleep(TABLE_POLL_INTERVAL).await;
                     continue;
                 }
                 next => next?,
@@ -115,27 +115,27 @@ impl Session {
             let in_flight = InFlight::new(&next.endpoint.state);
             match self.dial(&next).await {
                 Ok(pod) => {
-                    self.took(&next.endpoint);
-                    return Ok(Reached { pod, in_flight, permit: self.permit(&next) });
+                    self.record_success(&next.endpoint);
+                    return Ok(Established { pod, in_flight, permit: self.permit(&next) });
                 }
-                Err(failure) => self.refused(next.endpoint, next.via, &failure, &mut tried),
+                Err(failure) => self.record_failure(next.endpoint, next.via, &failure, &mut tried),
             }
         }
     }
 
     /// Picks the next endpoint in the current table that policies let the client reach.
-    pub(super) fn next(&mut self, tried: &mut Tried) -> Result<Next, &'static str> {
+    pub(super) fn next_candidate(&mut self, tried: &mut FailedEndpoints) -> Result<Candidate, &'static str> {
         loop {
             let next = self.pick(tried).map_err(|why| tried.denied.unwrap_or(why))?;
             let context = self.local.context();
-            match self.lasting(&next.endpoint).judge(context, &context.table.load()) {
+            match self.describe(&next.endpoint).authorize(context, &context.table.load()) {
                 Ok(()) => {
                     context.metrics.picked(next.via);
                     return Ok(next);
                 }
                 Err(denial) => {
                     tried.denied = Some(denial.name());
-                    tried.new.extend((denial == Denial::UnknownPod).then_some(next.endpoint.address));
+                    tried.unknown_pods.extend((denial == Denial::UnknownPod).then_some(next.endpoint.address));
                 }
             }
             tried.addresses.push(next.endpoint.address);
@@ -143,13 +143,13 @@ impl Session {
     }
 
     /// Describes a connection to `endpoint` for policy checks.
-    fn lasting(&self, endpoint: &Endpoint) -> Lasting {
-        let Arrived { gateway, port, client, protocol, .. } = &self.arrived;
-        Lasting {
+    fn describe(&self, endpoint: &Endpoint) -> ActiveStream {
+        let SessionInfo { gateway, port, client, protocol, .. } = &self.info;
+        ActiveStream {
             gateway: gateway.clone(),
             port: *port,
             client: client.ip(),
-            far: None,
+            initiator: None,
             transport: protocol.transport(),
             to: endpoint.address,
             node: endpoint.node.clone(),
@@ -158,71 +158,77 @@ impl Session {
     }
 
     /// Registers an established connection, so that it is revoked when policies deny it.
-    pub(super) fn permit(&self, next: &Next) -> Permit {
-        self.local.permits.grant(self.lasting(&next.endpoint), self.local.context(), CancellationToken::new())
+    pub(super) fn permit(&self, next: &Candidate) -> Permit {
+        self.local.permits.grant(self.describe(&next.endpoint), self.local.context(), CancellationToken::new())
     }
 
-    fn pick(&mut self, tried: &mut Tried) -> Result<Next, &'static str> {
+    fn pick(&mut self, tried: &mut FailedEndpoints) -> Result<Candidate, &'static str> {
         let view = self.local.view();
         let port = self.port(&view.table).ok_or("no_endpoints")?;
         let context = self.local.context();
         // Without a route, the client's bytes pass unchanged: no TLS and no PROXY header are added.
-        let routed = self.arrived.gateway != self.chosen.service;
+        let routed = self.info.gateway != self.chosen.service;
         let tls = match &port.tls {
             // With TLS passthrough, the client's own TLS ends at the pod.
-            Some(tls) if routed && self.arrived.protocol != Protocol::TlsPassthrough => {
+            Some(tls) if routed && self.info.protocol != Protocol::TlsPassthrough => {
                 // Fail if TLS is unusable. Never fall back to plain text.
-                Some(view.tls_config(&context.upstream_tls, &self.arrived.gateway, tls).ok_or("backend_tls")?)
+                Some(view.tls_config(&context.upstream_tls, &self.info.gateway, tls).ok_or("backend_tls")?)
             }
             _ => None,
         };
-        let asked = Asked {
+        let asked = PickRequest {
             now: context.clock.now(),
             entropy: rand::random(),
             exclude: &tried.addresses,
             wanted: None,
-            client: self.arrived.client.ip(),
+            client: self.info.client.ip(),
             // Connections are limited for the whole process. The per-endpoint request limit does not fit them, as they
             // may last for hours.
             limit: u32::MAX,
             may_try: true,
         };
-        let picked = if tried.addresses.len() < MAX_ASKED { pick(port, &asked) } else { Picked::Nothing };
-        let (endpoint, via) = match (picked, tried.unreached.take()) {
+        let picked = if tried.addresses.len() < MAX_ENDPOINTS_TRIED { pick(port, &asked) } else { Picked::Nothing };
+        let (endpoint, via) = match (picked, tried.fallback.take()) {
             (Picked::Endpoint(endpoint), unreached) => {
-                tried.unreached = unreached;
-                (endpoint.clone(), way(context, endpoint))
+                tried.fallback = unreached;
+                (endpoint.clone(), choose_via(context, endpoint))
             }
             (_, Some(endpoint)) => (endpoint, Via::Fallback),
             (Picked::Full, None) => return Err("overloaded"),
             (Picked::Nothing, None) if tried.addresses.is_empty() => return Err("no_endpoints"),
             (Picked::Nothing, None) => return Err("all_refused"),
         };
-        self.asks(&endpoint, via);
-        let Arrived { client, dialled, .. } = self.arrived;
-        let proxied = (routed && port.proxy_protocol).then_some(Ends { client, dialled });
-        Ok(Next { endpoint, via, tls, proxied, head: view.table.head() })
+        self.record_attempt(&endpoint, via);
+        let SessionInfo { client, dialled, .. } = self.info;
+        let proxied = (routed && port.proxy_protocol).then_some(ProxiedAddresses { client, dialled });
+        Ok(Candidate { endpoint, via, tls, proxied, head: view.table.head() })
     }
 
     fn port<'t>(&self, table: &'t Table) -> Option<&'t ServicePort> {
         let (service, port) = (&self.chosen.service, self.chosen.port);
-        match self.arrived.protocol {
+        match self.info.protocol {
             Protocol::Udp => table.udp_service(service, port),
             _ => table.service(service, port),
         }
     }
 
     /// Records that an endpoint accepted the connection.
-    pub(super) fn took(&mut self, endpoint: &Endpoint) {
+    pub(super) fn record_success(&mut self, endpoint: &Endpoint) {
         let now = self.local.context().clock.now();
         endpoint.state.succeeded(now, now);
-        self.reached();
+        self.record_connected();
     }
 
     /// Records that connecting to an endpoint failed.
-    pub(super) fn refused(&mut self, endpoint: Endpoint, via: Via, failure: &Failure, tried: &mut Tried) {
+    pub(super) fn record_failure(
+        &mut self,
+        endpoint: Endpoint,
+        via: Via,
+        failure: &ConnectFailure,
+        tried: &mut FailedEndpoints,
+    ) {
         let why = match failure {
-            Failure::Refused => {
+            ConnectFailure::Refused => {
                 let view = self.local.view();
                 let context = self.local.context();
                 if let Some(port) = self.port(&view.table)
@@ -232,95 +238,97 @@ impl Session {
                 }
                 "connect"
             }
-            Failure::Node => "peer_dead",
-            Failure::Full => "peer_full",
-            Failure::Denied => *tried.denied.insert(DENIED_BY_PEER),
+            ConnectFailure::Node => "peer_dead",
+            ConnectFailure::Full => "peer_full",
+            ConnectFailure::Denied => *tried.denied.insert(DENIED_BY_PEER),
         };
-        self.again(why);
+        self.record_retry(why);
         tried.addresses.push(endpoint.address);
-        if matches!(failure, Failure::Node) && via == Via::Tunnel {
-            tried.unreached.get_or_insert(endpoint);
+        if matches!(failure, ConnectFailure::Node) && via == Via::Tunnel {
+            tried.fallback.get_or_insert(endpoint);
         }
     }
 
     /// Builds the tunnel stream header, which describes the client and the endpoint to the pod's peer.
-    pub(super) fn header(&self, next: &Next) -> StreamHeader {
+    pub(super) fn header(&self, next: &Candidate) -> StreamHeader {
         let secure = next.tls.as_ref().map(|_| {
-            let (service, gateway) = (self.chosen.service.clone(), self.arrived.gateway.clone());
-            Box::new(SecureTarget { service, port: self.chosen.port, gateway })
+            let (service, gateway) = (self.chosen.service.clone(), self.info.gateway.clone());
+            Box::new(UpstreamTlsTarget { service, port: self.chosen.port, gateway })
         });
         // Datagrams already carry their PROXY header when they leave this peer.
-        let of_connection = self.arrived.protocol != Protocol::Udp;
+        let of_connection = self.info.protocol != Protocol::Udp;
         let proxied = next.proxied.filter(|_| of_connection).map(|ends| ends.dialled);
-        let (endpoint, client) = (next.endpoint.address, self.arrived.client);
-        let (speaker, carriage) = (self.speaker.clone(), self.carriage());
+        let (endpoint, client) = (next.endpoint.address, self.info.client);
+        let (speaker, carriage) = (self.principal.clone(), self.carriage());
         StreamHeader { endpoint, client, chosen_by: next.head, app: None, secure, proxied, speaker, carriage }
     }
 
-    async fn dial(&self, next: &Next) -> Result<Pod, Failure> {
+    async fn dial(&self, next: &Candidate) -> Result<PodConnection, ConnectFailure> {
         let context = self.local.context();
         match (next.via, &next.endpoint.node) {
             (Via::Tunnel, Some(node)) => {
                 let node = NodeName(Arc::clone(node));
                 let connected = context.remote.connect(&node, self.header(next)).await;
-                connected.map(Pod::Tunnel).map_err(|error| failure(&error))
+                connected.map(PodConnection::Tunnel).map_err(|error| failure(&error))
             }
             _ => {
                 let (address, tls, proxied) = (next.endpoint.address, next.tls.clone(), next.proxied);
                 let target = Target { address, app: AppProtocol::default(), tls, proxied };
-                connect(&target, context.source).await.map(Pod::Direct).map_err(|_| Failure::Refused)
+                connect(&target, context.source).await.map(PodConnection::Direct).map_err(|_| ConnectFailure::Refused)
             }
         }
     }
 }
 
 /// Classifies a tunnel error. In every case, nothing has been sent to a pod.
-pub(super) fn failure(error: &RemoteError) -> Failure {
+pub(super) fn failure(error: &RemoteError) -> ConnectFailure {
     match error {
-        RemoteError::Refused(Refusal::Overloaded) => Failure::Full,
-        RemoteError::Refused(Refusal::Denied) | RemoteError::Revoked => Failure::Denied,
-        RemoteError::Refused(Refusal::Draining) | RemoteError::Unreachable(_) | RemoteError::Broken(_) => Failure::Node,
-        RemoteError::Refused(_) | RemoteError::Pod { .. } => Failure::Refused,
+        RemoteError::Refused(StreamRefusal::Overloaded) => ConnectFailure::Full,
+        RemoteError::Refused(StreamRefusal::Denied) | RemoteError::Revoked => ConnectFailure::Denied,
+        RemoteError::Refused(StreamRefusal::Draining) | RemoteError::Unreachable(_) | RemoteError::Broken(_) => {
+            ConnectFailure::Node
+        }
+        RemoteError::Refused(_) | RemoteError::Pod { .. } => ConnectFailure::Refused,
     }
 }
 
-impl Pod {
+impl PodConnection {
     /// Marks the stream as complete in both directions, so that dropping it does not reset it.
     pub(super) fn ended(&mut self) {
-        if let Pod::Direct(stream) = self {
+        if let PodConnection::Direct(stream) = self {
             stream.ended();
         }
     }
 }
 
-impl AsyncRead for Pod {
+impl AsyncRead for PodConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            Pod::Direct(stream) => Pin::new(stream).poll_read(cx, buf),
-            Pod::Tunnel(stream) => stream.as_mut().poll_read(cx, buf),
+            PodConnection::Direct(stream) => Pin::new(stream).poll_read(cx, buf),
+            PodConnection::Tunnel(stream) => stream.as_mut().poll_read(cx, buf),
         }
     }
 }
 
-impl AsyncWrite for Pod {
+impl AsyncWrite for PodConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         match &mut *self {
-            Pod::Direct(stream) => Pin::new(stream).poll_write(cx, buf),
-            Pod::Tunnel(stream) => stream.as_mut().poll_write(cx, buf),
+            PodConnection::Direct(stream) => Pin::new(stream).poll_write(cx, buf),
+            PodConnection::Tunnel(stream) => stream.as_mut().poll_write(cx, buf),
         }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            Pod::Direct(stream) => Pin::new(stream).poll_flush(cx),
-            Pod::Tunnel(stream) => stream.as_mut().poll_flush(cx),
+            PodConnection::Direct(stream) => Pin::new(stream).poll_flush(cx),
+            PodConnection::Tunnel(stream) => stream.as_mut().poll_flush(cx),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut *self {
-            Pod::Direct(stream) => Pin::new(stream).poll_shutdown(cx),
-            Pod::Tunnel(stream) => stream.as_mut().poll_shutdown(cx),
+            PodConnection::Direct(stream) => Pin::new(stream).poll_shutdown(cx),
+            PodConnection::Tunnel(stream) => stream.as_mut().poll_shutdown(cx),
         }
     }
 }

@@ -6,17 +6,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meshgate_http::relay::{Flow, Moved, datagrams};
+use meshgate_http::relay::{Flow, RelayedBytes, datagrams};
 use meshgate_identity::NodeName;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
-use super::connect::{Failure, Next, Tried, failure};
-use super::session::Session;
+use super::connect::{Candidate, ConnectFailure, FailedEndpoints, failure};
+use super::session::Layer4Session;
 use crate::proxy::exchange::InFlight;
 use crate::proxy::reason::REVOKED;
 use crate::proxy::telemetry::metrics::{OK, Via};
-use crate::proxy::transport::pool::fits;
+use crate::proxy::transport::pool::can_reach;
 
 /// The largest UDP datagram.
 const MAX_DATAGRAM: usize = 65_535;
@@ -30,12 +30,12 @@ thread_local! {
 
 /// The path of a flow to a pod.
 struct Path {
-    way: Way,
+    way: PathKind,
     /// The PROXY protocol header that is prepended to each datagram, or empty.
-    before: Vec<u8>,
+    proxy_header: Vec<u8>,
 }
 
-enum Way {
+enum PathKind {
     /// A UDP socket that is connected to the pod.
     Direct(UdpSocket),
     /// A tunnel flow to the pod's peer.
@@ -45,17 +45,17 @@ enum Way {
 /// Opens a UDP socket that is connected to an endpoint, so that ICMP errors show when the endpoint is unreachable.
 pub(crate) fn dial_udp(address: SocketAddr, source: Option<IpAddr>) -> io::Result<UdpSocket> {
     let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
-    let source = source.filter(|source| fits(*source, address.ip())).unwrap_or(any);
+    let source = source.filter(|source| can_reach(*source, address.ip())).unwrap_or(any);
     let socket = std::net::UdpSocket::bind(SocketAddr::new(source, 0))?;
     socket.connect(address)?;
     socket.set_nonblocking(true)?;
     UdpSocket::from_std(socket)
 }
 
-impl Session {
+impl Layer4Session {
     /// Forwards a client's datagrams until `incoming` closes. `back` is called with each datagram from the pod.
     pub async fn flow(mut self, mut incoming: mpsc::Receiver<Bytes>, back: impl Fn(&[u8])) {
-        let mut moved = Moved::default();
+        let mut moved = RelayedBytes::default();
         let reason = self.carry(&mut incoming, &back, &mut moved).await;
         self.ends(reason, moved);
     }
@@ -64,14 +64,14 @@ impl Session {
         &mut self,
         incoming: &mut mpsc::Receiver<Bytes>,
         back: &impl Fn(&[u8]),
-        moved: &mut Moved,
+        moved: &mut RelayedBytes,
     ) -> &'static str {
-        let mut tried = Tried::default();
+        let mut tried = FailedEndpoints::default();
         let (mut path, mut next, mut _in_flight) = match self.find(&mut tried).await {
             Ok(found) => found,
             Err(reason) => return reason,
         };
-        self.took(&next.endpoint);
+        self.record_success(&next.endpoint);
         let mut permit = self.permit(&next);
         // Until the pod replies, the last datagram is kept so that it can be sent to another endpoint.
         let mut last: Option<Bytes> = None;
@@ -99,7 +99,7 @@ impl Session {
                 // The client's next datagram starts a new flow, which picks an endpoint again.
                 return "upstream_broken";
             }
-            self.refused(next.endpoint, next.via, &Failure::Refused, &mut tried);
+            self.record_failure(next.endpoint, next.via, &ConnectFailure::Refused, &mut tried);
             (path, next, _in_flight) = match self.find(&mut tried).await {
                 Ok(found) => found,
                 Err(reason) => return reason,
@@ -114,55 +114,57 @@ impl Session {
     }
 
     /// Picks an endpoint and opens a path to it.
-    async fn find(&mut self, tried: &mut Tried) -> Result<(Path, Next, InFlight), &'static str> {
+    async fn find(&mut self, tried: &mut FailedEndpoints) -> Result<(Path, Candidate, InFlight), &'static str> {
         loop {
-            let next = self.next(tried)?;
+            let next = self.next_candidate(tried)?;
             let in_flight = InFlight::new(&next.endpoint.state);
             match self.path(&next).await {
-                Ok(way) => return Ok((Path { way, before: before(&next) }, next, in_flight)),
-                Err(failure) => self.refused(next.endpoint, next.via, &failure, tried),
+                Ok(way) => return Ok((Path { way, proxy_header: proxy_header(&next) }, next, in_flight)),
+                Err(failure) => self.record_failure(next.endpoint, next.via, &failure, tried),
             }
         }
     }
 
-    async fn path(&self, next: &Next) -> Result<Way, Failure> {
+    async fn path(&self, next: &Candidate) -> Result<PathKind, ConnectFailure> {
         let context = self.local.context();
         match (next.via, &next.endpoint.node) {
             (Via::Tunnel, Some(node)) => {
                 let node = NodeName(Arc::clone(node));
                 let flow = context.remote.flow(&node, self.header(next)).await;
-                flow.map(Way::Tunnel).map_err(|error| failure(&error))
+                flow.map(PathKind::Tunnel).map_err(|error| failure(&error))
             }
-            _ => dial_udp(next.endpoint.address, context.source).map(Way::Direct).map_err(|_| Failure::Refused),
+            _ => dial_udp(next.endpoint.address, context.source)
+                .map(PathKind::Direct)
+                .map_err(|_| ConnectFailure::Refused),
         }
     }
 }
 
 /// The PROXY protocol header for each datagram, or empty if the Service wants none.
-fn before(next: &Next) -> Vec<u8> {
+fn proxy_header(next: &Candidate) -> Vec<u8> {
     next.proxied.and_then(|ends| ends.of_datagram().ok()).unwrap_or_default()
 }
 
 impl Path {
     async fn send(&mut self, datagram: Bytes) -> io::Result<()> {
-        let datagram = match self.before.as_slice() {
+        let datagram = match self.proxy_header.as_slice() {
             [] => datagram,
             before => [before, &datagram].concat().into(),
         };
         match &mut self.way {
-            Way::Direct(socket) => match socket.send(&datagram).await {
+            PathKind::Direct(socket) => match socket.send(&datagram).await {
                 // A datagram that is too large for the path is dropped, as UDP allows.
-                Err(error) if lost(&error) => Ok(()),
+                Err(error) if is_too_large(&error) => Ok(()),
                 sent => sent.map(drop),
             },
-            Way::Tunnel(flow) => flow.send(datagram).await,
+            PathKind::Tunnel(flow) => flow.send(datagram).await,
         }
     }
 
     /// Forwards datagrams from the pod and returns their total size. Cancellation is safe.
     async fn receive(&mut self, back: &impl Fn(&[u8])) -> io::Result<u64> {
         match &mut self.way {
-            Way::Direct(socket) => {
+            PathKind::Direct(socket) => {
                 datagrams(socket).await?;
                 SCRATCH.with(|scratch| {
                     let Ok(mut scratch) = scratch.try_borrow_mut() else { return Ok(0) };
@@ -180,7 +182,7 @@ impl Path {
                     Ok(bytes)
                 })
             }
-            Way::Tunnel(flow) => {
+            PathKind::Tunnel(flow) => {
                 let datagram = flow.receive().await?;
                 back(&datagram);
                 Ok(datagram.len() as u64)
@@ -190,7 +192,7 @@ impl Path {
 }
 
 /// Whether the error is EMSGSIZE: the datagram is too large for the path.
-fn lost(error: &io::Error) -> bool {
+fn is_too_large(error: &io::Error) -> bool {
     const EMSGSIZE: i32 = 90;
     error.raw_os_error() == Some(EMSGSIZE)
 }

@@ -1,7 +1,7 @@
 //! Proxies TCP and TLS connections and UDP flows without inspecting their contents.
 //!
-//! [`Session::begin`] finds the route and chooses a backend by weight. Then call [`Session::relay`] for a connection,
-//! or [`Session::flow`] for datagrams. The pod is connected before any byte is sent, so another endpoint can be tried
+//! [`Layer4Session::begin`] finds the route and chooses a backend by weight. Then call [`Layer4Session::relay`] for a connection,
+//! or [`Layer4Session::flow`] for datagrams. The pod is connected before any byte is sent, so another endpoint can be tried
 //! if one refuses. Metrics and the access log line are recorded when the session is dropped.
 
 mod connect;
@@ -9,12 +9,12 @@ mod flow;
 mod session;
 
 pub(super) use flow::dial_udp;
-pub use session::{Arrived, Session};
+pub use session::{Layer4Session, SessionInfo};
 
 use meshgate_core::snapshot::Protocol;
 
 /// The value of the `protocol` metric label and of the access log's `kind` field.
-fn shown(protocol: Protocol) -> &'static str {
+fn protocol_label(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Udp => "udp",
         Protocol::Tls | Protocol::TlsPassthrough => "tls",

@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use meshgate_core::balance::choose_backend;
 use meshgate_core::snapshot::{BackendTarget, Key, Protocol};
-use meshgate_http::relay::{Broken, IDLE, Moved, both_ways};
-use meshgate_tunnel::{Carriage, Speaker};
+use meshgate_http::relay::{IDLE, RelayError, RelayedBytes, both_ways};
+use meshgate_tunnel::{StreamIdCell, StreamPrincipal};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::connect::Reached;
-use super::shown;
+use super::connect::Established;
+use super::protocol_label;
 use crate::proxy::reason::REVOKED;
-use crate::proxy::state::caller::speaker;
-use crate::proxy::state::context::Local;
-use crate::proxy::telemetry::access_log::{BodyBytes, Judged, Record, pod_of, reporter, text, timestamp};
+use crate::proxy::state::caller::principal;
+use crate::proxy::state::context::LocalState;
+use crate::proxy::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, reporter, text, timestamp};
 use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
 use crate::proxy::telemetry::metrics::{OK, Via, backend_name};
 use crate::proxy::telemetry::stream_metrics::StreamLabels;
 
 /// Describes a newly accepted connection or flow.
 #[derive(Clone, Debug)]
-pub struct Arrived {
+pub struct SessionInfo {
     /// The Gateway whose address was dialled.
     pub gateway: Key,
     /// The listener's logical port.
@@ -41,26 +41,26 @@ pub struct Arrived {
 
 /// The Service port that the route chose.
 #[derive(Clone, Debug)]
-pub(super) struct Chosen {
+pub(super) struct ChosenBackend {
     pub(super) service: Key,
     pub(super) port: u16,
 }
 
 /// A connection or flow. Counted and logged when it is dropped.
-pub struct Session {
-    pub(super) local: Arc<Local>,
-    pub(super) arrived: Arrived,
-    pub(super) chosen: Chosen,
+pub struct Layer4Session {
+    pub(super) local: Arc<LocalState>,
+    pub(super) info: SessionInfo,
+    pub(super) chosen: ChosenBackend,
     /// The identity that is claimed for the client towards other peers.
-    pub(super) speaker: Speaker,
-    tally: Tally,
+    pub(super) principal: StreamPrincipal,
+    stats: SessionStats,
 }
 
 /// The data for the metrics and the access log line of a session.
-struct Tally {
+struct SessionStats {
     started: u64,
-    reached: u64,
-    moved: Moved,
+    connected: u64,
+    moved: RelayedBytes,
     reason: &'static str,
     listener: String,
     route: String,
@@ -70,7 +70,7 @@ struct Tally {
     dst: Option<SocketAddr>,
     pod: Option<Arc<str>>,
     node: Option<Arc<str>>,
-    carriage: Option<Carriage>,
+    carriage: Option<StreamIdCell>,
     retries: u32,
     active: Option<Gauge>,
 }
@@ -79,11 +79,11 @@ struct Tally {
 const CUT: &str = "cut";
 
 /// Reasons that are not a failure of the mesh or of a backend.
-const UNBLAMED: [&str; 6] = [OK, CUT, "client_gone", "idle", "no_route", "unanswered"];
+const BENIGN_REASONS: [&str; 6] = [OK, CUT, "client_gone", "idle", "no_route", "unanswered"];
 
-impl Session {
+impl Layer4Session {
     /// Finds the route and chooses a backend. If there is none, records that and returns `None`.
-    pub fn begin(local: &Arc<Local>, arrived: Arrived) -> Option<Session> {
+    pub fn begin(local: &Arc<LocalState>, arrived: SessionInfo) -> Option<Layer4Session> {
         let context = local.context();
         let view = local.view();
         let (gateway, port) = (&arrived.gateway, arrived.port);
@@ -91,7 +91,7 @@ impl Session {
             Protocol::Udp => view.table.datagram(gateway, port),
             _ => view.table.connection(gateway, port, arrived.sni.as_deref()),
         };
-        let mut tally = Tally::begin(context.clock.now());
+        let mut tally = SessionStats::begin(context.clock.now());
         tally.listener = met.map(|met| met.listener.name.clone()).unwrap_or_default();
         let chosen = met.and_then(|met| met.route).and_then(|matched| {
             tally.route = format!("{}/{}", matched.route.namespace, matched.route.name);
@@ -102,32 +102,32 @@ impl Session {
             tally.backend = backend_name(backend);
             tally.reason = "backend_invalid";
             let BackendTarget::Service { service, port } = &backend.target else { return None };
-            (!matched.action.broken).then(|| Chosen { service: service.clone(), port: *port })
+            (!matched.action.broken).then(|| ChosenBackend { service: service.clone(), port: *port })
         });
         let Some(chosen) = chosen else {
             tally.end(local, &arrived);
             return None;
         };
         tally.reason = CUT;
-        let speaker = speaker(local, &arrived.gateway, arrived.client.ip());
-        Some(Session { local: Arc::clone(local), arrived, chosen, speaker, tally })
+        let speaker = principal(local, &arrived.gateway, arrived.client.ip());
+        Some(Layer4Session { local: Arc::clone(local), info: arrived, chosen, principal: speaker, stats: tally })
     }
 
     /// Starts a session without a route. It goes to the Service port that the client dialled; `arrived.gateway` names
     /// that Service.
-    pub fn unrouted(local: &Arc<Local>, arrived: Arrived) -> Session {
-        let mut tally = Tally::begin(local.context().clock.now());
+    pub fn unrouted(local: &Arc<LocalState>, arrived: SessionInfo) -> Layer4Session {
+        let mut tally = SessionStats::begin(local.context().clock.now());
         let (service, port) = (arrived.gateway.clone(), arrived.port);
         tally.backend = format!("{}/{}:{port}", service.namespace, service.name);
         tally.reason = CUT;
-        let speaker = speaker(local, &service, arrived.client.ip());
-        let chosen = Chosen { service, port };
-        Session { local: Arc::clone(local), arrived, chosen, speaker, tally }
+        let speaker = principal(local, &service, arrived.client.ip());
+        let chosen = ChosenBackend { service, port };
+        Layer4Session { local: Arc::clone(local), info: arrived, chosen, principal: speaker, stats: tally }
     }
 
     /// Records the TLS version after TLS was terminated here.
     pub fn speaks(&mut self, version: Option<&'static str>) {
-        self.arrived.tls_version = version;
+        self.info.tls_version = version;
     }
 
     /// Connects to a pod and copies bytes in both directions. Returns true if both directions ended cleanly.
@@ -135,23 +135,23 @@ impl Session {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let Reached { mut pod, in_flight, permit } = match self.connect().await {
+        let Established { mut pod, in_flight, permit } = match self.connect().await {
             Ok(reached) => reached,
             Err(reason) => {
-                self.tally.reason = reason;
+                self.stats.reason = reason;
                 return false;
             }
         };
         let idle = Some((&self.local.timer, IDLE));
         let copied = tokio::select! {
-            copied = both_ways(client, &mut pod, &mut self.tally.moved, idle) => Some(copied),
+            copied = both_ways(client, &mut pod, &mut self.stats.moved, idle) => Some(copied),
             () = permit.revoked() => None,
         };
-        self.tally.reason = match &copied {
+        self.stats.reason = match &copied {
             Some(Ok(())) => OK,
-            Some(Err(Broken::Client(_))) => "client_gone",
-            Some(Err(Broken::Pod(_))) => "upstream_broken",
-            Some(Err(Broken::Idle)) => "idle",
+            Some(Err(RelayError::Client(_))) => "client_gone",
+            Some(Err(RelayError::Pod(_))) => "upstream_broken",
+            Some(Err(RelayError::Idle)) => "idle",
             None => REVOKED,
         };
         let whole = matches!(copied, Some(Ok(())));
@@ -163,58 +163,58 @@ impl Session {
     }
 
     /// Records the start of an attempt.
-    pub(super) fn asks(&mut self, endpoint: &meshgate_core::table::Endpoint, via: Via) {
+    pub(super) fn record_attempt(&mut self, endpoint: &meshgate_core::table::Endpoint, via: Via) {
         let context = self.local.context();
-        self.tally.carriage = (via == Via::Tunnel && context.access_log.on()).then(Carriage::default);
-        self.tally.via = Some(via);
-        self.tally.dst = Some(endpoint.address);
-        self.tally.pod.clone_from(&endpoint.pod);
-        self.tally.node.clone_from(&endpoint.node);
+        self.stats.carriage = (via == Via::Tunnel && context.access_log.on()).then(StreamIdCell::default);
+        self.stats.via = Some(via);
+        self.stats.dst = Some(endpoint.address);
+        self.stats.pod.clone_from(&endpoint.pod);
+        self.stats.node.clone_from(&endpoint.node);
     }
 
     /// The slot in which the tunnel reports its stream ID, if the access log needs it.
-    pub(super) fn carriage(&self) -> Option<Carriage> {
-        self.tally.carriage.clone()
+    pub(super) fn carriage(&self) -> Option<StreamIdCell> {
+        self.stats.carriage.clone()
     }
 
     /// Records that an attempt failed and another one will follow.
-    pub(super) fn again(&mut self, why: &'static str) {
-        self.tally.retries += 1;
+    pub(super) fn record_retry(&mut self, why: &'static str) {
+        self.stats.retries += 1;
         self.local.context().metrics.retried(why, "again");
     }
 
     /// Records that a pod is connected.
-    pub(super) fn reached(&mut self) {
+    pub(super) fn record_connected(&mut self) {
         let context = self.local.context();
-        self.tally.reached = context.clock.now();
-        let active = context.metrics.streams.active(shown(self.arrived.protocol));
+        self.stats.connected = context.clock.now();
+        let active = context.metrics.streams.active(protocol_label(self.info.protocol));
         active.inc();
-        self.tally.active = Some(active);
+        self.stats.active = Some(active);
     }
 
     /// The backend's name, for metrics.
     pub(super) fn backend(&self) -> &str {
-        &self.tally.backend
+        &self.stats.backend
     }
 
     /// Records how a flow ended.
-    pub fn ends(&mut self, reason: &'static str, moved: Moved) {
-        (self.tally.reason, self.tally.moved) = (reason, moved);
+    pub fn ends(&mut self, reason: &'static str, moved: RelayedBytes) {
+        (self.stats.reason, self.stats.moved) = (reason, moved);
     }
 }
 
-impl Drop for Session {
+impl Drop for Layer4Session {
     fn drop(&mut self) {
-        self.tally.end(&self.local, &self.arrived);
+        self.stats.end(&self.local, &self.info);
     }
 }
 
-impl Tally {
+impl SessionStats {
     fn begin(now: u64) -> Self {
-        Tally {
+        SessionStats {
             started: now,
-            reached: 0,
-            moved: Moved::default(),
+            connected: 0,
+            moved: RelayedBytes::default(),
             reason: "no_route",
             listener: String::new(),
             route: String::new(),
@@ -230,31 +230,31 @@ impl Tally {
         }
     }
 
-    fn end(&mut self, local: &Local, arrived: &Arrived) {
+    fn end(&mut self, local: &LocalState, arrived: &SessionInfo) {
         let context = local.context();
         let gateway = gateway_name(&arrived.gateway);
         if context.access_log.on() {
             context.access_log.write(Box::new(self.record(local, arrived, gateway.clone())));
         }
         let (route, backend) = (std::mem::take(&mut self.route), std::mem::take(&mut self.backend));
-        let labels = StreamLabels { gateway, route, backend, protocol: shown(arrived.protocol) };
+        let labels = StreamLabels { gateway, route, backend, protocol: protocol_label(arrived.protocol) };
         context.metrics.streams.ended(labels, self.reason, self.moved);
         if let Some(active) = self.active.take() {
             active.dec();
         }
     }
 
-    fn record(&self, local: &Local, arrived: &Arrived, gateway: String) -> Record {
+    fn record(&self, local: &LocalState, arrived: &SessionInfo, gateway: String) -> Record {
         let context = local.context();
         let now = context.clock.now();
         let table = local.table();
         let head = table.head();
-        let waited = if self.reached == 0 { 0 } else { self.reached.saturating_sub(self.started) / 1_000 };
+        let waited = if self.connected == 0 { 0 } else { self.connected.saturating_sub(self.started) / 1_000 };
         let sent = BodyBytes::default();
         sent.0.store(self.moved.sent, std::sync::atomic::Ordering::Relaxed);
         Record {
             ts: timestamp(context.clock.wall()),
-            kind: shown(arrived.protocol),
+            kind: protocol_label(arrived.protocol),
             node: Arc::clone(&context.node.0),
             reporter: reporter(&arrived.gateway),
             gateway,
@@ -287,7 +287,7 @@ impl Tally {
             tls_version: arrived.tls_version,
             sni: arrived.sni.as_deref().map(|name| text(name.as_bytes())),
             reason: self.reason,
-            judged: Judged::by(self.reason, !UNBLAMED.contains(&self.reason)),
+            judged: LogOutcome::by(self.reason, !BENIGN_REASONS.contains(&self.reason)),
             epoch: head.epoch,
             rev: head.rev,
             trace_id: None,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use http::{Method, Uri, request};
 use meshgate_core::snapshot::{Key, Transport};
-use meshgate_core::table::{Denial, Endpoint, Flow, Origin, Table, Verdict};
+use meshgate_core::table::{Denial, Endpoint, Flow, Origin, PolicyVerdict, Table};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -18,41 +18,41 @@ use crate::proxy::state::context::{ConnectionInfo, ProxyContext};
 
 /// A cache of verdicts. It is cleared when policies change.
 #[derive(Debug)]
-pub struct Verdicts<K>(Mutex<Known<K>>);
+pub struct VerdictCache<K>(Mutex<CachedVerdicts<K>>);
 
 /// How long traffic waits for an unknown pod to appear in the table. A new pod may send and receive traffic before this
 /// peer has learned of it.
-pub const INTRODUCTION: Duration = Duration::from_secs(2);
+pub const UNKNOWN_POD_GRACE: Duration = Duration::from_secs(2);
 
 /// The verdicts of one connection: for the Gateway itself (`None`), and for each pod that it has reached.
-pub type OfConnection = Verdicts<Option<SocketAddr>>;
+pub type ConnectionVerdicts = VerdictCache<Option<SocketAddr>>;
 
 #[derive(Debug)]
-struct Known<K> {
-    by: Arc<()>,
-    verdicts: HashMap<K, Verdict>,
+struct CachedVerdicts<K> {
+    policies: Arc<()>,
+    verdicts: HashMap<K, PolicyVerdict>,
 }
 
 /// The most verdicts in one cache.
-const MAX_KNOWN: usize = 16_384;
+const MAX_CACHED_VERDICTS: usize = 16_384;
 
-impl<K> Default for Verdicts<K> {
+impl<K> Default for VerdictCache<K> {
     fn default() -> Self {
-        Verdicts(Mutex::new(Known { by: Arc::default(), verdicts: HashMap::new() }))
+        VerdictCache(Mutex::new(CachedVerdicts { policies: Arc::default(), verdicts: HashMap::new() }))
     }
 }
 
-impl<K: Eq + Hash> Verdicts<K> {
-    pub(crate) fn ask<T>(
+impl<K: Eq + Hash> VerdictCache<K> {
+    pub(crate) fn with_verdict<T>(
         &self,
         table: &Table,
         key: K,
-        judge: impl FnOnce() -> Verdict,
-        then: impl FnOnce(&Verdict) -> T,
+        judge: impl FnOnce() -> PolicyVerdict,
+        then: impl FnOnce(&PolicyVerdict) -> T,
     ) -> T {
         let mut cache = self.0.lock();
-        if !Arc::ptr_eq(&cache.by, table.judges_by()) || cache.verdicts.len() >= MAX_KNOWN {
-            *cache = Known { by: Arc::clone(table.judges_by()), verdicts: HashMap::new() };
+        if !Arc::ptr_eq(&cache.policies, table.judges_by()) || cache.verdicts.len() >= MAX_CACHED_VERDICTS {
+            *cache = CachedVerdicts { policies: Arc::clone(table.judges_by()), verdicts: HashMap::new() };
         }
         if let Some(verdict) = cache.verdicts.get(&key) {
             return then(verdict);
@@ -60,7 +60,7 @@ impl<K: Eq + Hash> Verdicts<K> {
         let verdict = judge();
         let result = then(&verdict);
         // Do not cache this verdict: it also depends on EndpointSlices, which can change while policies do not.
-        if verdict != Verdict::Denied(Denial::UnknownPod) {
+        if verdict != PolicyVerdict::Denied(Denial::UnknownPod) {
             cache.verdicts.insert(key, verdict);
         }
         result
@@ -68,7 +68,7 @@ impl<K: Eq + Hash> Verdicts<K> {
 }
 
 /// Whether `address` belongs to this node. The kernel then picks it as its own source address. No packet is sent.
-fn is_own(address: IpAddr) -> bool {
+fn is_local_address(address: IpAddr) -> bool {
     let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0_u16; 8].into() };
     let source = UdpSocket::bind((any, 0)).and_then(|socket| {
         socket.connect((address, 9))?;
@@ -87,7 +87,7 @@ fn flow<'a>(
     node: Option<&'a str>,
 ) -> Flow<'a> {
     let is_here = matches!(origin, Origin::Client(_)) && node == Some(&context.node.0);
-    let to_own_node = is_here && table.workload(to.ip()).is_none() && is_own(to.ip());
+    let to_own_node = is_here && table.workload(to.ip()).is_none() && is_local_address(to.ip());
     Flow { origin, to, transport, node, to_own_node }
 }
 
@@ -95,7 +95,7 @@ fn flow<'a>(
 fn origin<'a>(context: &'a ProxyContext, table: &Table, gateway: &'a Key, client: IpAddr) -> Origin<'a> {
     if !is_captured(gateway) {
         Origin::Gateways(std::slice::from_ref(gateway))
-    } else if table.workload(client).is_none() && is_own(client) {
+    } else if table.workload(client).is_none() && is_local_address(client) {
         Origin::Node(&context.node.0, client)
     } else {
         Origin::Client(client)
@@ -107,19 +107,19 @@ impl ConnectionInfo {
     ///
     /// # Errors
     /// Returns the denial.
-    pub(crate) fn may_enter(&self, table: &Table, method: &Method, path: &str) -> Result<(), Denial> {
+    pub(crate) fn authorize_gateway(&self, table: &Table, method: &Method, path: &str) -> Result<(), Denial> {
         if is_captured(&self.gateway) || !table.has_policies(false) {
             return Ok(());
         }
         let judge = || table.judge_entering(&self.gateway, self.port);
-        self.verdicts.ask(table, None, judge, |verdict| verdict.of_request(method.as_str(), path))
+        self.verdicts.with_verdict(table, None, judge, |verdict| verdict.of_request(method.as_str(), path))
     }
 
     /// Checks that policies let a request reach a pod. `parts` is the head that the pod will get.
     ///
     /// # Errors
     /// Returns the denial.
-    pub(crate) fn may_reach(
+    pub(crate) fn authorize_endpoint(
         &self,
         context: &ProxyContext,
         table: &Table,
@@ -133,21 +133,21 @@ impl ConnectionInfo {
             let origin = origin(context, table, &self.gateway, self.client.ip());
             table.judge(&flow(context, table, origin, (endpoint.address, Transport::Tcp), endpoint.node.as_deref()))
         };
-        let of_request = |verdict: &Verdict| verdict.of_request(parts.method.as_str(), parts.uri.path());
-        self.verdicts.ask(table, Some(endpoint.address), judge, of_request)
+        let of_request = |verdict: &PolicyVerdict| verdict.of_request(parts.method.as_str(), parts.uri.path());
+        self.verdicts.with_verdict(table, Some(endpoint.address), judge, of_request)
     }
 }
 
-impl Began {
+impl PolicyRequest {
     /// Describes a request from another node. Only that node knows the path before rewrites, so it is left empty.
-    pub fn seen(method: &Method, uri: &Uri) -> Self {
-        Began { method: method.clone(), asked: String::new(), sent: uri.path().to_owned() }
+    pub fn inbound(method: &Method, uri: &Uri) -> Self {
+        PolicyRequest { method: method.clone(), original_path: String::new(), sent_path: uri.path().to_owned() }
     }
 }
 
 /// Describes a long-lived connection, flow or request, so that it can be checked again when policies change.
 #[derive(Clone, Debug)]
-pub(crate) struct Lasting {
+pub(crate) struct ActiveStream {
     /// The Gateway that it arrived at, or the Service that the client dialled.
     pub gateway: Key,
     /// The listener's port.
@@ -155,7 +155,7 @@ pub(crate) struct Lasting {
     /// The client.
     pub client: IpAddr,
     /// The initiator, if the traffic came through the tunnel. Only the sending peer knows where it first arrived.
-    pub far: Option<Opener>,
+    pub initiator: Option<Initiator>,
     /// TCP or UDP.
     pub transport: Transport,
     /// The destination pod.
@@ -163,38 +163,38 @@ pub(crate) struct Lasting {
     /// The pod's node, if known.
     pub node: Option<Arc<str>>,
     /// The HTTP request, if one started it.
-    pub request: Option<Began>,
+    pub request: Option<PolicyRequest>,
 }
 
 /// The parts of a request that policies inspect.
 #[derive(Clone, Debug)]
-pub(crate) struct Began {
+pub(crate) struct PolicyRequest {
     /// The method.
     pub method: Method,
     /// The path before any rewrite, which policies for Gateways match.
-    pub asked: String,
+    pub original_path: String,
     /// The path that was sent to the pod.
-    pub sent: String,
+    pub sent_path: String,
 }
 
-impl Lasting {
+impl ActiveStream {
     /// Checks the traffic against the policies of `table`.
     ///
     /// # Errors
     /// Returns the denial.
-    pub fn judge(&self, context: &ProxyContext, table: &Table) -> Result<(), Denial> {
+    pub fn authorize(&self, context: &ProxyContext, table: &Table) -> Result<(), Denial> {
         if !table.has_policies(is_captured(&self.gateway)) {
             return Ok(());
         }
         let of_here = || origin(context, table, &self.gateway, self.client);
-        let origin = self.far.as_ref().map_or_else(of_here, Opener::origin);
+        let origin = self.initiator.as_ref().map_or_else(of_here, Initiator::origin);
         let reaches = table.judge(&flow(context, table, origin, (self.to, self.transport), self.node.as_deref()));
         let enters = match is_captured(&self.gateway) {
-            true => Verdict::Allowed,
+            true => PolicyVerdict::Allowed,
             false => table.judge_entering(&self.gateway, self.port),
         };
         match &self.request {
-            Some(Began { method, asked, sent }) => {
+            Some(PolicyRequest { method, original_path: asked, sent_path: sent }) => {
                 enters.of_request(method.as_str(), asked)?;
                 reaches.of_request(method.as_str(), sent)
             }
@@ -204,57 +204,57 @@ impl Lasting {
 
     /// Why the traffic must end, if it must. An unknown pod does not revoke what was already allowed; the traffic is
     /// checked again once the pod is known.
-    fn forbidden(&self, context: &ProxyContext, table: &Table) -> Option<Denial> {
-        self.judge(context, table).err().filter(|denial| *denial != Denial::UnknownPod)
+    fn revocation_reason(&self, context: &ProxyContext, table: &Table) -> Option<Denial> {
+        self.authorize(context, table).err().filter(|denial| *denial != Denial::UnknownPod)
     }
 }
 
 /// The long-lived traffic of one thread, which is revoked when policies deny it. Clones share the same set.
 #[derive(Clone, Default)]
-pub struct Permits(Arc<Mutex<Open>>);
+pub struct Permits(Arc<Mutex<PermitSet>>);
 
 #[derive(Default)]
-struct Open {
+struct PermitSet {
     /// Identifies the policies that all entries were last checked against.
-    by: Arc<()>,
-    last: u64,
-    all: HashMap<u64, (Lasting, CancellationToken)>,
+    policies: Arc<()>,
+    last_id: u64,
+    all: HashMap<u64, (ActiveStream, CancellationToken)>,
 }
 
 /// Keeps one entry in [`Permits`] until it is dropped.
 pub(crate) struct Permit {
-    among: Permits,
+    permits: Permits,
     id: u64,
     revoked: CancellationToken,
 }
 
 impl Permits {
     /// Registers allowed traffic. `revoked` is cancelled when policies deny it.
-    pub(crate) fn grant(&self, stream: Lasting, context: &ProxyContext, revoked: CancellationToken) -> Permit {
+    pub(crate) fn grant(&self, stream: ActiveStream, context: &ProxyContext, revoked: CancellationToken) -> Permit {
         let mut open = self.0.lock();
-        // Policies may have changed since the first check, and `Permits::follow` would have missed this entry.
-        if stream.forbidden(context, &context.table.load()).is_some() {
+        // Policies may have changed since the first check, and `Permits::revoke_denied` would have missed this entry.
+        if stream.revocation_reason(context, &context.table.load()).is_some() {
             revoked.cancel();
         }
-        open.last += 1;
-        let id = open.last;
+        open.last_id += 1;
+        let id = open.last_id;
         open.all.insert(id, (stream, revoked.clone()));
-        Permit { among: self.clone(), id, revoked }
+        Permit { permits: self.clone(), id, revoked }
     }
 
     /// Revokes everything that the current policies deny.
-    pub(crate) fn follow(&self, context: &ProxyContext) {
+    pub(crate) fn revoke_denied(&self, context: &ProxyContext) {
         let mut open = self.0.lock();
         if open.all.is_empty() {
             return;
         }
         let table = context.table.load();
-        if Arc::ptr_eq(&open.by, table.judges_by()) {
+        if Arc::ptr_eq(&open.policies, table.judges_by()) {
             return;
         }
-        open.by = Arc::clone(table.judges_by());
+        open.policies = Arc::clone(table.judges_by());
         for (stream, revoked) in open.all.values() {
-            if let Some(denial) = stream.forbidden(context, &table) {
+            if let Some(denial) = stream.revocation_reason(context, &table) {
                 let (client, to) = (stream.client, stream.to);
                 tracing::debug!(%client, %to, reason = denial.name(), "policy now denies this connection; closing it");
                 revoked.cancel();
@@ -272,13 +272,13 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.among.0.lock().all.remove(&self.id);
+        self.permits.0.lock().all.remove(&self.id);
     }
 }
 
 /// The initiator of an inbound stream, as far as this node can tell.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Opener {
+pub(crate) enum Initiator {
     /// The pod with this address.
     Pod(IpAddr),
     /// A client with this address in the named node's network.
@@ -287,13 +287,13 @@ pub(crate) enum Opener {
     Gateways(Vec<Key>),
 }
 
-impl Opener {
+impl Initiator {
     /// The initiator in the form that policies match.
     pub fn origin(&self) -> Origin<'_> {
         match self {
-            Opener::Pod(address) => Origin::Client(*address),
-            Opener::Node(node, address) => Origin::Node(node, *address),
-            Opener::Gateways(any) => Origin::Gateways(any),
+            Initiator::Pod(address) => Origin::Client(*address),
+            Initiator::Node(node, address) => Origin::Node(node, *address),
+            Initiator::Gateways(any) => Origin::Gateways(any),
         }
     }
 }

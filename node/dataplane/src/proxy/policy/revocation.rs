@@ -11,22 +11,22 @@ use futures_util::future::BoxFuture;
 use meshgate_runtime::timer::{CoarseTimer, Deadline};
 use tokio_util::sync::CancellationToken;
 
-use super::authorization::{Lasting, Permit, Permits};
+use super::authorization::{ActiveStream, Permit, Permits};
 use crate::proxy::state::context::ProxyContext;
 
 /// How long a request or response runs before it is registered for revocation.
-pub const YOUNG: Duration = Duration::from_secs(1);
+pub const REGISTRATION_DELAY: Duration = Duration::from_secs(1);
 
 /// A response body up to this size finishes too quickly to need watching.
-const SOON_READ: u64 = 1024 * 1024;
+const SHORT_BODY_BYTES: u64 = 1024 * 1024;
 
 /// Whether a response body of this length may be long-lived. An unknown length may be.
-pub fn may_last(length: Option<u64>) -> bool {
-    length.is_none_or(|length| length > SOON_READ)
+pub fn may_be_long_lived(length: Option<u64>) -> bool {
+    length.is_none_or(|length| length > SHORT_BODY_BYTES)
 }
 
 /// Returns the output of `future`, or `None` if the deadline comes first.
-pub async fn before<F: Future>(mut deadline: Deadline, mut future: Pin<&mut F>) -> Option<F::Output> {
+pub async fn before_deadline<F: Future>(mut deadline: Deadline, mut future: Pin<&mut F>) -> Option<F::Output> {
     poll_fn(|cx| match future.as_mut().poll(cx) {
         Poll::Ready(output) => Poll::Ready(Some(output)),
         Poll::Pending => Pin::new(&mut deadline).poll(cx).map(|()| None),
@@ -35,13 +35,13 @@ pub async fn before<F: Future>(mut deadline: Deadline, mut future: Pin<&mut F>) 
 }
 
 /// Returns the output of `future`, or `None` if policies revoke it first. `permit` is called only if the future is
-/// still pending after [`YOUNG`].
+/// still pending after [`REGISTRATION_DELAY`].
 pub async fn while_allowed<F: Future>(
     timer: &CoarseTimer,
     mut future: Pin<&mut F>,
     permit: impl FnOnce() -> Permit,
 ) -> Option<F::Output> {
-    if let Some(output) = before(timer.after(YOUNG), future.as_mut()).await {
+    if let Some(output) = before_deadline(timer.after(REGISTRATION_DELAY), future.as_mut()).await {
         return Some(output);
     }
     // This path is rare, so it is boxed to keep every request's future small.
@@ -57,42 +57,42 @@ pub async fn while_allowed<F: Future>(
 }
 
 /// Aborts a streaming response when a policy change denies it.
-pub enum Lasts {
+pub enum RevocationWatch {
     /// Not registered until the deadline. The closure then describes the request.
-    Young(Deadline, Option<Box<GoingOn>>),
+    Deferred(Deadline, Option<Box<DescribeRequest>>),
     /// Registered. The future resolves when access is revoked.
-    Old(BoxFuture<'static, ()>),
+    Registered(BoxFuture<'static, ()>),
 }
 
-type GoingOn = dyn FnOnce(&ProxyContext) -> Lasting + Send;
+type DescribeRequest = dyn FnOnce(&ProxyContext) -> ActiveStream + Send;
 
-impl Lasts {
+impl RevocationWatch {
     /// Starts the watch when the response head arrives.
-    pub fn new(timer: &CoarseTimer, request: impl FnOnce(&ProxyContext) -> Lasting + Send + 'static) -> Self {
-        Lasts::Young(timer.after(YOUNG), Some(Box::new(request)))
+    pub fn new(timer: &CoarseTimer, request: impl FnOnce(&ProxyContext) -> ActiveStream + Send + 'static) -> Self {
+        RevocationWatch::Deferred(timer.after(REGISTRATION_DELAY), Some(Box::new(request)))
     }
 
     /// Whether the watch must be polled even though the body is making progress.
     pub fn is_due(&self) -> bool {
         match self {
-            Lasts::Young(until, _) => until.is_over(),
-            Lasts::Old(_) => true,
+            RevocationWatch::Deferred(until, _) => until.is_over(),
+            RevocationWatch::Registered(_) => true,
         }
     }
 
     /// Returns whether access is revoked. If it is not, the task is woken when that changes.
-    pub fn is_forbidden(&mut self, permits: &Permits, context: &ProxyContext, cx: &mut Context<'_>) -> bool {
-        if let Lasts::Young(until, request) = self {
+    pub fn poll_revoked(&mut self, permits: &Permits, context: &ProxyContext, cx: &mut Context<'_>) -> bool {
+        if let RevocationWatch::Deferred(until, request) = self {
             if Pin::new(until).poll(cx).is_pending() {
                 return false;
             }
             let Some(request) = request.take() else { return false };
             let permit = permits.grant(request(context), context, CancellationToken::new());
-            *self = Lasts::Old(Box::pin(async move { permit.revoked().await }));
+            *self = RevocationWatch::Registered(Box::pin(async move { permit.revoked().await }));
         }
         match self {
-            Lasts::Young(..) => false,
-            Lasts::Old(revoked) => revoked.as_mut().poll(cx).is_ready(),
+            RevocationWatch::Deferred(..) => false,
+            RevocationWatch::Registered(revoked) => revoked.as_mut().poll(cx).is_ready(),
         }
     }
 }

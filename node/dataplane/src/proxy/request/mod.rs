@@ -8,44 +8,44 @@ use std::sync::Arc;
 use http::{HeaderValue, Request, Response, Version, header, request};
 use http_body::Body as _;
 use meshgate_core::sanitize;
-use meshgate_core::snapshot::{HeadId, Kind};
+use meshgate_core::snapshot::{Kind, SnapshotId};
 use meshgate_core::table::{Decision, Matched};
 use meshgate_http::h1;
 use meshgate_http::relay::Interim;
 use meshgate_runtime::coop;
 
 use super::exchange::client_body::ClientBody;
-use super::exchange::reply::{VIA, own};
+use super::exchange::reply::{VIA, send_local_reply};
 use super::exchange::response_body::ResponseBody;
 use super::exchange::{Exchange, grpc};
 use super::filter::{self, FilteredRequest, Routed};
-use super::local_reply::{self, Answer};
-use super::state::context::{ConnectionInfo, Local, ProxyContext};
+use super::local_reply::{self, LocalReply};
+use super::state::context::{ConnectionInfo, LocalState, ProxyContext};
 
 /// Serves a client's request. A backend's interim responses are put into `interim`.
 ///
 /// Dropping the future cancels the upstream request, as is right when the client has gone.
 pub async fn handle(
-    local: Arc<Local>,
+    local: Arc<LocalState>,
     connection: Arc<ConnectionInfo>,
     parts: Box<request::Parts>,
     body: ClientBody,
     interim: &Interim,
 ) -> Response<ResponseBody> {
-    let call = grpc::Call::of(&parts.headers);
+    let call = grpc::GrpcProtocol::of(&parts.headers);
     let alternative = connection.alternative.clone();
     let mut response = serve(local, connection, parts, body, interim).await;
     if let Some(alternative) = alternative {
         response.headers_mut().insert(header::ALT_SVC, alternative);
     }
     match call {
-        Some(call) => grpc::shape(call, response),
+        Some(call) => grpc::to_grpc_reply(call, response),
         None => response,
     }
 }
 
 async fn serve(
-    local: Arc<Local>,
+    local: Arc<LocalState>,
     connection: Arc<ConnectionInfo>,
     mut parts: Box<request::Parts>,
     body: ClientBody,
@@ -53,25 +53,27 @@ async fn serve(
 ) -> Response<ResponseBody> {
     let context = local.context();
     let view = local.view();
-    let (connection, passing) = captured::now(&view.table, connection);
+    let (connection, passing) = captured::refresh(&view.table, connection);
     let span = context.spans.as_ref().and_then(|spans| spans.begin(&mut parts));
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
     let canonical = match sanitize::request(&mut parts, &connection.canonical) {
         Ok(canonical) => canonical,
-        Err(refused) => return own(context, exchange, &local_reply::refused(refused)),
+        Err(refused) => return send_local_reply(context, exchange, &local_reply::refused(refused)),
     };
-    exchange.asks(&canonical.host, &canonical.path, &view.table);
+    exchange.record_target(&canonical.host, &canonical.path, &view.table);
     let decision = match &passing {
         Some(passing) => Decision::Rule(passing.matched()),
         None => connection.route(&view.table, &canonical, &parts),
     };
     let matched = match decision {
         Decision::Rule(matched) => matched,
-        Decision::Reject(status, reason) => return own(context, exchange, &Answer::rejected(status, reason)),
+        Decision::Reject(status, reason) => {
+            return send_local_reply(context, exchange, &LocalReply::rejected(status, reason));
+        }
     };
-    exchange.matched(&matched);
+    exchange.record_match(&matched);
     // Requests that arrived together are then also written together.
-    coop::wait().await;
+    coop::yield_once().await;
     let routed = Routed {
         local: &local,
         connection: &connection,
@@ -84,17 +86,17 @@ async fn serve(
     };
     let mut request = FilteredRequest::new(routed, &mut parts);
     if let Err(reply) = filter::before_authorization(&mut request).await {
-        return own(context, exchange, &reply);
+        return send_local_reply(context, exchange, &reply);
     }
-    if let Err(denial) = connection.may_enter(&view.table, &request.parts.method, &canonical.path) {
-        return own(context, exchange, &local_reply::denied(denial.name()));
+    if let Err(denial) = connection.authorize_gateway(&view.table, &request.parts.method, &canonical.path) {
+        return send_local_reply(context, exchange, &local_reply::denied(denial.name()));
     }
     if matched.route.kind == Kind::Ingress {
-        connection.tell_address(&mut request.parts.headers);
+        connection.set_real_ip(&mut request.parts.headers);
     }
     let mut response = match filter::admit(&mut request).await {
         Ok(()) => dispatch::to_backend(&mut request, body, interim, exchange).await,
-        Err(reply) => own(context, exchange, &reply),
+        Err(reply) => send_local_reply(context, exchange, &reply),
     };
     request.hooks.response(&mut response);
     if context.debug_headers {
@@ -104,16 +106,24 @@ async fn serve(
 }
 
 /// Replies to a client that sent a malformed request.
-pub fn refuse(local: &Arc<Local>, connection: &Arc<ConnectionInfo>, refused: h1::Refused) -> Response<ResponseBody> {
+pub fn refuse(
+    local: &Arc<LocalState>,
+    connection: &Arc<ConnectionInfo>,
+    refused: h1::Refused,
+) -> Response<ResponseBody> {
     let (parts, ()) = Request::new(()).into_parts();
-    own(local.context(), Exchange::begin(local, connection, &parts, None), &local_reply::malformed(refused))
+    send_local_reply(
+        local.context(),
+        Exchange::begin(local, connection, &parts, None),
+        &local_reply::malformed(refused),
+    )
 }
 
 /// Adds the node, the rule and the revision to the debug header.
 fn add_route_to_debug_header(
     context: &ProxyContext,
     matched: &Matched<'_>,
-    head: HeadId,
+    head: SnapshotId,
     response: &mut Response<ResponseBody>,
 ) {
     let via = response.headers().get(VIA).and_then(|via| via.to_str().ok()).unwrap_or("none");

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use meshgate_core::snapshot::{Key, Kind};
 use meshgate_core::table::Table;
 use meshgate_identity::Account;
-use meshgate_tunnel::Speaker;
+use meshgate_tunnel::StreamPrincipal;
 use parking_lot::Mutex;
 
-use super::context::Local;
-use crate::proxy::telemetry::mesh_metrics::{Call, Pair, Side, account, account_of, gateway_name};
+use super::context::LocalState;
+use crate::proxy::telemetry::mesh_metrics::{MeshRequest, Pair, Side, account, account_of, gateway_name};
 
 /// The `destination` label of a pod that is not known.
 const UNKNOWN: &str = "unknown";
@@ -27,7 +27,7 @@ pub struct Caller {
 }
 
 /// The service account of the local pod with the address `client`.
-fn own_account(local: &Local, client: IpAddr) -> Option<Account> {
+fn local_account(local: &LocalState, client: IpAddr) -> Option<Account> {
     let table = local.table();
     let (pod, workload) = table.workload(client).filter(|(_, pod)| *pod.node == *local.context().node.0)?;
     Some(Account::new(&pod.namespace, &workload.service_account))
@@ -35,29 +35,29 @@ fn own_account(local: &Local, client: IpAddr) -> Option<Account> {
 
 /// The identity to claim towards other peers for a layer 4 connection. `to` is the Gateway or Service that serves it.
 /// Only a captured connection to a Service has its pod's identity.
-pub(crate) fn speaker(local: &Local, to: &Key, client: IpAddr) -> Speaker {
+pub(crate) fn principal(local: &LocalState, to: &Key, client: IpAddr) -> StreamPrincipal {
     let captured = matches!(to.kind, Kind::Frontend | Kind::Service);
     match captured {
-        true => own_account(local, client).map_or(Speaker::Unsaid, Speaker::Pod),
-        false => Speaker::Node,
+        true => local_account(local, client).map_or(StreamPrincipal::Unsaid, StreamPrincipal::Pod),
+        false => StreamPrincipal::Node,
     }
 }
 
 impl Caller {
     /// Identifies the client of a captured connection: a known pod or, if `own` says that the address is the node's,
     /// the node itself.
-    pub fn of(local: &Local, gateway: &Key, client: IpAddr, own: bool) -> Option<Arc<Caller>> {
+    pub fn of(local: &LocalState, gateway: &Key, client: IpAddr, own: bool) -> Option<Arc<Caller>> {
         if gateway.kind != Kind::Frontend {
             return None;
         }
         let of_node = || own.then(|| format!("node/{}", local.context().node));
         let source = account_of(&local.table(), client).or_else(of_node)?;
-        let account = own_account(local, client);
+        let account = local_account(local, client);
         Some(Arc::new(Caller { account, source, service: gateway_name(gateway), pairs: Mutex::default() }))
     }
 
     /// Records a finished request. `called` is the endpoint's address, and whether it is a pod of this node.
-    pub(crate) fn finished(&self, local: &Local, called: Option<(IpAddr, bool)>, call: &Call) {
+    pub(crate) fn finished(&self, local: &LocalState, called: Option<(IpAddr, bool)>, call: &MeshRequest) {
         let metrics = &local.context().metrics.callers;
         let pair = self.pair(&local.table(), called.map(|(address, _)| address));
         pair.finished(metrics, Side::Source, call);

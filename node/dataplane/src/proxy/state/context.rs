@@ -1,4 +1,4 @@
-//! The proxy's state for the process ([`ProxyContext`]), for each thread ([`Local`]) and for each client connection
+//! The proxy's state for the process ([`ProxyContext`]), for each thread ([`LocalState`]) and for each client connection
 //! ([`ConnectionInfo`]).
 
 use std::collections::HashSet;
@@ -14,17 +14,17 @@ use meshgate_core::snapshot::Key;
 use meshgate_core::table::{Decision, RequestHead, Table};
 use meshgate_identity::{ClientCertificate, KeyStore, NodeName};
 use meshgate_runtime::timer::CoarseTimer;
-use meshgate_tunnel::Speaker;
+use meshgate_tunnel::StreamPrincipal;
 use parking_lot::Mutex;
 
 use super::caller::Caller;
 use super::clock::Clock;
-use super::credentials::Known;
-use super::limits::Used;
+use super::credentials::CredentialCache;
+use super::limits::ClientLimiter;
 use super::mirrors::Mirrors;
 use super::view::View;
 use crate::proxy::origin::is_captured;
-use crate::proxy::policy::authorization::{OfConnection, Permits};
+use crate::proxy::policy::authorization::{ConnectionVerdicts, Permits};
 use crate::proxy::telemetry::access_log::AccessLog;
 use crate::proxy::telemetry::metrics::ProxyMetrics;
 use crate::proxy::telemetry::spans::Spans;
@@ -64,7 +64,7 @@ pub struct ProxyContext {
     /// Request body bytes that are buffered for retries, across the process.
     pub retained: Arc<AtomicUsize>,
     /// The state of per-client rate and concurrency limits.
-    pub used: Used,
+    pub used: ClientLimiter,
     /// TLS configurations for connections to pods.
     pub upstream_tls: UpstreamTls,
     /// Private keys, including the one that encrypts session tokens.
@@ -72,7 +72,7 @@ pub struct ProxyContext {
 }
 
 /// The state of one worker thread.
-pub struct Local {
+pub struct LocalState {
     context: Arc<ProxyContext>,
     /// The pool of connections to pods.
     pub pool: Pool,
@@ -81,7 +81,7 @@ pub struct Local {
     /// Mirrored requests in flight.
     pub(crate) mirrors: Mirrors,
     /// Credentials that were verified earlier.
-    pub(crate) known: Known,
+    pub(crate) credentials: CredentialCache,
     /// Long-lived traffic that a policy change may revoke.
     pub(crate) permits: Permits,
     view: Mutex<Arc<View>>,
@@ -121,17 +121,17 @@ pub struct ConnectionInfo {
     /// The `Alt-Svc` header for responses.
     pub alternative: Option<HeaderValue>,
     /// Cached policy verdicts.
-    pub verdicts: Arc<OfConnection>,
+    pub verdicts: Arc<ConnectionVerdicts>,
 }
 
-impl Local {
-    /// Creates a thread's state. The owner must call [`Local::tick`] whenever the timer is due.
+impl LocalState {
+    /// Creates a thread's state. The owner must call [`LocalState::tick`] whenever the timer is due.
     pub fn new(context: Arc<ProxyContext>) -> Self {
-        Local {
+        LocalState {
             pool: Pool::new(context.source),
             timer: CoarseTimer::default(),
             mirrors: Mirrors::default(),
-            known: Known::default(),
+            credentials: CredentialCache::default(),
             permits: Permits::default(),
             view: Mutex::new(Arc::new(View::new(context.table.load_full()))),
             context,
@@ -152,7 +152,7 @@ impl Local {
     /// table, which a thread without requests would otherwise keep in memory.
     pub fn tick(&self) {
         self.view();
-        self.permits.follow(&self.context);
+        self.permits.revoke_denied(&self.context);
         self.timer.tick();
         self.pool.sweep();
     }
@@ -192,7 +192,7 @@ impl ConnectionInfo {
     }
 
     /// Sets `X-Real-IP`, which applications behind ingress-nginx expect.
-    pub(crate) fn tell_address(&self, headers: &mut HeaderMap) {
+    pub(crate) fn set_real_ip(&self, headers: &mut HeaderMap) {
         let forwarded = self.trusted.as_ref().map(|_| self.client_address(headers).to_string());
         let forwarded = forwarded.and_then(|address| HeaderValue::try_from(address).ok());
         headers.insert("x-real-ip", forwarded.unwrap_or_else(|| self.canonical.address().clone()));
@@ -200,9 +200,9 @@ impl ConnectionInfo {
 
     /// The identity to claim towards other peers. If a captured client's pod was unknown when it connected, none is
     /// claimed, and the receiving peer looks the pod up itself.
-    pub(crate) fn speaker(&self) -> Speaker {
-        let unknown = if is_captured(&self.gateway) { Speaker::Unsaid } else { Speaker::Node };
-        self.caller.as_ref().and_then(|caller| caller.account.clone()).map_or(unknown, Speaker::Pod)
+    pub(crate) fn principal(&self) -> StreamPrincipal {
+        let unknown = if is_captured(&self.gateway) { StreamPrincipal::Unsaid } else { StreamPrincipal::Node };
+        self.caller.as_ref().and_then(|caller| caller.account.clone()).map_or(unknown, StreamPrincipal::Pod)
     }
 
     /// Whether the client uses TLS, which may be terminated at a trusted proxy. `headers` must be sanitized, so that

@@ -18,22 +18,22 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 /// The most hashes that are computed concurrently.
-const MAX_WORK: usize = 2;
+const MAX_CONCURRENT_HASHES: usize = 2;
 
 /// The most requests that may wait for a hash.
 const MAX_WAITING: usize = 256;
 
 /// The most waiting requests for one htpasswd file, so that password guessing on one route cannot starve the others.
-const MAX_WAITING_OF_FILE: usize = 64;
+const MAX_WAITING_PER_FILE: usize = 64;
 
 /// How long a request may wait for its turn.
-const PATIENCE: Duration = Duration::from_secs(5);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The queue that all threads share.
-static WORKSHOP: Workshop = Workshop::new(PATIENCE);
+static HASH_QUEUE: HashQueue = HashQueue::new(QUEUE_TIMEOUT);
 
 /// The most digests that one thread caches.
-const MAX_KNOWN: usize = 8_192;
+const MAX_CACHED: usize = 8_192;
 
 /// The users of an htpasswd file.
 pub struct Users {
@@ -59,37 +59,37 @@ impl Users {
 }
 
 /// One thread's cache of valid credentials.
-pub struct Known {
+pub struct CredentialCache {
     key: [u8; 32],
-    right: Mutex<HashSet<[u8; 32]>>,
-    workshop: &'static Workshop,
+    valid: Mutex<HashSet<[u8; 32]>>,
+    queue: &'static HashQueue,
 }
 
-impl Default for Known {
+impl Default for CredentialCache {
     fn default() -> Self {
-        Known { key: rand::random(), right: Mutex::default(), workshop: &WORKSHOP }
+        CredentialCache { key: rand::random(), valid: Mutex::default(), queue: &HASH_QUEUE }
     }
 }
 
-impl Known {
+impl CredentialCache {
     /// Whether the request has a valid user name and password. Returns `None` if the queue is full or the wait timed
     /// out.
-    pub async fn is_right(&self, users: &Users, headers: &HeaderMap) -> Option<bool> {
+    pub async fn verify(&self, users: &Users, headers: &HeaderMap) -> Option<bool> {
         let Some(value) = headers.get(header::AUTHORIZATION) else { return Some(false) };
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         let digest = *hasher.update(&users.digest).update(value.as_bytes()).finalize().as_bytes();
-        if self.right.lock().contains(&digest) {
+        if self.valid.lock().contains(&digest) {
             return Some(true);
         }
         let Some((name, password)) = credentials(value) else { return Some(false) };
         let hash = users.hashes.get(name.as_str()).filter(|hash| Scheme::of(hash).is_some());
         // The response time must not reveal which users exist.
         let Some(to_check) = hash.or(users.decoy.as_ref()) else { return Some(false) };
-        let fits = self.workshop.fits(users.digest, to_check.clone(), password).await?;
+        let fits = self.queue.verify(users.digest, to_check.clone(), password).await?;
         let right = fits && hash.is_some();
         if right {
-            let mut cache = self.right.lock();
-            if cache.len() >= MAX_KNOWN {
+            let mut cache = self.valid.lock();
+            if cache.len() >= MAX_CACHED {
                 cache.clear();
             }
             cache.insert(digest);
@@ -108,39 +108,43 @@ fn credentials(value: &HeaderValue) -> Option<(String, Vec<u8>)> {
 }
 
 /// Computes password hashes on blocking threads, with a bounded queue.
-struct Workshop {
+struct HashQueue {
     permits: Semaphore,
     /// The number of waiting requests, by the digest of their file.
     waiting: Mutex<BTreeMap<[u8; 32], usize>>,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// Holds one slot in the queue until it is dropped.
-struct Waits<'a>(&'a Workshop, [u8; 32]);
+struct QueueSlot<'a>(&'a HashQueue, [u8; 32]);
 
-impl Workshop {
+impl HashQueue {
     const fn new(patience: Duration) -> Self {
-        Workshop { permits: Semaphore::const_new(MAX_WORK), waiting: Mutex::new(BTreeMap::new()), patience }
+        HashQueue {
+            permits: Semaphore::const_new(MAX_CONCURRENT_HASHES),
+            waiting: Mutex::new(BTreeMap::new()),
+            timeout: patience,
+        }
     }
 
     /// Takes a slot in the queue, or returns `None` if it is full.
-    fn wait(&self, file: [u8; 32]) -> Option<Waits<'_>> {
+    fn enqueue(&self, file: [u8; 32]) -> Option<QueueSlot<'_>> {
         let mut waiting = self.waiting.lock();
         let all: usize = waiting.values().sum();
         let of_file = waiting.get(&file).copied().unwrap_or_default();
-        if all >= MAX_WAITING || of_file >= MAX_WAITING_OF_FILE {
+        if all >= MAX_WAITING || of_file >= MAX_WAITING_PER_FILE {
             return None;
         }
         waiting.insert(file, of_file + 1);
-        Some(Waits(self, file))
+        Some(QueueSlot(self, file))
     }
 
     /// Whether the password matches the hash. Returns `None` if the queue is full or the wait timed out.
-    async fn fits(&'static self, file: [u8; 32], hash: Box<str>, password: Vec<u8>) -> Option<bool> {
-        let _waits = self.wait(file)?;
-        let permit = tokio::time::timeout(self.patience, self.permits.acquire()).await.ok()?.ok()?;
+    async fn verify(&'static self, file: [u8; 32], hash: Box<str>, password: Vec<u8>) -> Option<bool> {
+        let _waits = self.enqueue(file)?;
+        let permit = tokio::time::timeout(self.timeout, self.permits.acquire()).await.ok()?.ok()?;
         let work = move || {
-            let fits = fits(&hash, &password);
+            let fits = verify_password(&hash, &password);
             drop(permit);
             fits
         };
@@ -148,7 +152,7 @@ impl Workshop {
     }
 }
 
-impl Drop for Waits<'_> {
+impl Drop for QueueSlot<'_> {
     fn drop(&mut self) {
         let mut waiting = self.0.waiting.lock();
         if let Some(of_file) = waiting.get_mut(&self.1) {
@@ -161,7 +165,7 @@ impl Drop for Waits<'_> {
 }
 
 /// Whether the password matches the hash.
-fn fits(hash: &str, password: &[u8]) -> bool {
+fn verify_password(hash: &str, password: &[u8]) -> bool {
     match Scheme::of(hash) {
         Some(Scheme::Bcrypt) => bcrypt::verify(password, hash).unwrap_or(false),
         Some(Scheme::Apr1) => {
@@ -234,10 +238,12 @@ mod tests {
             ("$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW", "U*U"),
         ];
         for (hash, password) in hashes {
-            assert!(fits(hash, password.as_bytes()), "{hash} {}", apr1(password.as_bytes(), b"saltsalt"));
-            assert!(!fits(hash, b"other") && !fits(hash, b""), "{hash}");
+            assert!(verify_password(hash, password.as_bytes()), "{hash} {}", apr1(password.as_bytes(), b"saltsalt"));
+            assert!(!verify_password(hash, b"other") && !verify_password(hash, b""), "{hash}");
         }
-        assert!(!fits("plain", b"plain") && !fits("$apr1$", b"") && !fits("$2y$10$", b""));
+        assert!(
+            !verify_password("plain", b"plain") && !verify_password("$apr1$", b"") && !verify_password("$2y$10$", b"")
+        );
     }
 
     #[test]
@@ -260,21 +266,21 @@ mod tests {
             Users::open(&sealed, private).unwrap()
         };
         let (first, second) = (users("ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="), users("bob:{SHA}x"));
-        let cache = Known::default();
+        let cache = CredentialCache::default();
         let value = HeaderValue::from_str(&format!("Basic {}", STANDARD.encode("ann:password"))).unwrap();
         let headers: HeaderMap = [(header::AUTHORIZATION, value)].into_iter().collect();
         for _ in 0..2 {
-            assert_eq!(cache.is_right(&first, &headers).await, Some(true));
-            assert_eq!(cache.right.lock().len(), 1);
+            assert_eq!(cache.verify(&first, &headers).await, Some(true));
+            assert_eq!(cache.valid.lock().len(), 1);
         }
-        assert_eq!(cache.is_right(&second, &headers).await, Some(false));
-        assert_eq!(cache.is_right(&first, &HeaderMap::new()).await, Some(false));
+        assert_eq!(cache.verify(&second, &headers).await, Some(false));
+        assert_eq!(cache.verify(&first, &HeaderMap::new()).await, Some(false));
     }
 
     #[tokio::test]
     async fn nobody_waits_for_ever_and_strangers_as_long_as_users() {
-        let workshop: &'static Workshop = Box::leak(Box::new(Workshop::new(Duration::from_millis(10))));
-        let cache = Known { workshop, ..Known::default() };
+        let queue: &'static HashQueue = Box::leak(Box::new(HashQueue::new(Duration::from_millis(10))));
+        let cache = CredentialCache { queue, ..CredentialCache::default() };
         let file = "ann:$2y$31$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\nbob:{SHA}x";
         let sealed = Seal::new(PASSWORDS, b"key").unwrap().seal("", file.into()).unwrap();
         let users = Users::open(&sealed, b"key").unwrap();
@@ -283,19 +289,19 @@ mod tests {
             [(header::AUTHORIZATION, value)].into_iter().collect()
         };
         for busy in [false, true] {
-            let _permits = busy.then(|| workshop.permits.try_acquire_many(2).unwrap());
+            let _permits = busy.then(|| queue.permits.try_acquire_many(2).unwrap());
             for name in ["ann", "bob", "eve"] {
                 let expected = if busy { None } else { Some(false) };
-                assert_eq!(cache.is_right(&users, &asks(name)).await, expected, "{name}");
+                assert_eq!(cache.verify(&users, &asks(name)).await, expected, "{name}");
             }
         }
-        assert!(workshop.waiting.lock().is_empty());
+        assert!(queue.waiting.lock().is_empty());
     }
 
     #[test]
     fn places_to_wait_are_shared_among_files() {
-        let workshop = Workshop::new(PATIENCE);
-        let wait = |file: u8| (0..MAX_WAITING).map_while(|_| workshop.wait([file; 32])).collect::<Vec<_>>();
+        let queue = HashQueue::new(QUEUE_TIMEOUT);
+        let wait = |file: u8| (0..MAX_WAITING).map_while(|_| queue.enqueue([file; 32])).collect::<Vec<_>>();
         let taken: Vec<_> = (0..5).map(wait).collect();
         let counts: Vec<usize> = taken.iter().map(Vec::len).collect();
         assert_eq!(counts, [64, 64, 64, 64, 0]);

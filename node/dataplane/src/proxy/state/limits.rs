@@ -11,7 +11,7 @@ use meshgate_core::snapshot::{ClientLimits, Key};
 use parking_lot::Mutex;
 
 /// The number of shards, each with its own lock.
-const PARTS: usize = 64;
+const SHARDS: usize = 64;
 
 /// The most clients in one shard. All shards together take 6 MiB.
 const MAX_CLIENTS: usize = 4_096;
@@ -20,16 +20,16 @@ const SECOND: u64 = 1_000_000_000;
 
 /// Enforces per-client rate and concurrency limits.
 #[derive(Debug, Default)]
-pub struct Used(Arc<Inner>);
+pub struct ClientLimiter(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
     hasher: RandomState,
-    parts: [Mutex<Part>; PARTS],
+    shards: [Mutex<Shard>; SHARDS],
 }
 
 #[derive(Debug, Default)]
-struct Part {
+struct Shard {
     /// For each client and rate, the time up to which the allowance is spent.
     rates: HashMap<u64, u64>,
     /// The number of requests in flight for each client.
@@ -38,63 +38,69 @@ struct Part {
 
 /// The client exceeded a limit.
 #[derive(Debug)]
-pub struct TooMany;
+pub struct LimitExceeded;
 
 /// The kind of limit that a counter belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Of {
+enum LimitKind {
     Second,
     Minute,
-    Open,
+    Concurrent,
 }
 
 /// Counts one request against its client's concurrency limit until it is dropped.
-pub struct Seat {
-    used: Arc<Inner>,
+pub struct ConcurrencyPermit {
+    limiter: Arc<Inner>,
     id: u64,
 }
 
 impl Default for Inner {
     fn default() -> Self {
-        Inner { hasher: RandomState::new(), parts: std::array::from_fn(|_| Mutex::default()) }
+        Inner { hasher: RandomState::new(), shards: std::array::from_fn(|_| Mutex::default()) }
     }
 }
 
-impl Used {
+impl ClientLimiter {
     /// Charges one request to the client's limits for `route`. `now` is monotonic time in nanoseconds.
     ///
     /// # Errors
     /// The request exceeds a limit.
-    pub fn take(&self, limits: &ClientLimits, route: &Key, client: IpAddr, now: u64) -> Result<Option<Seat>, TooMany> {
+    pub fn take(
+        &self,
+        limits: &ClientLimits,
+        route: &Key,
+        client: IpAddr,
+        now: u64,
+    ) -> Result<Option<ConcurrencyPermit>, LimitExceeded> {
         if limits.exempt.iter().any(|range| range.contains(client)) {
             return Ok(None);
         }
-        let client = share(client);
-        let id = |of: Of| self.0.hasher.hash_one((of, route, client));
+        let client = client_key(client);
+        let id = |of: LimitKind| self.0.hasher.hash_one((of, route, client));
         for (of, limit, period) in
-            [(Of::Second, limits.per_second, SECOND), (Of::Minute, limits.per_minute, 60 * SECOND)]
+            [(LimitKind::Second, limits.per_second, SECOND), (LimitKind::Minute, limits.per_minute, 60 * SECOND)]
         {
             if limit > 0 {
                 let burst = limit.saturating_mul(limits.burst);
-                self.0.part(id(of)).lock().spend(id(of), now, period / u64::from(limit), burst)?;
+                self.0.shard(id(of)).lock().spend(id(of), now, period / u64::from(limit), burst)?;
             }
         }
         if limits.concurrent == 0 {
             return Ok(None);
         }
-        let id = id(Of::Open);
-        let mut part = self.0.part(id).lock();
+        let id = id(LimitKind::Concurrent);
+        let mut part = self.0.shard(id).lock();
         let open = part.open.entry(id).or_default();
         if *open >= limits.concurrent {
-            return Err(TooMany);
+            return Err(LimitExceeded);
         }
         *open += 1;
-        Ok(Some(Seat { used: Arc::clone(&self.0), id }))
+        Ok(Some(ConcurrencyPermit { limiter: Arc::clone(&self.0), id }))
     }
 }
 
 /// The key that a client is limited by. For IPv6 that is the /64, because one host can use all of its addresses.
-fn share(client: IpAddr) -> IpAddr {
+fn client_key(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
         address => address,
@@ -102,13 +108,13 @@ fn share(client: IpAddr) -> IpAddr {
 }
 
 impl Inner {
-    fn part(&self, id: u64) -> &Mutex<Part> {
-        &self.parts[id as usize % PARTS]
+    fn shard(&self, id: u64) -> &Mutex<Shard> {
+        &self.shards[id as usize % SHARDS]
     }
 }
 
-impl Part {
-    fn spend(&mut self, id: u64, now: u64, interval: u64, burst: u32) -> Result<(), TooMany> {
+impl Shard {
+    fn spend(&mut self, id: u64, now: u64, interval: u64, burst: u32) -> Result<(), LimitExceeded> {
         if self.rates.len() >= MAX_CLIENTS && !self.rates.contains_key(&id) {
             self.rates.retain(|_, until| *until > now);
             if self.rates.len() >= MAX_CLIENTS {
@@ -121,14 +127,14 @@ impl Part {
             }
         }
         let until = self.rates.entry(id).or_default();
-        *until = spend(*until, now, interval, burst).ok_or(TooMany)?;
+        *until = spend(*until, now, interval, burst).ok_or(LimitExceeded)?;
         Ok(())
     }
 }
 
-impl Drop for Seat {
+impl Drop for ConcurrencyPermit {
     fn drop(&mut self) {
-        let mut part = self.used.part(self.id).lock();
+        let mut part = self.limiter.shard(self.id).lock();
         if let Some(open) = part.open.get_mut(&self.id) {
             *open -= 1;
             if *open == 0 {
@@ -150,7 +156,7 @@ mod tests {
 
     #[test]
     fn clients_have_a_share_each_at_every_route() {
-        let used = Used::default();
+        let used = ClientLimiter::default();
         let limits = ClientLimits {
             per_second: 2,
             burst: 1,
@@ -170,7 +176,7 @@ mod tests {
 
     #[test]
     fn open_requests_are_counted_until_they_end() {
-        let used = Used::default();
+        let used = ClientLimiter::default();
         let limits = ClientLimits { concurrent: 2, ..ClientLimits::default() };
         let take = || used.take(&limits, &route("a"), "192.0.2.1".parse().unwrap(), 0);
         let (first, second) = (take().unwrap(), take().unwrap());
@@ -178,12 +184,12 @@ mod tests {
         drop(first);
         assert!(take().is_ok_and(|seat| seat.is_some()));
         drop(second);
-        assert!(used.0.parts.iter().all(|part| part.lock().open.is_empty()));
+        assert!(used.0.shards.iter().all(|part| part.lock().open.is_empty()));
     }
 
     #[test]
     fn what_is_remembered_is_bounded() {
-        let (mut part, now) = (Part::default(), 1);
+        let (mut part, now) = (Shard::default(), 1);
         for id in 0..3 * MAX_CLIENTS as u64 {
             part.spend(id, now, SECOND, 0).unwrap();
             assert!(part.rates.len() <= MAX_CLIENTS);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The most mirrored requests in flight on one thread.
-const MAX_COPIES: usize = 256;
+const MAX_MIRRORS: usize = 256;
 
 /// Counts the mirrored requests in flight on one thread.
 #[derive(Debug, Default)]
@@ -16,18 +16,18 @@ pub struct Mirrors {
 }
 
 /// Holds the slot of one mirrored request until it is dropped.
-pub(crate) struct Place(Arc<AtomicUsize>);
+pub(crate) struct MirrorSlot(Arc<AtomicUsize>);
 
 impl Mirrors {
     /// Takes a slot for one mirrored request, or returns `None` at the limit.
-    pub(crate) fn place(&self) -> Option<Place> {
+    pub(crate) fn try_acquire(&self) -> Option<MirrorSlot> {
         let taken = self.count.fetch_add(1, Ordering::Relaxed);
-        let place = Place(Arc::clone(&self.count));
-        (taken < MAX_COPIES).then_some(place)
+        let place = MirrorSlot(Arc::clone(&self.count));
+        (taken < MAX_MIRRORS).then_some(place)
     }
 }
 
-impl Drop for Place {
+impl Drop for MirrorSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }

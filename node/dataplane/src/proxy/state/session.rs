@@ -7,53 +7,53 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
-use meshgate_core::session::Session;
+use meshgate_core::session::SessionToken;
 use meshgate_core::snapshot::{BackendTarget, SessionPersistence};
 use meshgate_core::table::Endpoint;
 
 /// Encrypts and decrypts session tokens. A token is valid only for the session name that it was made for.
-pub struct Seal(meshgate_identity::Seal);
+pub struct TokenCipher(meshgate_identity::Seal);
 
-impl Seal {
+impl TokenCipher {
     /// Derives the cipher from a private key that all peers have. Returns `None` if the derivation fails.
     pub fn new(private: &[u8]) -> Option<Self> {
-        Some(Seal(meshgate_identity::Seal::new("meshgate 2026-12 session tokens", private)?))
+        Some(TokenCipher(meshgate_identity::Seal::new("meshgate 2026-12 session tokens", private)?))
     }
 
-    fn seal(&self, name: &str, session: Session) -> Option<String> {
+    fn seal(&self, name: &str, session: SessionToken) -> Option<String> {
         Some(URL_SAFE_NO_PAD.encode(self.0.seal(name, session.to_bytes())?))
     }
 
-    fn open(&self, name: &str, token: &[u8]) -> Option<Session> {
+    fn open(&self, name: &str, token: &[u8]) -> Option<SessionToken> {
         let mut bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
-        Session::from_bytes(self.0.open(name, &mut bytes)?)
+        SessionToken::from_bytes(self.0.open(name, &mut bytes)?)
     }
 }
 
 /// The session state of one request to a rule with session persistence.
 #[derive(Clone)]
-pub struct Visit<'a> {
+pub struct StickySession<'a> {
     rule: &'a SessionPersistence,
-    seal: Arc<Seal>,
+    seal: Arc<TokenCipher>,
     /// The session from the request's token, if it has a valid one.
-    pub session: Option<Session>,
+    pub session: Option<SessionToken>,
     /// Unix time in seconds.
     now: u64,
     tls: bool,
 }
 
-impl<'a> Visit<'a> {
+impl<'a> StickySession<'a> {
     /// Looks for an unexpired session in the request headers.
-    pub fn new(rule: &'a SessionPersistence, seal: Arc<Seal>, headers: &HeaderMap, tls: bool) -> Self {
+    pub fn new(rule: &'a SessionPersistence, seal: Arc<TokenCipher>, headers: &HeaderMap, tls: bool) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let open = |token| seal.open(&rule.name, token).filter(|session| rule.holds(session, now));
         let session = rule.tokens(headers).find_map(open);
-        Visit { rule, seal, session, now, tls }
+        StickySession { rule, seal, session, now, tls }
     }
 
     /// Adds a token for `endpoint` to the response, unless the client's token is still current.
-    pub fn answered(&self, backend: &BackendTarget, endpoint: &Endpoint, headers: &mut HeaderMap) {
-        let here = Session::at(backend, endpoint, self.now);
+    pub fn set_token(&self, backend: &BackendTarget, endpoint: &Endpoint, headers: &mut HeaderMap) {
+        let here = SessionToken::at(backend, endpoint, self.now);
         let Some(session) = self.rule.renewal(self.session, here) else { return };
         if let Some(token) = self.seal.seal(&self.rule.name, session) {
             self.rule.tell(&session, &token, self.tls, headers);
@@ -67,10 +67,14 @@ mod tests {
 
     #[test]
     fn only_whole_tokens_of_the_same_name_and_key_open() {
-        let (ours, others) = (Seal::new(b"key").unwrap(), Seal::new(b"other").unwrap());
-        let session = Session::from_bytes(&[7; 24]).unwrap();
+        let (ours, others) = (TokenCipher::new(b"key").unwrap(), TokenCipher::new(b"other").unwrap());
+        let session = SessionToken::from_bytes(&[7; 24]).unwrap();
         let token = ours.seal("a", session).unwrap();
-        assert_eq!(Seal::new(b"key").unwrap().open("a", token.as_bytes()), Some(session), "another peer reads it");
+        assert_eq!(
+            TokenCipher::new(b"key").unwrap().open("a", token.as_bytes()),
+            Some(session),
+            "another peer reads it"
+        );
         assert_eq!(ours.open("b", token.as_bytes()), None);
         assert_eq!(others.open("a", token.as_bytes()), None);
         for at in 0..token.len() {

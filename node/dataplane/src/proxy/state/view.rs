@@ -9,9 +9,9 @@ use meshgate_identity::KeyStore;
 use parking_lot::Mutex;
 
 use super::credentials::Users;
-use super::session::Seal;
+use super::session::TokenCipher;
 use crate::proxy::telemetry::metrics::RuleMetrics;
-use crate::proxy::transport::tls::{Secure, UpstreamTls};
+use crate::proxy::transport::tls::{UpstreamTls, UpstreamTlsConfig};
 
 /// A table and this thread's caches for it. The whole view is dropped when the table is replaced.
 pub struct View {
@@ -20,15 +20,15 @@ pub struct View {
     /// Counters of requests that no rule matched.
     unrouted: Mutex<HashMap<Key, Arc<OnceLock<RuleMetrics>>>>,
     /// TLS configurations, by the memory address of the port's `BackendTls` and then by Gateway.
-    tls: Mutex<HashMap<usize, Vec<SecureFor>>>,
+    tls: Mutex<HashMap<usize, Vec<GatewayTlsConfig>>>,
     /// Parsed htpasswd files, by the memory address of the encrypted file.
     users: Mutex<HashMap<usize, Arc<Users>>>,
     /// The cipher for session tokens, once its key is available.
-    seal: OnceLock<Arc<Seal>>,
+    seal: OnceLock<Arc<TokenCipher>>,
 }
 
 /// The upstream TLS configuration for one Gateway.
-type SecureFor = (Key, Arc<Secure>);
+type GatewayTlsConfig = (Key, Arc<UpstreamTlsConfig>);
 
 impl View {
     /// A view with empty caches.
@@ -38,7 +38,12 @@ impl View {
     }
 
     /// The TLS configuration for a Gateway's connections to a port's pods. Returns `None` if none is usable.
-    pub fn tls_config(&self, cache: &UpstreamTls, gateway: &Key, tls: &Arc<BackendTls>) -> Option<Arc<Secure>> {
+    pub fn tls_config(
+        &self,
+        cache: &UpstreamTls,
+        gateway: &Key,
+        tls: &Arc<BackendTls>,
+    ) -> Option<Arc<UpstreamTlsConfig>> {
         let address = Arc::as_ptr(tls) as usize;
         let mut all = self.tls.lock();
         let known = all.entry(address).or_default();
@@ -64,12 +69,12 @@ impl View {
     }
 
     /// The cipher for session tokens. Returns `None` while its key is unavailable.
-    pub fn seal(&self, keys: Option<&KeyStore>) -> Option<Arc<Seal>> {
+    pub fn seal(&self, keys: Option<&KeyStore>) -> Option<Arc<TokenCipher>> {
         if let Some(seal) = self.seal.get() {
             return Some(Arc::clone(seal));
         }
         let key = keys?.der(&self.table.sealing_key()?)?;
-        let seal = Arc::new(Seal::new(key.secret_der())?);
+        let seal = Arc::new(TokenCipher::new(key.secret_der())?);
         Some(Arc::clone(self.seal.get_or_init(|| seal)))
     }
 

@@ -12,7 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use meshgate_core::snapshot::Key;
 use meshgate_core::table::{Denial, Table};
 use meshgate_identity::ClientCertificate;
-use meshgate_tunnel::Carriage;
+use meshgate_tunnel::StreamIdCell;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
@@ -119,7 +119,7 @@ pub struct Record {
     pub via: Option<&'static str>,
     /// The tunnel connection (`conn`) and stream (`stream`) that carried the traffic. The other node uses the same IDs.
     #[serde(serialize_with = "stream")]
-    pub tunnel: Option<Carriage>,
+    pub tunnel: Option<StreamIdCell>,
     /// The client's protocol: `HTTP/1.1`, `HTTP/2.0` or `HTTP/3.0`. For a connection or flow, the listener's protocol.
     pub protocol: &'static str,
     /// The TLS version, if TLS is terminated here.
@@ -130,7 +130,7 @@ pub struct Record {
     pub reason: &'static str,
     /// The log level and the policy decision.
     #[serde(flatten)]
-    pub judged: Judged,
+    pub judged: LogOutcome,
     /// The epoch of the routing table that was used.
     pub epoch: u64,
     /// The revision of the routing table that was used.
@@ -145,7 +145,7 @@ pub struct Record {
 
 /// The outcome of a request, as fields that are easy to filter by.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub struct Judged {
+pub struct LogOutcome {
     /// `error` if the mesh or a backend failed, `warn` if a policy denied the traffic, else `info`.
     pub level: &'static str,
     /// The policy decision: `allowed` or `denied`.
@@ -154,14 +154,14 @@ pub struct Judged {
     pub policy: Option<&'static str>,
 }
 
-impl Judged {
+impl LogOutcome {
     /// Derives the outcome from a `reason` value. `failed` means that the mesh or a backend is at fault.
     pub fn by(reason: &str, failed: bool) -> Self {
         let denial = Denial::named(reason);
         if denial.is_some() || matches!(reason, DENIED_BY_PEER | REVOKED) {
-            return Judged { level: "warn", decision: "denied", policy: denial.and_then(Denial::policy) };
+            return LogOutcome { level: "warn", decision: "denied", policy: denial.and_then(Denial::policy) };
         }
-        Judged { level: if failed { "error" } else { "info" }, decision: "allowed", policy: None }
+        LogOutcome { level: if failed { "error" } else { "info" }, decision: "allowed", policy: None }
     }
 }
 
@@ -171,8 +171,8 @@ pub fn reporter(gateway: &Key) -> &'static str {
 }
 
 /// Serializes the IDs of the tunnel stream.
-fn stream<S: Serializer>(carriage: &Option<Carriage>, serializer: S) -> Result<S::Ok, S::Error> {
-    let Some(stream) = carriage.as_ref().and_then(Carriage::stream) else { return serializer.serialize_none() };
+fn stream<S: Serializer>(carriage: &Option<StreamIdCell>, serializer: S) -> Result<S::Ok, S::Error> {
+    let Some(stream) = carriage.as_ref().and_then(StreamIdCell::stream) else { return serializer.serialize_none() };
     let mut map = serializer.serialize_map(Some(2))?;
     map.serialize_entry("conn", &stream.connection.to_string())?;
     map.serialize_entry("stream", &stream.number)?;
@@ -334,7 +334,7 @@ mod tests {
             tls_version: None,
             sni: None,
             reason: "ok",
-            judged: Judged::default(),
+            judged: LogOutcome::default(),
             epoch: 1,
             rev: 2,
             trace_id: None,

@@ -84,7 +84,7 @@ pub struct CallerMetrics {
 
 /// The measurements of a finished request.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Call {
+pub struct MeshRequest {
     /// The response status, or `None` if there was no response.
     pub status: Option<StatusCode>,
     /// Nanoseconds from the request head to the end of the response.
@@ -169,7 +169,7 @@ impl Pair {
     }
 
     /// Records a finished request.
-    pub(crate) fn finished(&self, metrics: &CallerMetrics, side: Side, call: &Call) {
+    pub(crate) fn finished(&self, metrics: &CallerMetrics, side: Side, call: &MeshRequest) {
         const CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
         let (reporter, counters) = match (side, &self.counters) {
             (Side::Source, [counters, _]) => ("source", counters),

@@ -206,7 +206,7 @@ struct Sums {
 
 /// How a request ended.
 #[derive(Clone, Copy, Debug)]
-pub struct End {
+pub struct RequestOutcome {
     /// The response status, or `None` if the client left first.
     pub status: Option<StatusCode>,
     /// The client's HTTP version.
@@ -338,7 +338,7 @@ impl ProxyMetrics {
     }
 
     /// Records a finished request that matched a rule. The counters are cached in the rule.
-    pub fn routed(&self, gateway: &Key, rule: &Matched<'_>, end: &End) {
+    pub fn routed(&self, gateway: &Key, rule: &Matched<'_>, end: &RequestOutcome) {
         let make = || RuleMetrics::new(self, gateway, Some(rule), end);
         // Nothing else uses the rule's extension slot.
         if let Some(counters) = rule.action.beside.get_or_init(make) {
@@ -348,13 +348,13 @@ impl ProxyMetrics {
     }
 
     /// Records a finished request that matched no rule. `cache` caches the counters.
-    pub fn unrouted(&self, gateway: &Key, cache: &OnceLock<RuleMetrics>, end: &End) {
+    pub fn unrouted(&self, gateway: &Key, cache: &OnceLock<RuleMetrics>, end: &RequestOutcome) {
         let make = || RuleMetrics::new(self, gateway, None, end);
         cache.get_or_init(make).count(gateway, end, make);
         self.finished(end);
     }
 
-    fn finished(&self, end: &End) {
+    fn finished(&self, end: &RequestOutcome) {
         self.total.requests.fetch_add(1, Ordering::Relaxed);
         let total = match end.via {
             Some(Via::Local) => Some(&self.total.local),

@@ -24,10 +24,10 @@ pub const TRACEPARENT: &str = "traceparent";
 const QUEUE: usize = 8_192;
 
 /// How often spans are exported.
-const EVERY: Duration = Duration::from_secs(1);
+const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timeout of one export.
-const PATIENCE: Duration = Duration::from_secs(5);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates spans. Queued spans are flushed on drop.
 pub struct Spans {
@@ -39,9 +39,9 @@ pub struct Spans {
 pub struct Span(Recorded);
 
 /// Reads the context that a client sent.
-struct Fields<'h>(&'h HeaderMap);
+struct HeaderExtractor<'h>(&'h HeaderMap);
 
-impl Extractor for Fields<'_> {
+impl Extractor for HeaderExtractor<'_> {
     fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.to_str().ok()
     }
@@ -58,9 +58,11 @@ impl Spans {
     /// # Errors
     /// `endpoint` is not a valid URL.
     pub fn open(endpoint: &str, sample_ratio: f64, node: &str) -> anyhow::Result<Spans> {
-        let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint).with_timeout(PATIENCE).build();
+        let exporter =
+            SpanExporter::builder().with_tonic().with_endpoint(endpoint).with_timeout(EXPORT_TIMEOUT).build();
         let exporter = exporter.with_context(|| format!("traces.endpoint: {endpoint}"))?;
-        let config = BatchConfigBuilder::default().with_max_queue_size(QUEUE).with_scheduled_delay(EVERY).build();
+        let config =
+            BatchConfigBuilder::default().with_max_queue_size(QUEUE).with_scheduled_delay(EXPORT_INTERVAL).build();
         let processor = BatchSpanProcessor::builder(exporter).with_batch_config(config).build();
         let resource = Resource::builder_empty().with_service_name("meshgate");
         let provider = SdkTracerProvider::builder()
@@ -74,7 +76,8 @@ impl Spans {
     /// Starts a span if the request is sampled, and makes it the parent in `traceparent`. If the client sent no trace
     /// context, the header is also set for an unsampled request, to pass the sampling decision on.
     pub fn begin(&self, parts: &mut request::Parts) -> Option<Span> {
-        let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &Fields(&parts.headers));
+        let parent =
+            TraceContextPropagator::new().extract_with_context(&Context::new(), &HeaderExtractor(&parts.headers));
         let builder = self.tracer.span_builder(text(parts.method.as_str().as_bytes())).with_kind(SpanKind::Server);
         let span = builder.start_with_context(&self.tracer, &parent);
         let context = span.span_context();
@@ -94,13 +97,13 @@ impl Spans {
 
 impl Span {
     /// Sets an attribute. Use the OpenTelemetry semantic conventions where they define a name.
-    pub fn note(&mut self, name: &'static str, value: impl Into<Value>) {
+    pub fn set_attribute(&mut self, name: &'static str, value: impl Into<Value>) {
         self.0.set_attribute(KeyValue::new(name, value));
     }
 
     /// Marks the span as failed.
     pub fn failed(&mut self, reason: &'static str) {
-        self.note("error.type", reason);
+        self.set_attribute("error.type", reason);
         self.0.set_status(Status::error(reason));
     }
 }

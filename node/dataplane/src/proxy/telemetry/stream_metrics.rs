@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use meshgate_core::table::Table;
-use meshgate_http::relay::Moved;
+use meshgate_http::relay::RelayedBytes;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -111,7 +111,7 @@ impl StreamMetrics {
     }
 
     /// Records a finished connection or flow.
-    pub fn ended(&self, labels: StreamLabels, reason: &'static str, moved: Moved) {
+    pub fn ended(&self, labels: StreamLabels, reason: &'static str, moved: RelayedBytes) {
         let StreamLabels { gateway, route, backend, protocol } = labels;
         for (direction, bytes) in [("sent", moved.sent), ("received", moved.received)] {
             if bytes > 0 {

@@ -13,7 +13,9 @@ use http_body::Frame;
 use meshgate_core::sanitize;
 
 /// Removes from a body's trailers the fields that are only allowed in headers.
-pub(crate) fn clean<E>(polled: Poll<Option<Result<Frame<Bytes>, E>>>) -> Poll<Option<Result<Frame<Bytes>, E>>> {
+pub(crate) fn sanitize_trailers<E>(
+    polled: Poll<Option<Result<Frame<Bytes>, E>>>,
+) -> Poll<Option<Result<Frame<Bytes>, E>>> {
     polled.map_ok(|mut frame| {
         if let Some(trailers) = frame.trailers_mut() {
             sanitize::trailers(trailers);

@@ -10,14 +10,14 @@ pub const MAX_HEADER: usize = 52;
 
 /// The two addresses of a client's connection or flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ends {
+pub struct ProxiedAddresses {
     /// The client.
     pub client: SocketAddr,
     /// The address that the client dialled.
     pub dialled: SocketAddr,
 }
 
-impl Ends {
+impl ProxiedAddresses {
     /// The header that precedes all other bytes of a connection, including the TLS handshake.
     ///
     /// # Errors
@@ -35,7 +35,7 @@ impl Ends {
     }
 
     fn header(self, address: fn(SocketAddr, SocketAddr) -> ProxiedAddress) -> io::Result<Vec<u8>> {
-        let Ends { client, dialled } = self;
+        let ProxiedAddresses { client, dialled } = self;
         // Both addresses in a header must have the same family.
         let (client, dialled) = match client.is_ipv4() == dialled.is_ipv4() {
             true => (client, dialled),
@@ -63,8 +63,10 @@ mod tests {
     #[test]
     fn headers_are_those_of_the_specification() {
         const START: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x21";
-        let ends =
-            |client: &str, dialled: &str| Ends { client: client.parse().unwrap(), dialled: dialled.parse().unwrap() };
+        let ends = |client: &str, dialled: &str| ProxiedAddresses {
+            client: client.parse().unwrap(),
+            dialled: dialled.parse().unwrap(),
+        };
         let four = ends("192.0.2.7:4711", "10.0.0.1:443");
         let addresses = [192, 0, 2, 7, 10, 0, 0, 1, 0x12, 0x67, 0x01, 0xbb];
         assert_eq!(four.of_connection().unwrap(), [START, &[0x11, 0, 12], &addresses].concat());

@@ -1,6 +1,6 @@
 //! Upstream TLS: builds the client configuration that a BackendTLSPolicy asks for.
 //!
-//! Equal settings share one [`Secure`], along with its pooled connections and TLS sessions, even across table updates.
+//! Equal settings share one [`UpstreamTlsConfig`], along with its pooled connections and TLS sessions, even across table updates.
 //! A change to the names, the CA certificates or the client certificate creates a new one, so no connection that was
 //! verified under the old settings is reused.
 
@@ -21,7 +21,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use webpki::{EndEntityCert, KeyUsage};
 
 /// The TLS client configuration for the pods of one Service port.
-pub struct Secure {
+pub struct UpstreamTlsConfig {
     /// Unique in this process, and never 0.
     pub id: u64,
     /// For HTTP/1.1.
@@ -34,7 +34,7 @@ pub struct Secure {
     pub name: ServerName<'static>,
 }
 
-impl std::fmt::Debug for Secure {
+impl std::fmt::Debug for UpstreamTlsConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("UpstreamTlsConfig").field("id", &self.id).field("name", &self.name).finish_non_exhaustive()
     }
@@ -44,11 +44,11 @@ impl std::fmt::Debug for Secure {
 const UNNAMED: &str = "0.0.0.0";
 
 /// How long an unused configuration stays cached.
-const KEPT: Duration = Duration::from_secs(300);
+const CACHE_TTL: Duration = Duration::from_secs(300);
 
 /// A cached configuration and the time of its last use.
-struct Made {
-    secure: Arc<Secure>,
+struct CacheEntry {
+    config: Arc<UpstreamTlsConfig>,
     used: Instant,
 }
 
@@ -57,9 +57,9 @@ pub struct UpstreamTls {
     keys: Option<Arc<KeyStore>>,
     provider: Arc<CryptoProvider>,
     /// The cache, by a digest of the settings.
-    made: Mutex<HashMap<[u8; 32], Made>>,
+    cache: Mutex<HashMap<[u8; 32], CacheEntry>>,
     system: OnceLock<Vec<CertificateDer<'static>>>,
-    last: AtomicU64,
+    last_id: AtomicU64,
 }
 
 impl UpstreamTls {
@@ -67,12 +67,12 @@ impl UpstreamTls {
     pub fn new(keys: Option<Arc<KeyStore>>) -> Self {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let (made, system, last) = Default::default();
-        UpstreamTls { keys, provider, made, system, last }
+        UpstreamTls { keys, provider, cache: made, system, last_id: last }
     }
 
     /// The configuration for a port, with the Gateway's client certificate if it has one. Returns `None` if there is no
     /// trusted CA, or the client certificate's key is unavailable.
-    pub fn get(&self, table: &Table, tls: &BackendTls, gateway: &Key) -> Option<Arc<Secure>> {
+    pub fn get(&self, table: &Table, tls: &BackendTls, gateway: &Key) -> Option<Arc<UpstreamTlsConfig>> {
         let bundles: Vec<&[u8]> = match &tls.authorities {
             Authorities::System | Authorities::Anybody => Vec::new(),
             Authorities::Bundles(keys) => {
@@ -81,10 +81,10 @@ impl UpstreamTls {
             }
         };
         let client_certificate = table.client_certificate(gateway).map(|(_, certificate)| certificate);
-        let print = print(tls, &bundles, client_certificate.map(|certificate| certificate.chain.as_slice()));
-        if let Some(known) = self.made.lock().get_mut(&print) {
+        let print = fingerprint(tls, &bundles, client_certificate.map(|certificate| certificate.chain.as_slice()));
+        if let Some(known) = self.cache.lock().get_mut(&print) {
             known.used = Instant::now();
-            return Some(Arc::clone(&known.secure));
+            return Some(Arc::clone(&known.config));
         }
         let roots = self.roots(tls, &bundles)?;
         let client = match client_certificate {
@@ -96,11 +96,11 @@ impl UpstreamTls {
             None => None,
         };
         let secure = Arc::new(self.make(tls, roots, client)?);
-        let mut all = self.made.lock();
+        let mut all = self.cache.lock();
         let used = Instant::now();
-        all.retain(|_, made| used.duration_since(made.used) < KEPT || Arc::strong_count(&made.secure) > 1);
+        all.retain(|_, made| used.duration_since(made.used) < CACHE_TTL || Arc::strong_count(&made.config) > 1);
         // If threads raced, all use the first configuration that was inserted.
-        Some(Arc::clone(&all.entry(print).or_insert(Made { secure, used }).secure))
+        Some(Arc::clone(&all.entry(print).or_insert(CacheEntry { config: secure, used }).config))
     }
 
     /// The trust roots, or `None` if verification is required and there are none.
@@ -120,14 +120,19 @@ impl UpstreamTls {
         (!roots.is_empty()).then_some(roots)
     }
 
-    fn make(&self, tls: &BackendTls, roots: RootCertStore, client: Option<CertifiedKey>) -> Option<Secure> {
+    fn make(&self, tls: &BackendTls, roots: RootCertStore, client: Option<CertifiedKey>) -> Option<UpstreamTlsConfig> {
         let anybody = tls.authorities == Authorities::Anybody;
         // Without a hostname, no SNI is sent.
         let hostname = if anybody && tls.hostname.is_empty() { UNNAMED } else { &tls.hostname };
         let name = ServerName::try_from(hostname.to_owned())
             .inspect_err(|error| tracing::warn!(hostname = tls.hostname, %error, "invalid hostname for backend TLS"))
             .ok()?;
-        let verifier = Verifier { anybody, roots, names: tls.names.clone(), provider: Arc::clone(&self.provider) };
+        let verifier = Verifier {
+            skip_verification: anybody,
+            roots,
+            names: tls.names.clone(),
+            provider: Arc::clone(&self.provider),
+        };
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .inspect_err(|error| tracing::error!(%error, "cannot configure backend TLS"))
@@ -141,12 +146,12 @@ impl UpstreamTls {
         let (mut http1, mut http2) = (bytes.clone(), bytes.clone());
         http1.alpn_protocols = vec![b"http/1.1".to_vec()];
         http2.alpn_protocols = vec![b"h2".to_vec()];
-        let id = self.last.fetch_add(1, Ordering::Relaxed) + 1;
-        Some(Secure { id, http1: Arc::new(http1), http2: Arc::new(http2), bytes: Arc::new(bytes), name })
+        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        Some(UpstreamTlsConfig { id, http1: Arc::new(http1), http2: Arc::new(http2), bytes: Arc::new(bytes), name })
     }
 }
 
-fn print(tls: &BackendTls, bundles: &[&[u8]], client_certificate: Option<&[Vec<u8>]>) -> [u8; 32] {
+fn fingerprint(tls: &BackendTls, bundles: &[&[u8]], client_certificate: Option<&[Vec<u8>]>) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     let mut part = |bytes: &[u8]| {
         hasher.update(&(bytes.len() as u64).to_le_bytes());
@@ -175,7 +180,7 @@ fn print(tls: &BackendTls, bundles: &[&[u8]], client_certificate: Option<&[Vec<u
 #[derive(Debug)]
 struct Verifier {
     /// Skips certificate verification.
-    anybody: bool,
+    skip_verification: bool,
     roots: RootCertStore,
     names: Vec<SubjectName>,
     provider: Arc<CryptoProvider>,
@@ -207,7 +212,7 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.anybody {
+        if self.skip_verification {
             return Ok(ServerCertVerified::assertion());
         }
         let refuse = |error| Error::InvalidCertificate(error);

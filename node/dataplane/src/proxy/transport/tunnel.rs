@@ -3,10 +3,10 @@
 use futures_util::future::BoxFuture;
 use http::{Response, request};
 use meshgate_http::relay::{Flow, Stream};
-use meshgate_http::replay::Attempt;
+use meshgate_http::replay::AttemptBody;
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
-use meshgate_tunnel::{Refusal, StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind};
+use meshgate_tunnel::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
 
 /// Reaches pods of other nodes through their peers.
 pub trait Remote: Send + Sync + 'static {
@@ -17,7 +17,7 @@ pub trait Remote: Send + Sync + 'static {
         node: &'a NodeName,
         header: StreamHeader,
         head: &'a request::Parts,
-        body: Attempt,
+        body: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>>;
 
     /// Opens a connection to a pod of `node`. Resolves once the remote peer has connected to the pod.
@@ -35,7 +35,7 @@ pub trait Remote: Send + Sync + 'static {
 #[derive(Debug)]
 pub enum RemoteError {
     /// The peer refused: nothing reached the pod.
-    Refused(Refusal),
+    Refused(StreamRefusal),
     /// The peer is unreachable and never accepted the stream: nothing reached the pod.
     Unreachable(BodyError),
     /// The stream failed after bytes were sent: the pod may have received the request.
@@ -55,7 +55,7 @@ impl Remote for Tunnel {
         node: &'a NodeName,
         header: StreamHeader,
         head: &'a request::Parts,
-        body: Attempt,
+        body: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
         Box::pin(async move { self.http(node, header, head, body).await.map_err(RemoteError::from) })
     }

@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, request, response};
 use meshgate_core::sanitize::Canonical;
 use meshgate_http::relay::Upgraded;
 
-use crate::proxy::local_reply::{self, Answer};
+use crate::proxy::local_reply::{self, LocalReply};
 
 /// The `Upgrade` token of WebSockets, which need extra handshake headers.
 pub const WEBSOCKET: &str = "websocket";
@@ -22,8 +22,8 @@ const ACCEPT_SALT: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Adds the upgrade headers to `parts` if the client made a valid upgrade request. Otherwise the request is forwarded
 /// as a plain one, because a server may ignore `Upgrade` (RFC 9110 7.8).
-pub(crate) fn ask(canonical: &Canonical, parts: &mut request::Parts, no_body: bool) {
-    let extended_connect = !parts.extensions.is_empty() && is_bridged(parts);
+pub(crate) fn prepare_request(canonical: &Canonical, parts: &mut request::Parts, no_body: bool) {
+    let extended_connect = !parts.extensions.is_empty() && is_extended_connect(parts);
     if extended_connect {
         let key = STANDARD.encode(rand::random::<[u8; 16]>());
         if let Ok(key) = HeaderValue::try_from(key) {
@@ -31,7 +31,7 @@ pub(crate) fn ask(canonical: &Canonical, parts: &mut request::Parts, no_body: bo
         }
     }
     let protocol = if extended_connect { Some(WEBSOCKET) } else { canonical.upgrade.as_deref() };
-    let Some(protocol) = protocol.filter(|protocol| no_body && may(protocol, parts)) else { return };
+    let Some(protocol) = protocol.filter(|protocol| no_body && is_valid_request(protocol, parts)) else { return };
     if let Ok(protocol) = HeaderValue::from_str(protocol) {
         parts.headers.insert(UPGRADE, protocol);
         parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
@@ -39,12 +39,12 @@ pub(crate) fn ask(canonical: &Canonical, parts: &mut request::Parts, no_body: bo
 }
 
 /// Whether the client used extended CONNECT.
-fn is_bridged(parts: &request::Parts) -> bool {
+fn is_extended_connect(parts: &request::Parts) -> bool {
     parts.extensions.get::<Protocol>().is_some()
 }
 
 /// Whether the upgrade request is valid. A WebSocket needs GET and its handshake headers (RFC 6455 4.1).
-fn may(protocol: &str, parts: &request::Parts) -> bool {
+fn is_valid_request(protocol: &str, parts: &request::Parts) -> bool {
     let once = |name| {
         let mut lines = parts.headers.get_all(name).iter();
         lines.next().is_some() && lines.next().is_none()
@@ -59,25 +59,28 @@ fn may(protocol: &str, parts: &request::Parts) -> bool {
 /// # Errors
 /// The pod switched to another protocol, or without being asked. Or it sent a 2xx for an extended CONNECT, which the
 /// client would mistake for a successful upgrade.
-pub(crate) fn judge(request: &request::Parts, parts: &mut response::Parts) -> Result<Option<Upgraded>, Answer> {
+pub(crate) fn validate_response(
+    request: &request::Parts,
+    parts: &mut response::Parts,
+) -> Result<Option<Upgraded>, LocalReply> {
     if parts.status != StatusCode::SWITCHING_PROTOCOLS {
-        let switches = parts.status.is_success() && !request.extensions.is_empty() && is_bridged(request);
+        let switches = parts.status.is_success() && !request.extensions.is_empty() && is_extended_connect(request);
         return if switches { Err(local_reply::UPGRADE_REFUSED) } else { Ok(None) };
     }
     let Some(protocol) = request.headers.get(UPGRADE) else {
         tracing::debug!("backend switched protocols without an upgrade request");
         return Err(local_reply::RESPONSE_REFUSED);
     };
-    let same = only(&parts.headers)
+    let same = single_upgrade_header(&parts.headers)
         .is_some_and(|switched| switched.as_bytes().trim_ascii().eq_ignore_ascii_case(protocol.as_bytes()));
-    let accepted = !is_bridged(request) || accepts(&request.headers, &parts.headers);
+    let accepted = !is_extended_connect(request) || accepts(&request.headers, &parts.headers);
     match parts.extensions.remove::<Upgraded>() {
         Some(upgraded) if same && accepted => Ok(Some(upgraded)),
         _ => Err(local_reply::UPGRADE_REFUSED),
     }
 }
 
-fn only(headers: &HeaderMap) -> Option<&HeaderValue> {
+fn single_upgrade_header(headers: &HeaderMap) -> Option<&HeaderValue> {
     let mut lines = headers.get_all(UPGRADE).iter();
     lines.next().filter(|_| lines.next().is_none())
 }
@@ -112,7 +115,7 @@ mod tests {
         let upgrade = upgrade.map(str::to_owned);
         let canonical =
             Canonical { host: "s".into(), port: None, path: "/".into(), query: None, upgrade, waits: false };
-        ask(&canonical, &mut parts, true);
+        prepare_request(&canonical, &mut parts, true);
         parts.headers.contains_key(UPGRADE)
     }
 

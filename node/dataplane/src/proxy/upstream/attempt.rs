@@ -11,29 +11,29 @@ use meshgate_core::snapshot::{AppProtocol, Key, Transport};
 use meshgate_core::table::{Denial, Endpoint, Table};
 use meshgate_http::h1::Interim;
 use meshgate_http::relay::Upgraded;
-use meshgate_http::replay::{Attempt, Replay};
+use meshgate_http::replay::{AttemptBody, Replay};
 use meshgate_identity::NodeName;
 use meshgate_runtime::timer::CoarseTimer;
-use meshgate_tunnel::{Carriage, Refusal, SecureTarget, StreamHeader};
+use meshgate_tunnel::{StreamHeader, StreamIdCell, StreamRefusal, UpstreamTlsTarget};
 use tokio_util::sync::CancellationToken;
 
-use crate::proxy::exchange::response_body::Inner;
-use crate::proxy::policy::authorization::{Began, Lasting, Permit};
-use crate::proxy::policy::revocation::{YOUNG, before};
+use crate::proxy::exchange::response_body::BodySource;
+use crate::proxy::policy::authorization::{ActiveStream, Permit, PolicyRequest};
+use crate::proxy::policy::revocation::{REGISTRATION_DELAY, before_deadline};
 use crate::proxy::reason::DENIED_BY_PEER;
-use crate::proxy::state::context::{ConnectionInfo, Local, ProxyContext};
+use crate::proxy::state::context::{ConnectionInfo, LocalState, ProxyContext};
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::pool::{RequestBody, SendError, Target};
-use crate::proxy::transport::proxy_protocol::Ends;
-use crate::proxy::transport::tls::Secure;
+use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
+use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
 
 /// The result of an attempt.
-pub type Attempted = Result<(response::Parts, Inner), Failed>;
+pub type AttemptResult = Result<(response::Parts, BodySource), AttemptError>;
 
 /// Why an attempt got no response.
 #[derive(Clone, Copy)]
-pub enum Failed {
+pub enum AttemptError {
     /// The endpoint refused before anything was sent. Another one may be tried.
     Refused(&'static str),
     /// The endpoint's peer is unavailable for all pods of its node. Nothing was sent.
@@ -49,9 +49,9 @@ pub enum Failed {
     /// Policies deny the request at this endpoint. Nothing was sent.
     Denied(&'static str),
     /// The pod is not known yet, so policies cannot be evaluated. Nothing was sent.
-    New,
+    UnknownPod,
     /// The attempt timed out.
-    Late,
+    TimedOut,
     /// A policy change revoked the request while it was waiting for the response.
     Revoked,
 }
@@ -82,7 +82,7 @@ impl NodeFailure {
 #[derive(Clone)]
 pub struct Sender<'a> {
     /// The state of this thread.
-    pub local: &'a Local,
+    pub local: &'a LocalState,
     /// The client's connection.
     pub connection: &'a ConnectionInfo,
     /// The receiver of interim (1xx) responses, if any.
@@ -90,20 +90,20 @@ pub struct Sender<'a> {
     /// The table that routed the request.
     pub table: &'a Table,
     /// The path before any rewrite.
-    pub asked: &'a str,
+    pub original_path: &'a str,
     /// The application protocol of the port.
     pub app: AppProtocol,
     /// The TLS settings, or `None` for plain text.
-    pub secure: Option<Secured<'a>>,
+    pub tls: Option<ServiceTls<'a>>,
     /// Whether the pods expect a PROXY protocol header.
-    pub proxied: bool,
+    pub proxy_protocol: bool,
 }
 
 /// The TLS settings for the pods of a Service port.
 #[derive(Clone)]
-pub struct Secured<'a> {
+pub struct ServiceTls<'a> {
     /// The client configuration.
-    pub tls: Arc<Secure>,
+    pub tls: Arc<UpstreamTlsConfig>,
     /// The Service.
     pub service: &'a Key,
     /// The port.
@@ -113,21 +113,21 @@ pub struct Secured<'a> {
 impl Sender<'_> {
     /// How the endpoint is reached.
     pub fn via(&self, endpoint: &Endpoint) -> Via {
-        way(self.local.context(), endpoint)
+        choose_via(self.local.context(), endpoint)
     }
 
     /// Sends a request. `dial` forces a new connection. `carriage` receives the ID of the tunnel stream.
     pub async fn send(
         &self,
         (endpoint, via): (&Endpoint, Via),
-        (dial, carriage): (bool, Option<Carriage>),
+        (dial, carriage): (bool, Option<StreamIdCell>),
         parts: &request::Parts,
-        body: Attempt,
-    ) -> Attempted {
-        let authorized = self.connection.may_reach(self.local.context(), self.table, endpoint, parts);
+        body: AttemptBody,
+    ) -> AttemptResult {
+        let authorized = self.connection.authorize_endpoint(self.local.context(), self.table, endpoint, parts);
         authorized.map_err(|denial| match denial {
-            Denial::UnknownPod => Failed::New,
-            denial => Failed::Denied(denial.name()),
+            Denial::UnknownPod => AttemptError::UnknownPod,
+            denial => AttemptError::Denied(denial.name()),
         })?;
         match (via, &endpoint.node) {
             (Via::Tunnel, Some(node)) => {
@@ -138,101 +138,107 @@ impl Sender<'_> {
     }
 
     /// Makes an upgraded connection end when policies deny the request that opened it.
-    pub fn lasting(&self, endpoint: &Endpoint, parts: &request::Parts, upgraded: Upgraded) -> Upgraded {
+    pub fn revocable(&self, endpoint: &Endpoint, parts: &request::Parts, upgraded: Upgraded) -> Upgraded {
         let permit = self.permit(endpoint, parts);
         upgraded.until(async move { permit.revoked().await })
     }
 
     /// Registers a long-lived request for revocation.
     pub fn permit(&self, endpoint: &Endpoint, parts: &request::Parts) -> Permit {
-        let stream = self.going_on(endpoint, parts);
+        let stream = self.describe(endpoint, parts);
         self.local.permits.grant(stream, self.local.context(), CancellationToken::new())
     }
 
     /// Describes the request for later policy checks.
-    pub fn going_on(&self, endpoint: &Endpoint, parts: &request::Parts) -> Lasting {
+    pub fn describe(&self, endpoint: &Endpoint, parts: &request::Parts) -> ActiveStream {
         let ConnectionInfo { gateway, port, client, .. } = self.connection;
-        Lasting {
+        ActiveStream {
             gateway: gateway.clone(),
             port: *port,
             client: client.ip(),
-            far: None,
+            initiator: None,
             transport: Transport::Tcp,
             to: endpoint.address,
             node: endpoint.node.clone(),
-            request: Some(Began {
+            request: Some(PolicyRequest {
                 method: parts.method.clone(),
-                asked: self.asked.to_owned(),
-                sent: parts.uri.path().to_owned(),
+                original_path: self.original_path.to_owned(),
+                sent_path: parts.uri.path().to_owned(),
             }),
         }
     }
 
-    async fn direct(&self, endpoint: &Endpoint, dial: bool, parts: &request::Parts, body: Attempt) -> Attempted {
-        let tls = self.secure.as_ref().map(|secured| Arc::clone(&secured.tls));
+    async fn direct(
+        &self,
+        endpoint: &Endpoint,
+        dial: bool,
+        parts: &request::Parts,
+        body: AttemptBody,
+    ) -> AttemptResult {
+        let tls = self.tls.as_ref().map(|secured| Arc::clone(&secured.tls));
         let ConnectionInfo { client, dialled, .. } = *self.connection;
-        let proxied = self.proxied.then_some(Ends { client, dialled });
+        let proxied = self.proxy_protocol.then_some(ProxiedAddresses { client, dialled });
         let target = Target { address: endpoint.address, app: self.app, tls, proxied };
         let pool = &self.local.pool;
         let lease = if dial { Box::pin(pool.fresh(&target)).await } else { pool.checkout(&target).await };
-        let lease = lease.map_err(|_| Failed::Refused("connect"))?;
+        let lease = lease.map_err(|_| AttemptError::Refused("connect"))?;
         let lease = lease.interim(self.interim);
         match lease.send(parts, RequestBody::from(body)).await {
             Ok(response) => {
                 let (parts, body) = response.into_parts();
-                Ok((parts, Inner::Pooled(body)))
+                Ok((parts, BodySource::Pooled(body)))
             }
-            Err(SendError { unsent: true, reused: true, .. }) => Err(Failed::Stale),
-            Err(SendError { unsent: true, .. }) => Err(Failed::Refused("unsent")),
+            Err(SendError { unsent: true, reused: true, .. }) => Err(AttemptError::Stale),
+            Err(SendError { unsent: true, .. }) => Err(AttemptError::Refused("unsent")),
             Err(SendError { silent, reused, error, .. }) => {
                 tracing::debug!(endpoint = %endpoint.address, %error, "backend connection failed before the response");
-                Err(Failed::Broken { silent, reused, lost: false })
+                Err(AttemptError::Broken { silent, reused, lost: false })
             }
         }
     }
 
     async fn remote(
         &self,
-        (node, carriage): (NodeName, Option<Carriage>),
+        (node, carriage): (NodeName, Option<StreamIdCell>),
         endpoint: &Endpoint,
         parts: &request::Parts,
-        body: Attempt,
-    ) -> Attempted {
+        body: AttemptBody,
+    ) -> AttemptResult {
         let header = StreamHeader {
             endpoint: endpoint.address,
             client: self.connection.client,
             chosen_by: self.table.head(),
             app: Some(self.app),
-            secure: self.secure.as_ref().map(|secured| {
+            secure: self.tls.as_ref().map(|secured| {
                 let (service, gateway) = (secured.service.clone(), self.connection.gateway.clone());
-                Box::new(SecureTarget { service, port: secured.port, gateway })
+                Box::new(UpstreamTlsTarget { service, port: secured.port, gateway })
             }),
-            proxied: self.proxied.then_some(self.connection.dialled),
-            speaker: self.connection.speaker(),
+            proxied: self.proxy_protocol.then_some(self.connection.dialled),
+            speaker: self.connection.principal(),
             carriage,
         };
         match self.local.context().remote.send(&node, header, parts, body.interim(self.interim)).await {
             Ok(response) => {
                 let (parts, body) = response.into_parts();
-                Ok((parts, Inner::Remote(body)))
+                Ok((parts, BodySource::Remote(body)))
             }
-            Err(RemoteError::Refused(Refusal::Draining)) => Err(Failed::Node(NodeFailure::Draining)),
-            Err(RemoteError::Refused(Refusal::Overloaded)) => Err(Failed::Node(NodeFailure::Full)),
-            Err(RemoteError::Refused(Refusal::Denied)) => Err(Failed::Denied(DENIED_BY_PEER)),
-            Err(RemoteError::Refused(_)) => Err(Failed::Refused("refused")),
-            Err(RemoteError::Unreachable(_)) => Err(Failed::Node(NodeFailure::Dead)),
+            Err(RemoteError::Refused(StreamRefusal::Draining)) => Err(AttemptError::Node(NodeFailure::Draining)),
+            Err(RemoteError::Refused(StreamRefusal::Overloaded)) => Err(AttemptError::Node(NodeFailure::Full)),
+            Err(RemoteError::Refused(StreamRefusal::Denied)) => Err(AttemptError::Denied(DENIED_BY_PEER)),
+            Err(RemoteError::Refused(_)) => Err(AttemptError::Refused("refused")),
+            Err(RemoteError::Unreachable(_)) => Err(AttemptError::Node(NodeFailure::Dead)),
             Err(RemoteError::Broken(error)) => {
                 tracing::debug!(%node, endpoint = %endpoint.address, %error, "tunnel stream failed");
-                Err(Failed::Broken { silent: true, reused: false, lost: true })
+                Err(AttemptError::Broken { silent: true, reused: false, lost: true })
             }
-            Err(RemoteError::Revoked) => Err(Failed::Revoked),
-            Err(RemoteError::Pod { heard }) => Err(Failed::Broken { silent: !heard, reused: false, lost: false }),
+            Err(RemoteError::Revoked) => Err(AttemptError::Revoked),
+            Err(RemoteError::Pod { heard }) => Err(AttemptError::Broken { silent: !heard, reused: false, lost: false }),
         }
     }
 }
 
 /// The timeouts of one attempt, up to the response head.
-pub struct Patience<'a> {
+pub struct AttemptTimeouts<'a> {
     /// The thread's timer.
     pub timer: &'a CoarseTimer,
     /// When the attempt was sent.
@@ -240,15 +246,15 @@ pub struct Patience<'a> {
     /// The absolute deadline.
     pub deadline: Option<Instant>,
     /// The idle timeout. It is checked once per period, so it fires after one to two periods without progress.
-    pub silence: Option<Duration>,
+    pub idle: Option<Duration>,
     /// The idle timeout applies only while the proxy is waiting for more of the client's body.
-    pub of_client: bool,
+    pub client_only: bool,
     /// The request body. Reading more of it counts as progress.
     pub body: &'a Replay,
 }
 
 /// Decides how an endpoint is reached.
-pub fn way(context: &ProxyContext, endpoint: &Endpoint) -> Via {
+pub fn choose_via(context: &ProxyContext, endpoint: &Endpoint) -> Via {
     match &endpoint.node {
         Some(node) if **node == *context.node.0 => Via::Local,
         Some(node) if context.expected.load().contains(&**node) => Via::Tunnel,
@@ -256,27 +262,27 @@ pub fn way(context: &ProxyContext, endpoint: &Endpoint) -> Via {
     }
 }
 
-impl Patience<'_> {
+impl AttemptTimeouts<'_> {
     /// Waits for the attempt within the timeouts. `permit` is called only if the attempt becomes long-lived.
-    pub async fn wait<F>(self, mut attempt: Pin<&mut F>, permit: impl FnOnce() -> Permit) -> Attempted
+    pub async fn wait<F>(self, mut attempt: Pin<&mut F>, permit: impl FnOnce() -> Permit) -> AttemptResult
     where
-        F: Future<Output = Attempted>,
+        F: Future<Output = AttemptResult>,
     {
         // Nearly every response arrives before the earliest of these, so one timer entry is enough.
-        let silence = self.silence.map(|silence| self.sent + silence);
-        let first = [self.deadline, silence].into_iter().flatten().fold(self.sent + YOUNG, Instant::min);
-        match before(self.timer.at(first), attempt.as_mut()).await {
+        let silence = self.idle.map(|silence| self.sent + silence);
+        let first = [self.deadline, silence].into_iter().flatten().fold(self.sent + REGISTRATION_DELAY, Instant::min);
+        match before_deadline(self.timer.at(first), attempt.as_mut()).await {
             Some(attempted) => attempted,
             // This path is rare, so it is boxed to keep every request's future small.
-            None => Box::pin(self.go_on(attempt, permit())).await,
+            None => Box::pin(self.wait_long(attempt, permit())).await,
         }
     }
 
-    async fn go_on<F>(self, mut attempt: Pin<&mut F>, permit: Permit) -> Attempted
+    async fn wait_long<F>(self, mut attempt: Pin<&mut F>, permit: Permit) -> AttemptResult
     where
-        F: Future<Output = Attempted>,
+        F: Future<Output = AttemptResult>,
     {
-        let Patience { timer, sent, deadline, silence, of_client, body } = self;
+        let AttemptTimeouts { timer, sent, deadline, idle: silence, client_only: of_client, body } = self;
         let mut deadline = deadline.map(|deadline| timer.at(deadline));
         let mut silence = silence.map(|silence| (silence, timer.at(sent + silence)));
         let mut revoked = pin!(permit.revoked());
@@ -286,10 +292,10 @@ impl Patience<'_> {
                 return Poll::Ready(attempted);
             }
             if revoked.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(Err(Failed::Revoked));
+                return Poll::Ready(Err(AttemptError::Revoked));
             }
             if deadline.as_mut().is_some_and(|deadline| Pin::new(deadline).poll(cx).is_ready()) {
-                return Poll::Ready(Err(Failed::Late));
+                return Poll::Ready(Err(AttemptError::TimedOut));
             }
             let Some((limit, silent)) = &mut silence else { return Poll::Pending };
             if Pin::new(&mut *silent).poll(cx).is_pending() {
@@ -297,11 +303,11 @@ impl Patience<'_> {
             }
             let read = body.read();
             if read == seen && (body.awaited() || !of_client) {
-                return Poll::Ready(Err(Failed::Late));
+                return Poll::Ready(Err(AttemptError::TimedOut));
             }
             seen = read;
             silent.push(*limit);
-            Pin::new(silent).poll(cx).map(|()| Err(Failed::Late))
+            Pin::new(silent).poll(cx).map(|()| Err(AttemptError::TimedOut))
         })
         .await
     }

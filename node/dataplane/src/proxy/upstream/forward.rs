@@ -7,22 +7,22 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header, request, response};
-use meshgate_core::balance::{self, Asked, Picked, pick};
+use meshgate_core::balance::{self, PickRequest, Picked, pick};
 use meshgate_core::sanitize;
 use meshgate_core::snapshot::{BackendTarget, Timeouts};
 use meshgate_core::table::{Endpoint, ServicePort};
 use meshgate_http::replay::Replay;
 
-use super::attempt::{Failed, Sender};
-use super::retry::{Policy, RENEWAL, Tried};
-use crate::proxy::exchange::reply::{VIA, own};
-use crate::proxy::exchange::response_body::{Guards, Inner, ResponseBody, Times};
+use super::attempt::{AttemptError, Sender};
+use super::retry::{ROLLOUT_GRACE, RetryPolicy, RetryState};
+use crate::proxy::exchange::reply::{VIA, send_local_reply};
+use crate::proxy::exchange::response_body::{BodyLimits, BodySource, Guards, ResponseBody};
 use crate::proxy::exchange::{Exchange, InFlight};
-use crate::proxy::local_reply::{self, Answer};
-use crate::proxy::policy::revocation::{Lasts, may_last};
+use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived};
 use crate::proxy::reason::REVOKED;
 use crate::proxy::state::context::ProxyContext;
-use crate::proxy::state::session::Visit;
+use crate::proxy::state::session::StickySession;
 use crate::proxy::telemetry::metrics::{OK, Via};
 use crate::proxy::transport::pool::PooledBody;
 use crate::proxy::transport::upgrade;
@@ -33,7 +33,7 @@ pub(crate) use timeout::{DEFAULT_HEAD_TIMEOUT, positive};
 const ATTEMPTS: HeaderName = HeaderName::from_static("x-meshgate-attempts");
 
 /// How often a request that waits for a newer table checks for one.
-pub(crate) const LOOK: Duration = Duration::from_millis(10);
+pub(crate) const TABLE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Changes the headers of a backend's response.
 pub type ResponseHeadHook<'a> = Box<dyn Fn(&mut HeaderMap) + Send + Sync + 'a>;
@@ -50,15 +50,15 @@ pub struct Forward<'a> {
     /// The backend that the port belongs to.
     pub backend: &'a BackendTarget,
     /// The client's session, if the rule has session persistence.
-    pub visit: Option<Visit<'a>>,
+    pub sticky: Option<StickySession<'a>>,
     /// The filters' changes to the backend's response.
     pub response_hooks: &'a [ResponseHeadHook<'a>],
     /// Timeouts of the rule.
     pub timeouts: Timeouts,
     /// The request timeout comes from the client's `grpc-timeout`, not from the rule.
-    pub hurried: bool,
+    pub has_client_deadline: bool,
     /// The retry policy.
-    pub policy: Policy<'a>,
+    pub policy: RetryPolicy<'a>,
     /// The request's head, in origin form.
     pub parts: &'a request::Parts,
     /// The request's body.
@@ -66,111 +66,133 @@ pub struct Forward<'a> {
 }
 
 /// The next step after a failed attempt.
-enum Then {
+enum NextStep {
     /// Give up with this local reply.
-    Answer(Answer),
+    Reply(LocalReply),
     /// Retry after this pause.
-    Again(Duration),
+    Retry(Duration),
 }
 
 /// Forwards the request. Returns the backend's response, or a local reply.
 pub async fn forward(forward: &Forward<'_>, exchange: Box<Exchange>) -> Response<ResponseBody> {
-    go_on(forward, Tried::default(), exchange).await
+    attempt_loop(forward, RetryState::default(), exchange).await
 }
 
 /// Waits for a newer table and continues with its endpoints. Gives up with `reply` once the request is older than
 /// `time`, or with a timeout at the request's deadline.
-fn renew<'f>(
+fn retry_with_newer_table<'f>(
     forward: &'f Forward<'_>,
-    (tried, time): (Tried<'static>, Duration),
-    reply: Answer,
+    (tried, time): (RetryState<'static>, Duration),
+    reply: LocalReply,
     exchange: Box<Exchange>,
 ) -> BoxFuture<'f, Response<ResponseBody>> {
     Box::pin(async move {
-        let end = forward.end(&exchange);
+        let end = forward.request_deadline(&exchange);
         let newer = loop {
             if end.is_some_and(|end| Instant::now() >= end) {
-                return own(forward.context, exchange, &local_reply::TIMEOUT);
+                return send_local_reply(forward.context, exchange, &local_reply::TIMEOUT);
             }
             let view = forward.sender.local.view();
             if view.table.head() > forward.sender.table.head() {
                 break Some(view);
             }
-            if !exchange.is_younger(time) {
+            if !exchange.is_younger_than(time) {
                 break None;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(TABLE_POLL_INTERVAL).await;
         };
         let port = newer.as_ref().and_then(|view| match forward.backend {
             BackendTarget::Service { service, port } => Some((view, view.table.service(service, *port)?)),
             BackendTarget::Invalid { .. } => None,
         });
-        let Some((view, port)) = port else { return own(forward.context, exchange, &reply) };
+        let Some((view, port)) = port else { return send_local_reply(forward.context, exchange, &reply) };
         let mut newer = forward.clone();
         (newer.port, newer.sender.table) = (port, &view.table);
-        go_on(&newer, tried, exchange).await
+        attempt_loop(&newer, tried, exchange).await
     })
 }
 
-async fn go_on<'f>(forward: &Forward<'f>, mut tried: Tried<'f>, mut exchange: Box<Exchange>) -> Response<ResponseBody> {
+async fn attempt_loop<'f>(
+    forward: &Forward<'f>,
+    mut tried: RetryState<'f>,
+    mut exchange: Box<Exchange>,
+) -> Response<ResponseBody> {
     loop {
-        let (endpoint, via) = match forward.next(&mut tried, &exchange) {
+        let (endpoint, via) = match forward.next_endpoint(&mut tried, &exchange) {
             Ok(next) => next,
-            Err(reply) => match tried.waits(forward.policy).filter(|time| exchange.is_younger(*time)) {
-                Some(time) => return renew(forward, (tried.renewed(forward.policy), time), reply, exchange).await,
-                None => return own(forward.context, exchange, &reply),
+            Err(reply) => match tried.table_wait(forward.policy).filter(|time| exchange.is_younger_than(*time)) {
+                Some(time) => {
+                    return retry_with_newer_table(
+                        forward,
+                        (tried.for_newer_table(forward.policy), time),
+                        reply,
+                        exchange,
+                    )
+                    .await;
+                }
+                None => return send_local_reply(forward.context, exchange, &reply),
             },
         };
         let Some(body) = forward.body.attempt() else {
             // The body can no longer be replayed. If every endpoint refused it, report that rather than a broken
             // request.
-            let refused = tried.last.filter(|_| !forward.body.broke());
-            return own(forward.context, exchange, &refused.unwrap_or_else(|| forward.broken()));
+            let refused = tried.last_reply.filter(|_| !forward.body.broke());
+            return send_local_reply(forward.context, exchange, &refused.unwrap_or_else(|| forward.aborted_reply()));
         };
-        exchange.sends(endpoint, via);
+        exchange.record_attempt(endpoint, via);
         let in_flight = InFlight::new(&endpoint.state);
-        let timeouts = forward.patience(&exchange);
+        let timeouts = forward.attempt_timeouts(&exchange);
         let how = (tried.dial, exchange.carriage());
         let attempt = pin!(forward.sender.send((endpoint, via), how, forward.parts, body));
         let attempted = timeouts.wait(attempt, || forward.sender.permit(endpoint, forward.parts)).await;
-        let (now, waited) = exchange.waited();
+        let (now, waited) = exchange.record_attempt_end();
         let then = match attempted {
             Ok((parts, inner)) => {
                 endpoint.state.observe(now, waited);
-                forward.judge(parts.status, endpoint, &exchange);
-                match forward.wants_other(parts.status, endpoint, &mut tried, &mut exchange) {
+                forward.record_status(parts.status, endpoint, &exchange);
+                match forward.retry_on_status(parts.status, endpoint, &mut tried, &mut exchange) {
                     Some(then) => then,
                     None => {
                         tried.attempts += 1;
-                        return forward.answer((endpoint, via, tried.attempts), parts, inner, in_flight, exchange);
+                        return forward.finish_response(
+                            (endpoint, via, tried.attempts),
+                            parts,
+                            inner,
+                            in_flight,
+                            exchange,
+                        );
                     }
                 }
             }
             Err(failed) => {
-                tried.seen |= matches!(failed, Failed::Broken { .. } | Failed::Late);
-                forward.failed(failed, (endpoint, via), &mut tried, &mut exchange)
+                tried.maybe_received |= matches!(failed, AttemptError::Broken { .. } | AttemptError::TimedOut);
+                forward.on_failure(failed, (endpoint, via), &mut tried, &mut exchange)
             }
         };
         drop(in_flight);
         match then {
-            Then::Answer(reply) => return own(forward.context, exchange, &reply),
-            Then::Again(pause) if pause.is_zero() => {}
+            NextStep::Reply(reply) => return send_local_reply(forward.context, exchange, &reply),
+            NextStep::Retry(pause) if pause.is_zero() => {}
             // Boxed because it is rare. It uses Tokio's timer, because the pause may be shorter than a tick of the
             // thread's timer.
-            Then::Again(pause) => Box::pin(tokio::time::sleep(pause)).await,
+            NextStep::Retry(pause) => Box::pin(tokio::time::sleep(pause)).await,
         }
     }
 }
 
 impl<'a> Forward<'a> {
     /// Picks the next endpoint. As a last resort, an endpoint whose peer is unavailable is dialled directly.
-    fn next(&self, tried: &mut Tried<'a>, exchange: &Exchange) -> Result<(&'a Endpoint, Via), Answer> {
+    fn next_endpoint(
+        &self,
+        tried: &mut RetryState<'a>,
+        exchange: &Exchange,
+    ) -> Result<(&'a Endpoint, Via), LocalReply> {
         let now = exchange.now();
         // Keep a sticky session on its pod even if the pod's peer is unavailable.
-        if let Some(endpoint) = tried.unreached.take_if(|endpoint| Some(endpoint.id) == self.wanted()) {
+        if let Some(endpoint) = tried.fallback.take_if(|endpoint| Some(endpoint.id) == self.sticky_endpoint()) {
             return Ok((endpoint, Via::Fallback));
         }
-        let over = tried.over(self.policy, tried.attempts > 0 && exchange.is_younger(RENEWAL));
+        let over = tried.is_exhausted(self.policy, tried.attempts > 0 && exchange.is_younger_than(ROLLOUT_GRACE));
         let mut full = false;
         if !over {
             match self.pick(tried, now) {
@@ -179,11 +201,11 @@ impl<'a> Forward<'a> {
                 Picked::Nothing => {}
             }
         }
-        if let Some(endpoint) = tried.unreached.take() {
+        if let Some(endpoint) = tried.fallback.take() {
             return Ok((endpoint, Via::Fallback));
         }
         // Every endpoint has been tried and the rule allows more attempts, so start over.
-        if !over && !full && self.policy.asked() && tried.attempts > 0 {
+        if !over && !full && self.policy.has_retries() && tried.attempts > 0 {
             tried.refused.clear();
             if let Picked::Endpoint(endpoint) = self.pick(tried, now) {
                 return Ok((endpoint, self.sender.via(endpoint)));
@@ -194,20 +216,20 @@ impl<'a> Forward<'a> {
             (_, true) => local_reply::OVERLOADED,
             _ => local_reply::NO_ENDPOINTS,
         };
-        Err(tried.last.take().unwrap_or(none))
+        Err(tried.last_reply.take().unwrap_or(none))
     }
 
     /// The ID of the endpoint that the client's session is pinned to.
-    fn wanted(&self) -> Option<u64> {
-        Some(self.visit.as_ref()?.session?.endpoint)
+    fn sticky_endpoint(&self) -> Option<u64> {
+        Some(self.sticky.as_ref()?.session?.endpoint)
     }
 
-    fn pick(&self, tried: &Tried<'_>, now: u64) -> Picked<'a> {
-        let asked = Asked {
+    fn pick(&self, tried: &RetryState<'_>, now: u64) -> Picked<'a> {
+        let asked = PickRequest {
             now,
             entropy: rand::random(),
             exclude: &tried.refused,
-            wanted: self.wanted(),
+            wanted: self.sticky_endpoint(),
             client: self.sender.connection.client_address(&self.parts.headers),
             limit: self.context.max_requests_per_endpoint,
             may_try: true,
@@ -216,53 +238,53 @@ impl<'a> Forward<'a> {
     }
 
     /// Updates the endpoint's health from its response status.
-    fn judge(&self, status: StatusCode, endpoint: &Endpoint, exchange: &Exchange) {
+    fn record_status(&self, status: StatusCode, endpoint: &Endpoint, exchange: &Exchange) {
         match status {
             StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
-                self.blame(endpoint, exchange);
+                self.record_failure(endpoint, exchange);
             }
             _ => endpoint.state.succeeded(exchange.now(), exchange.sent()),
         }
     }
 
-    fn blame(&self, endpoint: &Endpoint, exchange: &Exchange) {
+    fn record_failure(&self, endpoint: &Endpoint, exchange: &Exchange) {
         if balance::failed(self.port, endpoint, exchange.now()) {
             tracing::debug!(endpoint = %endpoint.address, "endpoint ejected after consecutive failures");
-            exchange.ejected();
+            exchange.record_ejection();
         }
     }
 
     /// Decides whether to retry after this status. Returns `None` to forward the response. If the request's deadline
     /// would pass during the backoff, the result is a timeout, because no acceptable response came in time.
-    fn wants_other(
+    fn retry_on_status(
         &self,
         status: StatusCode,
         endpoint: &'a Endpoint,
-        tried: &mut Tried<'a>,
+        tried: &mut RetryState<'a>,
         exchange: &mut Exchange,
-    ) -> Option<Then> {
+    ) -> Option<NextStep> {
         if !self.policy.covers(status.as_u16()) || tried.attempts + 1 >= self.policy.attempts() || !self.body.returns()
         {
             return None;
         }
         let pause = self.policy.pause(tried.attempts + 1, rand::random());
-        if !self.in_time(pause, exchange) {
-            return Some(Then::Answer(local_reply::TIMEOUT));
+        if !self.has_time_for(pause, exchange) {
+            return Some(NextStep::Reply(local_reply::TIMEOUT));
         }
-        if !self.affords("status", exchange) {
+        if !self.take_retry_budget("status", exchange) {
             return None;
         }
         tried.attempts += 1;
-        tried.seen = true;
+        tried.maybe_received = true;
         tried.dial = false;
         tried.refused.push(endpoint.address);
-        tried.last = Some(local_reply::UPSTREAM_BROKEN);
-        exchange.again("status");
-        Some(Then::Again(pause))
+        tried.last_reply = Some(local_reply::UPSTREAM_BROKEN);
+        exchange.record_retry("status");
+        Some(NextStep::Retry(pause))
     }
 
     /// Takes one retry from the retry budget. Returns false if the budget is spent.
-    fn affords(&self, reason: &'static str, exchange: &Exchange) -> bool {
+    fn take_retry_budget(&self, reason: &'static str, exchange: &Exchange) -> bool {
         let affords = self.port.retries.withdraw(self.port, exchange.now());
         if !affords {
             self.context.metrics.retried(reason, "over_budget");
@@ -271,120 +293,132 @@ impl<'a> Forward<'a> {
     }
 
     /// Decides the next step after a failed attempt.
-    fn failed(
+    fn on_failure(
         &self,
-        failed: Failed,
+        failed: AttemptError,
         (endpoint, via): (&'a Endpoint, Via),
-        tried: &mut Tried<'a>,
+        tried: &mut RetryState<'a>,
         exchange: &mut Exchange,
-    ) -> Then {
-        let repeats = self.policy.repeats(&self.parts.method, !self.body.is_empty());
+    ) -> NextStep {
+        let repeats = self.policy.may_resend(&self.parts.method, !self.body.is_empty());
         let mut pause = Duration::ZERO;
         match failed {
             // The client's body failed, which says nothing about the endpoint.
-            _ if self.body.broke() => return Then::Answer(self.broken()),
+            _ if self.body.broke() => return NextStep::Reply(self.aborted_reply()),
             // A stale connection says nothing about its endpoint. The next attempt dials, so this happens at most once.
-            Failed::Stale => {
+            AttemptError::Stale => {
                 tried.redial(endpoint, via);
-                exchange.again("stale");
+                exchange.record_retry("stale");
             }
-            Failed::Node(why) => {
-                tried.node(why, endpoint, self.port, exchange.now());
-                exchange.again(why.name());
+            AttemptError::Node(why) => {
+                tried.record_peer_failure(why, endpoint, self.port, exchange.now());
+                exchange.record_retry(why.name());
             }
-            Failed::Refused(why) => {
-                self.blame(endpoint, exchange);
+            AttemptError::Refused(why) => {
+                self.record_failure(endpoint, exchange);
                 tried.attempts += 1;
                 tried.record_refusal(endpoint, exchange.now());
                 pause = self.pause_after_refusal(tried);
-                exchange.again(why);
+                exchange.record_retry(why);
             }
-            Failed::Broken { silent, reused, lost } => {
+            AttemptError::Broken { silent, reused, lost } => {
                 if !(reused && silent) {
-                    self.blame(endpoint, exchange);
+                    self.record_failure(endpoint, exchange);
                 }
-                if !(silent && repeats && self.may_repeat("broken", tried, exchange)) {
-                    return Then::Answer(self.broken());
+                if !(silent && repeats && self.may_retry("broken", tried, exchange)) {
+                    return NextStep::Reply(self.aborted_reply());
                 }
                 if reused {
                     tried.redial(endpoint, via);
                 } else {
-                    tried.broke(endpoint, lost);
+                    tried.record_abort(endpoint, lost);
                 }
                 pause = self.pause_after_loss(tried);
             }
-            Failed::Denied(why) => return self.denied(why, endpoint, tried, exchange),
-            Failed::New => {
-                tried.is_new(endpoint);
-                return Then::Again(Duration::ZERO);
+            AttemptError::Denied(why) => return self.on_denial(why, endpoint, tried, exchange),
+            AttemptError::UnknownPod => {
+                tried.record_unknown_pod(endpoint);
+                return NextStep::Retry(Duration::ZERO);
             }
-            Failed::Revoked => return Then::Answer(local_reply::denied(REVOKED)),
+            AttemptError::Revoked => return NextStep::Reply(local_reply::denied(REVOKED)),
             // The backend was still waiting for the client's body.
-            Failed::Late if self.body.awaited() => return Then::Answer(local_reply::CLIENT_SLOW),
+            AttemptError::TimedOut if self.body.awaited() => return NextStep::Reply(local_reply::CLIENT_SLOW),
             // Do not blame the endpoint, or any client could eject endpoints with a short deadline.
-            Failed::Late if self.is_clients_time(exchange) => return Then::Answer(local_reply::TIMEOUT),
-            Failed::Late => {
-                self.blame(endpoint, exchange);
+            AttemptError::TimedOut if self.is_client_deadline(exchange) => {
+                return NextStep::Reply(local_reply::TIMEOUT);
+            }
+            AttemptError::TimedOut => {
+                self.record_failure(endpoint, exchange);
                 // Waiting as long again is only worthwhile if the rule asks for retries.
-                if !(repeats && self.policy.asked() && self.may_repeat("timeout", tried, exchange)) {
-                    return Then::Answer(local_reply::TIMEOUT);
+                if !(repeats && self.policy.has_retries() && self.may_retry("timeout", tried, exchange)) {
+                    return NextStep::Reply(local_reply::TIMEOUT);
                 }
                 tried.refused.push(endpoint.address);
-                tried.last = Some(local_reply::TIMEOUT);
+                tried.last_reply = Some(local_reply::TIMEOUT);
                 pause = self.pause_after_loss(tried);
             }
         }
-        self.again(pause, matches!(failed, Failed::Broken { .. }), tried, exchange)
+        self.retry_after(pause, matches!(failed, AttemptError::Broken { .. }), tried, exchange)
     }
 
     /// Retries after `pause`, if the request's deadline allows it.
-    fn again(&self, pause: Duration, broken: bool, tried: &mut Tried<'a>, exchange: &Exchange) -> Then {
+    fn retry_after(&self, pause: Duration, broken: bool, tried: &mut RetryState<'a>, exchange: &Exchange) -> NextStep {
         // Once a pod may have received the request, the reply must not say that a retry is safe.
-        if broken || tried.last.is_none() {
-            tried.last = Some(if broken { local_reply::UPSTREAM_BROKEN } else { local_reply::ALL_REFUSED });
+        if broken || tried.last_reply.is_none() {
+            tried.last_reply = Some(if broken { local_reply::UPSTREAM_BROKEN } else { local_reply::ALL_REFUSED });
         }
-        let again = pause.is_zero() || self.in_time(pause, exchange);
-        if again { Then::Again(pause) } else { Then::Answer(tried.last.take().unwrap_or(local_reply::TIMEOUT)) }
+        let again = pause.is_zero() || self.has_time_for(pause, exchange);
+        if again {
+            NextStep::Retry(pause)
+        } else {
+            NextStep::Reply(tried.last_reply.take().unwrap_or(local_reply::TIMEOUT))
+        }
     }
 
     /// Handles a policy denial at one endpoint. Other endpoints are still tried, because their pods may have other
     /// labels.
-    fn denied(&self, why: &'static str, endpoint: &Endpoint, tried: &mut Tried<'a>, exchange: &mut Exchange) -> Then {
+    fn on_denial(
+        &self,
+        why: &'static str,
+        endpoint: &Endpoint,
+        tried: &mut RetryState<'a>,
+        exchange: &mut Exchange,
+    ) -> NextStep {
         tried.record_denial(endpoint);
-        let reply = tried.last.get_or_insert(local_reply::denied(why));
+        let reply = tried.last_reply.get_or_insert(local_reply::denied(why));
         if tried.refused.len() >= self.port.endpoints.len() {
-            return Then::Answer(reply.clone());
+            return NextStep::Reply(reply.clone());
         }
-        exchange.again(why);
-        Then::Again(Duration::ZERO)
+        exchange.record_retry(why);
+        NextStep::Retry(Duration::ZERO)
     }
 
     /// Counts an attempt that may have reached a pod, and returns whether a retry may follow.
-    fn may_repeat(&self, reason: &'static str, tried: &mut Tried<'a>, exchange: &mut Exchange) -> bool {
+    fn may_retry(&self, reason: &'static str, tried: &mut RetryState<'a>, exchange: &mut Exchange) -> bool {
         tried.attempts += 1;
         let may = tried.attempts < self.policy.attempts()
             && self.body.returns()
-            && self.in_time(Duration::ZERO, exchange)
-            && self.affords(reason, exchange);
+            && self.has_time_for(Duration::ZERO, exchange)
+            && self.take_retry_budget(reason, exchange);
         if may {
-            exchange.again(reason);
+            exchange.record_retry(reason);
         }
         may
     }
 
-    fn pause_after_refusal(&self, tried: &Tried<'_>) -> Duration {
+    fn pause_after_refusal(&self, tried: &RetryState<'_>) -> Duration {
         // By default there is no pause while untried endpoints remain.
         let all_tried = tried.refused.len() >= self.port.endpoints.len();
-        let pauses = self.policy.has_backoff() || self.policy.asked() && all_tried;
+        let pauses = self.policy.has_backoff() || self.policy.has_retries() && all_tried;
         if pauses { self.policy.pause(tried.attempts, rand::random()) } else { Duration::ZERO }
     }
 
-    fn pause_after_loss(&self, tried: &Tried<'_>) -> Duration {
-        if self.policy.asked() { self.policy.pause(tried.attempts, rand::random()) } else { Duration::ZERO }
+    fn pause_after_loss(&self, tried: &RetryState<'_>) -> Duration {
+        if self.policy.has_retries() { self.policy.pause(tried.attempts, rand::random()) } else { Duration::ZERO }
     }
 
     /// The reply to an aborted attempt, depending on whether the client or the backend caused it.
-    fn broken(&self) -> Answer {
+    fn aborted_reply(&self) -> LocalReply {
         match self.body.broke() {
             true if self.body.is_too_large() => local_reply::BODY_TOO_LARGE,
             true => local_reply::CLIENT_BROKEN,
@@ -392,26 +426,26 @@ impl<'a> Forward<'a> {
         }
     }
 
-    fn answer(
+    fn finish_response(
         &self,
         (endpoint, via, attempts): (&Endpoint, Via, u32),
         mut parts: response::Parts,
-        inner: Inner,
+        inner: BodySource,
         in_flight: InFlight,
         mut exchange: Box<Exchange>,
     ) -> Response<ResponseBody> {
         self.body.forget();
-        let upgraded = match upgrade::judge(self.parts, &mut parts) {
+        let upgraded = match upgrade::validate_response(self.parts, &mut parts) {
             Ok(upgraded) => upgraded,
-            Err(refused) => return own(self.context, exchange, &refused),
+            Err(refused) => return send_local_reply(self.context, exchange, &refused),
         };
         if let Err(refused) = sanitize::response(&mut parts) {
             tracing::debug!(reason = refused.reason, "invalid response from backend");
-            return own(self.context, exchange, &local_reply::RESPONSE_REFUSED);
+            return send_local_reply(self.context, exchange, &local_reply::RESPONSE_REFUSED);
         }
         self.response_hooks.iter().for_each(|hook| hook(&mut parts.headers));
-        if let Some(visit) = &self.visit {
-            visit.answered(self.backend, endpoint, &mut parts.headers);
+        if let Some(visit) = &self.sticky {
+            visit.set_token(self.backend, endpoint, &mut parts.headers);
         }
         if self.context.debug_headers {
             parts.headers.insert(VIA, HeaderValue::from_static(via.name()));
@@ -419,37 +453,37 @@ impl<'a> Forward<'a> {
         }
         parts.version = Version::HTTP_11;
         parts.extensions.clear();
-        exchange.answers(parts.status, OK, false);
+        exchange.record_response(parts.status, OK, false);
         if let Some(upgraded) = upgraded {
-            let upgraded = self.sender.lasting(endpoint, self.parts, upgraded);
+            let upgraded = self.sender.revocable(endpoint, self.parts, upgraded);
             let body = ResponseBody::upgraded(exchange, in_flight, upgraded.copied());
             parts.extensions.insert(upgraded);
             return Response::from_parts(parts, body);
         }
         let timer = &self.sender.local.timer;
-        let deadline = self.ends(&exchange).map(|at| timer.at(at));
+        let deadline = self.deadline(&exchange).map(|at| timer.at(at));
         let idle = self.timeouts.idle.and_then(positive).map(|idle| (idle, timer.at(Instant::now() + idle)));
         let length = self.length(&parts);
         // Over HTTP/2, a pod can send a body where none is allowed. Drop it.
-        let inner = if self.is_bare(parts.status) { Inner::Pooled(PooledBody::none()) } else { inner };
-        let lasts = may_last(length).then(|| {
-            let stream = self.sender.going_on(endpoint, self.parts);
-            Lasts::new(timer, |_| stream)
+        let inner = if self.has_no_body(parts.status) { BodySource::Pooled(PooledBody::none()) } else { inner };
+        let lasts = may_be_long_lived(length).then(|| {
+            let stream = self.sender.describe(endpoint, self.parts);
+            RevocationWatch::new(timer, |_| stream)
         });
         let times = deadline.is_some() || idle.is_some() || lasts.is_some();
-        let times = times.then(|| Box::new(Times { deadline, idle, lasts }));
-        let guards = Guards { exchange, in_flight, times };
+        let times = times.then(|| Box::new(BodyLimits { deadline, idle, revocation: lasts }));
+        let guards = Guards { exchange, in_flight, limits: times };
         Response::from_parts(parts, ResponseBody::backend(inner, guards, length))
     }
 
     /// The length of the response body, if it is known.
     fn length(&self, parts: &response::Parts) -> Option<u64> {
         let length = parts.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        if self.is_bare(parts.status) { Some(0) } else { length }
+        if self.has_no_body(parts.status) { Some(0) } else { length }
     }
 
     /// Whether the response has no body, whatever its headers say (RFC 9112 6.3).
-    fn is_bare(&self, status: StatusCode) -> bool {
+    fn has_no_body(&self, status: StatusCode) -> bool {
         self.parts.method == Method::HEAD || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
     }
 }

@@ -4,25 +4,25 @@ use std::sync::Arc;
 
 use http::{request, response};
 use http_body_util::BodyExt;
-use meshgate_core::balance::{Asked, Picked, pick};
+use meshgate_core::balance::{PickRequest, Picked, pick};
 use meshgate_core::snapshot::Key;
 use meshgate_core::table::{Endpoint, ServicePort};
 use meshgate_http::replay::Replay;
 
-use super::attempt::{Failed, Secured, Sender};
-use super::retry::{Policy, Tried};
+use super::attempt::{AttemptError, Sender, ServiceTls};
+use super::retry::{RetryPolicy, RetryState};
 use crate::proxy::exchange::InFlight;
-use crate::proxy::exchange::response_body::Inner;
-use crate::proxy::state::context::{ConnectionInfo, Local};
+use crate::proxy::exchange::response_body::BodySource;
+use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::view::View;
 
 /// The most response bytes that are read and discarded in order to reuse the connection.
-const MAX_ANSWER: usize = 1024 * 1024;
+const MAX_DISCARD: usize = 1024 * 1024;
 
 /// A request that a filter sends in addition to the client's.
-pub(crate) struct Errand {
+pub(crate) struct Subrequest {
     /// The state of this thread.
-    pub local: Arc<Local>,
+    pub local: Arc<LocalState>,
     /// The client's connection.
     pub connection: Arc<ConnectionInfo>,
     /// The table that routed the client's request.
@@ -39,27 +39,36 @@ pub(crate) struct Errand {
     pub body: Replay,
 }
 
-impl Errand {
+impl Subrequest {
     /// Sends the request, and retries where the default retry policy allows. Returns the response and its in-flight
     /// guard, or the `outcome` label of the failure.
-    pub async fn run(&self) -> Result<(response::Parts, Inner, InFlight), &'static str> {
+    pub async fn run(&self) -> Result<(response::Parts, BodySource, InFlight), &'static str> {
         let port = self.view.table.service(&self.service, self.port).ok_or("invalid")?;
         let (local, connection) = (&self.local, &self.connection);
         let secure = match &port.tls {
             Some(tls) => {
                 let cache = &local.context().upstream_tls;
                 let tls = self.view.tls_config(cache, &connection.gateway, tls).ok_or("invalid")?;
-                Some(Secured { tls, service: &self.service, port: self.port })
+                Some(ServiceTls { tls, service: &self.service, port: self.port })
             }
             None => None,
         };
         // Interim responses are dropped.
         let (app, proxied) = (port.spoken(self.rpc), port.proxy_protocol);
         let (table, asked) = (&self.view.table, self.parts.uri.path());
-        let sender = Sender { local, connection, interim: None, table, asked, app, secure, proxied };
+        let sender = Sender {
+            local,
+            connection,
+            interim: None,
+            table,
+            original_path: asked,
+            app,
+            tls: secure,
+            proxy_protocol: proxied,
+        };
         let clock = &self.local.context().clock;
-        let mut tried = Tried::default();
-        while !tried.over(Policy::new(None), false) {
+        let mut tried = RetryState::default();
+        while !tried.is_exhausted(RetryPolicy::new(None), false) {
             let Some(endpoint) = self.pick(port, &tried) else { break };
             let body = self.body.attempt().ok_or("failed")?;
             let in_flight = InFlight::new(&endpoint.state);
@@ -72,30 +81,34 @@ impl Errand {
                     self.body.forget();
                     return Ok((parts, inner, in_flight));
                 }
-                Err(Failed::Stale) => tried.redial(endpoint, via),
-                Err(Failed::Node(why)) => tried.node(why, endpoint, port, clock.now()),
-                Err(Failed::Refused(_)) => {
+                Err(AttemptError::Stale) => tried.redial(endpoint, via),
+                Err(AttemptError::Node(why)) => tried.record_peer_failure(why, endpoint, port, clock.now()),
+                Err(AttemptError::Refused(_)) => {
                     tried.attempts += 1;
                     tried.record_refusal(endpoint, clock.now());
                 }
-                Err(Failed::Denied(_)) => tried.record_denial(endpoint),
-                Err(Failed::New) => tried.is_new(endpoint),
+                Err(AttemptError::Denied(_)) => tried.record_denial(endpoint),
+                Err(AttemptError::UnknownPod) => tried.record_unknown_pod(endpoint),
                 // The pod probably closed the idle connection. Retry on a new one, where this cannot happen again.
-                Err(Failed::Broken { silent: true, reused: true, .. }) if self.repeats() => tried.redial(endpoint, via),
-                Err(Failed::Broken { .. } | Failed::Late | Failed::Revoked) => return Err("failed"),
+                Err(AttemptError::Broken { silent: true, reused: true, .. }) if self.may_resend() => {
+                    tried.redial(endpoint, via)
+                }
+                Err(AttemptError::Broken { .. } | AttemptError::TimedOut | AttemptError::Revoked) => {
+                    return Err("failed");
+                }
             }
         }
         Err("refused")
     }
 
     /// Whether the request may be retried even though a pod may have received it.
-    fn repeats(&self) -> bool {
-        Policy::new(None).repeats(&self.parts.method, !self.body.is_empty())
+    fn may_resend(&self) -> bool {
+        RetryPolicy::new(None).may_resend(&self.parts.method, !self.body.is_empty())
     }
 
-    fn pick<'p>(&self, port: &'p ServicePort, tried: &Tried<'_>) -> Option<&'p Endpoint> {
+    fn pick<'p>(&self, port: &'p ServicePort, tried: &RetryState<'_>) -> Option<&'p Endpoint> {
         let context = self.local.context();
-        let asked = Asked {
+        let asked = PickRequest {
             now: context.clock.now(),
             entropy: rand::random(),
             exclude: &tried.refused,
@@ -112,12 +125,12 @@ impl Errand {
     }
 }
 
-/// Reads and discards a response body, up to [`MAX_ANSWER`] bytes.
-pub(crate) async fn discard(mut inner: Inner) {
+/// Reads and discards a response body, up to [`MAX_DISCARD`] bytes.
+pub(crate) async fn discard(mut inner: BodySource) {
     let mut read = 0;
     while let Some(Ok(frame)) = inner.frame().await {
         read += frame.data_ref().map_or(0, bytes::Bytes::len);
-        if read > MAX_ANSWER {
+        if read > MAX_DISCARD {
             return;
         }
     }

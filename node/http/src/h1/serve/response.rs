@@ -9,13 +9,13 @@ use std::task::{Context, Poll, ready};
 use http::header::CONNECTION;
 use http::{Method, Response, StatusCode, Version};
 use http_body::Body as _;
-use meshgate_runtime::coop::Turn;
+use meshgate_runtime::coop::YieldOnce;
 
 use super::wait::DRAINED;
 use super::{Server, Service};
-use crate::h1::encode::{self, Encoder, Wire};
+use crate::h1::encode::{self, Encoder, ResponseContext};
 use crate::h1::prefixed::Prefixed;
-use crate::h1::{AnswerBody, BodyError, Refused, Socket, Upgraded, framing};
+use crate::h1::{BodyError, Refused, ServerBody, Socket, Upgraded, framing};
 use crate::relay;
 
 /// A response that is being written.
@@ -26,7 +26,7 @@ struct Writing<B> {
     /// The body's error. Data queued before it is still written.
     broken: Option<BodyError>,
     /// Yields to other tasks before the first write.
-    turn: Turn,
+    yield_once: YieldOnce,
 }
 
 /// The reason why queueing of the body stopped.
@@ -53,13 +53,17 @@ where
     /// Responds to a rejected request head and closes the connection.
     pub(super) async fn refuse(&mut self, refused: Refused) -> io::Result<()> {
         let response = self.service.refuse(refused);
-        let mut wire = Wire { method: Method::GET, version: Version::HTTP_11, keep: false };
+        let mut wire = ResponseContext { method: Method::GET, version: Version::HTTP_11, keep: false };
         self.write(response, &mut wire).await?;
         self.end(true).await
     }
 
     /// Writes a response. Returns true if the connection persists, and otherwise closes it.
-    pub(super) async fn answer(&mut self, response: Response<V::Body>, mut wire: Wire) -> io::Result<bool> {
+    pub(super) async fn send_response(
+        &mut self,
+        response: Response<V::Body>,
+        mut wire: ResponseContext,
+    ) -> io::Result<bool> {
         let asked_to_close = !wire.keep;
         wire.keep = wire.keep
             && !framing::has_token(response.headers(), CONNECTION, b"close")
@@ -72,7 +76,7 @@ where
             let read = inner.body.is_done();
             if !read {
                 // Invalidate the request body, in case something still holds it.
-                inner.turn += 1;
+                inner.request_number += 1;
             }
             (read, inner.input.is_empty())
         };
@@ -96,7 +100,7 @@ where
     }
 
     /// Writes a response's head and body.
-    async fn write(&mut self, response: Response<V::Body>, wire: &mut Wire) -> io::Result<()> {
+    async fn write(&mut self, response: Response<V::Body>, wire: &mut ResponseContext) -> io::Result<()> {
         let (parts, body) = response.into_parts();
         let (empty, exact) = (body.is_end_stream(), body.size_hint().exact());
         let encoder = {
@@ -113,7 +117,8 @@ where
         if until_close {
             self.shared.lock().stream.reset_on_drop(true);
         }
-        let mut writing = Writing { ended: encoder.is_full(), body, encoder, broken: None, turn: Turn::default() };
+        let mut writing =
+            Writing { ended: encoder.is_full(), body, encoder, broken: None, yield_once: YieldOnce::default() };
         self.deadline.push(self.settings.idle_timeout);
         poll_fn(|cx| self.poll_writing(&mut writing, cx)).await?;
         if until_close {
@@ -129,7 +134,7 @@ where
                 (writing.broken, writing.ended) = (Some(error), true);
                 Step::Ended
             });
-            ready!(writing.turn.poll(cx));
+            ready!(writing.yield_once.poll(cx));
             let mut inner = self.shared.lock();
             let before = inner.out.total;
             let written = inner.poll_write(cx);
@@ -188,7 +193,7 @@ where
     pub(super) async fn upgrade(
         self,
         response: Response<V::Body>,
-        mut wire: Wire,
+        mut wire: ResponseContext,
         upgraded: Upgraded,
     ) -> io::Result<()> {
         let (parts, body) = response.into_parts();

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use meshgate_proto::snapshot as pb;
-use meshgate_wire::{MAX_SNAPSHOT_BYTES, SignedHead, Snapshot, read_leaves, write_leaves};
+use meshgate_wire::{MAX_SNAPSHOT_BYTES, SignedHeader, Snapshot, read_leaves, write_leaves};
 use prost::Message;
 
 use super::small_files::sync_dir;
@@ -46,7 +46,7 @@ pub(super) fn generations(dir: &Path) -> io::Result<Vec<u64>> {
 }
 
 /// Writes a base file durably, and returns its size.
-pub(super) fn write(dir: &Path, generation: u64, head: &SignedHead, snapshot: &Snapshot) -> io::Result<u64> {
+pub(super) fn write(dir: &Path, generation: u64, head: &SignedHeader, snapshot: &Snapshot) -> io::Result<u64> {
     let mut body = zstd::stream::Encoder::new(Vec::new(), ZSTD_LEVEL)?;
     let message = head.to_proto().encode_to_vec();
     body.write_all(&(message.len() as u32).to_be_bytes())?;
@@ -68,7 +68,7 @@ pub(super) fn write(dir: &Path, generation: u64, head: &SignedHead, snapshot: &S
 }
 
 /// Reads a base file and checks its digest. The caller must check the signature and the root hashes.
-pub(super) fn read(dir: &Path, generation: u64) -> io::Result<(SignedHead, Snapshot, u64)> {
+pub(super) fn read(dir: &Path, generation: u64) -> io::Result<(SignedHeader, Snapshot, u64)> {
     let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
     let mut file = File::open(base_path(dir, generation))?;
     let mut header = [0; HEADER_BYTES];
@@ -93,7 +93,7 @@ pub(super) fn read(dir: &Path, generation: u64) -> io::Result<(SignedHead, Snaps
     Ok((head, Snapshot::from_changes(&leaves), HEADER_BYTES as u64 + length))
 }
 
-fn read_head(reader: &mut dyn Read) -> io::Result<SignedHead> {
+fn read_head(reader: &mut dyn Read) -> io::Result<SignedHeader> {
     let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
     let mut length = [0; 4];
     reader.read_exact(&mut length)?;
@@ -104,7 +104,7 @@ fn read_head(reader: &mut dyn Read) -> io::Result<SignedHead> {
     let mut message = vec![0; length];
     reader.read_exact(&mut message)?;
     let message = pb::SignedHead::decode(Bytes::from(message)).map_err(|error| invalid(error.to_string()))?;
-    SignedHead::from_proto(message).map_err(|error| invalid(error.to_string()))
+    SignedHeader::from_proto(message).map_err(|error| invalid(error.to_string()))
 }
 
 /// Removes all but the newest [`GENERATIONS`] generations.

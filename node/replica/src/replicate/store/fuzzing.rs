@@ -6,9 +6,9 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use meshgate_core::snapshot::Key;
-use meshgate_wire::{LeaderVerifier, SignedHead, Snapshot};
+use meshgate_wire::{LeaderVerifier, SignedHeader, Snapshot};
 
-use super::{Marker, Pair, small_files};
+use super::{CrashMarker, ResourceFingerprint, small_files};
 
 /// Everything that a peer reads from its folders at startup.
 #[derive(Debug, PartialEq)]
@@ -16,22 +16,22 @@ pub struct StoredState {
     /// The highest epoch ever accepted.
     pub fence: u64,
     /// The newest state that verifies.
-    pub state: Option<(SignedHead, Snapshot)>,
+    pub state: Option<(SignedHeader, Snapshot)>,
     /// The number of unusable files and log tails.
     pub damaged: usize,
     serving: BTreeMap<Key, Bytes>,
-    quarantine: BTreeSet<Pair>,
+    quarantine: BTreeSet<ResourceFingerprint>,
 }
 
 /// Loads `dir` as both the state folder and the folder of the crash marker. Starts no writer thread.
 pub fn load(dir: &Path, mesh_id: &str, verifier: &dyn LeaderVerifier) -> StoredState {
     let loaded = super::load::load(dir, mesh_id, verifier).loaded;
-    let (_, quarantine) = Marker::open(dir, dir);
+    let (_, quarantine) = CrashMarker::open(dir, dir);
     StoredState {
         fence: loaded.fence,
         state: loaded.state,
         damaged: loaded.damaged,
-        serving: loaded.serving,
+        serving: loaded.last_good,
         quarantine,
     }
 }

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use meshgate_core::snapshot::HeadId;
-use meshgate_wire::{LeaderVerifier, SignedHead, Snapshot, verify};
+use meshgate_core::snapshot::SnapshotId;
+use meshgate_wire::{LeaderVerifier, SignedHeader, Snapshot, verify};
 
 use super::log::Entry;
 use super::{Loaded, base, log, small_files};
@@ -16,7 +16,7 @@ pub(super) struct Resume {
     /// The length of the valid part of the log. Anything after it is discarded.
     pub(super) log_bytes: u64,
     pub(super) log_entries: usize,
-    pub(super) head: HeadId,
+    pub(super) head: SnapshotId,
 }
 
 /// The result of loading a state folder.
@@ -34,7 +34,7 @@ pub(super) fn load(dir: &Path, mesh_id: &str, verifier: &dyn LeaderVerifier) -> 
     let mut found = Found::default();
     found.loaded.damaged = small_files::count_damaged(dir);
     found.loaded.fence = small_files::read_fence(dir);
-    found.loaded.serving = small_files::read_serving(dir);
+    found.loaded.last_good = small_files::read_serving(dir);
     let generations = base::generations(dir).unwrap_or_default();
     found.newest = generations.first().copied().unwrap_or_default();
     for generation in generations {
@@ -60,7 +60,7 @@ fn load_generation(
     generation: u64,
     mesh_id: &str,
     verifier: &dyn LeaderVerifier,
-) -> Result<(SignedHead, Snapshot, Resume, bool), String> {
+) -> Result<(SignedHeader, Snapshot, Resume, bool), String> {
     let (head, snapshot, base_bytes) = base::read(dir, generation).map_err(|error| error.to_string())?;
     let (entries, torn) = log::read(dir, generation, head.id()).map_err(|error| error.to_string())?;
     if torn > 0 {
@@ -80,12 +80,12 @@ fn load_generation(
 /// entries may come from a CA that has been rotated out. If that check fails, each entry is checked in order, and
 /// replay stops at the first bad one.
 fn replay(
-    head: SignedHead,
+    head: SignedHeader,
     snapshot: Snapshot,
     entries: &[Entry],
     mesh_id: &str,
     verifier: &dyn LeaderVerifier,
-) -> Result<(SignedHead, Snapshot, usize), String> {
+) -> Result<(SignedHeader, Snapshot, usize), String> {
     if let Some(last) = entries.last() {
         let changes: Vec<_> = entries.iter().flat_map(|entry| entry.commit.changes.iter().cloned()).collect();
         let whole = snapshot.apply(&changes);
@@ -107,7 +107,7 @@ fn replay(
 }
 
 /// Checks that the header belongs to this mesh, is signed by a leader, and covers exactly this snapshot.
-fn check(head: &SignedHead, snapshot: &Snapshot, mesh_id: &str, verifier: &dyn LeaderVerifier) -> Result<(), String> {
+fn check(head: &SignedHeader, snapshot: &Snapshot, mesh_id: &str, verifier: &dyn LeaderVerifier) -> Result<(), String> {
     if head.head().mesh_id != mesh_id {
         return Err(format!("the snapshot belongs to mesh {}", head.head().mesh_id));
     }

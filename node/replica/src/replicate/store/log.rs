@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use bytes::Bytes;
-use meshgate_core::snapshot::HeadId;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_proto::replication::Delta;
 use meshgate_wire::Commit;
 use prost::Message;
@@ -47,7 +47,7 @@ pub(super) struct Entry {
 
 /// Reads the consecutive commits that follow `base`, up to the first frame that is torn, corrupt or out of order. Also
 /// returns the number of bytes left unread.
-pub(super) fn read(dir: &Path, generation: u64, base: HeadId) -> io::Result<(Vec<Entry>, u64)> {
+pub(super) fn read(dir: &Path, generation: u64, base: SnapshotId) -> io::Result<(Vec<Entry>, u64)> {
     let file = match File::open(log_path(dir, generation)) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Vec::new(), 0)),

@@ -9,9 +9,9 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use meshgate_core::replica::{Death, Suspects};
+use meshgate_core::replica::{CrashOutcome, Suspects};
 
-use super::{Pair, small_files};
+use super::{ResourceFingerprint, small_files};
 
 /// The file that lists the resources being applied, after a length that is 0 between applies. It is overwritten in
 /// place, because resizing it would cost more than the rest of the write.
@@ -23,7 +23,7 @@ const SUSPECTS: &str = "suspects";
 const MAX_PAIRS: usize = 4096;
 
 /// The crash marker of one peer. Its I/O errors are logged, and never stop an apply.
-pub(in crate::replicate) struct Marker {
+pub(in crate::replicate) struct CrashMarker {
     dir: PathBuf,
     /// `None` where it could not be opened.
     file: Option<File>,
@@ -32,26 +32,27 @@ pub(in crate::replicate) struct Marker {
     failed: bool,
 }
 
-impl Marker {
+impl CrashMarker {
     /// Opens the marker in `dir`, and counts the crash that it records, if any. Also returns the quarantined resources,
     /// which are stored in the state folder.
-    pub(in crate::replicate) fn open(dir: &Path, state_dir: &Path) -> (Marker, BTreeSet<Pair>) {
+    pub(in crate::replicate) fn open(dir: &Path, state_dir: &Path) -> (CrashMarker, BTreeSet<ResourceFingerprint>) {
         let suspects = small_files::read(&dir.join(SUSPECTS)).ok().flatten().and_then(|body| decode(&body));
-        let mut marker = Marker { dir: dir.into(), file: None, suspects: suspects.unwrap_or_default(), failed: false };
+        let mut marker =
+            CrashMarker { dir: dir.into(), file: None, suspects: suspects.unwrap_or_default(), failed: false };
         let mut quarantine = small_files::read_quarantine(state_dir);
-        let counted = marker.count_death(state_dir, &mut quarantine);
+        let counted = marker.count_crash(state_dir, &mut quarantine);
         marker.note(counted);
         (marker, quarantine)
     }
 
-    fn count_death(&mut self, state_dir: &Path, quarantine: &mut BTreeSet<Pair>) -> io::Result<()> {
+    fn count_crash(&mut self, state_dir: &Path, quarantine: &mut BTreeSet<ResourceFingerprint>) -> io::Result<()> {
         fs::create_dir_all(&self.dir)?;
         let file = File::options().read(true).write(true).create(true).truncate(false).open(self.dir.join(APPLYING))?;
         let Some(marked) = marked(self.file.insert(file))? else { return Ok(()) };
         // Clear the marker first, so that a crash is counted only once.
         self.write(&[])?;
         match marked.died(&self.suspects) {
-            Death::Suspect(suspects) => {
+            CrashOutcome::Suspect(suspects) => {
                 tracing::warn!(
                     resources = suspects.pairs.len(),
                     "the previous process crashed while applying a change"
@@ -59,20 +60,20 @@ impl Marker {
                 self.suspects = suspects;
                 small_files::replace(&self.dir, SUSPECTS, &encode(&self.suspects), false)
             }
-            Death::Quarantine(pairs) => {
+            CrashOutcome::Quarantine(pairs) => {
                 tracing::error!(resources = pairs.len(), "quarantining resources that crashed the process repeatedly");
                 quarantine.extend(pairs);
                 if let Err(error) = small_files::write_quarantine(state_dir, quarantine) {
                     tracing::warn!(folder = %state_dir.display(), %error, "cannot write the quarantine");
                     return Ok(());
                 }
-                self.acquit()
+                self.clear_suspects()
             }
         }
     }
 
     /// Records the resources that are about to be applied.
-    pub(in crate::replicate) fn set(&mut self, pairs: Vec<Pair>) {
+    pub(in crate::replicate) fn set(&mut self, pairs: Vec<ResourceFingerprint>) {
         if (1..=MAX_PAIRS).contains(&pairs.len()) {
             let written = self.write(&small_files::sealed(&encode(&self.suspects.mark(pairs))));
             self.note(written);
@@ -81,11 +82,11 @@ impl Marker {
 
     /// Clears the marker and the suspects, after an apply that did not crash.
     pub(in crate::replicate) fn clear(&mut self) {
-        let written = self.write(&[]).and_then(|()| self.acquit());
+        let written = self.write(&[]).and_then(|()| self.clear_suspects());
         self.note(written);
     }
 
-    fn acquit(&mut self) -> io::Result<()> {
+    fn clear_suspects(&mut self) -> io::Result<()> {
         let was_nobody = std::mem::take(&mut self.suspects).pairs.is_empty();
         if was_nobody { Ok(()) } else { fs::remove_file(self.dir.join(SUSPECTS)) }
     }
@@ -128,13 +129,13 @@ mod tests {
 
     use super::*;
 
-    fn pairs(names: &str) -> Vec<Pair> {
+    fn pairs(names: &str) -> Vec<ResourceFingerprint> {
         names.split_whitespace().map(|name| (Key::new(Kind::Service, "shop", name), Digest([7; 32]))).collect()
     }
 
     /// Simulates a process that starts, runs `does` and ends without cleanup. Returns the quarantine that it found.
-    fn process(dir: &Path, does: impl FnOnce(&mut Marker)) -> Vec<Pair> {
-        let (mut marker, quarantine) = Marker::open(&dir.join("run"), dir);
+    fn process(dir: &Path, does: impl FnOnce(&mut CrashMarker)) -> Vec<ResourceFingerprint> {
+        let (mut marker, quarantine) = CrashMarker::open(&dir.join("run"), dir);
         does(&mut marker);
         quarantine.into_iter().collect()
     }
@@ -167,7 +168,7 @@ mod tests {
     #[test]
     fn only_what_was_set_last_counts_and_half_of_it_does_not() {
         let dir = tempfile::tempdir().unwrap();
-        let dies = |marker: &mut Marker| ["a b c", "d"].into_iter().for_each(|names| marker.set(pairs(names)));
+        let dies = |marker: &mut CrashMarker| ["a b c", "d"].into_iter().for_each(|names| marker.set(pairs(names)));
         process(dir.path(), dies);
         process(dir.path(), |marker| {
             dies(marker);

@@ -23,12 +23,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meshgate_core::snapshot::Key;
-use meshgate_wire::{Commit, LeaderVerifier, SignedHead, Snapshot};
+use meshgate_wire::{Commit, LeaderVerifier, SignedHeader, Snapshot};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
 
-pub(super) use marker::Marker;
-pub(super) use meshgate_core::replica::Pair;
+pub(super) use marker::CrashMarker;
+pub(super) use meshgate_core::replica::ResourceFingerprint;
 use writer::Writer;
 
 /// Capacity of the writer's queue. If it overflows, the writer later starts a new generation instead.
@@ -44,7 +44,7 @@ const LATE: Duration = Duration::from_secs(2);
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
 
 /// The last known good version of each held-back resource.
-pub(super) type Serving = BTreeMap<Key, Bytes>;
+pub(super) type LastGoodVersions = BTreeMap<Key, Bytes>;
 
 /// The contents of the state folder at startup.
 #[derive(Debug, Default)]
@@ -52,9 +52,9 @@ pub(super) struct Loaded {
     /// The highest epoch ever accepted.
     pub(super) fence: u64,
     /// The newest state that verifies.
-    pub(super) state: Option<(SignedHead, Snapshot)>,
+    pub(super) state: Option<(SignedHeader, Snapshot)>,
     /// The last known good versions of held-back resources.
-    pub(super) serving: Serving,
+    pub(super) last_good: LastGoodVersions,
     /// The number of corrupt files and log tails.
     pub(super) damaged: usize,
 }
@@ -71,13 +71,13 @@ enum Command {
 #[derive(Debug)]
 struct Shared {
     /// The latest applied state. The lock is held only to copy it in or out.
-    latest: Mutex<Option<(SignedHead, Snapshot)>>,
+    latest: Mutex<Option<(SignedHeader, Snapshot)>>,
     /// Set when a commit did not fit in the queue, which leaves a gap in the log.
     gap: AtomicBool,
     /// The fence that must be persisted.
     fence: AtomicU64,
     /// Last known good versions that have not been written yet.
-    serving: Mutex<Option<Serving>>,
+    last_good: Mutex<Option<LastGoodVersions>>,
     /// The alarm: the reason why the state cannot be persisted, if any.
     failed: watch::Sender<Option<String>>,
     work: Mutex<Work>,
@@ -110,7 +110,7 @@ impl Shared {
     }
 
     /// Raises the alarm if a write hangs, which the blocked thread cannot do itself.
-    fn look(&self, now: Instant) {
+    fn check_stall(&self, now: Instant) {
         let mut work = self.work();
         if !work.late && work.since.is_some_and(|since| now.saturating_duration_since(since) > LATE) {
             work.late = true;
@@ -118,11 +118,11 @@ impl Shared {
         }
     }
 
-    fn latest(&self) -> Option<(SignedHead, Snapshot)> {
+    fn latest(&self) -> Option<(SignedHeader, Snapshot)> {
         self.latest.lock().clone()
     }
 
-    fn set_latest(&self, state: (SignedHead, Snapshot)) {
+    fn set_latest(&self, state: (SignedHeader, Snapshot)) {
         *self.latest.lock() = Some(state);
     }
 
@@ -174,7 +174,7 @@ impl Store {
             latest: Mutex::new(None),
             gap: AtomicBool::new(false),
             fence: AtomicU64::new(0),
-            serving: Mutex::new(None),
+            last_good: Mutex::new(None),
             failed: watch::Sender::new(None),
             work: Mutex::default(),
         });
@@ -205,13 +205,13 @@ impl Store {
     }
 
     /// Raises the alarm if a write hangs. Call it about once a second.
-    pub(super) fn look(&self) {
-        self.shared.look(Instant::now());
+    pub(super) fn check_stall(&self) {
+        self.shared.check_stall(Instant::now());
     }
 
     /// Sets the last known good versions of held-back resources. They are written before the next commit.
-    pub(super) fn keep_serving(&self, serving: Serving) {
-        *self.shared.serving.lock() = Some(serving);
+    pub(super) fn set_last_good(&self, serving: LastGoodVersions) {
+        *self.shared.last_good.lock() = Some(serving);
     }
 
     /// Stores an applied commit. Never waits.

@@ -12,7 +12,7 @@ use meshgate_proto::snapshot as pb;
 use meshgate_wire::{key_from_proto, key_to_proto};
 use prost::Message;
 
-use super::{Pair, Serving};
+use super::{LastGoodVersions, ResourceFingerprint};
 
 /// The highest epoch ever accepted.
 const FENCE: &str = "fence";
@@ -61,7 +61,7 @@ pub(super) fn write_fence(dir: &Path, epoch: u64) -> io::Result<()> {
 
 /// Reads the quarantine. Entries are content hashes, so editing a resource releases it. The quarantine applies only to
 /// the executable that wrote it, because a new build may have fixed the crash.
-pub(super) fn read_quarantine(dir: &Path) -> BTreeSet<Pair> {
+pub(super) fn read_quarantine(dir: &Path) -> BTreeSet<ResourceFingerprint> {
     let Some(body) = read(&dir.join(QUARANTINE)).ok().flatten() else { return BTreeSet::new() };
     let Some(pairs) = body.strip_prefix(executable().as_bytes()) else {
         tracing::info!("meshgate version changed; retrying quarantined resources");
@@ -78,7 +78,7 @@ fn executable() -> blake3::Hash {
 }
 
 /// Writes the quarantine durably.
-pub(super) fn write_quarantine(dir: &Path, pairs: &BTreeSet<Pair>) -> io::Result<()> {
+pub(super) fn write_quarantine(dir: &Path, pairs: &BTreeSet<ResourceFingerprint>) -> io::Result<()> {
     let mut body = executable().as_bytes().to_vec();
     // Beyond the bound the file could not be read back.
     encode_pairs(pairs.iter().take(MAX_QUARANTINED), &mut body);
@@ -86,9 +86,9 @@ pub(super) fn write_quarantine(dir: &Path, pairs: &BTreeSet<Pair>) -> io::Result
 }
 
 /// Reads the last known good versions. Returns none if the file is missing or corrupt.
-pub(super) fn read_serving(dir: &Path) -> Serving {
+pub(super) fn read_serving(dir: &Path) -> LastGoodVersions {
     let leaves = |body: Vec<u8>| {
-        let (mut body, mut serving) = (Bytes::from(body), Serving::new());
+        let (mut body, mut serving) = (Bytes::from(body), LastGoodVersions::new());
         while !body.is_empty() {
             let leaf = pb::Leaf::decode_length_delimited(&mut body).ok()?;
             serving.insert(key_from_proto(leaf.key?)?, leaf.value);
@@ -99,7 +99,7 @@ pub(super) fn read_serving(dir: &Path) -> Serving {
 }
 
 /// Writes the last known good versions durably.
-pub(super) fn write_serving(dir: &Path, serving: &Serving) -> io::Result<()> {
+pub(super) fn write_serving(dir: &Path, serving: &LastGoodVersions) -> io::Result<()> {
     let mut body = Vec::new();
     for (key, value) in serving {
         let leaf = pb::Leaf { key: Some(key_to_proto(key)), value: value.clone(), deleted: false };
@@ -112,14 +112,14 @@ pub(super) fn write_serving(dir: &Path, serving: &Serving) -> io::Result<()> {
     replace(dir, SERVING, &body, true)
 }
 
-pub(super) fn encode_pairs<'a>(pairs: impl IntoIterator<Item = &'a Pair>, body: &mut Vec<u8>) {
+pub(super) fn encode_pairs<'a>(pairs: impl IntoIterator<Item = &'a ResourceFingerprint>, body: &mut Vec<u8>) {
     for (key, digest) in pairs {
         let leaf = pb::Leaf { key: Some(key_to_proto(key)), value: Bytes::copy_from_slice(&digest.0), deleted: false };
         body.extend_from_slice(&leaf.encode_length_delimited_to_vec());
     }
 }
 
-pub(super) fn decode_pairs(mut body: &[u8]) -> Option<Vec<Pair>> {
+pub(super) fn decode_pairs(mut body: &[u8]) -> Option<Vec<ResourceFingerprint>> {
     let mut pairs = Vec::new();
     while !body.is_empty() {
         let leaf = pb::Leaf::decode_length_delimited(&mut body).ok()?;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use meshgate_core::snapshot::{Digest, Head, HeadId, Key, Kind};
+use meshgate_core::snapshot::{Digest, Key, Kind, SnapshotHeader, SnapshotId};
 use meshgate_wire::{Ed25519Signer, LeafChange};
 
 use super::small_files;
 use super::*;
 
-fn pair(name: &str) -> Pair {
+fn pair(name: &str) -> ResourceFingerprint {
     (Key::new(Kind::Service, "shop", name), Digest([7; 32]))
 }
 
@@ -37,9 +37,9 @@ fn the_quarantine_is_not_for_another_executable() {
 }
 
 /// A verifier that trusts one key.
-struct Believes(Vec<u8>);
+struct SingleKeyVerifier(Vec<u8>);
 
-impl LeaderVerifier for Believes {
+impl LeaderVerifier for SingleKeyVerifier {
     fn leader_key(&self, _: &[u8], _: &str) -> Result<meshgate_wire::LeaderKey, String> {
         Ok(meshgate_wire::LeaderKey { epoch: 3, public_key: self.0.clone(), node: "a".to_owned() })
     }
@@ -57,9 +57,9 @@ async fn store_one(store: &Store, before: &Snapshot, rev: u64, name: &str, signe
     let changes = vec![LeafChange { key: pair(name).0, value: Some(Bytes::from_static(b"value")) }];
     let snapshot = before.apply(&changes);
     let (routes_root, endpoints_root) = snapshot.roots();
-    let id = |rev| HeadId { epoch: 3, rev };
-    let head = Head { mesh_id: "mesh-1".to_owned(), id: id(rev), routes_root, endpoints_root };
-    let base = if rev == 1 { HeadId::default() } else { id(rev - 1) };
+    let id = |rev| SnapshotId { epoch: 3, rev };
+    let head = SnapshotHeader { mesh_id: "mesh-1".to_owned(), id: id(rev), routes_root, endpoints_root };
+    let base = if rev == 1 { SnapshotId::default() } else { id(rev - 1) };
     let commit = Commit { head: meshgate_wire::sign(&head, signer).unwrap(), base, changes };
     store.append(Arc::new(commit), snapshot.clone());
     store.close().await;
@@ -71,7 +71,7 @@ async fn what_is_under_a_head_that_is_believed_need_not_be_by_anybody_who_is() {
     let (dir, old, new) = (tempfile::tempdir().unwrap(), signer([1; 32]), signer([2; 32]));
     let (store, _) = Store::open(dir.path(), "mesh-1", &NoLeader);
     let first = store_one(&store, &Snapshot::default(), 1, "a", &old).await;
-    let verifier = Believes(new.public_key().to_vec());
+    let verifier = SingleKeyVerifier(new.public_key().to_vec());
     assert!(Store::open(dir.path(), "mesh-1", &verifier).1.state.is_none(), "all of it is by the old one");
     let second = store_one(&store, &first, 2, "b", &new).await;
     let (_, loaded) = Store::open(dir.path(), "mesh-1", &verifier);
@@ -85,10 +85,10 @@ async fn a_folder_of_version_1_is_read() {
     let mut seed = [0; 32];
     seed.iter_mut().zip(1..).for_each(|(byte, n)| *byte = n);
     let signer = signer(seed);
-    let verifier = Believes(signer.public_key().to_vec());
+    let verifier = SingleKeyVerifier(signer.public_key().to_vec());
     let (written, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (store, _) = Store::open(written.path(), "mesh-1", &verifier);
-    store.keep_serving(Serving::from([(pair("a").0, Bytes::from_static(b"old"))]));
+    store.set_last_good(LastGoodVersions::from([(pair("a").0, Bytes::from_static(b"old"))]));
     store.fence(4).await;
     let first = store_one(&store, &Snapshot::default(), 1, "a", &signer).await;
     let snapshot = store_one(&store, &first, 2, "b", &signer).await;
@@ -99,7 +99,7 @@ async fn a_folder_of_version_1_is_read() {
     let (_, loaded) = Store::open(dir.path(), "mesh-1", &verifier);
     let (head, found) = loaded.state.unwrap();
     assert_eq!((head.id().rev, found.roots(), loaded.fence), (2, snapshot.roots(), 4));
-    assert_eq!(loaded.serving[&pair("a").0], "old");
+    assert_eq!(loaded.last_good[&pair("a").0], "old");
     assert_eq!(loaded.damaged, 0);
 }
 
@@ -160,9 +160,9 @@ async fn a_write_that_hangs_raises_the_alarm_until_one_is_in_time() {
         assert!(store.queue.send(Command::Close(oneshot::channel().0)).is_ok());
         while failed.borrow().is_none() {
             std::thread::sleep(Duration::from_millis(10));
-            store.shared.look(Instant::now() + 2 * LATE);
+            store.shared.check_stall(Instant::now() + 2 * LATE);
         }
-        store.look();
+        store.check_stall();
         assert!(failed.borrow().as_deref().is_some_and(|why| why.contains("slow")), "{failed:?}");
     }
     tokio::time::timeout(Duration::from_secs(10), failed.wait_for(Option::is_none)).await.unwrap().unwrap();

@@ -22,7 +22,7 @@ const COMPACT_BYTES: u64 = 4 * 1024 * 1024;
 /// A log is compacted when it has more entries than this, because a start replays them.
 const COMPACT_ENTRIES: usize = 4096;
 /// Wake-up interval during a slow-write alarm, so that the alarm clears soon after the disk recovers.
-const LATE_LOOK: Duration = Duration::from_millis(100);
+const LATE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Wake-up interval when nothing is due.
 const IDLE: Duration = Duration::from_secs(60);
 
@@ -78,7 +78,7 @@ impl Writer {
             }
             self.maintain();
             if self.shared.done() {
-                self.works();
+                self.clear_alarm();
             }
         }
         self.sync();
@@ -87,7 +87,7 @@ impl Writer {
     /// The time until the next sync or retry is due.
     fn due(&self) -> Duration {
         if self.shared.work().late {
-            return LATE_LOOK;
+            return LATE_CHECK_INTERVAL;
         }
         let sync = self.open.as_ref().and_then(|open| open.dirty).map(|since| since + SYNC_EVERY);
         let next = sync.into_iter().chain(self.retry).min();
@@ -100,7 +100,7 @@ impl Writer {
             Command::Fence(done) => {
                 let written = self.write_fence();
                 match &written {
-                    Ok(()) => self.works(),
+                    Ok(()) => self.clear_alarm(),
                     Err(error) => self.failed("cannot write the fence", error),
                 }
                 let _ = done.send(written.is_ok());
@@ -125,7 +125,7 @@ impl Writer {
 
     /// Writes the last known good versions if they have changed.
     fn write_serving(&self) -> io::Result<()> {
-        let waiting = || self.shared.serving.lock();
+        let waiting = || self.shared.last_good.lock();
         let Some(serving) = waiting().take() else { return Ok(()) };
         let written = small_files::write_serving(&self.dir, &serving);
         if written.is_err() {
@@ -136,7 +136,7 @@ impl Writer {
 
     /// Called after a successful write. Clears an alarm for a slow write. An alarm for a failed write stays until a new
     /// generation has been written.
-    fn works(&mut self) {
+    fn clear_alarm(&mut self) {
         let in_time = !self.shared.work().late;
         if in_time && self.retry.is_none() && self.fence >= self.shared.fence.load(Ordering::Acquire) {
             self.shared.report(None);
@@ -170,7 +170,7 @@ impl Writer {
             Err(error) => return self.failed("cannot write the log", &error),
         }
         match self.write_fence() {
-            Ok(()) => self.works(),
+            Ok(()) => self.clear_alarm(),
             Err(error) => self.failed("cannot write the fence", &error),
         }
     }
@@ -221,7 +221,7 @@ impl Writer {
             return;
         }
         match std::fs::create_dir_all(&self.dir).and_then(|()| self.write_fence()) {
-            Ok(()) => self.works(),
+            Ok(()) => self.clear_alarm(),
             Err(error) => self.failed("cannot write the fence", &error),
         }
     }

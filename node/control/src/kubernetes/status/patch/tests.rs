@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use meshgate_core::compile::{Asks, Condition};
+use meshgate_core::compile::{Condition, ServiceRequirements};
 use meshgate_core::intent::ObjectRef;
 use meshgate_core::snapshot::{Key, Kind};
 
@@ -14,8 +14,8 @@ const BEFORE: &str = "2026-11-24T01:00:00Z";
 
 static LIVE: LazyLock<Programmed> = LazyLock::new(Programmed::default);
 
-fn facts(programmed: &Programmed) -> Facts<'_> {
-    Facts { controller: OURS, now: NOW, programmed, addresses: None, bundle: None }
+fn facts(programmed: &Programmed) -> StatusInputs<'_> {
+    StatusInputs { controller: OURS, now: NOW, programmed, addresses: None, bundle: None }
 }
 
 fn said(scope: &str, kind: &'static str, status: bool, reason: &'static str) -> Condition {
@@ -56,10 +56,10 @@ fn apply(present: &Value, patch: &Value) -> Value {
 }
 
 /// The status after a patch; a second one changes nothing.
-fn after(status: &ObjectStatus, present: &Value, facts: Facts<'_>) -> Value {
+fn after(status: &ObjectStatus, present: &Value, facts: StatusInputs<'_>) -> Value {
     let kind = status.object.kind;
     let now = patch(kind, Some(status), present, facts).map_or_else(|| present.clone(), |patch| apply(present, &patch));
-    let later = Facts { now: "2026-11-24T03:00:00Z", ..facts };
+    let later = StatusInputs { now: "2026-11-24T03:00:00Z", ..facts };
     assert_eq!(patch(kind, Some(status), &now, later), None, "it is as it should be");
     now
 }
@@ -90,7 +90,7 @@ fn a_gateway_says_it_all_at_once() {
          "lastTransitionTime": "1970-01-01T00:00:00Z"},
     ]});
     let addresses = Ok(vec![Address::Ip("10.0.0.1".parse().unwrap()), Address::Hostname("lb.example.com".into())]);
-    let made = after(&gateway(), &fresh, Facts { addresses: Some(&addresses), ..facts(&LIVE) });
+    let made = after(&gateway(), &fresh, StatusInputs { addresses: Some(&addresses), ..facts(&LIVE) });
     let group = "gateway.networking.k8s.io";
     let expected = json!({
         "addresses": [{"type": "IPAddress", "value": "10.0.0.1"}, {"type": "Hostname", "value": "lb.example.com"}],
@@ -110,14 +110,14 @@ fn a_gateway_says_it_all_at_once() {
         ],
     });
     assert_eq!(made, expected);
-    assert_eq!(told_live(ObjectKind::Gateway, &made, 3), Some(true));
-    assert_eq!(told_live(ObjectKind::Gateway, &made, 4), Some(false), "that was said of an earlier generation");
+    assert_eq!(reported_live(ObjectKind::Gateway, &made, 3), Some(true));
+    assert_eq!(reported_live(ObjectKind::Gateway, &made, 4), Some(false), "that was said of an earlier generation");
 }
 
 #[test]
 fn programmed_says_who_is_missing_and_which_listener_is_not_bound() {
-    let of = |programmed: &Programmed, addresses: Option<&Result<Vec<Address>, Unreached>>| {
-        let made = after(&gateway(), &Value::Null, Facts { addresses, ..facts(programmed) });
+    let of = |programmed: &Programmed, addresses: Option<&Result<Vec<Address>, AddressError>>| {
+        let made = after(&gateway(), &Value::Null, StatusInputs { addresses, ..facts(programmed) });
         let line = |conditions: &Value| {
             let found = conditions.as_array().unwrap().iter().find(|one| one["type"] == "Programmed").unwrap();
             ["status", "reason", "message"].map(|field| found[field].as_str().unwrap().to_owned()).join(" ")
@@ -132,23 +132,25 @@ fn programmed_says_who_is_missing_and_which_listener_is_not_bound() {
         of(&unbound, None),
         ["False Pending listener b: n1 can't listen", "False PortUnavailable n1 can't listen"]
     );
-    let none = Err(Unreached { reason: "AddressNotAssigned", message: "the Service has no address".to_owned() });
+    let none = Err(AddressError { reason: "AddressNotAssigned", message: "the Service has no address".to_owned() });
     assert_eq!(of(&LIVE, Some(&none)), ["False AddressNotAssigned the Service has no address", "True Programmed "]);
 }
 
 #[test]
 fn a_gateway_that_says_from_where_it_is_reached_is_told_whether_it_is() {
-    let asks = Asks { reach: Reach::Cluster, ..Asks::default() };
+    let asks = ServiceRequirements { reach: Routability::Cluster, ..ServiceRequirements::default() };
     let gateway = ObjectStatus { asks: Some(asks), ..gateway() };
-    let made = |addresses: &Result<Vec<Address>, Unreached>| {
-        let made = after(&gateway, &Value::Null, Facts { addresses: Some(addresses), ..facts(&LIVE) });
+    let made = |addresses: &Result<Vec<Address>, AddressError>| {
+        let made = after(&gateway, &Value::Null, StatusInputs { addresses: Some(addresses), ..facts(&LIVE) });
         let assigned = made["conditions"].as_array().unwrap().iter().find(|one| one["type"] == "AddressesAssigned");
         (assigned.unwrap()["status"].clone(), made["addresses"].clone())
     };
     let within = json!([{"type": "IPAddress", "value": "10.96.0.7", "routability": "Cluster"}]);
     assert_eq!(made(&Ok(vec![Address::Cluster([10, 96, 0, 7].into())])), (json!("True"), within));
-    let none =
-        Err(Unreached { reason: "AddressNotAssigned", message: "the Gateway's Service does not exist yet".to_owned() });
+    let none = Err(AddressError {
+        reason: "AddressNotAssigned",
+        message: "the Gateway's Service does not exist yet".to_owned(),
+    });
     assert_eq!(made(&none), (json!("False"), Value::Null));
 }
 
@@ -255,17 +257,18 @@ fn classes_list_features_and_ingresses_addresses() {
     assert_eq!(made["conditions"].as_array().unwrap().len(), 1, "a class is not programmed");
 
     for (bundle, expected) in [("v1.6.3", "True"), ("v1.7.0", "True"), ("v1.8.0", "False"), ("v0.0.0-dev", "False")] {
-        let made = after(&supports_version(), &Value::Null, Facts { bundle: Some(bundle), ..facts(&LIVE) });
+        let made = after(&supports_version(), &Value::Null, StatusInputs { bundle: Some(bundle), ..facts(&LIVE) });
         assert_eq!(made["conditions"][0]["status"], expected, "{bundle}");
     }
 
     let ingress = status(ObjectKind::Ingress, vec![said("", "Accepted", true, "Accepted")]);
     assert_eq!(patch(ObjectKind::Ingress, Some(&ingress), &json!({"loadBalancer": {}}), facts(&LIVE)), None);
     let addresses = Ok(vec![Address::Ip("10.0.0.1".parse().unwrap())]);
-    let made = after(&ingress, &json!({"loadBalancer": {}}), Facts { addresses: Some(&addresses), ..facts(&LIVE) });
+    let made =
+        after(&ingress, &json!({"loadBalancer": {}}), StatusInputs { addresses: Some(&addresses), ..facts(&LIVE) });
     assert_eq!(made, json!({"loadBalancer": {"ingress": [{"ip": "10.0.0.1"}]}}));
-    let none = Err(Unreached { reason: "AddressNotAssigned", message: "no Service yet".to_owned() });
-    let made = after(&ingress, &made, Facts { addresses: Some(&none), ..facts(&LIVE) });
+    let none = Err(AddressError { reason: "AddressNotAssigned", message: "no Service yet".to_owned() });
+    let made = after(&ingress, &made, StatusInputs { addresses: Some(&none), ..facts(&LIVE) });
     assert_eq!(made, json!({"loadBalancer": {"ingress": []}}));
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::{Allotment, Request, Wanted, place};
+use super::{Allocation, AllocationRequest, ParsedAddresses, search_start};
 use crate::compile::Allocations;
 use crate::snapshot::{GatewayAddress, Key, TargetPort, Transport};
 
@@ -12,10 +12,10 @@ type Taken<'a> = BTreeMap<(u16, Transport), &'a Key>;
 
 /// Mode `service`: allocates from a range and keeps previous allocations.
 pub(super) fn of_a_range(
-    wanted: &[Wanted<'_>],
+    wanted: &[AllocationRequest<'_>],
     range: RangeInclusive<u16>,
     earlier: &Allocations,
-) -> BTreeMap<Key, Allotment> {
+) -> BTreeMap<Key, Allocation> {
     let mut taken = Taken::new();
     let mut given: BTreeMap<&Key, Vec<TargetPort>> = BTreeMap::new();
     for wanted in wanted {
@@ -34,7 +34,7 @@ pub(super) fn of_a_range(
     }
     let mut allotments = BTreeMap::new();
     for wanted in wanted {
-        let mut allotment = Allotment::default();
+        let mut allotment = Allocation::default();
         let mut targets = given.remove(&wanted.key).unwrap_or_default();
         for &(port, transport) in &wanted.ports {
             if targets.iter().any(|target| (target.port, target.transport) == (port, transport)) {
@@ -48,7 +48,7 @@ pub(super) fn of_a_range(
                 None => {
                     let (first, last) = (range.start(), range.end());
                     let message = format!("all target ports of the nodes, {first} to {last}, are taken");
-                    allotment.lost.insert((port, transport), message);
+                    allotment.unavailable_ports.insert((port, transport), message);
                 }
             }
         }
@@ -62,26 +62,26 @@ pub(super) fn of_a_range(
 fn free(key: &Key, port: (u16, Transport), range: &RangeInclusive<u16>, taken: &Taken<'_>) -> Option<u16> {
     let [high, low] = port.0.to_be_bytes();
     let count = u64::try_from(range.len()).unwrap_or(u64::MAX);
-    let start = place(key, &[0, high, low]).checked_rem(count)?;
+    let start = search_start(key, &[0, high, low]).checked_rem(count)?;
     let mut around = (0..count).map(|step| (start + step) % count);
     let at = |offset| range.start().checked_add(u16::try_from(offset).ok()?);
     around.find_map(|offset| at(offset).filter(|target| !taken.contains_key(&(*target, port.1))))
 }
 
 /// Mode `host`: a listener binds its own port. If two Gateways declare the same port, the older one gets it.
-pub(super) fn of_the_host(wanted: &[Wanted<'_>]) -> BTreeMap<Key, Allotment> {
-    let mut by_age: Vec<&Wanted<'_>> = wanted.iter().collect();
+pub(super) fn of_the_host(wanted: &[AllocationRequest<'_>]) -> BTreeMap<Key, Allocation> {
+    let mut by_age: Vec<&AllocationRequest<'_>> = wanted.iter().collect();
     by_age.sort_by_key(|wanted| wanted.created);
     let mut taken = Taken::new();
     let mut allotments = BTreeMap::new();
     for wanted in by_age {
-        let mut allotment = Allotment::default();
+        let mut allotment = Allocation::default();
         let mut targets = Vec::new();
         for &(port, transport) in &wanted.ports {
             match taken.get(&(port, transport)) {
                 Some(owner) => {
                     let message = format!("{owner} is older and already uses node port {port}; choose another port");
-                    allotment.lost.insert((port, transport), message);
+                    allotment.unavailable_ports.insert((port, transport), message);
                 }
                 None => {
                     taken.insert((port, transport), &wanted.key);
@@ -94,13 +94,13 @@ pub(super) fn of_the_host(wanted: &[Wanted<'_>]) -> BTreeMap<Key, Allotment> {
     allotments
 }
 
-impl Allotment {
+impl Allocation {
     /// Serves the Gateway on the node's address, unless it requests an unsupported kind of address. Whether a specific
     /// address is available is only known once the Gateway's Service has it.
-    fn with(mut self, targets: Vec<TargetPort>, wanted: &Wanted<'_>, services: bool) -> Self {
-        let request = Request::read(wanted.requested, services);
+    fn with(mut self, targets: Vec<TargetPort>, wanted: &AllocationRequest<'_>, services: bool) -> Self {
+        let request = ParsedAddresses::read(wanted.requested, services);
         self.address = request.supported().then_some(GatewayAddress::Node(targets));
-        self.troubles = request.troubles;
+        self.problems = request.problems;
         self
     }
 }
@@ -111,27 +111,27 @@ mod tests {
     use super::*;
     use crate::snapshot::Transport::{Tcp, Udp};
 
-    fn wanted(name: &str, created: i64, ports: &[(u16, Transport)]) -> Wanted<'static> {
+    fn wanted(name: &str, created: i64, ports: &[(u16, Transport)]) -> AllocationRequest<'static> {
         let ports = ports.iter().copied().collect();
-        Wanted { key: key(name), created: Some(created), requested: &[], ports }
+        AllocationRequest { key: key(name), created: Some(created), requested: &[], ports }
     }
 
-    fn targets(allotments: &BTreeMap<Key, Allotment>, name: &str) -> Vec<TargetPort> {
+    fn targets(allotments: &BTreeMap<Key, Allocation>, name: &str) -> Vec<TargetPort> {
         match allotments.get(&key(name)).and_then(|allotment| allotment.address.clone()) {
             Some(GatewayAddress::Node(targets)) => targets,
             other => panic!("{other:?}"),
         }
     }
 
-    fn kept(allotments: &BTreeMap<Key, Allotment>) -> Allocations {
-        let address = |(key, allotment): (&Key, &Allotment)| Some((key.clone(), allotment.address.clone()?));
+    fn kept(allotments: &BTreeMap<Key, Allocation>) -> Allocations {
+        let address = |(key, allotment): (&Key, &Allocation)| Some((key.clone(), allotment.address.clone()?));
         allotments.iter().filter_map(address).collect()
     }
 
     #[test]
     fn ports_are_unique_across_gateways_and_stay() {
         let ports = [(80, Tcp), (80, Udp), (443, Tcp)];
-        let all: Vec<Wanted<'_>> = (0..50).map(|n| wanted(&format!("g{n:02}"), 0, &ports)).collect();
+        let all: Vec<AllocationRequest<'_>> = (0..50).map(|n| wanted(&format!("g{n:02}"), 0, &ports)).collect();
         let first = of_a_range(&all, 20_000..=20_099, &Allocations::new());
         let mut tcp: Vec<u16> = Vec::new();
         for wanted in &all {
@@ -150,7 +150,7 @@ mod tests {
             assert_eq!(targets(&second, &wanted.key.name), targets(&first, &wanted.key.name));
         }
         assert_eq!(targets(&second, "a").len(), 2, "what the first has left");
-        assert_eq!(second[&key("a")].lost.keys().collect::<Vec<_>>(), [&(8081, Tcp)]);
+        assert_eq!(second[&key("a")].unavailable_ports.keys().collect::<Vec<_>>(), [&(8081, Tcp)]);
     }
 
     #[test]
@@ -175,6 +175,6 @@ mod tests {
         assert_eq!(targets(&given, "a"), [port(81, Tcp)]);
         assert_eq!(targets(&given, "b"), [port(80, Tcp)]);
         assert_eq!(targets(&given, "c"), [port(80, Udp)]);
-        assert!(given[&key("a")].lost[&(80, Tcp)].contains("ns/b"));
+        assert!(given[&key("a")].unavailable_ports[&(80, Tcp)].contains("ns/b"));
     }
 }

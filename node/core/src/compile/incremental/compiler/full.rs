@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{Compiler, Delta, Finding, Key, Kind, ObjectKind, ObjectRef, Resource, World, made_from, make, routes};
 use crate::compile::diagnostics::status::status;
-use crate::compile::gateway::addresses::{self, Allotment};
+use crate::compile::gateway::addresses::{self, Allocation};
 use crate::compile::gateway::{gateways, parameters};
 use crate::compile::ingress_class::{classes, older_peers};
-use crate::compile::matching::conflicts::Rivals;
+use crate::compile::matching::conflicts::HostConflicts;
 use crate::compile::matching::hosts::HostSets;
 use crate::compile::objects::certificates;
 use crate::compile::policy::authorization;
-use crate::compile::policy::backend_tls::Policies;
-use crate::compile::{AddressMode, Asks, ObjectStatus, codes};
+use crate::compile::policy::backend_tls::BackendPolicies;
+use crate::compile::{AddressMode, ObjectStatus, ServiceRequirements, codes};
 use crate::intent::GatewayParameters;
 use crate::session;
 use crate::snapshot::Certificate;
@@ -23,7 +23,7 @@ type Next = BTreeMap<Key, Resource>;
 
 impl Compiler {
     pub(super) fn compile_all(&mut self, delta: &mut Delta) {
-        self.regexes.renew();
+        self.regexes.begin_full_compile();
         self.units.clear();
         self.ingresses_by_host = HostSets::default();
         self.findings.clear();
@@ -52,35 +52,35 @@ impl Compiler {
         for key in gone {
             self.put(delta, key, None);
         }
-        self.users.take_changes();
-        statuses.extend(self.world.policies.statuses(&self.users));
-        statuses.extend(self.judge_policies());
-        self.judge_all(statuses);
-        self.regexes.settle();
+        self.ancestors.take_changes();
+        statuses.extend(self.world.policies.statuses(&self.ancestors));
+        statuses.extend(self.report_policies());
+        self.report_all(statuses);
+        self.regexes.end_full_compile();
     }
 
     /// Records the findings of all AuthorizationPolicies and returns their statuses. Nothing else depends on them.
-    fn judge_policies(&mut self) -> Vec<ObjectStatus> {
+    fn report_policies(&mut self) -> Vec<ObjectStatus> {
         let all = self.world.objects.of(ObjectKind::AuthorizationPolicy);
-        let said = all.filter_map(|object| authorization::said(object, !self.frontends.is_empty()));
+        let said = all.filter_map(|object| authorization::evaluate(object, !self.frontends.is_empty()));
         let (statuses, findings): (Vec<_>, Vec<_>) = said.unzip();
-        self.find(findings.into_iter().flatten());
+        self.add_findings(findings.into_iter().flatten());
         statuses
     }
 
     /// Compiles BackendTLSPolicies, and the Services whose settings changed.
     fn compile_policies(&mut self, delta: &mut Delta) {
-        let policies = Policies::compile(&self.world.objects, &self.settings.ingress_controller);
+        let policies = BackendPolicies::compile(&self.world.objects, &self.settings.ingress_controller);
         let before = std::mem::replace(&mut self.world.policies, policies);
         let findings = self.world.policies.findings.clone();
-        self.find(findings);
+        self.add_findings(findings);
         let services: Vec<Key> = self.world.policies.differing(&before).cloned().collect();
         for Key { namespace, name, .. } in services {
             self.compile_alone(&ObjectRef { kind: ObjectKind::Service, namespace, name }, delta);
         }
     }
 
-    fn find(&mut self, findings: impl IntoIterator<Item = Finding>) {
+    fn add_findings(&mut self, findings: impl IntoIterator<Item = Finding>) {
         for finding in findings {
             // Every finding of the compiler names an object.
             let Some(object) = finding.object.clone() else { continue };
@@ -90,8 +90,8 @@ impl Compiler {
 
     /// Compiles all routes and Ingresses.
     fn compile_units(&mut self, next: &mut Next) {
-        let World { objects, rivals, .. } = &mut self.world;
-        *rivals = objects.of(ObjectKind::GrpcRoute).next().map(|_| Rivals::default());
+        let World { objects, conflicts: rivals, .. } = &mut self.world;
+        *rivals = objects.of(ObjectKind::GrpcRoute).next().map(|_| HostConflicts::default());
         let world = &self.world;
         let all = routes::KINDS.into_iter().chain([ObjectKind::Ingress]).flat_map(|kind| world.objects.of(kind));
         let mut claims = Vec::new();
@@ -105,7 +105,7 @@ impl Compiler {
             next.extend(resource.map(|resource| (key.clone(), resource)));
             self.units.insert(key, unit);
         }
-        let Some(rivals) = &mut self.world.rivals else { return };
+        let Some(rivals) = &mut self.world.conflicts else { return };
         let losers: BTreeSet<Key> =
             claims.iter().flat_map(|(key, created, wanted)| rivals.claim(key, *created, wanted).0).collect();
         for key in losers {
@@ -125,13 +125,13 @@ impl Compiler {
         let mut statuses = Vec::new();
         let mut wanted = gateways::wanted(objects, settings);
         let mut classes = classes::all(objects, &settings.ingress_controller);
-        let tls_hosts: Vec<_> = classes.iter_mut().map(|(key, class)| class.tls.settle(key).resources).collect();
+        let tls_hosts: Vec<_> = classes.iter_mut().map(|(key, class)| class.tls.resolve(key).resources).collect();
         // A load balancer costs money and host ports are shared, so an unused class gets neither.
         let costs = matches!(settings.addresses, AddressMode::Service { .. } | AddressMode::Host);
         let wanting = classes.values().filter(|class| !(class.is_unused() && costs));
         wanted.extend(wanting.map(|class| class.wanted(settings.http3)));
         let mut allotments = addresses::allocate(&settings.addresses, wanted, &self.allocations);
-        let given = |(key, allotment): (&Key, &Allotment)| Some((key.clone(), allotment.address.clone()?));
+        let given = |(key, allotment): (&Key, &Allocation)| Some((key.clone(), allotment.address.clone()?));
         self.allocations = allotments.iter().filter_map(given).collect();
         self.world.classes.clear();
         for ((key, mut class), tls_hosts) in classes.into_iter().zip(tls_hosts) {
@@ -144,13 +144,13 @@ impl Compiler {
                 findings.push(codes::PARAMETERS_UNKNOWN.at(&meta.object, "spec.parameters", message.clone()));
             }
             let GatewayParameters { service, parameters } = of_class.ok().flatten().cloned().unwrap_or_default();
-            let asks = Some(Asks { service, unsettled, ..Asks::default() });
+            let asks = Some(ServiceRequirements { service, unsettled, ..ServiceRequirements::default() });
             statuses.push(ObjectStatus { asks, ..status(meta, None, Vec::new()) });
             if let Some(address) = allotment.address {
                 let mut gateway = class.gateway(address, parameters);
-                class.spelled_out = self.world.older_peers && older_peers::fit(&class.tls);
-                if class.spelled_out {
-                    older_peers::spell_out_gateway(&mut gateway, &class.tls);
+                class.per_host_listeners = self.world.older_peers && older_peers::fit(&class.tls);
+                if class.per_host_listeners {
+                    older_peers::expand_listeners(&mut gateway, &class.tls);
                 }
                 if gateway.tls_hosts {
                     next.extend(tls_hosts.into_iter().filter_map(|(key, resource)| Some((key, resource?))));
@@ -162,7 +162,7 @@ impl Compiler {
         let output = gateways::compile(objects, &settings.controller_name, allotments);
         next.extend(output.resources);
         self.world.gateways = output.gateways;
-        self.find(findings.into_iter().chain(output.findings));
+        self.add_findings(findings.into_iter().chain(output.findings));
         statuses.extend(output.statuses);
         statuses
     }
@@ -183,18 +183,18 @@ impl Compiler {
     }
 
     /// Records the findings and status of every object, and clears those that no longer apply.
-    fn judge_all(&mut self, statuses: Vec<ObjectStatus>) {
+    fn report_all(&mut self, statuses: Vec<ObjectStatus>) {
         let units: BTreeSet<Key> = self.units.keys().cloned().collect();
         let of_units: BTreeSet<ObjectRef> = units.iter().filter_map(made_from).collect();
-        let known = self.verdicts.objects().chain(self.findings.keys());
+        let known = self.reports.objects().chain(self.findings.keys());
         let others: BTreeSet<ObjectRef> = known.filter(|object| !of_units.contains(*object)).cloned().collect();
-        units.iter().for_each(|key| self.judge(key));
+        units.iter().for_each(|key| self.report_route(key));
         for object in &others {
-            self.verdicts.find(object, self.findings.get(object).cloned().unwrap_or_default());
+            self.reports.set_findings(object, self.findings.get(object).cloned().unwrap_or_default());
         }
         let mut statuses: HashMap<ObjectRef, ObjectStatus> =
             statuses.into_iter().map(|status| (status.object.clone(), status)).collect();
-        let known = self.verdicts.objects().chain(self.world.objects.refusals.keys());
+        let known = self.reports.objects().chain(self.world.objects.rejections.keys());
         let without: BTreeSet<ObjectRef> = known.filter(|object| !statuses.contains_key(*object)).cloned().collect();
         without.iter().for_each(|object| self.set_status(object, None));
         statuses.drain().for_each(|(object, status)| self.set_status(&object, Some(status)));

@@ -12,7 +12,7 @@ use crate::snapshot::HostPattern;
 
 impl Compiler {
     /// Updates the shared state from the dirty Ingresses, and marks the objects that this affects as dirty.
-    pub(super) fn hear_ingresses(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
+    pub(super) fn update_ingress_state(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
         let is_ingress = |name: &&ObjectRef| name.kind == ObjectKind::Ingress;
         let changed: Vec<Key> = dirty.units.iter().filter(is_ingress).map(routes::key).collect();
         if dirty.all || changed.is_empty() {
@@ -22,36 +22,36 @@ impl Compiler {
         let mut secrets = BTreeSet::new();
         for key in changed {
             let ingress = member(objects, &key);
-            let of = ingress.and_then(|ingress| members::of(objects, ingress).ok()).map(gateway_key);
+            let of = ingress.and_then(|ingress| members::class_of(objects, ingress).ok()).map(gateway_key);
             let ingress = ingress.filter(|_| of.as_ref().is_some_and(|of| classes.contains_key(of)));
             for (gateway, class) in classes.iter_mut() {
                 let here = ingress.filter(|_| of.as_ref() == Some(gateway));
                 class.tls.set(&key, here.map(|ingress| tls_hosts::claims(objects, ingress)).unwrap_or_default());
             }
-            let (services, bundles) = policies.hear_again(objects, &key, ingress);
+            let (services, bundles) = policies.update_ingress(objects, &key, ingress);
             secrets.extend(bundles);
             for Key { namespace, name, .. } in services {
                 let service = ObjectRef { kind: ObjectKind::Service, namespace, name };
                 dirty.units.extend(objects.referrers.of(&service).filter(|name| is_unit(name)).cloned());
-                dirty.alone.insert(service);
+                dirty.standalone.insert(service);
             }
         }
-        secrets.extend(self.settle_tls_hosts(dirty, delta));
+        secrets.extend(self.resolve_tls_hosts(dirty, delta));
         self.publish_secrets(secrets, delta);
     }
 
     /// Resolves the TLS hosts whose claims changed. Returns their old and new certificates.
-    fn settle_tls_hosts(&mut self, dirty: &mut Dirty, delta: &mut Delta) -> Vec<Key> {
+    fn resolve_tls_hosts(&mut self, dirty: &mut Dirty, delta: &mut Delta) -> Vec<Key> {
         let mut hosts = Vec::new();
         for (key, class) in &mut self.world.classes {
             let was_empty = class.tls.is_empty();
-            let outcome = class.tls.settle(key);
+            let outcome = class.tls.resolve(key);
             // The class gains or loses its HTTPS port, which can change the ports of other Gateways.
             dirty.all |= class.tls.is_empty() != was_empty;
             // Rules that match every host do not depend on which specific TLS hosts exist.
             let near = outcome.hosts.iter().flat_map(|host| match host {
-                HostPattern::Any => self.ingresses_by_host.meeting(host),
-                _ => self.ingresses_by_host.naming(host),
+                HostPattern::Any => self.ingresses_by_host.overlapping(host),
+                _ => self.ingresses_by_host.overlapping_named(host),
             });
             dirty.units.extend(near.flatten().chain(&outcome.claimants).filter_map(made_from));
             if class.serves_tls() {

@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Response, request};
 use http_body::{Body, Frame};
 use meshgate_http::BodyError;
 
-use super::{Family, GRPC_MESSAGE, GRPC_STATUS, family, status_fields};
+use super::{GRPC_MESSAGE, GRPC_STATUS, GrpcVariant, parse_content_type, status_fields};
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::response_body::ResponseBody;
 
@@ -24,47 +24,47 @@ const GROUP: usize = 4;
 
 /// The encodings that a gRPC-Web client uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Web {
+pub(crate) struct GrpcWeb {
     /// The request body is base64.
     sends_text: bool,
     /// The response body must be base64.
-    wants_text: bool,
+    accepts_text: bool,
 }
 
-impl Web {
+impl GrpcWeb {
     /// Reads the encodings from the request headers. Returns `None` if the request is not gRPC-Web.
-    pub(crate) fn of(headers: &HeaderMap) -> Option<Web> {
-        let (sent, _) = family(headers.get(CONTENT_TYPE)?)?;
+    pub(crate) fn of(headers: &HeaderMap) -> Option<GrpcWeb> {
+        let (sent, _) = parse_content_type(headers.get(CONTENT_TYPE)?)?;
         let sends_text = match sent {
-            Family::Grpc => return None,
-            Family::Web => false,
-            Family::WebText => true,
+            GrpcVariant::Grpc => return None,
+            GrpcVariant::Web => false,
+            GrpcVariant::WebText => true,
         };
-        let accepted = headers.get(ACCEPT).and_then(family).map(|(accepted, _)| accepted);
+        let accepted = headers.get(ACCEPT).and_then(parse_content_type).map(|(accepted, _)| accepted);
         let wants_text = match accepted {
-            Some(Family::WebText) => true,
-            Some(Family::Web) => false,
+            Some(GrpcVariant::WebText) => true,
+            Some(GrpcVariant::Web) => false,
             _ => sends_text,
         };
-        Some(Web { sends_text, wants_text })
+        Some(GrpcWeb { sends_text, accepts_text: wants_text })
     }
 
     /// Converts the request into a native gRPC call.
-    pub(crate) fn translate(self, parts: &mut request::Parts, body: ClientBody) -> ClientBody {
+    pub(crate) fn translate_request(self, parts: &mut request::Parts, body: ClientBody) -> ClientBody {
         let format = format_of(&parts.headers);
-        parts.headers.insert(CONTENT_TYPE, named(b"application/grpc", &format));
+        parts.headers.insert(CONTENT_TYPE, join_content_type(b"application/grpc", &format));
         parts.headers.insert(TE, HeaderValue::from_static("trailers"));
         if !self.sends_text {
             return body;
         }
         parts.headers.remove(CONTENT_LENGTH);
-        ClientBody::Text(Box::new(Decoded { inner: body, rest: BytesMut::new() }))
+        ClientBody::Text(Box::new(Decoded { inner: body, partial_group: BytesMut::new() }))
     }
 
     /// Converts a pod's gRPC response into gRPC-Web. Any other response is returned unchanged.
-    pub(crate) fn answer(self, response: Response<ResponseBody>) -> Response<ResponseBody> {
-        let variant = response.headers().get(CONTENT_TYPE).and_then(family);
-        if !matches!(variant, Some((Family::Grpc, _))) {
+    pub(crate) fn translate_response(self, response: Response<ResponseBody>) -> Response<ResponseBody> {
+        let variant = response.headers().get(CONTENT_TYPE).and_then(parse_content_type);
+        if !matches!(variant, Some((GrpcVariant::Grpc, _))) {
             return response;
         }
         let (mut parts, body) = response.into_parts();
@@ -80,17 +80,20 @@ impl Web {
                 status.insert(name, value);
             }
         }
-        Response::from_parts(parts, body.for_browser(Encoder { web: self, status, ended: false }))
+        Response::from_parts(parts, body.into_grpc_web(Encoder { web: self, status, ended: false }))
     }
 
     pub(super) fn content_type(self, format: &[u8]) -> HeaderValue {
-        named(if self.wants_text { b"application/grpc-web-text" } else { b"application/grpc-web" }, format)
+        join_content_type(
+            if self.accepts_text { b"application/grpc-web-text" } else { b"application/grpc-web" },
+            format,
+        )
     }
 
     /// Encodes body bytes in base64 if the client expects that.
-    fn written(self, bytes: Bytes) -> Bytes {
+    fn encode_bytes(self, bytes: Bytes) -> Bytes {
         // Each chunk is padded, so the client can decode it before the next one arrives.
-        if self.wants_text { Bytes::from(STANDARD.encode(&bytes)) } else { bytes }
+        if self.accepts_text { Bytes::from(STANDARD.encode(&bytes)) } else { bytes }
     }
 
     /// Builds the frame that carries the trailers.
@@ -105,17 +108,17 @@ impl Web {
             frame.put_slice(value.as_bytes());
             frame.put_slice(b"\r\n");
         }
-        self.written(frame.freeze())
+        self.encode_bytes(frame.freeze())
     }
 }
 
 /// Returns the suffix of the content type, such as `+proto`.
 fn format_of(headers: &HeaderMap) -> Vec<u8> {
-    let kind = headers.get(CONTENT_TYPE).and_then(family);
+    let kind = headers.get(CONTENT_TYPE).and_then(parse_content_type);
     kind.map(|(_, format)| format.to_vec()).unwrap_or_default()
 }
 
-fn named(family: &[u8], format: &[u8]) -> HeaderValue {
+fn join_content_type(family: &[u8], format: &[u8]) -> HeaderValue {
     let name = [family, format].concat();
     // Both parts come from valid header values.
     HeaderValue::from_bytes(&name).unwrap_or_else(|_| HeaderValue::from_static("application/grpc"))
@@ -124,7 +127,7 @@ fn named(family: &[u8], format: &[u8]) -> HeaderValue {
 /// Encodes a gRPC response body as gRPC-Web.
 #[derive(Debug)]
 pub(crate) struct Encoder {
-    web: Web,
+    web: GrpcWeb,
     /// The status fields that were taken from the response headers.
     status: HeaderMap,
     ended: bool,
@@ -148,7 +151,7 @@ impl Encoder {
             }
             Ok(None) => HeaderMap::new(),
             Ok(Some(frame)) => match frame.into_data() {
-                Ok(data) => return Some(Ok(Frame::data(self.web.written(data)))),
+                Ok(data) => return Some(Ok(Frame::data(self.web.encode_bytes(data)))),
                 Err(frame) => frame.into_trailers().unwrap_or_default(),
             },
         };
@@ -169,7 +172,7 @@ impl Encoder {
 pub struct Decoded {
     inner: ClientBody,
     /// An incomplete base64 group, kept until more data arrives.
-    rest: BytesMut,
+    partial_group: BytesMut,
 }
 
 impl Decoded {
@@ -177,7 +180,7 @@ impl Decoded {
     pub(crate) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         loop {
             let data = match ready!(Pin::new(&mut self.inner).poll_frame(cx)?) {
-                None if self.rest.is_empty() => return Poll::Ready(None),
+                None if self.partial_group.is_empty() => return Poll::Ready(None),
                 None => return Poll::Ready(Some(Err("request body ends in an incomplete base64 group".into()))),
                 Some(frame) => match frame.into_data() {
                     Ok(data) => data,
@@ -192,8 +195,8 @@ impl Decoded {
     }
 
     fn decode(&mut self, data: &[u8]) -> Result<Bytes, BodyError> {
-        self.rest.extend_from_slice(data);
-        let groups = self.rest.split_to(self.rest.len() / GROUP * GROUP);
+        self.partial_group.extend_from_slice(data);
+        let groups = self.partial_group.split_to(self.partial_group.len() / GROUP * GROUP);
         let mut decoded = Vec::with_capacity(groups.len() / GROUP * 3);
         let mut left = &groups[..];
         while !left.is_empty() {
@@ -207,7 +210,7 @@ impl Decoded {
 
     /// Whether the whole body has been read.
     pub(crate) fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.inner.is_end_stream()
+        self.partial_group.is_empty() && self.inner.is_end_stream()
     }
 }
 
@@ -220,7 +223,7 @@ mod tests {
     fn of(sent: &'static str, accepted: Option<&'static str>) -> Option<(bool, bool)> {
         let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(sent))]);
         headers.extend(accepted.map(|accepted| (ACCEPT, HeaderValue::from_static(accepted))));
-        Web::of(&headers).map(|web| (web.sends_text, web.wants_text))
+        GrpcWeb::of(&headers).map(|web| (web.sends_text, web.accepts_text))
     }
 
     #[test]
@@ -245,16 +248,20 @@ mod tests {
     fn base64_is_read_however_it_is_cut_and_padded() {
         let text = [STANDARD.encode("a"), STANDARD.encode("bcd"), STANDARD.encode("efghi")].concat();
         for cut in 1..=text.len() {
-            let mut body = Decoded { inner: ClientBody::H1(meshgate_http::h1::Body::empty()), rest: BytesMut::new() };
+            let mut body =
+                Decoded { inner: ClientBody::H1(meshgate_http::h1::Body::empty()), partial_group: BytesMut::new() };
             let decoded: Vec<u8> =
                 text.as_bytes().chunks(cut).flat_map(|part| body.decode(part).unwrap().to_vec()).collect();
-            assert_eq!((decoded.as_slice(), body.rest.len()), (b"abcdefghi".as_slice(), 0), "{cut}");
+            assert_eq!((decoded.as_slice(), body.partial_group.len()), (b"abcdefghi".as_slice(), 0), "{cut}");
         }
     }
 
     #[tokio::test]
     async fn what_is_no_base64_breaks_the_request() {
-        let body = |rest: &[u8]| Decoded { inner: ClientBody::H1(meshgate_http::h1::Body::empty()), rest: rest.into() };
+        let body = |rest: &[u8]| Decoded {
+            inner: ClientBody::H1(meshgate_http::h1::Body::empty()),
+            partial_group: rest.into(),
+        };
         assert!(body(b"").decode(b"a*bc").is_err() && body(b"").decode(b"=abc").is_err());
         assert!(ClientBody::Text(Box::new(body(b"YW"))).collect().await.is_err(), "it ends within a group");
     }

@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use meshgate_core::snapshot::{HeadId, Key, Kind};
+use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_core::table::Table;
 use parking_lot::Mutex;
 use prometheus_client::metrics::family::Family;
@@ -29,20 +29,20 @@ pub(crate) trait Labels: Clone + Eq + Hash {
 /// A family with at most `limit` label sets, plus the overflow sets.
 pub(crate) struct Bounded<L, M> {
     family: Family<L, M>,
-    known: Mutex<Known<L>>,
+    known: Mutex<LabelSets<L>>,
     table: Arc<ArcSwap<Table>>,
     limit: usize,
 }
 
-struct Known<L> {
+struct LabelSets<L> {
     labels: HashSet<L>,
     /// The table revision of the last sweep.
-    swept: HeadId,
+    swept: SnapshotId,
 }
 
 impl<L: Labels, M: Clone + Default> Bounded<L, M> {
     pub(crate) fn new(table: &Arc<ArcSwap<Table>>, limit: usize) -> Self {
-        let known = Mutex::new(Known { labels: HashSet::new(), swept: HeadId::default() });
+        let known = Mutex::new(LabelSets { labels: HashSet::new(), swept: SnapshotId::default() });
         Bounded { family: Family::default(), known, table: Arc::clone(table), limit }
     }
 
@@ -68,13 +68,13 @@ impl<L: Labels, M: Clone + Default> Bounded<L, M> {
 
     /// Drops the label sets of objects that are no longer in the table. It scans all sets, so it runs at most once for
     /// each table.
-    fn sweep(&self, known: &mut Known<L>) {
+    fn sweep(&self, known: &mut LabelSets<L>) {
         let table = self.table.load();
         if std::mem::replace(&mut known.swept, table.head()) == table.head() {
             return;
         }
         known.labels.retain(|labels| {
-            let stays = all_there(&table, labels.names());
+            let stays = all_exist(&table, labels.names());
             if !stays {
                 self.family.remove(labels);
             }
@@ -84,7 +84,7 @@ impl<L: Labels, M: Clone + Default> Bounded<L, M> {
 }
 
 /// Whether the table still has all named objects. A value without a namespace, such as `other`, names no object.
-fn all_there(table: &Table, [gateway, route, backend]: [&str; 3]) -> bool {
+fn all_exist(table: &Table, [gateway, route, backend]: [&str; 3]) -> bool {
     let there = |name: &str, kinds: &[Kind]| {
         let Some((namespace, name)) = name.split_once('/') else { return true };
         kinds.iter().any(|kind| table.knows(&Key::new(*kind, namespace, name)))
@@ -126,7 +126,7 @@ mod tests {
             bounded.get(&Of { route: format!("n/{name}") }).inc();
         };
         let change = |rev, changes: &[_]| {
-            let next = table.load().update(HeadId { epoch: 1, rev }, changes).0;
+            let next = table.load().update(SnapshotId { epoch: 1, rev }, changes).0;
             table.store(Arc::new(next));
         };
         let counted = |name: &str| bounded.family.get(&Of { route: name.into() }).map(|counter| counter.get());

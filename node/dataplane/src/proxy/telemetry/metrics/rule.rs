@@ -7,7 +7,7 @@ use meshgate_core::snapshot::Key;
 use meshgate_core::table::Matched;
 use prometheus_client::metrics::counter::Counter;
 
-use super::{DurationLabels, End, OTHER, PROTOCOLS, ProxyMetrics, RequestLabels, backend_name, short};
+use super::{DurationLabels, OTHER, PROTOCOLS, ProxyMetrics, RequestLabels, RequestOutcome, backend_name, short};
 use crate::proxy::telemetry::latency::Latency;
 use crate::proxy::telemetry::mesh_metrics::gateway_name;
 
@@ -17,7 +17,7 @@ use crate::proxy::telemetry::mesh_metrics::gateway_name;
 pub struct RuleMetrics {
     /// Shared by all rules.
     gateway: Arc<Key>,
-    way: Way,
+    key: SeriesKey,
     requests: Counter,
     duration: Latency,
     next: OnceLock<Box<RuleMetrics>>,
@@ -25,7 +25,7 @@ pub struct RuleMetrics {
 
 /// The labels that distinguish the series of one rule.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Way {
+struct SeriesKey {
     backend: Option<u16>,
     /// The first digit of the status.
     class: u8,
@@ -33,9 +33,9 @@ struct Way {
     reason: &'static str,
 }
 
-impl Way {
-    fn of(end: &End) -> Way {
-        Way {
+impl SeriesKey {
+    fn of(end: &RequestOutcome) -> SeriesKey {
+        SeriesKey {
             // No rule has more backends than fit a `u16`.
             backend: end.backend.map(|index| u16::try_from(index).unwrap_or(u16::MAX)),
             class: end.status.map_or(0, |status| (status.as_u16() / 100).min(5) as u8),
@@ -51,9 +51,9 @@ impl Way {
 
 impl RuleMetrics {
     /// Creates the counters for requests like `end`. `rule` is `None` for requests that matched no rule.
-    pub(super) fn new(metrics: &ProxyMetrics, of: &Key, rule: Option<&Matched<'_>>, end: &End) -> Self {
+    pub(super) fn new(metrics: &ProxyMetrics, of: &Key, rule: Option<&Matched<'_>>, end: &RequestOutcome) -> Self {
         const CLASSES: [&str; 6] = ["none", "1xx", "2xx", "3xx", "4xx", "5xx"];
-        let (way, gateway) = (Way::of(end), gateway_name(of));
+        let (way, gateway) = (SeriesKey::of(end), gateway_name(of));
         let route = rule.map(|rule| short(rule.route)).unwrap_or_default();
         let backend =
             rule.and_then(|rule| rule.action.backends.get(end.backend?)).map(backend_name).unwrap_or_default();
@@ -70,15 +70,15 @@ impl RuleMetrics {
             protocol: PROTOCOLS.get(usize::from(way.protocol)).copied().unwrap_or(OTHER),
             reason: way.reason,
         });
-        RuleMetrics { gateway: metrics.gateway(of), way, requests, duration, next: OnceLock::new() }
+        RuleMetrics { gateway: metrics.gateway(of), key: way, requests, duration, next: OnceLock::new() }
     }
 
     /// Counts a request in the matching entry. If there is none, appends the one that `make` creates.
-    pub(super) fn count(&self, gateway: &Key, end: &End, make: impl Fn() -> RuleMetrics) {
-        let (way, mut found) = (Way::of(end), self);
+    pub(super) fn count(&self, gateway: &Key, end: &RequestOutcome, make: impl Fn() -> RuleMetrics) {
+        let (way, mut found) = (SeriesKey::of(end), self);
         // The loop ends because a new entry always matches. The list is short: a rule has few Gateways, backends and
         // outcomes.
-        while found.way != way || *found.gateway != *gateway {
+        while found.key != way || *found.gateway != *gateway {
             found = found.next.get_or_init(|| Box::new(make()));
         }
         found.requests.inc();
@@ -105,8 +105,18 @@ mod tests {
         let metrics = ProxyMetrics::new(&mut Registry::default(), &Arc::default());
         let [a, b] = ["a", "b"].map(|name| Key::new(Kind::Gateway, "n", name));
         let (status, version) = (Some(StatusCode::OK), Version::HTTP_11);
-        let ok = End { status, version, reason: OK, failed: false, duration: 1, own: 1, via: None, backend: None };
-        let (gone, h2) = (End { reason: "client_gone", ..ok }, End { version: Version::HTTP_2, ..ok });
+        let ok = RequestOutcome {
+            status,
+            version,
+            reason: OK,
+            failed: false,
+            duration: 1,
+            own: 1,
+            via: None,
+            backend: None,
+        };
+        let (gone, h2) =
+            (RequestOutcome { reason: "client_gone", ..ok }, RequestOutcome { version: Version::HTTP_2, ..ok });
         let first = RuleMetrics::new(&metrics, &a, None, &ok);
         for (gateway, end) in [(&a, ok), (&b, ok), (&a, gone), (&b, ok), (&a, h2), (&a, ok), (&a, ok)] {
             first.count(gateway, &end, || RuleMetrics::new(&metrics, gateway, None, &end));

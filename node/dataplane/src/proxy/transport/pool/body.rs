@@ -5,26 +5,26 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use meshgate_http::http2::{Received, Stream};
-use meshgate_http::relay::Wire;
-use meshgate_http::replay::Attempt;
+use meshgate_http::http2::{ReceivedBody, Stream};
+use meshgate_http::relay::PodStream;
+use meshgate_http::replay::AttemptBody;
 use meshgate_http::{BodyError, h1};
 
-use super::{Place, Pool};
-use crate::proxy::transport::clean;
+use super::{Pool, PoolKey};
+use crate::proxy::transport::sanitize_trailers;
 
 /// A request's body.
 pub enum RequestBody {
     /// No body.
     Empty,
     /// A body that can be replayed for a retry.
-    Attempt(Attempt),
+    Attempt(AttemptBody),
     /// A body from another peer that is sent only once.
     Other(meshgate_http::Body),
 }
 
-impl From<Attempt> for RequestBody {
-    fn from(attempt: Attempt) -> Self {
+impl From<AttemptBody> for RequestBody {
+    fn from(attempt: AttemptBody) -> Self {
         if attempt.is_empty() { RequestBody::Empty } else { RequestBody::Attempt(attempt) }
     }
 }
@@ -36,8 +36,8 @@ impl Body for RequestBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self {
             RequestBody::Empty => Poll::Ready(None),
-            RequestBody::Attempt(body) => clean(Pin::new(body).poll_frame(cx)),
-            RequestBody::Other(body) => clean(Pin::new(body).poll_frame(cx)),
+            RequestBody::Attempt(body) => sanitize_trailers(Pin::new(body).poll_frame(cx)),
+            RequestBody::Other(body) => sanitize_trailers(Pin::new(body).poll_frame(cx)),
         }
     }
 
@@ -65,41 +65,41 @@ pub struct PooledBody(Inner);
 enum Inner {
     /// The whole body arrived with the head, and the connection is already back in the pool.
     Whole(Bytes),
-    H1(Box<Pieces>),
+    H1(Box<H1Body>),
     H2 {
-        incoming: Received,
+        incoming: ReceivedBody,
         stream: Option<Stream>,
     },
 }
 
 /// A body that is still being read from an HTTP/1 connection.
-struct Pieces {
-    incoming: h1::Incoming<Wire, RequestBody>,
+struct H1Body {
+    incoming: h1::Incoming<PodStream, RequestBody>,
     pool: Pool,
-    place: Option<Place>,
+    key: Option<PoolKey>,
 }
 
-impl Pieces {
+impl H1Body {
     /// Returns the connection to the pool if it can be reused.
-    fn ended(&mut self) {
+    fn release(&mut self) {
         if let Some(connection) = self.incoming.into_idle() {
-            self.pool.checkin(self.place, connection);
+            self.pool.checkin(self.key, connection);
         }
     }
 }
 
 impl PooledBody {
-    pub(super) fn h1(incoming: h1::Incoming<Wire, RequestBody>, pool: Pool, place: Option<Place>) -> Self {
-        let mut pieces = Pieces { incoming, pool, place };
+    pub(super) fn h1(incoming: h1::Incoming<PodStream, RequestBody>, pool: Pool, place: Option<PoolKey>) -> Self {
+        let mut pieces = H1Body { incoming, pool, key: place };
         let whole = pieces.incoming.whole();
         if pieces.incoming.is_end_stream() {
-            pieces.ended();
+            pieces.release();
             return PooledBody(Inner::Whole(whole));
         }
         PooledBody(Inner::H1(Box::new(pieces)))
     }
 
-    pub(super) fn h2(incoming: Received, stream: Stream) -> Self {
+    pub(super) fn h2(incoming: ReceivedBody, stream: Stream) -> Self {
         let mut body = PooledBody(Inner::H2 { incoming, stream: Some(stream) });
         if body.is_end_stream() {
             body.ended();
@@ -114,7 +114,7 @@ impl PooledBody {
 
     fn ended(&mut self) {
         match &mut self.0 {
-            Inner::H1(pieces) => pieces.ended(),
+            Inner::H1(pieces) => pieces.release(),
             Inner::H2 { stream, .. } => *stream = None,
             Inner::Whole(_) => {}
         }

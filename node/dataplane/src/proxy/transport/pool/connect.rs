@@ -12,8 +12,8 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_http::h1::Connection;
-use meshgate_http::http2::{Client, lost};
-use meshgate_http::relay::{Abrupt, Wire};
+use meshgate_http::http2::{Client, ping_timed_out};
+use meshgate_http::relay::{PodStream, ResetOnDrop};
 use rustls::ClientConfig;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -21,16 +21,16 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 
 use super::{H1, H2_STREAMS, Target};
-use crate::proxy::transport::tls::Secure;
+use crate::proxy::transport::tls::UpstreamTlsConfig;
 
 /// The timeout of a TCP connect.
-const CONNECT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a TLS handshake may take.
-const HANDSHAKE: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for a pod's HTTP/2 SETTINGS.
-const SETTINGS: Duration = Duration::from_secs(1);
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The largest HTTP/2 response head, in bytes.
 const MAX_HEAD: usize = 64 * 1024;
@@ -42,40 +42,40 @@ const CONNECTION_WINDOW: u32 = STREAM_WINDOW * H2_STREAMS as u32;
 
 /// How long an HTTP/2 connection may be idle before TCP keepalive probes start, and how long a probe or PING may go
 /// unanswered.
-const PROBE: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval of HTTP/2 PINGs, which check the pod's process too. gRPC servers close an idle connection that gets
 /// more than one PING in five minutes (gRFC A8).
-const PING: Duration = Duration::from_secs(6 * 60);
+const PING_INTERVAL: Duration = Duration::from_secs(6 * 60);
 
 /// A new HTTP/1 connection.
 pub(super) async fn http1(target: &Target, source: Option<IpAddr>) -> io::Result<H1> {
-    Ok(Connection::new(reach(target, source).await?))
+    Ok(Connection::new(open_stream(target, source).await?))
 }
 
 /// A new HTTP/2 connection, by prior knowledge.
 pub(super) async fn http2(target: &Target, source: Option<IpAddr>) -> io::Result<Client> {
-    let (sender, connection) = shake_hands(target, source).await?;
+    let (sender, connection) = h2_handshake(target, source).await?;
     Ok(drive(target.address, sender, connection))
 }
 
 /// A new HTTP/2 connection for extended CONNECT. Returns `None` if the pod does not enable that in time.
 pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io::Result<Option<Client>> {
-    let (sender, mut connection) = shake_hands(target, source).await?;
+    let (sender, mut connection) = h2_handshake(target, source).await?;
     let settled = poll_fn(|cx| {
         let ended = Pin::new(&mut connection).poll(cx).is_ready();
         let allows = sender.is_extended_connect_protocol_enabled();
         if ended || allows { Poll::Ready(allows && !ended) } else { Poll::Pending }
     });
-    let allows = tokio::time::timeout(SETTINGS, settled).await.unwrap_or(false);
+    let allows = tokio::time::timeout(SETTINGS_TIMEOUT, settled).await.unwrap_or(false);
     Ok(allows.then(|| drive(target.address, sender, connection)))
 }
 
 /// The future that drives an HTTP/2 connection.
-type H2Connection = h2::client::Connection<Wire>;
+type H2Connection = h2::client::Connection<PodStream>;
 
-async fn shake_hands(target: &Target, source: Option<IpAddr>) -> io::Result<(SendRequest<Bytes>, H2Connection)> {
-    let stream = reach(target, source).await?;
+async fn h2_handshake(target: &Target, source: Option<IpAddr>) -> io::Result<(SendRequest<Bytes>, H2Connection)> {
+    let stream = open_stream(target, source).await?;
     h2::client::Builder::new()
         .initial_max_send_streams(H2_STREAMS)
         .initial_window_size(STREAM_WINDOW)
@@ -89,7 +89,7 @@ async fn shake_hands(target: &Target, source: Option<IpAddr>) -> io::Result<(Sen
 
 /// Spawns a task that drives the connection until its last client and stream are dropped.
 fn drive(address: SocketAddr, sender: SendRequest<Bytes>, mut connection: H2Connection) -> Client {
-    let lost = lost(connection.ping_pong(), PING, PROBE);
+    let lost = ping_timed_out(connection.ping_pong(), PING_INTERVAL, PROBE_TIMEOUT);
     tokio::spawn(async move {
         tokio::select! {
             biased;
@@ -101,35 +101,35 @@ fn drive(address: SocketAddr, sender: SendRequest<Bytes>, mut connection: H2Conn
 }
 
 /// Opens the stream for an HTTP connection, with TLS if the target requires it.
-async fn reach(target: &Target, source: Option<IpAddr>) -> io::Result<Wire> {
-    let stream = introduced(target, source).await?;
+async fn open_stream(target: &Target, source: Option<IpAddr>) -> io::Result<PodStream> {
+    let stream = dial_with_proxy_header(target, source).await?;
     if target.app == AppProtocol::H2c {
         let socket = SockRef::from(&stream);
-        socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE).with_interval(PROBE / 4))?;
-        socket.set_tcp_user_timeout(Some(2 * PROBE))?;
+        socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_TIMEOUT).with_interval(PROBE_TIMEOUT / 4))?;
+        socket.set_tcp_user_timeout(Some(2 * PROBE_TIMEOUT))?;
     }
-    let Some(tls) = &target.tls else { return Ok(Wire::Plain(stream)) };
+    let Some(tls) = &target.tls else { return Ok(PodStream::Plain(stream)) };
     let config = match target.app {
         AppProtocol::Http1 => &tls.http1,
         AppProtocol::H2c => &tls.http2,
     };
-    secured(target.address, stream, tls, config).await
+    tls_handshake(target.address, stream, tls, config).await
 }
 
 /// Opens a layer 4 connection. It is reset if it is dropped before its end.
 ///
 /// # Errors
 /// [`dial`] fails, or the TLS handshake does.
-pub(crate) async fn connect(target: &Target, source: Option<IpAddr>) -> io::Result<Wire<Abrupt>> {
-    let stream = Abrupt::new(introduced(target, source).await?);
+pub(crate) async fn connect(target: &Target, source: Option<IpAddr>) -> io::Result<PodStream<ResetOnDrop>> {
+    let stream = ResetOnDrop::new(dial_with_proxy_header(target, source).await?);
     match &target.tls {
-        Some(tls) => secured(target.address, stream, tls, &tls.bytes).await,
-        None => Ok(Wire::Plain(stream)),
+        Some(tls) => tls_handshake(target.address, stream, tls, &tls.bytes).await,
+        None => Ok(PodStream::Plain(stream)),
     }
 }
 
 /// Dials the target, and sends the PROXY protocol header if it wants one.
-async fn introduced(target: &Target, source: Option<IpAddr>) -> io::Result<TcpStream> {
+async fn dial_with_proxy_header(target: &Target, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let mut stream = dial(target.address, source).await?;
     if let Some(ends) = target.proxied {
         // The header fits the send buffer of any new socket, so this needs no timeout.
@@ -139,15 +139,15 @@ async fn introduced(target: &Target, source: Option<IpAddr>) -> io::Result<TcpSt
 }
 
 /// Performs the TLS handshake on `stream`.
-async fn secured<S: AsyncRead + AsyncWrite + Unpin>(
+async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     address: SocketAddr,
     stream: S,
-    tls: &Secure,
+    tls: &UpstreamTlsConfig,
     config: &Arc<ClientConfig>,
-) -> io::Result<Wire<S>> {
+) -> io::Result<PodStream<S>> {
     let handshake = TlsConnector::from(Arc::clone(config)).connect(tls.name.clone(), stream);
-    match tokio::time::timeout(HANDSHAKE, handshake).await {
-        Ok(Ok(stream)) => Ok(Wire::Tls(Box::new(stream))),
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
+        Ok(Ok(stream)) => Ok(PodStream::Tls(Box::new(stream))),
         Ok(Err(error)) => {
             tracing::debug!(%address, %error, "TLS handshake with pod failed");
             Err(error)
@@ -163,16 +163,16 @@ async fn secured<S: AsyncRead + AsyncWrite + Unpin>(
 async fn dial(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_nodelay(true)?;
-    if let Some(source) = source.filter(|source| fits(*source, address.ip())) {
+    if let Some(source) = source.filter(|source| can_reach(*source, address.ip())) {
         socket.bind(SocketAddr::new(source, 0))?;
     }
-    match tokio::time::timeout(CONNECT, socket.connect(address)).await {
+    match tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(address)).await {
         Ok(connected) => connected,
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connect timed out")),
     }
 }
 
 /// Whether `source` can reach `target`: both have the same IP family, and both or neither are loopback addresses.
-pub(crate) fn fits(source: IpAddr, target: IpAddr) -> bool {
+pub(crate) fn can_reach(source: IpAddr, target: IpAddr) -> bool {
     source.is_ipv4() == target.is_ipv4() && source.is_loopback() == target.is_loopback()
 }

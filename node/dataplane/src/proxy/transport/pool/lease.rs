@@ -8,17 +8,17 @@ use meshgate_http::BodyError;
 use meshgate_http::h1::{Interim, SendFailure};
 use meshgate_http::http2::{self, Stream};
 
-use super::{H1, Place, Pool, PooledBody, RequestBody, Target, websocket};
+use super::{H1, Pool, PoolKey, PooledBody, RequestBody, Target, websocket};
 
 /// A live connection, checked out for one request. Dropped unused, an HTTP/1 connection is closed.
 pub struct Lease<'a> {
-    way: Way,
+    connection: LeasedConnection,
     reused: bool,
     interim: Option<&'a Interim>,
 }
 
-enum Way {
-    H1(Pool, Option<Place>, H1),
+enum LeasedConnection {
+    H1(Pool, Option<PoolKey>, H1),
     H2(Pool, Target, Stream),
 }
 
@@ -37,7 +37,7 @@ pub struct SendError {
 }
 
 impl SendError {
-    pub(super) fn of_h2(http2::Failure { unsent, error }: http2::Failure, reused: bool) -> Self {
+    pub(super) fn of_h2(http2::StreamFailure { unsent, error }: http2::StreamFailure, reused: bool) -> Self {
         SendError { unsent, silent: true, reused, error }
     }
 }
@@ -49,12 +49,12 @@ impl fmt::Display for SendError {
 }
 
 impl<'a> Lease<'a> {
-    pub(super) fn h1(pool: Pool, place: Option<Place>, connection: H1, reused: bool) -> Self {
-        Lease { way: Way::H1(pool, place, connection), reused, interim: None }
+    pub(super) fn h1(pool: Pool, place: Option<PoolKey>, connection: H1, reused: bool) -> Self {
+        Lease { connection: LeasedConnection::H1(pool, place, connection), reused, interim: None }
     }
 
     pub(super) fn h2(pool: Pool, target: Target, stream: Stream, reused: bool) -> Self {
-        Lease { way: Way::H2(pool, target, stream), reused, interim: None }
+        Lease { connection: LeasedConnection::H2(pool, target, stream), reused, interim: None }
     }
 
     /// Whether the connection has served requests before. If so, the pod may have closed it by now.
@@ -76,17 +76,17 @@ impl<'a> Lease<'a> {
     /// No response arrived.
     pub async fn send(self, head: &request::Parts, body: RequestBody) -> Result<Response<PooledBody>, SendError> {
         let reused = self.reused;
-        match self.way {
-            Way::H1(pool, place, connection) => match connection.send(head, body, self.interim).await {
+        match self.connection {
+            LeasedConnection::H1(pool, place, connection) => match connection.send(head, body, self.interim).await {
                 Ok(response) => Ok(response.map(|incoming| PooledBody::h1(incoming, pool, place))),
                 Err(SendFailure { written, heard, error }) => {
                     Err(SendError { unsent: !written, silent: !heard, reused, error })
                 }
             },
-            Way::H2(pool, target, stream) if websocket::wanted(head) => {
+            LeasedConnection::H2(pool, target, stream) if websocket::is_requested(head) => {
                 Box::pin(websocket::send(pool.0.source, &target, stream, head)).await
             }
-            Way::H2(_, target, stream) => {
+            LeasedConnection::H2(_, target, stream) => {
                 // Boxed, to keep the future of HTTP/1 requests small.
                 let sent =
                     Box::pin(stream.client().send(absolute(head, target.tls.is_some()), body, self.interim)).await;

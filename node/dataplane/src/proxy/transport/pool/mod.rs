@@ -18,32 +18,32 @@ use foldhash::fast::RandomState;
 use meshgate_core::snapshot::AppProtocol;
 use parking_lot::Mutex;
 
-pub(crate) use connect::{connect, fits};
+pub(crate) use connect::{can_reach, connect};
 
 pub use body::{PooledBody, RequestBody};
 pub use lease::{Lease, SendError};
 
-use super::proxy_protocol::Ends;
-use super::tls::Secure;
+use super::proxy_protocol::ProxiedAddresses;
+use super::tls::UpstreamTlsConfig;
 use meshgate_http::h1::Connection;
 use meshgate_http::http2;
-use meshgate_http::relay::Wire;
+use meshgate_http::relay::PodStream;
 
 /// The most idle HTTP/1 connections for one endpoint. It must cover a thread's concurrent requests, or every burst
 /// would dial again.
 const MAX_IDLE: usize = 512;
 
 /// How long a connection may stay idle. Servers typically wait 60 s or more, so the proxy closes first.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often idle connections are swept.
-const SWEEP: Duration = Duration::from_secs(1);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Streams on one HTTP/2 connection before another is opened, unless the pod allows fewer.
 const H2_STREAMS: usize = 100;
 
 /// Once an endpoint's HTTP/2 connections can carry this many streams, no more are opened and requests share them.
-const H2_STREAMS_IN_ALL: usize = 4 * H2_STREAMS;
+const H2_STREAMS_PER_ENDPOINT: usize = 4 * H2_STREAMS;
 
 /// The most HTTP/2 connections to one endpoint.
 const MAX_H2_CONNECTIONS: usize = 64;
@@ -56,17 +56,17 @@ pub struct Target {
     /// The endpoint's application protocol.
     pub app: AppProtocol,
     /// The TLS configuration, or `None` for plain text.
-    pub tls: Option<Arc<Secure>>,
+    pub tls: Option<Arc<UpstreamTlsConfig>>,
     /// The addresses for a PROXY protocol header. Such a connection belongs to one client, so it is not pooled.
-    pub proxied: Option<Ends>,
+    pub proxied: Option<ProxiedAddresses>,
 }
 
 /// Identifies interchangeable connections: the endpoint, and the ID of the TLS configuration (0 for none).
-type Place = (SocketAddr, u64);
+type PoolKey = (SocketAddr, u64);
 
 impl Target {
     /// The pool key, or `None` if connections to this target must not be reused.
-    fn place(&self) -> Option<Place> {
+    fn pool_key(&self) -> Option<PoolKey> {
         self.proxied.is_none().then(|| (self.address, self.tls.as_ref().map_or(0, |tls| tls.id)))
     }
 }
@@ -82,13 +82,13 @@ struct Inner {
 
 #[derive(Default)]
 struct State {
-    h1: HashMap<Place, Vec<Idle>, RandomState>,
-    h2: HashMap<Place, Vec<Shared>, RandomState>,
+    h1: HashMap<PoolKey, Vec<Idle>, RandomState>,
+    h2: HashMap<PoolKey, Vec<Shared>, RandomState>,
     swept: Option<Instant>,
 }
 
 /// An HTTP/1 connection.
-type H1 = Connection<Wire>;
+type H1 = Connection<PodStream>;
 
 /// An idle HTTP/1 connection.
 struct Idle {
@@ -129,12 +129,12 @@ impl Pool {
         match target.app {
             AppProtocol::Http1 => {
                 let connection = connect::http1(target, self.0.source).await?;
-                Ok(Lease::h1(self.clone(), target.place(), connection, false))
+                Ok(Lease::h1(self.clone(), target.pool_key(), connection, false))
             }
             AppProtocol::H2c => {
                 let sender = connect::http2(target, self.0.source).await?;
                 let lease = Lease::h2(self.clone(), target.clone(), sender.stream(), false);
-                if let Some(place) = target.place() {
+                if let Some(place) = target.pool_key() {
                     self.share(place, Shared { sender, used: Instant::now() });
                 }
                 Ok(lease)
@@ -146,16 +146,16 @@ impl Pool {
     pub fn sweep(&self) {
         let now = Instant::now();
         let mut state = self.0.state.lock();
-        if state.swept.is_some_and(|swept| now.duration_since(swept) < SWEEP) {
+        if state.swept.is_some_and(|swept| now.duration_since(swept) < SWEEP_INTERVAL) {
             return;
         }
         state.swept = Some(now);
         state.h1.retain(|_, idle| {
-            idle.retain_mut(|idle| idle.connection.stream().is_idle() && now.duration_since(idle.since) < IDLE);
+            idle.retain_mut(|idle| idle.connection.stream().is_idle() && now.duration_since(idle.since) < IDLE_TIMEOUT);
             !idle.is_empty()
         });
         state.h2.retain(|_, shared| {
-            shared.retain(|shared| !shared.sender.is_closed() && shared.wanted(now));
+            shared.retain(|shared| !shared.sender.is_closed() && shared.is_in_use(now));
             !shared.is_empty()
         });
     }
@@ -168,7 +168,7 @@ impl Pool {
     }
 
     fn idle(&self, target: &Target) -> Option<Lease<'static>> {
-        let place = target.place()?;
+        let place = target.pool_key()?;
         match target.app {
             AppProtocol::Http1 => {
                 let connection = self.idle_h1(place)?;
@@ -179,7 +179,7 @@ impl Pool {
     }
 
     /// Takes the most recently used connection that is still usable.
-    fn idle_h1(&self, place: Place) -> Option<H1> {
+    fn idle_h1(&self, place: PoolKey) -> Option<H1> {
         let mut state = self.0.state.lock();
         let idle = state.h1.get_mut(&place)?;
         while let Some(mut last) = idle.pop() {
@@ -191,20 +191,20 @@ impl Pool {
     }
 
     /// Opens a stream on the least loaded connection. Returns `None` if that one is full and another may be opened.
-    fn shared_h2(&self, place: Place) -> Option<http2::Stream> {
+    fn shared_h2(&self, place: PoolKey) -> Option<http2::Stream> {
         let mut state = self.0.state.lock();
         let shared = state.h2.get_mut(&place)?;
         shared.retain(|shared| !shared.sender.is_closed());
         let full = is_full(shared);
         let least = shared.iter_mut().min_by_key(|shared| shared.sender.streams())?;
-        if least.sender.streams() >= least.room() && !full {
+        if least.sender.streams() >= least.capacity() && !full {
             return None;
         }
         least.used = Instant::now();
         Some(least.sender.stream())
     }
 
-    fn share(&self, place: Place, connection: Shared) {
+    fn share(&self, place: PoolKey, connection: Shared) {
         let mut state = self.0.state.lock();
         let shared = state.h2.entry(place).or_default();
         // After concurrent dials, a surplus connection serves only the request that dialled it.
@@ -214,7 +214,7 @@ impl Pool {
     }
 
     /// Returns an HTTP/1 connection to the pool, or closes it if it must not be reused.
-    fn checkin(&self, place: Option<Place>, connection: H1) {
+    fn checkin(&self, place: Option<PoolKey>, connection: H1) {
         let Some(place) = place else { return };
         let mut state = self.0.state.lock();
         let since = *state.swept.get_or_insert_with(Instant::now);
@@ -229,17 +229,17 @@ impl Pool {
 
 /// Whether no more HTTP/2 connections may be opened to this endpoint.
 fn is_full(shared: &[Shared]) -> bool {
-    shared.len() >= MAX_H2_CONNECTIONS || shared.iter().map(Shared::room).sum::<usize>() >= H2_STREAMS_IN_ALL
+    shared.len() >= MAX_H2_CONNECTIONS || shared.iter().map(Shared::capacity).sum::<usize>() >= H2_STREAMS_PER_ENDPOINT
 }
 
 impl Shared {
     /// The streams that this connection carries before another is opened. A pod that allows none for now counts as
     /// allowing one.
-    fn room(&self) -> usize {
+    fn capacity(&self) -> usize {
         self.sender.max_streams().clamp(1, H2_STREAMS)
     }
 
-    fn wanted(&self, now: Instant) -> bool {
-        self.sender.streams() > 0 || now.duration_since(self.used) < IDLE
+    fn is_in_use(&self, now: Instant) -> bool {
+        self.sender.streams() > 0 || now.duration_since(self.used) < IDLE_TIMEOUT
     }
 }

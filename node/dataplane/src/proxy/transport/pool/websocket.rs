@@ -14,7 +14,7 @@ use super::{PooledBody, SendError, Target, connect};
 use crate::proxy::transport::upgrade::{WEBSOCKET, accept};
 
 /// Whether the request asks for a WebSocket.
-pub(super) fn wanted(head: &request::Parts) -> bool {
+pub(super) fn is_requested(head: &request::Parts) -> bool {
     head.headers.get(UPGRADE).is_some_and(|protocol| protocol == WEBSOCKET)
 }
 

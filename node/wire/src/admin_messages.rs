@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use http::{Request, request};
 use meshgate_core::snapshot::{Frontend, Key};
-use meshgate_core::table::{Explained, RouteLine, Table, Tried};
+use meshgate_core::table::{RouteExplanation, RouteLine, Table, Tried};
 use meshgate_proto::admin as pb;
 
 /// The kind, namespace and name of a route's parent: a Gateway or a Service.
@@ -61,7 +61,7 @@ pub fn explain(table: &Table, request: &pb::ExplainRequest) -> Result<pb::Explai
     let parts = parts(request)?;
     let mut response = pb::ExplainResponse::default();
     match table.explain(parts, |gateway| is_meant(gateway, &request.gateway)) {
-        Ok(explained) => response.explained = explained.into_iter().map(told).collect(),
+        Ok(explained) => response.explained = explained.into_iter().map(explanation_to_proto).collect(),
         Err(refused) => {
             response.refused = refused.status.as_u16().into();
             refused.reason.clone_into(&mut response.reason);
@@ -78,7 +78,7 @@ fn parts(request: &pb::ExplainRequest) -> Result<request::Parts, http::Error> {
     Ok(builder.body(())?.into_parts().0)
 }
 
-fn told(explained: Explained<'_>) -> pb::Explained {
+fn explanation_to_proto(explained: RouteExplanation<'_>) -> pb::Explained {
     let (status, reason) = explained.rejected.unwrap_or_default();
     let tried = explained.tried.into_iter().map(|(line, verdict)| {
         let (verdict, lacks) = match verdict {

@@ -27,7 +27,7 @@ const NEST_LIMIT: u32 = 64;
 
 /// The context of a regex, which determines its anchoring and case sensitivity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Place {
+pub enum RegexContext {
     /// Matches a whole path, or a whole gRPC service or method name.
     Path,
     /// Matches the start of a path, ignoring case (`~* ^` in nginx).
@@ -40,55 +40,55 @@ pub enum Place {
 ///
 /// As in nginx, `\w`, `\d`, `\s`, `\b` and `(?i)` are ASCII-only, unless the pattern names non-ASCII characters.
 #[derive(Debug)]
-pub struct Expression {
-    place: Place,
-    start: SmolStr,
-    rest: Arc<Rest>,
+pub struct RouteRegex {
+    context: RegexContext,
+    prefix: SmolStr,
+    suffix: Arc<Suffix>,
 }
 
 /// The part of a pattern after its literal prefix, in source and compiled form.
-struct Rest {
+struct Suffix {
     pattern: Box<str>,
     regex: Regex,
 }
 
 /// Writes the original pattern.
-impl fmt::Display for Expression {
+impl fmt::Display for RouteRegex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.start, self.rest.pattern)
+        write!(f, "{}{}", self.prefix, self.suffix.pattern)
     }
 }
 
 /// Omits the engine, whose caches change with every use.
-impl fmt::Debug for Rest {
+impl fmt::Debug for Suffix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.pattern.fmt(f)
     }
 }
 
-impl Expression {
+impl RouteRegex {
     /// Whether the regex matches `text`.
     pub fn is_match(&self, text: &str) -> bool {
-        self.behind_start(text).is_some_and(|input| self.rest.regex.is_match(input))
+        self.after_prefix(text).is_some_and(|input| self.suffix.regex.is_match(input))
     }
 
     /// The capture groups for a path.
     pub fn groups<'t>(&self, text: &'t str) -> Groups<'t> {
-        let mut captures = self.rest.regex.create_captures();
-        if let Some(input) = self.behind_start(text) {
-            self.rest.regex.captures(input, &mut captures);
+        let mut captures = self.suffix.regex.create_captures();
+        if let Some(input) = self.after_prefix(text) {
+            self.suffix.regex.captures(input, &mut captures);
         }
         Groups { text, captures }
     }
 
     /// Checks the literal prefix and returns the input for the suffix. The input retains the prefix as context for `^`
     /// and `\b`.
-    fn behind_start<'t>(&self, text: &'t str) -> Option<Input<'t>> {
-        let start = text.get(..self.start.len())?;
-        let begins = match self.place {
-            Place::Path => start == self.start,
-            Place::PathPrefix => start.eq_ignore_ascii_case(&self.start),
-            Place::Value => return Some(Input::new(text)),
+    fn after_prefix<'t>(&self, text: &'t str) -> Option<Input<'t>> {
+        let start = text.get(..self.prefix.len())?;
+        let begins = match self.context {
+            RegexContext::Path => start == self.prefix,
+            RegexContext::PathPrefix => start.eq_ignore_ascii_case(&self.prefix),
+            RegexContext::Value => return Some(Input::new(text)),
         };
         begins.then(|| Input::new(text).range(start.len()..).anchored(Anchored::Yes))
     }
@@ -96,24 +96,24 @@ impl Expression {
 
 /// Compiles regexes and shares the suffixes that are in use. Clones share one cache.
 #[derive(Clone, Debug, Default)]
-pub struct Expressions(Arc<Mutex<Rests>>);
+pub struct RegexCache(Arc<Mutex<Suffixes>>);
 
-type Rests = HashMap<(String, Place), Weak<Rest>>;
+type Suffixes = HashMap<(String, RegexContext), Weak<Suffix>>;
 
-impl Expressions {
+impl RegexCache {
     /// Compiles a pattern. Path patterns are matched against normalised paths ([`crate::sanitize::path`]), which are
     /// ASCII.
     ///
     /// # Errors
     /// A one-line message for the pattern's author if it does not parse or exceeds the limits.
-    pub fn compile(&self, pattern: &str, place: Place) -> Result<Expression, String> {
+    pub fn compile(&self, pattern: &str, place: RegexContext) -> Result<RouteRegex, String> {
         let (start, rest) = split(pattern, place);
         let mut known = self.0.lock();
         let key = (rest.to_owned(), place);
         let rest = match known.get(&key).and_then(Weak::upgrade) {
             Some(known) => known,
             None => {
-                let new = Arc::new(Rest { pattern: rest.into(), regex: build(parse(rest, place)?, place)? });
+                let new = Arc::new(Suffix { pattern: rest.into(), regex: build(parse(rest, place)?, place)? });
                 if known.len() == known.capacity() {
                     known.retain(|_, rest| rest.strong_count() > 0);
                     // Reserve as many slots again, so that the cost of this sweep is amortised.
@@ -124,7 +124,7 @@ impl Expressions {
                 new
             }
         };
-        Ok(Expression { place, start: start.into(), rest })
+        Ok(RouteRegex { context: place, prefix: start.into(), suffix: rest })
     }
 }
 
@@ -143,17 +143,18 @@ impl<'t> Groups<'t> {
 }
 
 /// Splits a pattern into its literal prefix and suffix. The suffix alone determines whether the pattern compiles.
-pub(crate) fn split(pattern: &str, place: Place) -> (&str, &str) {
+pub(crate) fn split(pattern: &str, place: RegexContext) -> (&str, &str) {
     // Only the parser knows where classes and comments end, and so whether a later `|` is at the top level.
     let is_doubtful = pattern.rsplit_once('|').is_some_and(|(before, _)| before.contains(['[', '#']));
-    let start = Some(literal_start(pattern)).filter(|start| place != Place::Value && !is_doubtful && start.is_ascii());
+    let start =
+        Some(literal_prefix(pattern)).filter(|start| place != RegexContext::Value && !is_doubtful && start.is_ascii());
     let length = start.map_or(0, str::len);
     // A repeated character belongs to the suffix.
     pattern.split_at(length.saturating_sub(usize::from(pattern[length..].starts_with('+'))))
 }
 
 /// The literal prefix shared by everything that a pattern can match. It also works for PCRE-only patterns.
-pub(crate) fn literal_start(pattern: &str) -> &str {
+pub(crate) fn literal_prefix(pattern: &str) -> &str {
     let end = pattern.find(|c| r"\.+*?()|[]{}^$".contains(c)).unwrap_or(pattern.len());
     let (text, rest) = pattern.split_at(end);
     let is_optional = rest.starts_with(['*', '?', '{']);
@@ -178,35 +179,35 @@ fn has_alternatives(expression: &str) -> bool {
     false
 }
 
-/// The error that [`Expressions::compile`] would return for a suffix, if any.
-pub(crate) fn problem(rest: &str, place: Place) -> Option<String> {
+/// The error that [`RegexCache::compile`] would return for a suffix, if any.
+pub(crate) fn problem(rest: &str, place: RegexContext) -> Option<String> {
     parse(rest, place).and_then(|parsed| build(parsed, place)).err()
 }
 
 /// Parses without Unicode classes unless the pattern needs them. A single Unicode `\w` takes six times as long to
 /// compile as a whole ASCII regex, and eight times the memory.
-fn parse(rest: &str, place: Place) -> Result<Hir, String> {
+fn parse(rest: &str, place: RegexContext) -> Result<Hir, String> {
     let mut parser = regex_syntax::ParserBuilder::new();
-    parser.nest_limit(NEST_LIMIT).case_insensitive(place == Place::PathPrefix);
-    let mut read = |unicode| parser.unicode(unicode).utf8(unicode).build().parse(rest).map_err(|it| unreadable(&it));
+    parser.nest_limit(NEST_LIMIT).case_insensitive(place == RegexContext::PathPrefix);
+    let mut read = |unicode| parser.unicode(unicode).utf8(unicode).build().parse(rest).map_err(|it| parse_error(&it));
     if let Some(parsed) = read(false).ok().and_then(|bytes| map_leaves(bytes, &|leaf| of_characters(leaf, place))) {
         return Ok(parsed);
     }
     let parsed = read(true)?;
-    Ok(if place == Place::Value { parsed } else { map_leaves(parsed, &within_ascii).unwrap_or_else(Hir::fail) })
+    Ok(if place == RegexContext::Value { parsed } else { map_leaves(parsed, &within_ascii).unwrap_or_else(Hir::fail) })
 }
 
-fn build(parsed: Hir, place: Place) -> Result<Regex, String> {
+fn build(parsed: Hir, place: RegexContext) -> Result<Regex, String> {
     let (hir, captures) = match place {
-        Place::Path => (Hir::concat(vec![parsed, Hir::look(Look::End)]), WhichCaptures::All),
-        Place::PathPrefix => (parsed, WhichCaptures::All),
-        Place::Value => (parsed, WhichCaptures::Implicit),
+        RegexContext::Path => (Hir::concat(vec![parsed, Hir::look(Look::End)]), WhichCaptures::All),
+        RegexContext::PathPrefix => (parsed, WhichCaptures::All),
+        RegexContext::Value => (parsed, WhichCaptures::Implicit),
     };
     let config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT)).which_captures(captures).utf8_empty(false);
     // Inputs are short, so a prefilter costs more to build than it saves. The full DFA is disabled explicitly: another
     // crate (the log filter) enables the feature, and building it takes twice as long as everything else.
     let config = config.auto_prefilter(false).dfa(false);
-    Regex::builder().configure(config).build_from_hir(&hir).map_err(|error| unusable(&error))
+    Regex::builder().configure(config).build_from_hir(&hir).map_err(|error| build_error(&error))
 }
 
 /// Applies `map` to every literal and class. Returns `None` if `map` does for any of them.
@@ -227,7 +228,7 @@ fn map_leaves(hir: Hir, map: &impl Fn(HirKind) -> Option<Hir>) -> Option<Hir> {
 
 /// Converts a byte literal or class to one that matches whole characters. Returns `None` if it distinguishes between
 /// non-ASCII characters.
-fn of_characters(leaf: HirKind, place: Place) -> Option<Hir> {
+fn of_characters(leaf: HirKind, place: RegexContext) -> Option<Hir> {
     match leaf {
         HirKind::Literal(text) if text.0.is_ascii() => Some(Hir::literal(text.0)),
         HirKind::Class(Class::Bytes(class)) if !class.is_ascii() => any_beyond_ascii(class, place),
@@ -252,10 +253,10 @@ fn within_ascii(leaf: HirKind) -> Option<Hir> {
 
 /// Makes a class such as `.` or `[^;]` match whole UTF-8 characters. Returns `None` if it contains only some of the
 /// non-ASCII bytes.
-fn any_beyond_ascii(mut class: ClassBytes, place: Place) -> Option<Hir> {
+fn any_beyond_ascii(mut class: ClassBytes, place: RegexContext) -> Option<Hir> {
     let bytes = |first, last| ClassBytes::new([ClassBytesRange::new(first, last)]);
     class.ranges().last().filter(|range| range.start() <= 0x80 && range.end() == 0xff)?;
-    if place != Place::Value {
+    if place != RegexContext::Value {
         class.intersect(&bytes(0, 0x7f));
         return Some(Hir::class(Class::Bytes(class)));
     }
@@ -267,7 +268,7 @@ fn any_beyond_ascii(mut class: ClassBytes, place: Place) -> Option<Hir> {
 }
 
 /// The parse error without its multi-line position marker.
-fn unreadable(error: &regex_syntax::Error) -> String {
+fn parse_error(error: &regex_syntax::Error) -> String {
     match error {
         regex_syntax::Error::Parse(error) => error.kind().to_string(),
         regex_syntax::Error::Translate(error) => error.kind().to_string(),
@@ -275,7 +276,7 @@ fn unreadable(error: &regex_syntax::Error) -> String {
     }
 }
 
-fn unusable(error: &BuildError) -> String {
+fn build_error(error: &BuildError) -> String {
     error
         .size_limit()
         .map_or_else(|| error.to_string(), |limit| format!("the compiled regex would take more than {limit} bytes"))
@@ -287,8 +288,8 @@ mod tests {
 
     use super::*;
 
-    fn matches(pattern: &str, place: Place, text: &str) -> bool {
-        Expressions::default().compile(pattern, place).unwrap().is_match(text)
+    fn matches(pattern: &str, place: RegexContext, text: &str) -> bool {
+        RegexCache::default().compile(pattern, place).unwrap().is_match(text)
     }
 
     #[test]
@@ -302,9 +303,9 @@ mod tests {
             ("(?=a)", "look-around"),
             (r"\p{Klingon}", "Unicode property not found"),
         ];
-        for place in [Place::Path, Place::PathPrefix, Place::Value] {
+        for place in [RegexContext::Path, RegexContext::PathPrefix, RegexContext::Value] {
             for (pattern, part) in cases {
-                let problem = Expressions::default().compile(pattern, place).unwrap_err();
+                let problem = RegexCache::default().compile(pattern, place).unwrap_err();
                 assert!(problem.contains(part) && !problem.contains('\n'), "{pattern}: {problem}");
                 assert_eq!(super::problem(split(pattern, place).1, place), Some(problem));
             }
@@ -313,39 +314,43 @@ mod tests {
 
     #[test]
     fn a_path_is_matched_whole_a_prefix_in_any_case_and_a_value_anywhere() {
-        let path = |text| matches("/a|/b", Place::Path, text);
+        let path = |text| matches("/a|/b", RegexContext::Path, text);
         assert!(path("/b") && !path("/b/c") && !path("/x/a") && !path("/B"));
-        let prefix = |text| matches("/a|/b", Place::PathPrefix, text);
+        let prefix = |text| matches("/a|/b", RegexContext::PathPrefix, text);
         assert!(prefix("/B/c") && !prefix("/x/b"));
-        assert!(matches("b", Place::Value, "abc"));
+        assert!(matches("b", RegexContext::Value, "abc"));
     }
 
     #[test]
     fn letters_are_those_of_ascii_unless_others_are_named() {
-        let value = |pattern| matches(pattern, Place::Value, "üß");
+        let value = |pattern| matches(pattern, RegexContext::Value, "üß");
         assert!(value("^..$") && value(r"^\W[^;]$") && !value("^...") && !value(r"\w"));
         assert!(value(r"^ü\w$") && value(r"^\xfc\w$") && value(r"^\pL\w$") && value(r"(?u)^\w+$") && value("(?i)Ü"));
     }
 
     #[test]
     fn an_id_is_within_the_bounds() {
-        let id = Expressions::default().compile(r"/users/([\w-]{36})", Place::Path).unwrap();
+        let id = RegexCache::default().compile(r"/users/([\w-]{36})", RegexContext::Path).unwrap();
         assert!(id.is_match("/users/123e4567-e89b-12d3-a456-426614174000"));
-        assert!(id.rest.regex.memory_usage() < 16 * 1024, "{}", id.rest.regex.memory_usage());
-        assert!(matches(r"/(?:café|\pL)/[\wü-]{36}", Place::PathPrefix, "/a/123e4567-e89b-12d3-a456-426614174000"));
-        let id = Expressions::default().compile(r"^[\w-]{36}.*$", Place::Value).unwrap();
-        assert!(id.rest.regex.memory_usage() < 16 * 1024, "{}", id.rest.regex.memory_usage());
+        assert!(id.suffix.regex.memory_usage() < 16 * 1024, "{}", id.suffix.regex.memory_usage());
+        assert!(matches(
+            r"/(?:café|\pL)/[\wü-]{36}",
+            RegexContext::PathPrefix,
+            "/a/123e4567-e89b-12d3-a456-426614174000"
+        ));
+        let id = RegexCache::default().compile(r"^[\w-]{36}.*$", RegexContext::Value).unwrap();
+        assert!(id.suffix.regex.memory_usage() < 16 * 1024, "{}", id.suffix.regex.memory_usage());
     }
 
     #[test]
     fn rests_are_shared_while_they_are_in_use_and_forgotten_then() {
-        let all = Expressions::default();
-        let cart = all.compile("/cart(/|$)(.*)", Place::PathPrefix).unwrap();
+        let all = RegexCache::default();
+        let cart = all.compile("/cart(/|$)(.*)", RegexContext::PathPrefix).unwrap();
         for number in 0..200 {
-            all.compile(&format!("/(a{number})"), Place::Path).unwrap();
+            all.compile(&format!("/(a{number})"), RegexContext::Path).unwrap();
         }
-        let shop = all.compile("/shop/v2(/|$)(.*)", Place::PathPrefix).unwrap();
-        assert!(Arc::ptr_eq(&cart.rest, &shop.rest) && all.0.lock().len() < 16);
+        let shop = all.compile("/shop/v2(/|$)(.*)", RegexContext::PathPrefix).unwrap();
+        assert!(Arc::ptr_eq(&cart.suffix, &shop.suffix) && all.0.lock().len() < 16);
         assert!(!cart.is_match("/shop/v2/x") && shop.groups("/Shop/v2/x").get(2) == Some("x"));
     }
 
@@ -372,7 +377,7 @@ mod tests {
             let classes = [(r"\w", "[[:word:]]"), (r"\W", "[[:^word:]]"), (r"\d", "[0-9]"), (r"\S", "[[:^space:]]"), (r"\b", r"(?-u:\b)")];
             for pattern in [format!("^(?:{pattern})$"), pattern] {
                 let whole = classes.iter().fold(pattern.clone(), |whole, (perl, ascii)| whole.replace(perl, ascii));
-                let (ours, whole) = (Expressions::default().compile(&pattern, Place::Value).unwrap(), regex::Regex::new(&whole).unwrap());
+                let (ours, whole) = (RegexCache::default().compile(&pattern, RegexContext::Value).unwrap(), regex::Regex::new(&whole).unwrap());
                 for value in &values {
                     prop_assert_eq!(ours.is_match(value), whole.is_match(value), "{} on {:?}", pattern, value);
                 }
@@ -386,8 +391,8 @@ mod tests {
         ) {
             let pattern = format!("{start}{rest}");
             let paths = Vec::from_iter(paths.iter().flat_map(|path| [path.clone(), start.replace(['+', '*', '?'], "") + path]));
-            for (place, whole) in [(Place::Path, format!("^(?:{pattern})$")), (Place::PathPrefix, format!("^(?i:{pattern})"))] {
-                let (ours, whole) = (Expressions::default().compile(&pattern, place).unwrap(), regex::Regex::new(&whole).unwrap());
+            for (place, whole) in [(RegexContext::Path, format!("^(?:{pattern})$")), (RegexContext::PathPrefix, format!("^(?i:{pattern})"))] {
+                let (ours, whole) = (RegexCache::default().compile(&pattern, place).unwrap(), regex::Regex::new(&whole).unwrap());
                 for path in &paths {
                     prop_assert_eq!(ours.is_match(path), whole.is_match(path), "{} on {}", whole, path);
                     let (ours, theirs) = (ours.groups(path), whole.captures(path));
