@@ -1,56 +1,96 @@
-//! Keeps the rules of ARCHITECTURE.md that a compiler does not: who imports whom, where foreign
-//! types may appear, how long files and functions get.
+//! Enforces the rules of ARCHITECTURE.md that the compiler does not: layering, import cycles, where third-party crates
+//! may appear, and the length of files and functions.
 
 #![allow(clippy::panic, reason = "an integration test")]
+
+#[path = "tidy/imports.rs"]
+mod imports;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Modules of `node/src` by row; a module imports only from a lower row.
-const ROWS: &[(usize, &[&str])] = &[
-    (7, &["main"]),
-    (6, &["demo"]),
-    (5, &["app"]),
-    (4, &["edge", "capture", "admin"]),
-    (3, &["proxy", "replicate"]),
-    (2, &["reconcile", "cluster", "tunnel", "h1", "http2", "join"]),
-    (1, &["huge_pages", "identity", "telemetry", "relay"]),
-    (0, &["config", "drain", "golden", "seats", "timer", "turn", "watchdog"]),
+/// The crates by folder, from the top layer down. A crate depends only on crates of lower layers.
+const CRATE_LAYERS: &[&[&str]] = &[
+    &["node", "node/fuzz", "ctl", "bench"],
+    &["node/demo", "node/dataplane", "node/control"],
+    &["node/tunnel", "node/replica"],
+    &["node/identity", "node/http"],
+    &["node/config", "node/runtime", "node/wire", "node/api"],
+    &["node/core", "proto"],
 ];
 
-/// Foreign crates and the only modules of `node/src` that may name them.
+/// Folders whose modules are layered, from the top layer down. A module imports from its own layer and lower ones.
+const FOLDER_LAYERS: &[(&str, &[&[&str]])] = &[
+    ("node/src", &[&["app"], &["admin"]]),
+    ("node/dataplane/src", &[&["edge"], &["capture"], &["proxy"]]),
+    ("node/replica/src", &[&["replicate"], &["gossip"]]),
+    (
+        "node/dataplane/src/proxy",
+        &[
+            &["request"],
+            &["inbound"],
+            &["layer4"],
+            &["filter"],
+            &["upstream"],
+            &["exchange"],
+            &["policy", "state"],
+            &["transport"],
+            &["telemetry"],
+            &["local_reply", "origin", "reason"],
+        ],
+    ),
+    (
+        "node/core/src/compile",
+        &[
+            &["incremental"],
+            &["ingress"],
+            &["route"],
+            &["world"],
+            &["policy"],
+            &["ingress_class"],
+            &["gateway"],
+            &["objects"],
+            &["matching"],
+            &["diagnostics"],
+        ],
+    ),
+];
+
+/// The most sibling modules that may import each other, directly or through one another.
+const MAX_CYCLE: usize = 4;
+
+/// Third-party crates, and the only places in a peer that may name them.
 const HOMES: &[(&str, &[&str])] = &[
-    ("chitchat", &["cluster"]),
-    ("libc", &["huge_pages"]),
-    ("quinn", &["tunnel", "edge"]),
-    ("h3", &["edge"]),
-    ("kube", &["reconcile"]),
-    ("k8s_openapi", &["reconcile"]),
-    ("prost", &["tunnel", "replicate", "admin", "cluster"]),
-    ("tonic", &["replicate", "admin", "demo", "join"]),
-    ("opentelemetry", &["proxy"]),
-    ("opentelemetry_sdk", &["proxy"]),
-    ("opentelemetry_otlp", &["proxy"]),
-    ("rcgen", &["identity", "demo"]),
+    ("chitchat", &["node/replica/src/gossip"]),
+    ("quinn", &["node/tunnel", "node/dataplane/src/edge"]),
+    ("h3", &["node/dataplane/src/edge"]),
+    ("kube", &["node/control", "node/api"]),
+    ("k8s_openapi", &["node/control", "node/api"]),
+    ("prost", &["node/wire", "node/tunnel", "node/replica", "node/src/admin", "node/fuzz"]),
+    ("tonic", &["node/replica/src/replicate", "node/src/admin", "node/demo", "node/identity/src/join"]),
+    ("opentelemetry", &["node/dataplane/src/proxy/telemetry"]),
+    ("opentelemetry_sdk", &["node/dataplane/src/proxy/telemetry"]),
+    ("opentelemetry_otlp", &["node/dataplane/src/proxy/telemetry"]),
+    ("rcgen", &["node/identity", "node/demo"]),
 ];
 
-/// What may never be in `meshgate-core`'s dependencies.
+/// Crates that `meshgate-core` must not depend on.
 const IMPURE: &[&str] = &["tokio", "kube", "quinn", "hyper", "rustls", "prost", "chitchat", "rand", "mio", "socket2"];
 
-/// Where something is spawned outside `app`, and who ends it.
+/// The files outside `app` that spawn a task or thread, and what ends it.
 const SPAWNS: &[(&str, &str)] = &[
-    ("node/src/edge/listen.rs", "a listener's acceptor: ended and awaited by the acceptor thread"),
-    ("node/src/edge/mod.rs", "the acceptor thread: joined by the edge's future"),
-    ("node/src/edge/http2.rs", "a stream of an HTTP/2 connection: ends with it"),
-    ("node/src/edge/worker.rs", "a worker thread: joined by the edge's future"),
-    ("node/src/http2/client.rs", "uploads one request's body: ends with its stream"),
-    ("node/src/http2/duplex.rs", "holds a reset back: bounded in time"),
-    ("node/src/proxy/mirror.rs", "sends one copy of a request: bounded in number and time"),
-    ("node/src/proxy/pool/connect.rs", "drives one upstream connection: ends with it"),
-    ("node/src/replicate/store/mod.rs", "the disk's thread: joined by the replica's future"),
-    ("node/src/watchdog.rs", "the last words of a process that ends: nobody waits for them"),
-    ("node/src/tunnel/client.rs", "uploads one request's body: aborted with its response"),
+    ("node/dataplane/src/edge/listen.rs", "a listener's acceptor: stopped and awaited by the acceptor thread"),
+    ("node/dataplane/src/edge/mod.rs", "the acceptor thread: joined by the edge's future"),
+    ("node/dataplane/src/edge/http2.rs", "a stream of an HTTP/2 connection: ends with it"),
+    ("node/dataplane/src/edge/worker_thread.rs", "a worker thread: joined by the edge's future"),
+    ("node/dataplane/src/proxy/filter/mirror.rs", "sends one mirrored request: bounded in number and time"),
+    ("node/dataplane/src/proxy/transport/pool/connect.rs", "drives one upstream connection: ends with it"),
+    ("node/http/src/http2/client.rs", "uploads one request's body: ends with its stream"),
+    ("node/http/src/http2/duplex.rs", "delays a reset: bounded in time"),
+    ("node/replica/src/replicate/store/mod.rs", "the disk writer's thread: joined by the replica's future"),
+    ("node/runtime/src/watchdog.rs", "logs the last message before the process exits"),
+    ("node/tunnel/src/client.rs", "uploads one request's body: aborted with its response"),
 ];
 
 const MAX_FILE: usize = 500;
@@ -60,7 +100,6 @@ const MAX_FUNCTION: usize = 70;
 const EXCEPTIONS: &[(&str, &str)] = &[];
 
 struct Source {
-    path: PathBuf,
     shown: String,
     text: String,
 }
@@ -68,7 +107,13 @@ struct Source {
 impl Source {
     /// The code without its unit tests, which always stand last.
     fn code(&self) -> &str {
-        self.text.find("\n#[cfg(test)]\nmod ").map_or(self.text.as_str(), |at| &self.text[..at])
+        let is_inline = |at: &usize| self.text[*at..].lines().nth(2).is_some_and(|line| line.ends_with('{'));
+        let tests = self.text.match_indices("\n#[cfg(test)]\nmod ").map(|(at, _)| at).find(is_inline);
+        &self.text[..tests.unwrap_or(self.text.len())]
+    }
+
+    fn is_test(&self) -> bool {
+        self.shown.ends_with("tests.rs") || self.shown.contains("/tests/") || self.shown.ends_with("/testing.rs")
     }
 }
 
@@ -100,110 +145,104 @@ fn sources(folders: &[&str]) -> Vec<Source> {
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).expect("a readable source");
         let shown = path.strip_prefix(&root).expect("below the root").display().to_string();
-        Source { path, shown, text }
+        Source { shown, text }
     };
     paths.into_iter().map(read).collect()
 }
 
+fn crates() -> impl Iterator<Item = &'static str> {
+    CRATE_LAYERS.iter().copied().flatten().copied()
+}
+
 fn everything() -> Vec<Source> {
-    sources(&["node/src", "node/core/src", "node/api/src", "node/wire/src", "ctl/src", "proto/src", "bench/src"])
+    crates().flat_map(|folder| sources(&[&format!("{folder}/src")])).collect()
 }
 
-/// The module of `node/src` that a file belongs to.
-fn module(source: &Source) -> String {
-    let inside = source.path.strip_prefix(root().join("node/src")).expect("below node/src");
-    let first = inside.components().next().expect("a file name");
-    first.as_os_str().to_string_lossy().trim_end_matches(".rs").to_owned()
+/// The sources of the crates below `node/`, without their tests.
+fn peer_sources() -> Vec<Source> {
+    everything().into_iter().filter(|source| source.shown.starts_with("node/") && !source.is_test()).collect()
 }
 
-fn row(module: &str) -> Option<usize> {
-    ROWS.iter().find(|(_, modules)| modules.contains(&module)).map(|(row, _)| *row)
+/// The imports between sibling modules, for every folder of every crate.
+fn import_graphs() -> imports::Graphs {
+    let mut graphs = imports::Graphs::new();
+    for folder in crates().map(|folder| format!("{folder}/src")) {
+        let sources = sources(&[&folder]);
+        // Aliases for released paths point everywhere, and nothing uses them.
+        let counted = sources.iter().filter(|source| !source.is_test() && !source.shown.ends_with("/compat.rs"));
+        graphs.extend(imports::graphs(&folder, counted.map(|source| (source.shown.as_str(), source.code()))));
+    }
+    graphs
 }
 
-/// Modules named after `crate::` or `meshgate_node::`, also inside braces: `use crate::{a, b::c}`.
-fn imports(code: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    for prefix in ["crate::", "meshgate_node::"] {
-        for (at, _) in code.match_indices(prefix) {
-            if code[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == '$') {
-                continue;
-            }
-            let rest = &code[at + prefix.len()..];
-            if let Some(group) = rest.strip_prefix('{') {
-                let group = &group[..group.find(';').unwrap_or(group.len())];
-                let mut depth = 0usize;
-                let mut name = String::new();
-                for c in group.chars() {
-                    match c {
-                        '{' => depth += 1,
-                        '}' => depth = depth.saturating_sub(1),
-                        ',' | ':' if depth == 0 => {
-                            found.push(name.trim().to_owned());
-                            name.clear();
-                            if c == ':' {
-                                depth += 0;
-                            }
-                        }
-                        c if depth == 0 => name.push(c),
-                        _ => {}
-                    }
-                }
-                found.push(name.trim().to_owned());
-            } else {
-                found.push(rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect());
+/// The index of the layer that holds `name`. The top layer is 0.
+fn depth(layers: &[&[&str]], name: &str) -> Option<usize> {
+    layers.iter().position(|layer| layer.contains(&name))
+}
+
+#[test]
+fn a_crate_depends_only_on_lower_layers() {
+    let arguments = ["metadata", "--no-deps", "--offline", "--format-version", "1"];
+    let output = Command::new(env!("CARGO")).args(arguments).current_dir(root()).output().expect("cargo runs");
+    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).expect("cargo prints metadata");
+    let workspace = Path::new(metadata["workspace_root"].as_str().expect("a workspace root"));
+    let layer = |folder: &Path| {
+        let folder = folder.strip_prefix(workspace).expect("inside the workspace").display().to_string();
+        depth(CRATE_LAYERS, &folder).unwrap_or_else(|| panic!("add {folder} to CRATE_LAYERS and ARCHITECTURE.md"))
+    };
+    let mut wrong = Vec::new();
+    for package in metadata["packages"].as_array().expect("packages") {
+        let own = layer(Path::new(package["manifest_path"].as_str().expect("a path")).parent().expect("a folder"));
+        for dependency in package["dependencies"].as_array().expect("dependencies") {
+            if dependency["kind"] != "dev" && dependency["path"].as_str().is_some_and(|to| layer(Path::new(to)) <= own)
+            {
+                wrong.push(format!("{} depends on {}", package["name"], dependency["name"]));
             }
         }
     }
-    found.retain(|name| row(name).is_some());
-    found
+    assert!(wrong.is_empty(), "dependencies that do not point down:\n{}", wrong.join("\n"));
 }
 
 #[test]
-fn a_module_imports_only_from_a_lower_row() {
+fn a_layered_module_never_imports_from_a_higher_layer() {
+    let graphs = import_graphs();
     let mut wrong = Vec::new();
-    for source in sources(&["node/src"]) {
-        let own = module(&source);
-        if own == "lib" {
-            continue;
-        }
-        let Some(own_row) = row(&own) else {
-            wrong.push(format!("{}: module `{own}` has no row: name it in ROWS and in ARCHITECTURE.md", source.shown));
-            continue;
-        };
-        for other in imports(source.code()) {
-            if other != own && row(&other).is_some_and(|other_row| other_row >= own_row) {
-                wrong.push(format!("{}: `{own}` (row {own_row}) imports `{other}`", source.shown));
-            }
+    for (folder, layers) in FOLDER_LAYERS {
+        let layer = |name: &str| depth(layers, name).unwrap_or_else(|| panic!("add {folder}/{name} to FOLDER_LAYERS"));
+        for (from, imported) in &graphs[*folder] {
+            let upward = imported.iter().filter(|to| layer(to) < layer(from));
+            wrong.extend(upward.map(|to| format!("{folder}: {from} imports {to}")));
         }
     }
-    assert!(wrong.is_empty(), "imports upwards:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "imports that point up:\n{}", wrong.join("\n"));
 }
 
 #[test]
-fn the_import_scanner_sees_what_it_should() {
-    let code =
-        "use crate::edge::X;\nuse crate::{app, config::{Config, Role}, tunnel::Body};\nlet a = crate::admin::go();";
-    let mut seen = imports(code);
-    seen.sort();
-    assert_eq!(seen, ["admin", "app", "config", "edge", "tunnel"]);
-}
-
-#[test]
-fn foreign_types_stay_home() {
+fn import_cycles_stay_small() {
     let mut wrong = Vec::new();
-    for source in sources(&["node/src"]) {
-        let own = module(&source);
+    for (folder, graph) in import_graphs() {
+        let large = imports::cycles(&graph).into_iter().filter(|cycle| cycle.len() > MAX_CYCLE);
+        wrong.extend(large.map(|cycle| format!("{folder}: {cycle:?}")));
+    }
+    let advice = "move what they share into a module that imports none of them";
+    assert!(wrong.is_empty(), "more than {MAX_CYCLE} modules import each other; {advice}:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn third_party_crates_stay_in_their_place() {
+    let mut wrong = Vec::new();
+    for source in peer_sources() {
         for (krate, homes) in HOMES {
             let named = source.code().lines().filter(|line| !line.trim_start().starts_with("//")).any(|line| {
                 line.match_indices(&format!("{krate}::"))
                     .any(|(at, _)| !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == ':'))
             });
-            if named && !homes.contains(&own.as_str()) {
-                wrong.push(format!("{}: `{krate}` is at home in {homes:?} only", source.shown));
+            if named && !homes.iter().any(|home| source.shown.starts_with(home)) {
+                wrong.push(format!("{}: `{krate}` may be used only in {homes:?}", source.shown));
             }
         }
     }
-    assert!(wrong.is_empty(), "foreign types away from home:\n{}", wrong.join("\n"));
+    assert!(wrong.is_empty(), "third-party crates outside their place:\n{}", wrong.join("\n"));
 }
 
 #[test]
@@ -282,13 +321,12 @@ fn no_unbounded_channel() {
 }
 
 #[test]
-fn only_app_spawns_what_lasts() {
+fn only_app_spawns_long_lived_tasks() {
     let mut wrong = Vec::new();
     let mut used = Vec::new();
-    for source in sources(&["node/src"]) {
+    for source in peer_sources() {
         let spawns = ["tokio::spawn(", "spawn_local(", "thread::spawn(", "thread::Builder::new("];
-        let in_tests = source.shown.ends_with("tests.rs") || source.shown.contains("/tests/");
-        if in_tests || module(&source) == "app" || !spawns.iter().any(|spawn| source.code().contains(spawn)) {
+        if source.shown.starts_with("node/src/app/") || !spawns.iter().any(|spawn| source.code().contains(spawn)) {
             continue;
         }
         match SPAWNS.iter().find(|(path, _)| *path == source.shown) {
