@@ -312,7 +312,8 @@ fn members() {
     trait_methods!(meshgate_node::relay::Flow: send receive);
     fields!(meshgate_node::relay::Copied: sent received);
     paths!(meshgate_node::relay::Wire: Plain Tls);
-    methods!(meshgate_node::relay::Wire<tokio::net::TcpStream>: is_idle ended);
+    methods!(meshgate_node::relay::Wire: is_idle);
+    methods!(meshgate_node::relay::Wire<meshgate_node::relay::Abrupt>: ended);
     fields!(meshgate_node::replicate::Ack: applied live took held held_total bind_errors table_ok);
     methods!(meshgate_node::replicate::Ack: holds);
     fields!(meshgate_node::replicate::Follower: instance connected fence ack acked_at);
