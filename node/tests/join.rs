@@ -1,4 +1,4 @@
-//! Nodes join a mesh: over real sockets, with a reviewer in the test's hand.
+//! Nodes join a mesh over real sockets, with a fake token reviewer that the test controls.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 

@@ -1,5 +1,5 @@
-//! Processes with one role each, in directory mode: who reconciles carries no traffic, who carries
-//! traffic never leads and needs no reconciler once it has what it serves.
+//! Processes with one role each, in directory mode: a reconciler carries no traffic, and a gateway never leads. A
+//! gateway that has its routing state needs no reconciler.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 

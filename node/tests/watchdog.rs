@@ -1,5 +1,5 @@
-//! Real processes one of whose runtimes stands still, and one that was stopped for longer.
-#![cfg(debug_assertions)] // Release builds can't be told to stand still.
+//! The watchdog ends a real process when one of its runtimes stalls, but not one that resumes after SIGSTOP.
+#![cfg(debug_assertions)] // Release builds cannot simulate a stall.
 #![allow(clippy::unwrap_used)]
 
 use std::io::{BufRead as _, BufReader};

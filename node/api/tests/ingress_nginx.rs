@@ -1,4 +1,4 @@
-//! The table of annotations in the documentation is what happens.
+//! Checks that each annotation behaves as the table in the documentation says.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may end at once")]
 

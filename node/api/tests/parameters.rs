@@ -1,4 +1,4 @@
-//! GatewayParameters.
+//! Validation and translation of GatewayParameters.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! TLS Secrets: certificates, their keys, and keys that must not be seen.
+//! TLS Secrets: certificates, their keys, and the redaction of private keys.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::fs;

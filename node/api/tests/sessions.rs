@@ -1,4 +1,4 @@
-//! `sessionPersistence` of rules, as the CRDs of v1.7 and the older ones have it.
+//! `sessionPersistence` of rules, in the schema of Gateway API v1.7 and in older ones.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use std::time::Duration;

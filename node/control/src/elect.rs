@@ -34,10 +34,10 @@ impl Term {
         Instant::now() < self.deadline.get()
     }
 
-    /// A term that is valid for `lasting` without a lease, for tests and offline tools.
-    pub fn fixed(epoch: u64, lasting: Duration) -> Self {
+    /// A term that is valid for `duration` without a lease, for tests and offline tools.
+    pub fn fixed(epoch: u64, duration: Duration) -> Self {
         let deadline = Arc::new(SharedDeadline::new());
-        deadline.set(Instant::now() + lasting);
+        deadline.set(Instant::now() + duration);
         Term { epoch, since_ms: now_ms(), deadline }
     }
 }

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::fleet::{NODES, Node};
 
-/// What the folder's name starts with.
+/// The prefix of the folder's name.
 const PREFIX: &str = "meshgate-demo-";
 /// The lock file that a running demo holds. A directory whose lock is free is stale.
 const LOCK: &str = "lock";

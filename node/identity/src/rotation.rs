@@ -55,42 +55,43 @@ impl Authorities {
         &self.mesh_id
     }
 
-    /// Returns the next state and a log message, or `None` if no rotation is requested or in progress. `word` is the
+    /// Returns the next state and a log message, or `None` if no rotation is requested or in progress. `trigger` is the
     /// operator's trigger value, and `peers` must list every live peer.
     ///
     /// # Errors
     /// [`StepError::Waits`] names the peers that have not completed the current step.
     pub fn step(
         &self,
-        word: Option<&str>,
+        trigger: Option<&str>,
         peers: &[(String, TrustReport<'_>)],
     ) -> Result<Option<(Self, &'static str)>, StepError> {
         let lack = |ready: &dyn Fn(&TrustReport<'_>) -> bool| -> Vec<String> {
             peers.iter().filter(|(_, peer)| !ready(peer)).map(|(node, _)| node.clone()).collect()
         };
-        let (after, said, what, missing) = match (&self.next, &self.before) {
+        let (after, message, what, missing) = match (&self.next, &self.before) {
             (Some(next), _) => {
                 let root = digest(&next.certificate)?;
                 let before = Some(self.signing.certificate.clone());
                 let after = Authorities { signing: next.clone(), next: None, before, ..self.clone() };
-                let said = "CA rotation: every peer trusts the new CA, which now signs certificates";
-                (after, said, "trust the new CA", lack(&|peer| peer.roots.contains(&root)))
+                let message = "CA rotation: every peer trusts the new CA, which now signs certificates";
+                (after, message, "trust the new CA", lack(&|peer| peer.roots.contains(&root)))
             }
             (None, Some(_)) => {
                 let root = digest(&self.signing.certificate)?;
                 let after = Authorities { before: None, ..self.clone() };
-                let said = "CA rotation complete: all certificates are renewed and the old CA is no longer trusted";
+                let message = "CA rotation complete: all certificates are renewed and the old CA is no longer trusted";
                 let done = |peer: &TrustReport<'_>| peer.settled && peer.roots.first() == Some(&root);
-                (after, said, "have renewed the certificates from the old CA", lack(&done))
+                (after, message, "have renewed the certificates from the old CA", lack(&done))
             }
             (None, None) => {
-                let Some(word) = word.filter(|word| *word != self.word) else { return Ok(None) };
-                let after = Authorities { next: Some(generate(&self.mesh_id)?), word: word.to_owned(), ..self.clone() };
+                let Some(trigger) = trigger.filter(|trigger| *trigger != self.word) else { return Ok(None) };
+                let after =
+                    Authorities { next: Some(generate(&self.mesh_id)?), word: trigger.to_owned(), ..self.clone() };
                 return Ok(Some((after, "CA rotation started: waiting for every peer to trust the new CA")));
             }
         };
         match missing.is_empty() {
-            true => Ok(Some((after, said))),
+            true => Ok(Some((after, message))),
             false => Err(StepError::Waits { what, nodes: missing }),
         }
     }
@@ -146,11 +147,11 @@ mod tests {
         let digests = |authorities: &Authorities| -> Vec<String> {
             certificates(&authorities.roots()).unwrap().iter().map(|root| fingerprint(root)).collect()
         };
-        let step = |from: &Authorities, word, peers: &[(&Authorities, bool)]| {
+        let step = |from: &Authorities, trigger, peers: &[(&Authorities, bool)]| {
             let roots: Vec<Vec<String>> = peers.iter().map(|(believed, _)| digests(believed)).collect();
-            let said = roots.iter().zip(peers).map(|(roots, (_, settled))| TrustReport { roots, settled: *settled });
-            let peers: Vec<_> = said.map(|said| ("n".to_owned(), said)).collect();
-            from.step(word, &peers).map(|next| next.map(|(next, _)| next))
+            let reports = roots.iter().zip(peers).map(|(roots, (_, settled))| TrustReport { roots, settled: *settled });
+            let peers: Vec<_> = reports.map(|report| ("n".to_owned(), report)).collect();
+            from.step(trigger, &peers).map(|next| next.map(|(next, _)| next))
         };
         assert!(step(&old, None, &[(&old, true)]).unwrap().is_none(), "nobody asked");
         let both = step(&old, Some("1"), &[(&old, true)]).unwrap().unwrap();

@@ -176,8 +176,8 @@ impl ReplicaView for OwnReplica {
         views::newest(&self.members.borrow()).max(self.head())
     }
 
-    /// Counts peers that drain beside their replacement, and dead gateways that have none yet. Dead reconcilers do not
-    /// count, because their replacements have other names.
+    /// Counts peers that drain while their replacement runs, and dead gateways that have none yet. Dead reconcilers do
+    /// not count, because their replacements have other names.
     fn has_older_peers(&self) -> bool {
         let members = self.members.borrow();
         let gateways = members.nodes().filter(|member| member.facts.roles.gateway);

@@ -144,7 +144,7 @@ impl Scenario {
             one_acceptor: false,
         };
         let tls = Workload { tls: true, ..plain };
-        let against = |shape, judge, bar| Ok(Scenario::against(name, shape, peers, judge, bar));
+        let against = |shape, baseline, bar| Ok(Scenario::against(name, shape, peers, baseline, bar));
         match name {
             Name::H1Small => against(plain, ProxyKind::Nginx, Some(1.25)),
             Name::H1Large => against(Workload { body: 10 * 1024, ..plain }, ProxyKind::Nginx, Some(1.25)),
@@ -171,11 +171,11 @@ impl Scenario {
         }
     }
 
-    /// Runs all proxies under one workload and compares each with the proxy `judge`.
-    fn against(name: Name, shape: Workload, peers: &[ProxyKind], judge: ProxyKind, bar: Option<f64>) -> Scenario {
+    /// Runs all proxies under one workload and compares each with the proxy `baseline`.
+    fn against(name: Name, shape: Workload, peers: &[ProxyKind], baseline: ProxyKind, bar: Option<f64>) -> Scenario {
         let cell = |peer: &ProxyKind| Cell { label: peer.as_str().to_owned(), proxy: *peer, shape };
         let cells: Vec<Cell> = peers.iter().map(cell).collect();
-        let base = peers.iter().position(|peer| *peer == judge);
+        let base = peers.iter().position(|peer| *peer == baseline);
         let compared = base.map_or(Vec::new(), |base| {
             let others = (0..cells.len()).filter(|index| *index != base);
             others

@@ -41,8 +41,8 @@ fn write_live(text: &mut String, outcomes: &[Outcome]) -> std::fmt::Result {
 
 fn write_waits(text: &mut String, outcomes: &[Outcome]) -> std::fmt::Result {
     writeln!(text, "\nWAIT (ms): TOOK is from the leader's read to the last acknowledgement, as reported by Wait;")?;
-    writeln!(text, "ANSWER is from the edit to the response of a Wait that is called right after it")?;
-    writeln!(text, "  ROUTES  WAITS  TOOK P50     P90     P99     MAX  ANSWER P50     P90     P99     MAX")?;
+    writeln!(text, "RETURN is from the edit to the response of a Wait that is called right after it")?;
+    writeln!(text, "  ROUTES  WAITS  TOOK P50     P90     P99     MAX  RETURN P50     P90     P99     MAX")?;
     for one in outcomes {
         let (routes, waits) = (one.routes, one.wait_took.len());
         let all = [50.0, 90.0, 99.0, 100.0];

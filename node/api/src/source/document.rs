@@ -110,7 +110,7 @@ impl Document {
 
     fn add(&mut self, value: Value, shown: &mut Redactor, keys: &mut Vec<PrivateKey>) {
         let secret = ["data", "stringData"].iter().filter_map(|data| value.get(data)?.get("tls.key")?.as_str());
-        secret.flat_map(str::split_whitespace).for_each(|word| shown.redact(word));
+        secret.flat_map(str::split_whitespace).for_each(|token| shown.redact(token));
         let size = if shown.is_small { 0 } else { size(&value) };
         let Translated { name, object, key, findings, .. } = if size > MAX_OBJECT {
             let message = format!("is {size} bytes; an object may be at most {MAX_OBJECT} bytes");
@@ -139,13 +139,13 @@ struct Redactor {
 }
 
 impl Redactor {
-    /// Overwrites `word` with zeros. If it does not occur literally, for example because of escapes, drops the whole
+    /// Overwrites `secret` with zeros. If it does not occur literally, for example because of escapes, drops the whole
     /// text.
-    fn redact(&mut self, word: &str) {
-        let behind = self.text.get(self.at..).and_then(|rest| rest.find(word)).map(|found| self.at + found);
-        let Some(start) = behind.or_else(|| self.text.find(word)) else { return self.text.clear() };
-        self.at = start + word.len();
-        self.text.replace_range(start..self.at, &"\0".repeat(word.len()));
+    fn redact(&mut self, secret: &str) {
+        let behind = self.text.get(self.at..).and_then(|rest| rest.find(secret)).map(|found| self.at + found);
+        let Some(start) = behind.or_else(|| self.text.find(secret)) else { return self.text.clear() };
+        self.at = start + secret.len();
+        self.text.replace_range(start..self.at, &"\0".repeat(secret.len()));
     }
 }
 

@@ -68,7 +68,7 @@ impl ObjectIndex {
         let was_at_fault = self.files_with_findings.remove(path);
         let is_at_fault =
             after.is_some_and(|state| !state.has_no_findings()) && self.files_with_findings.insert(Arc::clone(path));
-        // Thousands of files may have a lasting warning. Do not collect all findings again if an edit leaves it
+        // Thousands of files may have a permanent warning. Do not collect all findings again if an edit leaves it
         // unchanged.
         let same = || before.zip(after).is_some_and(|(before, after)| before.has_same_findings(after));
         self.stale |= (was_at_fault || is_at_fault) && !same();

@@ -211,8 +211,8 @@ impl Cache {
     }
 
     /// Waits until every kind has been read completely in `round` or later. On timeout, returns the read errors that
-    /// have lasted longer than `patience`, or `Ok(false)` if there are none.
-    pub(super) fn wait_complete(&self, round: u64, within: Duration, patience: Duration) -> Result<bool, String> {
+    /// have lasted longer than `grace_period`, or `Ok(false)` if there are none.
+    pub(super) fn wait_complete(&self, round: u64, within: Duration, grace_period: Duration) -> Result<bool, String> {
         let deadline = Instant::now() + within;
         let mut state = self.lock();
         loop {
@@ -224,7 +224,7 @@ impl Cache {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return state.trouble(patience).map_or(Ok(false), Err);
+                return state.trouble(grace_period).map_or(Ok(false), Err);
             }
             self.changed.wait_for(&mut state, left);
         }
@@ -273,9 +273,9 @@ impl Cache {
         !self.changed.wait_while_for(&mut self.lock(), |state| state.watermarks.is_behind(theirs), within).timed_out()
     }
 
-    /// The read errors that have lasted longer than `patience`.
-    pub(super) fn read_errors(&self, patience: Duration) -> Option<String> {
-        self.lock().trouble(patience)
+    /// The read errors that have lasted longer than `grace_period`.
+    pub(super) fn read_errors(&self, grace_period: Duration) -> Option<String> {
+        self.lock().trouble(grace_period)
     }
 
     /// Waits for changes. Returns `false` on timeout or when woken.
@@ -340,9 +340,9 @@ impl CacheState {
         self.held_since.get_or_insert_with(Instant::now).elapsed() < HOLD
     }
 
-    fn trouble(&self, patience: Duration) -> Option<String> {
+    fn trouble(&self, grace_period: Duration) -> Option<String> {
         let lasting = self.kinds.iter().filter_map(|(kind, progress)| {
-            let (trouble, _) = progress.trouble.as_ref().filter(|(_, since)| since.elapsed() >= patience)?;
+            let (trouble, _) = progress.trouble.as_ref().filter(|(_, since)| since.elapsed() >= grace_period)?;
             Some(format!("{} can't be read: {trouble}", kind.name()))
         });
         let mut lasting: Vec<_> = lasting.collect();

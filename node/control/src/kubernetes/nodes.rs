@@ -17,8 +17,8 @@ use tracing::debug;
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
 use crate::source::Nodes;
 
-/// Keeps `told` up to date while it is polled. Nothing is reported until the first list is complete.
-pub(super) async fn follow(client: &Client, told: &watch::Sender<Nodes>) {
+/// Keeps `nodes` up to date while it is polled. Nothing is reported until the first list is complete.
+pub(super) async fn follow(client: &Client, nodes: &watch::Sender<Nodes>) {
     let config = Config::default().timeout(WATCH_SECONDS);
     let mut events = pin!(watcher(Api::<PartialObjectMeta<Node>>::all(client.clone()), config));
     let mut backoff = READ_BACKOFF.build();
@@ -38,12 +38,12 @@ pub(super) async fn follow(client: &Client, told: &watch::Sender<Nodes>) {
             }
         }
         if complete {
-            told.send_if_modified(|told| {
-                let news = told.as_deref() != Some(&names);
-                if news {
-                    *told = Some(Arc::new(names.clone()));
+            nodes.send_if_modified(|nodes| {
+                let changed = nodes.as_deref() != Some(&names);
+                if changed {
+                    *nodes = Some(Arc::new(names.clone()));
                 }
-                news
+                changed
             });
         }
     }

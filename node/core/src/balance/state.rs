@@ -161,14 +161,14 @@ impl EndpointState {
         until != 0 && now >= until && self.ejected.compare_exchange(until, trial, Relaxed, Relaxed).is_ok()
     }
 
-    /// Records a failure and returns whether the endpoint was ejected. `room` tells whether one more endpoint may be
-    /// ejected; it is not asked if this one already is.
-    pub(super) fn record_failure(&self, now: u64, room: impl FnOnce() -> bool) -> bool {
+    /// Records a failure and returns whether the endpoint was ejected. `may_eject` tells whether one more endpoint may
+    /// be ejected; it is not called if this one already is.
+    pub(super) fn record_failure(&self, now: u64, may_eject: impl FnOnce() -> bool) -> bool {
         let failures = self.failures.load(Relaxed).saturating_add(1);
         self.failures.store(failures, Relaxed);
         let until = self.ejected.load(Relaxed);
         let due = match until {
-            0 => failures >= FAILURES && room(),
+            0 => failures >= FAILURES && may_eject(),
             // Only a failed probe extends the ejection. Other requests were sent for lack of a better endpoint.
             until => until & PROBING != 0,
         };

@@ -59,7 +59,8 @@ pub enum ReplicaAction {
     Mark,
     /// Build and swap the table, then [`ReplicaEvent::Applied`].
     Apply,
-    /// Append the update to the log on disk, remove the marker, notify followers and acknowledge, then [`ReplicaEvent::Kept`].
+    /// Append the update to the log on disk, remove the marker, notify followers and acknowledge, then
+    /// [`ReplicaEvent::Kept`].
     Keep,
     /// The offer is finished.
     Done(Outcome),
@@ -152,8 +153,8 @@ impl Replica {
         self.held
     }
 
-    /// Returns the action that follows `event`. One offer is handled at a time: a new offer before [`ReplicaAction::Done`]
-    /// abandons the current one, and an unexpected event rejects it.
+    /// Returns the action that follows `event`. One offer is handled at a time: a new offer before
+    /// [`ReplicaAction::Done`] abandons the current one, and an unexpected event rejects it.
     pub fn next(&mut self, event: ReplicaEvent) -> ReplicaAction {
         let (offered, stage) = match (event, self.work.take()) {
             (ReplicaEvent::Offered(offered), _) => return self.offered(offered),

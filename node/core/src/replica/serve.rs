@@ -9,7 +9,7 @@ pub const MAX_SNAPSHOTS: usize = 2;
 /// The maximum number of followers waiting for a slot. Further ones are told to try another peer.
 pub const MAX_WAITING: usize = 64;
 
-/// What to send to a follower.
+/// The next message to send to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Serve {
     /// The follower is up to date.

@@ -81,15 +81,15 @@ impl Entry {
 type Merged<'r> = BTreeMap<&'r str, Vec<(SocketAddr, &'r Pod)>>;
 
 impl Services {
-    /// An empty TCP index for a peer at `place`.
-    pub(super) fn at(place: Locality) -> Self {
-        let place = Arc::new(place);
-        Services { effective: Arc::clone(&place), configured: place, ..Services::default() }
+    /// An empty TCP index for a peer at `locality`.
+    pub(super) fn at(locality: Locality) -> Self {
+        let locality = Arc::new(locality);
+        Services { effective: Arc::clone(&locality), configured: locality, ..Services::default() }
     }
 
-    /// An empty UDP index for a peer at `place`.
-    pub(super) fn of_udp(place: Locality) -> Self {
-        Services { udp: true, ..Services::at(place) }
+    /// An empty UDP index for a peer at `locality`.
+    pub(super) fn of_udp(locality: Locality) -> Self {
+        Services { udp: true, ..Services::at(locality) }
     }
 
     /// Whether a resource is relevant to this index.

@@ -31,7 +31,7 @@ pub(super) struct TopologyPreference {
     local: bool,
 }
 
-/// An endpoint as it is listed.
+/// An endpoint of a Service port: its address and its pod.
 type Listed<'m, 'r> = &'m (SocketAddr, &'r Pod);
 
 impl TopologyPreference {

@@ -1,4 +1,4 @@
-//! Canaries: Ingresses that take a share of another one's requests.
+//! Canaries: Ingresses that take a share of another Ingress's requests.
 
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{BackendTarget, HttpMatch, Kind, PathMatch, StringMatch};

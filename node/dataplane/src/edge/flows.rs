@@ -188,7 +188,7 @@ mod tests {
             Socket { flows: Flows::new(Arc::clone(stats), MAX), queues: Vec::new() }
         }
 
-        /// Simulates a datagram from client `n`. Returns false if there was no room for its flow.
+        /// Simulates a datagram from client `n`. Returns false if the flow limit was reached.
         fn ask(&mut self, n: usize, now: u64) -> bool {
             if self.flows.of(client(n), now).is_some() {
                 return true;

@@ -18,17 +18,17 @@ pub trait ServerBody: http_body::Body<Data = Bytes, Error = BodyError> + Unpin {
 
 /// A connection that a request's body is read from.
 pub(super) trait Source: Send + Sync {
-    /// Polls the next frame of the body of request number `turn`.
-    fn poll_frame(&self, turn: u64, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>>;
+    /// Polls the next frame of the body of the given request.
+    fn poll_frame(&self, request_number: u64, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
     /// Returns the bounds on the remaining length.
-    fn size_hint(&self, turn: u64) -> SizeHint;
+    fn size_hint(&self, request_number: u64) -> SizeHint;
 
     /// Records that nobody will read the rest of the body.
-    fn abandon(&self, turn: u64);
+    fn abandon(&self, request_number: u64);
 
     /// Returns whether the body has been read to its end.
-    fn is_end(&self, turn: u64) -> bool;
+    fn is_end(&self, request_number: u64) -> bool;
 }
 
 /// The body of a client's request. It reads from the connection only when polled, and a client that waits for `100
@@ -41,15 +41,15 @@ impl Body {
         Body(None)
     }
 
-    pub(super) fn of(source: Arc<dyn Source>, turn: u64) -> Self {
-        Body(Some((source, turn)))
+    pub(super) fn of(source: Arc<dyn Source>, request_number: u64) -> Self {
+        Body(Some((source, request_number)))
     }
 }
 
 impl Drop for Body {
     fn drop(&mut self) {
-        if let Some((source, turn)) = &self.0 {
-            source.abandon(*turn);
+        if let Some((source, request_number)) = &self.0 {
+            source.abandon(*request_number);
         }
     }
 }
@@ -60,17 +60,17 @@ impl http_body::Body for Body {
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &self.0 {
-            Some((source, turn)) => source.poll_frame(*turn, cx),
+            Some((source, request_number)) => source.poll_frame(*request_number, cx),
             None => Poll::Ready(None),
         }
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.as_ref().is_none_or(|(source, turn)| source.is_end(*turn))
+        self.0.as_ref().is_none_or(|(source, request_number)| source.is_end(*request_number))
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map_or(SizeHint::with_exact(0), |(source, turn)| source.size_hint(*turn))
+        self.0.as_ref().map_or(SizeHint::with_exact(0), |(source, request_number)| source.size_hint(*request_number))
     }
 }
 

@@ -28,8 +28,12 @@ impl Outgoing {
     /// Sends a whole body. At most one frame at a time waits for the receiver's window.
     ///
     /// # Errors
-    /// The body failed, the receiver reset the stream, or its window stayed closed for the timeout in `patience`.
-    pub async fn send<B>(&mut self, mut body: B, patience: Option<(&CoarseTimer, Duration)>) -> Result<(), BodyError>
+    /// The body failed, the receiver reset the stream, or its window stayed closed for `write_timeout`.
+    pub async fn send<B>(
+        &mut self,
+        mut body: B,
+        write_timeout: Option<(&CoarseTimer, Duration)>,
+    ) -> Result<(), BodyError>
     where
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
     {
@@ -42,7 +46,7 @@ impl Outgoing {
                 None => self.data(Bytes::new(), true)?,
                 Some(Ok(data)) if data.is_empty() => {}
                 Some(Ok(data)) => {
-                    self.wait_for_capacity(patience).await?;
+                    self.wait_for_capacity(write_timeout).await?;
                     self.data(data, body.is_end_stream())?;
                 }
                 Some(Err(frame)) => {
@@ -69,9 +73,9 @@ impl Outgoing {
         });
     }
 
-    async fn wait_for_capacity(&mut self, patience: Option<(&CoarseTimer, Duration)>) -> Result<(), h2::Error> {
+    async fn wait_for_capacity(&mut self, write_timeout: Option<(&CoarseTimer, Duration)>) -> Result<(), h2::Error> {
         let mut deadline = None;
-        poll_fn(|cx| match (self.poll_send_capacity(cx), patience) {
+        poll_fn(|cx| match (self.poll_send_capacity(cx), write_timeout) {
             (Poll::Pending, Some((timer, limit))) => {
                 let late = Pin::new(deadline.get_or_insert_with(|| timer.after(limit))).poll(cx);
                 late.map(|()| Err(Reason::CANCEL.into()))

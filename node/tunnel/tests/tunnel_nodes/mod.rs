@@ -1,4 +1,4 @@
-//! Nodes with tunnels and a host that echoes, for tests.
+//! Test support: nodes with real tunnels, whose inbound streams reach an echo pod.
 #![allow(dead_code)] // Each test binary uses its part.
 
 use std::collections::HashMap;

@@ -18,7 +18,7 @@ pub(super) struct NodeEndpoint {
 }
 
 /// The sorted node endpoints for a Gateway's port that is bound at `target`. `before` holds the endpoints that are
-/// currently written. A leader relies on them until it has had time to hear from all peers (`settled`).
+/// currently written. A leader relies on them until it has had time to receive a report from every peer (`settled`).
 ///
 /// A new endpoint must have acknowledged the bind. An existing one stays until there is evidence against it, so that a
 /// leader without information does not remove what works. Endpoints that gossip has lost also stay while no peer at all

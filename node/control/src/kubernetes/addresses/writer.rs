@@ -44,7 +44,7 @@ const RETRY: Duration = Duration::from_millis(500);
 /// Maximum retry delay.
 const MAX_RETRY: Duration = Duration::from_secs(30);
 
-/// How long a new leader waits for peers that it has not heard from.
+/// How long a new leader waits for peers that have not reported to it yet.
 const SETTLE: Duration = Duration::from_secs(5);
 
 /// How long to wait for a load balancer's address before reporting the cluster IP.

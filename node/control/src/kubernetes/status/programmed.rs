@@ -73,14 +73,14 @@ pub enum StatusVerdict {
     Wait(Instant),
 }
 
-/// Decides what the status reports for the resource `key`, whose last change is `changed`. `told` means that this
-/// generation was already reported as live, which a missing acknowledgement does not revoke. `led` is the start of the
-/// term.
+/// Decides what the status reports for the resource `key`, whose last change is `changed`. `reported_live` means that
+/// this generation was already reported as live, which a missing acknowledgement does not revoke. `led` is the start of
+/// the term.
 pub(super) fn verdict(
     peers: &PeerAcks,
     key: &Key,
     changed: ChangeStamp,
-    told: bool,
+    reported_live: bool,
     led: Instant,
     now: Instant,
 ) -> StatusVerdict {
@@ -109,7 +109,7 @@ pub(super) fn verdict(
     let settled = led + FIRST_ACK_TIMEOUT;
     // After the wait, peers that never reported are no longer expected.
     let missing = !late.is_empty() || (!silent.is_empty() && now < settled) || live == 0;
-    if !missing || told {
+    if !missing || reported_live {
         return StatusVerdict::Say(said);
     }
     let patience = changed.read_at + ACK_TIMEOUT;
@@ -164,12 +164,12 @@ mod tests {
     }
 
     /// The verdict at the given times after the change and the takeover; in `wait MS`, the time counts from the change.
-    fn said(peers: &PeerAcks, told: bool, since: u64, led: u64) -> String {
+    fn said(peers: &PeerAcks, reported_live: bool, since: u64, led: u64) -> String {
         let now = Instant::now() + Duration::from_secs(100);
         let read_at = now.checked_sub(Duration::from_millis(since)).unwrap();
         let began = now.checked_sub(Duration::from_millis(led)).unwrap();
         let key = Key::new(Kind::Gateway, "ns", "g");
-        match verdict(peers, &key, ChangeStamp { head: HEAD, read_at }, told, began, now) {
+        match verdict(peers, &key, ChangeStamp { head: HEAD, read_at }, reported_live, began, now) {
             StatusVerdict::Wait(until) => format!("wait {}", until.duration_since(now).as_millis()),
             StatusVerdict::Say(said) => {
                 let unbound = said.unbound.iter().map(|(name, why)| format!(" [{name}: {why}]"));
@@ -184,7 +184,7 @@ mod tests {
         let behind = peers(&[("a", answer(HEAD)), ("b", answer(BEFORE))]);
         let silent = peers(&[("a", answer(HEAD)), ("b", None)]);
         let later = peers(&[("a", answer(SnapshotId { epoch: 3, rev: 1 })), ("b", answer(HEAD))]);
-        for (peers, told, since, led, expected) in [
+        for (peers, reported_live, since, led, expected) in [
             (&both, false, 0, 60_000, "live"),
             (&later, false, 0, 60_000, "live"),
             (&behind, false, 100, 60_000, "wait 400"),
@@ -200,7 +200,7 @@ mod tests {
             (&peers(&[]), true, 600, 5_000, "live"),
             (&peers(&[("b", None)]), false, 600, 5_000, "not acknowledged by b"),
         ] {
-            assert_eq!(said(peers, told, since, led), expected, "{peers:?} {told} {since} {led}");
+            assert_eq!(said(peers, reported_live, since, led), expected, "{peers:?} {reported_live} {since} {led}");
         }
     }
 

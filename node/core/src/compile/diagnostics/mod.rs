@@ -1,4 +1,4 @@
-//! What the compiler reports to users: finding codes, statuses and conditions.
+//! The compiler's reports to users: finding codes, statuses and conditions.
 
 pub mod codes;
 pub(crate) mod reports;

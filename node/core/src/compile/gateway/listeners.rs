@@ -114,15 +114,15 @@ pub(crate) fn check(objects: &Objects, meta: &Meta, gateway: &Gateway) -> (Valid
     (check_list(objects, (meta, &meta.object), &gateway.listeners, &mut taken), taken)
 }
 
-/// Validates the listeners that an object declares for the Gateway `asker`. Earlier objects keep the ports and
+/// Validates the listeners that an object declares for `gateway`. Earlier objects keep the ports and
 /// hostnames in `taken`.
 pub(crate) fn check_list(
     objects: &Objects,
-    (meta, asker): (&Meta, &ObjectRef),
+    (meta, gateway): (&Meta, &ObjectRef),
     listeners: &[Listener],
     taken: &mut ListenerBindings,
 ) -> ValidatedListeners {
-    let mut checked = ValidatedListeners { gateway: Some(asker.clone()), ..ValidatedListeners::default() };
+    let mut checked = ValidatedListeners { gateway: Some(gateway.clone()), ..ValidatedListeners::default() };
     let (mut names, mut own) = (BTreeSet::new(), ListenerBindings::default());
     for listener in listeners {
         if names.insert(listener.name.as_str())

@@ -1,6 +1,6 @@
 //! The state that the Ingresses of a class share: an implicit Gateway, its TLS hosts, and an index of hosts.
 //!
-//! It is separate from `ingress` because policies and the `world` depend on it.
+//! It is separate from `ingress` because policies and `world` depend on it.
 
 pub(crate) mod classes;
 pub(crate) mod members;

@@ -85,7 +85,7 @@ pub(crate) struct TlsHosts {
     /// Hosts whose claims changed since the last [`TlsHosts::resolve`].
     pending: BTreeSet<HostPattern>,
     resolved: HashMap<HostPattern, ResolvedHost>,
-    /// The exact hosts of `settled`, by the wildcard that would cover them.
+    /// The exact hosts of `resolved`, by the wildcard that would cover them.
     below: HashMap<HostPattern, HashSet<HostPattern>>,
 }
 

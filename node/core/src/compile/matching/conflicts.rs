@@ -53,30 +53,30 @@ struct WorkList {
 impl HostConflicts {
     /// Returns the route that keeps the route `key` off a listener, if any.
     pub(crate) fn winner(&self, key: &Key, attachment: &Attachment) -> Option<Key> {
-        let (entrant, _) = self.claimed.get(key)?;
+        let (candidate, _) = self.claimed.get(key)?;
         let claims = self.listeners.get(&(attachment.gateway.clone(), attachment.listener.clone()))?;
-        claims.lost_to.get(entrant)?.as_ref().map(RouteCandidate::key)
+        claims.lost_to.get(candidate)?.as_ref().map(RouteCandidate::key)
     }
 
     /// Replaces a route's claims. Returns the routes whose outcome changed, and the number of routes visited.
     pub(crate) fn claim(&mut self, key: &Key, created: Option<i64>, wanted: &[Attachment]) -> (BTreeSet<Key>, usize) {
-        let entrant = RouteCandidate::new(key, created);
+        let candidate = RouteCandidate::new(key, created);
         let mut now = ClaimedHosts::new();
         for attachment in wanted {
             let hosts = now.entry((attachment.gateway.clone(), attachment.listener.clone())).or_default();
             hosts.extend(attachment.hosts.iter().map(|host| host.served.clone()));
         }
-        let (was, before) = self.claimed.remove(key).unwrap_or_else(|| (entrant.clone(), ClaimedHosts::new()));
+        let (was, before) = self.claimed.remove(key).unwrap_or_else(|| (candidate.clone(), ClaimedHosts::new()));
         let (mut changed, mut looked) = (BTreeSet::new(), 0);
         for place in before.keys().chain(now.keys()).collect::<BTreeSet<&ListenerKey>>() {
-            if was == entrant && before.get(place) == now.get(place) {
+            if was == candidate && before.get(place) == now.get(place) {
                 continue;
             }
             let claims = self.listeners.entry(place.clone()).or_default();
             let mut moves = WorkList::default();
             claims.remove(&was, &mut moves);
             if let Some(hosts) = now.get(place) {
-                claims.add(&entrant, hosts, &mut moves);
+                claims.add(&candidate, hosts, &mut moves);
             }
             claims.resolve(&mut moves);
             looked += moves.visited;
@@ -86,48 +86,48 @@ impl HostConflicts {
             }
         }
         if !now.is_empty() {
-            self.claimed.insert(key.clone(), (entrant, now));
+            self.claimed.insert(key.clone(), (candidate, now));
         }
         (changed, looked)
     }
 }
 
 impl ListenerClaims {
-    fn side(&mut self, entrant: &RouteCandidate) -> &mut KindIndex {
-        if entrant.kind() == Kind::GrpcRoute { &mut self.grpc } else { &mut self.http }
+    fn side(&mut self, candidate: &RouteCandidate) -> &mut KindIndex {
+        if candidate.kind() == Kind::GrpcRoute { &mut self.grpc } else { &mut self.http }
     }
 
-    fn others(&self, entrant: &RouteCandidate) -> &KindIndex {
-        if entrant.kind() == Kind::GrpcRoute { &self.http } else { &self.grpc }
+    fn others(&self, candidate: &RouteCandidate) -> &KindIndex {
+        if candidate.kind() == Kind::GrpcRoute { &self.http } else { &self.grpc }
     }
 
-    fn remove(&mut self, entrant: &RouteCandidate, moves: &mut WorkList) {
-        let Some(hosts) = self.hosts.remove(entrant) else { return };
-        let fate = self.lost_to.remove(entrant).flatten();
-        let side = self.side(entrant);
-        hosts.iter().for_each(|host| side.all.remove(host, entrant));
+    fn remove(&mut self, candidate: &RouteCandidate, moves: &mut WorkList) {
+        let Some(hosts) = self.hosts.remove(candidate) else { return };
+        let fate = self.lost_to.remove(candidate).flatten();
+        let side = self.side(candidate);
+        hosts.iter().for_each(|host| side.all.remove(host, candidate));
         if fate.is_none() {
-            hosts.iter().for_each(|host| side.winners.remove(host, entrant));
-            self.reopen(entrant, &hosts, moves);
+            hosts.iter().for_each(|host| side.winners.remove(host, candidate));
+            self.reopen(candidate, &hosts, moves);
         }
-        moves.before.insert(entrant.clone(), fate);
+        moves.before.insert(candidate.clone(), fate);
     }
 
-    fn add(&mut self, entrant: &RouteCandidate, hosts: &BTreeSet<HostPattern>, moves: &mut WorkList) {
-        self.hosts.insert(entrant.clone(), hosts.clone());
-        let side = self.side(entrant);
-        hosts.iter().for_each(|host| side.all.insert(host, entrant));
-        moves.open.insert(entrant.clone());
+    fn add(&mut self, candidate: &RouteCandidate, hosts: &BTreeSet<HostPattern>, moves: &mut WorkList) {
+        self.hosts.insert(candidate.clone(), hosts.clone());
+        let side = self.side(candidate);
+        hosts.iter().for_each(|host| side.all.insert(host, candidate));
+        moves.open.insert(candidate.clone());
     }
 
-    /// Queues the newer overlapping routes of the other kind after `entrant` gained or lost its hosts. Routes that lost
-    /// to an even older route are unaffected.
-    fn reopen(&self, entrant: &RouteCandidate, hosts: &BTreeSet<HostPattern>, moves: &mut WorkList) {
-        for set in hosts.iter().flat_map(|host| self.others(entrant).all.overlapping(host)) {
-            for younger in set.range(entrant..) {
+    /// Queues the newer overlapping routes of the other kind after `candidate` gained or lost its hosts. Routes that
+    /// lost to an even older route are unaffected.
+    fn reopen(&self, candidate: &RouteCandidate, hosts: &BTreeSet<HostPattern>, moves: &mut WorkList) {
+        for set in hosts.iter().flat_map(|host| self.others(candidate).all.overlapping(host)) {
+            for younger in set.range(candidate..) {
                 moves.visited += 1;
                 let lost = self.lost_to.get(younger).and_then(Option::as_ref);
-                if lost.is_none_or(|winner| winner >= entrant) {
+                if lost.is_none_or(|winner| winner >= candidate) {
                     moves.open.insert(younger.clone());
                 }
             }
@@ -136,30 +136,30 @@ impl ListenerClaims {
 
     /// Decides all queued routes, oldest first, so that every route that one could lose to is already decided.
     fn resolve(&mut self, moves: &mut WorkList) {
-        while let Some(entrant) = moves.open.pop_first() {
+        while let Some(candidate) = moves.open.pop_first() {
             moves.visited += 1;
-            let Some(hosts) = self.hosts.get(&entrant).cloned() else { continue };
-            let winners = hosts.iter().flat_map(|host| self.others(&entrant).winners.overlapping(host));
-            let fate = winners.filter_map(BTreeSet::first).filter(|first| **first < entrant).min().cloned();
-            let before = self.lost_to.insert(entrant.clone(), fate.clone());
+            let Some(hosts) = self.hosts.get(&candidate).cloned() else { continue };
+            let winners = hosts.iter().flat_map(|host| self.others(&candidate).winners.overlapping(host));
+            let fate = winners.filter_map(BTreeSet::first).filter(|first| **first < candidate).min().cloned();
+            let before = self.lost_to.insert(candidate.clone(), fate.clone());
             let (had, has) = (before == Some(None), fate.is_none());
-            moves.before.entry(entrant.clone()).or_insert_with(|| before.flatten());
+            moves.before.entry(candidate.clone()).or_insert_with(|| before.flatten());
             if had == has {
                 continue;
             }
-            let winners = &mut self.side(&entrant).winners;
+            let winners = &mut self.side(&candidate).winners;
             hosts.iter().for_each(|host| match has {
-                true => winners.insert(host, &entrant),
-                false => winners.remove(host, &entrant),
+                true => winners.insert(host, &candidate),
+                false => winners.remove(host, &candidate),
             });
-            self.reopen(&entrant, &hosts, moves);
+            self.reopen(&candidate, &hosts, moves);
         }
     }
 
     /// Returns the routes whose outcome changed.
     fn changed(&self, moves: &WorkList) -> impl Iterator<Item = Key> {
-        let now = |entrant: &RouteCandidate| self.lost_to.get(entrant).and_then(Option::as_ref);
-        let changed = moves.before.iter().filter(move |(entrant, before)| before.as_ref() != now(entrant));
-        changed.map(|(entrant, _)| entrant.key())
+        let now = |candidate: &RouteCandidate| self.lost_to.get(candidate).and_then(Option::as_ref);
+        let changed = moves.before.iter().filter(move |(candidate, before)| before.as_ref() != now(candidate));
+        changed.map(|(candidate, _)| candidate.key())
     }
 }

@@ -3,16 +3,16 @@
 use crate::intent::{Certificate, EndpointSlice, Meta, ObjectKind, Pod, Service, ServicePort};
 use crate::snapshot::{self, AppProtocol, BackendTls, Key, Kind, Resource};
 
-/// Converts a Service. `spoken` returns the protocol and TLS settings of a TCP port.
+/// Converts a Service. `settings_of` returns the protocol and TLS settings of a TCP port.
 pub(crate) fn service(
     declared: &Service,
-    spoken: impl Fn(&ServicePort) -> (AppProtocol, Option<BackendTls>),
+    settings_of: impl Fn(&ServicePort) -> (AppProtocol, Option<BackendTls>),
 ) -> Resource {
     let ports = |protocol: &str| {
         let ports = declared.ports.iter().filter(|port| port.protocol == protocol);
         let ports = ports.map(|port| {
             let (app, tls) = match protocol {
-                "TCP" => spoken(port),
+                "TCP" => settings_of(port),
                 _ => (app_protocol(port.app_protocol.as_deref()), None),
             };
             let (name, proxy_protocol) = (port.name.clone(), declared.proxy_protocol);

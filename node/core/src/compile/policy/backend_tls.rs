@@ -23,7 +23,7 @@ use crate::snapshot::{AppProtocol, Authorities, BackendTls, Key, Kind};
 pub(crate) struct BackendPolicies {
     services: BTreeMap<Key, Ports>,
     validated: Vec<ValidatedPolicy>,
-    /// Indexes into `judged`, by target Service.
+    /// Indexes into `validated`, by target Service.
     of_service: BTreeMap<Key, Vec<usize>>,
     /// The backend settings that each Ingress declares.
     by_ingress: BTreeMap<Key, Vec<IngressPortSettings>>,

@@ -284,14 +284,14 @@ impl Exchange {
 
     fn end(&mut self) {
         let now = self.local.context().clock.now();
-        let answered = if self.responded == 0 { now } else { self.responded };
+        let responded = if self.responded == 0 { now } else { self.responded };
         let end = RequestOutcome {
             status: self.status,
             version: self.version,
             reason: self.reason,
             failed: self.failed,
             duration: now.saturating_sub(self.started),
-            own: answered.saturating_sub(self.started).saturating_sub(self.upstream),
+            own: responded.saturating_sub(self.started).saturating_sub(self.upstream),
             via: self.via,
             backend: self.backend,
         };
@@ -319,7 +319,7 @@ impl Exchange {
             record.judged = LogOutcome::by(self.reason, self.failed || record.status >= 500);
             record.dur_us = end.duration / 1_000;
             record.proxy_us = end.own / 1_000;
-            record.ttfb_us = answered.saturating_sub(self.started) / 1_000;
+            record.ttfb_us = responded.saturating_sub(self.started) / 1_000;
             record.req_bytes = self.read.take().unwrap_or_default();
             record.resp_bytes = self.sent_bytes;
             record.upstream_us = self.upstream / 1_000;

@@ -124,9 +124,9 @@ impl ResponseBody {
 
     /// A backend's body of `length` bytes, if that is known. With a length of zero the exchange ends at once.
     pub(crate) fn backend(inner: BodySource, guards: Guards, length: Option<u64>) -> Self {
-        let Guards { exchange, in_flight, limits: times } = guards;
+        let Guards { exchange, in_flight, limits } = guards;
         let (exchange, in_flight) = (Some(exchange), Some(in_flight));
-        let mut body = ResponseBody { inner, exchange, in_flight, limits: times, left: length, web: None };
+        let mut body = ResponseBody { inner, exchange, in_flight, limits, left: length, web: None };
         if length == Some(0) || body.is_end_stream() {
             body.finish();
         }
@@ -165,21 +165,21 @@ impl Body for BodySource {
 impl ResponseBody {
     /// Polls the backend for the next frame, and enforces timeouts and revocation.
     fn poll_backend(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let over = self.limits.as_ref().is_some_and(|times| times.is_past_deadline());
+        let over = self.limits.as_ref().is_some_and(|limits| limits.is_past_deadline());
         let polled = if over { Poll::Pending } else { sanitize_trailers(Pin::new(&mut self.inner).poll_frame(cx)) };
         if self.is_revoked(polled.is_pending(), cx) {
             self.abort(REVOKED);
             return Poll::Ready(Some(Err(Revoked.into())));
         }
         match &polled {
-            Poll::Pending if over || self.limits.as_mut().is_some_and(|times| times.poll_expired(cx)) => {
+            Poll::Pending if over || self.limits.as_mut().is_some_and(|limits| limits.poll_expired(cx)) => {
                 self.abort("timeout");
                 return Poll::Ready(Some(Err("timed out reading the response body from the backend".into())));
             }
             Poll::Pending => {}
             Poll::Ready(None) => self.finish(),
             Poll::Ready(Some(Ok(frame))) => {
-                if let Some((idle, silent)) = self.limits.as_mut().and_then(|times| times.idle.as_mut()) {
+                if let Some((idle, silent)) = self.limits.as_mut().and_then(|limits| limits.idle.as_mut()) {
                     silent.push(*idle);
                 }
                 let read = frame.data_ref().map_or(0, |data| data.len() as u64);
@@ -244,11 +244,11 @@ impl ServerBody for ResponseBody {
 impl ResponseBody {
     /// Whether a policy change has revoked the response. `idle` means that the body is pending.
     fn is_revoked(&mut self, idle: bool, cx: &mut Context<'_>) -> bool {
-        let lasts = self.limits.as_mut().and_then(|times| times.revocation.as_mut());
-        match (lasts, &self.exchange) {
-            (Some(lasts), Some(exchange)) if idle || lasts.is_due() => {
+        let revocation = self.limits.as_mut().and_then(|limits| limits.revocation.as_mut());
+        match (revocation, &self.exchange) {
+            (Some(revocation), Some(exchange)) if idle || revocation.is_due() => {
                 let local = exchange.local();
-                lasts.poll_revoked(&local.permits, local.context(), cx)
+                revocation.poll_revoked(&local.permits, local.context(), cx)
             }
             _ => false,
         }

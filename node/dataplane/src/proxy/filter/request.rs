@@ -14,7 +14,7 @@ use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::limits::ConcurrencyPermit;
 use crate::proxy::state::view::View;
 
-/// The facts about a routed request that no filter changes.
+/// The properties of a routed request that no filter changes.
 #[derive(Clone, Copy)]
 pub(crate) struct Routed<'a> {
     /// The state of this thread.

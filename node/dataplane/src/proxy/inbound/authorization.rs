@@ -54,18 +54,18 @@ impl InboundStream<'_> {
         }
     }
 
-    /// Describes the stream for later policy checks. `opener` is its initiator when it opened, if there were policies
-    /// then. Gateways are kept as they were, because other routes may lead to the pod by now. Any other initiator is
-    /// looked up again, because more may be known about a pod.
+    /// Describes the stream for later policy checks. `initiator` is as determined when it opened, if there were
+    /// policies then. Gateways are kept as they were, because other routes may lead to the pod by now. Any other
+    /// initiator is looked up again, because more may be known about a pod.
     pub fn describe(
         &self,
         context: &ProxyContext,
-        opener: Option<Initiator>,
+        initiator: Option<Initiator>,
         request: Option<PolicyRequest>,
     ) -> ActiveStream {
         let InboundStream { client, to, transport, .. } = *self;
         let (gateway, port, node) = (Frontend::all(), to.port(), Some(Arc::clone(&context.node.0)));
-        let gateways = opener.filter(|opener| matches!(opener, Initiator::Gateways(_)));
+        let gateways = initiator.filter(|initiator| matches!(initiator, Initiator::Gateways(_)));
         let far = gateways.or_else(|| Some(self.initiator(context, &context.table.load())));
         ActiveStream { gateway, port, client, initiator: far, transport, to, node, request }
     }
@@ -78,11 +78,11 @@ impl InboundAuthorizer {
         if !table.has_policies(true) {
             return (PolicyVerdict::Allowed, None);
         }
-        let (opener, to, transport) = (stream.initiator(context, &table), stream.to, stream.transport);
-        let flow = Flow { origin: opener.origin(), to, transport, node: Some(&context.node.0), to_own_node: false };
-        let key = (opener.clone(), to, transport);
+        let (initiator, to, transport) = (stream.initiator(context, &table), stream.to, stream.transport);
+        let flow = Flow { origin: initiator.origin(), to, transport, node: Some(&context.node.0), to_own_node: false };
+        let key = (initiator.clone(), to, transport);
         let verdict = self.verdicts.with_verdict(&table, key, || table.judge(&flow), PolicyVerdict::clone);
-        (verdict, Some(opener))
+        (verdict, Some(initiator))
     }
 }
 
@@ -103,9 +103,9 @@ impl http_body::Body for RevocableBody {
     type Error = BodyError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let RevocableBody { body, revocation: lasts, authorizer: arrivals, context } = &mut *self;
+        let RevocableBody { body, revocation, authorizer, context } = &mut *self;
         let polled = Pin::new(body).poll_frame(cx);
-        if (polled.is_pending() || lasts.is_due()) && lasts.poll_revoked(&arrivals.permits, context, cx) {
+        if (polled.is_pending() || revocation.is_due()) && revocation.poll_revoked(&authorizer.permits, context, cx) {
             return Poll::Ready(Some(Err(Revoked.into())));
         }
         polled

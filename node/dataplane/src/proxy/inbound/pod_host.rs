@@ -65,16 +65,8 @@ impl PodHost {
     /// Creates a host. `applied` reports the revision of the context's table.
     pub fn new(context: Arc<ProxyContext>, applied: watch::Receiver<SnapshotId>) -> Self {
         let pool = Pool::new(context.source);
-        let (sources, arrivals, called) = (Arc::default(), Arc::default(), Arc::default());
-        PodHost {
-            context,
-            applied,
-            pool,
-            sources,
-            authorizer: arrivals,
-            metrics: called,
-            timer: CoarseTimer::default(),
-        }
+        let (sources, authorizer, metrics) = (Arc::default(), Arc::default(), Arc::default());
+        PodHost { context, applied, pool, sources, authorizer, metrics, timer: CoarseTimer::default() }
     }
 
     /// Runs until dropped, on the tunnel's runtime. Closes idle connections, and ends streams whose source pod has
@@ -130,11 +122,11 @@ impl PodHost {
             tracing::debug!(endpoint = %header.endpoint, %error, "cannot connect to local pod");
             StreamRefusal::NotHere
         })?;
-        let (context, called) = (Arc::clone(&self.context), Arc::clone(&self.metrics));
+        let (context, metrics) = (Arc::clone(&self.context), Arc::clone(&self.metrics));
         let ended = source.ended().cloned();
         let hosted =
             Connected { host: self, target, lease, verdict, initiator: opener, source, client: header.client.ip() };
-        let pod = called.count(&context, &header, Box::new(hosted));
+        let pod = metrics.count(&context, &header, Box::new(hosted));
         Ok(Admitted { pod, ended, held: None })
     }
 
@@ -335,9 +327,9 @@ impl Connected {
             return Ok(response);
         }
         let request::Parts { method, uri, .. } = parts;
-        let lasts = RevocationWatch::new(&host.timer, move |context| describe(context, &source, (&method, &uri)));
-        let arrivals = Arc::clone(&host.authorizer);
-        Ok(response.map(|body| RevocableBody { body, revocation: lasts, authorizer: arrivals, context }.boxed_unsync()))
+        let revocation = RevocationWatch::new(&host.timer, move |context| describe(context, &source, (&method, &uri)));
+        let authorizer = Arc::clone(&host.authorizer);
+        Ok(response.map(|body| RevocableBody { body, revocation, authorizer, context }.boxed_unsync()))
     }
 }
 

@@ -110,8 +110,8 @@ impl Sources {
 
     /// Logs and counts a refused claim.
     pub fn refuse(&self, peer: &NodeName, header: &StreamHeader, InvalidClaim(reason): InvalidClaim) {
-        let (client, speaker) = (header.client, &header.speaker);
-        tracing::debug!(%peer, %client, ?speaker, reason, "peer may not claim this pod's identity");
+        let (client, principal) = (header.client, &header.speaker);
+        tracing::debug!(%peer, %client, speaker = ?principal, reason, "peer may not claim this pod's identity");
         self.refused.get_or_create(&[("reason", reason)]).inc();
     }
 
@@ -138,15 +138,16 @@ impl Sources {
 
     /// Removes the pods whose identity differs in `table`, and ends their streams.
     pub fn apply_table(&self, table: &Table) {
-        let holds = |address: &IpAddr, source: &PodSource| table.workload(*address).is_some_and(|now| source.is(now));
-        if self.pods.load().iter().all(|(address, source)| holds(address, source)) {
+        let is_current =
+            |address: &IpAddr, source: &PodSource| table.workload(*address).is_some_and(|now| source.is(now));
+        if self.pods.load().iter().all(|(address, source)| is_current(address, source)) {
             return;
         }
         let before = self.pods.rcu(|all| {
-            let kept = all.iter().filter(|(address, source)| holds(address, source));
-            kept.map(|(address, source)| (*address, Arc::clone(source))).collect::<HashMap<_, _>>()
+            let current = all.iter().filter(|(address, source)| is_current(address, source));
+            current.map(|(address, source)| (*address, Arc::clone(source))).collect::<HashMap<_, _>>()
         });
-        for (_, source) in before.iter().filter(|(address, source)| !holds(address, source)) {
+        for (_, source) in before.iter().filter(|(address, source)| !is_current(address, source)) {
             tracing::debug!(pod = %source.pod, account = %source.account, "source pod changed; closing its streams");
             source.ended.cancel();
         }

@@ -176,7 +176,7 @@ impl Layer4Session {
             }
             _ => None,
         };
-        let asked = PickRequest {
+        let pick_request = PickRequest {
             now: context.clock.now(),
             entropy: rand::random(),
             exclude: &tried.addresses,
@@ -187,7 +187,8 @@ impl Layer4Session {
             limit: u32::MAX,
             may_try: true,
         };
-        let picked = if tried.addresses.len() < MAX_ENDPOINTS_TRIED { pick(port, &asked) } else { Picked::Nothing };
+        let picked =
+            if tried.addresses.len() < MAX_ENDPOINTS_TRIED { pick(port, &pick_request) } else { Picked::Nothing };
         let (endpoint, via) = match (picked, tried.fallback.take()) {
             (Picked::Endpoint(endpoint), unreached) => {
                 tried.fallback = unreached;
@@ -259,8 +260,17 @@ impl Layer4Session {
         let of_connection = self.info.protocol != Protocol::Udp;
         let proxied = next.proxied.filter(|_| of_connection).map(|ends| ends.dialled);
         let (endpoint, client) = (next.endpoint.address, self.info.client);
-        let (speaker, carriage) = (self.principal.clone(), self.carriage());
-        StreamHeader { endpoint, client, chosen_by: next.head, app: None, secure, proxied, speaker, carriage }
+        let (principal, carriage) = (self.principal.clone(), self.carriage());
+        StreamHeader {
+            endpoint,
+            client,
+            chosen_by: next.head,
+            app: None,
+            secure,
+            proxied,
+            speaker: principal,
+            carriage,
+        }
     }
 
     async fn dial(&self, next: &Candidate) -> Result<PodConnection, ConnectFailure> {

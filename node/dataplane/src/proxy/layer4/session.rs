@@ -83,46 +83,46 @@ const BENIGN_REASONS: [&str; 6] = [OK, CUT, "client_gone", "idle", "no_route", "
 
 impl Layer4Session {
     /// Finds the route and chooses a backend. If there is none, records that and returns `None`.
-    pub fn begin(local: &Arc<LocalState>, arrived: SessionInfo) -> Option<Layer4Session> {
+    pub fn begin(local: &Arc<LocalState>, info: SessionInfo) -> Option<Layer4Session> {
         let context = local.context();
         let view = local.view();
-        let (gateway, port) = (&arrived.gateway, arrived.port);
-        let met = match arrived.protocol {
+        let (gateway, port) = (&info.gateway, info.port);
+        let decision = match info.protocol {
             Protocol::Udp => view.table.datagram(gateway, port),
-            _ => view.table.connection(gateway, port, arrived.sni.as_deref()),
+            _ => view.table.connection(gateway, port, info.sni.as_deref()),
         };
-        let mut tally = SessionStats::begin(context.clock.now());
-        tally.listener = met.map(|met| met.listener.name.clone()).unwrap_or_default();
-        let chosen = met.and_then(|met| met.route).and_then(|matched| {
-            tally.route = format!("{}/{}", matched.route.namespace, matched.route.name);
-            tally.rule = Some(matched.rule());
-            tally.reason = "no_backend";
+        let mut stats = SessionStats::begin(context.clock.now());
+        stats.listener = decision.map(|decision| decision.listener.name.clone()).unwrap_or_default();
+        let chosen = decision.and_then(|decision| decision.route).and_then(|matched| {
+            stats.route = format!("{}/{}", matched.route.namespace, matched.route.name);
+            stats.rule = Some(matched.rule());
+            stats.reason = "no_backend";
             let backends = &matched.action.backends;
             let backend = backends.get(choose_backend(backends, rand::random())?)?;
-            tally.backend = backend_name(backend);
-            tally.reason = "backend_invalid";
+            stats.backend = backend_name(backend);
+            stats.reason = "backend_invalid";
             let BackendTarget::Service { service, port } = &backend.target else { return None };
             (!matched.action.broken).then(|| ChosenBackend { service: service.clone(), port: *port })
         });
         let Some(chosen) = chosen else {
-            tally.end(local, &arrived);
+            stats.end(local, &info);
             return None;
         };
-        tally.reason = CUT;
-        let speaker = principal(local, &arrived.gateway, arrived.client.ip());
-        Some(Layer4Session { local: Arc::clone(local), info: arrived, chosen, principal: speaker, stats: tally })
+        stats.reason = CUT;
+        let principal = principal(local, &info.gateway, info.client.ip());
+        Some(Layer4Session { local: Arc::clone(local), info, chosen, principal, stats })
     }
 
     /// Starts a session without a route. It goes to the Service port that the client dialled; `arrived.gateway` names
     /// that Service.
-    pub fn unrouted(local: &Arc<LocalState>, arrived: SessionInfo) -> Layer4Session {
-        let mut tally = SessionStats::begin(local.context().clock.now());
-        let (service, port) = (arrived.gateway.clone(), arrived.port);
-        tally.backend = format!("{}/{}:{port}", service.namespace, service.name);
-        tally.reason = CUT;
-        let speaker = principal(local, &service, arrived.client.ip());
+    pub fn unrouted(local: &Arc<LocalState>, info: SessionInfo) -> Layer4Session {
+        let mut stats = SessionStats::begin(local.context().clock.now());
+        let (service, port) = (info.gateway.clone(), info.port);
+        stats.backend = format!("{}/{}:{port}", service.namespace, service.name);
+        stats.reason = CUT;
+        let principal = principal(local, &service, info.client.ip());
         let chosen = ChosenBackend { service, port };
-        Layer4Session { local: Arc::clone(local), info: arrived, chosen, principal: speaker, stats: tally }
+        Layer4Session { local: Arc::clone(local), info, chosen, principal, stats }
     }
 
     /// Records the TLS version after TLS was terminated here.
@@ -230,21 +230,21 @@ impl SessionStats {
         }
     }
 
-    fn end(&mut self, local: &LocalState, arrived: &SessionInfo) {
+    fn end(&mut self, local: &LocalState, info: &SessionInfo) {
         let context = local.context();
-        let gateway = gateway_name(&arrived.gateway);
+        let gateway = gateway_name(&info.gateway);
         if context.access_log.on() {
-            context.access_log.write(Box::new(self.record(local, arrived, gateway.clone())));
+            context.access_log.write(Box::new(self.record(local, info, gateway.clone())));
         }
         let (route, backend) = (std::mem::take(&mut self.route), std::mem::take(&mut self.backend));
-        let labels = StreamLabels { gateway, route, backend, protocol: protocol_label(arrived.protocol) };
+        let labels = StreamLabels { gateway, route, backend, protocol: protocol_label(info.protocol) };
         context.metrics.streams.ended(labels, self.reason, self.moved);
         if let Some(active) = self.active.take() {
             active.dec();
         }
     }
 
-    fn record(&self, local: &LocalState, arrived: &SessionInfo, gateway: String) -> Record {
+    fn record(&self, local: &LocalState, info: &SessionInfo, gateway: String) -> Record {
         let context = local.context();
         let now = context.clock.now();
         let table = local.table();
@@ -254,9 +254,9 @@ impl SessionStats {
         sent.0.store(self.moved.sent, std::sync::atomic::Ordering::Relaxed);
         Record {
             ts: timestamp(context.clock.wall()),
-            kind: protocol_label(arrived.protocol),
+            kind: protocol_label(info.protocol),
             node: Arc::clone(&context.node.0),
-            reporter: reporter(&arrived.gateway),
+            reporter: reporter(&info.gateway),
             gateway,
             listener: self.listener.clone(),
             route: self.route.clone(),
@@ -273,9 +273,9 @@ impl SessionStats {
             req_bytes: sent,
             resp_bytes: self.moved.received,
             retries: self.retries,
-            src_ip: arrived.client.ip(),
-            src_pod: pod_of(&table, arrived.client.ip()),
-            src_workload: account_of(&table, arrived.client.ip()),
+            src_ip: info.client.ip(),
+            src_pod: pod_of(&table, info.client.ip()),
+            src_workload: account_of(&table, info.client.ip()),
             client_cert: None,
             dst: self.dst,
             dst_pod: self.pod.clone(),
@@ -283,9 +283,9 @@ impl SessionStats {
             dst_node: self.node.clone(),
             via: self.via.map(Via::name),
             tunnel: self.carriage.clone(),
-            protocol: arrived.protocol.name(),
-            tls_version: arrived.tls_version,
-            sni: arrived.sni.as_deref().map(|name| text(name.as_bytes())),
+            protocol: info.protocol.name(),
+            tls_version: info.tls_version,
+            sni: info.sni.as_deref().map(|name| text(name.as_bytes())),
             reason: self.reason,
             judged: LogOutcome::by(self.reason, !BENIGN_REASONS.contains(&self.reason)),
             epoch: head.epoch,

@@ -47,7 +47,7 @@ impl<K: Eq + Hash> VerdictCache<K> {
         &self,
         table: &Table,
         key: K,
-        judge: impl FnOnce() -> PolicyVerdict,
+        evaluate: impl FnOnce() -> PolicyVerdict,
         then: impl FnOnce(&PolicyVerdict) -> T,
     ) -> T {
         let mut cache = self.0.lock();
@@ -57,7 +57,7 @@ impl<K: Eq + Hash> VerdictCache<K> {
         if let Some(verdict) = cache.verdicts.get(&key) {
             return then(verdict);
         }
-        let verdict = judge();
+        let verdict = evaluate();
         let result = then(&verdict);
         // Do not cache this verdict: it also depends on EndpointSlices, which can change while policies do not.
         if verdict != PolicyVerdict::Denied(Denial::UnknownPod) {
@@ -111,8 +111,8 @@ impl ConnectionInfo {
         if is_captured(&self.gateway) || !table.has_policies(false) {
             return Ok(());
         }
-        let judge = || table.judge_entering(&self.gateway, self.port);
-        self.verdicts.with_verdict(table, None, judge, |verdict| verdict.of_request(method.as_str(), path))
+        let evaluate = || table.judge_entering(&self.gateway, self.port);
+        self.verdicts.with_verdict(table, None, evaluate, |verdict| verdict.of_request(method.as_str(), path))
     }
 
     /// Checks that policies let a request reach a pod. `parts` is the head that the pod will get.
@@ -129,12 +129,12 @@ impl ConnectionInfo {
         if !table.has_policies(is_captured(&self.gateway)) {
             return Ok(());
         }
-        let judge = || {
+        let evaluate = || {
             let origin = origin(context, table, &self.gateway, self.client.ip());
             table.judge(&flow(context, table, origin, (endpoint.address, Transport::Tcp), endpoint.node.as_deref()))
         };
         let of_request = |verdict: &PolicyVerdict| verdict.of_request(parts.method.as_str(), parts.uri.path());
-        self.verdicts.with_verdict(table, Some(endpoint.address), judge, of_request)
+        self.verdicts.with_verdict(table, Some(endpoint.address), evaluate, of_request)
     }
 }
 
@@ -194,8 +194,8 @@ impl ActiveStream {
             false => table.judge_entering(&self.gateway, self.port),
         };
         match &self.request {
-            Some(PolicyRequest { method, original_path: asked, sent_path: sent }) => {
-                enters.of_request(method.as_str(), asked)?;
+            Some(PolicyRequest { method, original_path, sent_path: sent }) => {
+                enters.of_request(method.as_str(), original_path)?;
                 reaches.of_request(method.as_str(), sent)
             }
             None => enters.of_bytes().and_then(|()| reaches.of_bytes()),

@@ -27,8 +27,8 @@ pub(super) async fn to_backend(
     let Routed { local, connection, view, matched, canonical, rpc, .. } = request.routed;
     let (context, action) = (local.context(), matched.action);
     exchange.hold_permit(request.permit.take());
-    let visit = sticky_session(&request.routed, request.parts);
-    let choice = match filter::prepare(request, visit.as_ref().and_then(|visit| visit.session.as_ref())).await {
+    let sticky = sticky_session(&request.routed, request.parts);
+    let choice = match filter::prepare(request, sticky.as_ref().and_then(|sticky| sticky.session.as_ref())).await {
         Ok(choice) => choice,
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
@@ -64,7 +64,7 @@ pub(super) async fn to_backend(
         },
         port,
         backend: &backend.target,
-        sticky: visit,
+        sticky,
         response_hooks: request.hooks.upstream_response(),
         timeouts,
         has_client_deadline: timeouts.request != action.timeouts().request,

@@ -26,7 +26,7 @@ const MAX_WAITING: usize = 256;
 /// The most waiting requests for one htpasswd file, so that password guessing on one route cannot starve the others.
 const MAX_WAITING_PER_FILE: usize = 64;
 
-/// How long a request may wait for its turn.
+/// How long a request may wait in the hashing queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The queue that all threads share.
@@ -119,11 +119,11 @@ struct HashQueue {
 struct QueueSlot<'a>(&'a HashQueue, [u8; 32]);
 
 impl HashQueue {
-    const fn new(patience: Duration) -> Self {
+    const fn new(timeout: Duration) -> Self {
         HashQueue {
             permits: Semaphore::const_new(MAX_CONCURRENT_HASHES),
             waiting: Mutex::new(BTreeMap::new()),
-            timeout: patience,
+            timeout,
         }
     }
 

@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn clients_have_a_share_each_at_every_route() {
-        let used = ClientLimiter::default();
+        let limiter = ClientLimiter::default();
         let limits = ClientLimits {
             per_second: 2,
             burst: 1,
@@ -164,7 +164,7 @@ mod tests {
             ..ClientLimits::default()
         };
         let passed = |client: &str, route: &Key, now| {
-            (0..20).filter(|_| used.take(&limits, route, client.parse().unwrap(), now).is_ok()).count()
+            (0..20).filter(|_| limiter.take(&limits, route, client.parse().unwrap(), now).is_ok()).count()
         };
         assert_eq!(passed("192.0.2.1", &route("a"), SECOND), 3, "one, and twice one more");
         assert_eq!(passed("192.0.2.1", &route("b"), SECOND), 3);
@@ -176,15 +176,15 @@ mod tests {
 
     #[test]
     fn open_requests_are_counted_until_they_end() {
-        let used = ClientLimiter::default();
+        let limiter = ClientLimiter::default();
         let limits = ClientLimits { concurrent: 2, ..ClientLimits::default() };
-        let take = || used.take(&limits, &route("a"), "192.0.2.1".parse().unwrap(), 0);
+        let take = || limiter.take(&limits, &route("a"), "192.0.2.1".parse().unwrap(), 0);
         let (first, second) = (take().unwrap(), take().unwrap());
         assert!(take().is_err());
         drop(first);
-        assert!(take().is_ok_and(|seat| seat.is_some()));
+        assert!(take().is_ok_and(|permit| permit.is_some()));
         drop(second);
-        assert!(used.0.shards.iter().all(|part| part.lock().open.is_empty()));
+        assert!(limiter.0.shards.iter().all(|part| part.lock().open.is_empty()));
     }
 
     #[test]

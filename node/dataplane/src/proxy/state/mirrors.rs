@@ -22,8 +22,8 @@ impl Mirrors {
     /// Takes a slot for one mirrored request, or returns `None` at the limit.
     pub(crate) fn try_acquire(&self) -> Option<MirrorSlot> {
         let taken = self.count.fetch_add(1, Ordering::Relaxed);
-        let place = MirrorSlot(Arc::clone(&self.count));
-        (taken < MAX_MIRRORS).then_some(place)
+        let slot = MirrorSlot(Arc::clone(&self.count));
+        (taken < MAX_MIRRORS).then_some(slot)
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the proxy reports about its traffic: the access log, metrics and traces.
+//! Telemetry of proxied traffic: the access log, metrics and traces.
 
 pub mod access_log;
 pub(crate) mod latency;

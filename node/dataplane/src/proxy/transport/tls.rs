@@ -1,8 +1,8 @@
 //! Upstream TLS: builds the client configuration that a BackendTLSPolicy asks for.
 //!
-//! Equal settings share one [`UpstreamTlsConfig`], along with its pooled connections and TLS sessions, even across table updates.
-//! A change to the names, the CA certificates or the client certificate creates a new one, so no connection that was
-//! verified under the old settings is reused.
+//! Equal settings share one [`UpstreamTlsConfig`], along with its pooled connections and TLS sessions, even across
+//! table updates. A change to the names, the CA certificates or the client certificate creates a new one, so no
+//! connection that was verified under the old settings is reused.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -81,8 +81,8 @@ impl UpstreamTls {
             }
         };
         let client_certificate = table.client_certificate(gateway).map(|(_, certificate)| certificate);
-        let print = fingerprint(tls, &bundles, client_certificate.map(|certificate| certificate.chain.as_slice()));
-        if let Some(known) = self.cache.lock().get_mut(&print) {
+        let cache_key = fingerprint(tls, &bundles, client_certificate.map(|certificate| certificate.chain.as_slice()));
+        if let Some(known) = self.cache.lock().get_mut(&cache_key) {
             known.used = Instant::now();
             return Some(Arc::clone(&known.config));
         }
@@ -100,7 +100,7 @@ impl UpstreamTls {
         let used = Instant::now();
         all.retain(|_, made| used.duration_since(made.used) < CACHE_TTL || Arc::strong_count(&made.config) > 1);
         // If threads raced, all use the first configuration that was inserted.
-        Some(Arc::clone(&all.entry(print).or_insert(CacheEntry { config: secure, used }).config))
+        Some(Arc::clone(&all.entry(cache_key).or_insert(CacheEntry { config: secure, used }).config))
     }
 
     /// The trust roots, or `None` if verification is required and there are none.

@@ -225,7 +225,7 @@ impl<'a> Forward<'a> {
     }
 
     fn pick(&self, tried: &RetryState<'_>, now: u64) -> Picked<'a> {
-        let asked = PickRequest {
+        let pick_request = PickRequest {
             now,
             entropy: rand::random(),
             exclude: &tried.refused,
@@ -234,7 +234,7 @@ impl<'a> Forward<'a> {
             limit: self.context.max_requests_per_endpoint,
             may_try: true,
         };
-        pick(self.port, &asked)
+        pick(self.port, &pick_request)
     }
 
     /// Updates the endpoint's health from its response status.
@@ -444,8 +444,8 @@ impl<'a> Forward<'a> {
             return send_local_reply(self.context, exchange, &local_reply::RESPONSE_REFUSED);
         }
         self.response_hooks.iter().for_each(|hook| hook(&mut parts.headers));
-        if let Some(visit) = &self.sticky {
-            visit.set_token(self.backend, endpoint, &mut parts.headers);
+        if let Some(sticky) = &self.sticky {
+            sticky.set_token(self.backend, endpoint, &mut parts.headers);
         }
         if self.context.debug_headers {
             parts.headers.insert(VIA, HeaderValue::from_static(via.name()));
@@ -466,13 +466,13 @@ impl<'a> Forward<'a> {
         let length = self.length(&parts);
         // Over HTTP/2, a pod can send a body where none is allowed. Drop it.
         let inner = if self.has_no_body(parts.status) { BodySource::Pooled(PooledBody::none()) } else { inner };
-        let lasts = may_be_long_lived(length).then(|| {
+        let revocation = may_be_long_lived(length).then(|| {
             let stream = self.sender.describe(endpoint, self.parts);
             RevocationWatch::new(timer, |_| stream)
         });
-        let times = deadline.is_some() || idle.is_some() || lasts.is_some();
-        let times = times.then(|| Box::new(BodyLimits { deadline, idle, revocation: lasts }));
-        let guards = Guards { exchange, in_flight, limits: times };
+        let limits = deadline.is_some() || idle.is_some() || revocation.is_some();
+        let limits = limits.then(|| Box::new(BodyLimits { deadline, idle, revocation }));
+        let guards = Guards { exchange, in_flight, limits };
         Response::from_parts(parts, ResponseBody::backend(inner, guards, length))
     }
 

@@ -55,13 +55,13 @@ impl Subrequest {
         };
         // Interim responses are dropped.
         let (app, proxied) = (port.spoken(self.rpc), port.proxy_protocol);
-        let (table, asked) = (&self.view.table, self.parts.uri.path());
+        let (table, original_path) = (&self.view.table, self.parts.uri.path());
         let sender = Sender {
             local,
             connection,
             interim: None,
             table,
-            original_path: asked,
+            original_path,
             app,
             tls: secure,
             proxy_protocol: proxied,
@@ -108,7 +108,7 @@ impl Subrequest {
 
     fn pick<'p>(&self, port: &'p ServicePort, tried: &RetryState<'_>) -> Option<&'p Endpoint> {
         let context = self.local.context();
-        let asked = PickRequest {
+        let pick_request = PickRequest {
             now: context.clock.now(),
             entropy: rand::random(),
             exclude: &tried.refused,
@@ -118,7 +118,7 @@ impl Subrequest {
             // A subrequest does not report endpoint health, so it must not be the probe of an ejected endpoint.
             may_try: false,
         };
-        match pick(port, &asked) {
+        match pick(port, &pick_request) {
             Picked::Endpoint(endpoint) => Some(endpoint),
             Picked::Full | Picked::Nothing => None,
         }

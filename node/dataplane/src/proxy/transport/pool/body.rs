@@ -89,14 +89,14 @@ impl H1Body {
 }
 
 impl PooledBody {
-    pub(super) fn h1(incoming: h1::Incoming<PodStream, RequestBody>, pool: Pool, place: Option<PoolKey>) -> Self {
-        let mut pieces = H1Body { incoming, pool, key: place };
-        let whole = pieces.incoming.whole();
-        if pieces.incoming.is_end_stream() {
-            pieces.release();
+    pub(super) fn h1(incoming: h1::Incoming<PodStream, RequestBody>, pool: Pool, key: Option<PoolKey>) -> Self {
+        let mut body = H1Body { incoming, pool, key };
+        let whole = body.incoming.whole();
+        if body.incoming.is_end_stream() {
+            body.release();
             return PooledBody(Inner::Whole(whole));
         }
-        PooledBody(Inner::H1(Box::new(pieces)))
+        PooledBody(Inner::H1(Box::new(body)))
     }
 
     pub(super) fn h2(incoming: ReceivedBody, stream: Stream) -> Self {
@@ -114,7 +114,7 @@ impl PooledBody {
 
     fn ended(&mut self) {
         match &mut self.0 {
-            Inner::H1(pieces) => pieces.release(),
+            Inner::H1(body) => body.release(),
             Inner::H2 { stream, .. } => *stream = None,
             Inner::Whole(_) => {}
         }
@@ -123,8 +123,8 @@ impl PooledBody {
     /// Continues to send the request body while the response body is not being polled. A pod may respond before it has
     /// read the whole request.
     pub fn poll_upload(&mut self, cx: &mut Context<'_>) {
-        if let Inner::H1(pieces) = &mut self.0 {
-            pieces.incoming.poll_upload(cx);
+        if let Inner::H1(body) = &mut self.0 {
+            body.incoming.poll_upload(cx);
         }
     }
 }
@@ -137,7 +137,7 @@ impl Body for PooledBody {
         let polled = match &mut self.0 {
             Inner::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
             Inner::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Inner::H1(pieces) => Pin::new(&mut pieces.incoming).poll_frame(cx),
+            Inner::H1(body) => Pin::new(&mut body.incoming).poll_frame(cx),
             Inner::H2 { incoming, .. } => Pin::new(incoming).poll_frame(cx),
         };
         match &polled {
@@ -151,7 +151,7 @@ impl Body for PooledBody {
     fn is_end_stream(&self) -> bool {
         match &self.0 {
             Inner::Whole(bytes) => bytes.is_empty(),
-            Inner::H1(pieces) => pieces.incoming.is_end_stream(),
+            Inner::H1(body) => body.incoming.is_end_stream(),
             Inner::H2 { incoming, .. } => incoming.is_end_stream(),
         }
     }
@@ -159,7 +159,7 @@ impl Body for PooledBody {
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
             Inner::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Inner::H1(pieces) => pieces.incoming.size_hint(),
+            Inner::H1(body) => body.incoming.size_hint(),
             Inner::H2 { incoming, .. } => incoming.size_hint(),
         }
     }

@@ -49,8 +49,8 @@ impl fmt::Display for SendError {
 }
 
 impl<'a> Lease<'a> {
-    pub(super) fn h1(pool: Pool, place: Option<PoolKey>, connection: H1, reused: bool) -> Self {
-        Lease { connection: LeasedConnection::H1(pool, place, connection), reused, interim: None }
+    pub(super) fn h1(pool: Pool, key: Option<PoolKey>, connection: H1, reused: bool) -> Self {
+        Lease { connection: LeasedConnection::H1(pool, key, connection), reused, interim: None }
     }
 
     pub(super) fn h2(pool: Pool, target: Target, stream: Stream, reused: bool) -> Self {
@@ -77,8 +77,8 @@ impl<'a> Lease<'a> {
     pub async fn send(self, head: &request::Parts, body: RequestBody) -> Result<Response<PooledBody>, SendError> {
         let reused = self.reused;
         match self.connection {
-            LeasedConnection::H1(pool, place, connection) => match connection.send(head, body, self.interim).await {
-                Ok(response) => Ok(response.map(|incoming| PooledBody::h1(incoming, pool, place))),
+            LeasedConnection::H1(pool, key, connection) => match connection.send(head, body, self.interim).await {
+                Ok(response) => Ok(response.map(|incoming| PooledBody::h1(incoming, pool, key))),
                 Err(SendFailure { written, heard, error }) => {
                     Err(SendError { unsent: !written, silent: !heard, reused, error })
                 }

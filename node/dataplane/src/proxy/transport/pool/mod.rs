@@ -134,8 +134,8 @@ impl Pool {
             AppProtocol::H2c => {
                 let sender = connect::http2(target, self.0.source).await?;
                 let lease = Lease::h2(self.clone(), target.clone(), sender.stream(), false);
-                if let Some(place) = target.pool_key() {
-                    self.share(place, Shared { sender, used: Instant::now() });
+                if let Some(key) = target.pool_key() {
+                    self.share(key, Shared { sender, used: Instant::now() });
                 }
                 Ok(lease)
             }
@@ -168,20 +168,20 @@ impl Pool {
     }
 
     fn idle(&self, target: &Target) -> Option<Lease<'static>> {
-        let place = target.pool_key()?;
+        let key = target.pool_key()?;
         match target.app {
             AppProtocol::Http1 => {
-                let connection = self.idle_h1(place)?;
-                Some(Lease::h1(self.clone(), Some(place), connection, true))
+                let connection = self.idle_h1(key)?;
+                Some(Lease::h1(self.clone(), Some(key), connection, true))
             }
-            AppProtocol::H2c => Some(Lease::h2(self.clone(), target.clone(), self.shared_h2(place)?, true)),
+            AppProtocol::H2c => Some(Lease::h2(self.clone(), target.clone(), self.shared_h2(key)?, true)),
         }
     }
 
     /// Takes the most recently used connection that is still usable.
-    fn idle_h1(&self, place: PoolKey) -> Option<H1> {
+    fn idle_h1(&self, key: PoolKey) -> Option<H1> {
         let mut state = self.0.state.lock();
-        let idle = state.h1.get_mut(&place)?;
+        let idle = state.h1.get_mut(&key)?;
         while let Some(mut last) = idle.pop() {
             if last.connection.stream().is_idle() {
                 return Some(last.connection);
@@ -191,9 +191,9 @@ impl Pool {
     }
 
     /// Opens a stream on the least loaded connection. Returns `None` if that one is full and another may be opened.
-    fn shared_h2(&self, place: PoolKey) -> Option<http2::Stream> {
+    fn shared_h2(&self, key: PoolKey) -> Option<http2::Stream> {
         let mut state = self.0.state.lock();
-        let shared = state.h2.get_mut(&place)?;
+        let shared = state.h2.get_mut(&key)?;
         shared.retain(|shared| !shared.sender.is_closed());
         let full = is_full(shared);
         let least = shared.iter_mut().min_by_key(|shared| shared.sender.streams())?;
@@ -204,9 +204,9 @@ impl Pool {
         Some(least.sender.stream())
     }
 
-    fn share(&self, place: PoolKey, connection: Shared) {
+    fn share(&self, key: PoolKey, connection: Shared) {
         let mut state = self.0.state.lock();
-        let shared = state.h2.entry(place).or_default();
+        let shared = state.h2.entry(key).or_default();
         // After concurrent dials, a surplus connection serves only the request that dialled it.
         if !is_full(shared) {
             shared.push(connection);
@@ -214,11 +214,11 @@ impl Pool {
     }
 
     /// Returns an HTTP/1 connection to the pool, or closes it if it must not be reused.
-    fn checkin(&self, place: Option<PoolKey>, connection: H1) {
-        let Some(place) = place else { return };
+    fn checkin(&self, key: Option<PoolKey>, connection: H1) {
+        let Some(key) = key else { return };
         let mut state = self.0.state.lock();
         let since = *state.swept.get_or_insert_with(Instant::now);
-        let idle = state.h1.entry(place).or_default();
+        let idle = state.h1.entry(key).or_default();
         if idle.len() >= MAX_IDLE {
             idle.remove(0);
         }
