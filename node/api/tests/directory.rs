@@ -118,7 +118,7 @@ fn a_broken_document_keeps_its_last_good_objects() {
     write(dir.path(), "x.yaml", &format!("{}---\nspec: [\n---\n{}", service("a", 11), service("c", 3)));
     let batch = directory.read().unwrap();
     assert_eq!(services(&batch), [set("a", 11), set("c", 3)], "b stays");
-    assert!(one(&batch).message.ends_with("stays in use"), "{:?}", batch.findings);
+    assert!(one(&batch).message.ends_with("stay in use"), "{:?}", batch.findings);
     // Repaired without b: now it is really gone.
     write(dir.path(), "x.yaml", &format!("{}---\n{}", service("a", 11), service("c", 3)));
     let batch = directory.read().unwrap();

@@ -286,6 +286,27 @@ fn sessions_without_a_name_get_one_that_stays_with_their_rule() {
     assert_eq!(before[2], "mine");
 }
 
+/// The default session name hashes this text. If it changed, an upgrade would drop every client's session.
+#[test]
+fn the_debug_text_of_matches_is_as_released() {
+    use snapshot::{HttpMatch, PathMatch, RpcMatch, StringMatch, ValueMatch};
+    let text = || "x".to_owned();
+    let rpc = RpcMatch { service: Some(StringMatch::Exact(text())), method: None };
+    let paths = [PathMatch::Exact, PathMatch::Prefix, PathMatch::Regex, PathMatch::RegexPrefix, PathMatch::TextPrefix];
+    assert_eq!(
+        format!("{:?}", paths.map(|path| path(text()))),
+        r#"[Exact("x"), Prefix("x"), Regex("x"), RegexPrefix("x"), TextPrefix("x")]"#
+    );
+    let headers = vec![ValueMatch { name: text(), value: StringMatch::Regex(text()) }];
+    assert_eq!(
+        format!("{:?}", HttpMatch { path: PathMatch::Rpc(Box::new(rpc)), method: None, headers, query: Vec::new() }),
+        concat!(
+            r#"HttpMatch { path: Rpc(RpcMatch { service: Some(Exact("x")), method: None }), method: None, "#,
+            r#"headers: [ValueMatch { name: "x", value: Regex("x") }], query: [] }"#
+        )
+    );
+}
+
 #[test]
 fn the_key_that_seals_tokens_is_named_to_all_peers() {
     let sealing_key = Some([7; 32]);
