@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use meshgate_api::{Batch, Directory, SourceError};
-use meshgate_core::compile::{Allocations, Change, Compiled, Compiler, Settings};
+use meshgate_core::compile::{Allocations, Compiled, Compiler, ObjectChange, Settings};
 use meshgate_core::intent::{IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
 use meshgate_proto::admin::ListFindingsRequest;
 
@@ -94,7 +94,7 @@ impl Manifests {
 
 /// Prints how many Ingresses have the class `name` or no class. Fails if there are none, because an empty report would
 /// look like a clean one.
-fn count_ingresses(objects: &[Change], directory: &Path, name: &str) -> Result<(), Failure> {
+fn count_ingresses(objects: &[ObjectChange], directory: &Path, name: &str) -> Result<(), Failure> {
     let ingresses = objects.iter().filter_map(|(_, object)| match &object.as_ref()?.spec {
         Spec::Ingress(ingress) => Some(ingress.class.as_deref()),
         _ => None,
@@ -115,7 +115,7 @@ fn count_ingresses(objects: &[Change], directory: &Path, name: &str) -> Result<(
 }
 
 /// Synthesizes the foreign IngressClass `name`, and a meshgate IngressClass that also serves it.
-fn adopted(settings: &Settings, name: String) -> [Change; 2] {
+fn adopted(settings: &Settings, name: String) -> [ObjectChange; 2] {
     let class = |name: &str, controller: &str, also| {
         let object = ObjectRef::new(ObjectKind::IngressClass, "", name);
         let class = IngressClass { controller: controller.to_owned(), is_default: false, also, parameters: None };

@@ -9,7 +9,7 @@ use http::{HeaderMap, Method};
 use meshgate_api::load_directory;
 use meshgate_core::compile::{Allocations, Compiler, Settings};
 use meshgate_core::snapshot::{Filter, SnapshotId};
-use meshgate_core::table::{Change, Decision, RequestHead, Table};
+use meshgate_core::table::{Decision, RequestHead, ResourceChange, Table};
 
 const SERVICES: &str = "
 apiVersion: v1
@@ -78,7 +78,7 @@ fn table(manifests: &str) -> Table {
     let changes = objects.into_iter().map(|object| (object.meta.object.clone(), Some(object)));
     let compiled = Compiler::new(Settings::default(), Allocations::new()).apply(changes.collect());
     assert_eq!(compiled.findings, []);
-    let changes: Vec<Change> =
+    let changes: Vec<ResourceChange> =
         compiled.resources.into_iter().map(|(key, resource)| (key, resource.map(Arc::new))).collect();
     let (table, held) = Table::default().update(SnapshotId::default(), &changes);
     assert_eq!(held, []);

@@ -112,7 +112,12 @@ impl fmt::Debug for KnownEpochs {
 pub async fn run(candidate: FileCandidate, terms: watch::Sender<Option<Term>>, drain: Drain) -> anyhow::Result<()> {
     let mut election = FileElection {
         file: LeaseFile::open(&candidate.run)?,
-        tenure: Tenure::new(&candidate.node.0, &candidate.instance.to_string(), DIRECTORY_TIMES, candidate.epochs),
+        tenure: ElectionState::new(
+            &candidate.node.0,
+            &candidate.instance.to_string(),
+            DIRECTORY_TIMES,
+            candidate.epochs,
+        ),
     };
     loop {
         // File operations block (the lock, the epoch's fsync), so they leave the runtime.
@@ -150,15 +155,15 @@ pub(super) fn publish(terms: &watch::Sender<Option<Term>>, term: Option<Term>) {
 }
 
 /// The election rules, plus the deadline shared by all clones of the current [`Term`].
-pub(super) struct Tenure {
+pub(super) struct ElectionState {
     pub(super) rules: Rules,
     deadline: Arc<SharedDeadline>,
     epochs: KnownEpochs,
 }
 
-impl Tenure {
+impl ElectionState {
     pub(super) fn new(node: &str, instance: &str, times: LeaseTimes, epochs: KnownEpochs) -> Self {
-        Tenure { rules: Rules::new(node, instance, times), deadline: Arc::new(SharedDeadline::new()), epochs }
+        ElectionState { rules: Rules::new(node, instance, times), deadline: Arc::new(SharedDeadline::new()), epochs }
     }
 
     /// Decides whether to take, renew or leave the lease `current`. `stored` is the highest stored epoch read so far.
@@ -197,7 +202,7 @@ impl Tenure {
 
 struct FileElection {
     file: LeaseFile,
-    tenure: Tenure,
+    tenure: ElectionState,
 }
 
 impl FileElection {

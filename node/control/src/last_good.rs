@@ -8,7 +8,7 @@ mod ingress;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::Batch;
-use meshgate_core::compile::{Change, is_for_older_peers, restore_certificates};
+use meshgate_core::compile::{ObjectChange, is_for_older_peers, restore_certificates};
 use meshgate_core::intent::{Object, ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::{Key, Kind, Resource};
 use meshgate_wire::{Snapshot, decode};
@@ -102,7 +102,7 @@ impl LastGood {
 
     /// Releases and returns the resources that no longer need to be retained. Adds to `changes` the reconstructed
     /// objects that appear or disappear.
-    pub(super) fn release(&mut self, refused: &BTreeSet<ObjectRef>, changes: &mut Vec<Change>) -> Vec<Key> {
+    pub(super) fn release(&mut self, refused: &BTreeSet<ObjectRef>, changes: &mut Vec<ObjectChange>) -> Vec<Key> {
         for object in self.recalled.extract_if(.., |object| !refused.contains(object)) {
             // If it is among the changes, it has been fixed.
             if !changes.iter().any(|(changed, _)| *changed == object) {

@@ -7,7 +7,7 @@ use meshgate_core::intent::{Finding, Severity};
 use meshgate_core::snapshot::{Key, Resource, SnapshotHeader, SnapshotId};
 use meshgate_wire::{Commit, HeaderSigner, LeafChange, LeafError, Snapshot, encode, generation, sign};
 
-use crate::quota::{MESH, Waiting, admit};
+use crate::quota::{MESH, OverQuotaChanges, admit};
 use crate::status_store::object;
 
 /// Code of the finding about a resource that is too large.
@@ -26,7 +26,7 @@ pub struct Publisher<'a> {
     next: SnapshotId,
     snapshot: Snapshot,
     refused: BTreeMap<Key, LeafError>,
-    waiting: Waiting,
+    waiting: OverQuotaChanges,
 }
 
 impl<'a> Publisher<'a> {

@@ -61,13 +61,13 @@ pub(super) enum QuotaExceeded {
 }
 
 /// The changes that are over quota, with the reason.
-pub(super) type Waiting = BTreeMap<Key, (LeafChange, QuotaExceeded)>;
+pub(super) type OverQuotaChanges = BTreeMap<Key, (LeafChange, QuotaExceeded)>;
 
 /// Keeps in `changes` those that fit on top of `published`, and returns the rest. Their keys must be distinct.
-pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: Size) -> Waiting {
+pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: Size) -> OverQuotaChanges {
     let added: usize = changes.iter().map(LeafChange::bytes).sum();
     let at_most = Size { resources: published.len() + changes.len(), bytes: published.bytes() + added };
-    let mut waiting = Waiting::new();
+    let mut waiting = OverQuotaChanges::new();
     // The common case: if the total fits in one namespace's quota, no quota can be exceeded.
     if mesh.share().limit(QuotaClass::New).fits(at_most) {
         return waiting;
@@ -145,7 +145,7 @@ mod tests {
     }
 
     /// Publishes the changes that fit.
-    fn publish(published: &mut Snapshot, mut changes: Vec<LeafChange>) -> Waiting {
+    fn publish(published: &mut Snapshot, mut changes: Vec<LeafChange>) -> OverQuotaChanges {
         let waiting = admit(published, &mut changes, SMALL);
         *published = published.apply(&changes);
         waiting

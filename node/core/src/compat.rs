@@ -112,6 +112,7 @@ pub mod client_hello {
 }
 
 pub mod compile {
+    pub use crate::compile::ObjectChange as Change;
     pub use crate::compile::{
         RejectionChange as Refused, Routability as Reach, ServiceRequirements as Asks, restore_certificates as recall,
     };
@@ -129,6 +130,7 @@ pub mod intent {
 }
 
 pub mod replica {
+    pub use crate::replica::FollowerState as Serving;
     pub use crate::replica::{
         AppliedState as Held, CrashOutcome as Death, LeaseAction as Attempt, LeaseRecord as Record,
         OfferRejection as Refusal, OfferVerdict as Verdict, ReplicaAction as Next, ReplicaEvent as Event,
@@ -147,6 +149,11 @@ pub mod snapshot {
 }
 
 pub mod table {
+    pub use crate::table::CapturedAddresses as Captured;
+    pub use crate::table::ListenerRequirements as Listening;
+    pub use crate::table::LocalEndpointState as Hosted;
+    pub use crate::table::MatchOutcome as Tried;
+    pub use crate::table::ResourceChange as Change;
     pub use crate::table::{
         HeldResource as Held, Layer4Match as Met, Locality as Place, Mismatch as Lack, PodSet as Population,
         PolicyVerdict as Verdict, RouteExplanation as Explained, RuleExtension as Beside,

@@ -18,7 +18,7 @@ use std::cell::Cell;
 
 use meshgate_core::filter::MatchedPath;
 use meshgate_core::snapshot::{Key, SnapshotId};
-use meshgate_core::table::{Decision, RequestHead, Table, Tried};
+use meshgate_core::table::{Decision, MatchOutcome, RequestHead, Table};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
@@ -60,7 +60,7 @@ fn explained(table: &Table, gateway: &Key, port: u16, request: &Request) -> Opti
     *asked.headers_mut() = request.headers.clone();
     let explained = table.explain(asked.into_parts().0, |key| key == gateway).ok()?;
     let here = explained.iter().find(|told| told.port == port && told.rejected.is_none());
-    let taken = here.and_then(|told| told.tried.iter().find(|(_, verdict)| *verdict == Tried::Taken));
+    let taken = here.and_then(|told| told.tried.iter().find(|(_, verdict)| *verdict == MatchOutcome::Taken));
     Some(taken.map(|(line, _)| (line.route.clone(), line.rule)))
 }
 

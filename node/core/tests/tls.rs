@@ -12,7 +12,7 @@ use meshgate_core::snapshot::{
     Key, Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule, SnapshotId, Timeouts, TlsHost,
     TlsVersions,
 };
-use meshgate_core::table::{Change, Decision, Listening, RequestHead, Table};
+use meshgate_core::table::{Decision, ListenerRequirements, RequestHead, ResourceChange, Table};
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 
@@ -198,7 +198,7 @@ const NAMES: [&str; 7] = ["a.test", "b.test", "x.a.test", "y.x.a.test", ".test",
 const ROUTED: [&str; 2] = ["a.test", "*.a.test"];
 
 /// A TLS host or a certificate comes, changes or goes.
-fn tls_change() -> impl Strategy<Value = Change> {
+fn tls_change() -> impl Strategy<Value = ResourceChange> {
     let secrets = Vec::from(["c1", "c2", "c3"].map(|name| Key::new(Kind::Certificate, "infra", name)));
     let hostname = select(&["a.test", "x.a.test", "*.test", "*.a.test", "*"][..]);
     let host = (select(&["n1", "n2"][..]), hostname, subsequence(secrets.clone(), 1..3));
@@ -259,17 +259,17 @@ proptest! {
     fn who_follows_what_differs_has_what_the_table_wants(
         steps in prop::collection::vec(prop::collection::vec(tls_change(), 1..5), 1..10),
     ) {
-        let unlike = |one: &Listening, other: &Listening| -> BTreeMap<String, Arc<Listener>> {
+        let unlike = |one: &ListenerRequirements, other: &ListenerRequirements| -> BTreeMap<String, Arc<Listener>> {
             one.listeners_unlike(other).into_iter().map(|(_, one)| (one.name.clone(), Arc::clone(one))).collect()
         };
-        let (mut table, mut before) = (of_class(), Arc::<Listening>::default());
+        let (mut table, mut before) = (of_class(), Arc::<ListenerRequirements>::default());
         let (mut listeners, mut hashes, mut keys) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
         for changes in steps {
             table = table.update(SnapshotId::default(), &changes).0;
             let now = table.listening();
             unlike(&before, now).keys().for_each(|name| drop(listeners.remove(name)));
             listeners.extend(unlike(now, &before));
-            prop_assert_eq!(&listeners, &unlike(now, &Listening::default()));
+            prop_assert_eq!(&listeners, &unlike(now, &ListenerRequirements::default()));
             before.referred_unlike(now).into_iter().for_each(|key| _ = hashes.remove(key));
             let come = now.referred_unlike(&before).into_iter();
             hashes.extend(come.map(|key| (key.clone(), now.certificate(key).unwrap().key_hash)));

@@ -136,7 +136,7 @@ impl Watch {
 }
 
 /// The watchdog's record of one runtime.
-struct Seen {
+struct RuntimeRecord {
     runtime: Arc<Runtime>,
     beats: u64,
     /// Checks since the last new heartbeat.
@@ -144,9 +144,9 @@ struct Seen {
 }
 
 /// Checks all runtimes once. Returns the name of one that has stalled.
-fn check(runtimes: &Runtimes, seen: &mut Vec<Seen>) -> Option<String> {
+fn check(runtimes: &Runtimes, seen: &mut Vec<RuntimeRecord>) -> Option<String> {
     let new = std::mem::take(&mut *runtimes.lock());
-    seen.extend(new.into_iter().map(|runtime| Seen { runtime, beats: 0, without: 0 }));
+    seen.extend(new.into_iter().map(|runtime| RuntimeRecord { runtime, beats: 0, without: 0 }));
     seen.retain(|seen| !seen.runtime.ended.load(Ordering::Relaxed));
     for seen in seen.iter_mut() {
         let beats = seen.runtime.beats.load(Ordering::Relaxed);

@@ -157,12 +157,12 @@ impl KeyFetcher {
 }
 
 /// The reconciler's view of the local replica.
-pub(super) struct OwnReplica {
+pub(super) struct LocalReplicaView {
     pub applied: watch::Receiver<Option<Arc<Applied>>>,
     pub members: watch::Receiver<Arc<Members>>,
 }
 
-impl ReplicaView for OwnReplica {
+impl ReplicaView for LocalReplicaView {
     fn held(&self) -> (SnapshotId, Snapshot) {
         let applied = self.applied.borrow().clone();
         applied.map_or_else(Default::default, |applied| (applied.id(), applied.snapshot.clone()))

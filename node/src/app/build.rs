@@ -25,9 +25,9 @@ use tracing::info;
 
 use super::discovery::TrustSource;
 use super::enrollment::{self, Enrollment, Issuer};
-use super::renew::{Alarm, Renewal};
+use super::renew::{Renewal, RenewalAlarm};
 use super::rotation::{Rotation, RotationStore};
-use super::workloads::{Certifier, Issuing, WorkloadCertifier};
+use super::workloads::{Certifier, IssuingHandler, WorkloadCertifier};
 use super::{
     Tasks, adapters, candidate, data_plane, discovery, node_metadata, published_state, ready, views, wiring, workloads,
 };
@@ -141,7 +141,7 @@ impl Replication {
             None => Arc::new(NeverLeads),
         };
         self.forward.set(match ca {
-            Some(ca) => Arc::new(Issuing { ca, table: Arc::clone(&self.replica.table), others }),
+            Some(ca) => Arc::new(IssuingHandler { ca, table: Arc::clone(&self.replica.table), others }),
             None => others,
         });
     }
@@ -226,7 +226,7 @@ impl<'a> Base<'a> {
                 let failures = Counter::default();
                 let help = "Failed renewals of this node's certificate";
                 registry.register("meshgate_certificate_renewal_failures", help, failures.clone());
-                (Alarm::new(identity.trust().clone(), registry), failures)
+                (RenewalAlarm::new(identity.trust().clone(), registry), failures)
             });
             tasks.spawn_ok("alarm", alarm.clone().watch(self.drain.clone()));
             let renewal = Renewal::clone(renewal).run(alarm, failures, members.clone(), self.drain.clone());
@@ -235,7 +235,7 @@ impl<'a> Base<'a> {
         }
         tasks.spawn_ok("certificate renewal", identity.clone().renew_loop(self.drain.clone()));
         if let Issuer::Cluster(ca, api) = &self.member.issuer {
-            let alarm = self.telemetry.register(|registry| Alarm::new(identity.trust().clone(), registry));
+            let alarm = self.telemetry.register(|registry| RenewalAlarm::new(identity.trust().clone(), registry));
             tasks.spawn_ok("alarm", alarm.clone().watch(self.drain.clone()));
             self.serve_joins((ca, api, alarm), members.clone(), tasks).await?;
             if let Some(leader) = leader {
@@ -379,7 +379,7 @@ impl<'a> Base<'a> {
             mesh_id: self.member.mesh_id().to_owned(),
             settings,
             source: source.clone(),
-            replica: Arc::new(adapters::OwnReplica { applied: replica.applied.clone(), members }),
+            replica: Arc::new(adapters::LocalReplicaView { applied: replica.applied.clone(), members }),
             signer: Arc::new(move |epoch| {
                 let key = LeaderKey::issue(&ca, &node, epoch)?;
                 Ok(Box::new(EpochSigner(key, ca.trust().clone())) as Box<_>)

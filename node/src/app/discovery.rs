@@ -24,7 +24,7 @@ use tracing::{debug, warn};
 
 use super::Tasks;
 use super::build::Base;
-use super::renew::Alarm;
+use super::renew::RenewalAlarm;
 
 /// Minimum interval between writes of peer addresses.
 const WRITE_EVERY: Duration = Duration::from_secs(10);
@@ -37,11 +37,11 @@ impl Base<'_> {
     /// Starts the join server.
     pub(super) async fn serve_joins(
         &self,
-        (ca, api, alarm): (&MeshCa, &Bootstrap, Alarm),
+        (ca, api, alarm): (&MeshCa, &Bootstrap, RenewalAlarm),
         members: watch::Receiver<Arc<Members>>,
         tasks: &mut Tasks,
     ) -> anyhow::Result<()> {
-        let reviewer = Arc::new(ByApiServer { api: api.clone(), alarm });
+        let reviewer = Arc::new(ApiServerReviewer { api: api.clone(), alarm });
         let seeds = move || seeds(&members.borrow());
         let joining = self.telemetry.register(|registry| JoinService::new(ca.clone(), reviewer, seeds, registry));
         let tls = JoinTls::server(ca.clone(), self.node.clone())?;
@@ -73,13 +73,13 @@ fn seeds(members: &Members) -> Vec<SocketAddr> {
 }
 
 /// Reviews tokens with the API server. The outcome also shows whether certificate renewal is possible.
-struct ByApiServer {
+struct ApiServerReviewer {
     api: Bootstrap,
-    alarm: Alarm,
+    alarm: RenewalAlarm,
 }
 
 #[async_trait]
-impl Reviewer for ByApiServer {
+impl Reviewer for ApiServerReviewer {
     async fn review(&self, token: &str) -> Result<NodeName, JoinError> {
         let known = self.api.node_of(token).await;
         match &known {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meshgate_control::kubernetes::addresses::{PublishedGateway, PublishedState, ServingPeer};
 use meshgate_core::snapshot::{Key, Kind, Protocol, SnapshotId, Transport};
-use meshgate_core::table::{Listening, Table};
+use meshgate_core::table::{ListenerRequirements, Table};
 use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{Applied, FollowerMap, Followers};
 use tokio::sync::watch;
@@ -23,7 +23,7 @@ pub(super) fn follow(
     let (sender, scene) = watch::channel(Arc::default());
     tasks.spawn_ok("Gateways", async move {
         let mut now = PublishedState::default();
-        let mut listening = Arc::<Listening>::default();
+        let mut listening = Arc::<ListenerRequirements>::default();
         loop {
             let table = applied.borrow_and_update().as_ref().map(|applied| Arc::clone(&applied.table));
             // Routes change often and do not affect Services.

@@ -116,19 +116,19 @@ impl Joiner {
 
 /// Accepts expired certificates while renewal is unavailable, and reports that in a metric and the log.
 #[derive(Clone)]
-pub(super) struct Alarm {
+pub(super) struct RenewalAlarm {
     trust: Trust,
     gauge: Gauge,
     /// When the alarm clears, unless it is raised again first.
     over: Arc<Mutex<Option<Instant>>>,
 }
 
-impl Alarm {
+impl RenewalAlarm {
     pub(super) fn new(trust: Trust, registry: &mut Registry) -> Self {
         let gauge = Gauge::default();
         let help = "1 while expired node certificates are accepted because renewal is failing";
         registry.register("meshgate_expired_certificates_accepted", help, gauge.clone());
-        Alarm { trust, gauge, over: Arc::default() }
+        RenewalAlarm { trust, gauge, over: Arc::default() }
     }
 
     /// Reports that renewal is unavailable.
@@ -187,7 +187,7 @@ impl Renewal {
     /// Runs until [`Phase::Cut`].
     pub(super) async fn run(
         mut self,
-        alarm: Alarm,
+        alarm: RenewalAlarm,
         failures: Counter,
         members: watch::Receiver<Arc<Members>>,
         drain: Drain,
@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn ended_certificates_are_believed_until_all_had_time_to_renew() {
         let trust = Trust::new("m", &[]).unwrap();
-        let alarm = Alarm::new(trust.clone(), &mut Registry::default());
+        let alarm = RenewalAlarm::new(trust.clone(), &mut Registry::default());
         let believes = |after: Duration| {
             alarm.clear_if_due(Instant::now() + after);
             let believes = trust.accept_expired(true);

@@ -13,7 +13,7 @@ use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use meshgate_config::{Config, Role, base_address};
 use meshgate_core::snapshot::{Frontend, Key, SnapshotId};
-use meshgate_core::table::{HeldResource, Listening};
+use meshgate_core::table::{HeldResource, ListenerRequirements};
 use meshgate_dataplane::proxy::ExpectedPeers;
 use meshgate_dataplane::{capture, edge};
 use meshgate_identity::{KeyStore, MeshTls, NodeName};
@@ -203,14 +203,14 @@ pub(super) fn follow_live(
 }
 
 /// Certificates whose private key is missing, and the Gateways that use them.
-fn without_key(missing: &[Key], listening: &Listening) -> Vec<HeldResource> {
+fn without_key(missing: &[Key], listening: &ListenerRequirements) -> Vec<HeldResource> {
     if missing.is_empty() {
         return Vec::new();
     }
     let reason = |key: &Key| format!("the private key of {key} is not available yet");
     let certificates = missing.iter().map(|key| HeldResource { key: key.clone(), reason: reason(key) });
     let missing = BTreeSet::from_iter(missing);
-    let listeners = listening.listeners_unlike(&Listening::default()).into_iter();
+    let listeners = listening.listeners_unlike(&ListenerRequirements::default()).into_iter();
     let used = listeners.flat_map(|(gateway, listener)| listener.certificates.iter().map(move |key| (gateway, key)));
     let mut lacking: Vec<(&Key, &Key)> = used.filter(|(_, key)| missing.contains(key)).collect();
     lacking.sort_unstable();

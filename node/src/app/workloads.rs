@@ -148,13 +148,13 @@ fn accounts_on(pods: &PodSet, node: &NodeName) -> BTreeSet<Account> {
 }
 
 /// Issues certificates for the pods of other nodes, and delegates all other calls.
-pub(super) struct Issuing {
+pub(super) struct IssuingHandler {
     pub ca: MeshCa,
     pub table: Arc<ArcSwap<Table>>,
     pub others: Arc<dyn ForwardHandler>,
 }
 
-impl ForwardHandler for Issuing {
+impl ForwardHandler for IssuingHandler {
     fn forward(&self, peer: &NodeName, method: &str, body: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
         if method != ISSUE {
             return self.others.forward(peer, method, body);
@@ -163,7 +163,7 @@ impl ForwardHandler for Issuing {
     }
 }
 
-impl Issuing {
+impl IssuingHandler {
     fn issue(&self, peer: &NodeName, body: Bytes) -> Result<Bytes, ForwardError> {
         // Check against the replicated state, so that a compromised node cannot get certificates for other nodes' pods.
         let accounts = accounts_on(&self.table.load().population(), peer);
@@ -201,7 +201,8 @@ mod tests {
         };
         let pods = [pod("cart-1", "n1", "cart"), pod("cart-2", "n1", "cart"), pod("bank", "n2", "bank")];
         let (table, _) = Table::default().update(SnapshotId { epoch: 1, rev: 1 }, &pods);
-        let issuing = Issuing { ca, table: Arc::new(ArcSwap::from_pointee(table)), others: Arc::new(NeverLeads) };
+        let issuing =
+            IssuingHandler { ca, table: Arc::new(ArcSwap::from_pointee(table)), others: Arc::new(NeverLeads) };
         let csr = Bytes::from(NodeKey::generate().unwrap().signing_request().unwrap());
         let wanted = ["cart", "bank", "default"].map(|name| (Account::new("shop", name), csr.clone()));
         for (node, account) in [("n1", Some("cart")), ("n2", Some("bank")), ("n3", None)] {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use http::{Request, request};
 use meshgate_core::snapshot::{Frontend, Key};
-use meshgate_core::table::{RouteExplanation, RouteLine, Table, Tried};
+use meshgate_core::table::{MatchOutcome, RouteExplanation, RouteLine, Table};
 use meshgate_proto::admin as pb;
 
 /// The kind, namespace and name of a route's parent: a Gateway or a Service.
@@ -82,9 +82,9 @@ fn explanation_to_proto(explained: RouteExplanation<'_>) -> pb::Explained {
     let (status, reason) = explained.rejected.unwrap_or_default();
     let tried = explained.tried.into_iter().map(|(line, verdict)| {
         let (verdict, lacks) = match verdict {
-            Tried::Taken => ("taken", String::new()),
-            Tried::Later => ("later", String::new()),
-            Tried::Lacks(lack) => ("lacks", lack.to_string()),
+            MatchOutcome::Taken => ("taken", String::new()),
+            MatchOutcome::Later => ("later", String::new()),
+            MatchOutcome::Lacks(lack) => ("lacks", lack.to_string()),
         };
         pb::Tried { route: Some(self::route(line, &BTreeMap::new())), verdict: verdict.to_owned(), lacks }
     });

@@ -9,7 +9,7 @@ use meshgate_api::{Batch, Directory};
 use meshgate_control::status_store::{PassRecord, StatusStore};
 use meshgate_core::compile::{Allocations, Compiled, Compiler, Settings};
 use meshgate_core::snapshot::{SnapshotHeader, SnapshotId};
-use meshgate_core::table::{Change, Table};
+use meshgate_core::table::{ResourceChange, Table};
 use meshgate_identity::{EpochSigner, LeaderKey, MeshVerifier, RunDir};
 use meshgate_proto::replication as pb;
 use meshgate_wire::{Commit, LeafChange, Snapshot, decode, encode, sign, verify};
@@ -134,7 +134,7 @@ impl Bench {
                 let resource = change.value.as_ref().map(|value| decode(change.key.kind, value)).transpose()?;
                 Ok((change.key.clone(), resource.map(Arc::new)))
             });
-            decoded.collect::<Result<Vec<Change>, meshgate_wire::DecodeError>>()
+            decoded.collect::<Result<Vec<ResourceChange>, meshgate_wire::DecodeError>>()
         });
         let changes = changes?;
         let ((next, held), update) = cpu::of(|| self.table.update(commit.head.id(), &changes));

@@ -51,7 +51,7 @@ impl Checker {
     }
 
     /// Validates a required string against a pattern.
-    pub(super) fn text(&mut self, field: &str, value: &str, rule: &pattern::Rule) {
+    pub(super) fn text(&mut self, field: &str, value: &str, rule: &pattern::StringConstraints) {
         if value.is_empty() {
             self.refuse(code::REQUIRED, field, format!("is required: {}", rule.allowed));
         } else {
@@ -60,7 +60,7 @@ impl Checker {
     }
 
     /// Validates an optional string against a pattern.
-    pub(super) fn optional(&mut self, field: &str, value: Option<&str>, rule: &pattern::Rule) {
+    pub(super) fn optional(&mut self, field: &str, value: Option<&str>, rule: &pattern::StringConstraints) {
         let Some(value) = value else { return };
         if value.chars().count() > rule.max {
             self.refuse(code::VALUE, field, format!("is too long: at most {} characters are allowed", rule.max));

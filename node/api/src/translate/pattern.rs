@@ -1,7 +1,7 @@
 //! The validation patterns of the CRDs, written as functions to avoid depending on a regex engine.
 
 /// The constraints on a string field.
-pub(super) struct Rule {
+pub(super) struct StringConstraints {
     /// Tests a non-empty value.
     pub(super) test: fn(&str) -> bool,
     /// Maximum length in characters.
@@ -11,35 +11,41 @@ pub(super) struct Rule {
 }
 
 /// A DNS label.
-pub(super) const LABEL: Rule = Rule { test: label, max: 63, allowed: "lower-case letters, digits and '-' are allowed" };
+pub(super) const LABEL: StringConstraints =
+    StringConstraints { test: label, max: 63, allowed: "lower-case letters, digits and '-' are allowed" };
 
 /// A DNS subdomain.
-pub(super) const SUBDOMAIN: Rule =
-    Rule { test: subdomain, max: 253, allowed: "lower-case letters, digits, '-' and '.' are allowed" };
+pub(super) const SUBDOMAIN: StringConstraints =
+    StringConstraints { test: subdomain, max: 253, allowed: "lower-case letters, digits, '-' and '.' are allowed" };
 
 /// A host, which may start with `*.`.
-pub(super) const HOSTNAME: Rule = Rule {
+pub(super) const HOSTNAME: StringConstraints = StringConstraints {
     test: |text| subdomain(text.strip_prefix("*.").unwrap_or(text)),
     max: 253,
     allowed: "a lower-case DNS name is allowed, with an optional '*.' prefix",
 };
 
 /// A host without a wildcard.
-pub(super) const PRECISE_HOSTNAME: Rule =
-    Rule { test: subdomain, max: 253, allowed: "a lower-case DNS name without wildcard is allowed" };
+pub(super) const PRECISE_HOSTNAME: StringConstraints =
+    StringConstraints { test: subdomain, max: 253, allowed: "a lower-case DNS name without wildcard is allowed" };
 
 /// The name of another object.
-pub(super) const OBJECT_NAME: Rule = Rule { test: |_| true, max: 253, allowed: "1 to 253 characters" };
+pub(super) const OBJECT_NAME: StringConstraints =
+    StringConstraints { test: |_| true, max: 253, allowed: "1 to 253 characters" };
 
 /// A kind.
-pub(super) const KIND: Rule = Rule { test: kind, max: 63, allowed: "a kind of letters, digits and '-' is allowed" };
+pub(super) const KIND: StringConstraints =
+    StringConstraints { test: kind, max: 63, allowed: "a kind of letters, digits and '-' is allowed" };
 
 /// `domain/path`.
-pub(super) const CONTROLLER: Rule =
-    Rule { test: controller, max: 253, allowed: "a domain and a path are allowed, such as example.com/controller" };
+pub(super) const CONTROLLER: StringConstraints = StringConstraints {
+    test: controller,
+    max: 253,
+    allowed: "a domain and a path are allowed, such as example.com/controller",
+};
 
 /// A name with an optional domain prefix.
-pub(super) const QUALIFIED_NAME: Rule = Rule {
+pub(super) const QUALIFIED_NAME: StringConstraints = StringConstraints {
     test: |text| {
         let (domain, name) = text.split_once('/').map_or((None, text), |(domain, name)| (Some(domain), name));
         domain.is_none_or(subdomain) && subdomain(&name.to_ascii_lowercase())
@@ -49,30 +55,36 @@ pub(super) const QUALIFIED_NAME: Rule = Rule {
 };
 
 /// A listener's protocol.
-pub(super) const PROTOCOL: Rule =
-    Rule { test: protocol, max: 255, allowed: "HTTP, HTTPS, TLS, TCP, UDP, or a domain-prefixed protocol" };
+pub(super) const PROTOCOL: StringConstraints = StringConstraints {
+    test: protocol,
+    max: 255,
+    allowed: "HTTP, HTTPS, TLS, TCP, UDP, or a domain-prefixed protocol",
+};
 
 /// A CORS origin.
-pub(super) const ORIGIN: Rule = Rule {
+pub(super) const ORIGIN: StringConstraints = StringConstraints {
     test: origin,
     max: 253,
     allowed: "*, or http:// or https:// with a host (*, or a name with an optional '*.' prefix) and an optional port",
 };
 
 /// A header's (or query parameter's) name.
-pub(super) const HEADER_NAME: Rule =
-    Rule { test: header_name, max: 256, allowed: "letters, digits and !#$%&'*+-.^_`|~ are allowed" };
+pub(super) const HEADER_NAME: StringConstraints =
+    StringConstraints { test: header_name, max: 256, allowed: "letters, digits and !#$%&'*+-.^_`|~ are allowed" };
 
 /// A gRPC service name, including its package.
-pub(super) const RPC_SERVICE: Rule = Rule {
+pub(super) const RPC_SERVICE: StringConstraints = StringConstraints {
     test: |text| text.strip_prefix('.').unwrap_or(text).split('.').all(identifier),
     max: 1024,
     allowed: "names of letters, digits and '_' with '.' between them are allowed",
 };
 
 /// A gRPC method name.
-pub(super) const RPC_METHOD: Rule =
-    Rule { test: identifier, max: 1024, allowed: "letters, digits and '_' are allowed, no digit at the start" };
+pub(super) const RPC_METHOD: StringConstraints = StringConstraints {
+    test: identifier,
+    max: 1024,
+    allowed: "letters, digits and '_' are allowed, no digit at the start",
+};
 
 fn identifier(text: &str) -> bool {
     !text.starts_with(|c: char| c.is_ascii_digit())
@@ -81,11 +93,12 @@ fn identifier(text: &str) -> bool {
 }
 
 /// A header's value.
-pub(super) const HEADER_VALUE: Rule =
-    Rule { test: header_value, max: 4096, allowed: "control characters are not allowed" };
+pub(super) const HEADER_VALUE: StringConstraints =
+    StringConstraints { test: header_value, max: 4096, allowed: "control characters are not allowed" };
 
 /// A query parameter's value.
-pub(super) const QUERY_VALUE: Rule = Rule { test: |_| true, max: 1024, allowed: "1 to 1024 characters" };
+pub(super) const QUERY_VALUE: StringConstraints =
+    StringConstraints { test: |_| true, max: 1024, allowed: "1 to 1024 characters" };
 
 fn alphanumeric(byte: u8) -> bool {
     byte.is_ascii_lowercase() || byte.is_ascii_digit()

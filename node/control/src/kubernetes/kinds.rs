@@ -24,7 +24,7 @@ pub(super) enum WatchPolicy {
 
 /// A kind with its watch policy.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Watched {
+pub(super) struct WatchedKind {
     pub(super) kind: ObjectKind,
     /// The resource name in API paths.
     pub(super) plural: &'static str,
@@ -32,17 +32,17 @@ pub(super) struct Watched {
 }
 
 /// Every kind in [`ObjectKind::ALL`], with its watch policy.
-pub(super) const KINDS: &[Watched] = &{
-    let mut all = [Watched::new(ObjectKind::ALL[0]); ObjectKind::ALL.len()];
+pub(super) const KINDS: &[WatchedKind] = &{
+    let mut all = [WatchedKind::new(ObjectKind::ALL[0]); ObjectKind::ALL.len()];
     let mut index = 1;
     while index < all.len() {
-        all[index] = Watched::new(ObjectKind::ALL[index]);
+        all[index] = WatchedKind::new(ObjectKind::ALL[index]);
         index += 1;
     }
     all
 };
 
-impl Watched {
+impl WatchedKind {
     const fn new(kind: ObjectKind) -> Self {
         // No wildcard: a new kind must not compile until it has a watch policy.
         let keep = match kind {

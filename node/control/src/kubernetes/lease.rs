@@ -22,7 +22,7 @@ use tracing::{info, warn};
 
 use super::source::KubeSource;
 use super::view::MANAGED_BY;
-use crate::elect::{KnownEpochs, Tenure, Term, publish};
+use crate::elect::{ElectionState, KnownEpochs, Term, publish};
 
 /// Names of the Lease and of the ConfigMap with the epoch, in meshgate's own namespace.
 pub const LEASE: &str = "meshgate-leader";
@@ -87,7 +87,7 @@ pub async fn run(candidate: LeaseCandidate, terms: watch::Sender<Option<Term>>, 
     let mut election = LeaseElection {
         leases: Api::namespaced(client.clone(), &namespace),
         maps: Api::namespaced(client, &namespace),
-        tenure: Tenure::new(&node.0, &instance.to_string(), KUBERNETES_TIMES, epochs),
+        tenure: ElectionState::new(&node.0, &instance.to_string(), KUBERNETES_TIMES, epochs),
         own: format!("{node}/{instance}"),
         known: None,
         unread: 0,
@@ -159,7 +159,7 @@ enum StandbyCache {
 struct LeaseElection {
     leases: Api<Lease>,
     maps: Api<ConfigMap>,
-    tenure: Tenure,
+    tenure: ElectionState,
     /// This process's identity in the Lease and the ConfigMap.
     own: String,
     /// The Lease as this process last wrote it.

@@ -28,7 +28,7 @@ use tracing::{debug, info, warn};
 
 use super::cache::{Cache, CacheState};
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
-use super::kinds::{KINDS, WatchPolicy, Watched};
+use super::kinds::{KINDS, WatchPolicy, WatchedKind};
 use super::nodes;
 use super::raw::Raw;
 use super::source::KubeSource;
@@ -130,7 +130,7 @@ impl Reader<'_> {
     }
 
     /// Watches a kind while it is needed.
-    async fn read_wanted(&self, watched: &Watched, wanted: watch::Receiver<WatchRequest>) {
+    async fn read_wanted(&self, watched: &WatchedKind, wanted: watch::Receiver<WatchRequest>) {
         if watched.keep != WatchPolicy::Meshed {
             return self.read(watched, wanted).await;
         }
@@ -146,7 +146,7 @@ impl Reader<'_> {
         }
     }
 
-    async fn read(&self, watched: &Watched, mut wanted: watch::Receiver<WatchRequest>) {
+    async fn read(&self, watched: &WatchedKind, mut wanted: watch::Receiver<WatchRequest>) {
         let mut backoff = READ_BACKOFF.build();
         let mut missing = 0;
         loop {
@@ -181,7 +181,7 @@ impl Reader<'_> {
         }
     }
 
-    async fn report_and_pause(&self, watched: &Watched, error: String, backoff: &mut ExponentialBackoff) {
+    async fn report_and_pause(&self, watched: &WatchedKind, error: String, backoff: &mut ExponentialBackoff) {
         debug!(kind = watched.kind.name(), "{error}");
         self.with(|state| state.set_read_error(watched.kind, Some(error)));
         self.pause(backoff).await;
@@ -202,7 +202,7 @@ impl Reader<'_> {
     /// later.
     async fn missing(
         &self,
-        watched: &Watched,
+        watched: &WatchedKind,
         round: u64,
         times: &mut u32,
         wanted: &mut watch::Receiver<WatchRequest>,
@@ -237,7 +237,7 @@ impl Reader<'_> {
     /// Lists and watches a kind until that fails or a relist is needed.
     async fn follow<K>(
         &self,
-        watched: &Watched,
+        watched: &WatchedKind,
         resource: &ApiResource,
         wanted: &mut watch::Receiver<WatchRequest>,
         backoff: &mut ExponentialBackoff,
@@ -292,7 +292,7 @@ impl Reader<'_> {
 
     fn take_in<K: Into<Raw>>(
         &self,
-        watched: &Watched,
+        watched: &WatchedKind,
         resource: &ApiResource,
         round: u64,
         event: Event<K>,
@@ -339,7 +339,7 @@ impl Reader<'_> {
     }
 
     /// Processes the current version of an object. Returns its name, if it has one.
-    fn accept(&self, watched: &Watched, resource: &ApiResource, raw: Raw) -> Option<ObjectRef> {
+    fn accept(&self, watched: &WatchedKind, resource: &ApiResource, raw: Raw) -> Option<ObjectRef> {
         let (name, version) = (raw.name(watched.kind)?, raw.version());
         if watched.keep == WatchPolicy::Referenced {
             self.with(|state| {
@@ -357,7 +357,7 @@ impl Reader<'_> {
     }
 
     /// Translates and stores a complete object. Translation runs outside the lock.
-    fn put(&self, watched: &Watched, resource: &ApiResource, name: &ObjectRef, raw: Raw) {
+    fn put(&self, watched: &WatchedKind, resource: &ApiResource, name: &ObjectRef, raw: Raw) {
         let version = raw.version();
         if self.with(|state| state.is_known(name, &version)) != Some(false) {
             return;

@@ -46,11 +46,11 @@ pub struct KubeSource {
     pub(super) requests: Client,
     pub(super) nodes: watch::Receiver<Nodes>,
     /// Watches that are running for a future term: started by the standby, or left over from the last term.
-    pub(super) next: Next,
+    pub(super) next: NextSource,
 }
 
 /// See [`KubeSource::next`].
-type Next = Arc<Mutex<Option<OpenedSource>>>;
+type NextSource = Arc<Mutex<Option<OpenedSource>>>;
 
 impl KubeSource {
     /// The view of the cluster for the status and address writers.

@@ -8,7 +8,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::Batch;
-use meshgate_core::compile::{Change, restore_certificates};
+use meshgate_core::compile::{ObjectChange, restore_certificates};
 use meshgate_core::intent::{
     Ingress, IngressOptions, IngressTls, Meta, Object, ObjectKind, ObjectRef, RestoredEffects, Spec,
 };
@@ -52,7 +52,7 @@ impl RetainedSecrets {
     }
 
     /// Ensures that the compiler has each Secret while one of its Ingresses is rejected, even if the source drops it.
-    pub(super) fn follow(&mut self, refused: &BTreeSet<ObjectRef>, changes: &mut Vec<Change>) {
+    pub(super) fn follow(&mut self, refused: &BTreeSet<ObjectRef>, changes: &mut Vec<ObjectChange>) {
         for (name, now) in changes.iter() {
             let Some(secret) = self.0.get_mut(name) else { continue };
             secret.is_read = now.as_ref().map(|_| true);
@@ -107,15 +107,15 @@ pub(super) fn placeholders(batch: &Batch, published: &Snapshot) -> Vec<Object> {
 }
 
 /// A namespace, the Gateway of a class, and the host of a path.
-type Site<'s> = (&'s str, Key, HostPattern);
+type HostScope<'s> = (&'s str, Key, HostPattern);
 
-fn site<'s>(namespace: &'s str, route: &Route, rule: &Rule) -> Option<Site<'s>> {
+fn site<'s>(namespace: &'s str, route: &Route, rule: &Rule) -> Option<HostScope<'s>> {
     Some((namespace, route.attachments.first()?.gateway.clone(), rule.host.clone()?))
 }
 
 /// Hosts that some Ingress served, which proves that none had closed them. Rejected Ingresses do not count, because
 /// their retained routes may predate the closing.
-fn open_sites<'s>(published: &'s Snapshot, refused: &BTreeSet<ObjectRef>) -> BTreeSet<Site<'s>> {
+fn open_sites<'s>(published: &'s Snapshot, refused: &BTreeSet<ObjectRef>) -> BTreeSet<HostScope<'s>> {
     // Closing a host affects neither redirects nor a default backend, which can look like a catch-all path.
     let is_root = |path: &PathMatch| matches!(path, PathMatch::Prefix(path) if path == "/");
     let is_default =

@@ -118,7 +118,7 @@ pub const TARGET_PORTS: RangeInclusive<u16> = 20_000..=29_999;
 pub type Allocations = BTreeMap<Key, GatewayAddress>;
 
 /// A change of one object: new or changed (`Some`), or gone (`None`).
-pub type Change = (ObjectRef, Option<Object>);
+pub type ObjectChange = (ObjectRef, Option<Object>);
 
 /// An object's current version is rejected (`Some`), or no longer rejected (`None`).
 pub type RejectionChange = (ObjectRef, Option<ObjectRejection>);

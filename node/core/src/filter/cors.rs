@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use crate::snapshot::Cors;
 
 /// The headers of a preflight response, which is a local 204. Returns `None` if the request is not a preflight
-/// (`OPTIONS` with `Origin` and `Access-Control-Request-Method`).
+/// (`OPTIONS` with `WebOrigin` and `Access-Control-Request-Method`).
 ///
 /// A preflight from a disallowed origin gets a response that allows nothing.
 pub fn preflight(cors: &Cors, method: &Method, request: &HeaderMap) -> Option<HeaderMap> {
@@ -102,20 +102,20 @@ fn allowed(cors: &Cors, origin: &HeaderValue) -> Option<HeaderValue> {
         return Some(origin.clone());
     }
     let text = origin.to_str().ok()?.to_ascii_lowercase();
-    let parts = Origin::parse(&text)?;
-    let matches = |declared: &String| Origin::parse(declared).is_some_and(|declared| declared.covers(&parts));
+    let parts = WebOrigin::parse(&text)?;
+    let matches = |declared: &String| WebOrigin::parse(declared).is_some_and(|declared| declared.covers(&parts));
     cors.allow_origins.iter().any(matches).then(|| origin.clone())
 }
 
 /// `scheme://host[:port]`, the port defaulted.
 #[derive(Debug)]
-struct Origin<'a> {
+struct WebOrigin<'a> {
     scheme: &'a str,
     host: &'a str,
     port: &'a str,
 }
 
-impl<'a> Origin<'a> {
+impl<'a> WebOrigin<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let (scheme, authority) = text.split_once("://")?;
         let default = match scheme {
@@ -128,11 +128,11 @@ impl<'a> Origin<'a> {
             Some((host, port)) if !port.contains(']') => (host, port),
             _ => (authority, default),
         };
-        (!host.is_empty()).then_some(Origin { scheme, host, port })
+        (!host.is_empty()).then_some(WebOrigin { scheme, host, port })
     }
 
     /// `*` stands for one or more labels on the left, or for every host.
-    fn covers(&self, origin: &Origin<'_>) -> bool {
+    fn covers(&self, origin: &WebOrigin<'_>) -> bool {
         let host = match self.host.strip_prefix('*') {
             Some(suffix) => origin.host.strip_suffix(suffix).is_some_and(|labels| !labels.is_empty()),
             None => self.host == origin.host,

@@ -2,7 +2,7 @@
 //!
 //! - [`Replica`] validates each offered snapshot header, and orders the steps: fence, crash marker, apply, persist.
 //! - [`Follow`] chooses a sync source, requests full snapshots, and backs off from failing sources.
-//! - [`Serving`] and [`SnapshotSlots`] decide what a follower is sent, and limit concurrent snapshot transfers.
+//! - [`FollowerState`] and [`SnapshotSlots`] decide what a follower is sent, and limit concurrent snapshot transfers.
 //! - [`Election`] handles the lease, stepping down, and the epoch of a term.
 //! - [`Suspects`] counts crashes during an apply, and quarantines the resources that cause them.
 //!
@@ -23,7 +23,7 @@ pub use election::{
 };
 pub use follow::{Follow, SILENCE_TIMEOUT, STALL_TIMEOUT, SourceDecision, Sources, SyncEnd, SyncStep};
 pub use quarantine::{CrashOutcome, ResourceFingerprint, Suspects};
-pub use serve::{MAX_SNAPSHOTS, MAX_WAITING, Serve, Serving, SlotDecision, SnapshotSlots};
+pub use serve::{FollowerState, MAX_SNAPSHOTS, MAX_WAITING, Serve, SlotDecision, SnapshotSlots};
 pub use source::{Source, SourceBackoff, choose_source};
 
 use crate::snapshot::{Digest, SnapshotId};

@@ -22,15 +22,15 @@ pub enum Serve {
 
 /// The state of one follower. Only the last ID sent is stored, so nothing queues up.
 #[derive(Clone, Copy, Debug)]
-pub struct Serving {
+pub struct FollowerState {
     sent: SnapshotId,
     full: bool,
 }
 
-impl Serving {
+impl FollowerState {
     /// A follower whose hello reports `held`. `full` is set if it requests a full snapshot.
     pub fn new(held: SnapshotId, full: bool) -> Self {
-        Serving { sent: held, full }
+        FollowerState { sent: held, full }
     }
 
     /// The next message, given that `now` is applied here.
@@ -49,7 +49,7 @@ impl Serving {
 
     /// Records that the follower was sent everything up to `head`.
     pub fn has(&mut self, head: SnapshotId) {
-        *self = Serving { sent: head, full: false };
+        *self = FollowerState { sent: head, full: false };
     }
 
     /// Records a request for a full snapshot.
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn a_follower_gets_what_it_lacks() {
         let id = |rev| SnapshotId { epoch: 1, rev };
-        let mut serving = Serving::new(id(4), false);
+        let mut serving = FollowerState::new(id(4), false);
         assert_eq!(serving.next(id(4)), Serve::Nothing);
         assert_eq!(serving.next(id(3)), Serve::Nothing, "it is ahead");
         assert_eq!(serving.next(id(5)), Serve::Delta);

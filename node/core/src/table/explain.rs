@@ -12,7 +12,7 @@ use crate::snapshot::{BackendTarget, HostPattern, Key, Kind, Protocol};
 
 /// The outcome of evaluating one match against a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tried<'t> {
+pub enum MatchOutcome<'t> {
     /// Its rule serves the request.
     Taken,
     /// The request matches, but a match of higher precedence was taken.
@@ -31,7 +31,7 @@ pub struct RouteExplanation<'t> {
     /// The status and reason of the local reply, if no rule serves the request.
     pub rejected: Option<(u16, &'static str)>,
     /// Matches of the host, in the order in which they are tried.
-    pub tried: Vec<(RouteLine, Tried<'t>)>,
+    pub tried: Vec<(RouteLine, MatchOutcome<'t>)>,
     /// Endpoints of the rule's backends, each with the backend's `name:port`.
     pub endpoints: Vec<(String, &'t Endpoint)>,
 }
@@ -95,9 +95,9 @@ impl Table {
         for (pattern, paths) in entry.hosts.sorted().into_iter().filter(|(pattern, _)| pattern.covers(&host)) {
             for candidate in paths.sorted() {
                 let verdict = match candidate.mismatch(&head) {
-                    Some(lack) => Tried::Lacks(lack),
-                    None if std::mem::replace(&mut taken, true) => Tried::Later,
-                    None => Tried::Taken,
+                    Some(lack) => MatchOutcome::Lacks(lack),
+                    None if std::mem::replace(&mut taken, true) => MatchOutcome::Later,
+                    None => MatchOutcome::Taken,
                 };
                 tried.push((line(gateway, entry, &pattern, candidate), verdict));
             }

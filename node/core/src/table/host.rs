@@ -18,44 +18,44 @@ pub(super) struct HostMap<T> {
 }
 
 /// Uses large leaves: there can be many names, and each extra level adds a cache miss.
-type Names<T> = SharedMap<Named<T>, (), 64>;
+type Names<T> = SharedMap<KeyedByName<T>, (), 64>;
 
 /// A name and its value in one allocation, used as the map key. This keeps a map of many hosts small and saves one
 /// indirection per request.
 #[derive(Debug)]
-struct Named<T>(Arc<Entry<T>>);
+struct KeyedByName<T>(Arc<HostEntry<T>>);
 
 #[derive(Clone, Debug)]
-struct Entry<T> {
+struct HostEntry<T> {
     name: Text,
     value: T,
 }
 
-impl<T> Clone for Named<T> {
+impl<T> Clone for KeyedByName<T> {
     fn clone(&self) -> Self {
-        Named(Arc::clone(&self.0))
+        KeyedByName(Arc::clone(&self.0))
     }
 }
 
-impl<T> Borrow<str> for Named<T> {
+impl<T> Borrow<str> for KeyedByName<T> {
     fn borrow(&self) -> &str {
         &self.0.name
     }
 }
 
-impl<T> Hash for Named<T> {
+impl<T> Hash for KeyedByName<T> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.0.name.as_str().hash(state);
     }
 }
 
-impl<T> PartialEq for Named<T> {
+impl<T> PartialEq for KeyedByName<T> {
     fn eq(&self, other: &Self) -> bool {
         self.0.name == other.0.name
     }
 }
 
-impl<T> Eq for Named<T> {}
+impl<T> Eq for KeyedByName<T> {}
 
 impl<T> Clone for HostMap<T> {
     fn clone(&self) -> Self {
@@ -83,7 +83,7 @@ impl<T: Clone> HostMap<T> {
             return;
         }
         match self.named(pattern) {
-            Some((map, name)) => drop(map.insert(Named(Arc::new(Entry { name: name.into(), value })), ())),
+            Some((map, name)) => drop(map.insert(KeyedByName(Arc::new(HostEntry { name: name.into(), value })), ())),
             None => self.any = Some(Arc::new(value)),
         }
     }

@@ -15,7 +15,7 @@ pub(super) type Certificates = SharedMap<Key, Arc<Resource>>;
 /// The sockets and certificates that all listeners need. If two tables share the same allocation, nothing changed and
 /// the edge has no work to do.
 #[derive(Clone, Debug, Default)]
-pub struct Listening {
+pub struct ListenerRequirements {
     /// Sorted, without duplicates.
     pub(super) binds: Arc<[Bind]>,
     gateways: SharedMap<Key, Arc<GatewayTlsNeeds>>,
@@ -44,10 +44,10 @@ type TlsHostIndex = SharedMap<Text, HostClaims>;
 /// there can briefly be two while a commit moves the host to another namespace.
 type HostClaims = Arc<[(Arc<str>, Arc<Listener>)]>;
 
-impl Listening {
+impl ListenerRequirements {
     /// The TLS-terminating listeners, with their Gateways, that are missing or different in `other`. The result may
     /// include the unchanged listeners of a changed Gateway. Each TLS host counts as a listener.
-    pub fn listeners_unlike(&self, other: &Listening) -> Vec<(&Key, &Arc<Listener>)> {
+    pub fn listeners_unlike(&self, other: &ListenerRequirements) -> Vec<(&Key, &Arc<Listener>)> {
         let mut found = Vec::new();
         for (gateway, declared) in self.gateways.diff(&other.gateways, Arc::ptr_eq) {
             found.extend(declared.listeners.iter().map(|listener| (gateway, listener)));
@@ -60,17 +60,17 @@ impl Listening {
     }
 
     /// The referenced certificates and trust bundles that are missing or different in `other`.
-    pub fn referred_unlike(&self, other: &Listening) -> Vec<&Key> {
+    pub fn referred_unlike(&self, other: &ListenerRequirements) -> Vec<&Key> {
         self.referred.diff(&other.referred, Arc::ptr_eq).into_iter().map(|(key, _)| key).collect()
     }
 
     /// Public key hashes of the private keys that `self` needs and `other` does not.
-    pub fn keys_unlike(&self, other: &Listening) -> BTreeSet<[u8; 32]> {
+    pub fn keys_unlike(&self, other: &ListenerRequirements) -> BTreeSet<[u8; 32]> {
         self.keys.diff(&other.keys, |_, _| true).into_iter().map(|(hash, _)| *hash).collect()
     }
 
     /// Whether no Gateway changed between the two.
-    pub fn has_gateways_of(&self, other: &Listening) -> bool {
+    pub fn has_gateways_of(&self, other: &ListenerRequirements) -> bool {
         self.gateways.same(&other.gateways)
     }
 

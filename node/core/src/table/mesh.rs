@@ -19,7 +19,7 @@ use crate::snapshot::{
 
 /// The cluster IPs and TCP ports whose connections the mesh serves instead of kube-proxy; sorted, without duplicates.
 /// If two tables share the same allocation, the set is unchanged.
-pub type Captured = Arc<Vec<SocketAddr>>;
+pub type CapturedAddresses = Arc<Vec<SocketAddr>>;
 
 /// Services and pods by address.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +29,7 @@ pub(super) struct Mesh {
     workloads: SharedMap<Key, Arc<Resource>>,
     /// The number of workloads without an address, which are host-network pods.
     host_network_pods: usize,
-    captured: Captured,
+    captured: CapturedAddresses,
     pub(super) policies: Policies,
 }
 
@@ -143,7 +143,7 @@ fn workload_of(resource: &Resource) -> Option<&Workload> {
 
 impl Table {
     /// The Service ports to capture.
-    pub fn captured(&self) -> &Captured {
+    pub fn captured(&self) -> &CapturedAddresses {
         &self.mesh.captured
     }
 

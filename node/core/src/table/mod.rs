@@ -43,14 +43,14 @@ use crate::snapshot::{
 #[doc(hidden)]
 pub use crate::compat::table::*;
 pub use action::{Action, RuleExtension};
-pub use explain::{RouteExplanation, Tried};
+pub use explain::{MatchOutcome, RouteExplanation};
 use gateway::{GatewayEntry, ListenerEntry};
 pub use layer4::Layer4Match;
 use listening::Certificates;
-pub use listening::Listening;
+pub use listening::ListenerRequirements;
 pub use matched::{Matched, OwnedMatch};
 use mesh::Mesh;
-pub use mesh::{Captured, PodSet};
+pub use mesh::{CapturedAddresses, PodSet};
 pub use mismatch::Mismatch;
 pub use policy::{Flow, Origin};
 use route::CompiledRoute;
@@ -66,7 +66,7 @@ pub use tls::{covers_name, server_name};
 pub const FEATURES: &[u32] = &[feature::SESSION_PERSISTENCE];
 
 /// A change of one resource.
-pub type Change = (Key, Option<Arc<Resource>>);
+pub type ResourceChange = (Key, Option<Arc<Resource>>);
 
 /// The whole routing state of a peer.
 ///
@@ -82,7 +82,7 @@ pub struct Table {
     /// The same index for UDP ports.
     datagrams: Services,
     certificates: Certificates,
-    listening: Arc<Listening>,
+    listening: Arc<ListenerRequirements>,
     mesh: Mesh,
     expressions: RegexCache,
     touched: usize,
@@ -186,7 +186,7 @@ pub struct Endpoint {
 
 /// The state of a local endpoint that another peer wants to reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hosted {
+pub enum LocalEndpointState {
     /// The endpoint is on this node and usable, with this application protocol.
     Here(AppProtocol),
     /// The endpoint is terminating, and its Service has other ready endpoints.
@@ -259,7 +259,7 @@ impl Table {
         head: SnapshotId,
         resources: impl IntoIterator<Item = (&'a Key, &'a Arc<Resource>)>,
     ) -> (Self, Vec<HeldResource>) {
-        let changes: Vec<Change> =
+        let changes: Vec<ResourceChange> =
             resources.into_iter().map(|(key, resource)| (key.clone(), Some(Arc::clone(resource)))).collect();
         Table::default().update(head, &changes)
     }
@@ -267,7 +267,7 @@ impl Table {
     /// Returns the next table, which shares unchanged parts and carries over endpoint state. A resource that cannot be
     /// applied keeps its previous version. All resources now held back are returned, including those from earlier
     /// updates. Tests check the result against [`Table::build`].
-    pub fn update(&self, head: SnapshotId, changes: &[Change]) -> (Self, Vec<HeldResource>) {
+    pub fn update(&self, head: SnapshotId, changes: &[ResourceChange]) -> (Self, Vec<HeldResource>) {
         let next = update::update(self, head, changes);
         let held = next.held.values().cloned().collect();
         (next, held)
@@ -290,7 +290,7 @@ impl Table {
     }
 
     /// The needs of all listeners. The allocation is reused until a Gateway, TLS host or certificate changes.
-    pub fn listening(&self) -> &Arc<Listening> {
+    pub fn listening(&self) -> &Arc<ListenerRequirements> {
         &self.listening
     }
 
@@ -379,7 +379,7 @@ impl Table {
     }
 
     /// The state of an endpoint on `node` that another peer wants to reach.
-    pub fn hosted(&self, node: &str, address: SocketAddr) -> Hosted {
+    pub fn hosted(&self, node: &str, address: SocketAddr) -> LocalEndpointState {
         self.services.hosted(node, address)
     }
 
@@ -400,7 +400,7 @@ impl Table {
     }
 
     /// Like [`Table::hosted`], for a UDP endpoint.
-    pub fn hosted_udp(&self, node: &str, address: SocketAddr) -> Hosted {
+    pub fn hosted_udp(&self, node: &str, address: SocketAddr) -> LocalEndpointState {
         self.datagrams.hosted(node, address)
     }
 }

@@ -10,12 +10,12 @@ use crate::snapshot::{Endpoint, EndpointSlice};
 pub(super) struct Slice {
     /// Name and number.
     pub(super) ports: Box<[(String, u16)]>,
-    pub(super) pods: Box<[Pod]>,
+    pub(super) pods: Box<[SliceEndpoint]>,
 }
 
 /// An [`Endpoint`]. Names of nodes and zones are shared.
 #[derive(Clone, Debug)]
-pub(super) struct Pod {
+pub(super) struct SliceEndpoint {
     pub(super) address: IpAddr,
     pub(super) ready: bool,
     pub(super) serving: bool,
@@ -47,17 +47,17 @@ impl Slice {
             names.push(Arc::clone(&name));
             Some(name)
         };
-        let pod = |endpoint: &Endpoint| Pod::of(endpoint, &mut shared);
+        let pod = |endpoint: &Endpoint| SliceEndpoint::of(endpoint, &mut shared);
         Slice { ports: ports.as_slice().into(), pods: slice.endpoints.iter().map(pod).collect() }
     }
 }
 
-impl Pod {
+impl SliceEndpoint {
     pub(super) fn of(endpoint: &Endpoint, mut shared: impl FnMut(&Option<String>) -> Option<Arc<str>>) -> Self {
         let Endpoint { address, node, zone, pod, ready, serving, terminating, for_zones, for_nodes } = endpoint;
         let hinted = !(for_zones.is_empty() && for_nodes.is_empty());
         let hints = || Hints { zones: for_zones.as_slice().into(), nodes: for_nodes.as_slice().into() };
-        Pod {
+        SliceEndpoint {
             address: *address,
             ready: *ready,
             serving: *serving,

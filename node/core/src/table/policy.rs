@@ -47,38 +47,38 @@ pub struct Flow<'a> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Policies {
     namespaces: SharedMap<Arc<str>, Arc<Resource>>,
-    by_namespace: SharedMap<Arc<str>, Arc<OfNamespace>>,
-    counts: Counts,
+    by_namespace: SharedMap<Arc<str>, Arc<NamespacePolicies>>,
+    counts: PolicyCounts,
     /// Replaced whenever an input of policy evaluation changes.
     stamp: Arc<()>,
 }
 
 /// The policies of a namespace, by key.
-type OfNamespace = Vec<(Key, Arc<Resource>)>;
+type NamespacePolicies = Vec<(Key, Arc<Resource>)>;
 
 /// The number of policies of each kind.
 #[derive(Clone, Copy, Debug, Default)]
-struct Counts {
+struct PolicyCounts {
     network: usize,
     /// NetworkPolicies that restrict egress.
     egress: usize,
     authorization: usize,
 }
 
-impl Counts {
+impl PolicyCounts {
     fn of(resource: &Resource) -> Self {
         match resource {
             Resource::NetworkPolicy(policy) => {
-                Counts { network: 1, egress: usize::from(policy.egress.is_some()), authorization: 0 }
+                PolicyCounts { network: 1, egress: usize::from(policy.egress.is_some()), authorization: 0 }
             }
-            Resource::AuthorizationPolicy(_) => Counts { authorization: 1, ..Counts::default() },
-            _ => Counts::default(),
+            Resource::AuthorizationPolicy(_) => PolicyCounts { authorization: 1, ..PolicyCounts::default() },
+            _ => PolicyCounts::default(),
         }
     }
 
     /// Returns these counts plus `more` and minus `less`.
-    fn change(self, more: Counts, less: Counts) -> Self {
-        Counts {
+    fn change(self, more: PolicyCounts, less: PolicyCounts) -> Self {
+        PolicyCounts {
             network: self.network + more.network - less.network,
             egress: self.egress + more.egress - less.egress,
             authorization: self.authorization + more.authorization - less.authorization,
@@ -88,22 +88,22 @@ impl Counts {
 
 /// One side of a connection.
 #[derive(Clone, Copy)]
-struct Party<'t> {
+struct ConnectionSide<'t> {
     address: IpAddr,
     /// `None` if the address is not that of a known pod.
-    pod: Option<Pod<'t>>,
+    pod: Option<KeyedWorkload<'t>>,
 }
 
-type Pod<'t> = (&'t Key, &'t Workload);
+type KeyedWorkload<'t> = (&'t Key, &'t Workload);
 
 /// The destination behind a dialled address. Controller-managed EndpointSlices name their pods and hand-written ones do
 /// not, which distinguishes a pod that is not yet published from an endpoint that is not a pod.
 #[derive(Clone, Copy)]
 enum Destination<'t> {
     /// A pod with an address of its own.
-    Pod(Pod<'t>),
+    Pod(KeyedWorkload<'t>),
     /// A host-network pod. NetworkPolicies do not apply to it.
-    HostNetwork(Pod<'t>),
+    HostNetwork(KeyedWorkload<'t>),
     /// A pod of this namespace whose labels are not known yet.
     New(&'t str),
     /// Not a pod.
@@ -143,7 +143,7 @@ impl Policies {
         if policies.is_empty() {
             self.by_namespace.remove(&key.namespace);
         }
-        let counts = |resource: Option<&Arc<Resource>>| resource.map(|one| Counts::of(one)).unwrap_or_default();
+        let counts = |resource: Option<&Arc<Resource>>| resource.map(|one| PolicyCounts::of(one)).unwrap_or_default();
         self.counts = self.counts.change(counts(resource), counts(before.as_ref()));
     }
 
@@ -169,9 +169,9 @@ impl Policies {
     /// for the direction in question; `to` is the destination.
     fn allow<'t>(
         &'t self,
-        (pod, workload): Pod<'_>,
-        other: Party<'_>,
-        (to, port): (Party<'_>, (Transport, u16)),
+        (pod, workload): KeyedWorkload<'_>,
+        other: ConnectionSide<'_>,
+        (to, port): (ConnectionSide<'_>, (Transport, u16)),
         rules: impl Fn(&'t NetworkPolicy) -> Option<&'t [NetworkRule]>,
     ) -> bool {
         let for_pod = self.network(&pod.namespace).filter(|policy| policy.pods.selects(&workload.labels));
@@ -185,7 +185,7 @@ impl Policies {
         all.peek().is_none() || all.any(|rules| rules.iter().any(holds))
     }
 
-    fn is_peer(&self, namespace: &str, peer: &NetworkPeer, party: Party<'_>) -> bool {
+    fn is_peer(&self, namespace: &str, peer: &NetworkPeer, party: ConnectionSide<'_>) -> bool {
         match peer {
             NetworkPeer::Pods { namespaces, pods } => party.pod.is_some_and(|(pod, workload)| {
                 let there = match namespaces {
@@ -245,7 +245,7 @@ impl Policies {
     }
 }
 
-fn is_port(known: &NetworkPort, to: Party<'_>, (transport, port): (Transport, u16)) -> bool {
+fn is_port(known: &NetworkPort, to: ConnectionSide<'_>, (transport, port): (Transport, u16)) -> bool {
     match known {
         NetworkPort::Numbers(of, first, last) => *of == transport && (*first..=*last).contains(&port),
         NetworkPort::Named(of, name) => {
@@ -262,7 +262,7 @@ impl Table {
     /// Whether [`Table::judge`] could deny anything, for captured traffic or (if `captured` is false) for Gateway
     /// traffic.
     pub fn has_policies(&self, captured: bool) -> bool {
-        let Counts { network, authorization, .. } = self.mesh.policies.counts;
+        let PolicyCounts { network, authorization, .. } = self.mesh.policies.counts;
         authorization > 0 || captured && network > 0
     }
 
@@ -321,7 +321,7 @@ impl Table {
             Destination::Pod(pod) => (Some(pod).filter(has), !has(&pod)),
             called => (None, matches!(called, Destination::New(_))),
         };
-        let to = Party { address: flow.to.ip(), pod };
+        let to = ConnectionSide { address: flow.to.ip(), pod };
         // A pod may always reach itself and its own node.
         let itself = to.pod.is_some_and(|(pod, _)| pod == client.0);
         let node = to.pod.is_none() && !is_new && flow.to_own_node && flow.node == Some(client.1.node.as_str());
@@ -343,7 +343,7 @@ impl Table {
         let client = match flow.origin {
             Origin::Client(address) => Some(self.party(address)),
             // A node may always reach its own pods.
-            Origin::Node(node, address) => (runs_on != Some(node)).then_some(Party { address, pod: None }),
+            Origin::Node(node, address) => (runs_on != Some(node)).then_some(ConnectionSide { address, pod: None }),
             Origin::Gateways(_) => None,
         };
         let (pod, client) = match called {
@@ -355,7 +355,7 @@ impl Table {
             Destination::New(_) | Destination::Other => return PolicyVerdict::Allowed,
         };
         if let Some(client) = client {
-            let to = (Party { address: flow.to.ip(), pod: Some(pod) }, (flow.transport, flow.to.port()));
+            let to = (ConnectionSide { address: flow.to.ip(), pod: Some(pod) }, (flow.transport, flow.to.port()));
             let itself = client.pod.is_some_and(|(client, _)| client == pod.0);
             if !itself && !policies.allow(pod, client, to, |policy| policy.ingress.as_deref()) {
                 return PolicyVerdict::Denied(Denial::Ingress);
@@ -377,8 +377,8 @@ impl Table {
         self.mesh.policies.authorize(&gateway.namespace, is_target, |_| false, port)
     }
 
-    fn party(&self, address: IpAddr) -> Party<'_> {
-        Party { address, pod: self.workload(address) }
+    fn party(&self, address: IpAddr) -> ConnectionSide<'_> {
+        ConnectionSide { address, pod: self.workload(address) }
     }
 
     fn is_source(&self, source: &AuthorizationSource, origin: Origin<'_>) -> bool {

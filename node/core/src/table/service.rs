@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::pods::{Pod, Slice};
+use super::pods::{Slice, SliceEndpoint};
 use super::shared::SharedMap;
 use super::topology::{Locality, TopologyPreference};
-use super::{Endpoint, Hosted, ServicePort};
+use super::{Endpoint, LocalEndpointState, ServicePort};
 use crate::balance::EndpointState;
 use crate::session;
 use crate::snapshot::{self, AppProtocol, Key, Resource, SessionAffinity};
@@ -20,7 +20,7 @@ use crate::snapshot::{self, AppProtocol, Key, Resource, SessionAffinity};
 /// All Services, and all endpoints by node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Services {
-    entries: SharedMap<Key, Arc<Entry>>,
+    entries: SharedMap<Key, Arc<ServiceEntry>>,
     /// Maps each slice to its Service.
     owners: SharedMap<Key, Key>,
     /// Endpoints by node; those without one are under the empty name.
@@ -45,27 +45,27 @@ type Addresses = SharedMap<IpPort, Address>;
 struct Address {
     state: Arc<EndpointState>,
     /// Sorted by Service. There is rarely more than one.
-    listed: SmallVec<[Listed; 1]>,
+    listed: SmallVec<[AddressEntry; 1]>,
 }
 
 /// One Service's entry for an address.
 #[derive(Clone, Debug)]
-struct Listed {
+struct AddressEntry {
     by: Arc<Key>,
-    hosted: Hosted,
+    hosted: LocalEndpointState,
     zone: Option<Arc<str>>,
 }
 
 /// A Service: its source resources and the ports derived from them.
 #[derive(Clone, Debug, Default)]
-struct Entry {
+struct ServiceEntry {
     service: Option<Arc<snapshot::Service>>,
     /// Sorted by key.
     slices: SmallVec<[(Key, Arc<Slice>); 1]>,
     ports: Vec<(u16, ServicePort)>,
 }
 
-impl Entry {
+impl ServiceEntry {
     /// Adds or replaces a slice; `None` removes it.
     fn put(&mut self, key: &Key, slice: Option<Arc<Slice>>) {
         match (self.slices.binary_search_by(|(known, _)| known.cmp(key)), slice) {
@@ -78,7 +78,7 @@ impl Entry {
 }
 
 /// Endpoints by port name, merged from all slices in order, without duplicate addresses.
-type Merged<'r> = BTreeMap<&'r str, Vec<(SocketAddr, &'r Pod)>>;
+type EndpointsByPort<'r> = BTreeMap<&'r str, Vec<(SocketAddr, &'r SliceEndpoint)>>;
 
 impl Services {
     /// An empty TCP index for a peer at `locality`.
@@ -118,12 +118,12 @@ impl Services {
     }
 
     /// The state of an address on a node. It is usable if it is usable for any Service.
-    pub(super) fn hosted(&self, node: &str, address: SocketAddr) -> Hosted {
+    pub(super) fn hosted(&self, node: &str, address: SocketAddr) -> LocalEndpointState {
         let Some(found) = self.nodes.get(node).and_then(|addresses| addresses.get(&at(address))) else {
-            return Hosted::NotHere;
+            return LocalEndpointState::NotHere;
         };
-        let here = found.listed.iter().find(|listed| matches!(listed.hosted, Hosted::Here(_)));
-        here.map_or(Hosted::Terminating, |listed| listed.hosted)
+        let here = found.listed.iter().find(|listed| matches!(listed.hosted, LocalEndpointState::Here(_)));
+        here.map_or(LocalEndpointState::Terminating, |listed| listed.hosted)
     }
 
     /// The Services that list an address on a node, sorted.
@@ -227,7 +227,7 @@ impl Services {
         Some(owner)
     }
 
-    fn change(&mut self, service: &Key, change: impl FnOnce(&mut Entry)) {
+    fn change(&mut self, service: &Key, change: impl FnOnce(&mut ServiceEntry)) {
         if let Some(entry) = self.entries.get_or_default(service) {
             change(Arc::make_mut(entry));
         }
@@ -259,7 +259,7 @@ impl Services {
     /// Rebuilds a Service from its slices, and carries over live endpoint state from `self` or `old`. Returns the
     /// number of addresses.
     fn rebuild(&mut self, key: &Key, old: &Services) -> usize {
-        let Some(mut entry) = self.entries.remove(key).map(|entry| Entry::clone(&entry)) else { return 0 };
+        let Some(mut entry) = self.entries.remove(key).map(|entry| ServiceEntry::clone(&entry)) else { return 0 };
         if entry.service.is_none() && entry.slices.is_empty() {
             return 0;
         }
@@ -273,7 +273,7 @@ impl Services {
             let any_ready = endpoints.iter().any(|(_, endpoint)| endpoint.ready);
             for (address, endpoint) in endpoints {
                 let leaving = endpoint.terminating && !endpoint.ready && any_ready;
-                let hosted = if leaving { Hosted::Terminating } else { Hosted::Here(app) };
+                let hosted = if leaving { LocalEndpointState::Terminating } else { LocalEndpointState::Here(app) };
                 self.list(&by, endpoint, *address, hosted, old);
                 count += 1;
             }
@@ -284,7 +284,7 @@ impl Services {
         let of = |port: &snapshot::ServicePort| {
             let all = merged.get(port.name.as_str()).map(Vec::as_slice).unwrap_or_default();
             let (near, far) = wish.split(&self.effective, eligible(all));
-            let made = |listed: &[&(SocketAddr, &Pod)]| -> Vec<Endpoint> {
+            let made = |listed: &[&(SocketAddr, &SliceEndpoint)]| -> Vec<Endpoint> {
                 listed.iter().filter_map(|(address, endpoint)| self.endpoint(*address, endpoint)).collect()
             };
             let mut endpoints = made(&near);
@@ -306,7 +306,14 @@ impl Services {
     }
 
     /// Records a Service's entry for an address.
-    fn list(&mut self, service: &Arc<Key>, endpoint: &Pod, address: SocketAddr, hosted: Hosted, old: &Services) {
+    fn list(
+        &mut self,
+        service: &Arc<Key>,
+        endpoint: &SliceEndpoint,
+        address: SocketAddr,
+        hosted: LocalEndpointState,
+        old: &Services,
+    ) {
         let (node, address) = (endpoint.node.clone().unwrap_or_default(), at(address));
         let known = old.nodes.get(&node).and_then(|addresses| addresses.get(&address));
         let is_own = self.is_own(&node);
@@ -320,15 +327,17 @@ impl Services {
             }
             // An address listed under two port names is usable if either entry is.
             match found.listed.binary_search_by(|listed| listed.by.cmp(service)) {
-                Ok(at) if matches!(found.listed[at].hosted, Hosted::Terminating) => found.listed[at].hosted = hosted,
+                Ok(at) if matches!(found.listed[at].hosted, LocalEndpointState::Terminating) => {
+                    found.listed[at].hosted = hosted
+                }
                 Ok(_) => {}
-                Err(at) => found.listed.insert(at, Listed { by: Arc::clone(service), hosted, zone: zone() }),
+                Err(at) => found.listed.insert(at, AddressEntry { by: Arc::clone(service), hosted, zone: zone() }),
             }
         }
     }
 
     /// Builds an endpoint with the live state recorded for its address.
-    fn endpoint(&self, address: SocketAddr, endpoint: &Pod) -> Option<Endpoint> {
+    fn endpoint(&self, address: SocketAddr, endpoint: &SliceEndpoint) -> Option<Endpoint> {
         let (node, addresses) = self.nodes.get_key_value(endpoint.node.as_deref().unwrap_or_default())?;
         Some(Endpoint {
             address,
@@ -345,7 +354,9 @@ fn at(address: SocketAddr) -> IpPort {
 }
 
 /// The endpoints that may be picked.
-fn eligible<'m, 'r>(all: &'m [(SocketAddr, &'r Pod)]) -> impl Iterator<Item = &'m (SocketAddr, &'r Pod)> {
+fn eligible<'m, 'r>(
+    all: &'m [(SocketAddr, &'r SliceEndpoint)],
+) -> impl Iterator<Item = &'m (SocketAddr, &'r SliceEndpoint)> {
     let any_ready = all.iter().any(|(_, endpoint)| endpoint.ready);
     all.iter().filter(move |(_, endpoint)| match any_ready {
         true => endpoint.ready,
@@ -355,8 +366,8 @@ fn eligible<'m, 'r>(all: &'m [(SocketAddr, &'r Pod)]) -> impl Iterator<Item = &'
 
 /// Merges slices by port name. An address may be in two slices while it moves between them; the entry that is more
 /// ready wins.
-fn merge(slices: &[(Key, Arc<Slice>)]) -> Merged<'_> {
-    let mut merged = Merged::new();
+fn merge(slices: &[(Key, Arc<Slice>)]) -> EndpointsByPort<'_> {
+    let mut merged = EndpointsByPort::new();
     let mut seen: HashMap<(&str, SocketAddr), usize> = HashMap::new();
     for (_, slice) in slices {
         for (name, number) in &slice.ports {
@@ -375,6 +386,6 @@ fn merge(slices: &[(Key, Arc<Slice>)]) -> Merged<'_> {
     merged
 }
 
-fn readiness(endpoint: &Pod) -> (bool, bool, bool) {
+fn readiness(endpoint: &SliceEndpoint) -> (bool, bool, bool) {
     (endpoint.ready, endpoint.serving, !endpoint.terminating)
 }

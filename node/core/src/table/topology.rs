@@ -10,7 +10,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::pods::Pod;
+use super::pods::SliceEndpoint;
 use crate::snapshot::{Service, TrafficDistribution};
 
 /// The location of a peer.
@@ -32,7 +32,7 @@ pub(super) struct TopologyPreference {
 }
 
 /// An endpoint of a Service port: its address and its pod.
-type Listed<'m, 'r> = &'m (SocketAddr, &'r Pod);
+type PortEndpoint<'m, 'r> = &'m (SocketAddr, &'r SliceEndpoint);
 
 impl TopologyPreference {
     pub(super) fn of(service: &Service) -> Self {
@@ -43,17 +43,18 @@ impl TopologyPreference {
     pub(super) fn split<'m, 'r>(
         self,
         place: &Locality,
-        endpoints: impl Iterator<Item = Listed<'m, 'r>>,
-    ) -> (Vec<Listed<'m, 'r>>, Vec<Listed<'m, 'r>>) {
+        endpoints: impl Iterator<Item = PortEndpoint<'m, 'r>>,
+    ) -> (Vec<PortEndpoint<'m, 'r>>, Vec<PortEndpoint<'m, 'r>>) {
         let all: Vec<_> = endpoints.collect();
-        let here = |endpoint: &Pod| endpoint.node.is_some() && endpoint.node.as_deref() == place.node.as_deref();
-        let node = |endpoint: &Pod| hint(place.node.as_deref(), &self.nodes(endpoint));
-        let zone = |endpoint: &Pod| hint(place.zone.as_deref(), &self.zones(endpoint));
-        let split = |wanted: &dyn Fn(&Pod) -> bool| all.iter().copied().partition(|(_, one)| wanted(one));
+        let here =
+            |endpoint: &SliceEndpoint| endpoint.node.is_some() && endpoint.node.as_deref() == place.node.as_deref();
+        let node = |endpoint: &SliceEndpoint| hint(place.node.as_deref(), &self.nodes(endpoint));
+        let zone = |endpoint: &SliceEndpoint| hint(place.zone.as_deref(), &self.zones(endpoint));
+        let split = |wanted: &dyn Fn(&SliceEndpoint) -> bool| all.iter().copied().partition(|(_, one)| wanted(one));
         if self.local && all.iter().any(|(_, endpoint)| here(endpoint)) {
             return split(&here);
         }
-        for hinted in [&node as &dyn Fn(&Pod) -> Option<bool>, &zone] {
+        for hinted in [&node as &dyn Fn(&SliceEndpoint) -> Option<bool>, &zone] {
             let all_have = all.iter().all(|(_, endpoint)| hinted(endpoint).is_some());
             if all_have && all.iter().any(|(_, endpoint)| hinted(endpoint) == Some(true)) {
                 return split(&|endpoint| hinted(endpoint) == Some(true));
@@ -62,12 +63,12 @@ impl TopologyPreference {
         (all, Vec::new())
     }
 
-    fn nodes<'e>(&self, endpoint: &'e Pod) -> Vec<&'e str> {
+    fn nodes<'e>(&self, endpoint: &'e SliceEndpoint) -> Vec<&'e str> {
         let by_own = self.distribution == TrafficDistribution::PreferSameNode;
         named(endpoint.for_nodes(), endpoint.node.as_deref().filter(|_| by_own))
     }
 
-    fn zones<'e>(&self, endpoint: &'e Pod) -> Vec<&'e str> {
+    fn zones<'e>(&self, endpoint: &'e SliceEndpoint) -> Vec<&'e str> {
         let by_own = self.distribution != TrafficDistribution::Any;
         named(endpoint.for_zones(), endpoint.zone.as_deref().filter(|_| by_own))
     }
@@ -89,7 +90,7 @@ mod tests {
     use crate::snapshot::Endpoint;
 
     /// Node, zone, hinted nodes, hinted zones.
-    fn endpoint(node: &str, zone: &str, for_nodes: &[&str], for_zones: &[&str]) -> Pod {
+    fn endpoint(node: &str, zone: &str, for_nodes: &[&str], for_zones: &[&str]) -> SliceEndpoint {
         let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         let all = |list: &[&str]| list.iter().map(|text| (*text).to_owned()).collect();
         let endpoint = Endpoint {
@@ -103,13 +104,13 @@ mod tests {
             for_zones: all(for_zones),
             for_nodes: all(for_nodes),
         };
-        Pod::of(&endpoint, |name| name.as_deref().map(Arc::from))
+        SliceEndpoint::of(&endpoint, |name| name.as_deref().map(Arc::from))
     }
 
     /// Indices of the preferred endpoints, as seen from node n1 in zone z1.
-    fn preferred(wish: TopologyPreference, endpoints: &[Pod]) -> Vec<u16> {
+    fn preferred(wish: TopologyPreference, endpoints: &[SliceEndpoint]) -> Vec<u16> {
         let place = Locality { node: Some("n1".into()), zone: Some("z1".into()) };
-        let listed: Vec<(SocketAddr, &Pod)> =
+        let listed: Vec<(SocketAddr, &SliceEndpoint)> =
             endpoints.iter().zip(0u16..).map(|(one, n)| (SocketAddr::new(one.address, n), one)).collect();
         let (near, far) = wish.split(&place, listed.iter());
         assert_eq!(near.len() + far.len(), endpoints.len());

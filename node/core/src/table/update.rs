@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::gateway::{ChangedRoute, GatewayEntry};
 use super::route::{CompileContext, CompiledRoute};
 use super::shared::SharedMap;
-use super::{Bind, Change, HeldResource, Table};
+use super::{Bind, HeldResource, ResourceChange, Table};
 use crate::snapshot::{Gateway, Key, Kind, Resource, SnapshotId};
 
 /// The kinds whose resource is a route.
@@ -17,15 +17,15 @@ macro_rules! route {
 }
 
 /// Changed routes by key.
-type Changed = HashMap<Key, ChangedRoute>;
+type ChangedRoutes = HashMap<Key, ChangedRoute>;
 
 /// The table after `changes`; of several changes to one key the last counts.
-pub(super) fn update(old: &Table, head: SnapshotId, changes: &[Change]) -> Table {
+pub(super) fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Table {
     let mut next = Table { head, touched: changes.len(), ..old.clone() };
     let last: BTreeMap<&Key, Option<&Arc<Resource>>> =
         changes.iter().map(|(key, resource)| (key, resource.as_ref())).collect();
     let mut gateways: BTreeMap<&Key, Option<&Gateway>> = BTreeMap::new();
-    let mut routes = Changed::new();
+    let mut routes = ChangedRoutes::new();
     let (mut declared, mut services) = (Vec::new(), Vec::new());
     for (key, resource) in last {
         next.unhold(key);
@@ -121,14 +121,14 @@ impl Table {
         listening.binds = binds.collect::<BTreeSet<_>>().into_iter().collect();
     }
 
-    fn replace_route(&mut self, key: &Key, compiled: Option<Arc<CompiledRoute>>, changed: &mut Changed) {
+    fn replace_route(&mut self, key: &Key, compiled: Option<Arc<CompiledRoute>>, changed: &mut ChangedRoutes) {
         let before = self.routes.set(key.clone(), compiled.clone());
         self.gateways_by_service.replace(before.as_deref(), compiled.as_deref());
         changed.insert(key.clone(), (before, compiled));
     }
 
     /// Rebuilds Gateways that changed, and those that a changed route was or is attached to.
-    fn reroute(&mut self, gateways: &BTreeMap<&Key, Option<&Gateway>>, routes: &Changed) {
+    fn reroute(&mut self, gateways: &BTreeMap<&Key, Option<&Gateway>>, routes: &ChangedRoutes) {
         let affected = affected(gateways, routes);
         if affected.is_empty() {
             return;
@@ -173,7 +173,7 @@ fn attached<'r>(
 /// Gateways that need a new entry, each with the changed routes that were or are attached to it.
 fn affected<'c>(
     gateways: &BTreeMap<&'c Key, Option<&Gateway>>,
-    routes: &'c Changed,
+    routes: &'c ChangedRoutes,
 ) -> HashMap<&'c Key, Vec<ChangedRoute>> {
     let mut affected: HashMap<&Key, Vec<ChangedRoute>> = gateways.keys().map(|key| (*key, Vec::new())).collect();
     for change in routes.values() {

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_core::snapshot::*;
-use meshgate_core::table::Change;
+use meshgate_core::table::ResourceChange;
 
 use super::policy;
 
@@ -59,7 +59,7 @@ impl<'t> Line<'t> {
 }
 
 /// Parses resources; `gone KIND NS/NAME` is a change that takes one away.
-pub fn resources(text: &str) -> Vec<Change> {
+pub fn resources(text: &str) -> Vec<ResourceChange> {
     let lines = text.lines().filter(|line| !line.trim().is_empty() && !line.trim().starts_with('#'));
     let lines: Vec<Line<'_>> = lines
         .map(|line| Line {
@@ -82,7 +82,7 @@ fn blocks<'l, 't>(lines: &'l [Line<'t>]) -> impl Iterator<Item = (&'l Line<'t>, 
     })
 }
 
-fn resource(head: &Line<'_>, body: &[Line<'_>]) -> Change {
+fn resource(head: &Line<'_>, body: &[Line<'_>]) -> ResourceChange {
     if head.word(0) == "gone" {
         return (key(kind(head.word(1)), head.word(2)), None);
     }

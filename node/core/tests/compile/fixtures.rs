@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meshgate_core::compile::{
-    AddressMode, Allocations, Change, Compiled, Compiler, Condition, ObjectStatus, RejectionChange, Settings,
+    AddressMode, Allocations, Compiled, Compiler, Condition, ObjectChange, ObjectStatus, RejectionChange, Settings,
 };
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{
@@ -296,7 +296,7 @@ pub fn with_route(mut object: Object, change: impl FnOnce(&mut HttpRoute)) -> Ob
     object
 }
 
-pub fn put(object: Object) -> Change {
+pub fn put(object: Object) -> ObjectChange {
     (object.meta.object.clone(), Some(object))
 }
 
@@ -308,7 +308,7 @@ pub fn refuse(object: Object) -> RejectionChange {
     (name, Some(ObjectRejection { generation: 7, message: "spec.x: is not allowed".into(), draft }))
 }
 
-pub fn gone(object: &Object) -> Change {
+pub fn gone(object: &Object) -> ObjectChange {
     (object.meta.object.clone(), None)
 }
 
@@ -325,11 +325,11 @@ impl World {
         World::with(Allocations::new(), objects.into_iter().map(put).collect())
     }
 
-    pub fn with(allocations: Allocations, changes: Vec<Change>) -> Self {
+    pub fn with(allocations: Allocations, changes: Vec<ObjectChange>) -> Self {
         World::set(settings(), allocations, changes)
     }
 
-    pub fn set(settings: Settings, allocations: Allocations, changes: Vec<Change>) -> Self {
+    pub fn set(settings: Settings, allocations: Allocations, changes: Vec<ObjectChange>) -> Self {
         let compiler = Compiler::new(settings, allocations);
         let (last, findings, statuses) = Default::default();
         let mut world = World { compiler, last, findings, statuses };
@@ -337,11 +337,11 @@ impl World {
         world
     }
 
-    pub fn apply(&mut self, changes: Vec<Change>) {
+    pub fn apply(&mut self, changes: Vec<ObjectChange>) {
         self.apply_all(changes, Vec::new());
     }
 
-    pub fn apply_all(&mut self, changes: Vec<Change>, refused: Vec<RejectionChange>) {
+    pub fn apply_all(&mut self, changes: Vec<ObjectChange>, refused: Vec<RejectionChange>) {
         self.last = self.compiler.apply_all(changes, refused);
         for (object, findings) in &self.last.findings {
             assert!(findings.iter().all(|finding| finding.object.as_ref() == Some(object)), "{findings:?}");

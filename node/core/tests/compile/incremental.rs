@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meshgate_core::compile::{Allocations, Change, RejectionChange};
+use meshgate_core::compile::{Allocations, ObjectChange, RejectionChange};
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{AppProtocol, Resource};
 use proptest::prelude::*;
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use crate::any::{KINDS, OF_INGRESSES, some_object};
 use crate::fixtures::*;
 
-fn change(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = Change> {
+fn change(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = ObjectChange> {
     (kind, any::<u64>(), prop::bool::weighted(0.2)).prop_map(|(kind, bits, remove)| {
         let object = some_object(kind, bits);
         if remove { gone(&object) } else { put(object) }
@@ -25,13 +25,15 @@ fn refusal(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = RejectionCh
     })
 }
 
-fn steps(kind: impl Strategy<Value = u8> + Clone) -> impl Strategy<Value = Vec<(Vec<Change>, Vec<RejectionChange>)>> {
+fn steps(
+    kind: impl Strategy<Value = u8> + Clone,
+) -> impl Strategy<Value = Vec<(Vec<ObjectChange>, Vec<RejectionChange>)>> {
     use prop::collection::vec;
     vec((vec(change(kind.clone()), 1..4), vec(refusal(kind), 0..2)), 0..25)
 }
 
 /// What always matters, so that most cases reach the depths.
-fn base() -> Vec<Change> {
+fn base() -> Vec<ObjectChange> {
     let listeners = || vec![listener("l HTTP 80"), tls("m HTTPS 443 *.x.com", &["cert"])];
     let objects = vec![
         gateway_class("meshgate"),
@@ -49,9 +51,9 @@ proptest! {
     fn order_does_not_matter(
         (plain, shuffled) in prop::collection::vec(change(0..KINDS), 0..40).prop_flat_map(|changes| {
             // One change an object, else the order does matter.
-            let last: BTreeMap<ObjectRef, Change> =
+            let last: BTreeMap<ObjectRef, ObjectChange> =
                 base().into_iter().chain(changes).map(|change| (change.0.clone(), change)).collect();
-            let changes: Vec<Change> = last.into_values().collect();
+            let changes: Vec<ObjectChange> = last.into_values().collect();
             (Just(changes.clone()), Just(changes).prop_shuffle())
         })
     ) {
@@ -114,10 +116,10 @@ fn many(routes: usize, more: Vec<Object>) -> World {
 
 /// What changes cost in effort, how many resources and findings they change: with 50 routes, which must
 /// be the same with 500.
-fn costs(more: impl Fn(usize) -> Vec<Object>, changes: &[Change]) -> Vec<(usize, usize, usize)> {
+fn costs(more: impl Fn(usize) -> Vec<Object>, changes: &[ObjectChange]) -> Vec<(usize, usize, usize)> {
     let [few, others] = [50, 500].map(|routes| {
         let mut world = many(routes, more(routes));
-        let mut cost = |change: &Change| {
+        let mut cost = |change: &ObjectChange| {
             let before = world.compiler.effort();
             world.apply(vec![change.clone()]);
             (world.compiler.effort() - before, world.last.resources.len(), world.last.findings.len())
@@ -175,7 +177,7 @@ fn what_others_refer_to_concerns_only_them() {
         (put(namespace("c", &[("team", "red")])), 0),
         (put(namespace("b", &[("team", "red")])), 0),
     ];
-    let (changes, resources): (Vec<Change>, Vec<usize>) = changes.into_iter().unzip();
+    let (changes, resources): (Vec<ObjectChange>, Vec<usize>) = changes.into_iter().unzip();
     let costs = costs(|_| Vec::new(), &changes);
     assert_eq!(costs.iter().map(|(_, resources, _)| *resources).collect::<Vec<_>>(), resources);
     assert!(costs.iter().all(|(effort, ..)| *effort < 20), "{costs:?}");
@@ -212,7 +214,7 @@ fn what_an_ingress_says_of_tls_and_of_its_pods_concerns_only_its_hosts_and_servi
         (put(speaks("/other")), 1),
         (gone(&speaks("/")), 2),
     ];
-    let (changes, resources): (Vec<Change>, Vec<usize>) = changes.into_iter().unzip();
+    let (changes, resources): (Vec<ObjectChange>, Vec<usize>) = changes.into_iter().unzip();
     assert_eq!(costs(more, &changes).iter().map(|(_, resources, _)| *resources).collect::<Vec<_>>(), resources);
 }
 

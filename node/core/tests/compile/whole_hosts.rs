@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use meshgate_core::compile::Change;
+use meshgate_core::compile::ObjectChange;
 use meshgate_core::intent::*;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -13,7 +13,7 @@ use crate::fixtures::*;
 const HOSTS: &[&str] = &["a.com", "b.com", "c.com"];
 
 /// Nothing of it has all objects compiled again, which would hide whom a change forgets.
-fn change() -> impl Strategy<Value = Change> {
+fn change() -> impl Strategy<Value = ObjectChange> {
     let name = select(&["ns/a", "ns/b", "ns/c", "other/a"][..]);
     let path = (select(HOSTS), select(&["/", "/p"][..]));
     (name, path, prop::option::of(select(HOSTS)), 0..8_u32).prop_map(|(name, (host, path), alias, what)| {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use meshgate_core::snapshot::*;
-use meshgate_core::table::{Change, Table};
+use meshgate_core::table::{ResourceChange, Table};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -133,7 +133,7 @@ proptest! {
         let mut table = Table::default();
         let mut world = World::new();
         for step in steps {
-            let mut changes: Vec<Change> = Vec::new();
+            let mut changes: Vec<ResourceChange> = Vec::new();
             for ((key, resource), stays) in step {
                 let resource = stays.then(|| Arc::new(resource));
                 match &resource {

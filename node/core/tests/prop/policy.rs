@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::*;
-use meshgate_core::table::{Change, Flow, Origin, Table};
+use meshgate_core::table::{Flow, Origin, ResourceChange, Table};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -323,7 +323,7 @@ proptest! {
         let mut table = Table::default();
         let mut world = World::new();
         for step in steps {
-            let mut changes: Vec<Change> = Vec::new();
+            let mut changes: Vec<ResourceChange> = Vec::new();
             for ((key, resource), stays) in step {
                 let resource = stays.then(|| Arc::new(resource));
                 match &resource {

@@ -11,7 +11,7 @@ use meshgate_core::snapshot::{
     Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule, Service, ServicePort, SessionAffinity,
     SnapshotId, Timeouts, TlsVersions, Transport,
 };
-use meshgate_core::table::{Change, Decision, Locality, RequestHead, Table};
+use meshgate_core::table::{Decision, Locality, RequestHead, ResourceChange, Table};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -61,7 +61,7 @@ proptest! {
         let mut table = Table::at(place.clone());
         let mut resources: BTreeMap<Key, Arc<Resource>> = BTreeMap::new();
         for (rev, step) in steps.into_iter().enumerate() {
-            let mut changes: Vec<Change> = Vec::new();
+            let mut changes: Vec<ResourceChange> = Vec::new();
             for ((key, resource), stays) in step {
                 if stays {
                     resources.insert(key.clone(), Arc::clone(&resource));
@@ -74,7 +74,7 @@ proptest! {
             let (next, held) = table.update(head, &changes);
             prop_assert!(held.is_empty(), "{:?}", held);
             prop_assert_eq!(next.head(), head);
-            let all: Vec<Change> = resources.iter().map(|(key, one)| (key.clone(), Some(Arc::clone(one)))).collect();
+            let all: Vec<ResourceChange> = resources.iter().map(|(key, one)| (key.clone(), Some(Arc::clone(one)))).collect();
             let (built, _) = Table::at(place.clone()).update(head, &all);
             prop_assert_eq!(all_answers(&next, &asked), all_answers(&built, &asked));
             table = next;
@@ -184,7 +184,7 @@ fn many(routes: u32) -> Table {
 }
 
 /// With listeners `l0`, `l1` and so on.
-fn gateway(hostnames: impl IntoIterator<Item = HostPattern>) -> Change {
+fn gateway(hostnames: impl IntoIterator<Item = HostPattern>) -> ResourceChange {
     let listener = |(n, hostname)| Listener {
         name: format!("l{n}"),
         port: 80,
@@ -205,7 +205,7 @@ fn gateway(hostnames: impl IntoIterator<Item = HostPattern>) -> Change {
     (Key::new(Kind::Gateway, "infra", "g1"), Some(Arc::new(Resource::Gateway(gateway))))
 }
 
-fn plain_route(n: u32, path: &str) -> Change {
+fn plain_route(n: u32, path: &str) -> ResourceChange {
     let one = HttpMatch { path: PathMatch::Prefix(path.into()), method: None, headers: vec![], query: vec![] };
     let rule = Rule {
         name: None,
@@ -244,7 +244,7 @@ fn what_a_change_costs_does_not_grow_with_the_table() {
 
 /// A Service with these ports (names and numbers), and a slice of it with these (names and target
 /// ports).
-fn named(slice_name: &str, ports: &[(&str, u16)], targets: &[(&str, u16)], node: &str) -> Vec<Change> {
+fn named(slice_name: &str, ports: &[(&str, u16)], targets: &[(&str, u16)], node: &str) -> Vec<ResourceChange> {
     let port = |(name, port): &(&str, u16)| ServicePort {
         name: (*name).into(),
         port: *port,

@@ -316,7 +316,8 @@ impl World {
             self.check(!process.alarm && stored == Some(process.owner.held().id), || {
                 format!("peer {node} has {} and keeps {stored:?}, alarm: {}", process.owner.held().id, process.alarm)
             });
-            let left = process.head.map(|head| meshgate_core::replica::Serving::new(head.id, false).next(head.id));
+            let left =
+                process.head.map(|head| meshgate_core::replica::FollowerState::new(head.id, false).next(head.id));
             self.check(left.is_none_or(|left| left == Serve::Nothing), || "nothing is left to send".to_owned());
         }
     }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use meshgate_core::replica::{
-    CrashOutcome, Election, Follow, Offered, Outcome, Replica, ReplicaAction, ReplicaEvent as Done,
-    ResourceFingerprint, Serving, SnapshotSlots, Suspects,
+    CrashOutcome, Election, Follow, FollowerState, Offered, Outcome, Replica, ReplicaAction, ReplicaEvent as Done,
+    ResourceFingerprint, SnapshotSlots, Suspects,
 };
 use meshgate_core::snapshot::SnapshotId;
 
@@ -71,7 +71,7 @@ pub struct Stream {
     pub inbox: VecDeque<Frame>,
     pub follower_gone: bool,
     pub server_gone: bool,
-    pub serving: Option<Serving>,
+    pub serving: Option<FollowerState>,
     /// The unsent remainder of a snapshot transfer.
     pub transfer: Option<(Head, VecDeque<Frame>, u64)>,
     pub announced_at: u64,

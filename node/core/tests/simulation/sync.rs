@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use meshgate_core::replica::{
-    OfferRejection, Outcome, SILENCE_TIMEOUT, Serve, Serving, SlotDecision, SourceDecision, Sources, SyncEnd, SyncStep,
+    FollowerState, OfferRejection, Outcome, SILENCE_TIMEOUT, Serve, SlotDecision, SourceDecision, Sources, SyncEnd,
+    SyncStep,
 };
 use meshgate_core::snapshot::SnapshotId;
 
@@ -235,7 +236,7 @@ impl World {
         }
         match request {
             Request::Hello { held, full } => {
-                stream.serving = Some(Serving::new(held, full));
+                stream.serving = Some(FollowerState::new(held, full));
                 self.serve(id);
                 // Respond even if there is nothing to send yet.
                 if self.streams.get(&id).is_some_and(|stream| stream.down.is_empty() && !stream.server_gone) {

@@ -19,7 +19,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use meshgate_config;
 use meshgate_core::snapshot::SnapshotId;
-use meshgate_core::table::{Captured, Table};
+use meshgate_core::table::{CapturedAddresses, Table};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::watchdog::LivenessCheck;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -44,7 +44,7 @@ const BACKLOG: i32 = 1024;
 pub struct Capture {
     rules: Rules,
     /// The addresses that the installed rules capture. `None` if unknown, or if this process did not install them.
-    applied: Option<Captured>,
+    applied: Option<CapturedAddresses>,
     /// Whether all edge threads have run since the last check.
     edge_alive: bool,
     /// After a failure, the earliest time for the next attempt.
@@ -137,7 +137,7 @@ impl Capture {
     }
 
     /// Updates the rules to capture `wanted`, and renews them if `due`.
-    async fn apply(&mut self, wanted: &Captured, due: bool) -> Result<(), String> {
+    async fn apply(&mut self, wanted: &CapturedAddresses, due: bool) -> Result<(), String> {
         let same = self.applied.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, wanted));
         if wanted.is_empty() {
             if !same {

@@ -55,7 +55,7 @@ pub struct Flows {
 struct Flow {
     queue: mpsc::Sender<Bytes>,
     activity: Arc<FlowActivity>,
-    _counted: Counted,
+    _counted: FlowCountGuard,
 }
 
 impl FlowActivity {
@@ -103,7 +103,7 @@ impl Flows {
         queue: mpsc::Sender<Bytes>,
         talk: Arc<FlowActivity>,
     ) -> &mpsc::Sender<Bytes> {
-        let flow = Flow { queue, activity: talk, _counted: Counted::new(Arc::clone(&self.stats)) };
+        let flow = Flow { queue, activity: talk, _counted: FlowCountGuard::new(Arc::clone(&self.stats)) };
         &self.open.entry(client).insert_entry(flow).into_mut().queue
     }
 
@@ -150,16 +150,16 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 /// Counts a flow in [`EdgeStats::flows`] until dropped.
-struct Counted(Arc<EdgeStats>);
+struct FlowCountGuard(Arc<EdgeStats>);
 
-impl Counted {
+impl FlowCountGuard {
     fn new(stats: Arc<EdgeStats>) -> Self {
         stats.flows.fetch_add(1, Ordering::Relaxed);
-        Counted(stats)
+        FlowCountGuard(stats)
     }
 }
 
-impl Drop for Counted {
+impl Drop for FlowCountGuard {
     fn drop(&mut self) {
         self.0.flows.fetch_sub(1, Ordering::Relaxed);
     }

@@ -20,7 +20,7 @@ use meshgate_http::relay::{self, Interim, Upgraded};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::flood_limit::FloodLimit;
-use super::responses::{self, Next};
+use super::responses::{self, NextResponse};
 use super::streams::{MAX_STREAMS, OpenStream, Streams, WINDOWS, flooded, idle};
 use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo, WEBSOCKET};
@@ -126,8 +126,8 @@ async fn exchange(
             biased;
             reset = poll_fn(|cx| respond.poll_reset(cx)) => return Err(h2::Error::from(reset?).into()),
             next = responses.next() => match next {
-                Next::Interim(response) => respond.send_informational(response)?,
-                Next::Final(response) => break response.into_parts(),
+                NextResponse::Interim(response) => respond.send_informational(response)?,
+                NextResponse::Final(response) => break response.into_parts(),
             }
         }
     };

@@ -27,7 +27,7 @@ use tokio_util::task::TaskTracker;
 
 use super::bound::BoundSocket;
 use super::handshake::count_failure;
-use super::responses::{self, Next};
+use super::responses::{self, NextResponse};
 use super::serve::connection_info;
 use super::stats::{OpenConnection, count};
 use super::streams::{MAX_STREAMS, OpenStream, Streams, WINDOWS, flooded, idle};
@@ -225,8 +225,8 @@ async fn exchange(
     let mut responses = responses::to(&worker, info, Box::new(head), body, &interim);
     let response = loop {
         match responses.next().await {
-            Next::Interim(head) => answer.head(head).await?,
-            Next::Final(response) => break response,
+            NextResponse::Interim(head) => answer.head(head).await?,
+            NextResponse::Final(response) => break response,
         }
     };
     let _busy = busy.answered();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_core::snapshot::{GatewayAddress, Protocol, SnapshotId, Transport};
-use meshgate_core::table::{Bind, Listening, Table};
+use meshgate_core::table::{Bind, ListenerRequirements, Table};
 use meshgate_http::h1::Closing;
 use meshgate_runtime::drain::Phase;
 use tokio::sync::watch;
@@ -33,7 +33,7 @@ pub struct Listeners {
     open: BTreeMap<SocketKey, OpenSocket>,
     report: watch::Sender<LiveReport>,
     /// The table's listener configuration, if it was last applied without errors.
-    served: Option<Arc<Listening>>,
+    served: Option<Arc<ListenerRequirements>>,
 }
 
 /// Identifies a socket by its bind, transport and configured address. HTTPS over UDP is HTTP/3.

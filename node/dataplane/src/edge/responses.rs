@@ -20,7 +20,7 @@ use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo, ResponseBody, handle};
 
 /// The next response to send.
-pub enum Next {
+pub enum NextResponse {
     /// An interim response; more will follow.
     Interim(Response<()>),
     /// The final response, with a `Date` and without HTTP/1 connection headers.
@@ -56,7 +56,7 @@ pub fn to<'a>(
 
 impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
     /// Returns the next response. Must not be called after the final one.
-    pub fn next(&mut self) -> impl Future<Output = Next> {
+    pub fn next(&mut self) -> impl Future<Output = NextResponse> {
         poll_fn(|cx| {
             // `MaybeDone` holds the final response until all interim ones have been returned.
             let _ = self.response.poll_unpin(cx);
@@ -72,15 +72,15 @@ impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
             let Some(mut response) = Pin::new(&mut self.response).take_output() else { return Poll::Pending };
             http2::strip_connection_fields(response.headers_mut());
             response.headers_mut().entry(DATE).or_insert_with(h1::date);
-            Poll::Ready(Next::Final(response))
+            Poll::Ready(NextResponse::Final(response))
         })
     }
 }
 
-fn interim(status: StatusCode, headers: HeaderMap) -> Next {
+fn interim(status: StatusCode, headers: HeaderMap) -> NextResponse {
     let mut response = Response::new(());
     (*response.status_mut(), *response.headers_mut()) = (status, headers);
-    Next::Interim(response)
+    NextResponse::Interim(response)
 }
 
 /// The body of a request that expects `100 Continue`. It signals if its first poll, in whichever task, has to wait.

@@ -40,15 +40,15 @@ pub struct EdgeStats {
 impl EdgeStats {
     /// Registers the counters as metrics.
     pub fn register(self: &Arc<Self>, registry: &mut Registry) {
-        registry.register_collector(Box::new(Exported(Arc::clone(self))));
+        registry.register_collector(Box::new(StatsCollector(Arc::clone(self))));
     }
 }
 
 /// Reads the counters when metrics are scraped.
 #[derive(Debug)]
-struct Exported(Arc<EdgeStats>);
+struct StatsCollector(Arc<EdgeStats>);
 
-impl Collector for Exported {
+impl Collector for StatsCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let read = |counter: &AtomicU64| ConstCounter::new(counter.load(Ordering::Relaxed));
         let accepted = read(&self.0.accepted);

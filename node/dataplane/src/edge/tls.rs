@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use meshgate_core::snapshot::{Certificate, Key, Listener, SnapshotId};
-use meshgate_core::table::{Listening, Table};
+use meshgate_core::table::{ListenerRequirements, Table};
 use meshgate_identity::KeyStore;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::CertifiedKey;
@@ -41,7 +41,7 @@ pub enum HelloRejection {
 struct TlsState {
     head: SnapshotId,
     /// That table's listener configuration. If another table has the same `Arc`, nothing has changed.
-    wanted: Arc<Listening>,
+    wanted: Arc<ListenerRequirements>,
     offers: HashMap<ListenerId, (Arc<Listener>, ListenerTlsState)>,
     /// The listeners that refer to each certificate and bundle.
     users: HashMap<Key, HashSet<ListenerId>>,

@@ -9,7 +9,7 @@ use meshgate_core::snapshot::{
     GatewayAddress, HostPattern, HttpMatch, Key, Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule,
     Service, ServicePort, SessionAffinity, SnapshotId, Timeouts, Workload,
 };
-use meshgate_core::table::{Change, Locality, Table};
+use meshgate_core::table::{Locality, ResourceChange, Table};
 
 /// The resources of a mesh.
 #[derive(Clone, Default)]
@@ -180,7 +180,7 @@ impl Resources {
         let gone =
             self.told.lock().unwrap().iter().filter(|key| !self.all.contains_key(key)).cloned().collect::<Vec<_>>();
         let kept = self.all.iter().map(|(key, one)| (key.clone(), Some(Arc::clone(one))));
-        let changes: Vec<Change> = gone.into_iter().map(|key| (key, None)).chain(kept).collect();
+        let changes: Vec<ResourceChange> = gone.into_iter().map(|key| (key, None)).chain(kept).collect();
         self.told.lock().unwrap().extend(self.all.keys().cloned());
         let (table, held) = old.update(SnapshotId { epoch: 1, rev }, &changes);
         assert!(held.is_empty(), "{held:?}");

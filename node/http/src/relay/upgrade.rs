@@ -57,7 +57,7 @@ impl Upgraded {
     #[must_use]
     pub fn until(self, over: impl Future<Output = ()> + Send + 'static) -> Self {
         let mut stream = self.stream.lock();
-        *stream = stream.take().map(|stream| Box::pin(Cut { stream, over: Box::pin(over) }) as Stream);
+        *stream = stream.take().map(|stream| Box::pin(AbortableStream { stream, over: Box::pin(over) }) as Stream);
         drop(stream);
         self
     }
@@ -104,12 +104,12 @@ where
 }
 
 /// A stream whose reads fail once a future resolves.
-struct Cut {
+struct AbortableStream {
     stream: Stream,
     over: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl AsyncRead for Cut {
+impl AsyncRead for AbortableStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self.over.as_mut().poll(cx) {
             Poll::Ready(()) => Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())),
@@ -118,7 +118,7 @@ impl AsyncRead for Cut {
     }
 }
 
-impl AsyncWrite for Cut {
+impl AsyncWrite for AbortableStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.stream.as_mut().poll_write(cx, buf)
     }

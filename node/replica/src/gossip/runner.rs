@@ -50,7 +50,7 @@ pub struct GossipRunner {
 }
 
 /// The reason why an incarnation ended.
-enum End {
+enum IncarnationEnd {
     Drained,
     Broken(String),
 }
@@ -73,7 +73,7 @@ impl GossipRunner {
         loop {
             self.generation = now_ms().max(self.generation + 1);
             let end = self.run_incarnation(&drain).await;
-            let End::Broken(reason) = end else { return };
+            let IncarnationEnd::Broken(reason) = end else { return };
             self.metrics.restarts.inc();
             tracing::warn!(%reason, "gossip failed; restarting");
             tokio::select! {
@@ -83,7 +83,7 @@ impl GossipRunner {
         }
     }
 
-    async fn run_incarnation(&mut self, drain: &Drain) -> End {
+    async fn run_incarnation(&mut self, drain: &Drain) -> IncarnationEnd {
         let mut published = match self.signed() {
             Ok(signed) => signed,
             Err(end) => return end,
@@ -92,7 +92,7 @@ impl GossipRunner {
         self.transport.admission.begin(self.id());
         let handle = match spawn_chitchat(self.chitchat_config(), initial, &self.transport).await {
             Ok(handle) => handle,
-            Err(error) => return End::Broken(error.to_string()),
+            Err(error) => return IncarnationEnd::Broken(error.to_string()),
         };
         let changed = Arc::new(Notify::new());
         let notify = changed.clone();
@@ -113,9 +113,9 @@ impl GossipRunner {
             tokio::select! {
                 () = drain.reached(Phase::Cut) => {
                     let _ = handle.shutdown().await;
-                    return End::Drained;
+                    return IncarnationEnd::Drained;
                 }
-                ended = &mut terminated => return End::Broken(match ended {
+                ended = &mut terminated => return IncarnationEnd::Broken(match ended {
                     Ok(()) => "the gossip task ended".into(),
                     Err(error) => error.to_string(),
                 }),
@@ -162,15 +162,16 @@ impl GossipRunner {
     }
 
     /// Signs the current metadata for this incarnation.
-    fn signed(&mut self) -> Result<Signed, End> {
+    fn signed(&mut self) -> Result<Signed, IncarnationEnd> {
         self.serial += 1;
         let facts = self.metadata.borrow_and_update().clone();
         let life = Incarnation { generation: self.generation, address: self.config.gossip_addr };
-        metadata::sign(&self.config.identity, &facts, life, self.serial).map_err(|error| End::Broken(error.to_string()))
+        metadata::sign(&self.config.identity, &facts, life, self.serial)
+            .map_err(|error| IncarnationEnd::Broken(error.to_string()))
     }
 
     /// Writes this node's values to gossip's state. Pushes them to peers if `urgent` is set or they differed.
-    async fn publish(&self, handle: &ChitchatHandle, signed: &Signed, urgent: bool) -> Result<(), End> {
+    async fn publish(&self, handle: &ChitchatHandle, signed: &Signed, urgent: bool) -> Result<(), IncarnationEnd> {
         let peers = handle
             .with_chitchat(|chitchat| {
                 if chitchat.node_states().len() - chitchat.scheduled_for_deletion_nodes().count() > MAX_IN_DIGEST {
@@ -197,7 +198,7 @@ impl GossipRunner {
                 Ok(others.sample(&mut rand::rng(), PUSH_FANOUT))
             })
             .await
-            .map_err(End::Broken)?;
+            .map_err(IncarnationEnd::Broken)?;
         if !peers.is_empty() {
             self.transport.rounds.reset();
         }

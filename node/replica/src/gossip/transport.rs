@@ -50,7 +50,7 @@ impl Transport for Channels {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         let incoming = self.incoming.clone().lock_owned().await;
         let (outgoing, metrics) = (self.outgoing.clone(), self.metrics.clone());
-        Ok(Box::new(Open {
+        Ok(Box::new(GossipSocket {
             outgoing,
             incoming,
             admission: self.admission.clone(),
@@ -60,7 +60,7 @@ impl Transport for Channels {
     }
 }
 
-struct Open {
+struct GossipSocket {
     outgoing: Sender<(SocketAddr, Bytes)>,
     incoming: OwnedMutexGuard<Receiver<(SocketAddr, NodeName, Bytes)>>,
     admission: MemberAdmission,
@@ -69,7 +69,7 @@ struct Open {
 }
 
 #[async_trait]
-impl Socket for Open {
+impl Socket for GossipSocket {
     /// Never waits, because that would block chitchat's loop. The next round makes up for a dropped message.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         if self.rounds.is_redundant(to, &message) {

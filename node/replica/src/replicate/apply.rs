@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use http::{HeaderMap, Method};
 use meshgate_core::snapshot::{HostPattern, Key, Kind, PathMatch, Protocol, Resource, SnapshotId};
-use meshgate_core::table::{Change, HeldResource, RequestHead, Table};
+use meshgate_core::table::{HeldResource, RequestHead, ResourceChange, Table};
 use meshgate_wire::{LeafChange, decode, leaf_hash};
 
 use super::store::ResourceFingerprint;
@@ -22,7 +22,7 @@ const STEP: usize = 128;
 
 /// A table that may be swapped in.
 #[derive(Debug)]
-pub(super) struct Built {
+pub(super) struct PreparedTable {
     pub(super) table: Table,
     /// The changed resources that were held back.
     pub(super) held: Vec<HeldResource>,
@@ -56,7 +56,7 @@ pub(super) fn make(
     head: SnapshotId,
     changes: &[LeafChange],
     quarantine: &BTreeSet<ResourceFingerprint>,
-) -> Option<Built> {
+) -> Option<PreparedTable> {
     let mut order: Vec<&LeafChange> = changes.iter().collect();
     if changes.len() > STEP {
         // Services go first, so that routes can share their keys.
@@ -82,7 +82,7 @@ pub(super) fn make(
 fn decode_changes(
     changes: &[&LeafChange],
     quarantine: &BTreeSet<ResourceFingerprint>,
-) -> (Vec<Change>, Vec<HeldResource>) {
+) -> (Vec<ResourceChange>, Vec<HeldResource>) {
     let mut decoded = Vec::with_capacity(changes.len());
     let mut held = Vec::new();
     for LeafChange { key, value } in changes {
@@ -122,7 +122,7 @@ fn abort_if_marked(value: &[u8]) {
 
 /// Builds and self-tests the next table. A resource that causes a panic is found by bisection and held back. Returns
 /// `None` if even an empty change panics.
-fn build(table: &Table, head: SnapshotId, changes: &[Change]) -> Option<Built> {
+fn build(table: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Option<PreparedTable> {
     if let Some(built) = attempt(table, head, changes) {
         return Some(built);
     }
@@ -131,31 +131,31 @@ fn build(table: &Table, head: SnapshotId, changes: &[Change]) -> Option<Built> {
         [] => None,
         [(key, _)] => {
             let built = attempt(table, head, &[])?;
-            Some(Built { table: built.table, held: vec![hold(key, "applying it panicked")] })
+            Some(PreparedTable { table: built.table, held: vec![hold(key, "applying it panicked")] })
         }
         _ => {
             let (left, right) = changes.split_at(changes.len() / 2);
             let mut built = build(table, head, left)?;
             let rest = build(&built.table, head, right)?;
             built.held.extend(rest.held);
-            Some(Built { table: rest.table, held: built.held })
+            Some(PreparedTable { table: rest.table, held: built.held })
         }
     }
 }
 
-fn attempt(table: &Table, head: SnapshotId, changes: &[Change]) -> Option<Built> {
+fn attempt(table: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Option<PreparedTable> {
     let guarded = AssertUnwindSafe(|| {
         let (table, mut held) = table.update(head, changes);
         // The table also reports resources that were held back earlier.
         held.retain(|held| changes.iter().any(|(key, _)| *key == held.key));
         probe(&table, changes);
-        Built { table, held }
+        PreparedTable { table, held }
     });
     catch_unwind(guarded).ok()
 }
 
 /// The self-test: makes the lookups that the edge will make. It passes unless it panics.
-fn probe(table: &Table, changes: &[Change]) {
+fn probe(table: &Table, changes: &[ResourceChange]) {
     let of_listeners = changes.iter().any(|(key, _)| matches!(key.kind, Kind::Gateway | Kind::Certificate));
     for bind in if of_listeners { table.binds() } else { Vec::new() } {
         let _ = table.gateway_address(&bind.gateway);

@@ -28,9 +28,9 @@ const REQUESTS: usize = 4;
 /// The state machine that chooses a source, shared by the stream's reader and the task that looks for a better source.
 /// The lock is never held across an await.
 #[derive(Debug, Default)]
-pub(super) struct Following(Mutex<Follow<NodeName>>);
+pub(super) struct SharedFollowState(Mutex<Follow<NodeName>>);
 
-impl Following {
+impl SharedFollowState {
     pub(super) fn lock(&self) -> MutexGuard<'_, Follow<NodeName>> {
         self.0.lock()
     }
@@ -60,7 +60,7 @@ impl ClientTask {
     }
 
     async fn follow(&self) {
-        let following = Following::default();
+        let following = SharedFollowState::default();
         loop {
             let Some(source) = self.pick(&following) else {
                 self.wait_for_change(&following).await;
@@ -80,7 +80,7 @@ impl ClientTask {
         self.applied.borrow().as_ref().map_or_else(SnapshotId::default, |applied| applied.id())
     }
 
-    fn pick(&self, following: &Following) -> Option<PeerInfo> {
+    fn pick(&self, following: &SharedFollowState) -> Option<PeerInfo> {
         let view = Arc::clone(&self.view.borrow());
         let sources = self.sources(&view);
         let node = following.lock().pick(&self.held_state(), &sources, Instant::now(), rand::random())?;
@@ -94,7 +94,7 @@ impl ClientTask {
     }
 
     /// Waits until the choice may differ: the view has changed, or a source's backoff has ended.
-    async fn wait_for_change(&self, following: &Following) {
+    async fn wait_for_change(&self, following: &SharedFollowState) {
         let mut view = self.view.clone();
         view.mark_unchanged();
         if self.pick(following).is_some() {
@@ -114,7 +114,7 @@ impl ClientTask {
     }
 
     /// Returns when another source should be followed.
-    async fn better_source(&self, following: &Following) -> SyncEnd {
+    async fn better_source(&self, following: &SharedFollowState) -> SyncEnd {
         let mut view = self.view.clone();
         loop {
             let now = Arc::clone(&view.borrow_and_update());
@@ -132,7 +132,7 @@ impl ClientTask {
     }
 
     /// Runs one Sync stream until it ends.
-    async fn session(&self, source: &PeerInfo, following: &Following) -> SyncEnd {
+    async fn session(&self, source: &PeerInfo, following: &SharedFollowState) -> SyncEnd {
         let broken = SyncEnd::Broken;
         let mut client = match connect(self.dialer.as_ref(), &source.node, source.address).await {
             Ok(client) => client,

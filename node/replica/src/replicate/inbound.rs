@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tonic::Streaming;
 
-use super::client::Following;
+use super::client::SharedFollowState;
 use super::frames;
 use super::metrics::{Metrics, Reason};
 use super::replica::{Content, Offer};
@@ -31,7 +31,7 @@ pub(super) struct SyncReader<'a> {
     pub(super) offers: mpsc::Sender<Offer>,
     pub(super) metrics: Metrics,
     pub(super) requests: mpsc::Sender<pb::SyncRequest>,
-    pub(super) following: &'a Following,
+    pub(super) following: &'a SharedFollowState,
     pub(super) assembly: Option<Assembly>,
     /// The applied snapshot version, as far as this stream knows.
     pub(super) held: SnapshotId,

@@ -13,7 +13,7 @@ use meshgate_identity::NodeName;
 use meshgate_wire::{Commit, LeaderVerifier, LeafChange, SignedHeader, Snapshot, verify};
 use tokio::sync::{oneshot, watch};
 
-use super::apply::{self, Built};
+use super::apply::{self, PreparedTable};
 use super::delta_log::DeltaLog;
 use super::metrics::{Metrics, Reason, gauge};
 use super::store::{CrashMarker, LastGoodVersions, ResourceFingerprint, Store};
@@ -61,7 +61,7 @@ impl From<OfferRejection> for Reason {
 }
 
 /// The working state of an offer while it is validated and applied.
-struct Work {
+struct PendingApply {
     offer: Offer,
     /// The resulting snapshot. It and `changes` are set by `Replica::resolve`.
     snapshot: Snapshot,
@@ -81,19 +81,19 @@ pub(super) struct Published {
 
 /// The channels through which the replica publishes its state to the rest of the process.
 #[derive(Debug)]
-pub(super) struct Outlets {
+pub(super) struct StateChannels {
     pub(super) table: Arc<ArcSwap<Table>>,
     pub(super) applied: watch::Sender<Option<Arc<Applied>>>,
     pub(super) published: watch::Sender<Option<Arc<Published>>>,
     pub(super) fence: watch::Sender<u64>,
 }
 
-impl Outlets {
+impl StateChannels {
     /// Creates the channels, with an empty table.
-    pub(super) fn new(empty: Table, fence: u64) -> Outlets {
+    pub(super) fn new(empty: Table, fence: u64) -> StateChannels {
         let (applied, published, fence) =
             (watch::Sender::new(None), watch::Sender::new(None), watch::Sender::new(fence));
-        Outlets { table: Arc::new(ArcSwap::from_pointee(empty)), applied, published, fence }
+        StateChannels { table: Arc::new(ArcSwap::from_pointee(empty)), applied, published, fence }
     }
 }
 
@@ -106,7 +106,7 @@ pub(super) struct Replica {
     pub(super) store: Store,
     pub(super) marker: CrashMarker,
     pub(super) quarantine: Arc<BTreeSet<ResourceFingerprint>>,
-    pub(super) outlets: Outlets,
+    pub(super) outlets: StateChannels,
     pub(super) metrics: Metrics,
     pub(super) current: Option<Arc<Applied>>,
     pub(super) held: BTreeMap<Key, HeldResource>,
@@ -130,7 +130,7 @@ impl Replica {
         let offered = Offered { own_mesh, id: head.id(), roots: head.roots(), base };
         let base = self.rules.held().id;
         let (snapshot, changes) = (Snapshot::default(), Vec::new());
-        let mut work = Work { offer, snapshot, changes, base, marked: false, why: None };
+        let mut work = PendingApply { offer, snapshot, changes, base, marked: false, why: None };
         let mut event = ReplicaEvent::Offered(offered);
         loop {
             event = match self.rules.next(event) {
@@ -156,14 +156,14 @@ impl Replica {
         }
     }
 
-    fn verified(&self, work: &mut Work) -> bool {
+    fn verified(&self, work: &mut PendingApply) -> bool {
         let verified = verify(&work.offer.head, self.verifier.as_ref());
         work.why = verified.as_ref().err().map(ToString::to_string);
         verified.is_ok()
     }
 
     /// Computes the snapshot that the offer results in.
-    fn resolve(&self, work: &mut Work) -> ReplicaEvent {
+    fn resolve(&self, work: &mut PendingApply) -> ReplicaEvent {
         let now = self.snapshot();
         (work.snapshot, work.changes) = match &mut work.offer.content {
             Content::Delta { changes, .. } => {
@@ -187,7 +187,7 @@ impl Replica {
     }
 
     /// Fetches private keys, builds the table and swaps it in. Returns false if building panicked.
-    async fn apply(&mut self, work: &mut Work) -> bool {
+    async fn apply(&mut self, work: &mut PendingApply) -> bool {
         self.ensure_keys(apply::key_hashes(&work.changes), work.offer.source.as_ref()).await;
         let Some(built) = self.build(work).await else { return false };
         self.note_held(&work.changes, built.held.into_iter());
@@ -197,7 +197,7 @@ impl Replica {
     }
 
     /// Logs, persists and announces an applied update.
-    fn persist(&mut self, work: &mut Work) {
+    fn persist(&mut self, work: &mut PendingApply) {
         let changes = std::mem::take(&mut work.changes);
         let commit = Arc::new(Commit { head: work.offer.head.clone(), base: work.base, changes });
         self.log.push(Arc::clone(&commit), work.snapshot.bytes());
@@ -205,7 +205,7 @@ impl Replica {
         self.announce();
     }
 
-    fn done(&mut self, work: Work, outcome: Outcome) -> Outcome {
+    fn done(&mut self, work: PendingApply, outcome: Outcome) -> Outcome {
         if work.marked {
             self.marker.clear();
         }
@@ -229,7 +229,7 @@ impl Replica {
     }
 
     /// Builds the next table.
-    async fn build(&self, work: &mut Work) -> Option<Built> {
+    async fn build(&self, work: &mut PendingApply) -> Option<PreparedTable> {
         let (table, head) = (self.outlets.table.load_full(), work.offer.head.id());
         if work.changes.len() <= INLINE_CHANGES {
             return apply::make(&table, head, &work.changes, &self.quarantine);

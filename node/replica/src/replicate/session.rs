@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshgate_core::replica::{Serve, Serving};
+use meshgate_core::replica::{FollowerState, Serve};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
@@ -30,7 +30,7 @@ const STALL: Duration = Duration::from_secs(15);
 pub(super) const LARGE_DELTA: usize = 256 * 1024;
 
 /// The follower is gone, or too slow.
-struct Gone;
+struct FollowerGone;
 
 /// The server's side of one Sync stream.
 pub(super) struct SyncSession {
@@ -59,11 +59,11 @@ impl SyncSession {
     }
 
     /// Sends updates and keep-alives until the follower is gone.
-    async fn write(&self, hello: Hello, resend: &Notify) -> Result<(), Gone> {
+    async fn write(&self, hello: Hello, resend: &Notify) -> Result<(), FollowerGone> {
         let mut published = self.shared.published.clone();
         let mut tick = interval(ANNOUNCE_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut serving = Serving::new(hello.held, hello.want_full);
+        let mut serving = FollowerState::new(hello.held, hello.want_full);
         loop {
             let now = published.borrow_and_update().clone();
             if let Some(now) = now {
@@ -75,7 +75,7 @@ impl SyncSession {
                 sent.into_iter().for_each(|head| serving.has(head));
             }
             tokio::select! {
-                changed = published.changed() => changed.map_err(|_| Gone)?,
+                changed = published.changed() => changed.map_err(|_| FollowerGone)?,
                 () = resend.notified() => serving.resend(),
                 _ = tick.tick() => self.announce().await?,
             }
@@ -83,7 +83,12 @@ impl SyncSession {
     }
 
     /// Sends a delta if the log has one, or else a full snapshot. Returns the version that was sent.
-    async fn send_delta(&self, now: &Published, held: SnapshotId, tick: &mut Interval) -> Result<SnapshotId, Gone> {
+    async fn send_delta(
+        &self,
+        now: &Published,
+        held: SnapshotId,
+        tick: &mut Interval,
+    ) -> Result<SnapshotId, FollowerGone> {
         let Some(delta) = now.log.since(held) else { return self.send_snapshot(tick).await };
         if delta.bytes() < LARGE_DELTA {
             self.send(frames::delta(&delta)).await?;
@@ -99,37 +104,38 @@ impl SyncSession {
         Ok(delta.head.id())
     }
 
-    async fn send_snapshot(&self, tick: &mut Interval) -> Result<SnapshotId, Gone> {
+    async fn send_snapshot(&self, tick: &mut Interval) -> Result<SnapshotId, FollowerGone> {
         let Some(turn) = self.shared.snapshots.request(&self.node) else {
             let _ =
                 self.frames.try_send(Err(Status::resource_exhausted("the snapshot queue is full; ask another peer")));
-            return Err(Gone);
+            return Err(FollowerGone);
         };
         if !self.with_keep_alive(tick, turn.acquired()).await? {
-            return Err(Gone);
+            return Err(FollowerGone);
         }
         let begun = Instant::now();
         // Use the latest state, which may have changed during the wait for a slot.
-        let now = self.shared.published.borrow().clone().ok_or(Gone)?;
+        let now = self.shared.published.borrow().clone().ok_or(FollowerGone)?;
         let snapshot = now.applied.snapshot.clone();
         let compressing = tokio::task::spawn_blocking(move || transfer::compress(&snapshot));
-        let chunks = self.with_keep_alive(tick, compressing).await?.map_err(|_| Gone)?.map_err(|_| Gone)?;
+        let chunks =
+            self.with_keep_alive(tick, compressing).await?.map_err(|_| FollowerGone)?.map_err(|_| FollowerGone)?;
         let bytes = chunks.iter().map(bytes::Bytes::len).sum();
         // One deadline for the whole transfer, so that a slow follower cannot hold the slot.
         let deadline = begun + transfer::time_limit(bytes as u64);
         tokio::select! {
             sent = timeout_at(deadline, self.send_chunks(&now, chunks, bytes)) => sent.map_err(|_| {
                 tracing::info!(node = %self.node, bytes, "snapshot transfer timed out; disconnecting the follower");
-                Gone
+                FollowerGone
             })??,
             // A newer stream from the same node has taken the slot.
-            () = turn.replaced() => return Err(Gone),
+            () = turn.replaced() => return Err(FollowerGone),
         }
         self.shared.metrics.sent("snapshot");
         Ok(now.applied.id())
     }
 
-    async fn send_chunks(&self, now: &Published, chunks: Vec<bytes::Bytes>, bytes: usize) -> Result<(), Gone> {
+    async fn send_chunks(&self, now: &Published, chunks: Vec<bytes::Bytes>, bytes: usize) -> Result<(), FollowerGone> {
         self.send(frames::start(&now.applied.head, now.applied.snapshot.len(), bytes)).await?;
         for chunk in chunks {
             self.send(frames::chunk(chunk)).await?;
@@ -138,7 +144,7 @@ impl SyncSession {
     }
 
     /// Awaits slow work, and sends keep-alives to the follower meanwhile.
-    async fn with_keep_alive<T>(&self, tick: &mut Interval, work: impl Future<Output = T>) -> Result<T, Gone> {
+    async fn with_keep_alive<T>(&self, tick: &mut Interval, work: impl Future<Output = T>) -> Result<T, FollowerGone> {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
@@ -148,15 +154,15 @@ impl SyncSession {
         }
     }
 
-    async fn announce(&self) -> Result<(), Gone> {
+    async fn announce(&self) -> Result<(), FollowerGone> {
         let now: Option<Arc<Published>> = self.shared.published.borrow().clone();
         self.send(frames::announce(now.map_or_else(SnapshotId::default, |now| now.applied.id()))).await
     }
 
-    async fn send(&self, frame: pb::SyncResponse) -> Result<(), Gone> {
+    async fn send(&self, frame: pb::SyncResponse) -> Result<(), FollowerGone> {
         match timeout(STALL, self.frames.send(Ok(frame))).await {
             Ok(Ok(())) => Ok(()),
-            _ => Err(Gone),
+            _ => Err(FollowerGone),
         }
     }
 }

@@ -19,7 +19,7 @@ use super::apply;
 use super::client::ClientTask;
 use super::delta_log::DeltaLog;
 use super::metrics::{Metrics, Reason};
-use super::replica::{Content, KeyCheck, Offer, Outlets, Published, Replica, check_keys};
+use super::replica::{Content, KeyCheck, Offer, Published, Replica, StateChannels, check_keys};
 use super::server::{MeshService, ServerTask};
 use super::store::{CrashMarker, Store};
 use super::types::{Applied, LiveReport, Origin, RefusedCommit, ReplicaConfig};
@@ -82,7 +82,7 @@ pub fn start(config: ReplicaConfig, registry: &mut Registry) -> (Handles, Tasks)
     let (store, loaded) = Store::open(&config.state_dir, &config.mesh_id, config.verifier.as_ref());
     let (marker, quarantine) = CrashMarker::open(&config.marker_dir, &config.state_dir);
     (0..loaded.damaged).for_each(|_| metrics.rejected(Reason::Disk));
-    let outlets = Outlets::new(Table::at(config.place), loaded.fence);
+    let outlets = StateChannels::new(Table::at(config.place), loaded.fence);
     let followers = FollowerRegistry::new(metrics.clone());
     let (commits, commits_in) = mpsc::channel(COMMITS);
     let (offers, offers_in) = mpsc::channel(OFFERS);

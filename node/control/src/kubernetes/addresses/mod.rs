@@ -26,7 +26,7 @@ use meshgate_core::snapshot::{GatewayAddress, Key, SnapshotId, Transport};
 pub use resolve::{Address, AddressError, Addresses};
 pub use writer::ServiceWriter;
 
-use self::plan::Present;
+use self::plan::ExistingObjects;
 use super::view::ObjectsView;
 use meshgate_config::GatewayAddresses;
 
@@ -82,7 +82,7 @@ pub struct AddressOptions {
 }
 
 /// The Services and EndpointSlices that meshgate created.
-fn present(view: &ObjectsView) -> Present {
+fn present(view: &ObjectsView) -> ExistingObjects {
     [ObjectKind::Service, ObjectKind::EndpointSlice].into_iter().flat_map(|kind| view.of_kind(kind)).collect()
 }
 

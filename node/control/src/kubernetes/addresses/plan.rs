@@ -15,7 +15,7 @@ use super::{AddressOptions, PublishedGateway, ServingPeer, names, service};
 use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 
 /// The existing Services and EndpointSlices that meshgate manages.
-pub(super) type Present = BTreeMap<ObjectRef, Arc<ObservedObject>>;
+pub(super) type ExistingObjects = BTreeMap<ObjectRef, Arc<ObservedObject>>;
 
 /// A Gateway that needs a Service.
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ pub(super) fn plan(
     wishes: &[ServiceRequest],
     peers: &[ServingPeer],
     settled: bool,
-    present: &Present,
+    present: &ExistingObjects,
 ) -> Writes {
     let mut writes = Writes::new();
     let mut kept: BTreeSet<ObjectRef> = BTreeSet::new();
@@ -125,7 +125,7 @@ pub(super) fn plan(
 /// Protects from deletion the objects of Gateways that are not published now but `may_be_again`, by removing them from
 /// `present`. Deleting the Service would release the load balancer and its address.
 pub(super) fn protect_from_deletion(
-    present: &mut Present,
+    present: &mut ExistingObjects,
     wished: &BTreeSet<ObjectRef>,
     may_be_again: impl Fn(&ObjectRef) -> bool,
 ) {
@@ -141,7 +141,7 @@ pub(super) fn protect_from_deletion(
 }
 
 /// The addresses of the ready endpoints in all of a Gateway's slices.
-pub(super) fn nodes(options: &AddressOptions, wish: &ServiceRequest, present: &Present) -> Vec<IpAddr> {
+pub(super) fn nodes(options: &AddressOptions, wish: &ServiceRequest, present: &ExistingObjects) -> Vec<IpAddr> {
     let slices = slices_of(&wish.service(options), present);
     let seen = slices.iter().filter_map(|slice| present.get(slice));
     let places = seen.flat_map(|seen| read(&seen.object()).1).filter(|place| place.ready);
@@ -149,7 +149,7 @@ pub(super) fn nodes(options: &AddressOptions, wish: &ServiceRequest, present: &P
     addresses.into_iter().collect()
 }
 
-pub(super) fn slices_of(service: &ObjectRef, present: &Present) -> Vec<ObjectRef> {
+pub(super) fn slices_of(service: &ObjectRef, present: &ExistingObjects) -> Vec<ObjectRef> {
     let of_it = |(name, seen): &(&ObjectRef, &Arc<ObservedObject>)| {
         name.kind == ObjectKind::EndpointSlice
             && name.namespace == service.namespace
@@ -172,7 +172,7 @@ fn wanted_slices(
     service: &ObjectRef,
     peers: &[ServingPeer],
     settled: bool,
-    present: &Present,
+    present: &ExistingObjects,
 ) -> impl Iterator<Item = Slice> {
     let slice = |port: &(u16, Transport), v4: bool| {
         let target = wish.gateway.address.target(port.0, port.1)?;

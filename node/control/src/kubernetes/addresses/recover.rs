@@ -11,12 +11,12 @@ use meshgate_core::snapshot::{GatewayAddress, Key, Kind, TargetPort, Transport};
 use serde_json::Value;
 
 use super::names;
-use super::plan::{Present, read, slices_of};
+use super::plan::{ExistingObjects, read, slices_of};
 use crate::kubernetes::view::ObservedObject;
 
 /// Allocations by Gateway. In `pool` mode, the addresses are the endpoints without a node name. Otherwise the Service
 /// gives the target ports.
-pub(super) fn allocations(present: &Present) -> Allocations {
+pub(super) fn allocations(present: &ExistingObjects) -> Allocations {
     let services = present.iter().filter(|(name, seen)| name.kind == ObjectKind::Service && !seen.deleting);
     let allocation = |(name, seen): (_, &Arc<ObservedObject>)| {
         let (namespace, gateway) = seen.annotations.get(names::GATEWAY)?.split_once('/')?;

@@ -8,7 +8,7 @@ use meshgate_core::intent::{Infrastructure, ObjectKind, ObjectRef, ServiceParame
 use meshgate_core::snapshot::{GatewayAddress, Key, Kind, SnapshotId, TargetPort, Transport};
 use serde_json::{Value, json};
 
-use super::plan::{Present, ServiceRequest, Write, Writes, nodes, plan, protect_from_deletion};
+use super::plan::{ExistingObjects, ServiceRequest, Write, Writes, nodes, plan, protect_from_deletion};
 use super::recover::allocations;
 use super::resolve::{Address, resolve_addresses};
 use super::{AddressOptions, PublishedGateway, ServingPeer, names};
@@ -77,7 +77,7 @@ fn merge(into: &mut Value, patch: &Value) {
 }
 
 impl Server {
-    fn present(&self) -> Present {
+    fn present(&self) -> ExistingObjects {
         self.objects.iter().map(|(name, object)| (name.clone(), Arc::new(ObservedObject::new(object, true)))).collect()
     }
 

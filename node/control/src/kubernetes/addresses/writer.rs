@@ -16,7 +16,7 @@ use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use super::plan::{Present, ServiceRequest, Write, nodes, plan, protect_from_deletion};
+use super::plan::{ExistingObjects, ServiceRequest, Write, nodes, plan, protect_from_deletion};
 use super::probe::Probes;
 use super::request::send;
 use super::resolve::{Addresses, not_assigned, resolve_addresses};
@@ -229,7 +229,7 @@ impl ServiceTerm<'_> {
     }
 
     /// Publishes the Gateways' addresses to the status writer.
-    fn publish_addresses(&mut self, wishes: &[ServiceRequest], present: &Present) {
+    fn publish_addresses(&mut self, wishes: &[ServiceRequest], present: &ExistingObjects) {
         let options = &self.writer.options;
         let mut now = Addresses::new();
         for wish in wishes {

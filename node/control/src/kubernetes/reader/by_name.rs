@@ -15,7 +15,7 @@ use tracing::warn;
 
 use super::{Reader, explain};
 use crate::kubernetes::client::READ_BACKOFF;
-use crate::kubernetes::kinds::{KINDS, Watched, is_name};
+use crate::kubernetes::kinds::{KINDS, WatchedKind, is_name};
 use crate::kubernetes::raw::Raw;
 
 /// Timeout for fetching one object.
@@ -112,7 +112,7 @@ impl Reader<'_> {
         }
     }
 
-    fn got(&self, watched: &Watched, resource: &ApiResource, target: &ObjectRef, raw: Option<Raw>) {
+    fn got(&self, watched: &WatchedKind, resource: &ApiResource, target: &ObjectRef, raw: Option<Raw>) {
         let raw = raw.filter(|raw| raw.name(target.kind).as_ref() == Some(target));
         let wanted = self.with(|state| state.references.has(target));
         match raw {

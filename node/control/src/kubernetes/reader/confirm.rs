@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
 use super::{PAGE_TIMEOUT, Reader, newer};
-use crate::kubernetes::kinds::{WatchPolicy, Watched};
+use crate::kubernetes::kinds::{WatchPolicy, WatchedKind};
 use crate::kubernetes::raw::Raw;
 use crate::kubernetes::watch_request::WatchRequest;
 use crate::kubernetes::watermarks::is_older;
@@ -53,7 +53,7 @@ impl Reader<'_> {
     /// needed.
     pub(super) async fn outdated(
         &self,
-        watched: &Watched,
+        watched: &WatchedKind,
         resource: &ApiResource,
         mut wanted: watch::Receiver<WatchRequest>,
         mut round: u64,

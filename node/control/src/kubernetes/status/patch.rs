@@ -50,7 +50,7 @@ fn is_known(bundle: &str) -> bool {
 
 /// The layout of a kind's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shape {
+enum StatusLayout {
     Class,
     Gateway,
     ListenerSet,
@@ -62,22 +62,22 @@ enum Shape {
 }
 
 /// `None` for kinds whose status meshgate does not write.
-fn shape(kind: ObjectKind) -> Option<Shape> {
+fn shape(kind: ObjectKind) -> Option<StatusLayout> {
     Some(match kind.name() {
-        "GatewayClass" | "XMesh" => Shape::Class,
-        "Gateway" => Shape::Gateway,
-        "ListenerSet" => Shape::ListenerSet,
-        "BackendTLSPolicy" => Shape::Policy,
-        "AuthorizationPolicy" => Shape::Plain,
-        "Ingress" => Shape::Ingress,
-        name if name.ends_with("Route") => Shape::Route,
+        "GatewayClass" | "XMesh" => StatusLayout::Class,
+        "Gateway" => StatusLayout::Gateway,
+        "ListenerSet" => StatusLayout::ListenerSet,
+        "BackendTLSPolicy" => StatusLayout::Policy,
+        "AuthorizationPolicy" => StatusLayout::Plain,
+        "Ingress" => StatusLayout::Ingress,
+        name if name.ends_with("Route") => StatusLayout::Route,
         _ => return None,
     })
 }
 
 /// Whether the status already has `Programmed=True` for this generation; `None` for kinds without that condition.
 pub(super) fn reported_live(kind: ObjectKind, present: &Value, generation: u64) -> Option<bool> {
-    let says = matches!(shape(kind), Some(Shape::Gateway | Shape::ListenerSet));
+    let says = matches!(shape(kind), Some(StatusLayout::Gateway | StatusLayout::ListenerSet));
     says.then(|| is_true(present.get("conditions"), PROGRAMMED, generation))
 }
 
@@ -91,12 +91,12 @@ pub fn patch(
 ) -> Option<Value> {
     let mut patch = Map::new();
     match (shape(kind)?, status) {
-        (Shape::Class, Some(status)) => {
+        (StatusLayout::Class, Some(status)) => {
             put(&mut patch, present, "conditions", class_conditions(status, present, facts));
             let features: Vec<Value> = status.features.iter().map(|name| json!({"name": name})).collect();
             put(&mut patch, present, "supportedFeatures", Value::Array(features));
         }
-        (Shape::Gateway, Some(status)) => {
+        (StatusLayout::Gateway, Some(status)) => {
             put(&mut patch, present, "conditions", object_conditions(status, present, facts));
             put(&mut patch, present, "listeners", listeners(status, present, facts));
             if let Some(addresses) = facts.addresses {
@@ -106,16 +106,16 @@ pub fn patch(
                 put(&mut patch, present, "attachedListenerSets", status.attached_sets.into());
             }
         }
-        (Shape::Plain, Some(status)) => {
+        (StatusLayout::Plain, Some(status)) => {
             let stamp = Stamp { now: facts.now, generation: status.generation };
             let conditions = merge(present.get("conditions"), &compiled(status, ""), stamp);
             put(&mut patch, present, "conditions", conditions);
         }
-        (Shape::ListenerSet, Some(status)) => {
+        (StatusLayout::ListenerSet, Some(status)) => {
             put(&mut patch, present, "conditions", object_conditions(status, present, facts));
             put(&mut patch, present, "listeners", listeners(status, present, facts));
         }
-        (Shape::Ingress, Some(_)) => {
+        (StatusLayout::Ingress, Some(_)) => {
             if let Some(addresses) = facts.addresses {
                 let before = present.get("loadBalancer").cloned().unwrap_or_default();
                 let mut load_balancer = Map::new();
@@ -125,15 +125,22 @@ pub fn patch(
                 }
             }
         }
-        (Shape::Route, status) => {
+        (StatusLayout::Route, status) => {
             put(&mut patch, present, "parents", entries(("parents", "parentRef"), MAX_PARENTS, status, present, facts));
         }
-        (Shape::Policy, status) => {
+        (StatusLayout::Policy, status) => {
             let names = ("ancestors", "ancestorRef");
             put(&mut patch, present, "ancestors", entries(names, MAX_ANCESTORS, status, present, facts));
         }
         // The controller that now owns the object overwrites what is left.
-        (Shape::Class | Shape::Gateway | Shape::ListenerSet | Shape::Plain | Shape::Ingress, None) => {}
+        (
+            StatusLayout::Class
+            | StatusLayout::Gateway
+            | StatusLayout::ListenerSet
+            | StatusLayout::Plain
+            | StatusLayout::Ingress,
+            None,
+        ) => {}
     }
     (!patch.is_empty()).then_some(Value::Object(patch))
 }
@@ -207,7 +214,7 @@ fn whole<'a>(status: &ObjectStatus, facts: StatusInputs<'a>) -> DesiredCondition
         let message = if listener.is_empty() { why.clone() } else { format!("listener {listener}: {why}") };
         return wanted(PROGRAMMED, false, "Pending", message);
     }
-    let of_gateway = shape(status.object.kind) == Some(Shape::Gateway);
+    let of_gateway = shape(status.object.kind) == Some(StatusLayout::Gateway);
     match facts.addresses.filter(|_| of_gateway) {
         Some(Err(why)) => wanted(PROGRAMMED, false, why.reason, why.message.as_str()),
         _ => wanted(PROGRAMMED, true, "Programmed", ""),

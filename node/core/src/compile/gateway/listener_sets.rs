@@ -16,7 +16,7 @@ use crate::intent::{AllowedNamespaces, Gateway, ListenerSet, Meta, ObjectKind, O
 use crate::snapshot::Key;
 
 /// A ListenerSet with its validated listeners.
-pub(crate) struct Set<'a> {
+pub(crate) struct ValidatedListenerSet<'a> {
     meta: &'a Meta,
     spec: &'a ListenerSet,
     /// The validated listeners. Empty if the set is not allowed.
@@ -77,7 +77,7 @@ pub(crate) fn check<'a>(
     gateway: &Gateway,
     mut places: ListenerBindings,
     allotment: &Allocation,
-) -> Vec<Set<'a>> {
+) -> Vec<ValidatedListenerSet<'a>> {
     let check = |(set, spec): (&'a Meta, &'a ListenerSet)| {
         let allowed = allows(objects, meta, gateway, &set.object.namespace);
         let mut checked = ValidatedListeners::default();
@@ -93,12 +93,12 @@ pub(crate) fn check<'a>(
             let message = format!("{} does not allow ListenerSets from this namespace (allowedListeners)", meta.object);
             checked.findings.push(codes::LISTENER_SET_NOT_ALLOWED.at(&set.object, "spec.parentRef", message));
         }
-        Set { meta: set, spec, checked, allowed }
+        ValidatedListenerSet { meta: set, spec, checked, allowed }
     };
     naming(objects, &meta.object).into_iter().map(check).collect()
 }
 
-impl Set<'_> {
+impl ValidatedListenerSet<'_> {
     /// Returns whether any of its listeners is served, provided that the Gateway is.
     pub(crate) fn is_accepted(&self) -> bool {
         self.allowed && !self.checked.listeners.is_empty()
@@ -107,7 +107,7 @@ impl Set<'_> {
     /// Returns the set's status, and the set as a parent of routes. `served` is true if the Gateway is in the snapshot.
     pub(crate) fn finish(self, gateway: &Key, served: bool) -> (ObjectStatus, Parent) {
         let mut conditions = self.conditions(served);
-        let Set { meta, mut checked, .. } = self;
+        let ValidatedListenerSet { meta, mut checked, .. } = self;
         if !served {
             checked.sections.iter_mut().for_each(|section| section.served = false);
         }

@@ -20,7 +20,7 @@ use crate::compile::route::frontends::Frontends;
 use crate::compile::route::routes::{self, RouteOutput};
 use crate::compile::route::shadowing::ShadowIndex;
 use crate::compile::world::World;
-use crate::compile::{Allocations, Change, Compiled, ObjectStatus, RejectionChange, Settings};
+use crate::compile::{Allocations, Compiled, ObjectChange, ObjectStatus, RejectionChange, Settings};
 use crate::intent::{Finding, Object, ObjectKind, ObjectRef, ServicePort, Spec};
 use crate::snapshot::{Key, Kind, Resource, Route};
 
@@ -119,13 +119,13 @@ impl Compiler {
     }
 
     /// Applies object changes and returns the resulting differences.
-    pub fn apply(&mut self, changes: Vec<Change>) -> Compiled {
+    pub fn apply(&mut self, changes: Vec<ObjectChange>) -> Compiled {
         self.apply_all(changes, Vec::new())
     }
 
     /// Like [`Self::apply`], and also records rejected objects. The last known good version of a rejected object stays
     /// in use. Its status, and those of objects that refer to it, report the error.
-    pub fn apply_all(&mut self, changes: Vec<Change>, refused: Vec<RejectionChange>) -> Compiled {
+    pub fn apply_all(&mut self, changes: Vec<ObjectChange>, refused: Vec<RejectionChange>) -> Compiled {
         let all = std::mem::replace(&mut self.world.older_peers, self.older_peers) != self.older_peers;
         let mut dirty = Dirty { all, ..Dirty::default() };
         for (name, refusal) in refused {
@@ -362,7 +362,7 @@ impl Compiler {
     }
 
     /// Returns the current objects and rejections, to be passed to a new compiler.
-    pub fn into_objects(self) -> (Vec<Change>, Vec<RejectionChange>) {
+    pub fn into_objects(self) -> (Vec<ObjectChange>, Vec<RejectionChange>) {
         let (objects, refusals) = self.world.objects.into_all();
         let objects = objects.map(|object| (object.meta.object.clone(), Some(object)));
         (objects.collect(), refusals.into_iter().map(|(name, refusal)| (name, Some(refusal))).collect())

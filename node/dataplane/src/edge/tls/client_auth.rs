@@ -52,7 +52,7 @@ impl ClientVerifier {
     pub fn verifier(&self) -> Arc<dyn ClientCertVerifier> {
         match self.mode {
             ClientValidationMode::AllowValidOnly => Arc::clone(&self.checks),
-            ClientValidationMode::AllowInsecureFallback => Arc::new(Lenient(Arc::clone(&self.checks))),
+            ClientValidationMode::AllowInsecureFallback => Arc::new(OptionalClientVerifier(Arc::clone(&self.checks))),
         }
     }
 
@@ -69,9 +69,9 @@ impl ClientVerifier {
 
 /// Requests a certificate, but also admits clients without a valid one.
 #[derive(Debug)]
-struct Lenient(Arc<dyn ClientCertVerifier>);
+struct OptionalClientVerifier(Arc<dyn ClientCertVerifier>);
 
-impl Lenient {
+impl OptionalClientVerifier {
     /// Enforces the handshake signature for any certificate that parses. Such a certificate may be valid, and a client
     /// without its key could otherwise impersonate its owner.
     fn check_signature(
@@ -86,7 +86,7 @@ impl Lenient {
     }
 }
 
-impl ClientCertVerifier for Lenient {
+impl ClientCertVerifier for OptionalClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }

@@ -43,7 +43,7 @@ impl InboundMetrics {
         hosted: Box<dyn PodConnection>,
     ) -> Box<dyn PodConnection> {
         match self.pair(context, header.client.ip(), header.endpoint) {
-            Some(pair) => Box::new(Counted { hosted, pair, context: Arc::clone(context) }),
+            Some(pair) => Box::new(MeteredConnection { hosted, pair, context: Arc::clone(context) }),
             None => hosted,
         }
     }
@@ -61,15 +61,15 @@ impl InboundMetrics {
 }
 
 /// A pod's connection whose request is counted.
-struct Counted {
+struct MeteredConnection {
     hosted: Box<dyn PodConnection>,
     pair: Arc<Pair>,
     context: Arc<ProxyContext>,
 }
 
-impl PodConnection for Counted {
+impl PodConnection for MeteredConnection {
     fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>> {
-        let Counted { hosted, pair, context } = *self;
+        let MeteredConnection { hosted, pair, context } = *self;
         let (started, sent) = (context.clock.now(), Arc::new(AtomicU64::new(0)));
         let request = request.map(|body| TeeBody::new(body, Some(Arc::clone(&sent))).boxed_unsync());
         let mut counting = RecordOnDrop { pair, context, started, sent, received: 0, status: None };

@@ -14,7 +14,7 @@ use http_body::Body as _;
 use http_body_util::{BodyExt, Full};
 use meshgate_core::sanitize::path::normalise;
 use meshgate_core::snapshot::{AppProtocol, SnapshotId, Transport};
-use meshgate_core::table::{Denial, Hosted as Known, PolicyVerdict};
+use meshgate_core::table::{Denial, LocalEndpointState as Known, PolicyVerdict};
 use meshgate_http::h1::Interim;
 use meshgate_http::relay::{PodStream, ResetOnDrop, Upgraded};
 use meshgate_http::replay::Replay;

@@ -29,7 +29,7 @@ thread_local! {
 }
 
 /// The path of a flow to a pod.
-struct Path {
+struct FlowPath {
     way: PathKind,
     /// The PROXY protocol header that is prepended to each datagram, or empty.
     proxy_header: Vec<u8>,
@@ -114,12 +114,12 @@ impl Layer4Session {
     }
 
     /// Picks an endpoint and opens a path to it.
-    async fn find(&mut self, tried: &mut FailedEndpoints) -> Result<(Path, Candidate, InFlight), &'static str> {
+    async fn find(&mut self, tried: &mut FailedEndpoints) -> Result<(FlowPath, Candidate, InFlight), &'static str> {
         loop {
             let next = self.next_candidate(tried)?;
             let in_flight = InFlight::new(&next.endpoint.state);
             match self.path(&next).await {
-                Ok(way) => return Ok((Path { way, proxy_header: proxy_header(&next) }, next, in_flight)),
+                Ok(way) => return Ok((FlowPath { way, proxy_header: proxy_header(&next) }, next, in_flight)),
                 Err(failure) => self.record_failure(next.endpoint, next.via, &failure, tried),
             }
         }
@@ -145,7 +145,7 @@ fn proxy_header(next: &Candidate) -> Vec<u8> {
     next.proxied.and_then(|ends| ends.of_datagram().ok()).unwrap_or_default()
 }
 
-impl Path {
+impl FlowPath {
     async fn send(&mut self, datagram: Bytes) -> io::Result<()> {
         let datagram = match self.proxy_header.as_slice() {
             [] => datagram,

@@ -244,7 +244,7 @@ impl AccessLog {
 
     /// Registers the counter of dropped lines.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register_collector(Box::new(Dropped(Arc::clone(&self.dropped))));
+        registry.register_collector(Box::new(DroppedLinesCollector(Arc::clone(&self.dropped))));
     }
 
     /// The number of dropped lines.
@@ -255,9 +255,9 @@ impl AccessLog {
 
 /// Exports the number of dropped lines at each scrape.
 #[derive(Debug)]
-struct Dropped(Arc<AtomicU64>);
+struct DroppedLinesCollector(Arc<AtomicU64>);
 
-impl Collector for Dropped {
+impl Collector for DroppedLinesCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let dropped = ConstCounter::new(self.0.load(Ordering::Relaxed));
         let help = "Access log lines dropped because the output could not keep up";

@@ -21,7 +21,7 @@ pub(super) struct Resume {
 
 /// The result of loading a state folder.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct LoadOutcome {
     pub(super) loaded: Loaded,
     /// Set if the newest generation was loaded, so that the writer can append to it.
     pub(super) resume: Option<Resume>,
@@ -30,8 +30,8 @@ pub(super) struct Found {
 }
 
 /// Loads a state folder. Unreadable parts are logged and skipped.
-pub(super) fn load(dir: &Path, mesh_id: &str, verifier: &dyn LeaderVerifier) -> Found {
-    let mut found = Found::default();
+pub(super) fn load(dir: &Path, mesh_id: &str, verifier: &dyn LeaderVerifier) -> LoadOutcome {
+    let mut found = LoadOutcome::default();
     found.loaded.damaged = small_files::count_damaged(dir);
     found.loaded.fence = small_files::read_fence(dir);
     found.loaded.last_good = small_files::read_serving(dir);

@@ -80,12 +80,12 @@ struct Shared {
     last_good: Mutex<Option<LastGoodVersions>>,
     /// The alarm: the reason why the state cannot be persisted, if any.
     failed: watch::Sender<Option<String>>,
-    work: Mutex<Work>,
+    work: Mutex<WriterProgress>,
 }
 
 /// The progress of the writer thread.
 #[derive(Debug, Default)]
-struct Work {
+struct WriterProgress {
     /// The time since which the current write has been pending. `None` while the thread is idle.
     since: Option<Instant>,
     /// Whether the alarm was raised for a slow write. A write that finishes in time clears it.
@@ -93,7 +93,7 @@ struct Work {
 }
 
 impl Shared {
-    fn work(&self) -> MutexGuard<'_, Work> {
+    fn work(&self) -> MutexGuard<'_, WriterProgress> {
         self.work.lock()
     }
 

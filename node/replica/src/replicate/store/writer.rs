@@ -27,7 +27,7 @@ const LATE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE: Duration = Duration::from_secs(60);
 
 /// The generation that is being written.
-struct Open {
+struct OpenGeneration {
     log: File,
     state: Resume,
     /// The time of the oldest unsynced write.
@@ -38,7 +38,7 @@ struct Open {
 pub(super) struct Writer {
     dir: PathBuf,
     shared: Arc<Shared>,
-    open: Option<Open>,
+    open: Option<OpenGeneration>,
     newest: u64,
     /// The highest fence that this thread has written.
     fence: u64,
@@ -227,12 +227,12 @@ impl Writer {
     }
 
     /// Opens the log of a generation, and truncates any torn tail.
-    fn reopen(&self, state: Resume) -> io::Result<Open> {
+    fn reopen(&self, state: Resume) -> io::Result<OpenGeneration> {
         let path = base::log_path(&self.dir, state.generation);
         let log = OpenOptions::new().create(true).append(true).open(path)?;
         log.set_len(state.log_bytes)?;
         small_files::sync_dir(&self.dir)?;
-        Ok(Open { log, state, dirty: None })
+        Ok(OpenGeneration { log, state, dirty: None })
     }
 
     fn sync(&mut self) {

@@ -8,7 +8,7 @@ use crate::compile::Allocations;
 use crate::snapshot::{GatewayAddress, Key, TargetPort, Transport};
 
 /// The allocated node ports and their owners. They are the same on every node.
-type Taken<'a> = BTreeMap<(u16, Transport), &'a Key>;
+type AllocatedPorts<'a> = BTreeMap<(u16, Transport), &'a Key>;
 
 /// Mode `service`: allocates from a range and keeps previous allocations.
 pub(super) fn of_a_range(
@@ -16,7 +16,7 @@ pub(super) fn of_a_range(
     range: RangeInclusive<u16>,
     earlier: &Allocations,
 ) -> BTreeMap<Key, Allocation> {
-    let mut taken = Taken::new();
+    let mut taken = AllocatedPorts::new();
     let mut given: BTreeMap<&Key, Vec<TargetPort>> = BTreeMap::new();
     for wanted in wanted {
         let Some(GatewayAddress::Node(before)) = earlier.get(&wanted.key) else { continue };
@@ -59,7 +59,7 @@ pub(super) fn of_a_range(
 }
 
 /// Finds the first free port, starting at the hash of the Gateway's name and port.
-fn free(key: &Key, port: (u16, Transport), range: &RangeInclusive<u16>, taken: &Taken<'_>) -> Option<u16> {
+fn free(key: &Key, port: (u16, Transport), range: &RangeInclusive<u16>, taken: &AllocatedPorts<'_>) -> Option<u16> {
     let [high, low] = port.0.to_be_bytes();
     let count = u64::try_from(range.len()).unwrap_or(u64::MAX);
     let start = search_start(key, &[0, high, low]).checked_rem(count)?;
@@ -72,7 +72,7 @@ fn free(key: &Key, port: (u16, Transport), range: &RangeInclusive<u16>, taken: &
 pub(super) fn of_the_host(wanted: &[AllocationRequest<'_>]) -> BTreeMap<Key, Allocation> {
     let mut by_age: Vec<&AllocationRequest<'_>> = wanted.iter().collect();
     by_age.sort_by_key(|wanted| wanted.created);
-    let mut taken = Taken::new();
+    let mut taken = AllocatedPorts::new();
     let mut allotments = BTreeMap::new();
     for wanted in by_age {
         let mut allotment = Allocation::default();

@@ -19,7 +19,7 @@ use crate::session;
 use crate::snapshot::Certificate;
 
 /// The resources that a full compilation produces.
-type Next = BTreeMap<Key, Resource>;
+type CompiledResources = BTreeMap<Key, Resource>;
 
 impl Compiler {
     pub(super) fn compile_all(&mut self, delta: &mut Delta) {
@@ -28,7 +28,7 @@ impl Compiler {
         self.ingresses_by_host = HostSets::default();
         self.findings.clear();
         self.compile_policies(delta);
-        let mut next = Next::new();
+        let mut next = CompiledResources::new();
         let mut statuses = self.compile_gateways(&mut next);
         self.compile_units(&mut next);
         self.attached.clear();
@@ -89,7 +89,7 @@ impl Compiler {
     }
 
     /// Compiles all routes and Ingresses.
-    fn compile_units(&mut self, next: &mut Next) {
+    fn compile_units(&mut self, next: &mut CompiledResources) {
         let World { objects, conflicts: rivals, .. } = &mut self.world;
         *rivals = objects.of(ObjectKind::GrpcRoute).next().map(|_| HostConflicts::default());
         let world = &self.world;
@@ -119,7 +119,7 @@ impl Compiler {
     }
 
     /// Compiles all Gateways, including the implicit Gateway of each IngressClass.
-    fn compile_gateways(&mut self, next: &mut Next) -> Vec<ObjectStatus> {
+    fn compile_gateways(&mut self, next: &mut CompiledResources) -> Vec<ObjectStatus> {
         let (objects, settings) = (&self.world.objects, &self.settings);
         let mut findings = Vec::new();
         let mut statuses = Vec::new();
@@ -168,7 +168,7 @@ impl Compiler {
     }
 
     /// Adds the referenced certificates and CA bundles, and the hash of the key that seals session tokens.
-    fn add_certificates(&self, next: &mut Next) {
+    fn add_certificates(&self, next: &mut CompiledResources) {
         let of_policies = self.world.policies.bundles.iter().cloned();
         let referenced: BTreeSet<Key> =
             next.values().flat_map(certificates::referred_by).cloned().chain(of_policies).collect();

@@ -102,7 +102,7 @@ impl PooledBody {
     pub(super) fn h2(incoming: ReceivedBody, stream: Stream) -> Self {
         let mut body = PooledBody(Inner::H2 { incoming, stream: Some(stream) });
         if body.is_end_stream() {
-            body.ended();
+            body.release();
         }
         body
     }
@@ -112,7 +112,7 @@ impl PooledBody {
         PooledBody(Inner::Whole(Bytes::new()))
     }
 
-    fn ended(&mut self) {
+    fn release(&mut self) {
         match &mut self.0 {
             Inner::H1(body) => body.release(),
             Inner::H2 { stream, .. } => *stream = None,
@@ -141,8 +141,8 @@ impl Body for PooledBody {
             Inner::H2 { incoming, .. } => Pin::new(incoming).poll_frame(cx),
         };
         match &polled {
-            Poll::Ready(None | Some(Err(_))) => self.ended(),
-            Poll::Ready(Some(Ok(_))) if self.is_end_stream() => self.ended(),
+            Poll::Ready(None | Some(Err(_))) => self.release(),
+            Poll::Ready(Some(Ok(_))) if self.is_end_stream() => self.release(),
             _ => {}
         }
         polled

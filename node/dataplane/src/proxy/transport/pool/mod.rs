@@ -82,8 +82,8 @@ struct Inner {
 
 #[derive(Default)]
 struct State {
-    h1: HashMap<PoolKey, Vec<Idle>, RandomState>,
-    h2: HashMap<PoolKey, Vec<Shared>, RandomState>,
+    h1: HashMap<PoolKey, Vec<IdleConnection>, RandomState>,
+    h2: HashMap<PoolKey, Vec<SharedH2Connection>, RandomState>,
     swept: Option<Instant>,
 }
 
@@ -91,14 +91,14 @@ struct State {
 type H1 = Connection<PodStream>;
 
 /// An idle HTTP/1 connection.
-struct Idle {
+struct IdleConnection {
     connection: H1,
     since: Instant,
 }
 
 /// An HTTP/2 connection.
 #[derive(Clone)]
-struct Shared {
+struct SharedH2Connection {
     sender: http2::Client,
     used: Instant,
 }
@@ -135,7 +135,7 @@ impl Pool {
                 let sender = connect::http2(target, self.0.source).await?;
                 let lease = Lease::h2(self.clone(), target.clone(), sender.stream(), false);
                 if let Some(key) = target.pool_key() {
-                    self.share(key, Shared { sender, used: Instant::now() });
+                    self.share(key, SharedH2Connection { sender, used: Instant::now() });
                 }
                 Ok(lease)
             }
@@ -163,7 +163,7 @@ impl Pool {
     /// Open connections that no request uses: (HTTP/1, HTTP/2).
     pub fn idle_connections(&self) -> (usize, usize) {
         let state = self.0.state.lock();
-        let unused = |shared: &&Shared| shared.sender.streams() == 0;
+        let unused = |shared: &&SharedH2Connection| shared.sender.streams() == 0;
         (state.h1.values().map(Vec::len).sum(), state.h2.values().flatten().filter(unused).count())
     }
 
@@ -204,7 +204,7 @@ impl Pool {
         Some(least.sender.stream())
     }
 
-    fn share(&self, key: PoolKey, connection: Shared) {
+    fn share(&self, key: PoolKey, connection: SharedH2Connection) {
         let mut state = self.0.state.lock();
         let shared = state.h2.entry(key).or_default();
         // After concurrent dials, a surplus connection serves only the request that dialled it.
@@ -223,16 +223,17 @@ impl Pool {
             idle.remove(0);
         }
         // The time of the last sweep saves a clock read. The connection may be closed that much earlier.
-        idle.push(Idle { connection, since });
+        idle.push(IdleConnection { connection, since });
     }
 }
 
 /// Whether no more HTTP/2 connections may be opened to this endpoint.
-fn is_full(shared: &[Shared]) -> bool {
-    shared.len() >= MAX_H2_CONNECTIONS || shared.iter().map(Shared::capacity).sum::<usize>() >= H2_STREAMS_PER_ENDPOINT
+fn is_full(shared: &[SharedH2Connection]) -> bool {
+    shared.len() >= MAX_H2_CONNECTIONS
+        || shared.iter().map(SharedH2Connection::capacity).sum::<usize>() >= H2_STREAMS_PER_ENDPOINT
 }
 
-impl Shared {
+impl SharedH2Connection {
     /// The streams that this connection carries before another is opened. A pod that allows none for now counts as
     /// allowing one.
     fn capacity(&self) -> usize {
