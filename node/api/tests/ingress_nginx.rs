@@ -34,7 +34,7 @@ fn every_row_of_the_table_is_true() {
         let Some(Spec::Ingress(made)) = translated.object.map(|object| object.spec) else { panic!("{row:?}") };
         let (found, broken) = (!translated.findings.is_empty(), made.options.broken);
         let expected = match row[1] {
-            "as there" | "otherwise" | "not needed" => (false, false),
+            "same" | "differs" | "not needed" => (false, false),
             "ignored" => (true, false),
             "500" => (true, true),
             other => panic!("{other:?} is no verdict"),
