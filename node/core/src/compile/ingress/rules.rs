@@ -19,7 +19,7 @@ use crate::compile::policy::backend_tls;
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::{self, RouteOutput};
 use crate::compile::world::World;
-use crate::compile::{Finding, ObjectStatus, codes};
+use crate::compile::{Condition, Finding, ObjectStatus, codes};
 use crate::htpasswd::{self, Scheme};
 use crate::intent::{
     BackendRef, BasicAuthOptions, Canary, ExternalAuthOptions, HttpsRedirect, Ingress, IngressPath, IngressPathType,
@@ -113,6 +113,16 @@ fn route(
             needs: ingress.options.session.iter().map(|_| feature::SESSION_PERSISTENCE).collect(),
         })
     });
+    let status = status(meta, resource.as_ref().map(|_| key(meta)), conditions(unresolved, resource.is_some()));
+    let borrowed = members::is_borrowed(&world.objects, &class.meta, ingress);
+    // The original class of an Ingress that was restored from the snapshot is unknown, so it gets no status.
+    unit.status = (!borrowed && ingress.options.recalled.is_none())
+        .then(|| ObjectStatus { gateway: Some(gateway.clone()), ..status });
+    (resource, unit)
+}
+
+/// The conditions of an Ingress. `unresolved` is its first backend reference that does not resolve.
+fn conditions(unresolved: routes::RouteProblem, is_served: bool) -> Vec<Condition> {
     let mut conditions = vec![
         condition_true("", ACCEPTED, "Accepted"),
         match unresolved {
@@ -120,7 +130,7 @@ fn route(
             None => condition_true("", RESOLVED_REFS, "ResolvedRefs"),
         },
     ];
-    if resource.is_none() {
+    if !is_served {
         conditions.push(condition_false(
             "",
             PROGRAMMED,
@@ -128,12 +138,7 @@ fn route(
             "the Ingress has no rules, or its class has no address",
         ));
     }
-    let status = status(meta, resource.as_ref().map(|_| key(meta)), conditions);
-    let borrowed = members::is_borrowed(&world.objects, &class.meta, ingress);
-    // The original class of an Ingress that was restored from the snapshot is unknown, so it gets no status.
-    unit.status = (!borrowed && ingress.options.recalled.is_none())
-        .then(|| ObjectStatus { gateway: Some(gateway.clone()), ..status });
-    (resource, unit)
+    conditions
 }
 
 /// Builds the external authorization filter (`auth-url`). If its Service does not resolve, requests get 500.
