@@ -122,7 +122,7 @@ impl KubeSource {
         }
     }
 
-    /// Lets a term use the standby's cache once it has reached the previous leader's [watermarks](Cache::noted).
+    /// Lets a term use the standby's cache once it has reached the previous leader's [watermarks](Cache::watermarks).
     pub(super) fn resume_after(&self, after: String) {
         if let Some(ahead) = &mut *self.next.lock() {
             ahead.after = after;
