@@ -202,18 +202,20 @@ fn is_protected(name: &str) -> bool {
 
 /// Joins cookies that HTTP/2 split (RFC 9113 8.2.3).
 pub(super) fn join_cookies(headers: &mut HeaderMap) {
-    let mut lines = headers.get_all(COOKIE).iter();
-    let Some(first) = lines.next() else { return };
-    let mut joined = first.as_bytes().to_vec();
-    let alone = joined.len();
-    for line in lines {
-        joined.extend_from_slice(b"; ");
+    let lines = headers.get_all(COOKIE);
+    if lines.iter().nth(1).is_none() {
+        return;
+    }
+    let mut joined = Vec::new();
+    // An empty last line would leave a space at the end of the value, which HTTP/2 forbids (RFC 9113 8.2.1).
+    for line in lines.iter().filter(|line| !line.is_empty()) {
+        if !joined.is_empty() {
+            joined.extend_from_slice(b"; ");
+        }
         joined.extend_from_slice(line.as_bytes());
     }
     // Parts of valid values, joined by valid bytes, are a valid value.
-    if joined.len() > alone
-        && let Ok(value) = HeaderValue::from_bytes(&joined)
-    {
+    if let Ok(value) = HeaderValue::from_bytes(&joined) {
         headers.insert(COOKIE, value);
     }
 }

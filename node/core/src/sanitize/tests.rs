@@ -240,6 +240,16 @@ fn cookies_are_one_line() {
     assert_eq!(all(&headers, "cookie"), ["a=1; b=2; c=3"]);
 }
 
+#[test]
+fn empty_cookie_lines_leave_no_separator() {
+    let mut headers = HeaderMap::new();
+    for line in ["", "a=1", "", "b=2", ""] {
+        headers.append("cookie", HeaderValue::from_static(line));
+    }
+    super::headers::join_cookies(&mut headers);
+    assert_eq!(all(&headers, "cookie"), ["a=1; b=2"]);
+}
+
 fn receive(status: u16, headers: &str) -> Result<HeaderMap, Refused> {
     let mut response = Response::builder().status(status);
     for header in headers.lines().map(str::trim_start).filter(|header| !header.is_empty()) {
