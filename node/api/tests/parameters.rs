@@ -52,7 +52,7 @@ fn every_field_arrives_and_what_is_missing_is_left_open() {
 #[test]
 fn what_is_wrong_is_named() {
     let cases = [
-        (json!({"service": {"type": "NodePort"}}), "spec.service.type"),
+        (json!({"service": {"type": "ExternalName"}}), "spec.service.type"),
         (json!({"service": {"externalTrafficPolicy": "Any"}}), "spec.service.externalTrafficPolicy"),
         (json!({"service": {"loadBalancerClass": "a b"}}), "spec.service.loadBalancerClass"),
         (json!({"service": {"type": "ClusterIP", "loadBalancerClass": "a"}}), "spec.service.loadBalancerClass"),

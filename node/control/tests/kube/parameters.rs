@@ -27,7 +27,7 @@ async fn parameters_are_read_and_what_they_may_not_say_is_refused_at_once() {
     });
     objects.put(&path, object("good", all)).await;
     for (spec, field) in [
-        (json!({"service": {"type": "NodePort"}}), "spec.service.type"),
+        (json!({"service": {"type": "ExternalName"}}), "spec.service.type"),
         (json!({"service": {"type": "ClusterIP", "loadBalancerClass": "a"}}), "loadBalancerClass is not allowed"),
         (json!({"service": {"loadBalancerClass": "a b"}}), "spec.service.loadBalancerClass"),
         (json!({"accessLog": "off"}), "spec.accessLog"),
