@@ -9,8 +9,12 @@ spec:
     matchLabels:
       app.kubernetes.io/name: meshgate-gateway
   updateStrategy:
+    # The new pod starts beside the old one and takes over its listening sockets.
     rollingUpdate:
-      maxUnavailable: 1
+      maxSurge: 1
+      maxUnavailable: 0
+  # The old pod takes the sockets back if the new one dies within this time.
+  minReadySeconds: 5
   template:
     metadata:
       labels:
@@ -23,14 +27,24 @@ spec:
       # The host network preserves client addresses, and keeps the tunnel between nodes off any
       # overlay network.
       hostNetwork: true
-      dnsPolicy: Default
+      # Resolves the Service name of a trace collector. Starting, joining and routing need no DNS.
+      dnsPolicy: ClusterFirstWithHostNet
       nodeSelector:
         kubernetes.io/os: linux
+      # A pod that can never start on its node would block every rollout.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+            - matchExpressions:
+              - {key: kubernetes.io/arch, operator: In, values: [amd64, arm64]}
+              - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
+              - {key: type, operator: NotIn, values: [virtual-kubelet]}
       tolerations:
       - operator: Exists
-      # drainLeadSeconds + drainSeconds + 7 s for the final shutdown. SIGTERM starts the whole
+      # drainLeadSeconds + drainSeconds + 10 s for the final shutdown. SIGTERM starts the whole
       # drain, so no preStop hook is needed.
-      terminationGracePeriodSeconds: 40
+      terminationGracePeriodSeconds: 280
       initContainers:
       # The kubelet creates hostPath folders as root. This hands them to the gateway's user.
       - name: own
@@ -62,17 +76,22 @@ spec:
         - name: MESHGATE_ADDRESS
           # Both address families on a dual-stack cluster.
           valueFrom: {fieldRef: {fieldPath: status.hostIPs}}
-        ports:
-        # Tunnel and gossip, between nodes and with the reconcilers.
-        - {name: tunnel, containerPort: 15443, protocol: UDP}
-        - {name: tunnel-tcp, containerPort: 15443, protocol: TCP}
-        - {name: sync, containerPort: 15444}
-        - {name: admin, containerPort: 15000}
-        - {name: metrics, containerPort: 15020}
+        - {name: MESHGATE_HANDOVER, value: "true"}
+        - {name: MESHGATE_STARTUP_FILE, value: /run/meshgate-pod/started}
+        # Declare no ports: on the host network they become host ports, and the scheduler would not place the new pod
+        # beside the old one.
+        #
+        # Both pods share the node's ports, so the old one could answer the new one's readiness probe. This probe reads
+        # a file that only this pod's process writes. It never gives up, because a restart would not help.
+        startupProbe:
+          exec: {command: [meshgate, started]}
+          periodSeconds: 1
+          timeoutSeconds: 5
+          failureThreshold: 1000000
         # There is no liveness probe: a broken process exits by itself, and killing a slow one
         # makes an overload worse.
         readinessProbe:
-          httpGet: {path: /readyz, port: metrics}
+          httpGet: {path: /readyz, port: 15020}
           periodSeconds: 2
           failureThreshold: 2
         securityContext:
@@ -97,6 +116,7 @@ spec:
         - {name: token, mountPath: /var/run/secrets/meshgate, readOnly: true}
         - {name: run, mountPath: /run/meshgate}
         - {name: state, mountPath: /var/lib/meshgate}
+        - {name: pod, mountPath: /run/meshgate-pod}
       volumes:
       - name: config
         configMap: {name: meshgate-config}
@@ -120,3 +140,6 @@ spec:
       # The persisted routing state, so that a restarted gateway can serve without any other peer.
       - name: state
         hostPath: {path: /var/lib/meshgate, type: DirectoryOrCreate}
+      # The file for the startup probe.
+      - name: pod
+        emptyDir: {medium: Memory, sizeLimit: 1Mi}

@@ -14,9 +14,12 @@ resources:
 - service.yaml
 - gateway.yaml
 - reconciler.yaml
-# The generated names contain a hash, so a configuration change rolls the pods that use it.
+# The generated names contain a hash, so a configuration change rolls the pods that use it. The reconcilers
+# have their own ConfigMap, so that a change to it leaves the gateways running.
 configMapGenerator:
 - name: meshgate-config
   files:
   - gateway.yaml=config/gateway.yaml
+- name: meshgate-reconciler-config
+  files:
   - reconciler.yaml=config/reconciler.yaml

@@ -30,7 +30,7 @@ rules:
   - udproutes
   verbs: [get, list, watch]
 - apiGroups: [gateway.networking.x-k8s.io]
-  resources: [xmeshes]
+  resources: [xlistenersets, xmeshes]
   verbs: [get, list, watch]
 - apiGroups: [meshgate.dev]
   resources: [authorizationpolicies, gatewayparameters]

@@ -22,10 +22,15 @@ spec:
     spec:
       serviceAccountName: meshgate-reconciler
       priorityClassName: meshgate
-      terminationGracePeriodSeconds: 15
+      terminationGracePeriodSeconds: 20
       nodeSelector:
         kubernetes.io/os: linux
       affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+            - matchExpressions:
+              - {key: kubernetes.io/arch, operator: In, values: [amd64, arm64]}
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
           - weight: 100
@@ -73,7 +78,11 @@ spec:
         - {name: state, mountPath: /var/lib/meshgate}
       volumes:
       - name: config
-        configMap: {name: meshgate-config}
+        projected:
+          sources:
+          - configMap: {name: meshgate-reconciler-config}
+          # If an overlay merges a reconciler.yaml into the gateways' ConfigMap, that file wins.
+          - configMap: {name: meshgate-config}
       # The listeners' private keys are never written to disk.
       - name: run
         emptyDir: {medium: Memory, sizeLimit: 64Mi}

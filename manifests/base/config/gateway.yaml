@@ -6,6 +6,8 @@ kubernetes:
 run: /run/meshgate
 state: /var/lib/meshgate
 accessLog: "off"
-# How long a gateway keeps serving after it announces its shutdown, so that every kube-proxy can drop the endpoint.
-drainLeadSeconds: 3
-drainSeconds: 30
+# How long a gateway without a successor keeps accepting after SIGTERM. Cloud load balancers poll their health checks,
+# and need up to 20 s to drop a node.
+drainLeadSeconds: 30
+# How long open connections may then continue. Keep the DaemonSet's terminationGracePeriodSeconds 10 s above the sum.
+drainSeconds: 240

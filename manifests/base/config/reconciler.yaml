@@ -7,4 +7,5 @@ state: /var/lib/meshgate
 # How long the leader keeps leading after SIGTERM. Its successor may have only just started, and needs up to
 # 3.5 s to list 10,000 objects.
 drainLeadSeconds: 6
-drainSeconds: 1
+# Enough to release the Lease when the API server is slow.
+drainSeconds: 4

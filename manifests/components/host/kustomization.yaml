@@ -5,7 +5,7 @@ kind: Component
 components:
 - ../low-ports
 configMapGenerator:
-- name: meshgate-config
+- name: meshgate-reconciler-config
   namespace: meshgate-system
   behavior: merge
   files:

@@ -7,4 +7,4 @@ run: /run/meshgate
 state: /var/lib/meshgate
 # Same as in base/config/reconciler.yaml.
 drainLeadSeconds: 6
-drainSeconds: 1
+drainSeconds: 4

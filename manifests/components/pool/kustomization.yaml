@@ -5,7 +5,7 @@ kind: Component
 components:
 - ../low-ports
 configMapGenerator:
-- name: meshgate-config
+- name: meshgate-reconciler-config
   namespace: meshgate-system
   behavior: merge
   files:
@@ -25,7 +25,7 @@ patches:
           # the node reboots, but nothing responds on an address without a listener.
           - name: route
             image: meshgate
-            command: [ip, route, replace, local, 10.97.1.0/24, dev, lo]
+            args: [local-route, 10.97.1.0/24]
             securityContext:
               runAsUser: 0
               allowPrivilegeEscalation: false

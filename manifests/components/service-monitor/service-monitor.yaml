@@ -5,6 +5,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/name: meshgate-metrics
+    app.kubernetes.io/part-of: meshgate
 spec:
   clusterIP: None
   # Scrape unready peers too: their metrics matter most.
@@ -14,13 +15,16 @@ spec:
   ports:
   - name: metrics
     port: 15020
-    targetPort: metrics
+    # By number, because gateways declare no ports.
+    targetPort: 15020
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: meshgate
   namespace: meshgate-system
+  labels:
+    app.kubernetes.io/part-of: meshgate
 spec:
   selector:
     matchLabels:

@@ -1,0 +1,189 @@
+# Copied from manifests/base by `.ci/chart --update`. Do not edit.
+# Access control for pods and Gateways. It follows GEP-3779 until the Gateway API has its own kind for this.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: authorizationpolicies.meshgate.dev
+spec:
+  group: meshgate.dev
+  scope: Namespaced
+  names:
+    kind: AuthorizationPolicy
+    listKind: AuthorizationPolicyList
+    plural: authorizationpolicies
+    singular: authorizationpolicy
+    categories: [gateway-api]
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    subresources: {status: {}}
+    additionalPrinterColumns:
+    - name: Accepted
+      type: string
+      jsonPath: .status.conditions[?(@.type=="Accepted")].status
+    - name: Age
+      type: date
+      jsonPath: .metadata.creationTimestamp
+    schema:
+      openAPIV3Schema:
+        description: >-
+          Allows requests to pods or Gateways in the policy's namespace. Once any policy targets a pod or Gateway, it
+          accepts only requests that a rule of one of those policies allows. Policies apply only to traffic that passes
+          through meshgate: requests through Gateways, and connections from pods to Services that have routes.
+        type: object
+        required: [spec]
+        properties:
+          apiVersion: {type: string}
+          kind: {type: string}
+          metadata: {type: object}
+          spec:
+            type: object
+            required: [targetRefs]
+            properties:
+              targetRefs:
+                description: The targets to protect. Either pods, by one selector, or Gateways, by name.
+                type: array
+                minItems: 1
+                maxItems: 16
+                items:
+                  type: object
+                  required: [kind]
+                  properties:
+                    group:
+                      description: Empty for pods, gateway.networking.k8s.io for Gateways. Defaults to the group of the kind.
+                      type: string
+                      maxLength: 253
+                    kind: {type: string, enum: [Pod, Gateway]}
+                    name:
+                      description: Name of the Gateway.
+                      type: string
+                      minLength: 1
+                      maxLength: 253
+                    selector:
+                      description: Selects pods by label. An empty selector selects all pods in the namespace.
+                      type: object
+                      x-kubernetes-map-type: atomic
+                      properties:
+                        matchLabels:
+                          type: object
+                          additionalProperties: {type: string}
+                        matchExpressions:
+                          type: array
+                          items:
+                            type: object
+                            required: [key, operator]
+                            properties:
+                              key: {type: string}
+                              operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                              values:
+                                type: array
+                                items: {type: string}
+                  x-kubernetes-validations:
+                  - rule: "self.kind == 'Pod' ? has(self.selector) && !has(self.name) : has(self.name) && !has(self.selector)"
+                    message: a target of kind Pod needs a selector and no name; one of kind Gateway needs a name and no selector
+                x-kubernetes-validations:
+                - rule: "self.size() == 1 || self.all(target, target.kind == 'Gateway')"
+                  message: a target of kind Pod must be the only entry of targetRefs
+              action:
+                description: The action for requests that match a rule.
+                type: string
+                enum: [ALLOW]
+                default: ALLOW
+              rules:
+                description: A request is allowed if it matches any rule. Without rules, nothing is allowed.
+                type: array
+                maxItems: 64
+                items:
+                  type: object
+                  properties:
+                    sources:
+                      description: >-
+                        The allowed clients. If omitted, any client matches; an empty list matches none. Must be omitted
+                        if the policy targets Gateways, because their clients have no identity.
+                      type: array
+                      maxItems: 64
+                      items:
+                        type: object
+                        required: [type]
+                        properties:
+                          type: {type: string, enum: [ServiceAccount, Gateway]}
+                          serviceAccount:
+                            type: object
+                            required: [name]
+                            properties:
+                              namespace:
+                                description: Namespace of the service account. Defaults to the policy's namespace.
+                                type: string
+                                minLength: 1
+                                maxLength: 63
+                              name:
+                                description: Name of the service account, or * for all in the namespace.
+                                type: string
+                                minLength: 1
+                                maxLength: 253
+                          gateway:
+                            type: object
+                            required: [name]
+                            properties:
+                              namespace:
+                                description: Namespace of the Gateway. Defaults to the policy's namespace.
+                                type: string
+                                minLength: 1
+                                maxLength: 63
+                              name:
+                                description: Name of the Gateway, or * for all in the namespace.
+                                type: string
+                                minLength: 1
+                                maxLength: 253
+                        x-kubernetes-validations:
+                        - rule: "self.type == 'Gateway' ? has(self.gateway) && !has(self.serviceAccount) : has(self.serviceAccount) && !has(self.gateway)"
+                          message: a source must set the field that its type names (serviceAccount or gateway), and not the other
+                    networkAttributes:
+                      type: object
+                      properties:
+                        ports:
+                          description: Destination ports. For pods, the pod's ports, not the Service's. For Gateways, listener ports.
+                          type: array
+                          maxItems: 64
+                          items: {type: integer, format: int32, minimum: 1, maximum: 65535}
+                    httpAttributes:
+                      description: >-
+                        Conditions on the HTTP request. If set, the rule allows only HTTP requests, including gRPC calls
+                        (method POST, path /package.Service/Method).
+                      type: object
+                      properties:
+                        methods:
+                          type: array
+                          maxItems: 9
+                          items: {type: string, enum: [GET, HEAD, POST, PUT, DELETE, CONNECT, OPTIONS, TRACE, PATCH]}
+                        paths:
+                          description: Request paths. For pods, as the pod receives them. For Gateways, as the client sends them.
+                          type: array
+                          maxItems: 64
+                          items:
+                            type: object
+                            required: [value]
+                            properties:
+                              type: {type: string, enum: [PathPrefix, Exact], default: PathPrefix}
+                              value: {type: string, minLength: 1, maxLength: 1024, pattern: "^/"}
+            x-kubernetes-validations:
+            - rule: "!has(self.rules) || self.targetRefs.all(target, target.kind == 'Pod') || self.rules.all(rule, !has(rule.sources))"
+              message: rules for Gateways must not set sources, because their clients have no identity
+          status:
+            type: object
+            properties:
+              conditions:
+                type: array
+                items:
+                  type: object
+                  required: [type, status, reason, message, lastTransitionTime]
+                  properties:
+                    type: {type: string, maxLength: 316}
+                    status: {type: string, enum: ["True", "False", Unknown]}
+                    reason: {type: string, maxLength: 1024}
+                    message: {type: string, maxLength: 32768}
+                    observedGeneration: {type: integer, format: int64, minimum: 0}
+                    lastTransitionTime: {type: string, format: date-time}
+                x-kubernetes-list-type: map
+                x-kubernetes-list-map-keys: [type]

@@ -1,0 +1,154 @@
+# Copied from manifests/base by `.ci/chart --update`. Do not edit.
+# The target of a parametersRef in a GatewayClass, Gateway or IngressClass that meshgate manages.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: gatewayparameters.meshgate.dev
+spec:
+  group: meshgate.dev
+  scope: Namespaced
+  names:
+    kind: GatewayParameters
+    listKind: GatewayParametersList
+    plural: gatewayparameters
+    singular: gatewayparameters
+    categories: [gateway-api]
+  versions:
+  - name: v1alpha1
+    served: true
+    storage: true
+    schema:
+      openAPIV3Schema:
+        description: >-
+          Settings for Gateways. A Gateway refers to them in spec.infrastructure.parametersRef. A GatewayClass refers to
+          them in spec.parametersRef, which applies them to all its Gateways. If both set a field, the Gateway's value
+          wins. If neither does, meshgate's configuration applies. An IngressClass refers to them in spec.parameters.
+        type: object
+        properties:
+          apiVersion: {type: string}
+          kind: {type: string}
+          metadata: {type: object}
+          spec:
+            type: object
+            properties:
+              service:
+                description: >-
+                  The Service that meshgate creates for the Gateway. Applies only if gatewayAddresses uses the mode service.
+                type: object
+                properties:
+                  type:
+                    description: >-
+                      LoadBalancer publishes the load balancer's address, NodePort the addresses of the nodes, and ClusterIP
+                      the cluster IP.
+                    type: string
+                    enum: [LoadBalancer, ClusterIP, NodePort]
+                  name:
+                    description: >-
+                      The Service's name. No other Service in the namespace may have it. A change replaces the Service, which
+                      may get a different address. Gateways do not inherit it from their class.
+                    type: string
+                    maxLength: 63
+                    pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                  labels:
+                    description: >-
+                      Labels of the Service. They are merged with those of the class and of the Gateway's spec.infrastructure,
+                      which wins.
+                    type: object
+                    maxProperties: 64
+                    additionalProperties: {type: string, maxLength: 63}
+                  annotations:
+                    description: Annotations of the Service, merged like the labels. Most load balancers are configured with them.
+                    type: object
+                    maxProperties: 64
+                    additionalProperties: {type: string, maxLength: 4096}
+                  loadBalancerIP:
+                    description: >-
+                      The address to request from the load balancer, unless the Gateway has spec.addresses. Gateways do not
+                      inherit it from their class.
+                    type: string
+                    maxLength: 45
+                  loadBalancerSourceRanges:
+                    description: Address ranges of the clients that the load balancer admits. An empty list admits all.
+                    type: array
+                    maxItems: 64
+                    items: {type: string, maxLength: 49}
+                  keepWithoutIngresses:
+                    description: >-
+                      For an IngressClass. Keeps the Service, with the ports 80 and 443, and so its address, while the class
+                      has no Ingress.
+                    type: boolean
+                  loadBalancerClass:
+                    description: >-
+                      The load balancer implementation to use. This field of a Service is immutable, so a change
+                      recreates the Service, which may get a different address.
+                    type: string
+                    maxLength: 253
+                    pattern: ^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?$
+                  externalTrafficPolicy:
+                    description: >-
+                      Local, the default, sends traffic to the nodes that serve the Gateway and preserves client addresses.
+                      Use Cluster for load balancers that cannot select nodes; client addresses are then lost.
+                    type: string
+                    enum: [Local, Cluster]
+                x-kubernetes-validations:
+                - rule: "!has(self.loadBalancerClass) || !has(self.type) || self.type == 'LoadBalancer'"
+                  message: loadBalancerClass is not allowed with the types ClusterIP and NodePort
+                - rule: "!has(self.loadBalancerIP) || !has(self.type) || self.type == 'LoadBalancer'"
+                  message: loadBalancerIP is not allowed with the types ClusterIP and NodePort
+                - rule: "!has(self.loadBalancerSourceRanges) || size(self.loadBalancerSourceRanges) == 0 || !has(self.type) || self.type == 'LoadBalancer'"
+                  message: loadBalancerSourceRanges is not allowed with the types ClusterIP and NodePort
+              proxyProtocol:
+                description: >-
+                  Whether TCP connections start with a PROXY protocol header (version 1 or 2). It replaces the peers'
+                  proxyProtocolFrom for this Gateway. A change applies to new connections.
+                type: object
+                required: [mode]
+                properties:
+                  mode:
+                    description: >-
+                      Required closes a connection without the header. Optional also serves it, except on TCP listeners,
+                      where the client may send nothing. Disabled never reads a header.
+                    type: string
+                    enum: [Required, Optional, Disabled]
+                  from:
+                    description: >-
+                      Address ranges that the mode applies to; by default, all addresses. Whoever connects from them can
+                      claim any client address. From other addresses, no header is read.
+                    type: array
+                    minItems: 1
+                    maxItems: 64
+                    items: {type: string, maxLength: 49}
+              headerRegexMatch:
+                description: >-
+                  How the regular expressions in header matches of HTTPRoutes and GRPCRoutes apply. Partial, the default,
+                  matches anywhere in the value. Full must match the whole value, as Argo Rollouts expects.
+                type: string
+                enum: [Partial, Full]
+              http3:
+                description: >-
+                  If false, HTTP/3 is not advertised and the Service gets no UDP port for it, for load balancers that cannot
+                  mix TCP and UDP. It has an effect only if meshgate is configured with http3.
+                type: boolean
+              trustedProxies:
+                description: >-
+                  Address ranges of the proxies in front of the Gateway. Their X-Forwarded headers are trusted and
+                  appended to; those of all other clients are removed. An empty list trusts no one. A change applies to
+                  new connections.
+                type: array
+                maxItems: 64
+                items: {type: string, maxLength: 49}
+              accessLog:
+                description: Whether the Gateway's requests are logged, if meshgate is configured with an access log.
+                type: boolean
+              timeouts:
+                description: Timeouts for client connections, each at least 1s. A change applies to new connections.
+                type: object
+                properties:
+                  requestHeaders:
+                    description: Maximum time from the first byte of a request to the end of its headers.
+                    type: string
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                  idle:
+                    description: How long an idle connection stays open between requests.
+                    type: string
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$

@@ -1,0 +1,16 @@
+{{- /* Mistakes that the schema cannot see. This file renders no object. */}}
+{{- if and (hasKey (.Values.gateway.config | default dict) "capture") (not .Values.mesh.enabled) }}
+{{- fail "gateway.config.capture needs mesh.enabled=true, which gives gateways the capability NET_ADMIN" }}
+{{- end }}
+{{- range list "name" "loadBalancerIP" }}
+{{- if dig "service" . "" ($.Values.gatewayClass.parameters | default dict) }}
+{{- fail (printf "gatewayClass.parameters.service.%s cannot be shared by all Gateways: set it in one Gateway's own GatewayParameters" .) }}
+{{- end }}
+{{- end }}
+
+{{- /* A chart cannot label the namespace that holds its release. */}}
+{{- $label := "pod-security.kubernetes.io/enforce" }}
+{{- $level := dig "metadata" "labels" $label "privileged" (lookup "v1" "Namespace" "" .Release.Namespace) }}
+{{- if ne $level "privileged" }}
+{{- fail (printf "namespace %s enforces the Pod Security level %s, but gateways need the host network: kubectl label --overwrite namespace %s %s=privileged" .Release.Namespace $level .Release.Namespace $label) }}
+{{- end }}

@@ -1,0 +1,128 @@
+{{- /* manifests/base/gateway.yaml and the components give the reasons for these fields. */}}
+{{- $capabilities := list }}
+{{- if or .Values.lowPorts.enabled (ne .Values.addresses.mode "service") }}
+{{- $capabilities = append $capabilities "NET_BIND_SERVICE" }}
+{{- end }}
+{{- if .Values.mesh.enabled }}
+{{- $capabilities = append $capabilities "NET_ADMIN" }}
+{{- end }}
+{{- /* Kubernetes grants capabilities only to root. */}}
+{{- $user := ternary 65532 0 (empty $capabilities) }}
+{{- $fargate := dict "key" "eks.amazonaws.com/compute-type" "operator" "NotIn" "values" (list "fargate") }}
+{{- $virtual := dict "key" "type" "operator" "NotIn" "values" (list "virtual-kubelet") -}}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: meshgate-gateway
+  {{- include "meshgate.metadata" . | nindent 2 }}
+    app.kubernetes.io/name: meshgate-gateway
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: meshgate-gateway
+  updateStrategy:
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
+  minReadySeconds: 5
+  template:
+    metadata:
+      {{- include "meshgate.podMetadata" (dict "name" "meshgate-gateway" "values" .Values.gateway) | nindent 6 }}
+    spec:
+      serviceAccountName: meshgate-gateway
+      automountServiceAccountToken: false
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      {{- include "meshgate.placement" (dict "image" .Values.image "values" .Values.gateway "always" (list $fargate $virtual)) | nindent 6 }}
+      terminationGracePeriodSeconds: {{ add .Values.gateway.drainLeadSeconds .Values.gateway.drainSeconds 10 }}
+      {{- if .Values.selinux.enabled }}
+      securityContext:
+        seLinuxOptions: {type: spc_t}
+      {{- end }}
+      initContainers:
+      {{- if eq .Values.addresses.mode "pool" }}
+      - name: route
+        {{- include "meshgate.image" . | nindent 8 }}
+        args: {{ prepend .Values.addresses.ranges "local-route" | toJson }}
+        securityContext:
+          runAsUser: 0
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+            add: [NET_ADMIN]
+      {{- end }}
+      - name: own
+        {{- include "meshgate.image" . | nindent 8 }}
+        args: [own, --user={{ $user }}, /run/meshgate, /var/lib/meshgate]
+        securityContext:
+          runAsUser: 0
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+            add: [CHOWN, FOWNER, DAC_READ_SEARCH]
+        volumeMounts:
+        - {name: run, mountPath: /run/meshgate}
+        - {name: state, mountPath: /var/lib/meshgate}
+      containers:
+      - name: meshgate
+        {{- include "meshgate.image" . | nindent 8 }}
+        args: [run, --config=/etc/meshgate/config/gateway.yaml]
+        env:
+        {{- if .Values.mesh.enabled }}
+        - {name: MESHGATE_CAPTURE, value: "true"}
+        {{- end }}
+        - name: MESHGATE_NODE
+          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+        - name: MESHGATE_ADDRESS
+          valueFrom: {fieldRef: {fieldPath: status.hostIPs}}
+        - {name: MESHGATE_HANDOVER, value: "true"}
+        - {name: MESHGATE_STARTUP_FILE, value: /run/meshgate-pod/started}
+        {{- with .Values.gateway.env }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        startupProbe:
+          exec: {command: [meshgate, started]}
+          periodSeconds: 1
+          timeoutSeconds: 5
+          failureThreshold: 1000000
+        readinessProbe:
+          httpGet: {path: /readyz, port: 15020}
+          periodSeconds: 2
+          failureThreshold: 2
+        securityContext:
+          runAsNonRoot: {{ ne $user 0 }}
+          runAsUser: {{ $user }}
+          runAsGroup: {{ $user }}
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+            add: {{ toJson $capabilities }}
+          seccompProfile:
+            type: RuntimeDefault
+        resources: {{- .Values.gateway.resources | default dict | toYaml | nindent 10 }}
+        volumeMounts:
+        - {name: config, mountPath: /etc/meshgate/config, readOnly: true}
+        - {name: trust, mountPath: /etc/meshgate/trust, readOnly: true}
+        - {name: token, mountPath: /var/run/secrets/meshgate, readOnly: true}
+        - {name: run, mountPath: /run/meshgate}
+        - {name: state, mountPath: /var/lib/meshgate}
+        - {name: pod, mountPath: /run/meshgate-pod}
+      volumes:
+      - name: config
+        configMap:
+          name: {{ include "meshgate.gatewayConfigName" . }}
+      - name: trust
+        configMap: {name: meshgate-trust, optional: true}
+      - name: token
+        projected:
+          sources:
+          - serviceAccountToken: {audience: meshgate, expirationSeconds: 3600, path: token}
+      - name: run
+        hostPath: {path: /run/meshgate, type: DirectoryOrCreate}
+      - name: state
+        hostPath: {path: /var/lib/meshgate, type: DirectoryOrCreate}
+      - name: pod
+        emptyDir: {medium: Memory, sizeLimit: 1Mi}

@@ -1,0 +1,266 @@
+"""Tests the Helm chart and the kustomization without a cluster. `.ci/chart` runs it."""
+
+import difflib
+import json
+import os
+import pathlib
+import re
+import subprocess
+import sys
+import tempfile
+import unittest
+from typing import Any
+
+import yaml
+from generate import CHART, MANIFESTS, generated
+
+Objects = dict[str, Any]
+
+KUSTOMIZE = os.environ.get("KUSTOMIZE", "kubectl kustomize").split()
+GATEWAY_API = "gateway.networking.k8s.io/v1/GatewayClass"
+OWN_API = "meshgate.dev/v1alpha1/GatewayParameters"
+GATEWAY, RECONCILER = "DaemonSet/meshgate-gateway", "Deployment/meshgate-reconciler"
+
+# Each component, and the values that stand for it. A cluster's lack of CRDs stands for ingress-only.
+COMPONENTS: dict[str, dict[str, Any]] = {
+    "host": {"addresses": {"mode": "host"}},
+    "ingress-only": {},
+    "low-ports": {"lowPorts": {"enabled": True}},
+    "mesh": {"mesh": {"enabled": True}},
+    "openshift": {"openshift": {"enabled": True}},
+    "pool": {"addresses": {"mode": "pool", "ranges": ["10.97.1.0/24"], "announced": True}},
+    "selinux": {"selinux": {"enabled": True}},
+    "service-monitor": {"serviceMonitor": {"enabled": True}},
+}
+
+
+def helm(*arguments: str, values: Any = None, apis: tuple[str, ...] = (GATEWAY_API, OWN_API)) -> subprocess.CompletedProcess[str]:
+    command = ["helm", "template", "meshgate", str(CHART), "--namespace=meshgate-system", "--kube-version=1.30.0", "--values=-"]
+    command += [f"--api-versions={api}" for api in apis]
+    return subprocess.run([*command, *arguments], input=json.dumps(values or {}), capture_output=True, text=True, timeout=120)
+
+
+def parse(result: subprocess.CompletedProcess[str]) -> Objects:
+    """The rendered objects by kind and name."""
+    if result.returncode:
+        raise AssertionError(result.stderr)
+    documents = filter(None, yaml.load_all(result.stdout, getattr(yaml, "CSafeLoader", yaml.SafeLoader)))
+    return {f"{one['kind']}/{one['metadata']['name']}": one for one in documents}
+
+
+def chart(*arguments: str, **options: Any) -> Objects:
+    return parse(helm(*arguments, **options))
+
+
+def kustomize(*components: str, merge: tuple[str, str] | None = None) -> Objects:
+    """Renders a user's overlay. `merge` names a ConfigMap and a file that the overlay replaces in it."""
+    with tempfile.TemporaryDirectory() as folder:
+        base = os.path.relpath(MANIFESTS, os.path.realpath(folder))
+        overlay: dict[str, Any] = {"resources": [base], "components": [f"{base}/components/{one}" for one in components]}
+        if merge:
+            pathlib.Path(folder, merge[1]).write_text("debugHeaders: true\n")
+            overlay["configMapGenerator"] = [
+                {"name": merge[0], "namespace": "meshgate-system", "behavior": "merge", "files": [merge[1]]}
+            ]
+        pathlib.Path(folder, "kustomization.yaml").write_text(json.dumps(overlay))
+        return parse(subprocess.run([*KUSTOMIZE, folder], capture_output=True, text=True, timeout=120))
+
+
+def comparable(objects: Objects) -> str:
+    """Removes the differences that have no effect, and the annotation that keeps the CRDs."""
+    pod(objects)["initContainers"].sort(key=lambda container: container["name"])
+    for one in objects.values():
+        if one["kind"] == "ConfigMap":
+            one["data"] = {name: yaml.safe_load(text) for name, text in one["data"].items()}
+        if one["kind"] == "GatewayClass":
+            one["metadata"].pop("namespace", None)  # kustomize does not know that it is cluster-scoped.
+        if one["metadata"].get("annotations") == {"helm.sh/resource-policy": "keep"}:
+            del one["metadata"]["annotations"]
+    text = json.dumps([objects[key] for key in sorted(objects)], indent=1, sort_keys=True)
+    for key in objects:
+        if key.startswith("ConfigMap/"):
+            name = key.removeprefix("ConfigMap/")
+            text = text.replace(name, name.rsplit("-", 1)[0] + "-HASH")
+    return text
+
+
+def pod(objects: Objects, workload: str = GATEWAY) -> Any:
+    return objects[workload]["spec"]["template"]["spec"]
+
+
+def config(objects: Objects, file: str, workload: str) -> Any:
+    """The configuration file that a workload reads. Of several sources, the last wins."""
+    volume = next(one for one in pod(objects, workload)["volumes"] if one["name"] == "config")
+    sources = volume["projected"]["sources"] if "projected" in volume else [volume]
+    files = {name: text for one in sources for name, text in objects[f"ConfigMap/{one['configMap']['name']}"]["data"].items()}
+    return yaml.safe_load(files[file])
+
+
+class SameObjects(unittest.TestCase):
+    def check(self, *components: str) -> None:
+        values = {key: value for one in components for key, value in COMPONENTS[one].items()}
+        apis = () if "ingress-only" in components else (GATEWAY_API,)
+        expected = kustomize(*components)
+        del expected["Namespace/meshgate-system"]  # Helm needs it before it can store a release.
+        sides = [comparable(one).splitlines() for one in (expected, chart(values=values, apis=apis))]
+        difference = "\n".join(difflib.unified_diff(sides[0], sides[1], "kustomization", "chart", lineterm=""))
+        if difference:
+            self.fail(difference)
+
+    def test_by_default(self) -> None:
+        self.check()
+
+    def test_with_each_component(self) -> None:
+        for folder in sorted((MANIFESTS / "components").iterdir()):
+            with self.subTest(folder.name):
+                self.check(folder.name)
+
+    def test_with_components_together(self) -> None:
+        self.check("pool", "mesh", "selinux", "openshift", "service-monitor")
+
+    def test_generated_files_are_current(self) -> None:
+        for file, contents in generated().items():
+            self.assertTrue(file.read_text() == contents, f"{file} is out of date: run .ci/chart --update")
+
+
+class Upgrades(unittest.TestCase):
+    def test_nothing_blocks_the_surge(self) -> None:
+        objects = kustomize("service-monitor")
+        self.assertEqual(objects[GATEWAY]["spec"]["updateStrategy"]["rollingUpdate"], {"maxSurge": 1, "maxUnavailable": 0})
+        container = pod(objects)["containers"][0]
+        self.assertNotIn("ports", container)
+        self.assertIn("exec", container["startupProbe"])
+        self.assertEqual(container["readinessProbe"]["httpGet"]["port"], 15020)
+        self.assertEqual(objects["Service/meshgate-metrics"]["spec"]["ports"][0]["targetPort"], 15020)
+
+    def test_the_grace_period_covers_the_drain(self) -> None:
+        objects = chart("--set=gateway.drainSeconds=14400", values={"gateway": {"drainLeadSeconds": 45}})
+        file = config(objects, "gateway.yaml", GATEWAY)
+        self.assertEqual((file["drainLeadSeconds"], file["drainSeconds"]), (45, 14400))
+        self.assertEqual(pod(objects)["terminationGracePeriodSeconds"], 14455)
+
+    def test_the_reconcilers_configuration_does_not_roll_gateways(self) -> None:
+        for before, after in (
+            (kustomize(), kustomize(merge=("meshgate-reconciler-config", "reconciler.yaml"))),
+            (chart(), chart("--set=reconciler.config.kubernetes.mesh=false")),
+        ):
+            self.assertEqual(before[GATEWAY], after[GATEWAY])
+            self.assertNotEqual(before[RECONCILER], after[RECONCILER])
+
+    def test_the_gateways_configuration_rolls_them(self) -> None:
+        self.assertNotEqual(chart()[GATEWAY], chart("--set=gateway.config.http3=true")[GATEWAY])
+
+    def test_an_overlay_may_merge_either_file_into_meshgate_config(self) -> None:
+        for file, workload in (("gateway.yaml", GATEWAY), ("reconciler.yaml", RECONCILER)):
+            self.assertEqual(config(kustomize(merge=("meshgate-config", file)), file, workload), {"debugHeaders": True})
+
+    def test_an_uninstall_keeps_the_crds_and_the_ca(self) -> None:
+        objects = chart()
+        crds = [one for one in objects.values() if one["kind"] == "CustomResourceDefinition"]
+        self.assertEqual([one["metadata"]["annotations"]["helm.sh/resource-policy"] for one in crds], ["keep", "keep"])
+        self.assertFalse({one["kind"] for one in objects.values()} & {"Secret", "Namespace"})
+
+
+class Values(unittest.TestCase):
+    def test_a_wrong_value_names_its_key(self) -> None:
+        for setting, words in {
+            "gatway.drainSeconds=1": "gatway",
+            "gateway.drainSecond=1": "gateway drainSecond",
+            "gateway.drainSeconds=-1": "gateway drainSeconds",
+            "gateway.drainSeconds=4m": "gateway drainSeconds",
+            "gateway.drainSeconds=null": "gateway drainSeconds",
+            "gateway.resources.limits.memory=1GB": "gateway resources limits memory",
+            "gateway.resources.limit.memory=1Gi": "gateway resources limit",
+            "gateway.nodeSelector.edge=true": "gateway nodeSelector",
+            "gateway.tolerations[0].operator=Any": "gateway tolerations operator",
+            "gateway.config.trustedProxy={10.0.0.0/8}": "gateway config trustedProxy",
+            "gateway.config.trustedProxies={10.0.0.0/33}": "gateway config trustedProxies",
+            "gateway.config.accessLog=false": "gateway config accessLog",
+            "gateway.config.drainSeconds=9": "gateway config drainSeconds",
+            "gateway.config.traces.share=0": "gateway config traces endpoint",
+            "gateway.config.capture.failClosed=true": "gateway.config.capture mesh.enabled",
+            "reconciler.replicas=0": "reconciler replicas",
+            "addresses.mode=hosts": "addresses mode",
+            "addresses.mode=pool": "addresses ranges",
+            "addresses.ranges={10.0.0.0/24}": "addresses ranges",
+            "addresses.serviceType=Node": "addresses serviceType",
+            "mesh.enabled=yes": "mesh enabled",
+            "image.architectures={x86}": "image architectures",
+            "gatewayClass.create=maybe": "gatewayClass create",
+            "parameters.service.type=Balancer": "parameters service type",
+            "ingressClass.parameters.service.annotation.a=b": "ingressClass parameters service annotation",
+        }.items():
+            with self.subTest(setting):
+                result = helm(f"--set={setting}")
+                self.assertNotEqual(result.returncode, 0)
+                self.assertRegex(result.stderr, r"\b" + r"\b.*\b".join(map(re.escape, words.split())) + r"\b")
+
+    def test_pod_settings_reach_their_workload(self) -> None:
+        requirement = {"key": "pool", "operator": "In", "values": ["edge"]}
+        variable = {"name": "MESHGATE_LOG", "value": "debug"}
+        settings = {
+            "resources": {"limits": {"memory": "2Gi"}},
+            "nodeSelector": {"edge": "true"},
+            "nodeRequirements": [requirement],
+            "tolerations": [{"key": "edge", "operator": "Exists"}],
+            "podLabels": {"team": "a", "app.kubernetes.io/name": "other"},
+            "podAnnotations": {"note": "{{ .Release.Name }}: text"},
+            "env": [variable],
+        }
+        default = chart()
+        for section, workload, other in (("gateway", GATEWAY, RECONCILER), ("reconciler", RECONCILER, GATEWAY)):
+            objects = chart(values={section: settings})
+            self.assertEqual(objects[other], default[other])
+            metadata, spec = objects[workload]["spec"]["template"]["metadata"], pod(objects, workload)
+            self.assertEqual(metadata["labels"], default[workload]["spec"]["template"]["metadata"]["labels"] | {"team": "a"})
+            self.assertEqual(metadata["annotations"], settings["podAnnotations"])
+            self.assertEqual(spec["nodeSelector"], {"kubernetes.io/os": "linux", "edge": "true"})
+            self.assertEqual(spec["tolerations"], settings["tolerations"])
+            terms = spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"]
+            self.assertEqual([term["matchExpressions"][-1] for term in terms], [requirement])
+            self.assertEqual(spec["containers"][0]["resources"]["limits"], {"memory": "2Gi"})
+            self.assertIn(variable, spec["containers"][0]["env"])
+
+    def test_every_container_has_the_image(self) -> None:
+        digest = "sha256:" + 64 * "a"
+        for image, expected in (({"tag": 20270101}, "r.example/m:20270101"), ({"digest": digest}, f"r.example/m@{digest}")):
+            image |= {"repository": "r.example/m", "pullPolicy": "Never", "pullSecrets": ["pull"]}
+            objects = chart(values={"image": image, **COMPONENTS["pool"]})
+            for spec in (pod(objects), pod(objects, RECONCILER)):
+                containers = spec["containers"] + spec.get("initContainers", [])
+                self.assertEqual({(one["image"], one["imagePullPolicy"]) for one in containers}, {(expected, "Never")})
+                self.assertEqual(spec["imagePullSecrets"], [{"name": "pull"}])
+
+    def test_another_namespace(self) -> None:
+        objects = chart("--namespace=edge", "--set=serviceMonitor.enabled=true,openshift.enabled=true,parameters.accessLog=false")
+        self.assertNotIn("meshgate-system", json.dumps(objects))
+        self.assertEqual(config(objects, "reconciler.yaml", RECONCILER)["kubernetes"], {"namespace": "edge"})
+
+    def test_each_class_refers_to_its_merged_parameters(self) -> None:
+        objects = chart("--set=parameters.timeouts.idle=9s,parameters.accessLog=true,ingressClass.parameters.accessLog=false")
+        for key, field, logged in (("GatewayClass/meshgate", "parametersRef", True), ("IngressClass/meshgate", "parameters", False)):
+            parameters = objects[f"GatewayParameters/{objects[key]['spec'][field]['name']}"]
+            self.assertEqual(parameters["spec"], {"timeouts": {"idle": "9s"}, "accessLog": logged})
+            self.assertNotIn("annotations", parameters["metadata"])
+
+    def test_parameters_are_a_hook_until_their_crd_exists(self) -> None:
+        objects = chart("--set=parameters.accessLog=false", apis=())
+        self.assertNotIn("GatewayParameters/meshgate-gateways", objects)
+        metadata = objects["GatewayParameters/meshgate-ingresses"]["metadata"]
+        self.assertIn("post-install", metadata["annotations"]["helm.sh/hook"])
+        self.assertEqual(metadata["annotations"]["meta.helm.sh/release-name"], "meshgate")
+        self.assertEqual(metadata["labels"]["app.kubernetes.io/managed-by"], "Helm")
+
+    def test_classes_and_crds_can_be_switched(self) -> None:
+        self.assertIn("GatewayClass/edge", chart("--set=gatewayClass.create=true,gatewayClass.name=edge", apis=()))
+        annotations = chart("--set=ingressClass.default=true")["IngressClass/meshgate"]["metadata"]["annotations"]
+        self.assertEqual(annotations, {"ingressclass.kubernetes.io/is-default-class": "true"})
+        objects = chart("--set=gatewayClass.create=false,ingressClass.create=false,crds.install=false")
+        self.assertFalse({one["kind"] for one in objects.values()} & {"GatewayClass", "IngressClass", "CustomResourceDefinition"})
+
+
+if __name__ == "__main__":
+    outcome = unittest.main(exit=False).result
+    failed = len({getattr(test, "test_case", test).id() for test, _ in outcome.failures + outcome.errors})
+    print(f"{outcome.testsRun - failed} passed, {failed} failed")
+    sys.exit(failed > 0)
