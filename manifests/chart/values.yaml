@@ -103,6 +103,7 @@ selinux:
 openshift:
   enabled: false
 
-# meshgate's own CRDs. They are upgraded with the release, and stay when it is uninstalled.
+# meshgate's own CRDs. They are upgraded with the release, and stay when it is uninstalled. If you manage them
+# yourself, also pass --skip-crds.
 crds:
   install: true

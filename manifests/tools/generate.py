@@ -189,8 +189,17 @@ def values() -> Schema:
 def generated() -> dict[pathlib.Path, str]:
     """The generated files and their contents."""
     header = "# Copied from manifests/base by `.ci/chart --update`. Do not edit.\n"
-    files = {CHART / "files" / crd.name: header + crd.read_text() for crd in (MANIFESTS / "base").glob("crd*.yaml")}
-    return files | {CHART / "values.schema.json": json.dumps(values(), indent=1) + "\n"}
+    # Lets the usual release adopt the CRD that Helm creates from crds/. templates/crds.yaml has the reason.
+    owner = """
+metadata:
+  labels: {app.kubernetes.io/managed-by: Helm}
+  annotations: {meta.helm.sh/release-name: meshgate, meta.helm.sh/release-namespace: meshgate-system}
+"""
+    return {
+        CHART / "crds/crds.yaml": header + (MANIFESTS / "base/crds.yaml").read_text().replace("\nmetadata:\n", owner),
+        CHART / "files/crd-authorization.yaml": header + (MANIFESTS / "base/crd-authorization.yaml").read_text(),
+        CHART / "values.schema.json": json.dumps(values(), indent=1) + "\n",
+    }
 
 
 if __name__ == "__main__":

@@ -18,7 +18,6 @@ Objects = dict[str, Any]
 
 KUSTOMIZE = os.environ.get("KUSTOMIZE", "kubectl kustomize").split()
 GATEWAY_API = "gateway.networking.k8s.io/v1/GatewayClass"
-OWN_API = "meshgate.dev/v1alpha1/GatewayParameters"
 GATEWAY, RECONCILER = "DaemonSet/meshgate-gateway", "Deployment/meshgate-reconciler"
 
 # Each component, and the values that stand for it. A cluster's lack of CRDs stands for ingress-only.
@@ -34,7 +33,7 @@ COMPONENTS: dict[str, dict[str, Any]] = {
 }
 
 
-def helm(*arguments: str, values: Any = None, apis: tuple[str, ...] = (GATEWAY_API, OWN_API)) -> subprocess.CompletedProcess[str]:
+def helm(*arguments: str, values: Any = None, apis: tuple[str, ...] = (GATEWAY_API,)) -> subprocess.CompletedProcess[str]:
     command = ["helm", "template", "meshgate", str(CHART), "--namespace=meshgate-system", "--kube-version=1.30.0", "--values=-"]
     command += [f"--api-versions={api}" for api in apis]
     return subprocess.run([*command, *arguments], input=json.dumps(values or {}), capture_output=True, text=True, timeout=120)
@@ -186,6 +185,8 @@ class Values(unittest.TestCase):
             "addresses.serviceType=Node": "addresses serviceType",
             "mesh.enabled=yes": "mesh enabled",
             "image.architectures={x86}": "image architectures",
+            "gatewayClass.parameters.service.name=web": "gatewayClass.parameters.service.name",
+            "parameters.service.loadBalancerSourceRanges={office}": "parameters service loadBalancerSourceRanges",
             "gatewayClass.create=maybe": "gatewayClass create",
             "parameters.service.type=Balancer": "parameters service type",
             "ingressClass.parameters.service.annotation.a=b": "ingressClass parameters service annotation",
@@ -241,15 +242,10 @@ class Values(unittest.TestCase):
         for key, field, logged in (("GatewayClass/meshgate", "parametersRef", True), ("IngressClass/meshgate", "parameters", False)):
             parameters = objects[f"GatewayParameters/{objects[key]['spec'][field]['name']}"]
             self.assertEqual(parameters["spec"], {"timeouts": {"idle": "9s"}, "accessLog": logged})
-            self.assertNotIn("annotations", parameters["metadata"])
 
-    def test_parameters_are_a_hook_until_their_crd_exists(self) -> None:
+    def test_parameters_without_the_gateway_api(self) -> None:
         objects = chart("--set=parameters.accessLog=false", apis=())
-        self.assertNotIn("GatewayParameters/meshgate-gateways", objects)
-        metadata = objects["GatewayParameters/meshgate-ingresses"]["metadata"]
-        self.assertIn("post-install", metadata["annotations"]["helm.sh/hook"])
-        self.assertEqual(metadata["annotations"]["meta.helm.sh/release-name"], "meshgate")
-        self.assertEqual(metadata["labels"]["app.kubernetes.io/managed-by"], "Helm")
+        self.assertEqual([key for key in objects if key.startswith("Gateway")], ["GatewayParameters/meshgate-ingresses"])
 
     def test_classes_and_crds_can_be_switched(self) -> None:
         self.assertIn("GatewayClass/edge", chart("--set=gatewayClass.create=true,gatewayClass.name=edge", apis=()))
@@ -257,6 +253,33 @@ class Values(unittest.TestCase):
         self.assertEqual(annotations, {"ingressclass.kubernetes.io/is-default-class": "true"})
         objects = chart("--set=gatewayClass.create=false,ingressClass.create=false,crds.install=false")
         self.assertFalse({one["kind"] for one in objects.values()} & {"GatewayClass", "IngressClass", "CustomResourceDefinition"})
+
+
+class Presets(unittest.TestCase):
+    def test_each_has_its_effect(self) -> None:
+        aws = "service.beta.kubernetes.io/aws-load-balancer-"
+        services = ("GatewayParameters/meshgate-gateways", "GatewayParameters/meshgate-ingresses")
+        effects = {
+            "aks": (services, '"service.beta.kubernetes.io/azure-load-balancer-tcp-idle-timeout": "30"'),
+            "eks": (services, f'"{aws}scheme": "internet-facing"'),
+            "eks-auto": (services, '"loadBalancerClass": "eks.amazonaws.com/nlb"'),
+            "gke": (services, '"loadBalancerClass": "networking.gke.io/l4-regional-external"'),
+            "k3s": (("IngressClass/meshgate",), 'is-default-class": "true"'),
+            "openshift": (("Role/meshgate-gateway-scc", "Role/meshgate-reconciler-scc"), '"verbs": ["use"]'),
+            "selinux": ((GATEWAY,), '"type": "spc_t"'),
+        }
+        for preset in sorted((CHART / "presets").iterdir()):
+            with self.subTest(preset.name):
+                objects, (keys, text) = chart(f"--values={preset}"), effects[preset.stem]
+                for key in keys:
+                    self.assertIn(text, json.dumps(objects[key]))
+
+    def test_own_annotations_add_to_a_preset(self) -> None:
+        own = {"ingressClass": {"parameters": {"service": {"name": "ingress", "annotations": {"team": "a"}}}}}
+        objects = chart(f"--values={CHART}/presets/eks.yaml", values=own)
+        gateways, ingresses = (objects[f"GatewayParameters/meshgate-{one}"]["spec"]["service"] for one in ("gateways", "ingresses"))
+        self.assertNotIn("team", gateways["annotations"])
+        self.assertEqual(ingresses, gateways | {"name": "ingress", "annotations": gateways["annotations"] | {"team": "a"}})
 
 
 if __name__ == "__main__":

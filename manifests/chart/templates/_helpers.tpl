@@ -92,25 +92,25 @@ meshgate-reconciler-config-{{ include "meshgate.reconcilerConfig" . | sha256sum 
 {{- if or (eq $create "true") (and (eq $create "auto") $served) }}true{{ end }}
 {{- end }}
 
-{{/*
-The GatewayParameters of a class. Takes the root context, a name and a spec.
-
-Helm resolves the kinds of all ordinary objects before it creates any, so the object is a hook while its CRD does not
-exist. It carries Helm's ownership metadata, so that the next upgrade adopts it. It must not stay a hook: Helm deletes
-and recreates those, and the class would be without parameters in between.
-*/}}
+{{/* The GatewayParameters of a class. Takes the root context, a name and a spec. */}}
 {{- define "meshgate.parameters" -}}
 apiVersion: meshgate.dev/v1alpha1
 kind: GatewayParameters
 metadata:
   name: {{ .name }}
   {{- include "meshgate.metadata" .root | nindent 2 }}
-  {{- if not (.root.Capabilities.APIVersions.Has "meshgate.dev/v1alpha1/GatewayParameters") }}
-    app.kubernetes.io/managed-by: {{ .root.Release.Service }}
-  annotations:
-    helm.sh/hook: post-install,post-upgrade
-    meta.helm.sh/release-name: {{ .root.Release.Name | quote }}
-    meta.helm.sh/release-namespace: {{ .root.Release.Namespace | quote }}
-  {{- end }}
 spec: {{- toYaml .spec | nindent 2 }}
+{{- end }}
+
+{{/*
+If the CRD in crds/ names another release as its owner, the command that gives it to this one. That file is no template,
+so it can only name the usual release.
+*/}}
+{{- define "meshgate.claimCrd" -}}
+{{- $name := "gatewayparameters.meshgate.dev" }}
+{{- $found := dig "metadata" "annotations" dict (lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $name) }}
+{{- $release := get $found "meta.helm.sh/release-name" }}
+{{- if and $release (or (ne $release .Release.Name) (ne (get $found "meta.helm.sh/release-namespace") .Release.Namespace)) -}}
+kubectl annotate --overwrite --field-manager=helm crd {{ $name }} meta.helm.sh/release-name={{ .Release.Name }} meta.helm.sh/release-namespace={{ .Release.Namespace }}
+{{- end }}
 {{- end }}
