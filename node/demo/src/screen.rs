@@ -83,7 +83,8 @@ impl Overview {
             self.try_lines(&mut lines)
         }
         lines.extend([String::new(), "INSPECT AND EDIT".to_owned()]);
-        lines.push("  cargo run --release -p meshctl -- routes     (or: peers, verify, leader, analyze)".to_owned());
+        lines.push("  meshctl routes     (or: peers, verify, leader, analyze)".to_owned());
+        lines.push("  in a checkout, meshctl is: cargo run --release -p meshctl --".to_owned());
         let copied = if self.own_source { " (a copy; edit it and watch the revision)" } else { "" };
         lines.push(format!("  manifests  {}{copied}", self.source.display()));
         lines.push(format!("  logs       {}", self.logs.display()));

@@ -74,7 +74,8 @@ TRY
   curl http://127.1.1.1:8080/
 
 INSPECT AND EDIT
-  cargo run --release -p meshctl -- routes     (or: peers, verify, leader, analyze)
+  meshctl routes     (or: peers, verify, leader, analyze)
+  in a checkout, meshctl is: cargo run --release -p meshctl --
   manifests  /tmp/demo/source (a copy; edit it and watch the revision)
   logs       /tmp/demo/logs
   kill -9 the leader's PID to see a failover; the demo restarts a peer that exits
