@@ -1,0 +1,45 @@
+# The image of meshgate and meshctl, for amd64 and arm64:
+#
+#   docker build --tag meshgate.dev/meshgate:dev .
+#   docker buildx build --platform linux/amd64,linux/arm64 --tag REPOSITORY:TAG --push .
+#
+# The runtime image needs glibc in at least the build image's version, libgcc and CA certificates.
+ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
+ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian12
+
+# Runs on the builder's architecture and cross-compiles, because emulating the compiler is many times slower.
+FROM --platform=$BUILDPLATFORM $BUILD_IMAGE AS build
+ARG BUILDARCH
+ARG TARGETARCH
+WORKDIR /src
+
+# For another architecture, installs its toolchain and makes it Cargo's default.
+RUN set -eu; \
+    case "$TARGETARCH" in \
+      amd64) cpu=x86_64 ;; \
+      arm64) cpu=aarch64 ;; \
+      *) echo "error: the architecture must be amd64 or arm64, not '$TARGETARCH'" >&2; exit 1 ;; \
+    esac; \
+    if [ "$TARGETARCH" != "$BUILDARCH" ]; then \
+      apt-get update; \
+      apt-get install --yes --no-install-recommends "crossbuild-essential-$TARGETARCH"; \
+      target="$cpu-unknown-linux-gnu"; \
+      rustup target add "$target"; \
+      mkdir /.cargo; \
+      printf 'build.target = "%s"\ntarget.%s.linker = "%s"\n' "$target" "$target" "$cpu-linux-gnu-gcc" >/.cargo/config.toml; \
+    fi
+
+COPY . .
+
+# `release` builds much faster and runs much slower. Without debug information, backtraces still name functions.
+ARG PROFILE=dist
+RUN set -eu; \
+    CARGO_PROFILE_DIST_DEBUG=false cargo build --locked --profile "$PROFILE" -p meshgate-node -p meshctl; \
+    if [ "$TARGETARCH" = "$BUILDARCH" ]; then cd "target/$PROFILE"; else cd target/*-linux-gnu/"$PROFILE"; fi; \
+    install -D --target-directory /out meshgate meshctl
+
+FROM $RUNTIME_IMAGE
+COPY --from=build /out/ /usr/local/bin/
+LABEL org.opencontainers.image.title=meshgate org.opencontainers.image.licenses=Apache-2.0
+USER 65532:65532
+ENTRYPOINT ["/usr/local/bin/meshgate"]
