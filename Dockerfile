@@ -9,7 +9,6 @@ ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian12
 
 # Runs on the builder's architecture and cross-compiles, because emulating the compiler is many times slower.
 FROM --platform=$BUILDPLATFORM $BUILD_IMAGE AS build
-ARG BUILDARCH
 ARG TARGETARCH
 WORKDIR /src
 
@@ -20,7 +19,7 @@ RUN set -eu; \
       arm64) cpu=aarch64 ;; \
       *) echo "error: the architecture must be amd64 or arm64, not '$TARGETARCH'" >&2; exit 1 ;; \
     esac; \
-    if [ "$TARGETARCH" != "$BUILDARCH" ]; then \
+    if [ "$TARGETARCH" != "$(dpkg --print-architecture)" ]; then \
       apt-get update; \
       apt-get install --yes --no-install-recommends "crossbuild-essential-$TARGETARCH"; \
       target="$cpu-unknown-linux-gnu"; \
@@ -35,10 +34,11 @@ COPY . .
 ARG PROFILE=dist
 RUN set -eu; \
     CARGO_PROFILE_DIST_DEBUG=false cargo build --locked --profile "$PROFILE" -p meshgate-node -p meshctl; \
-    if [ "$TARGETARCH" = "$BUILDARCH" ]; then cd "target/$PROFILE"; else cd target/*-linux-gnu/"$PROFILE"; fi; \
+    if [ -e /.cargo/config.toml ]; then cd target/*-linux-gnu/"$PROFILE"; else cd "target/$PROFILE"; fi; \
     install -D --target-directory /out meshgate meshctl
 
-FROM $RUNTIME_IMAGE
+# Without --platform, Buildah 1.28 would keep that of the stage above.
+FROM --platform=$TARGETPLATFORM $RUNTIME_IMAGE
 COPY --from=build /out/ /usr/local/bin/
 LABEL org.opencontainers.image.title=meshgate org.opencontainers.image.licenses=Apache-2.0
 USER 65532:65532
