@@ -8,6 +8,8 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use meshgate_config::Kubernetes;
 
+use super::retry_after;
+
 /// Connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -72,7 +74,7 @@ async fn connect(kubernetes: &Kubernetes, silence: Duration) -> anyhow::Result<C
     config.reset_reader_on_write = true;
     // Callers do their own retries; those of `kube` would outlast a term.
     config.default_retry = false;
-    Client::try_from(config).context("kubernetes: cannot create a client")
+    Client::try_from(config).map(retry_after::honouring).context("kubernetes: cannot create a client")
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ pub mod lease;
 mod nodes;
 mod raw;
 mod reader;
+mod retry_after;
 mod source;
 pub mod status;
 pub mod tokens;
