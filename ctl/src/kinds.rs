@@ -50,7 +50,7 @@ impl Object {
 /// Resolves a kind, plural or short name to the manifest's `kind` and whether it is namespaced.
 fn resolve(text: &str) -> Result<(&'static str, bool), Failure> {
     // A ConfigMap cannot be named; wait for the object that refers to it.
-    let kinds = || ObjectKind::ALL.iter().filter(|&&kind| kind != ObjectKind::ConfigMap);
+    let kinds = || ObjectKind::ALL.iter().filter(|&&kind| kind != ObjectKind::ConfigMap && kind.is_supported());
     let bare = text.split('.').next().unwrap_or(text);
     let matches = |name: &&str| name.eq_ignore_ascii_case(bare);
     let found = kinds().find(|kind| [kind.name(), kind.plural()].iter().chain(kind.short_names()).any(matches));

@@ -112,7 +112,7 @@ fn finding_codes(objects: &Value) -> Vec<String> {
 #[test]
 fn the_gateway_api_page_matches_the_kinds_features_and_gaps() {
     let mut page = Page::open("gateway-api.md");
-    let kinds = ObjectKind::ALL.iter().map(|kind| {
+    let kinds = ObjectKind::ALL.iter().filter(|kind| kind.is_supported()).map(|kind| {
         let group = if kind.group().is_empty() { "core".to_owned() } else { format!("`{}`", kind.group()) };
         [kind.name().to_owned(), group, code_list(kind.versions())]
     });

@@ -57,6 +57,17 @@ fn every_served_version_is_read() {
 }
 
 #[test]
+fn the_rules_of_v1alpha2_share_the_traffic() {
+    let other = json!({"backendRefs": [{"name": "other", "port": 1, "weight": 3}]});
+    for kind in ["TCPRoute", "UDPRoute", "TLSRoute"] {
+        let (_, route) = good(read(kind, "v1alpha2", json!({"rules": [rule(), other]})));
+        let [merged] = route.rules.as_slice() else { panic!("{route:?}") };
+        assert_eq!(merged.backends.iter().map(|backend| backend.weight).collect::<Vec<_>>(), [7, 1, 3]);
+        assert_eq!(refused(read(kind, "v1alpha2", json!({"rules": vec![rule(); 17]}))), ["MG0014 spec.rules"]);
+    }
+}
+
+#[test]
 fn what_the_crds_forbid_is_refused() {
     let tls = |hostnames: Value| refused(read("TLSRoute", "v1", json!({"hostnames": hostnames, "rules": [rule()]})));
     let many = |count: usize| (0..count).map(|number| json!(format!("{number}.a.com"))).collect::<Vec<_>>();

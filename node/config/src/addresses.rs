@@ -1,4 +1,6 @@
-//! The `kubernetes.gatewayAddresses` section: how Gateways get addresses on a cluster.
+//! The sections `kubernetes.gatewayAddresses` and `kubernetes.publish`: how Gateways get addresses on a cluster.
+
+use std::net::IpAddr;
 
 use anyhow::{anyhow, bail, ensure};
 use meshgate_core::compile::{AddressMode, TARGET_PORTS};
@@ -10,9 +12,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields, tag = "mode")]
 pub enum GatewayAddresses {
-    /// Each Gateway gets a Service, and uses its load balancer address or cluster IP.
+    /// Each Gateway gets a Service, whose type decides the Gateway's address.
     Service {
-        /// Type of the Services: `LoadBalancer` or `ClusterIP`.
+        /// Type of the Services. `LoadBalancer` publishes the load balancer's address, `NodePort` the addresses of the
+        /// nodes, and `ClusterIP` the cluster IP.
         #[serde(default)]
         service_type: ServiceType,
         /// Range of ports on the nodes that the Services forward to. Nothing else on the nodes may bind them.
@@ -68,6 +71,50 @@ impl GatewayAddresses {
             GatewayAddresses::Host => AddressMode::Host,
         })
     }
+}
+
+/// The addresses to publish for Gateways in mode `host`, and for those with a Service of type NodePort.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Publish {
+    /// Which addresses of the serving nodes to publish: `InternalIP` for those that the peers run on, `ExternalIP` for
+    /// those of that type in the status of the Nodes, or `None`.
+    pub node_addresses: NodeAddresses,
+    /// Further IP addresses or hostnames to publish, such as a keepalived address or a load balancer that you manage.
+    pub addresses: Vec<String>,
+}
+
+/// Which addresses of a node to publish.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeAddresses {
+    /// Those that its peer runs on.
+    #[default]
+    InternalIP,
+    /// Those of the type `ExternalIP` in the Node's status.
+    ExternalIP,
+    /// None.
+    None,
+}
+
+impl Publish {
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        for (i, address) in self.addresses.iter().enumerate() {
+            let valid = address.parse::<IpAddr>().is_ok() || is_hostname(address);
+            ensure!(valid, "addresses[{i}]: {address:?} is neither an IP address nor a lowercase hostname");
+        }
+        let any = self.node_addresses != NodeAddresses::None || !self.addresses.is_empty();
+        ensure!(any, "addresses: at least one is required with `nodeAddresses: None`");
+        Ok(())
+    }
+}
+
+/// Whether `text` is a DNS name, and not a mistyped IPv4 address.
+fn is_hostname(text: &str) -> bool {
+    let is_label = |label: &str| {
+        let plain = label.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+        plain && (1..=63).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-')
+    };
+    text.len() <= 253 && text.split('.').all(is_label) && text.contains(|c: char| c.is_ascii_lowercase())
 }
 
 fn target_ports() -> String {

@@ -13,10 +13,12 @@ use serde::{Deserialize, Serialize};
 
 mod addresses;
 mod capture;
+mod lease;
 mod traces;
 
-pub use addresses::{GatewayAddresses, ServiceType};
+pub use addresses::{GatewayAddresses, NodeAddresses, Publish, ServiceType};
 pub use capture::Capture;
+pub use lease::Lease;
 pub use traces::Traces;
 
 /// A role of a peer. One process can have one role or both.
@@ -62,6 +64,10 @@ pub struct Config {
     /// on the node's address listen on these too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub more_addresses: Vec<IpAddr>,
+    /// Addresses that Gateways in the modes `host` and `service` listen on besides the node's own, such as public or
+    /// keepalived addresses. They are bound even while the node does not have them, so all nodes can share one list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extra_addresses: Vec<IpAddr>,
     /// Zone of the node, used for Services that prefer nearby endpoints. If unset, it is taken from the endpoints on
     /// this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -134,7 +140,8 @@ pub struct Config {
     /// At shutdown, the seconds for which the peer keeps accepting connections after it reports that it is not ready.
     #[serde(default)]
     pub drain_lead_seconds: u32,
-    /// At shutdown, the seconds that requests in progress may take to finish before they are aborted.
+    /// At shutdown, the seconds for which open connections may go on before they are closed. It can be hours. The
+    /// process exits as soon as the last one has ended.
     #[serde(default = "drain_seconds")]
     pub drain_seconds: u32,
 }
@@ -179,6 +186,12 @@ pub struct Kubernetes {
     /// How Gateways get addresses.
     #[serde(default)]
     pub gateway_addresses: GatewayAddresses,
+    /// The addresses in the status of Gateways and Ingresses that are reached at the nodes.
+    #[serde(default)]
+    pub publish: Publish,
+    /// Timings of the leader election.
+    #[serde(default)]
+    pub lease: Lease,
     /// Serves routes whose parent is a Service. `false` leaves those routes to another mesh.
     #[serde(default = "our_mesh")]
     pub mesh: bool,
@@ -240,7 +253,7 @@ fn max_requests_per_endpoint() -> u32 {
 }
 
 fn drain_seconds() -> u32 {
-    30
+    240
 }
 
 /// Maximum length of a node name. It must fit into a gossip digest entry and a DNS label.
@@ -287,6 +300,7 @@ impl Config {
                     self.number.context("number: required with `source`; use 1 to 254, different on each node")?;
                 ensure!((1..=254).contains(&number), "number: must be 1 to 254, is {number}");
                 ensure!(self.address.is_none(), "address: not allowed with `source`; set `number` instead");
+                ensure!(self.extra_addresses.is_empty(), "extraAddresses: not allowed with `source`");
             }
             (None, Some(kubernetes)) => {
                 ensure!(self.number.is_none(), "number: not allowed with `kubernetes`; set `address` instead");
@@ -295,6 +309,10 @@ impl Config {
                 for (i, more) in self.more_addresses.iter().enumerate() {
                     let other = !more.is_unspecified() && *more != address;
                     ensure!(other, "moreAddresses[{i}]: {more} repeats `address` or is not reachable");
+                }
+                for (i, extra) in self.extra_addresses.iter().enumerate() {
+                    let single = !extra.is_unspecified() && !extra.is_multicast();
+                    ensure!(single, "extraAddresses[{i}]: {extra} is not the address of one host");
                 }
                 kubernetes.check()?;
             }
@@ -373,7 +391,8 @@ impl Kubernetes {
     fn check(&self) -> anyhow::Result<()> {
         ensure!(!self.namespace.is_empty(), "kubernetes.namespace: must not be empty");
         self.gateway_addresses.mode().map_err(|error| anyhow!("kubernetes.gatewayAddresses.{error}"))?;
-        Ok(())
+        self.publish.check().map_err(|error| anyhow!("kubernetes.publish.{error}"))?;
+        self.lease.check().map_err(|error| anyhow!("kubernetes.lease.{error}"))
     }
 }
 
@@ -402,7 +421,7 @@ mod tests {
         let config = parse(GOOD).unwrap();
         assert!(config.has(Role::Gateway) && config.has(Role::Reconciler));
         assert_eq!(config.at(config.ports.tunnel).to_string(), "127.1.0.1:15443");
-        assert_eq!((config.drain_seconds, config.max_requests_per_endpoint), (30, 1_024));
+        assert_eq!((config.drain_seconds, config.max_requests_per_endpoint), (240, 1_024));
         assert_eq!(config.zone, None);
     }
 
@@ -431,6 +450,18 @@ mod tests {
         let config = parse(&ON_A_CLUSTER.replace("kubernetes: {}", pool)).unwrap();
         let expected = GatewayAddresses::Pool { ranges: vec!["10.97.1.0/24".to_owned()], announced: false };
         assert_eq!(config.kubernetes.unwrap().gateway_addresses, expected);
+    }
+
+    #[test]
+    fn timings_and_published_addresses_are_read() {
+        let keys = "{lease: {durationSeconds: 30, retryMilliseconds: 2000}, gatewayAddresses: {mode: service, \
+                    serviceType: NodePort}, publish: {nodeAddresses: None, addresses: [192.0.2.1, lb.example.com]}}";
+        let config = parse(&(ON_A_CLUSTER.replace("{}", keys) + "drainSeconds: 86400\n")).unwrap();
+        assert_eq!(config.drain_seconds, 86_400);
+        let kubernetes = config.kubernetes.unwrap();
+        let times = kubernetes.lease.times();
+        assert_eq!([times.lease, times.renew_deadline, times.retry].map(|time| time.as_secs()), [30, 7, 2]);
+        assert_eq!((kubernetes.publish.node_addresses, kubernetes.publish.addresses.len()), (NodeAddresses::None, 2));
     }
 
     #[test]
@@ -471,6 +502,15 @@ mod tests {
             (ON_A_CLUSTER.replace("{}", "{gatewayAddresses: {mode: pool, ranges: [10.0.0.0/33]}}"), "ranges[0]"),
             (ON_A_CLUSTER.replace("{}", "{gatewayAddresses: {mode: moon}}"), "moon"),
             (ON_A_CLUSTER.replace("{}", "{gatewayAddresses: {mode: service, targetPorts: 9-1}}"), "targetPorts"),
+            (ON_A_CLUSTER.replace("{}", "{lease: {durationSeconds: 7}}"), "kubernetes.lease.durationSeconds"),
+            (ON_A_CLUSTER.replace("{}", "{lease: {durationSeconds: 301}}"), "kubernetes.lease.durationSeconds"),
+            (ON_A_CLUSTER.replace("{}", "{lease: {renewDeadlineSeconds: 1}}"), "kubernetes.lease.renewDeadlineSeconds"),
+            (ON_A_CLUSTER.replace("{}", "{lease: {retryMilliseconds: 0}}"), "kubernetes.lease.retryMilliseconds"),
+            (ON_A_CLUSTER.replace("{}", "{publish: {addresses: [a.example, 10.0.0.0/8]}}"), "publish.addresses[1]"),
+            (ON_A_CLUSTER.replace("{}", "{publish: {addresses: [10.0.0.256]}}"), "publish.addresses[0]"),
+            (ON_A_CLUSTER.replace("{}", "{publish: {nodeAddresses: None}}"), "publish.addresses"),
+            (format!("{ON_A_CLUSTER}extraAddresses: [0.0.0.0]\n"), "extraAddresses[0]"),
+            (format!("{GOOD}extraAddresses: [192.0.2.1]\n"), "extraAddresses"),
         ] {
             let message = format!("{:#}", parse(&text).unwrap_err());
             assert!(message.contains(field), "{message}");

@@ -146,6 +146,12 @@ pub struct Gateway {
 }
 
 impl Gateway {
+    /// The key that stands for all Gateways when a peer that still serves them reports a problem. No Gateway has it, so
+    /// a leader that does not know it takes the node out of no Gateway's endpoints.
+    pub fn all() -> Key {
+        Key::new(Kind::Gateway, "", "")
+    }
+
     /// The certificates and trust bundles that it and its listeners reference, including duplicates.
     pub fn references(&self) -> impl Iterator<Item = &Key> {
         self.listeners.iter().flat_map(Listener::references).chain(&self.client_certificate)
@@ -163,6 +169,19 @@ pub struct Parameters {
     pub idle_timeout: Option<Duration>,
     /// Whether requests are written to the access log, if one is configured.
     pub access_log: Option<bool>,
+    /// Which TCP connections start with a PROXY protocol header.
+    pub proxy_protocol: Option<ProxyProtocol>,
+    /// `Some(false)`: HTTP/3 is not advertised, and the Gateway's Service has no port for it.
+    pub http3: Option<bool>,
+}
+
+/// The clients of a Gateway that send a PROXY protocol header.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct ProxyProtocol {
+    /// The addresses from which a header is read. If empty, none is.
+    pub from: Arc<[Cidr]>,
+    /// Whether they may also connect without a header.
+    pub optional: bool,
 }
 
 /// The address on which a Gateway listens on each node.

@@ -112,6 +112,7 @@ impl Layout {
             admin_address: None,
             threads: THREADS,
             more_addresses: Vec::new(),
+            extra_addresses: Vec::new(),
             trusted_proxies: Vec::new(),
             proxy_protocol_from: Vec::new(),
             capture: None,

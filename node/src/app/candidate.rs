@@ -60,7 +60,7 @@ pub(super) async fn join_election(
             source: ahead,
             is_next,
         };
-        let election = api_server::lease::run(candidate, terms, drain.clone());
+        let election = api_server::lease::run_with(kubernetes.lease.times(), candidate, terms, drain.clone());
         tasks.spawn_ok("election", async move {
             informed.await;
             election.await;
@@ -96,12 +96,14 @@ pub(super) async fn start_writers(
     let (told, addresses) = watch::channel(Arc::default());
     let services = addresses::ServiceWriter {
         client: client.clone(),
+        watches: api_server::client::watches(kubernetes).await?,
         view: source.view(),
         leader: leader.clone(),
         scene,
         options: addresses::AddressOptions {
             addresses: kubernetes.gateway_addresses.clone(),
             namespace: kubernetes.namespace.clone(),
+            publish: kubernetes.publish.clone(),
         },
         told,
     };

@@ -58,9 +58,10 @@ fn gateways(table: &Table, before: &BTreeMap<Key, PublishedGateway>, http3: bool
     let mut ports: BTreeMap<Key, Vec<(u16, Transport)>> =
         table.gateways().map(|key| (key.clone(), Vec::new())).collect();
     for bind in table.binds() {
+        let declined = table.parameters(&bind.gateway).is_some_and(|parameters| parameters.http3 == Some(false));
         let ports = ports.entry(bind.gateway).or_default();
         ports.push((bind.port, bind.protocol.transport()));
-        if http3 && bind.protocol == Protocol::Https {
+        if http3 && !declined && bind.protocol == Protocol::Https {
             ports.push((bind.port, Transport::Udp));
         }
     }

@@ -19,7 +19,7 @@ fn minimal_file(mode: &str) -> Value {
     }
     json!({
         "run": "", "state": "", "ports": {}, "capture": {}, "traces": {"endpoint": ""},
-        "kubernetes": {"gatewayAddresses": addresses},
+        "kubernetes": {"gatewayAddresses": addresses, "publish": {}, "lease": {}},
     })
 }
 
@@ -59,11 +59,11 @@ fn type_name(rust_type: &str) -> String {
             "bool" => "boolean",
             "u8" | "u16" | "u32" | "u64" | "usize" => "integer",
             "f64" => "number",
-            "String" | "Role" | "ServiceType" => "string",
+            "String" | "Role" | "ServiceType" | "NodeAddresses" => "string",
             "PathBuf" => "path",
             "IpAddr" => "IP address",
             "SocketAddr" => "IP address and port",
-            "Kubernetes" | "Ports" | "Capture" | "Traces" | "GatewayAddresses" => "section",
+            "Kubernetes" | "Ports" | "Capture" | "Traces" | "GatewayAddresses" | "Publish" | "Lease" => "section",
             other => panic!("name the type {other} here; if it is a section, add its table to the page too"),
         },
     };
@@ -103,6 +103,8 @@ fn the_page_matches_the_keys_flags_and_variables() {
         ("top level", "struct Config {", ""),
         ("ports", "struct Ports {", "/ports"),
         ("kubernetes", "struct Kubernetes {", "/kubernetes"),
+        ("publish", "struct Publish {", "/kubernetes/publish"),
+        ("lease", "struct Lease {", "/kubernetes/lease"),
         ("capture", "struct Capture {", "/capture"),
         ("traces", "struct Traces {", "/traces"),
     ] {

@@ -90,6 +90,7 @@ pub fn tuned() -> Resource {
         header_timeout: Some(Duration::from_secs(5)),
         idle_timeout: Some(Duration::from_secs(600)),
         access_log: Some(false),
+        ..Parameters::default()
     };
     Resource::Gateway(Gateway { parameters, ..gateway })
 }

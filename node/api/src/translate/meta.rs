@@ -8,9 +8,9 @@ use serde_json::Value;
 use super::check::{Checker, quote};
 use super::{code, pattern, unnamed};
 
-/// The kinds that meshgate reads.
+/// The kinds that meshgate supports.
 pub fn kinds() -> impl Iterator<Item = ObjectKind> {
-    ObjectKind::ALL.iter().copied()
+    ObjectKind::ALL.iter().copied().filter(|kind| kind.is_supported())
 }
 
 /// The accepted API versions of a kind, the preferred one first.
@@ -56,7 +56,9 @@ pub(super) fn kind_of(value: &Value) -> Result<ObjectKind, KindError> {
         return Err(KindError::NotAnObject);
     };
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    kinds()
+    ObjectKind::ALL
+        .iter()
+        .copied()
         .find(|known| known.name() == kind && known.group() == group && known.versions().contains(&version))
         .ok_or(KindError::Unknown)
 }

@@ -115,6 +115,12 @@ pub fn translate(value: Value, origin: &str) -> Translated {
             nginx_config_map::check(&value, &mut check);
             secret::has_bundle(&value)
         }
+        ObjectKind::ExperimentalListenerSet => {
+            let message =
+                "is ignored, and so are the routes attached to it; use a ListenerSet (Gateway API v1.5 or later)";
+            check.warn(code::UNKNOWN_KIND, "", message);
+            false
+        }
         _ => true,
     };
     if !of_interest {
@@ -143,6 +149,7 @@ fn refusal(generation: u64, draft: Option<Object>, findings: &[Finding]) -> Obje
 
 /// Translates the kind-specific part of an object.
 fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: &mut Option<PrivateKey>) -> Option<Spec> {
+    let alpha2 = value.get("apiVersion").and_then(Value::as_str).is_some_and(|version| version.ends_with("/v1alpha2"));
     Some(match kind {
         ObjectKind::GatewayClass => Spec::GatewayClass(gateway::class(decode(value, check)?, check)),
         ObjectKind::Gateway => Spec::Gateway(gateway::gateway(decode(value, check)?, check)),
@@ -150,9 +157,15 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: &mut Option<Pr
         ObjectKind::GrpcRoute => Spec::GrpcRoute(grpc::route(decode(value, check)?, check)),
         ObjectKind::BackendTlsPolicy => Spec::BackendTlsPolicy(backend_tls::policy(decode(value, check)?, check)),
         ObjectKind::ListenerSet => Spec::ListenerSet(listener_set::listener_set(decode(value, check)?, check)),
-        ObjectKind::TlsRoute => Spec::TlsRoute(stream::tls(decode::<types::TlsRoute>(value, check)?.spec, check)),
-        ObjectKind::TcpRoute => Spec::TcpRoute(stream::plain(decode::<types::TcpRoute>(value, check)?.spec, check)),
-        ObjectKind::UdpRoute => Spec::UdpRoute(stream::plain(decode::<types::UdpRoute>(value, check)?.spec, check)),
+        ObjectKind::TlsRoute => {
+            Spec::TlsRoute(stream::tls(decode::<types::TlsRoute>(value, check)?.spec, alpha2, check))
+        }
+        ObjectKind::TcpRoute => {
+            Spec::TcpRoute(stream::plain(decode::<types::TcpRoute>(value, check)?.spec, alpha2, check))
+        }
+        ObjectKind::UdpRoute => {
+            Spec::UdpRoute(stream::plain(decode::<types::UdpRoute>(value, check)?.spec, alpha2, check))
+        }
         ObjectKind::ReferenceGrant => Spec::ReferenceGrant(gateway::grant(decode(value, check)?, check)),
         ObjectKind::IngressClass => Spec::IngressClass(ingress::class(decode(value, check)?, check)),
         ObjectKind::Ingress => Spec::Ingress(ingress::ingress(decode_often(value, check)?, check)),
@@ -176,6 +189,7 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: &mut Option<Pr
         ObjectKind::Pod => Spec::Pod(pod::pod(decode(value, check)?, check)),
         ObjectKind::NetworkPolicy => Spec::NetworkPolicy(network_policy::policy(value, check)),
         ObjectKind::AuthorizationPolicy => Spec::AuthorizationPolicy(authorization::policy(value, check)),
+        ObjectKind::ExperimentalListenerSet => return None,
     })
 }
 

@@ -1,15 +1,16 @@
 //! Translates GatewayParameters.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meshgate_core::intent::{GatewayParameters, ServiceParameters, ServiceType};
 use meshgate_core::sanitize::Cidr;
-use meshgate_core::snapshot::Parameters;
+use meshgate_core::snapshot::{Parameters, ProxyProtocol};
 
-use super::check::Checker;
+use super::check::{Checker, quote};
 use super::duration::timeout;
 use super::{code, pattern};
-use crate::types::{self, GatewayServiceType, TrafficPolicy};
+use crate::types::{self, GatewayServiceType, HeaderRegexMatch, ProxyProtocolMode, TrafficPolicy};
 
 /// The minimum client timeout. A shorter one could close a connection before the client sends anything.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -17,7 +18,13 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) -> GatewayParameters {
     let spec = item.spec;
     let types::ClientTimeouts { request_headers, idle } = spec.timeouts;
-    let trusted_proxies = spec.trusted_proxies.map(|ranges| trusted(&ranges, check).into());
+    let trusted_proxies = spec.trusted_proxies.map(|all| ranges("spec.trustedProxies", &all, 0, check).into());
+    let full_header_match = spec.header_regex_match.map(|how| {
+        if let HeaderRegexMatch::Unsupported(other) = &how {
+            check.unknown_value("spec.headerRegexMatch", other, HeaderRegexMatch::KNOWN);
+        }
+        how == HeaderRegexMatch::Full
+    });
     GatewayParameters {
         service: service(spec.service, check),
         parameters: Parameters {
@@ -25,7 +32,10 @@ pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) ->
             header_timeout: time("spec.timeouts.requestHeaders", request_headers.as_deref(), check),
             idle_timeout: time("spec.timeouts.idle", idle.as_deref(), check),
             access_log: spec.access_log,
+            proxy_protocol: spec.proxy_protocol.map(|declared| proxy_protocol(declared, check)),
+            http3: spec.http3,
         },
+        full_header_match,
     }
 }
 
@@ -33,6 +43,7 @@ fn service(service: types::ServiceParameters, check: &mut Checker) -> ServicePar
     let service_type = service.kind.map(|kind| match kind {
         GatewayServiceType::LoadBalancer => ServiceType::LoadBalancer,
         GatewayServiceType::ClusterIP => ServiceType::ClusterIP,
+        GatewayServiceType::NodePort => ServiceType::NodePort,
         GatewayServiceType::Unsupported(other) => {
             check.unknown_value("spec.service.type", &other, GatewayServiceType::KNOWN);
             ServiceType::default()
@@ -40,10 +51,28 @@ fn service(service: types::ServiceParameters, check: &mut Checker) -> ServicePar
     });
     let class = service.load_balancer_class;
     check.optional("spec.service.loadBalancerClass", class.as_deref(), &pattern::QUALIFIED_NAME);
-    if class.is_some() && service_type == Some(ServiceType::ClusterIP) {
-        let message = "is not allowed with the type ClusterIP, which has no load balancer";
-        check.refuse(code::CONFLICT, "spec.service.loadBalancerClass", message);
+    let load_balancer_ip = service.load_balancer_ip.and_then(|text| {
+        let refuse = |_: &_| {
+            check.refuse(code::VALUE, "spec.service.loadBalancerIP", format!("{} is not an IP address", quote(&text)))
+        };
+        text.parse().inspect_err(refuse).ok()
+    });
+    let source_ranges =
+        service.load_balancer_source_ranges.map(|all| ranges("spec.service.loadBalancerSourceRanges", &all, 0, check));
+    if let Some(kind) = service_type.filter(|kind| *kind != ServiceType::LoadBalancer) {
+        let of_load_balancers = [
+            ("loadBalancerClass", class.is_some()),
+            ("loadBalancerIP", load_balancer_ip.is_some()),
+            ("loadBalancerSourceRanges", source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty())),
+        ];
+        for (field, _) in of_load_balancers.into_iter().filter(|(_, set)| *set) {
+            let message = format!("is not allowed with the type {kind:?}, which has no load balancer");
+            check.refuse(code::CONFLICT, &format!("spec.service.{field}"), message);
+        }
     }
+    check.optional("spec.service.name", service.name.as_deref(), &pattern::SERVICE_NAME);
+    metadata("spec.service.labels", &service.labels, &pattern::LABEL_VALUE, check);
+    metadata("spec.service.annotations", &service.annotations, &pattern::ANNOTATION_VALUE, check);
     let any_node = service.external_traffic_policy.map(|policy| match policy {
         TrafficPolicy::Local => false,
         TrafficPolicy::Cluster => true,
@@ -52,16 +81,53 @@ fn service(service: types::ServiceParameters, check: &mut Checker) -> ServicePar
             false
         }
     });
-    ServiceParameters { service_type, load_balancer_class: class, any_node }
+    ServiceParameters {
+        service_type,
+        load_balancer_class: class,
+        any_node,
+        name: service.name,
+        labels: service.labels,
+        annotations: service.annotations,
+        load_balancer_ip,
+        source_ranges,
+        keep_without_ingresses: service.keep_without_ingresses,
+    }
 }
 
-fn trusted(ranges: &[String], check: &mut Checker) -> Vec<Cidr> {
-    check.count("spec.trustedProxies", ranges.len(), 0, 64);
+/// Validates labels or annotations, because the API server would reject the whole Service for one bad entry.
+fn metadata(field: &str, entries: &BTreeMap<String, String>, values: &pattern::StringConstraints, check: &mut Checker) {
+    check.count(field, entries.len(), 0, 64);
+    for (key, value) in entries {
+        check.text(field, key, &pattern::METADATA_KEY);
+        check.optional(
+            &format!("{field}[{}]", quote(key)),
+            Some(value.as_str()).filter(|value| !value.is_empty()),
+            values,
+        );
+    }
+}
+
+fn proxy_protocol(declared: types::ProxyProtocol, check: &mut Checker) -> ProxyProtocol {
+    const MODE: &str = "spec.proxyProtocol.mode";
+    let from = declared.from.unwrap_or_else(|| vec!["0.0.0.0/0".to_owned(), "::/0".to_owned()]);
+    let from = ranges("spec.proxyProtocol.from", &from, 1, check).into();
+    match declared.mode {
+        Some(ProxyProtocolMode::Required) => return ProxyProtocol { from, optional: false },
+        Some(ProxyProtocolMode::Optional) => return ProxyProtocol { from, optional: true },
+        Some(ProxyProtocolMode::Disabled) => {}
+        Some(ProxyProtocolMode::Unsupported(other)) => check.unknown_value(MODE, &other, ProxyProtocolMode::KNOWN),
+        None => check.refuse(code::REQUIRED, MODE, format!("is required: {}", ProxyProtocolMode::KNOWN.join(", "))),
+    }
+    ProxyProtocol::default()
+}
+
+fn ranges(field: &str, ranges: &[String], min: usize, check: &mut Checker) -> Vec<Cidr> {
+    check.count(field, ranges.len(), min, 64);
     let mut parsed = Vec::with_capacity(ranges.len());
     for (i, range) in ranges.iter().enumerate() {
         match range.parse() {
             Ok(range) => parsed.push(range),
-            Err(message) => check.refuse(code::VALUE, &format!("spec.trustedProxies[{i}]"), message),
+            Err(message) => check.refuse(code::VALUE, &format!("{field}[{i}]"), message),
         }
     }
     parsed

@@ -54,6 +54,37 @@ pub(super) const QUALIFIED_NAME: StringConstraints = StringConstraints {
     allowed: "a name is allowed, with an optional domain prefix, such as example.com/internal",
 };
 
+/// The name of a Service (RFC 1035).
+pub(super) const SERVICE_NAME: StringConstraints = StringConstraints {
+    test: |text| label(text) && text.starts_with(|first: char| first.is_ascii_lowercase()),
+    max: 63,
+    allowed: "lower-case letters, digits and '-' are allowed, starting with a letter",
+};
+
+/// The key of a label or an annotation.
+pub(super) const METADATA_KEY: StringConstraints = StringConstraints {
+    test: |text| {
+        let (domain, name) = text.split_once('/').map_or((None, text), |(domain, name)| (Some(domain), name));
+        domain.is_none_or(subdomain) && name.len() <= LABEL_VALUE.max && (LABEL_VALUE.test)(name)
+    },
+    max: 317,
+    allowed: "up to 63 letters, digits, '-', '_' and '.' are allowed, with an optional domain prefix",
+};
+
+/// The value of a label.
+pub(super) const LABEL_VALUE: StringConstraints = StringConstraints {
+    test: |text| {
+        let plain = |c: char| c.is_ascii_alphanumeric();
+        text.starts_with(plain) && text.ends_with(plain) && text.chars().all(|c| plain(c) || "-_.".contains(c))
+    },
+    max: 63,
+    allowed: "letters and digits are allowed, with '-', '_' and '.' between them",
+};
+
+/// The value of an annotation.
+pub(super) const ANNOTATION_VALUE: StringConstraints =
+    StringConstraints { test: |_| true, max: 4096, allowed: "any text is allowed" };
+
 /// A listener's protocol.
 pub(super) const PROTOCOL: StringConstraints = StringConstraints {
     test: protocol,

@@ -11,7 +11,7 @@ use super::{code, pattern};
 use crate::types::{StreamRouteSpec, StreamRule};
 
 /// Translates a TLSRoute. Older versions may omit `hostnames` and then inherit those of their listeners.
-pub(super) fn tls(spec: StreamRouteSpec, check: &mut Checker) -> HttpRoute {
+pub(super) fn tls(spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> HttpRoute {
     check.count("spec.hostnames", spec.hostnames.len(), 0, 1024);
     for (i, host) in spec.hostnames.iter().enumerate() {
         let field = format!("spec.hostnames[{i}]");
@@ -20,22 +20,27 @@ pub(super) fn tls(spec: StreamRouteSpec, check: &mut Checker) -> HttpRoute {
             check.refuse(code::VALUE, &field, format!("{} is an IP address; a DNS name is required", quote(host)));
         }
     }
-    route(spec, check)
+    route(spec, alpha2, check)
 }
 
 /// Translates a TCPRoute or UDPRoute, which receives all traffic of its listeners.
-pub(super) fn plain(mut spec: StreamRouteSpec, check: &mut Checker) -> HttpRoute {
+pub(super) fn plain(mut spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> HttpRoute {
     spec.hostnames.clear();
-    route(spec, check)
+    route(spec, alpha2, check)
 }
 
-fn route(spec: StreamRouteSpec, check: &mut Checker) -> HttpRoute {
-    // Enforced for all API versions: rules have no matches, so only one could ever be used.
-    check.count("spec.rules", spec.rules.len(), 1, 1);
+/// Version v1alpha2 allows several rules. They have no matches to tell them apart, so their backends share the traffic
+/// by weight.
+fn route(spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> HttpRoute {
+    check.count("spec.rules", spec.rules.len(), 1, if alpha2 { 16 } else { 1 });
     let parents = parents(spec.parent_refs, spec.use_default_gateways.as_deref(), check);
     let rules = spec.rules.into_iter().enumerate();
-    let rules = rules.map(|(i, item)| rule(&format!("spec.rules[{i}]"), item, check)).collect();
-    HttpRoute { parents, hostnames: spec.hostnames, rules }
+    let rules = rules.map(|(i, item)| rule(&format!("spec.rules[{i}]"), item, check));
+    let merged = rules.reduce(|mut first, more| {
+        first.backends.extend(more.backends);
+        first
+    });
+    HttpRoute { parents, hostnames: spec.hostnames, rules: merged.into_iter().collect() }
 }
 
 fn rule(at: &str, rule: StreamRule, check: &mut Checker) -> HttpRule {

@@ -37,7 +37,8 @@ pub use grpc::{GrpcMethodMatch, GrpcRoute, GrpcRouteMatch, GrpcRouteRule, GrpcRo
 pub use lenient::Present;
 pub use listener_set::{ListenerSet, ListenerSetSpec};
 pub use parameters::{
-    ClientTimeouts, GatewayParameters, GatewayParametersSpec, GatewayServiceType, ServiceParameters, TrafficPolicy,
+    ClientTimeouts, GatewayParameters, GatewayParametersSpec, GatewayServiceType, HeaderRegexMatch, ProxyProtocol,
+    ProxyProtocolMode, ServiceParameters, TrafficPolicy,
 };
 pub use route::{
     BackendReference, CorsFilter, FilterType, Fraction, HeaderFilter, HttpHeader, HttpPathMatch, HttpRoute,

@@ -1,5 +1,7 @@
 //! meshgate's GatewayParameters, the target of a `parametersRef`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::lenient::{or_default, text};
@@ -19,6 +21,22 @@ pub struct GatewayParametersSpec {
     /// Timeouts towards clients.
     #[serde(deserialize_with = "or_default")]
     pub timeouts: ClientTimeouts,
+    /// Which connections start with a PROXY protocol header; `None` uses the peer's configuration.
+    pub proxy_protocol: Option<ProxyProtocol>,
+    /// How regular expressions in header matches apply.
+    pub header_regex_match: Option<HeaderRegexMatch>,
+    /// Whether to offer HTTP/3, if the peers serve it.
+    pub http3: Option<bool>,
+}
+
+/// `spec.proxyProtocol`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ProxyProtocol {
+    /// Whether the header is expected.
+    pub mode: Option<ProxyProtocolMode>,
+    /// CIDR ranges that the mode applies to; `None` means all addresses.
+    pub from: Option<Vec<String>>,
 }
 
 /// A GatewayParameters.
@@ -42,6 +60,23 @@ pub struct ServiceParameters {
     pub load_balancer_class: Option<String>,
     /// Selects the nodes to which the load balancer sends traffic.
     pub external_traffic_policy: Option<TrafficPolicy>,
+    /// Its name.
+    #[serde(deserialize_with = "text")]
+    pub name: Option<String>,
+    /// Its labels.
+    #[serde(deserialize_with = "or_default")]
+    pub labels: BTreeMap<String, String>,
+    /// Its annotations.
+    #[serde(deserialize_with = "or_default")]
+    pub annotations: BTreeMap<String, String>,
+    /// The address to request from the load balancer.
+    #[serde(rename = "loadBalancerIP", deserialize_with = "text")]
+    pub load_balancer_ip: Option<String>,
+    /// CIDR ranges of the clients that the load balancer admits.
+    pub load_balancer_source_ranges: Option<Vec<String>>,
+    /// Whether an IngressClass keeps it without Ingresses.
+    #[serde(deserialize_with = "or_default")]
+    pub keep_without_ingresses: bool,
 }
 
 /// `spec.timeouts`.
@@ -58,10 +93,20 @@ pub struct ClientTimeouts {
 
 open_enum! {
     /// `type` of a Gateway's Service.
-    GatewayServiceType { LoadBalancer, ClusterIP }
+    GatewayServiceType { LoadBalancer, ClusterIP, NodePort }
 }
 
 open_enum! {
     /// `externalTrafficPolicy` of a Gateway's Service.
     TrafficPolicy { Local, Cluster }
+}
+
+open_enum! {
+    /// `spec.proxyProtocol.mode`.
+    ProxyProtocolMode { Required, Optional, Disabled }
+}
+
+open_enum! {
+    /// `spec.headerRegexMatch`.
+    HeaderRegexMatch { Partial, Full }
 }

@@ -61,6 +61,7 @@ impl WatchedKind {
             ObjectKind::ReferenceGrant
             | ObjectKind::IngressClass
             | ObjectKind::Namespace
+            | ObjectKind::ExperimentalListenerSet
             | ObjectKind::GatewayParameters => WatchPolicy::Nothing,
             ObjectKind::Service | ObjectKind::EndpointSlice => WatchPolicy::Own,
             ObjectKind::Secret | ObjectKind::ConfigMap => WatchPolicy::Referenced,

@@ -4,33 +4,30 @@
 //! `resourceVersion`. The election also tells the standby, the reconciler next in line, when to start watching, so that
 //! it can take over without listing everything.
 
+mod encoding;
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::ConfigMap;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
-use k8s_openapi::jiff::Timestamp;
 use kube::api::PostParams;
 use kube::{Api, Client};
-use meshgate_core::replica::{KUBERNETES_TIMES, LeaseAction, LeaseRecord};
+use meshgate_core::replica::{KUBERNETES_TIMES, LeaseAction, LeaseRecord, LeaseTimes};
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use self::encoding::{lease, meta, record, stated_duration};
 use super::source::KubeSource;
-use super::view::MANAGED_BY;
 use crate::elect::{ElectionState, KnownEpochs, Term, publish};
 
 /// Names of the Lease and of the ConfigMap with the epoch, in meshgate's own namespace.
 pub const LEASE: &str = "meshgate-leader";
 /// See [`LEASE`].
 pub const EPOCH: &str = "meshgate-epoch";
-
-/// Annotation that counts renewals. The Lease's timestamps are informational only.
-const RENEWALS: &str = "meshgate.dev/renewals";
 
 /// ConfigMap key for the process that opened the epoch.
 const LEADER: &str = "leader";
@@ -41,11 +38,8 @@ const HANDOVER: &str = "meshgate.dev/handover";
 /// See [`HANDOVER`].
 const SOON: &str = "soon";
 
-/// How long other candidates leave a free Lease to the standby.
-const STANDBY_HEAD_START: Duration = Duration::from_millis(600);
-
-/// Interval at which non-leaders poll the Lease. A released Lease is taken within this time.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long other candidates leave a free Lease to the standby, beyond the time until its next poll.
+const STANDBY_HEAD_START: Duration = Duration::from_millis(350);
 
 /// Poll interval when the Lease may become free at any moment.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -59,7 +53,7 @@ const STANDBY_DELAY: Duration = Duration::from_secs(10);
 const READ_EVERY: u32 = 20;
 
 /// Timeout for releasing the Lease at shutdown.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A candidate's configuration.
 pub struct LeaseCandidate {
@@ -79,15 +73,21 @@ pub struct LeaseCandidate {
     pub is_next: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
+/// [`run_with`] the default timings.
+pub async fn run(candidate: LeaseCandidate, terms: watch::Sender<Option<Term>>, drain: Drain) {
+    run_with(KUBERNETES_TIMES, candidate, terms, drain).await;
+}
+
 /// Runs until the process drains; then releases the Lease, so that the next leader need not wait.
 ///
 /// `terms` holds the current term while this process is the leader. This future is its only writer.
-pub async fn run(candidate: LeaseCandidate, terms: watch::Sender<Option<Term>>, drain: Drain) {
+pub async fn run_with(times: LeaseTimes, candidate: LeaseCandidate, terms: watch::Sender<Option<Term>>, drain: Drain) {
     let LeaseCandidate { client, namespace, node, instance, epochs, source, is_next } = candidate;
     let mut election = LeaseElection {
         leases: Api::namespaced(client.clone(), &namespace),
         maps: Api::namespaced(client, &namespace),
-        tenure: ElectionState::new(&node.0, &instance.to_string(), KUBERNETES_TIMES, epochs),
+        tenure: ElectionState::new(&node.0, &instance.to_string(), times, epochs),
+        times,
         own: format!("{node}/{instance}"),
         known: None,
         unread: 0,
@@ -107,13 +107,14 @@ pub async fn run(candidate: LeaseCandidate, terms: watch::Sender<Option<Term>>, 
             leaving = true;
             election.leave();
         }
-        let current = terms.borrow().clone();
+        let (current, started) = (terms.borrow().clone(), Instant::now());
         // A process that is shutting down does not acquire the Lease.
         let term = if leaving && current.is_none() { None } else { election.step(current).await };
         let pause = match &term {
-            Some(_) => KUBERNETES_TIMES.retry,
+            // The time that a slow API server took counts as part of the pause.
+            Some(_) => times.retry.saturating_sub(started.elapsed()).max(FAST_POLL_INTERVAL),
             None if election.may_be_free_soon() => FAST_POLL_INTERVAL,
-            None => POLL_INTERVAL,
+            None => election.poll_interval(),
         };
         publish(&terms, term);
         tokio::select! {
@@ -160,6 +161,7 @@ struct LeaseElection {
     leases: Api<Lease>,
     maps: Api<ConfigMap>,
     tenure: ElectionState,
+    times: LeaseTimes,
     /// This process's identity in the Lease and the ConfigMap.
     own: String,
     /// The Lease as this process last wrote it.
@@ -186,7 +188,7 @@ struct LeaseElection {
 impl LeaseElection {
     /// Tries once to renew or acquire the Lease. Returns the term if this process is now the leader.
     async fn step(&mut self, current: Option<Term>) -> Option<Term> {
-        let limit = KUBERNETES_TIMES.renew_deadline;
+        let limit = self.times.renew_deadline;
         let attempt = tokio::time::timeout(limit, self.attempt(current.clone())).await;
         let attempt = attempt.unwrap_or_else(|_| Err(anyhow::anyhow!("no response within {limit:?}")));
         match attempt {
@@ -266,8 +268,10 @@ impl LeaseElection {
                 let others = stored.value.leader != self.own;
                 let released = lease.value.as_ref().is_some_and(|record| record.node.is_empty());
                 let after = self.handover.take().filter(|after| released && after != SOON);
+                // The term counts from this write, not from the reads before it.
+                let sent = Instant::now();
                 self.put_lease(lease, &record).await?;
-                self.tenure.rules.written(started, record);
+                self.tenure.rules.written(sent, record);
                 // If two candidates pick the same epoch, only one gets past this write.
                 self.put_epoch(stored, epoch).await?;
                 self.next_since = None;
@@ -286,10 +290,15 @@ impl LeaseElection {
         Ok(self.tenure.term(started, current))
     }
 
+    /// Interval at which non-leaders poll the Lease. A released Lease is taken within this time.
+    fn poll_interval(&self) -> Duration {
+        self.times.retry / 2
+    }
+
     /// Whether to leave the free Lease to the standby a little longer.
     fn defers_to_standby(&mut self, now: Instant) -> bool {
         let since = *self.free_since.get_or_insert(now);
-        now.saturating_duration_since(since) < STANDBY_HEAD_START && !(self.is_next)()
+        now.saturating_duration_since(since) < self.poll_interval() + STANDBY_HEAD_START && !(self.is_next)()
     }
 
     /// Announces this process's shutdown, so that the standby can prepare.
@@ -341,6 +350,9 @@ impl LeaseElection {
             let annotations = lease.as_ref().and_then(|lease| lease.metadata.annotations.as_ref());
             self.handover = annotations.and_then(|annotations| annotations.get(HANDOVER)).cloned();
         }
+        if let Some(lease) = &lease {
+            self.tenure.rules.holder_states(stated_duration(lease));
+        }
         let version = lease.as_ref().and_then(|lease| lease.metadata.resource_version.clone());
         let value =
             lease.as_ref().map(record).map(|record| if self.outlives(&record) { released(record) } else { record });
@@ -356,7 +368,7 @@ impl LeaseElection {
 
     async fn put_lease(&mut self, over: Versioned<Option<LeaseRecord>>, record: &LeaseRecord) -> anyhow::Result<()> {
         let acquired = over.value.is_none_or(|over| over.transitions != record.transitions);
-        let lease = lease(record, over.version.clone(), acquired, self.handover.clone());
+        let lease = lease(record, self.times.lease, over.version.clone(), acquired, self.handover.clone());
         let written = match over.version {
             Some(_) => self.leases.replace(LEASE, &PostParams::default(), &lease).await,
             None => self.leases.create(&PostParams::default(), &lease).await,
@@ -416,61 +428,4 @@ fn released(record: LeaseRecord) -> LeaseRecord {
 /// A predicate for records held by the same process as `one`.
 fn same(one: &LeaseRecord) -> impl Fn(&LeaseRecord) -> bool {
     |other| (&one.node, &one.instance) == (&other.node, &other.instance)
-}
-
-fn meta(name: &str, version: Option<String>, annotations: BTreeMap<String, String>) -> ObjectMeta {
-    ObjectMeta {
-        name: Some(name.to_owned()),
-        resource_version: version,
-        labels: Some([(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned())].into()),
-        annotations: Some(annotations).filter(|annotations| !annotations.is_empty()),
-        ..ObjectMeta::default()
-    }
-}
-
-/// Encodes the record as a Lease. The timestamps are for other tools; meshgate only compares records.
-fn lease(record: &LeaseRecord, version: Option<String>, acquired: bool, handover: Option<String>) -> Lease {
-    let now = MicroTime(Timestamp::now());
-    let holder = if record.node.is_empty() { String::new() } else { format!("{}/{}", record.node, record.instance) };
-    let spec = LeaseSpec {
-        holder_identity: Some(holder),
-        lease_duration_seconds: i32::try_from(KUBERNETES_TIMES.lease.as_secs()).ok(),
-        acquire_time: acquired.then(|| now.clone()),
-        renew_time: Some(now),
-        lease_transitions: i32::try_from(record.transitions).ok(),
-        ..LeaseSpec::default()
-    };
-    let handover = handover.map(|handover| (HANDOVER.to_owned(), handover));
-    let annotations = handover.into_iter().chain([(RENEWALS.to_owned(), record.renewals.to_string())]).collect();
-    Lease { metadata: meta(LEASE, version, annotations), spec: Some(spec) }
-}
-
-/// Decodes a Lease. A change of holder, renewal count or transition count yields a different record.
-fn record(lease: &Lease) -> LeaseRecord {
-    let spec = lease.spec.clone().unwrap_or_default();
-    let holder = spec.holder_identity.unwrap_or_default();
-    let (node, instance) = holder.split_once('/').unwrap_or((holder.as_str(), ""));
-    let renewals = lease.metadata.annotations.as_ref().and_then(|annotations| annotations.get(RENEWALS));
-    LeaseRecord {
-        node: node.to_owned(),
-        instance: instance.to_owned(),
-        renewals: renewals.and_then(|renewals| renewals.parse().ok()).unwrap_or(0),
-        transitions: spec.lease_transitions.and_then(|count| u64::try_from(count).ok()).unwrap_or(0),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_record_comes_back_from_a_lease() {
-        for (node, instance) in [("node-a", "00000000000000ff"), ("", "")] {
-            let written = LeaseRecord { node: node.into(), instance: instance.into(), renewals: 41, transitions: 7 };
-            let lease = lease(&written, Some("9".into()), true, None);
-            assert_eq!(record(&lease), written);
-            assert_eq!(lease.metadata.resource_version.as_deref(), Some("9"));
-        }
-        assert_eq!(record(&Lease::default()).node, "", "nobody holds a Lease that says nothing");
-    }
 }

@@ -7,6 +7,7 @@ pub mod addresses;
 pub mod bootstrap;
 mod cache;
 pub mod client;
+mod index;
 mod kinds;
 pub mod lease;
 mod nodes;

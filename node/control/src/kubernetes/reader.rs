@@ -24,7 +24,7 @@ use meshgate_runtime::drain::{Drain, Phase};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 use super::cache::{Cache, CacheState};
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
@@ -183,7 +183,13 @@ impl Reader<'_> {
 
     async fn report_and_pause(&self, watched: &WatchedKind, error: String, backoff: &mut ExponentialBackoff) {
         debug!(kind = watched.kind.name(), "{error}");
-        self.with(|state| state.set_read_error(watched.kind, Some(error)));
+        if watched.kind.is_supported() {
+            self.with(|state| state.set_read_error(watched.kind, Some(error)));
+        } else {
+            // Nothing is served from this kind, so nothing must wait for it, for example for want of a permission.
+            let round = self.cache.wanted().borrow().round;
+            self.with(|state| state.listed(watched.kind, round, &BTreeSet::new()));
+        }
         self.pause(backoff).await;
     }
 
@@ -220,10 +226,11 @@ impl Reader<'_> {
             *times = LOGGED;
             let kind = watched.kind.name();
             match watched.kind {
-                ObjectKind::GatewayClass => warn!(
-                    "the Gateway API CRDs are not installed; no Gateway can be served until they are \
+                ObjectKind::GatewayClass => info!(
+                    "the Gateway API CRDs are not installed; only Ingresses are served until they are \
                      (kubectl apply --server-side -k manifests/crds)"
                 ),
+                _ if !watched.kind.is_supported() => {}
                 _ => info!("{kind} is not served by the API server: its CRD is not installed; will keep checking"),
             }
         }

@@ -85,3 +85,35 @@ async fn nothing_is_captured_before_policies_are_known() {
     objects.delete("httproutes", "split").await;
     seen.until("its end", |seen| !seen.has(ObjectKind::HttpRoute, "split"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn an_experimental_listener_set_is_reported_and_nothing_waits_for_the_permission() {
+    let server = Server::get();
+    let _alone = UP.write().await;
+    let objects = server.namespace("experimental").await;
+    let group = "gateway.networking.x-k8s.io";
+    let schema = json!({"openAPIV3Schema": {"type": "object"}});
+    let crd = json!({
+        "metadata": {"name": format!("xlistenersets.{group}")},
+        "spec": {
+            "group": group, "scope": "Namespaced", "names": {"kind": "XListenerSet", "plural": "xlistenersets"},
+            "versions": [{"name": "v1alpha1", "served": true, "storage": true, "schema": schema}],
+        },
+    });
+    objects.put("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd).await;
+    let set = json!({"apiVersion": format!("{group}/v1alpha1"), "kind": "XListenerSet", "metadata": {"name": "more"}});
+    let path = format!("/apis/{group}/v1alpha1/namespaces/{}/xlistenersets", objects.namespace);
+    objects.put(&path, set).await;
+    let groups = ["", "gateway.networking.k8s.io", "discovery.k8s.io", "meshgate.dev", "networking.k8s.io"];
+    objects.let_reader(json!([rule(&groups, &["*"], &["get", "list", "watch"])])).await;
+    sleep(SEEN).await;
+    let watching = watching(&server.config_of_reader()).await;
+    let mut seen = Seen::open(&watching.source, &objects.namespace);
+    assert_eq!(seen.findings, []);
+    objects.let_reader(everything()).await;
+    seen.within(Duration::from_secs(20), "a finding", |seen| !seen.findings.is_empty());
+    assert!(seen.findings[0].code == "MG0004" && seen.findings[0].message.contains("use a ListenerSet"));
+    objects.send("DELETE", &format!("{path}/more"), json!({})).await.unwrap();
+    seen.until("its end", |seen| seen.findings.is_empty());
+}

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use meshgate_control::elect::{KnownEpochs, Term};
 use meshgate_control::kubernetes::lease::{self, LeaseCandidate};
 use meshgate_control::kubernetes::{KubeSource, client, start};
+use meshgate_core::replica::{KUBERNETES_TIMES, LeaseTimes};
 use meshgate_identity::InstanceId;
 use meshgate_runtime::drain::{self, DrainControl, Phase};
 use serde_json::json;
@@ -16,6 +17,13 @@ use super::reads::route;
 use super::seen::Seen;
 use super::server::{Objects, Server, UP};
 
+/// Timings that keep the tests short.
+const QUICK: LeaseTimes = LeaseTimes {
+    lease: Duration::from_secs(3),
+    renew_deadline: Duration::from_secs(2),
+    retry: Duration::from_millis(500),
+};
+
 pub struct Running {
     pub source: KubeSource,
     pub terms: watch::Receiver<Option<Term>>,
@@ -24,11 +32,18 @@ pub struct Running {
 }
 
 pub async fn candidate(server: &Server, port: u16, objects: &Objects, node: &str, seen: u64) -> Running {
-    candidate_who(true, server, port, objects, node, seen).await
+    candidate_who((true, QUICK), server, port, objects, node, seen).await
 }
 
 /// A candidate that always takes itself for the next leader, or never.
-async fn candidate_who(is_next: bool, server: &Server, port: u16, objects: &Objects, node: &str, seen: u64) -> Running {
+async fn candidate_who(
+    (is_next, times): (bool, LeaseTimes),
+    server: &Server,
+    port: u16,
+    objects: &Objects,
+    node: &str,
+    seen: u64,
+) -> Running {
     let (control, drain) = drain::channel();
     let (sender, terms) = watch::channel(None);
     let requests = client::requests(&server.config(port)).await.unwrap();
@@ -44,7 +59,7 @@ async fn candidate_who(is_next: bool, server: &Server, port: u16, objects: &Obje
         source: source.clone(),
         is_next: Box::new(move || is_next),
     };
-    Running { source, terms, control, task: tokio::spawn(lease::run(candidate, sender, drain)) }
+    Running { source, terms, control, task: tokio::spawn(lease::run_with(times, candidate, sender, drain)) }
 }
 
 impl Running {
@@ -144,7 +159,7 @@ async fn only_who_is_next_has_read_everything_and_it_believes_no_watch_that_hang
     let leading = Seen::open(&one.source, &objects.namespace);
     let before = objects.answered("httproutes", "LIST", 200).await;
     // Before the next one, so that it would have read by then.
-    let three = candidate_who(false, server, server.port, &objects, "c", 0).await;
+    let three = candidate_who((false, QUICK), server, server.port, &objects, "c", 0).await;
     let proxy = Proxy::to(server.port).await;
     let mut two = candidate(server, proxy.port, &objects, "b", 0).await;
     let give_up = Instant::now() + Duration::from_secs(20);
@@ -251,4 +266,63 @@ async fn a_leader_steps_down_where_the_api_server_is_slow_and_leads_again_in_10_
     let again = Instant::now();
     let second = one.leads(first.epoch, Duration::from_secs(10)).await;
     println!("leads again after {:?}, epoch {}", again.elapsed(), second.epoch);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn the_default_timings_take_hold_and_release_the_lease_at_one_second_a_request() {
+    let server = Server::get();
+    let _up = UP.read().await;
+    let objects = server.namespace("second").await;
+    let proxy = Proxy::to(server.port).await;
+    proxy.delay(Duration::from_secs(1));
+    let start = async |node| candidate_who((true, KUBERNETES_TIMES), server, proxy.port, &objects, node, 0).await;
+    let mut one = start("a").await;
+    let first = one.leads(0, Duration::from_secs(10)).await;
+    assert_eq!(first.epoch, 1, "at the first attempt");
+    let mut two = start("b").await;
+    // Long enough for a renewal that reads the Lease and the epoch again.
+    let end = Instant::now() + Duration::from_secs(28);
+    while Instant::now() < end {
+        assert!(first.holds() && two.terms.borrow().is_none());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    one.task.abort();
+    let killed = Instant::now();
+    let second = two.leads(first.epoch, Duration::from_secs(20)).await;
+    println!("after a kill: {:?}", killed.elapsed());
+    assert_eq!(second.epoch, 2);
+
+    let mut three = start("c").await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert!(second.holds());
+    two.control.advance(Phase::Draining);
+    let drained = Instant::now();
+    assert_eq!(three.leads(second.epoch, KUBERNETES_TIMES.lease).await.epoch, 3, "released, not expired");
+    println!("after a release: {:?}", drained.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn the_default_timings_hand_over_in_1_s_and_shorter_ones_wait_for_the_holder_s() {
+    let server = Server::get();
+    let _up = UP.read().await;
+    let objects = server.namespace("mixed").await;
+    let start = async |node, times| candidate_who((true, times), server, server.port, &objects, node, 0).await;
+    let mut one = start("a", KUBERNETES_TIMES).await;
+    let first = one.leads(0, Duration::from_secs(10)).await;
+    let mut two = start("b", KUBERNETES_TIMES).await;
+    one.control.advance(Phase::Lead);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    one.control.advance(Phase::Draining);
+    let drained = Instant::now();
+    let second = two.leads(first.epoch, Duration::from_secs(1)).await;
+    println!("after a release: {:?}", drained.elapsed());
+
+    let mut three = start("c", QUICK).await;
+    two.task.abort();
+    let killed = Instant::now();
+    three.leads(second.epoch, Duration::from_secs(15)).await;
+    println!("after a kill: {:?}", killed.elapsed());
+    assert!(!second.holds(), "never two at once");
 }

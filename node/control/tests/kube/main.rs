@@ -10,6 +10,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 
+mod addresses;
 mod authorities;
 mod denied;
 mod election;

@@ -30,6 +30,10 @@ async fn parameters_are_read_and_what_they_may_not_say_is_refused_at_once() {
         (json!({"service": {"type": "ExternalName"}}), "spec.service.type"),
         (json!({"service": {"type": "ClusterIP", "loadBalancerClass": "a"}}), "loadBalancerClass is not allowed"),
         (json!({"service": {"loadBalancerClass": "a b"}}), "spec.service.loadBalancerClass"),
+        (json!({"service": {"type": "NodePort", "loadBalancerIP": "192.0.2.1"}}), "loadBalancerIP is not allowed"),
+        (json!({"service": {"type": "NodePort", "loadBalancerSourceRanges": ["::/0"]}}), "Ranges is not allowed"),
+        (json!({"service": {"name": "9lives"}}), "spec.service.name"),
+        (json!({"proxyProtocol": {"from": ["::/0"]}}), "spec.proxyProtocol.mode"),
         (json!({"accessLog": "off"}), "spec.accessLog"),
         (json!({"timeouts": {"idle": "soon"}}), "spec.timeouts.idle"),
     ] {

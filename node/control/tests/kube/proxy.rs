@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until};
 
 pub struct Proxy {
     pub port: u16,
@@ -54,11 +55,24 @@ async fn copy(
     mut to: tokio::net::tcp::OwnedWriteHalf,
     delay_ms: Arc<AtomicU64>,
 ) {
-    let mut buffer = vec![0; 64 << 10];
-    while let Ok(count @ 1..) = from.read(&mut buffer).await {
-        tokio::time::sleep(Duration::from_millis(delay_ms.load(Ordering::Relaxed))).await;
-        if to.write_all(&buffer[..count]).await.is_err() {
-            return;
+    // Each piece is delayed from its own arrival, so that an answer in several pieces takes no longer than one.
+    let (pieces, mut due) = mpsc::channel(64);
+    let read = async move {
+        let mut buffer = vec![0; 64 << 10];
+        while let Ok(count @ 1..) = from.read(&mut buffer).await {
+            let at = Instant::now() + Duration::from_millis(delay_ms.load(Ordering::Relaxed));
+            if pieces.send((at, buffer[..count].to_vec())).await.is_err() {
+                return;
+            }
         }
-    }
+    };
+    let write = async move {
+        while let Some((at, piece)) = due.recv().await {
+            sleep_until(at).await;
+            if to.write_all(&piece).await.is_err() {
+                return;
+            }
+        }
+    };
+    tokio::join!(read, write);
 }

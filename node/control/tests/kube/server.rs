@@ -44,14 +44,19 @@ pub struct Server {
 impl Server {
     /// Returns the server, starting it on first use. Panics if `MESHGATE_KUBE_BIN` does not name its program.
     pub fn get() -> &'static Server {
+        static SERVER: OnceLock<Server> = OnceLock::new();
+        SERVER.get_or_init(|| Server::separate("kube"))
+    }
+
+    /// Starts a server that no other test uses, in a folder of this name.
+    pub fn separate(name: &str) -> Server {
         const HOW: &str =
             "run `conformance/cluster build`, then set it to ~/.cache/meshgate/conformance/bin/meshgate-lab";
-        static SERVER: OnceLock<Server> = OnceLock::new();
         let Some(bin) = std::env::var_os("MESHGATE_KUBE_BIN").map(PathBuf::from) else {
             panic!("this test needs MESHGATE_KUBE_BIN: {HOW}");
         };
         assert!(bin.is_file(), "MESHGATE_KUBE_BIN is {}, which is not a file: {HOW}", bin.display());
-        SERVER.get_or_init(|| start(bin))
+        start(bin, name)
     }
 
     /// Stops the API server and starts it again: its watch cache begins anew.
@@ -118,9 +123,9 @@ impl Server {
     }
 }
 
-fn start(bin: PathBuf) -> Server {
+fn start(bin: PathBuf, name: &str) -> Server {
     // A fixed path, cleared at the start: nothing runs after the last test to delete it.
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("kube");
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     if folder.exists() {
         fs::remove_dir_all(&folder).unwrap();
     }
@@ -134,11 +139,11 @@ fn start(bin: PathBuf) -> Server {
     let (restart, asked) = mpsc::channel::<mpsc::Sender<()>>();
     let (ready, wait) = mpsc::channel();
     let own = folder.clone();
-    // The children die with the thread that started them, so it lives as long as the process.
+    // The children die with the thread that started them, so it lives as long as the `Server`.
     std::thread::spawn(move || {
         let etcd_url = format!("http://127.0.0.1:{etcd}");
         let peer_url = format!("http://127.0.0.1:{peers}");
-        // Both are killed with this thread, at the end of the process.
+        // Both are killed with this thread.
         #[allow(clippy::zombie_processes, reason = "it outlives every test")]
         let _etcd = child(
             &bin,
@@ -229,7 +234,8 @@ pub struct Objects {
 }
 
 impl Objects {
-    async fn crds(&self) {
+    /// Installs the CRDs of the Gateway API that tests need.
+    pub async fn crds(&self) {
         for (kind, plural, scope) in CRDS {
             let any = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
             self.put(
@@ -276,11 +282,14 @@ impl Objects {
         }
     }
 
-    fn folder(&self, plural: &str) -> String {
+    /// The path of a resource in the namespace.
+    pub fn folder(&self, plural: &str) -> String {
         let group = match plural {
             "services" | "secrets" | "configmaps" | "pods" => "/api/v1",
             "leases" => "/apis/coordination.k8s.io/v1",
             "ingresses" => "/apis/networking.k8s.io/v1",
+            "endpointslices" => "/apis/discovery.k8s.io/v1",
+            "gatewayparameters" => "/apis/meshgate.dev/v1alpha1",
             _ => "/apis/gateway.networking.k8s.io/v1",
         };
         format!("{group}/namespaces/{}/{plural}", self.namespace)
@@ -299,6 +308,7 @@ impl Objects {
             "pods" => "Pod",
             "ingresses" => "Ingress",
             "gateways" => "Gateway",
+            "gatewayparameters" => "GatewayParameters",
             "httproutes" => "HTTPRoute",
             other => panic!("{other}"),
         }

@@ -58,7 +58,7 @@ pub fn lead(source: &KubeSource, epoch: u64, applied: &Applied) -> Leading {
     lead_with(Settings::default(), source, epoch, applied)
 }
 
-fn lead_with(settings: Settings, source: &KubeSource, epoch: u64, applied: &Applied) -> Leading {
+pub fn lead_with(settings: Settings, source: &KubeSource, epoch: u64, applied: &Applied) -> Leading {
     let (sender, terms) = watch::channel(Some(Term::fixed(epoch, Duration::from_secs(300))));
     Leading { _terms: Some(sender), ..lead_in(terms, settings, source, applied) }
 }

@@ -79,6 +79,7 @@ kinds! {
     Mesh: "XMesh", GATEWAY_EXPERIMENTAL, ["v1alpha1"], "xmeshes", ["mesh"], Cluster;
     NetworkPolicy: "NetworkPolicy", NETWORKING, ["v1"], "networkpolicies", ["netpol"], Namespaced;
     AuthorizationPolicy: "AuthorizationPolicy", MESHGATE, ["v1alpha1"], "authorizationpolicies", [], Namespaced;
+    ExperimentalListenerSet: "XListenerSet", GATEWAY_EXPERIMENTAL, ["v1alpha1"], "xlistenersets", [], Namespaced;
 }
 
 impl ObjectKind {
@@ -110,6 +111,11 @@ impl ObjectKind {
     /// Whether objects of this kind have a namespace. The others are cluster-scoped.
     pub const fn is_namespaced(self) -> bool {
         matches!(self.row().scope, Scope::Namespaced)
+    }
+
+    /// Whether objects of this kind can be served. The others are read only to report that they have no effect.
+    pub const fn is_supported(self) -> bool {
+        !matches!(self, ObjectKind::ExperimentalListenerSet)
     }
 
     /// Whether this is a Gateway API route, which attaches to its parents through `parentRefs`.

@@ -1,7 +1,11 @@
 //! Parameters of Gateways, as declared.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
+use crate::sanitize::Cidr;
 use crate::snapshot::Parameters;
 
 /// A GatewayParameters object: overrides of the operator's configuration for one Gateway or class.
@@ -11,6 +15,8 @@ pub struct GatewayParameters {
     pub service: ServiceParameters,
     /// The settings that peers apply.
     pub parameters: Parameters,
+    /// `headerRegexMatch` is `Full`, not `Partial`.
+    pub full_header_match: Option<bool>,
 }
 
 /// Settings for the Service that is created for a Gateway. `None` keeps the operator's configuration.
@@ -22,35 +28,59 @@ pub struct ServiceParameters {
     pub load_balancer_class: Option<String>,
     /// `externalTrafficPolicy` is `Cluster`, not `Local`.
     pub any_node: Option<bool>,
+    /// `name`.
+    pub name: Option<String>,
+    /// `labels`.
+    pub labels: BTreeMap<String, String>,
+    /// `annotations`.
+    pub annotations: BTreeMap<String, String>,
+    /// `loadBalancerIP`.
+    pub load_balancer_ip: Option<IpAddr>,
+    /// `loadBalancerSourceRanges`. An empty list admits every client.
+    pub source_ranges: Option<Vec<Cidr>>,
+    /// `keepWithoutIngresses`, which only an IngressClass uses.
+    pub keep_without_ingresses: bool,
 }
 
 /// The type of a Gateway's Service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceType {
-    /// The Gateway's address is the load balancer's, or the cluster IP until one is assigned.
+    /// The Gateway's address is the load balancer's.
     #[default]
     LoadBalancer,
     /// The Gateway's address is the Service's cluster IP.
     ClusterIP,
+    /// The Gateway's addresses are those of the nodes that serve it.
+    NodePort,
 }
 
 impl GatewayParameters {
-    /// Returns these parameters, with unset fields taken from `others`.
+    /// Returns these parameters, with unset fields taken from `others`. The Service's name and address are never taken,
+    /// because only one Service can have them.
     #[must_use]
     pub fn over(self, others: &GatewayParameters) -> Self {
         let (service, parameters) = (&others.service, &others.parameters);
+        let merged =
+            |own: BTreeMap<String, String>, others: &BTreeMap<_, _>| others.clone().into_iter().chain(own).collect();
         GatewayParameters {
             service: ServiceParameters {
                 service_type: self.service.service_type.or(service.service_type),
                 load_balancer_class: self.service.load_balancer_class.or_else(|| service.load_balancer_class.clone()),
                 any_node: self.service.any_node.or(service.any_node),
+                labels: merged(self.service.labels, &service.labels),
+                annotations: merged(self.service.annotations, &service.annotations),
+                source_ranges: self.service.source_ranges.or_else(|| service.source_ranges.clone()),
+                ..self.service
             },
             parameters: Parameters {
                 trusted_proxies: self.parameters.trusted_proxies.or_else(|| parameters.trusted_proxies.clone()),
                 header_timeout: self.parameters.header_timeout.or(parameters.header_timeout),
                 idle_timeout: self.parameters.idle_timeout.or(parameters.idle_timeout),
                 access_log: self.parameters.access_log.or(parameters.access_log),
+                proxy_protocol: self.parameters.proxy_protocol.or_else(|| parameters.proxy_protocol.clone()),
+                http3: self.parameters.http3.or(parameters.http3),
             },
+            full_header_match: self.full_header_match.or(others.full_header_match),
         }
     }
 }

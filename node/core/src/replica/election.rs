@@ -37,11 +37,12 @@ pub const DIRECTORY_TIMES: LeaseTimes = LeaseTimes {
     retry: Duration::from_millis(200),
 };
 
-/// On a cluster: 3 s lease, 2 s renew deadline, 0.5 s retry.
+/// The default on a cluster: 10 s lease, 7 s renew deadline, 1 s retry. Taking the lease is four requests in a row,
+/// which must end within the renew deadline even if the API server needs a second for each.
 pub const KUBERNETES_TIMES: LeaseTimes = LeaseTimes {
-    lease: Duration::from_secs(3),
-    renew_deadline: Duration::from_secs(2),
-    retry: Duration::from_millis(500),
+    lease: Duration::from_secs(10),
+    renew_deadline: Duration::from_secs(7),
+    retry: Duration::from_secs(1),
 };
 
 /// The contents of the lease.
@@ -84,6 +85,8 @@ pub struct Election {
     node: String,
     instance: String,
     times: LeaseTimes,
+    /// The lease duration that the holder states.
+    stated: Duration,
     observed: Option<Observed>,
     renewed: Option<Instant>,
     epoch: Option<u64>,
@@ -96,10 +99,17 @@ impl Election {
             node: node.to_owned(),
             instance: instance.to_owned(),
             times,
+            stated: Duration::ZERO,
             observed: None,
             renewed: None,
             epoch: None,
         }
+    }
+
+    /// Records the lease duration that the holder states. If it is longer than this process's own, it applies instead,
+    /// so that candidates with different timings never lead at once.
+    pub fn holder_states(&mut self, lease: Duration) {
+        self.stated = lease;
     }
 
     /// Decides what to write over the lease `current`. The caller must hold the lease's lock, or write conditionally,
@@ -124,7 +134,7 @@ impl Election {
             Some(record) => {
                 // Another process holds the lease, so our term ends before its deadline.
                 self.step_down();
-                if !record.node.is_empty() && !self.unchanged_for(self.times.lease, now) {
+                if !record.node.is_empty() && !self.is_expired(now) {
                     return LeaseAction::Leave;
                 }
                 (record.renewals.wrapping_add(1), record.transitions.wrapping_add(1))
@@ -139,8 +149,8 @@ impl Election {
         LeaseAction::Take(record)
     }
 
-    /// Records that the write requested by [`Election::decide`] succeeded. `started` is the time before the lease was
-    /// read, so a slow write does not extend the term.
+    /// Records that the write requested by [`Election::decide`] succeeded. `started` is a time before the write was
+    /// sent, so a slow write does not extend the term.
     pub fn written(&mut self, started: Instant, record: LeaseRecord) {
         self.observed = Some(Observed { record, since: started, last_read: started });
         self.renewed = Some(started);
@@ -169,7 +179,8 @@ impl Election {
     /// Whether the holder's renew deadline has passed, as observed by this process. The holder then publishes nothing
     /// more, although its lease has not expired yet.
     pub fn is_silent(&self, now: Instant) -> bool {
-        self.unchanged_for(self.times.renew_deadline, now)
+        // Of a holder with a longer lease, only the lease's end is known.
+        self.unchanged_for(if self.stated > self.times.lease { self.stated } else { self.times.renew_deadline }, now)
     }
 
     /// Stops leading. Returns what to write over `current` so that others need not wait.
@@ -212,7 +223,11 @@ impl Election {
 
     fn others_hold(&self, now: Instant) -> bool {
         let others = |seen: &Observed| !seen.record.node.is_empty() && !self.mine(&seen.record);
-        self.observed.as_ref().is_some_and(others) && !self.unchanged_for(self.times.lease, now)
+        self.observed.as_ref().is_some_and(others) && !self.is_expired(now)
+    }
+
+    fn is_expired(&self, now: Instant) -> bool {
+        self.unchanged_for(self.times.lease.max(self.stated), now)
     }
 
     fn unchanged_for(&self, time: Duration, now: Instant) -> bool {
@@ -244,6 +259,19 @@ mod tests {
     /// The lease and the stored epoch.
     #[derive(Default)]
     struct Files(Option<LeaseRecord>, u64);
+
+    #[test]
+    fn a_holder_s_longer_lease_is_respected_and_a_shorter_one_is_not() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        for (stated, expires) in [(3, 10), (10, 10), (30, 30)] {
+            let mut files = Files::default();
+            step(&mut Election::new("a", "1", KUBERNETES_TIMES), start, &mut files);
+            let mut other = Election::new("b", "2", KUBERNETES_TIMES);
+            other.holder_states(stated * second);
+            let taken = (0..60).find(|at| step(&mut other, start + *at * second, &mut files).is_some());
+            assert_eq!(taken, Some(expires), "{stated}");
+        }
+    }
 
     fn step(election: &mut Election, now: Instant, files: &mut Files) -> Option<u64> {
         match election.decide(now, files.0.clone(), files.1) {

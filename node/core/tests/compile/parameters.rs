@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use meshgate_core::compile::{AddressMode, Settings, TARGET_PORTS};
 use meshgate_core::intent::*;
-use meshgate_core::snapshot::Parameters;
+use meshgate_core::route_regex::{RegexCache, RegexContext};
+use meshgate_core::snapshot::{Kind, Parameters, StringMatch, ValueMatch};
 
 use crate::fixtures::*;
 
@@ -11,7 +13,7 @@ const G: ObjectKind = ObjectKind::Gateway;
 const CLASS: ObjectKind = ObjectKind::GatewayClass;
 
 fn parameters(name: &str, service: ServiceParameters, parameters: Parameters) -> Object {
-    let spec = Spec::GatewayParameters(GatewayParameters { service, parameters });
+    let spec = Spec::GatewayParameters(GatewayParameters { service, parameters, full_header_match: None });
     object(ObjectKind::GatewayParameters, name, spec)
 }
 
@@ -110,4 +112,89 @@ fn an_ingress_class_has_parameters_too() {
     world.apply(vec![gone(&behind_a_proxy)]);
     assert_eq!(world.findings(), ["MG0211 IngressClass nginx spec.parameters"]);
     assert_eq!(world.gateway("/nginx").parameters, Parameters::default());
+}
+
+#[test]
+fn labels_are_merged_with_the_class_s_but_a_name_and_an_address_are_not_inherited() {
+    let labels = |pairs: &[(&str, &str)]| pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
+    let of_class = ServiceParameters {
+        name: Some("shared".into()),
+        load_balancer_ip: Some([192, 0, 2, 1].into()),
+        labels: labels(&[("a", "class"), ("b", "class")]),
+        ..Default::default()
+    };
+    let world = World::of([
+        with(gateway_class("meshgate"), reference(Some("infra"), "all")),
+        with(gateway("ns/own", vec![listener("l HTTP 80")]), reference(None, "own")),
+        parameters("infra/all", of_class, Default::default()),
+        parameters(
+            "ns/own",
+            ServiceParameters { labels: labels(&[("b", "own")]), ..Default::default() },
+            Default::default(),
+        ),
+    ]);
+    let asks = world.statuses[&ObjectRef::new(G, "ns", "own")].asks.clone().expect("it is ours");
+    assert_eq!(
+        asks.service,
+        ServiceParameters { labels: labels(&[("a", "class"), ("b", "own")]), ..Default::default() }
+    );
+}
+
+#[test]
+fn a_class_keeps_both_ports_without_ingresses_if_asked() {
+    let keep = |keep_without_ingresses| {
+        put(parameters(
+            "infra/p",
+            ServiceParameters { keep_without_ingresses, ..Default::default() },
+            Default::default(),
+        ))
+    };
+    let settings = Settings { addresses: AddressMode::Service { ports: TARGET_PORTS }, ..settings() };
+    let class = with(ingress_class("nginx", true), reference(Some("infra"), "p"));
+    let mut world = World::set(settings, Default::default(), vec![put(class), keep(true)]);
+    let before = world.gateway("/nginx").clone();
+    assert_eq!(before.listeners.iter().map(|listener| listener.port).collect::<Vec<_>>(), [80, 443]);
+    let web = ingress("ns/web", None, &["shop.example / web:80"]);
+    world.apply(vec![put(service("ns/web", &["80"])), put(web.clone())]);
+    assert!(world.route(Kind::Ingress, "ns/web").is_some());
+    world.apply(vec![gone(&web)]);
+    assert_eq!(*world.gateway("/nginx"), before);
+    world.apply(vec![keep(false)]);
+    assert!(world.get(Kind::Gateway, "/nginx").is_none());
+}
+
+#[test]
+fn header_expressions_match_whole_values_where_a_gateway_asks_for_it() {
+    let full = GatewayParameters { full_header_match: Some(true), ..Default::default() };
+    let canary = |name: &str, parents: &[&str], pattern: &str| {
+        with_route(route(name, parents[0], &[], vec![rule(&format!("/{name}"), &["web:80"])]), |route| {
+            route.parents = parents.iter().map(|name| parent(name)).collect();
+            let header = ValueMatch { name: "x-user".into(), value: StringMatch::Regex(pattern.into()) };
+            route.rules[0].matches[0].headers.push(header);
+        })
+    };
+    let mut world = World::of([
+        gateway_class("meshgate"),
+        object(ObjectKind::GatewayParameters, "ns/full", Spec::GatewayParameters(full)),
+        with(gateway("ns/full", vec![listener("l HTTP 80")]), reference(None, "full")),
+        gateway("ns/plain", vec![listener("l HTTP 80")]),
+        service("ns/web", &["80"]),
+        canary("ns/a", &["full"], "test.*|qa"),
+        canary("ns/b", &["plain"], "test.*|qa"),
+    ]);
+    let matched = |world: &World, name: &str| {
+        let header = &world.route(Kind::HttpRoute, name).expect("it is served").rules[0].matches[0].headers[0];
+        let StringMatch::Regex(pattern) = &header.value else { panic!("{header:?}") };
+        let regex = RegexCache::default().compile(pattern, RegexContext::Value).expect("it is valid");
+        ["tester", "latest", "qa", "qatar"].map(|value| regex.is_match(value))
+    };
+    assert_eq!(world.findings(), [""; 0]);
+    assert_eq!(matched(&world, "ns/a"), [true, false, true, false]);
+    assert_eq!(matched(&world, "ns/b"), [true; 4]);
+
+    world.apply(vec![put(canary("ns/a", &["full"], "a)|(.*")), put(canary("ns/b", &["plain", "full"], "test.*"))]);
+    assert_eq!(matched(&world, "ns/a"), [false; 4], "the added group does not make it valid");
+    assert_eq!(matched(&world, "ns/b"), [true, false, false, false]);
+    let invalid = "MG0304 HTTPRoute ns/a spec.rules[0].matches[0].headers[0].value";
+    assert_eq!(world.findings(), [invalid, "MG0310 HTTPRoute ns/b spec.parentRefs"]);
 }

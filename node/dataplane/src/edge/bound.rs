@@ -1,10 +1,13 @@
 //! A bound socket and an accepted connection, as the acceptor describes them to the workers.
 
+use std::io;
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use meshgate_core::snapshot::{Key, Protocol};
 use meshgate_http::h1::Closing;
+use rustix::net::sockopt::{ip_original_dst, ipv6_original_dst};
 
 use super::stats::OpenConnection;
 
@@ -30,6 +33,16 @@ impl BoundSocket {
     pub fn dialled(&self) -> SocketAddr {
         SocketAddr::new(self.address.ip(), self.port)
     }
+}
+
+/// Returns the address that the client dialled, from the kernel's connection tracking.
+pub(super) fn original_destination(stream: &impl AsFd, entrance: SocketAddr) -> Option<SocketAddr> {
+    let to: io::Result<SocketAddr> = match entrance {
+        SocketAddr::V4(_) => ip_original_dst(stream).map(Into::into).map_err(Into::into),
+        SocketAddr::V6(_) => ipv6_original_dst(stream).map(Into::into).map_err(Into::into),
+    };
+    let to = to.ok().map(|to| SocketAddr::new(to.ip(), to.port()))?;
+    (to != entrance).then_some(to)
 }
 
 /// An accepted connection.

@@ -1,18 +1,16 @@
 //! Serves captured connections from pods to Services. The original destination selects a frontend, and the connection
 //! is then served as if that frontend had accepted it.
 
-use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_core::snapshot::{Frontend, Key, Protocol};
 use meshgate_http::h1::Closing;
-use rustix::net::sockopt::{ip_original_dst, ipv6_original_dst};
 use socket2::SockRef;
 use tokio_util::sync::CancellationToken;
 
-use super::bound::{Accepted, BoundSocket};
+use super::bound::{Accepted, BoundSocket, original_destination};
 use super::stats::count;
 use super::worker::Worker;
 use super::{layer4, serve};
@@ -66,16 +64,6 @@ fn refuse(worker: &Worker, accepted: Accepted) {
     tracing::debug!(client = %accepted.client, "connection to the capture port is not for a Service");
     // Reset the connection, as a closed port would.
     let _ = SockRef::from(&accepted.stream).set_linger(Some(Duration::ZERO));
-}
-
-/// Returns the address that the client dialled, from the kernel's connection tracking.
-fn original_destination(stream: &TcpStream, entrance: SocketAddr) -> Option<SocketAddr> {
-    let to: io::Result<SocketAddr> = match entrance {
-        SocketAddr::V4(_) => ip_original_dst(stream).map(Into::into).map_err(Into::into),
-        SocketAddr::V6(_) => ipv6_original_dst(stream).map(Into::into).map_err(Into::into),
-    };
-    let to = to.ok().map(|to| SocketAddr::new(to.ip(), to.port()))?;
-    (to != entrance).then_some(to)
 }
 
 /// Describes a capture socket. It stands in until a connection's frontend has been looked up.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use proxy_header::{Error, ParseConfig, Protocol, ProxiedAddress, ProxyHeader};
 use tokio::io::AsyncReadExt;
@@ -12,6 +13,35 @@ const MAX_HEADER: usize = 8 * 1024;
 
 /// Bytes peeked at a time.
 const PIECE: usize = 256;
+
+/// The first bytes of a header of version 1 and of version 2.
+const SIGNATURES: [&[u8]; 2] = [b"PROXY ", b"\r\n\r\n\0\r\nQUIT\n"];
+
+/// The pause before looking again at a connection that has sent only a part of a signature.
+const INCOMPLETE: Duration = Duration::from_millis(20);
+
+/// Returns whether the connection starts with a header, without consuming anything. The caller bounds the wait.
+///
+/// # Errors
+/// The connection failed or ended.
+pub async fn is_next(stream: &TcpStream) -> io::Result<bool> {
+    let mut buffer = [0; 12];
+    loop {
+        let length = stream.peek(&mut buffer).await?;
+        let (start, _) = buffer.split_at(length);
+        if start.is_empty() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if SIGNATURES.iter().any(|signature| start.starts_with(signature)) {
+            return Ok(true);
+        }
+        if !SIGNATURES.iter().any(|signature| signature.starts_with(start)) {
+            return Ok(false);
+        }
+        // Peeked bytes keep the socket readable, so there is no event to wait for.
+        tokio::time::sleep(INCOMPLETE).await;
+    }
+}
 
 /// Consumes exactly the header at the start of a connection. Returns the client's address and the address that it
 /// dialled, or `None` for the load balancer's own connection, such as a health check.

@@ -10,12 +10,12 @@ use std::time::Instant;
 use bytes::BytesMut;
 use http::{Response, request};
 use meshgate_core::sanitize;
-use meshgate_core::snapshot::{Kind, Parameters, Protocol};
+use meshgate_core::snapshot::{GatewayAddress, Kind, Parameters, Protocol};
 use meshgate_http::h1::{self, Closing, Interim, Socket};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-use super::bound::{Accepted, BoundSocket};
+use super::bound::{Accepted, BoundSocket, original_destination};
 use super::handshake::accept_tls;
 use super::sniff::sniff;
 use super::worker::Worker;
@@ -56,18 +56,41 @@ async fn addresses(
     client: SocketAddr,
     stream: &mut TcpStream,
 ) -> io::Result<(SocketAddr, SocketAddr)> {
-    let own = (client, bound.dialled());
     // Captured connections come from pods, never from a load balancer.
-    let captured = bound.gateway.kind == Kind::Frontend;
-    if captured || !worker.config.proxy_protocol_from.iter().any(|range| range.contains(client.ip())) {
-        return Ok(own);
+    if bound.gateway.kind == Kind::Frontend {
+        return Ok((client, bound.dialled()));
     }
-    let limit = worker.local.timer.at(Instant::now() + worker.config.header_timeout);
-    tokio::select! {
-        biased;
-        said = proxy_protocol::read(stream) => Ok(said?.unwrap_or(own)),
-        () = limit => Err(io::ErrorKind::TimedOut.into()),
+    let (expected, optional, timeout, behind_service) = {
+        let table = worker.local.table();
+        let parameters = table.parameters(&bound.gateway);
+        let own = parameters.and_then(|parameters| parameters.proxy_protocol.as_ref());
+        let from = own.map_or(&worker.config.proxy_protocol_from, |own| &own.from);
+        (
+            from.iter().any(|range| range.contains(client.ip())),
+            // A client of a TCP listener may wait for the server to speak, so the header's absence cannot be seen.
+            own.is_some_and(|own| own.optional) && bound.protocol != Protocol::Tcp,
+            parameters.and_then(|parameters| parameters.header_timeout).unwrap_or(worker.config.header_timeout),
+            matches!(table.gateway_address(&bound.gateway), Some(GatewayAddress::Node(_))),
+        )
+    };
+    if expected {
+        let limit = worker.local.timer.at(Instant::now() + timeout);
+        let header = async {
+            let absent = optional && !proxy_protocol::is_next(stream).await?;
+            if absent { Ok(None) } else { proxy_protocol::read(stream).await }
+        };
+        let said = tokio::select! {
+            biased;
+            said = header => said?,
+            () = limit => return Err(io::ErrorKind::TimedOut.into()),
+        };
+        if let Some(ends) = said {
+            return Ok(ends);
+        }
     }
+    // kube-proxy has replaced the address of the Gateway's Service with the node's.
+    let original = behind_service.then(|| original_destination(stream, bound.address)).flatten();
+    Ok((client, original.map_or(bound.dialled(), |original| SocketAddr::new(original.ip(), bound.port))))
 }
 
 /// Registers an accepted connection with this thread's runtime.
@@ -112,7 +135,7 @@ pub(super) fn connection_info(
         idle_timeout: parameters.idle_timeout.unwrap_or(worker.config.idle_timeout),
         logged: parameters.access_log.unwrap_or(true),
         tls_version: None,
-        alternative: worker.config.alt_svc(bound),
+        alternative: worker.config.alt_svc(bound).filter(|_| parameters.http3 != Some(false)),
         verdicts: Arc::default(),
     }
 }

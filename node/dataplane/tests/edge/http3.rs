@@ -131,6 +131,23 @@ async fn what_is_served_over_tcp_is_served_over_http3_too() {
 }
 
 #[tokio::test]
+async fn a_gateway_can_decline_to_advertise_http3() {
+    use meshgate_core::snapshot::Resource;
+
+    let a = Backend::start("a").await;
+    let (mut mesh, address, _) = two_hosts(options(EdgeConfig::default()), &a).await;
+    let key = crate::resources::gateway_key();
+    let Resource::Gateway(mut gateway) = (*mesh.resources.all[&key]).clone() else { panic!("a Gateway") };
+    gateway.parameters.http3 = Some(false);
+    mesh.resources.put(key, Resource::Gateway(gateway));
+    mesh.apply().await;
+    let stream = over_tcp(address, "a.example", &[b"h2"], TLS13).await.unwrap();
+    let answer = Client::h2_over(stream).await.get("https://a.example/x").await;
+    assert_eq!((answer.status.as_u16(), answer.header("alt-svc")), (200, ""));
+    mesh.stop().await;
+}
+
+#[tokio::test]
 async fn http3_is_off_unless_it_is_wanted() {
     let a = Backend::start("a").await;
     let (mesh, address, _) = two_hosts(Options::default(), &a).await;

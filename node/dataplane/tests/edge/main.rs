@@ -29,6 +29,7 @@ mod listeners;
 mod log;
 mod mesh;
 mod mirror;
+mod namespace;
 mod paths;
 mod policy;
 mod proxy_protocol;

@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use meshgate_core::snapshot::{AppProtocol, Resource, Service, ServicePort, SnapshotId};
+use meshgate_core::snapshot::{
+    AppProtocol, Gateway, Parameters, ProxyProtocol, Resource, Service, ServicePort, SnapshotId,
+};
 use meshgate_dataplane::edge::EdgeConfig;
 use meshgate_dataplane::proxy::PodHost;
 use prometheus_client::registry::Registry;
@@ -19,7 +21,7 @@ use crate::client::{Client, raw};
 use crate::http::one_with;
 use crate::layer4::{self, exchanged};
 use crate::mesh::{Mesh, Options, context};
-use crate::resources::{Resources, prefix, service_key};
+use crate::resources::{Resources, gateway_key, prefix, service_key};
 use crate::serving::{Serving, serving};
 use crate::tunnel::Wire;
 use crate::udp;
@@ -213,5 +215,72 @@ async fn a_load_balancer_says_whose_connection_it_brings() {
     assert!(raw(address, REQUEST).await.starts_with("HTTP/1.1 200 "));
     let forged = [b"PROXY TCP4 192.0.2.7 192.0.2.1 4711 80\r\n", REQUEST].concat();
     assert!(raw(address, &forged).await.starts_with("HTTP/1.1 400 "));
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_gateway_s_own_setting_replaces_the_peer_s() {
+    const REQUEST: &[u8] = b"POST / HTTP/1.1\r\nhost: s\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+    let with_header = [b"PROXY TCP4 192.0.2.7 192.0.2.1 4711 80\r\n", REQUEST].concat();
+    let backend = Backend::start("a").await;
+    // The client that the backend is told of, or else the status. The first byte, `P` in both, arrives by itself.
+    let client_of = async |address: SocketAddr, bytes: &[u8]| {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(&bytes[..1]).await.unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(30)).await;
+        let mut answer = String::new();
+        let _ = stream.write_all(&bytes[1..]).await;
+        let _ = stream.read_to_string(&mut answer).await;
+        let told = answer.lines().find_map(|line| line.strip_prefix("x-forwarded-for: "));
+        told.or(answer.split(' ').nth(1)).unwrap_or("closed").to_owned()
+    };
+    for (of_peer, from, optional, expected) in [
+        ("10.0.0.0/8", Some("127.0.0.0/8"), false, ["192.0.2.7", "closed"]),
+        ("10.0.0.0/8", Some("127.0.0.0/8"), true, ["192.0.2.7", "127.0.0.1"]),
+        ("127.0.0.0/8", Some("10.0.0.0/8"), true, ["400", "127.0.0.1"]),
+        ("127.0.0.0/8", None, false, ["400", "127.0.0.1"]),
+    ] {
+        let config =
+            EdgeConfig { proxy_protocol_from: [of_peer.parse().unwrap()].into(), threads: 1, ..EdgeConfig::default() };
+        let options = Options { config, ..Options::default() };
+        let (mut mesh, address) = one_with(options, &[("a", &backend)], vec![prefix("/", "a")]).await;
+        let Resource::Gateway(gateway) = &*mesh.resources.all[&gateway_key()] else { panic!("a Gateway") };
+        let own = ProxyProtocol { from: from.iter().map(|range| range.parse().unwrap()).collect(), optional };
+        let parameters = Parameters { proxy_protocol: Some(own), ..Parameters::default() };
+        mesh.resources.put(gateway_key(), Resource::Gateway(Gateway { parameters, ..gateway.clone() }));
+        mesh.apply().await;
+        let got = [client_of(address, &with_header).await, client_of(address, REQUEST).await];
+        assert_eq!(got, expected, "{of_peer} {from:?} {optional}");
+        mesh.stop().await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root, nft and ip"]
+async fn a_pod_is_told_the_address_of_the_gateway_s_service() {
+    use meshgate_core::snapshot::{GatewayAddress, TargetPort, Transport};
+
+    if !crate::namespace::entered("proxy_protocol::a_pod_is_told_the_address_of_the_gateway_s_service") {
+        return;
+    }
+    // What kube-proxy does for a load balancer's address.
+    let rules = "add table ip t; add chain ip t out { type nat hook output priority -100; }; \
+                 add rule ip t out ip daddr 127.77.9.9 tcp dport 80 dnat to 127.77.9.1:20080";
+    assert!(std::process::Command::new("nft").arg(rules).status().unwrap().success());
+    let pod = start_pod(None).await;
+    let config = EdgeConfig { node_addresses: vec![[127, 77, 9, 1].into()], threads: 1, ..EdgeConfig::default() };
+    let (mut mesh, _) = one_with(Options { config, ..Options::default() }, &[], vec![prefix("/", "a")]).await;
+    mesh.resources.service("a", AppProtocol::Http1, &[(pod.address, None)]);
+    told(&mut mesh.resources);
+    let address = GatewayAddress::Node(vec![TargetPort { port: 80, transport: Transport::Tcp, target: 20_080 }]);
+    let Resource::Gateway(mut gateway) = (*mesh.resources.all[&gateway_key()]).clone() else { panic!("a Gateway") };
+    (gateway.address, gateway.listeners[0].port) = (address, 80);
+    mesh.resources.put(gateway_key(), Resource::Gateway(gateway));
+    mesh.apply().await;
+    for (dialled, told) in [("127.77.9.9:80", "127.77.9.9:80"), ("127.77.9.1:20080", "127.77.9.1:80")] {
+        let stream = TcpStream::connect(dialled).await.unwrap();
+        let expected = format!("{} to {told}", stream.local_addr().unwrap());
+        assert_eq!(Client::h1_over(stream).await.get("http://s/").await.text(), expected);
+    }
     mesh.stop().await;
 }

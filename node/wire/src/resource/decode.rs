@@ -9,9 +9,9 @@ use bytes::Bytes;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
     AppProtocol, Authorities, BackendTls, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice,
-    Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, Resource, Service, ServicePort,
-    SessionAffinity, SubjectName, TargetPort, TlsHost, TlsVersion, TlsVersions, TrafficDistribution, Transport,
-    TrustBundle, Workload, feature,
+    Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, ProxyProtocol, Resource, Service,
+    ServicePort, SessionAffinity, SubjectName, TargetPort, TlsHost, TlsVersion, TlsVersions, TrafficDistribution,
+    Transport, TrustBundle, Workload, feature,
 };
 use meshgate_proto::snapshot as pb;
 use prost::Message;
@@ -25,9 +25,11 @@ use crate::commit::key_from_proto;
 pub(super) const LAYER4: u32 = 20;
 /// The feature number of TLS hosts as separate resources.
 pub(super) const TLS_HOSTS: u32 = 21;
+/// The feature number of a Gateway's own PROXY protocol setting.
+pub(super) const CLIENT_PROXY_PROTOCOL: u32 = 22;
 
 /// The features that this version supports for all kinds except routes, whose `needs` the table checks.
-const FEATURES: &[u32] = &[feature::BACKEND_TLS, feature::PROXY_PROTOCOL, LAYER4, TLS_HOSTS];
+const FEATURES: &[u32] = &[feature::BACKEND_TLS, feature::PROXY_PROTOCOL, LAYER4, TLS_HOSTS, CLIENT_PROXY_PROTOCOL];
 
 /// The reason that a resource cannot be decoded. Only that resource is held back, and its previous version keeps
 /// serving.
@@ -159,11 +161,16 @@ fn tls_host(message: pb::TlsHost) -> Decoded<TlsHost> {
 fn parameters(message: pb::Parameters) -> Decoded<Parameters> {
     let range = |text: String| text.parse::<Cidr>().map_err(|_| malformed("a CIDR range is invalid"));
     let ranges = |message: pb::Ranges| -> Decoded<Arc<[Cidr]>> { Ok(all(message.ranges, range)?.into()) };
+    let proxy_protocol = |message: pb::ProxyProtocol| -> Decoded<ProxyProtocol> {
+        Ok(ProxyProtocol { from: ranges(message.from.unwrap_or_default())?, optional: message.optional })
+    };
     Ok(Parameters {
         trusted_proxies: message.trusted_proxies.map(ranges).transpose()?,
         header_timeout: message.header_timeout_ns.map(Duration::from_nanos),
         idle_timeout: message.idle_timeout_ns.map(Duration::from_nanos),
         access_log: message.access_log,
+        proxy_protocol: message.proxy_protocol.map(proxy_protocol).transpose()?,
+        http3: message.http3,
     })
 }
 

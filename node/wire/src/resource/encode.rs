@@ -13,7 +13,7 @@ use meshgate_core::snapshot::{
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
-use super::decode::{LAYER4, TLS_HOSTS};
+use super::decode::{CLIENT_PROXY_PROTOCOL, LAYER4, TLS_HOSTS};
 use super::encode_route::{nanos, route_message};
 use super::policy;
 use crate::commit::key_to_proto;
@@ -71,6 +71,11 @@ fn parameters(parameters: &Parameters) -> pb::Parameters {
         header_timeout_ns: parameters.header_timeout.map(nanos),
         idle_timeout_ns: parameters.idle_timeout.map(nanos),
         access_log: parameters.access_log,
+        proxy_protocol: parameters
+            .proxy_protocol
+            .as_ref()
+            .map(|clients| pb::ProxyProtocol { from: Some(ranges(&clients.from)), optional: clients.optional }),
+        http3: parameters.http3,
     }
 }
 
@@ -84,6 +89,7 @@ fn needs(gateway: &Gateway) -> Vec<u32> {
         .then_some(LAYER4)
         .into_iter()
         .chain(gateway.tls_hosts.then_some(TLS_HOSTS))
+        .chain(gateway.parameters.proxy_protocol.is_some().then_some(CLIENT_PROXY_PROTOCOL))
         .collect()
 }
 

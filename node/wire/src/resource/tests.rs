@@ -46,6 +46,23 @@ fn a_peer_without_tls_hosts_holds_their_gateway_back() {
 }
 
 #[test]
+fn a_gateway_s_proxy_protocol_arrives_and_an_older_peer_holds_it_back() {
+    use meshgate_core::snapshot::ProxyProtocol;
+
+    let Resource::Gateway(mut gateway) = examples::tuned() else { panic!("a Gateway") };
+    let needs = |value| pb::Gateway::decode(value).unwrap().needs.contains(&decode::CLIENT_PROXY_PROTOCOL);
+    gateway.parameters.http3 = Some(false);
+    assert!(!needs(encode(&Resource::Gateway(gateway.clone()))));
+    let optional = ProxyProtocol { from: ["10.0.0.0/8".parse().unwrap()].into(), optional: true };
+    for clients in [optional, ProxyProtocol::default()] {
+        gateway.parameters.proxy_protocol = Some(clients);
+        let resource = Resource::Gateway(gateway.clone());
+        assert_eq!(decode(Kind::Gateway, &encode(&resource)).unwrap(), resource);
+        assert!(needs(encode(&resource)));
+    }
+}
+
+#[test]
 fn unknown_fields_are_ignored() {
     for (key, resource) in examples::resources() {
         // Field 1000, length-delimited, of two bytes.

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use meshgate_core::snapshot::Key;
 
+use super::cluster::PodRef;
 use super::{PublishedGateway, ServingPeer};
 
 /// An endpoint of a Gateway's port.
@@ -15,6 +16,8 @@ pub(super) struct NodeEndpoint {
     pub(super) node: Option<String>,
     /// Whether it should get new connections. An endpoint that is not ready still serves for a while.
     pub(super) ready: bool,
+    /// The gateway pod on its node, if that is known.
+    pub(super) pod: Option<PodRef>,
 }
 
 /// The sorted node endpoints for a Gateway's port that is bound at `target`. `before` holds the endpoints that are
@@ -48,6 +51,7 @@ pub(super) fn node_endpoints(
             address: *address,
             node: Some(peer.node.clone()),
             ready: !peer.draining,
+            pod: None,
         })
     });
     let lost = before.iter().filter(|place| {
@@ -93,8 +97,12 @@ mod tests {
     }
 
     fn written(nodes: &str) -> Vec<NodeEndpoint> {
-        let place =
-            |node: &str| NodeEndpoint { address: peer(node).addresses[0], node: Some(node.to_owned()), ready: true };
+        let place = |node: &str| NodeEndpoint {
+            address: peer(node).addresses[0],
+            node: Some(node.to_owned()),
+            ready: true,
+            pod: None,
+        };
         nodes.split_whitespace().map(place).collect()
     }
 

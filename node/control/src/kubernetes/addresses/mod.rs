@@ -4,8 +4,11 @@
 //! which a Gateway's port is bound. Only the leader writes ([`ServiceWriter`]). The desired state is computed without I/O
 //! ([`mod@plan`], [`endpoints`], [`resolve`]).
 
+mod cluster;
+mod desired;
 mod endpoints;
 mod names;
+mod ownership;
 mod plan;
 mod probe;
 mod recover;
@@ -26,9 +29,9 @@ use meshgate_core::snapshot::{GatewayAddress, Key, SnapshotId, Transport};
 pub use resolve::{Address, AddressError, Addresses};
 pub use writer::ServiceWriter;
 
-use self::plan::ExistingObjects;
+use self::desired::ExistingObjects;
 use super::view::ObjectsView;
-use meshgate_config::GatewayAddresses;
+use meshgate_config::{GatewayAddresses, Publish};
 
 /// The published Gateways and the peers that serve them, as this process sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -77,8 +80,10 @@ pub struct ServingPeer {
 pub struct AddressOptions {
     /// How Gateways get addresses.
     pub addresses: GatewayAddresses,
-    /// The namespace for the Services of IngressClasses, which are cluster-scoped.
+    /// The namespace for the Services of IngressClasses, which are cluster-scoped. The gateway pods run in it.
     pub namespace: String,
+    /// The addresses to publish for Gateways that are reached at the nodes.
+    pub publish: Publish,
 }
 
 /// The Services and EndpointSlices that meshgate created.

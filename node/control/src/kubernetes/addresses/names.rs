@@ -1,13 +1,14 @@
 //! Names, labels and annotations of the objects created for a Gateway.
 
+use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{Key, Transport};
 
 /// The label that identifies the objects created for a Gateway (GEP-1762).
 pub(super) const GATEWAY_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
 /// Annotation with the full `namespace/name` of a Service's Gateway.
 pub(super) const GATEWAY: &str = "meshgate.dev/gateway";
-/// Annotation that lists the labels and annotations copied from `spec.infrastructure`, so that they can be removed
-/// later.
+/// Annotation that lists the labels, annotations and optional fields that were set for the Gateway, so that they can be
+/// removed later without touching those of others.
 pub(super) const INFRASTRUCTURE: &str = "meshgate.dev/infrastructure";
 /// The label, and its value, that tells Kubernetes controllers that meshgate manages a slice.
 pub(super) const SLICE_MANAGER: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "meshgate.dev");
@@ -21,7 +22,13 @@ const LABEL: usize = 63;
 /// Hexadecimal digits that tell shortened names apart.
 const DIGITS: usize = 12;
 
-/// The name of a Gateway's Service: a DNS-1035 label, which the Gateway's name need not be.
+/// The object that a published Gateway was made from.
+pub(super) fn object(gateway: &Key) -> ObjectRef {
+    let kind = if gateway.namespace.is_empty() { ObjectKind::IngressClass } else { ObjectKind::Gateway };
+    ObjectRef::new(kind, &gateway.namespace, &gateway.name)
+}
+
+/// The generated name of a Gateway's Service: a DNS-1035 label, which the Gateway's name need not be.
 pub(super) fn service(gateway: &Key) -> String {
     let whole = format!("{PREFIX}{}", gateway.name);
     let plain = whole.len() <= LABEL && !whole.ends_with('-') && whole.bytes().all(is_plain);

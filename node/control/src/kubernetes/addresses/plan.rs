@@ -4,56 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use meshgate_config::GatewayAddresses;
-use meshgate_core::compile::Routability;
-use meshgate_core::intent::{Infrastructure, ObjectKind, ObjectRef, ServiceParameters};
-use meshgate_core::snapshot::{GatewayAddress, Key, Transport};
+use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::snapshot::{GatewayAddress, Key, Kind, Transport};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
+use super::cluster::PodRef;
+use super::desired::{ExistingObjects, ServiceRequest};
 use super::endpoints::{NodeEndpoint, node_endpoints};
-use super::{AddressOptions, PublishedGateway, ServingPeer, names, service};
+use super::{AddressOptions, ServingPeer, names, ownership, service};
 use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 
-/// The existing Services and EndpointSlices that meshgate manages.
-pub(super) type ExistingObjects = BTreeMap<ObjectRef, Arc<ObservedObject>>;
-
-/// A Gateway that needs a Service.
-#[derive(Clone, Debug)]
-pub(super) struct ServiceRequest {
-    /// Its key.
-    pub(super) key: Key,
-    /// Its published address and ports.
-    pub(super) gateway: PublishedGateway,
-    /// `metadata.uid` of the Gateway; `None` for that of an IngressClass.
-    pub(super) uid: Option<String>,
-    /// `spec.infrastructure`.
-    pub(super) infrastructure: Infrastructure,
-    /// The Service settings from its GatewayParameters.
-    pub(super) service: ServiceParameters,
-    /// The addresses that it requests.
-    pub(super) addresses: Vec<IpAddr>,
-    /// Its requested routability.
-    pub(super) reach: Routability,
-    /// Whether all of its Service settings are known. If not, no Service is created, and only the ports of an existing
-    /// one are updated.
-    pub(super) known: bool,
-}
-
-impl ServiceRequest {
-    /// The configured address mode, with this Gateway's override of the Service type.
-    pub(super) fn mode(&self, options: &AddressOptions) -> GatewayAddresses {
-        let mut mode = options.addresses.clone();
-        if let (GatewayAddresses::Service { service_type, .. }, Some(wanted)) = (&mut mode, self.service.service_type) {
-            *service_type = wanted;
-        }
-        mode
-    }
-
-    /// The name of its Service.
-    pub(super) fn service(&self, options: &AddressOptions) -> ObjectRef {
-        let namespace = if self.key.namespace.is_empty() { options.namespace.as_str() } else { &self.key.namespace };
-        ObjectRef::new(ObjectKind::Service, namespace, &names::service(&self.key))
-    }
+/// What is known about the nodes.
+#[derive(Clone, Copy)]
+pub(super) struct Serving<'a> {
+    pub(super) peers: &'a [ServingPeer],
+    /// Whether all peers have had time to report.
+    pub(super) settled: bool,
+    /// The gateway pod of each node; `None` until the pods have been read.
+    pub(super) pods: Option<&'a BTreeMap<String, PodRef>>,
 }
 
 /// One write.
@@ -70,43 +39,35 @@ pub(super) enum Write {
 /// The pending write for each object.
 pub(super) type Writes = BTreeMap<ObjectRef, Write>;
 
-/// Plans the writes that lead to the desired state. `settled` means that all peers have had time to report.
+/// Plans the writes that lead to the desired state.
 pub(super) fn plan(
     options: &AddressOptions,
     wishes: &[ServiceRequest],
-    peers: &[ServingPeer],
-    settled: bool,
+    serving: Serving<'_>,
     present: &ExistingObjects,
 ) -> Writes {
     let mut writes = Writes::new();
     let mut kept: BTreeSet<ObjectRef> = BTreeSet::new();
-    for wish in wishes {
-        let name = wish.service(options);
-        let wanted = service::wanted(options, wish);
-        let there = present.get(&name).filter(|seen| !seen.deleting);
+    let refused = ownership::refused(options, wishes, present);
+    for (index, wish) in wishes.iter().enumerate() {
+        let (new, wanted) = (wish.service(options), service::wanted(options, wish));
+        if wish.known && wanted.has_ports() && !refused.contains(&index) && !present.contains_key(&new) {
+            writes.insert(new.clone(), Write::Create(wanted.object(&new.namespace, &new.name)));
+        }
+        let Some((name, seen)) = ownership::current(options, wish, present) else { continue };
         kept.insert(name.clone());
         if !wanted.has_ports() {
             // Keep the slices, so that a broken listener gets its endpoints back once it is fixed.
-            kept.extend(slices_of(&name, present));
-            continue;
-        }
-        match there {
-            None if present.contains_key(&name) || !wish.known => {}
-            None => drop(writes.insert(name.clone(), Write::Create(wanted.object(&name.namespace, &name.name)))),
+            kept.extend(slices_of(name, present));
+        } else if wanted.replaces(&seen.object()) {
             // An immutable field differs, so the Service must be recreated.
-            Some(seen) if wanted.replaces(&seen.object()) => {
-                writes.insert(name.clone(), Write::Delete(seen.uid.clone()));
-                kept.extend(slices_of(&name, present));
-            }
-            Some(seen) => {
-                if let Some(patch) = wanted.patch(seen, &seen.object()) {
-                    writes.insert(name.clone(), Write::Patch(patch));
-                }
-                for slice in wanted_slices(wish, &name, peers, settled, present) {
-                    kept.insert(slice.name.clone());
-                    writes
-                        .extend(slice.write(present.get(&slice.name), (&name, seen)).map(|write| (slice.name, write)));
-                }
+            writes.insert(name.clone(), Write::Delete(seen.uid.clone()));
+            kept.extend(slices_of(name, present));
+        } else {
+            writes.extend(wanted.patch(seen, &seen.object()).map(|patch| (name.clone(), Write::Patch(patch))));
+            for slice in wanted_slices(wish, name, serving, present) {
+                kept.insert(slice.name.clone());
+                writes.extend(slice.write(present.get(&slice.name), (name, seen)).map(|write| (slice.name, write)));
             }
         }
     }
@@ -126,13 +87,15 @@ pub(super) fn plan(
 /// `present`. Deleting the Service would release the load balancer and its address.
 pub(super) fn protect_from_deletion(
     present: &mut ExistingObjects,
-    wished: &BTreeSet<ObjectRef>,
+    wishes: &[ServiceRequest],
     may_be_again: impl Fn(&ObjectRef) -> bool,
 ) {
+    let wished: BTreeSet<&Key> = wishes.iter().map(|wish| &wish.key).collect();
     let of_gateway = |(name, seen): (&ObjectRef, &Arc<ObservedObject>)| {
         let (namespace, gateway) = seen.annotations.get(names::GATEWAY)?.split_once('/')?;
-        let gateway = ObjectRef::new(ObjectKind::Gateway, namespace, gateway);
-        (name.kind == ObjectKind::Service && !wished.contains(name) && may_be_again(&gateway)).then(|| name.clone())
+        let key = Key::new(Kind::Gateway, namespace, gateway);
+        let spared = name.kind == ObjectKind::Service && !wished.contains(&key) && may_be_again(&names::object(&key));
+        spared.then(|| name.clone())
     };
     let spared: Vec<ObjectRef> = present.iter().filter_map(of_gateway).collect();
     for service in spared {
@@ -140,13 +103,11 @@ pub(super) fn protect_from_deletion(
     }
 }
 
-/// The addresses of the ready endpoints in all of a Gateway's slices.
-pub(super) fn nodes(options: &AddressOptions, wish: &ServiceRequest, present: &ExistingObjects) -> Vec<IpAddr> {
-    let slices = slices_of(&wish.service(options), present);
+/// The ready endpoints in all of a Service's slices.
+pub(super) fn ready_endpoints(service: &ObjectRef, present: &ExistingObjects) -> Vec<NodeEndpoint> {
+    let slices = slices_of(service, present);
     let seen = slices.iter().filter_map(|slice| present.get(slice));
-    let places = seen.flat_map(|seen| read(&seen.object()).1).filter(|place| place.ready);
-    let addresses: BTreeSet<IpAddr> = places.map(|place| place.address).collect();
-    addresses.into_iter().collect()
+    seen.flat_map(|seen| read(&seen.object()).1).filter(|place| place.ready).collect()
 }
 
 pub(super) fn slices_of(service: &ObjectRef, present: &ExistingObjects) -> Vec<ObjectRef> {
@@ -170,8 +131,7 @@ struct Slice {
 fn wanted_slices(
     wish: &ServiceRequest,
     service: &ObjectRef,
-    peers: &[ServingPeer],
-    settled: bool,
+    Serving { peers, settled, pods }: Serving<'_>,
     present: &ExistingObjects,
 ) -> impl Iterator<Item = Slice> {
     let slice = |port: &(u16, Transport), v4: bool| {
@@ -185,11 +145,18 @@ fn wanted_slices(
         if let GatewayAddress::Fixed(ips) = &wish.gateway.address {
             // Every node serves these addresses, but they are useless if no node listens.
             let somebody = !now.is_empty() || !before.is_empty() && !settled;
-            let place = |ip: &IpAddr| NodeEndpoint { address: *ip, node: None, ready: true };
+            let place = |ip: &IpAddr| NodeEndpoint { address: *ip, node: None, ready: true, pod: None };
             now = ips.iter().filter(|_| somebody).map(place).collect();
             now.sort();
         }
         now.retain(|place| place.address.is_ipv4() == v4);
+        for place in &mut now {
+            place.pod = match pods {
+                Some(pods) => place.node.as_ref().and_then(|node| pods.get(node)).cloned(),
+                // A new leader leaves the references alone until it has read the pods.
+                None => before.iter().find(|known| known.node == place.node).and_then(|known| known.pod.clone()),
+            };
+        }
         (present.contains_key(&name) || !now.is_empty()).then_some(Slice {
             name,
             v4,
@@ -254,10 +221,14 @@ impl Slice {
 
 fn endpoint(place: &NodeEndpoint) -> Value {
     let conditions = json!({"ready": place.ready, "serving": true, "terminating": !place.ready});
-    match &place.node {
-        Some(node) => json!({"addresses": [place.address], "conditions": conditions, "nodeName": node}),
-        None => json!({"addresses": [place.address], "conditions": conditions}),
+    let mut endpoint = json!({"addresses": [place.address], "conditions": conditions});
+    if let Some(node) = &place.node {
+        endpoint["nodeName"] = json!(node);
     }
+    if let Some(pod) = &place.pod {
+        endpoint["targetRef"] = json!(pod);
+    }
+    endpoint
 }
 
 /// The port and the sorted endpoints of an existing slice.
@@ -269,6 +240,7 @@ pub(super) fn read(slice: &Value) -> (Option<u16>, Vec<NodeEndpoint>) {
             address: endpoint.pointer("/addresses/0")?.as_str()?.parse().ok()?,
             node: endpoint.get("nodeName").and_then(Value::as_str).map(str::to_owned),
             ready: endpoint.pointer("/conditions/ready").and_then(Value::as_bool).unwrap_or(true),
+            pod: endpoint.get("targetRef").and_then(|pod| PodRef::deserialize(pod).ok()),
         })
     };
     let mut places: Vec<NodeEndpoint> = endpoints.filter_map(place).collect();

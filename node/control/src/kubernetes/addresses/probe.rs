@@ -36,8 +36,8 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Whether a Gateway's addresses may be reported; if not, starts a probe. `known` means that they predate this
-    /// term.
+    /// Whether a Gateway's addresses may be reported; if not, starts a probe. `known` means that they need none, for
+    /// example because they predate this term.
     pub(super) fn is_reachable(
         &mut self,
         key: &Key,

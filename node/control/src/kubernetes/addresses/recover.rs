@@ -10,8 +10,9 @@ use meshgate_core::intent::ObjectKind;
 use meshgate_core::snapshot::{GatewayAddress, Key, Kind, TargetPort, Transport};
 use serde_json::Value;
 
+use super::desired::ExistingObjects;
 use super::names;
-use super::plan::{ExistingObjects, read, slices_of};
+use super::plan::{read, slices_of};
 use crate::kubernetes::view::ObservedObject;
 
 /// Allocations by Gateway. In `pool` mode, the addresses are the endpoints without a node name. Otherwise the Service

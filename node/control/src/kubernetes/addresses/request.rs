@@ -5,6 +5,7 @@ use kube::{Client, Error};
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 use serde_json::{Value, json};
 
+use super::ownership::name_taken;
 use super::plan::Write;
 
 /// The field manager of these writes.
@@ -30,7 +31,10 @@ pub(super) async fn send(client: &Client, object: &ObjectRef, write: &Write) -> 
     match client.request::<Value>(request).await {
         Ok(_) => Ok(()),
         Err(Error::Api(status)) if status.code == 409 && creates && status.reason == "AlreadyExists" => {
-            Err(format!("{object} already exists and is not managed by meshgate; remove or rename it"))
+            Err(match object.kind {
+                ObjectKind::Service => name_taken(object),
+                _ => format!("{object} already exists and is not managed by meshgate; remove or rename it"),
+            })
         }
         Err(Error::Api(status)) if matches!(status.code, 404 | 409) && !creates => Ok(()),
         Err(error) => Err(error.to_string()),

@@ -1,14 +1,16 @@
 //! Determines the addresses to report in a Gateway's status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use meshgate_config::{GatewayAddresses, ServiceType};
+use meshgate_config::{GatewayAddresses, NodeAddresses, Publish, ServiceType};
 use meshgate_core::compile::Routability;
 use meshgate_core::snapshot::{GatewayAddress, Key};
 use serde_json::Value;
 
-use super::plan::ServiceRequest;
+use super::cluster::NodeFacts;
+use super::desired::ServiceRequest;
+use super::endpoints::NodeEndpoint;
 
 /// An address of a Gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,26 +35,78 @@ pub struct AddressError {
 /// The addresses of Gateways, by key of their resource, or why there is none.
 pub type Addresses = BTreeMap<Key, Result<Vec<Address>, AddressError>>;
 
+/// The advice for a Gateway whose Service has no load balancer address.
+const NO_LOAD_BALANCER: &str = "no load balancer has assigned an address to the Gateway's Service; its events may say why. \
+    To run without a load balancer, set service.type to NodePort or ClusterIP in GatewayParameters, or use the address mode host";
+
+/// Further advice if that Service has TCP and UDP ports.
+const MIXED: &str = ". Some load balancers refuse a Service with both TCP and UDP ports; move UDP listeners to a Gateway of \
+    their own, and set http3 to false in GatewayParameters";
+
+const UNRESTRICTED: &str = "a Service of type NodePort cannot enforce service.loadBalancerSourceRanges of GatewayParameters, \
+    so the Gateway is not exposed; remove the ranges or use the type LoadBalancer";
+
 pub(super) fn not_assigned(message: &str) -> AddressError {
     AddressError { reason: "AddressNotAssigned", message: message.to_owned() }
 }
 
-/// Determines a Gateway's addresses from its current Service and the nodes that serve it. `waited` means that a load
-/// balancer has had time to assign an address.
+/// The addresses to publish for a Gateway that is reached at the nodes with these `endpoints`.
+pub(super) fn of_nodes(
+    publish: &Publish,
+    endpoints: &[NodeEndpoint],
+    facts: &NodeFacts,
+) -> Result<Vec<Address>, AddressError> {
+    if endpoints.is_empty() {
+        return Err(not_assigned("no node serves the Gateway"));
+    }
+    let external = |place: &NodeEndpoint| facts.external.as_ref()?.get(place.node.as_ref()?);
+    let ips: BTreeSet<IpAddr> = match publish.node_addresses {
+        NodeAddresses::InternalIP => endpoints.iter().map(|place| place.address).collect(),
+        NodeAddresses::ExternalIP => endpoints.iter().filter_map(external).flatten().copied().collect(),
+        NodeAddresses::None => BTreeSet::new(),
+    };
+    let parse = |text: &String| text.parse().map_or_else(|_| Address::Hostname(text.clone()), Address::Ip);
+    let mut all = Vec::new();
+    // The configured addresses come first, because a Gateway's status has room for only 16.
+    for address in publish.addresses.iter().map(parse).chain(ips.into_iter().map(Address::Ip)) {
+        if !all.contains(&address) {
+            all.push(address);
+        }
+    }
+    if all.is_empty() {
+        return Err(not_assigned(
+            "no node that serves the Gateway has an ExternalIP; change kubernetes.publish in the reconcilers' configuration",
+        ));
+    }
+    Ok(all)
+}
+
+/// Determines a Gateway's addresses from its current Service, or the reason why it has none, and from the addresses
+/// [`of_nodes`]. `waited` means that a load balancer has had time to assign a requested address.
 pub(super) fn resolve_addresses(
     options: &GatewayAddresses,
     wish: &ServiceRequest,
-    service: Option<&Value>,
-    nodes: &[IpAddr],
+    service: Result<&Value, AddressError>,
+    nodes: Result<Vec<Address>, AddressError>,
     waited: bool,
 ) -> Result<Vec<Address>, AddressError> {
-    let all = |ips: &[IpAddr]| ips.iter().copied().map(Address::Ip).collect();
     match (&wish.gateway.address, options) {
-        (GatewayAddress::Fixed(ips), _) => Ok(all(ips)),
+        (GatewayAddress::Fixed(ips), _) => Ok(ips.iter().copied().map(Address::Ip).collect()),
         (_, GatewayAddresses::Service { service_type, external_ips, .. }) => {
-            let Some(service) = service else { return Err(not_assigned("the Gateway's Service does not exist yet")) };
+            let service = service?;
             let given = || {
-                let given = of_service(service, *service_type, waited)?;
+                let given = match service_type {
+                    ServiceType::LoadBalancer => match of_load_balancer(service) {
+                        // A load balancer that cannot give a requested address gives none.
+                        Err(_) if waited && !wish.addresses.is_empty() => Vec::new(),
+                        given => given?,
+                    },
+                    ServiceType::NodePort if wish.cannot_restrict(*service_type) => {
+                        return Err(not_assigned(UNRESTRICTED));
+                    }
+                    ServiceType::NodePort => nodes?,
+                    ServiceType::ClusterIP => cluster_ips(service)?.into_iter().map(Address::Ip).collect(),
+                };
                 asked(&wish.addresses, given, *external_ips)
             };
             match wish.reach {
@@ -70,35 +124,38 @@ pub(super) fn resolve_addresses(
                 }
             }
         }
-        _ if nodes.is_empty() => Err(not_assigned("no node serves the Gateway")),
-        _ => asked(&wish.addresses, all(nodes), false),
+        _ => asked(&wish.addresses, service.and(nodes)?, false),
     }
 }
 
-/// The Service's cluster IP.
-fn cluster_ip(service: &Value) -> Result<Address, AddressError> {
-    let ip = service.pointer("/spec/clusterIPs/0").and_then(Value::as_str).and_then(|ip| ip.parse().ok());
-    ip.map(Address::Cluster).ok_or_else(|| not_assigned("the Gateway's Service has no cluster IP"))
+/// The Service's cluster IPs; at least one.
+fn cluster_ips(service: &Value) -> Result<Vec<IpAddr>, AddressError> {
+    let ips: Vec<IpAddr> = items(service, "/spec/clusterIPs").filter_map(|ip| ip.as_str()?.parse().ok()).collect();
+    if ips.is_empty() { Err(not_assigned("the Gateway's Service has no cluster IP")) } else { Ok(ips) }
 }
 
-/// The load balancer's addresses, or else the cluster IPs.
-fn of_service(service: &Value, service_type: ServiceType, waited: bool) -> Result<Vec<Address>, AddressError> {
-    let texts = |pointer: &str| service.pointer(pointer).and_then(Value::as_array).into_iter().flatten();
-    let given = texts("/status/loadBalancer/ingress").filter_map(|ingress| {
-        let text = |field| ingress.get(field).and_then(Value::as_str);
+/// The Service's first cluster IP, as a cluster-internal address.
+fn cluster_ip(service: &Value) -> Result<Address, AddressError> {
+    Ok(Address::Cluster(cluster_ips(service)?.swap_remove(0)))
+}
+
+/// The load balancer's addresses. The cluster IP never stands in for them, because it would end up in public DNS.
+fn of_load_balancer(service: &Value) -> Result<Vec<Address>, AddressError> {
+    let given = items(service, "/status/loadBalancer/ingress").filter_map(|ingress| {
+        let text = |field| ingress.get(field).and_then(Value::as_str).filter(|text| !text.is_empty());
         let ip = text("ip").and_then(|ip| ip.parse().ok()).map(Address::Ip);
         ip.or_else(|| text("hostname").map(|name| Address::Hostname(name.to_owned())))
     });
     let given: Vec<Address> = given.collect();
-    if !given.is_empty() && service_type == ServiceType::LoadBalancer {
+    if !given.is_empty() {
         return Ok(given);
     }
-    if service_type == ServiceType::LoadBalancer && !waited {
-        return Err(not_assigned("the load balancer has not assigned an address to the Gateway's Service yet"));
-    }
-    let ips = texts("/spec/clusterIPs").filter_map(|ip| ip.as_str()?.parse().ok().map(Address::Ip));
-    let ips: Vec<Address> = ips.collect();
-    if ips.is_empty() { Err(not_assigned("the Gateway's Service has no cluster IP")) } else { Ok(ips) }
+    let has = |protocol: &str| items(service, "/spec/ports").any(|port| port["protocol"] == protocol);
+    Err(not_assigned(&[NO_LOAD_BALANCER, if has("TCP") && has("UDP") { MIXED } else { "" }].concat()))
+}
+
+fn items<'a>(service: &'a Value, pointer: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    service.pointer(pointer).and_then(Value::as_array).into_iter().flatten()
 }
 
 /// The requested addresses, if they are available. If none is requested, all `given` addresses.

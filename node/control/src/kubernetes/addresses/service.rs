@@ -8,12 +8,15 @@ use meshgate_core::snapshot::GatewayAddress;
 use serde_json::{Map, Value, json};
 
 use super::AddressOptions;
+use super::desired::ServiceRequest;
 use super::names::{self, GATEWAY, GATEWAY_LABEL, INFRASTRUCTURE};
-use super::plan::ServiceRequest;
 use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 
 /// The `apiVersion` in owner references to Gateways.
 const OWNER_VERSION: &str = "gateway.networking.k8s.io/v1";
+
+/// Fields that are left to others, such as the cluster's administrator, unless the Gateway sets them.
+const OPTIONAL: [&str; 2] = ["loadBalancerIP", "loadBalancerSourceRanges"];
 
 /// A desired Service.
 pub(super) struct DesiredService {
@@ -27,14 +30,21 @@ pub(super) struct DesiredService {
 
 /// Builds the desired Service of a Gateway.
 pub(super) fn wanted(options: &AddressOptions, wish: &ServiceRequest) -> DesiredService {
-    let infrastructure = &wish.infrastructure;
-    let mut labels = infrastructure.labels.clone();
+    let merged = |parameters: &BTreeMap<String, String>, own: &BTreeMap<String, String>| -> BTreeMap<_, _> {
+        parameters.clone().into_iter().chain(own.clone()).collect()
+    };
+    let mut labels = merged(&wish.service.labels, &wish.infrastructure.labels);
+    let mut annotations = merged(&wish.service.annotations, &wish.infrastructure.annotations);
+    let spec = spec(options, wish);
+    let mut from = json!({"labels": Vec::from_iter(labels.keys()), "annotations": Vec::from_iter(annotations.keys())});
+    let set =
+        Vec::from_iter(OPTIONAL.into_iter().filter(|field| spec.get(*field).is_some_and(|value| !value.is_null())));
+    if !set.is_empty() {
+        from["spec"] = json!(set);
+    }
     labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
     labels.insert(GATEWAY_LABEL.to_owned(), names::label(&wish.key));
-    let mut annotations = infrastructure.annotations.clone();
     annotations.insert(GATEWAY.to_owned(), names::full(&wish.key));
-    let names = |map: &BTreeMap<String, String>| map.keys().cloned().collect::<Vec<_>>();
-    let from = json!({"labels": names(&infrastructure.labels), "annotations": names(&infrastructure.annotations)});
     annotations.insert(INFRASTRUCTURE.to_owned(), from.to_string());
     let owners = match &wish.uid {
         Some(uid) => {
@@ -42,7 +52,7 @@ pub(super) fn wanted(options: &AddressOptions, wish: &ServiceRequest) -> Desired
         }
         None => json!([]),
     };
-    DesiredService { labels, annotations, owners, spec: spec(options, wish), known: wish.known }
+    DesiredService { labels, annotations, owners, spec, known: wish.known }
 }
 
 fn spec(options: &AddressOptions, wish: &ServiceRequest) -> Map<String, Value> {
@@ -56,24 +66,28 @@ fn spec(options: &AddressOptions, wish: &ServiceRequest) -> Map<String, Value> {
     };
     let ports: Vec<Value> = wish.gateway.ports.iter().filter_map(port).collect();
     let asked: Vec<String> = wish.addresses.iter().map(ToString::to_string).collect();
-    let (balanced, external) = match (wish.mode(options), &wish.gateway.address) {
+    let (kind, external) = match (wish.mode(options), &wish.gateway.address) {
         // A cluster-internal Gateway gets no load balancer and no external IPs.
         (GatewayAddresses::Service { service_type, external_ips, .. }, GatewayAddress::Node(_))
-            if wish.reach != Routability::Cluster =>
+            if wish.reach != Routability::Cluster && !wish.cannot_restrict(service_type) =>
         {
-            (service_type == ServiceType::LoadBalancer, external_ips)
+            (service_type, external_ips)
         }
-        _ => (false, false),
+        _ => (ServiceType::ClusterIP, false),
     };
+    let balanced = kind == ServiceType::LoadBalancer;
+    let fixed = wish.addresses.first().copied().or(wish.service.load_balancer_ip);
+    let ranges: Vec<String> = wish.service.source_ranges.iter().flatten().map(ToString::to_string).collect();
     let or_null = |wanted: bool, value: Value| if wanted { value } else { Value::Null };
     let policy = if wish.service.any_node == Some(true) { "Cluster" } else { "Local" };
     let mut spec = json!({
-        "type": if balanced { "LoadBalancer" } else { "ClusterIP" },
+        "type": kind,
         "ports": ports,
         // Use both address families in a dual-stack cluster.
         "ipFamilyPolicy": "PreferDualStack",
-        "externalTrafficPolicy": or_null(balanced || external && !asked.is_empty(), policy.into()),
-        "loadBalancerIP": or_null(balanced, asked.first().cloned().into()),
+        "externalTrafficPolicy": or_null(kind != ServiceType::ClusterIP || external && !asked.is_empty(), policy.into()),
+        "loadBalancerIP": or_null(balanced, json!(fixed)),
+        "loadBalancerSourceRanges": or_null(balanced && !ranges.is_empty(), json!(ranges)),
         "externalIPs": or_null(external && !asked.is_empty(), asked.clone().into()),
     });
     // If no class is requested, leave the field alone: the cluster may have set a default.
@@ -132,12 +146,16 @@ impl DesiredService {
         }
         let mut spec = Map::new();
         let kind = if self.known { self.spec.get("type") } else { present.pointer("/spec/type") };
-        let balanced = kind.and_then(Value::as_str) == Some("LoadBalancer");
+        let kind = kind.and_then(Value::as_str);
+        let (balanced, on_nodes) = (kind == Some("LoadBalancer"), matches!(kind, Some("LoadBalancer" | "NodePort")));
+        let was_set =
+            |field: &str| said.get("spec").and_then(Value::as_array).into_iter().flatten().any(|it| it == field);
         for (field, value) in self.spec.iter().filter(|(field, _)| self.known || *field == "ports") {
             let is = present.pointer("/spec").and_then(|spec| spec.get(field)).unwrap_or(&Value::Null);
             match field.as_str() {
                 "ports" if ports(is) == ports(value) => {}
-                "ports" => drop(spec.insert(field.clone(), with_node_ports(value, is, balanced))),
+                "ports" => drop(spec.insert(field.clone(), with_node_ports(value, is, on_nodes))),
+                field if OPTIONAL.contains(&field) && value.is_null() && balanced && !was_set(field) => {}
                 _ if is == value => {}
                 _ => drop(spec.insert(field.clone(), value.clone())),
             }

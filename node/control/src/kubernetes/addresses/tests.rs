@@ -1,23 +1,55 @@
 //! Tests of the Services, EndpointSlices and addresses of Gateways.
 
+mod parameters;
+
 use std::sync::Arc;
 
-use meshgate_config::{GatewayAddresses, ServiceType};
+use meshgate_config::{GatewayAddresses, NodeAddresses, Publish, ServiceType};
 use meshgate_core::compile::Routability;
 use meshgate_core::intent::{Infrastructure, ObjectKind, ObjectRef, ServiceParameters};
 use meshgate_core::snapshot::{GatewayAddress, Key, Kind, SnapshotId, TargetPort, Transport};
 use serde_json::{Value, json};
 
-use super::plan::{ExistingObjects, ServiceRequest, Write, Writes, nodes, plan, protect_from_deletion};
+use super::cluster::{NodeFacts, PodRef};
+use super::desired::{ExistingObjects, ServiceRequest};
+use super::plan::{Serving, Write, Writes, protect_from_deletion, ready_endpoints};
 use super::recover::allocations;
-use super::resolve::{Address, resolve_addresses};
+use super::resolve::{Address, AddressError, of_nodes, resolve_addresses};
 use super::{AddressOptions, PublishedGateway, ServingPeer, names};
 use crate::kubernetes::view::ObservedObject;
 
 const SINCE: SnapshotId = SnapshotId { epoch: 1, rev: 1 };
 
 fn options() -> AddressOptions {
-    AddressOptions { addresses: GatewayAddresses::default(), namespace: "meshgate-system".to_owned() }
+    AddressOptions {
+        addresses: GatewayAddresses::default(),
+        namespace: "meshgate-system".to_owned(),
+        publish: Publish::default(),
+    }
+}
+
+/// The plan before the pods have been read.
+fn plan(
+    options: &AddressOptions,
+    wishes: &[ServiceRequest],
+    peers: &[ServingPeer],
+    settled: bool,
+    present: &ExistingObjects,
+) -> Writes {
+    super::plan::plan(options, wishes, Serving { peers, settled, pods: None }, present)
+}
+
+fn no_nodes() -> Result<Vec<Address>, AddressError> {
+    of_nodes(&Publish::default(), &[], &NodeFacts::default())
+}
+
+/// The addresses of the nodes in a Gateway's slices.
+fn nodes(
+    options: &AddressOptions,
+    wish: &ServiceRequest,
+    present: &ExistingObjects,
+) -> Result<Vec<Address>, AddressError> {
+    of_nodes(&options.publish, &ready_endpoints(&wish.service(options), present), &NodeFacts::default())
 }
 
 fn wish(name: &str, ports: &[u16]) -> ServiceRequest {
@@ -193,7 +225,7 @@ fn slices_follow_the_peers() {
     // After a takeover, before any peer has reported, nothing is written.
     let present = server.present();
     assert_eq!(plan(&options, wishes, &[], false, &present), Writes::new());
-    assert_eq!(nodes(&options, &wish, &present), [std::net::IpAddr::from([10, 88, 0, 3])]);
+    assert_eq!(nodes(&options, &wish, &present), Ok(vec![Address::Ip([10, 88, 0, 3].into())]));
 }
 
 #[test]
@@ -209,8 +241,8 @@ fn a_node_with_two_families_is_in_the_slices_of_both() {
     let slice = server.slice("meshgate-web-tcp-80-ipv6");
     assert_eq!((endpoint_nodes(slice).as_str(), &slice["addressType"]), ("node1", &json!("IPv6")));
     options.addresses = GatewayAddresses::Host;
-    let on = nodes(&options, &wish, &server.present());
-    assert!(on.contains(&six) && on.len() == 3, "{on:?}");
+    let on = nodes(&options, &wish, &server.present()).unwrap();
+    assert!(on.contains(&Address::Ip(six)) && on.len() == 3, "{on:?}");
 }
 
 #[test]
@@ -229,9 +261,7 @@ fn a_gateway_that_is_not_published_for_a_while_keeps_its_service() {
     server.settle(&options, std::slice::from_ref(&wish), &[peer(1)]);
     let without = |may_be_again: bool| {
         let mut present = server.present();
-        protect_from_deletion(&mut present, &Default::default(), |gateway| {
-            gateway.to_string() == "Gateway shop/web" && may_be_again
-        });
+        protect_from_deletion(&mut present, &[], |gateway| gateway.to_string() == "Gateway shop/web" && may_be_again);
         plan(&options, &[], &[peer(1)], true, &present).len()
     };
     assert_eq!((without(true), without(false)), (0, 2));
@@ -280,14 +310,14 @@ fn pools_and_hosts_have_services_within_the_cluster() {
     let slice = server.slice("meshgate-web-tcp-80-ipv4");
     assert_eq!((endpoint_nodes(slice).as_str(), &slice["endpoints"][0]["addresses"][0]), ("*", &json!("10.97.1.9")));
     assert_eq!(slice["ports"][0]["port"], 80);
-    let reached = resolve_addresses(&options.addresses, &wish, Some(server.service(&wish)), &[], true);
+    let reached = resolve_addresses(&options.addresses, &wish, Ok(server.service(&wish)), no_nodes(), true);
     assert_eq!(reached, Ok(vec![Address::Ip("10.97.1.9".parse().unwrap())]));
 
     options.addresses = GatewayAddresses::Host;
     let host = self::wish("web", &[80]);
     server.settle(&options, std::slice::from_ref(&host), &[peer(1), peer(2)]);
     let on = nodes(&options, &host, &server.present());
-    let reached = resolve_addresses(&options.addresses, &host, Some(server.service(&host)), &on, true);
+    let reached = resolve_addresses(&options.addresses, &host, Ok(server.service(&host)), on, true);
     assert_eq!(reached, Ok(vec![Address::Ip([10, 88, 0, 1].into()), Address::Ip([10, 88, 0, 2].into())]));
 }
 
@@ -300,8 +330,8 @@ fn the_balancer_s_address_is_the_gateway_s_and_what_is_asked_for_must_be_given()
     let reached = |wish: &ServiceRequest, addresses: &GatewayAddresses, service: &Value, waited| match resolve_addresses(
         addresses,
         wish,
-        Some(service),
-        &[],
+        Ok(service),
+        no_nodes(),
         waited,
     ) {
         Ok(addresses) => format!("{addresses:?}"),
@@ -310,8 +340,12 @@ fn the_balancer_s_address_is_the_gateway_s_and_what_is_asked_for_must_be_given()
     let (default, plain) = (GatewayAddresses::default(), wish("web", &[80]));
     assert_eq!(reached(&plain, &default, &balanced(&["10.97.0.1"]), false), "[Ip(10.97.0.1)]");
     assert_eq!(reached(&plain, &default, &balanced(&[]), false), "AddressNotAssigned");
-    assert_eq!(reached(&plain, &default, &balanced(&[]), true), "[Ip(10.96.7.7)]", "no balancer came");
+    assert_eq!(reached(&plain, &default, &balanced(&[]), true), "AddressNotAssigned", "however long it takes");
+    let named = json!({"status": {"loadBalancer": {"ingress": [{"hostname": "lb.example.com"}]}}});
+    assert_eq!(reached(&plain, &default, &named, false), r#"[Hostname("lb.example.com")]"#);
     let asking = ServiceRequest { addresses: vec!["10.97.0.9".parse().unwrap()], ..plain.clone() };
+    assert_eq!(reached(&asking, &default, &balanced(&[]), false), "AddressNotAssigned");
+    assert_eq!(reached(&asking, &default, &balanced(&[]), true), "AddressNotUsable");
     assert_eq!(reached(&asking, &default, &balanced(&["10.97.0.1"]), true), "AddressNotUsable");
     assert_eq!(reached(&asking, &default, &balanced(&["10.97.0.1", "10.97.0.9"]), true), "[Ip(10.97.0.9)]");
     let target_ports = "20000-29999".to_owned();
@@ -332,7 +366,7 @@ fn parameters_say_how_a_gateway_s_service_is() {
     let with = |class: Option<&str>, service_type, any_node| {
         let load_balancer_class = class.map(Into::into);
         ServiceRequest {
-            service: ServiceParameters { service_type, load_balancer_class, any_node },
+            service: ServiceParameters { service_type, load_balancer_class, any_node, ..Default::default() },
             ..wish("web", &[80])
         }
     };
@@ -363,7 +397,7 @@ fn a_gateway_for_the_cluster_has_nothing_that_leads_there_from_outside() {
     let mut service = server.service(&of_cluster).clone();
     assert_eq!((&service["spec"]["type"], service["spec"].get("externalTrafficPolicy")), (&json!("ClusterIP"), None));
     service["status"] = json!({"loadBalancer": {"ingress": [{"ip": "10.97.0.1"}]}});
-    let reached = |wish: &ServiceRequest| resolve_addresses(&options.addresses, wish, Some(&service), &[], true);
+    let reached = |wish: &ServiceRequest| resolve_addresses(&options.addresses, wish, Ok(&service), no_nodes(), true);
     let (within, outside) = (Address::Cluster([10, 96, 7, 7].into()), Address::Ip([10, 97, 0, 1].into()));
     assert_eq!(reached(&of_cluster), Ok(vec![within.clone()]));
     assert_eq!(reached(&of_both), Ok(vec![outside, within]));

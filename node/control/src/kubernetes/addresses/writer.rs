@@ -2,7 +2,8 @@
 //!
 //! Writes run concurrently, but one at a time for each object. Objects that are up to date are not written.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,17 +11,20 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use kube::Client;
+use meshgate_config::{GatewayAddresses, NodeAddresses, ServiceType};
 use meshgate_core::compile::{ServiceRequirements, codes};
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use super::plan::{ExistingObjects, ServiceRequest, Write, nodes, plan, protect_from_deletion};
+use super::cluster::{self, NodeFacts};
+use super::desired::{ExistingObjects, ServiceRequest};
+use super::plan::{Serving, Write, plan, protect_from_deletion, ready_endpoints};
 use super::probe::Probes;
 use super::request::send;
-use super::resolve::{Addresses, not_assigned, resolve_addresses};
-use super::{AddressOptions, PublishedState, present};
+use super::resolve::{Address, AddressError, Addresses, not_assigned, of_nodes, resolve_addresses};
+use super::{AddressOptions, PublishedState, names, ownership, present};
 use crate::LeaderHandle;
 use crate::elect::Term;
 use crate::kubernetes::client::write_delay;
@@ -47,13 +51,15 @@ const MAX_RETRY: Duration = Duration::from_secs(30);
 /// How long a new leader waits for peers that have not reported to it yet.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// How long to wait for a load balancer's address before reporting the cluster IP.
+/// How long to wait for a load balancer before reporting that a requested address is not usable.
 const BALANCER: Duration = Duration::from_secs(5);
 
 /// Maintains the Services and EndpointSlices of Gateways.
 pub struct ServiceWriter {
     /// The API server client.
     pub client: Client,
+    /// A client for watches.
+    pub watches: Client,
     /// The current objects on the API server.
     pub view: ObjectsView,
     /// Gives the current term and the Gateways' Service settings.
@@ -76,6 +82,8 @@ struct ServiceWriteState {
     /// Earliest time of the next attempt.
     again: Instant,
     failures: u32,
+    /// Why the last attempt failed.
+    error: Option<String>,
 }
 
 type FinishedWrite = (ObjectRef, Result<(), String>);
@@ -88,6 +96,9 @@ struct ServiceTerm<'a> {
     /// When each Service was first seen, to time the wait for a load balancer's address.
     service_since: BTreeMap<ObjectRef, Instant>,
     probes: Probes,
+    facts: watch::Receiver<NodeFacts>,
+    /// The Services whose names were refused to a Gateway, so that each is logged once.
+    contested: BTreeSet<ObjectRef>,
     first: bool,
 }
 
@@ -109,6 +120,8 @@ impl ServiceWriter {
         while leads() && !(self.view.is_complete() && scene.borrow().head.epoch == term.epoch) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+        let (node_facts, mut facts) = watch::channel(NodeFacts::default());
+        let mut watching = pin!(cluster::follow(&self.watches, &self.options, &node_facts));
         let mut session = ServiceTerm {
             writer: self,
             began: Instant::now(),
@@ -116,6 +129,8 @@ impl ServiceWriter {
             flights: FuturesUnordered::new(),
             service_since: BTreeMap::new(),
             probes: Probes::default(),
+            facts: facts.clone(),
+            contested: BTreeSet::new(),
             first: true,
         };
         let mut looked: Option<Instant> = None;
@@ -131,6 +146,8 @@ impl ServiceWriter {
             tokio::select! {
                 Some((object, landed)) = session.flights.next() => session.finish_write(&object, landed),
                 () = session.probes.next() => {}
+                () = &mut watching => {}
+                Ok(()) = facts.changed() => {}
                 Ok(()) = scene.changed() => tokio::time::sleep(COLLECT).await,
                 Ok(()) = view.changed() => tokio::time::sleep(COLLECT).await,
                 () = tokio::time::sleep(POLL_INTERVAL) => continue,
@@ -143,8 +160,7 @@ impl ServiceWriter {
     fn service_requests(&self, scene: &PublishedState) -> Vec<ServiceRequest> {
         let wish = |(key, gateway): (&meshgate_core::snapshot::Key, &super::PublishedGateway)| {
             let of_class = key.namespace.is_empty();
-            let kind = if of_class { ObjectKind::IngressClass } else { ObjectKind::Gateway };
-            let object = ObjectRef::new(kind, &key.namespace, &key.name);
+            let object = names::object(key);
             let asks = self.leader.book().status(&object).and_then(|status| status.asks.clone());
             let uid = self.view.get(&object).filter(|seen| !seen.deleting).map(|seen| seen.uid.clone());
             // A deleted Gateway gets no Service. Gateways generated for classes have no owner object.
@@ -161,9 +177,12 @@ impl ServiceWriter {
     }
 
     /// Whether an unpublished Gateway may come back: it exists, and is ours or its class is missing and may be
-    /// recreated.
+    /// recreated. An IngressClass may if its parameters do not resolve, because they could ask to keep the Service.
     fn may_return(&self, gateway: &ObjectRef) -> bool {
         let book = self.leader.book();
+        if gateway.kind == ObjectKind::IngressClass {
+            return book.status(gateway).is_some_and(|status| status.asks.as_ref().is_some_and(|asks| asks.unsettled));
+        }
         let without_class = || {
             let found = book.compiled(gateway).unwrap_or_default();
             found.iter().any(|finding| finding.code == codes::CLASS_NOT_FOUND.id)
@@ -178,17 +197,24 @@ impl ServiceTerm<'_> {
         let scene = self.writer.scene.borrow().clone();
         let wishes = self.writer.service_requests(&scene);
         let mut present = present(&self.writer.view);
-        self.publish_addresses(&wishes, &present);
-        let wished = wishes.iter().map(|wish| wish.service(&self.writer.options)).collect();
-        protect_from_deletion(&mut present, &wished, |gateway| self.writer.may_return(gateway));
+        let facts = self.facts.borrow().clone();
         let settled = self.began.elapsed() >= SETTLE;
-        let writes = plan(&self.writer.options, &wishes, &scene.peers, settled, &present);
+        // A new leader must not withdraw external addresses just because it has not read them yet.
+        if settled
+            || facts.external.is_some()
+            || self.writer.options.publish.node_addresses != NodeAddresses::ExternalIP
+        {
+            self.publish_addresses(&wishes, &present, &facts);
+            self.first = false;
+        }
+        protect_from_deletion(&mut present, &wishes, |gateway| self.writer.may_return(gateway));
+        let serving = Serving { peers: &scene.peers, settled, pods: facts.pods.as_ref() };
+        let writes = plan(&self.writer.options, &wishes, serving, &present);
         self.records.retain(|object, record| record.in_flight || writes.contains_key(object));
         for (object, write) in writes {
             let from = present.get(&object).map(|seen| seen.resource_version.clone()).unwrap_or_default();
             self.start(object, write, from);
         }
-        self.first = false;
     }
 
     /// Sends a write, unless one is in flight or the view does not reflect the last one yet.
@@ -202,8 +228,9 @@ impl ServiceTerm<'_> {
         {
             return;
         }
-        let failures = known.map_or(0, |known| known.failures);
-        self.records.insert(object.clone(), ServiceWriteState { from, in_flight: true, again: now + RETRY, failures });
+        let (failures, error) = known.map_or((0, None), |known| (known.failures, known.error.clone()));
+        self.records
+            .insert(object.clone(), ServiceWriteState { from, in_flight: true, again: now + RETRY, failures, error });
         let client = self.writer.client.clone();
         self.flights.push(Box::pin(async move {
             let landed = send(&client, &object, &write).await;
@@ -218,40 +245,38 @@ impl ServiceTerm<'_> {
         let Some(record) = self.records.get_mut(object) else { return };
         record.in_flight = false;
         match landed {
-            Ok(()) => record.failures = 0,
+            Ok(()) => (record.failures, record.error) = (0, None),
             Err(error) => {
                 record.failures += 1;
                 let pause = write_delay(RETRY, record.failures, MAX_RETRY);
                 record.again = Instant::now() + pause;
                 warn!("cannot write {object}; retrying in {pause:?}: {error}");
+                record.error = Some(error);
             }
         }
     }
 
     /// Publishes the Gateways' addresses to the status writer.
-    fn publish_addresses(&mut self, wishes: &[ServiceRequest], present: &ExistingObjects) {
+    fn publish_addresses(&mut self, wishes: &[ServiceRequest], present: &ExistingObjects, facts: &NodeFacts) {
         let options = &self.writer.options;
+        let refused = ownership::refused(options, wishes, present);
         let mut now = Addresses::new();
-        for wish in wishes {
+        let logged = std::mem::take(&mut self.contested);
+        for (index, wish) in wishes.iter().enumerate() {
             let name = wish.service(options);
-            let service = present.get(&name).map(|seen| seen.object());
-            // A Service from an earlier term has already waited long enough for its load balancer.
-            let since = service.is_some().then(|| {
-                let begun = if self.first { self.began.checked_sub(BALANCER) } else { None };
-                *self.service_since.entry(name.clone()).or_insert_with(|| begun.unwrap_or_else(Instant::now))
-            });
-            let waited = since.is_some_and(|since| since.elapsed() >= BALANCER);
-            let nodes = nodes(options, wish, present);
-            let reached = resolve_addresses(&wish.mode(options), wish, service.as_ref(), &nodes, waited);
-            let reached = reached.and_then(|addresses| {
-                let answers = self.probes.is_reachable(&wish.key, &wish.gateway, &addresses, self.first);
-                if answers {
-                    Ok(addresses)
-                } else {
-                    Err(not_assigned("the Gateway's address does not accept connections yet"))
+            let missing = if refused.contains(&index) {
+                let message = ownership::name_taken(&name);
+                if self.contested.insert(name.clone()) && !logged.contains(&name) {
+                    warn!("{}: {message}", names::object(&wish.key));
                 }
-            });
-            now.insert(wish.key.clone(), reached);
+                message
+            } else {
+                match self.records.get(&name).and_then(|record| record.error.as_ref()) {
+                    Some(error) => format!("the Gateway's Service cannot be created: {error}"),
+                    None => "the Gateway's Service does not exist yet".to_owned(),
+                }
+            };
+            now.insert(wish.key.clone(), self.addresses(wish, present, facts, &missing));
         }
         self.probes.keep(|key| now.contains_key(key));
         self.service_since.retain(|name, _| present.contains_key(name));
@@ -262,5 +287,34 @@ impl ServiceTerm<'_> {
             }
             news
         });
+    }
+
+    /// The addresses of one Gateway. `missing` is the message in case it has no Service.
+    fn addresses(
+        &mut self,
+        wish: &ServiceRequest,
+        present: &ExistingObjects,
+        facts: &NodeFacts,
+        missing: &str,
+    ) -> Result<Vec<Address>, AddressError> {
+        let options = &self.writer.options;
+        let current = ownership::current(options, wish, present);
+        // A Service from an earlier term has already waited long enough for its load balancer.
+        let begun = self.began.checked_sub(BALANCER).filter(|_| self.first).unwrap_or_else(Instant::now);
+        let since = current.map(|(name, _)| *self.service_since.entry(name.clone()).or_insert(begun));
+        let waited = since.is_some_and(|since| since.elapsed() >= BALANCER);
+        let endpoints = current.map(|(name, _)| ready_endpoints(name, present)).unwrap_or_default();
+        let (mode, service) = (wish.mode(options), current.map(|(_, seen)| seen.object()));
+        let service = service.as_ref().ok_or_else(|| not_assigned(missing));
+        let addresses = resolve_addresses(&mode, wish, service, of_nodes(&options.publish, &endpoints, facts), waited)?;
+        // Nodes have acknowledged their listeners, so their addresses need no probe.
+        let at_nodes = matches!(
+            mode,
+            GatewayAddresses::Host | GatewayAddresses::Service { service_type: ServiceType::NodePort, .. }
+        );
+        match self.probes.is_reachable(&wish.key, &wish.gateway, &addresses, self.first || at_nodes) {
+            true => Ok(addresses),
+            false => Err(not_assigned("the Gateway's address does not accept connections yet")),
+        }
     }
 }

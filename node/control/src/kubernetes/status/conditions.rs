@@ -18,6 +18,7 @@ const OURS: &[&str] = &[
     "SupportedVersion",
     HELD_BACK,
     CAPTURED,
+    DEGRADED,
 ];
 
 /// Route condition: a peer still serves an earlier version of the route.
@@ -25,6 +26,9 @@ pub(super) const HELD_BACK: &str = "meshgate.dev/HeldBack";
 
 /// Condition of a route attached to a Service: false if a peer cannot capture its pods' connections.
 pub(super) const CAPTURED: &str = "meshgate.dev/Captured";
+
+/// Gateway condition: a peer serves the Gateway, but has a problem that needs attention. Never false.
+pub(super) const DEGRADED: &str = "meshgate.dev/Degraded";
 
 /// The longest message that the API server accepts, in bytes.
 const MAX_MESSAGE: usize = 32_768;

@@ -6,7 +6,7 @@ use meshgate_core::compile::{ListenerStatus, ObjectStatus, ParentStatus, Routabi
 use meshgate_core::intent::{ObjectKind, ParentRef};
 use serde_json::{Map, Value, json};
 
-use super::conditions::{CAPTURED, DesiredCondition, HELD_BACK, Stamp, is_true, merge, put};
+use super::conditions::{CAPTURED, DEGRADED, DesiredCondition, HELD_BACK, Stamp, is_true, merge, put};
 use super::programmed::Programmed;
 use crate::kubernetes::addresses::{Address, AddressError};
 
@@ -184,6 +184,7 @@ fn object_conditions(status: &ObjectStatus, present: &Value, facts: StatusInputs
         conditions.push(whole(status, facts));
     }
     conditions.extend(assigned(status, &conditions, facts));
+    conditions.extend(facts.programmed.degraded.as_deref().map(|why| wanted(DEGRADED, true, "NodeProblem", why)));
     let stamp = Stamp { now: facts.now, generation: status.generation };
     merge(present.get("conditions"), &conditions, stamp)
 }

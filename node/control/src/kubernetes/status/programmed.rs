@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use meshgate_core::snapshot::{Frontend, Key, SnapshotId};
+use meshgate_core::snapshot::{Frontend, Gateway, Key, SnapshotId};
 
 use crate::status_store::ChangeStamp;
 
@@ -52,15 +52,26 @@ pub struct Programmed {
     pub unbound: BTreeMap<String, String>,
     /// The nodes where routes attached to Services have no effect, with the reasons.
     pub uncaptured: Option<String>,
+    /// The nodes that serve in spite of a problem, with the problems.
+    pub degraded: Option<String>,
 }
 
 /// The nodes on which connections to Services are not captured, and why.
 pub(super) fn uncaptured(peers: &PeerAcks) -> Option<String> {
-    let all = Frontend::all();
+    reported(peers, &Frontend::all())
+}
+
+/// The nodes that serve in spite of a problem, such as an unwritable state folder, and the problems.
+pub(super) fn degraded(peers: &PeerAcks) -> Option<String> {
+    reported(peers, &Gateway::all())
+}
+
+/// What the peers report under a key that stands for all resources of a kind.
+fn reported(peers: &PeerAcks, all: &Key) -> Option<String> {
     let said = peers.iter().filter_map(|(node, answer)| Some((node, answer.as_ref()?)));
     let said = said.flat_map(|(node, answer)| answer.unbound.iter().map(move |(key, _, why)| (node, key, why)));
     let nodes: Vec<String> =
-        said.filter(|(_, key, _)| **key == all).map(|(node, _, why)| format!("{node}: {why}")).collect();
+        said.filter(|(_, key, _)| *key == all).map(|(node, _, why)| format!("{node}: {why}")).collect();
     (!nodes.is_empty()).then(|| list(&nodes, "; "))
 }
 
@@ -86,6 +97,8 @@ pub(super) fn verdict(
 ) -> StatusVerdict {
     let mut said = Programmed::default();
     let (mut refusing, mut late, mut silent, mut live) = (Vec::new(), Vec::new(), Vec::new(), 0_usize);
+    // For each listener, the first failure of each node.
+    let mut unbound = BTreeMap::<&String, BTreeMap<&String, String>>::new();
     for (node, answer) in peers {
         let Some(answer) = answer else {
             silent.push(node.as_str());
@@ -93,13 +106,16 @@ pub(super) fn verdict(
         };
         let answered = answer.applied >= changed.head;
         for (_, listener, why) in answer.unbound.iter().filter(|(gateway, _, _)| answered && gateway == key) {
-            said.unbound.entry(listener.clone()).or_insert_with(|| format!("{node} can't listen: {why}"));
+            unbound.entry(listener).or_default().entry(node).or_insert_with(|| format!("{node} can't listen: {why}"));
         }
         match answer.held.get(key).filter(|_| answered) {
             Some(why) => refusing.push(format!("{node} holds it back: {why}")),
             None if answer.live >= changed.head => live += 1,
             None => late.push(node.as_str()),
         }
+    }
+    for (listener, nodes) in unbound {
+        said.unbound.insert(listener.clone(), list(&Vec::from_iter(nodes.into_values()), "; "));
     }
     if !refusing.is_empty() {
         said.refused = true;
@@ -216,8 +232,11 @@ mod tests {
 
         let unbound = vec![(key, "http".to_owned(), "address in use".to_owned())];
         let can_not = Some(PeerAck { applied: HEAD, live: HEAD, held: BTreeMap::new(), unbound });
-        let all = peers(&[("a", answer(HEAD)), ("b", can_not)]);
+        let all = peers(&[("a", answer(HEAD)), ("b", can_not.clone())]);
         assert_eq!(said(&all, false, 0, 60_000), "live [http: b can't listen: address in use]");
+        let both = peers(&[("a", can_not.clone()), ("b", can_not)]);
+        let expected = "live [http: a can't listen: address in use; b can't listen: address in use]";
+        assert_eq!(said(&both, true, 0, 60_000), expected);
 
         let many: Vec<String> = (0..9).map(|n| format!("n{n}")).collect();
         let many: Vec<(&str, Option<PeerAck>)> = many.iter().map(|node| (node.as_str(), answer(BEFORE))).collect();

@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use k8s_openapi::jiff::Timestamp;
 use kube::Client;
 use meshgate_core::compile::ObjectStatus;
-use meshgate_core::intent::ObjectRef;
+use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::Key;
 use meshgate_runtime::drain::{Drain, Phase};
 use serde_json::Value;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tracing::{debug, warn};
 
 use super::patch::{StatusInputs, patch, reported_live};
-use super::programmed::{PeerAcks, Peers, Programmed, StatusVerdict, brief, uncaptured, verdict};
+use super::programmed::{PeerAcks, Peers, Programmed, StatusVerdict, brief, degraded, uncaptured, verdict};
 use super::queue::Queue;
 use super::request::{StatusUpdate, StatusWriteError, bundle, write};
 use crate::elect::Term;
@@ -99,6 +99,8 @@ struct StatusTerm<'a> {
     troubled: BTreeSet<Key>,
     /// Why routes attached to Services have no effect on some nodes.
     uncaptured: Option<String>,
+    /// The problems of peers that still serve.
+    degraded: Option<String>,
     flights: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
 }
 
@@ -149,7 +151,7 @@ impl StatusWriter {
 
 impl<'a> StatusTerm<'a> {
     fn new(writer: &'a StatusWriter, term: &'a Term, bundle: Option<String>) -> Self {
-        let (queue, records, waiting, peers, troubled, uncaptured) = Default::default();
+        let (queue, records, waiting, peers, troubled, uncaptured, degraded) = Default::default();
         let flights = FuturesUnordered::new();
         StatusTerm {
             writer,
@@ -162,6 +164,7 @@ impl<'a> StatusTerm<'a> {
             peers,
             troubled,
             uncaptured,
+            degraded,
             flights,
         }
     }
@@ -193,6 +196,12 @@ impl<'a> StatusTerm<'a> {
             self.uncaptured = uncaptured;
             let statuses = self.writer.leader.book().statuses().into_iter();
             statuses.filter(|(_, status)| of_service(status)).for_each(|(object, _)| self.queue.push(object));
+        }
+        let degraded = degraded(&self.peers);
+        if self.degraded != degraded {
+            self.degraded = degraded;
+            let statuses = self.writer.leader.book().statuses().into_iter();
+            statuses.filter(|(_, status)| is_served_gateway(status)).for_each(|(object, _)| self.queue.push(object));
         }
         self.troubled = troubled;
     }
@@ -261,6 +270,9 @@ impl<'a> StatusTerm<'a> {
         let programmed = match self.programmed(object, status.as_deref(), &present, now) {
             StatusVerdict::Say(programmed) if status.as_deref().is_some_and(of_service) => {
                 Programmed { uncaptured: self.uncaptured.clone(), ..programmed }
+            }
+            StatusVerdict::Say(programmed) if status.as_deref().is_some_and(is_served_gateway) => {
+                Programmed { degraded: self.degraded.clone(), ..programmed }
             }
             StatusVerdict::Say(programmed) => programmed,
             StatusVerdict::Wait(until) => {
@@ -390,6 +402,10 @@ impl<'a> StatusTerm<'a> {
         record.failures += 1;
         self.queue.defer(object.clone(), Instant::now() + pause);
     }
+}
+
+fn is_served_gateway(status: &ObjectStatus) -> bool {
+    status.object.kind == ObjectKind::Gateway && status.key.is_some()
 }
 
 /// Whether one of the object's parents is a Service.

@@ -155,6 +155,9 @@ codes! {
     /// An HTTPRoute and a GRPCRoute claim the same hostname on a listener, or the same port of a Service. The older
     /// route wins on a listener, and the GRPCRoute wins on a Service. Give the routes different hostnames or ports.
     ROUTE_KIND_CONFLICT = "MG0309", Error;
+    /// A route matches a header by regular expression, and only some of its parents have the parameter
+    /// `headerRegexMatch: Full`. The whole value must match on all of them. Use a separate route for each setting.
+    HEADER_MATCH_DIFFERS = "MG0310", Warning;
     /// A Service cannot be the parent of this route. Use an HTTPRoute or GRPCRoute, and a Service that is neither
     /// headless nor of type ExternalName.
     SERVICE_PARENT = "MG0320", Error;

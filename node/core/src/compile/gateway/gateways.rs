@@ -26,6 +26,8 @@ pub(crate) struct Gateways {
     sets: Parents,
     /// The default Gateways, for routes with `useDefaultGateways`.
     defaults: Vec<ObjectRef>,
+    /// The Gateways on which header regexes must match the whole value.
+    full_header_match: BTreeSet<Key>,
 }
 
 /// By namespace and name.
@@ -58,6 +60,11 @@ impl Gateways {
             section_name: None,
             port: None,
         })
+    }
+
+    /// Returns whether a Gateway has the parameter `headerRegexMatch: Full`.
+    pub(crate) fn matches_full_headers(&self, gateway: &Key) -> bool {
+        self.full_header_match.contains(gateway)
     }
 
     /// Returns a ListenerSet, if this controller manages its Gateway.
@@ -215,7 +222,7 @@ impl Output {
             conditions.push(condition_false("", PROGRAMMED, "Invalid", "no listener can be served"));
         }
         let has_address = address.is_some();
-        let service = parameters.service;
+        self.gateways.full_header_match.extend((parameters.full_header_match == Some(true)).then(|| key.clone()));
         match address {
             Some(address) => {
                 let listeners = checked.listeners.into_iter().chain(of_sets).collect();
@@ -242,7 +249,7 @@ impl Output {
         self.statuses.push(ObjectStatus {
             gateway: Some(key.clone()),
             listeners: checked.statuses,
-            asks: Some(service_requirements(objects, (meta, gateway), service)),
+            asks: Some(service_requirements(objects, (meta, gateway), parameters.service)),
             attached_sets,
             ..status(meta, has_address.then(|| key.clone()), conditions)
         });

@@ -8,7 +8,7 @@ use super::tls_hosts::{TlsHosts, claims};
 use crate::collections::HashMap;
 use crate::compile::codes;
 use crate::compile::gateway::addresses::{Allocation, AllocationRequest, listener_transports};
-use crate::compile::gateway::unavailable;
+use crate::compile::gateway::{parameters, unavailable};
 use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::objects::store::Objects;
 use crate::intent::{Finding, Ingress, Meta};
@@ -29,6 +29,8 @@ pub(crate) struct ClassState {
     pub(crate) per_host_listeners: bool,
     hosts: HashMap<HostPattern, HostUsers>,
     members: usize,
+    /// Whether it keeps its address and both ports without Ingresses (`keepWithoutIngresses`).
+    kept: bool,
 }
 
 /// The Ingresses that use one host, by role.
@@ -164,12 +166,14 @@ impl HostUsers {
 }
 
 impl ClassState {
-    fn new(meta: &Meta) -> Self {
+    fn new(objects: &Objects, meta: &Meta) -> Self {
+        let parameters = parameters::of_class(objects, meta.object.kind, &meta.object.name).ok().flatten();
+        let kept = parameters.is_some_and(|parameters| parameters.service.keep_without_ingresses);
         let (tls, listeners, hosts) = Default::default();
-        ClassState { meta: meta.clone(), tls, listeners, per_host_listeners: false, hosts, members: 0 }
+        ClassState { meta: meta.clone(), tls, listeners, per_host_listeners: false, hosts, members: 0, kept }
     }
 
-    /// Returns whether the class has TLS hosts and got its HTTPS port.
+    /// Returns whether the class needs its HTTPS port and got it.
     pub(crate) fn serves_tls(&self) -> bool {
         self.listeners.iter().any(|listener| listener.protocol == Protocol::Https)
     }
@@ -183,7 +187,7 @@ impl ClassState {
     /// Returns the listeners that the class needs. Each matches every host.
     fn wanted_listeners(&self) -> impl Iterator<Item = Listener> {
         let http = Listener { name: "http".to_owned(), port: 80, protocol: Protocol::Http, ..TlsHost::listener() };
-        [http].into_iter().chain((!self.tls.is_empty()).then(TlsHost::listener))
+        [http].into_iter().chain((self.kept || !self.tls.is_empty()).then(TlsHost::listener))
     }
 
     /// Records that an Ingress of the class changed from `old` to `new`. Returns the Ingresses that this affects.
@@ -249,9 +253,9 @@ impl ClassState {
         self.hosts.get(host).into_iter().flat_map(|uses| &uses.canaries).map(RouteCandidate::key)
     }
 
-    /// Returns whether the class has no Ingresses.
+    /// Returns whether the class has no Ingresses, and is not to be kept without them.
     pub(crate) fn is_unused(&self) -> bool {
-        self.members == 0
+        self.members == 0 && !self.kept
     }
 
     /// Returns whether another Ingress has a catch-all rule on this host.
@@ -293,7 +297,7 @@ impl ClassState {
 /// [`TlsHosts::resolve`] on each.
 pub(crate) fn all(objects: &Objects, controller: &str) -> Classes {
     let ours = objects.ingress_classes().filter(|(_, class)| class.controller == controller);
-    let mut classes: Classes = ours.map(|(meta, _)| (gateway_key(meta), ClassState::new(meta))).collect();
+    let mut classes: Classes = ours.map(|(meta, _)| (gateway_key(meta), ClassState::new(objects, meta))).collect();
     for member in objects.ingresses() {
         let Some(class) =
             members::class_of(objects, member).ok().and_then(|class| classes.get_mut(&gateway_key(class)))

@@ -86,7 +86,9 @@ pub(crate) fn compile(
     }
     let style =
         if route.parents.iter().all(ParentRef::is_service) { ReferenceStyle::Mesh } else { ReferenceStyle::Route };
-    let mut body = RuleCompiler { world, meta, style, regexes, unit: &mut unit, unresolved: None, broken: Vec::new() };
+    let full_headers = unit.matches_full_headers(world, meta, route, &parents.attachments);
+    let (unresolved, broken) = (None, Vec::new());
+    let mut body = RuleCompiler { world, meta, style, full_headers, regexes, unit: &mut unit, unresolved, broken };
     let rules: Vec<Rule> = route.rules.iter().enumerate().map(|(index, rule)| body.rule(index, rule)).collect();
     let (unresolved, broken) = (body.unresolved, body.broken);
 
@@ -221,6 +223,22 @@ impl RouteOutput {
 }
 
 impl RouteOutput {
+    /// Returns whether the route's header regexes must match whole values. All parents share the compiled rules, so
+    /// the stricter setting wins.
+    fn matches_full_headers(&mut self, world: &World, meta: &Meta, route: &HttpRoute, to: &[Attachment]) -> bool {
+        let is_full = |attachment: &&Attachment| world.gateways.matches_full_headers(&attachment.gateway);
+        let Some(full) = to.iter().find(is_full) else { return false };
+        let mut headers = route.rules.iter().flat_map(|rule| &rule.matches).flat_map(|one| &one.headers);
+        if !to.iter().all(|to| is_full(&to)) && headers.any(|header| matches!(header.value, StringMatch::Regex(_))) {
+            let message = format!(
+                "{} has headerRegexMatch Full, so header expressions must match the whole value on the other parents too",
+                full.gateway
+            );
+            self.findings.push(codes::HEADER_MATCH_DIFFERS.at(&meta.object, "spec.parentRefs", message));
+        }
+        true
+    }
+
     /// Removes the listeners that a route of the other kind has won. If none is left, the parent rejects the route.
     fn contested(&mut self, world: &World, meta: &Meta, index: usize, answer: AttachResult) -> AttachResult {
         let Some(rivals) = &world.conflicts else { return answer };
@@ -248,6 +266,15 @@ impl RouteOutput {
     }
 }
 
+/// Makes header regexes match whole values. The anchors are part of the pattern, so peers of every version obey them.
+fn anchor_header_regexes(one: &mut HttpMatch) {
+    for header in &mut one.headers {
+        if let StringMatch::Regex(pattern) = &mut header.value {
+            *pattern = format!(r"\A(?:{pattern})\z");
+        }
+    }
+}
+
 /// Appends the items that are not in `all` yet.
 fn add<T: PartialEq>(all: &mut Vec<T>, more: Vec<T>) {
     for one in more {
@@ -263,6 +290,8 @@ struct RuleCompiler<'a> {
     meta: &'a Meta,
     /// How its backends are resolved.
     style: ReferenceStyle,
+    /// Whether header regexes must match the whole value.
+    full_headers: bool,
     regexes: &'a mut RegexValidator,
     unit: &'a mut RouteOutput,
     unresolved: RouteProblem,
@@ -287,6 +316,11 @@ impl RuleCompiler<'_> {
         let mut matches = rule.matches.clone();
         for (number, one) in matches.iter_mut().enumerate() {
             broken |= self.replace_invalid_regexes(one, (index, number));
+            if self.full_headers {
+                // Anchor only what is valid by itself, and check again: anchoring can exceed a limit.
+                anchor_header_regexes(one);
+                broken |= self.replace_invalid_regexes(one, (index, number));
+            }
         }
         if broken {
             self.broken.push(index);

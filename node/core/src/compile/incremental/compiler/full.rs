@@ -143,7 +143,7 @@ impl Compiler {
             if let Err(message) = &of_class {
                 findings.push(codes::PARAMETERS_UNKNOWN.at(&meta.object, "spec.parameters", message.clone()));
             }
-            let GatewayParameters { service, parameters } = of_class.ok().flatten().cloned().unwrap_or_default();
+            let GatewayParameters { service, parameters, .. } = of_class.ok().flatten().cloned().unwrap_or_default();
             let asks = Some(ServiceRequirements { service, unsettled, ..ServiceRequirements::default() });
             statuses.push(ObjectStatus { asks, ..status(meta, None, Vec::new()) });
             if let Some(address) = allotment.address {

@@ -1,0 +1,135 @@
+//! Watches what peers do not report about their nodes: the gateway pod on each, and its external addresses.
+//!
+//! Some load balancers skip an endpoint that names no pod. These facts only describe endpoints; they never decide which
+//! nodes are endpoints.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::jiff::Timestamp;
+use kube::runtime::watcher::Config;
+use kube::{Api, Client, ResourceExt as _};
+use meshgate_config::NodeAddresses;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::AddressOptions;
+use crate::kubernetes::index;
+
+/// The label selector of the gateway pods.
+const GATEWAY_PODS: &str = "app.kubernetes.io/name=meshgate-gateway";
+
+/// Facts by node name. Each is `None` until it has been read.
+#[derive(Clone, Debug, Default)]
+pub(super) struct NodeFacts {
+    /// The pod that endpoints on the node refer to.
+    pub(super) pods: Option<BTreeMap<String, PodRef>>,
+    /// The addresses of the type `ExternalIP`. They are read only if they are to be published.
+    pub(super) external: Option<BTreeMap<String, Vec<IpAddr>>>,
+}
+
+/// The `targetRef` of an endpoint.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(tag = "kind", rename = "Pod")]
+pub(super) struct PodRef {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    pub(super) uid: String,
+}
+
+/// A gateway pod. During an upgrade a node has several; the greatest, in the order of these fields, is chosen.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct GatewayPod {
+    node: Option<String>,
+    ready: bool,
+    unfinished: bool,
+    staying: bool,
+    created: Option<Timestamp>,
+    reference: PodRef,
+}
+
+/// Keeps `facts` up to date while it is polled. Never returns.
+pub(super) async fn follow(client: &Client, options: &AddressOptions, facts: &watch::Sender<NodeFacts>) {
+    let pods = Api::namespaced(client.clone(), &options.namespace);
+    let pods = index::follow(pods, Config::default().labels(GATEWAY_PODS), gateway_pod, |pods| {
+        facts.send_modify(|facts| facts.pods = Some(choose(pods.values())));
+    });
+    let external = index::follow(Api::all(client.clone()), Config::default(), external_addresses, |nodes| {
+        facts.send_modify(|facts| facts.external = Some(nodes.clone()));
+    });
+    tokio::select! {
+        () = pods => {}
+        () = external, if options.publish.node_addresses == NodeAddresses::ExternalIP => {}
+    }
+}
+
+fn gateway_pod(pod: &Pod) -> GatewayPod {
+    let status = pod.status.as_ref();
+    let mut conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
+    GatewayPod {
+        node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+        ready: conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True"),
+        unfinished: !matches!(status.and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed")),
+        staying: pod.metadata.deletion_timestamp.is_none(),
+        created: pod.creation_timestamp().map(|time| time.0),
+        reference: PodRef {
+            namespace: pod.namespace().unwrap_or_default(),
+            name: pod.name_any(),
+            uid: pod.uid().unwrap_or_default(),
+        },
+    }
+}
+
+/// The best pod of each node.
+fn choose<'a>(pods: impl Iterator<Item = &'a GatewayPod>) -> BTreeMap<String, PodRef> {
+    let mut pods: Vec<&GatewayPod> = pods.collect();
+    pods.sort();
+    let mut best = BTreeMap::new();
+    for pod in pods {
+        best.extend(pod.node.clone().map(|node| (node, pod.reference.clone())));
+    }
+    best
+}
+
+fn external_addresses(node: &Node) -> Vec<IpAddr> {
+    let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref()).into_iter().flatten();
+    addresses.filter(|one| one.type_ == "ExternalIP").filter_map(|one| one.address.parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// A pod whose name lists its state, created in the given year.
+    fn pod(name: &str, year: u32) -> GatewayPod {
+        let time = format!("{year}-01-01T00:00:00Z");
+        let pod = json!({
+            "metadata": {"name": name, "creationTimestamp": time, "deletionTimestamp": name.contains("terminating").then_some(&time)},
+            "spec": {"containers": [], "nodeName": "n"},
+            "status": {
+                "phase": if name.contains("failed") { "Failed" } else { "Running" },
+                "conditions": [{"type": "Ready", "status": if name.contains("ready") { "True" } else { "False" }}],
+            },
+        });
+        gateway_pod(&serde_json::from_value(pod).unwrap())
+    }
+
+    #[test]
+    fn the_newest_ready_pod_that_stays_is_chosen_or_else_the_best_there_is() {
+        let ranked = [
+            pod("ready-new", 2002),
+            pod("ready-old", 2001),
+            pod("ready-terminating", 2003),
+            pod("starting", 2004),
+            pod("terminating", 2005),
+            pod("failed", 2006),
+        ];
+        for best in 0..ranked.len() {
+            assert_eq!(choose(ranked[best..].iter())["n"], ranked[best].reference);
+        }
+        assert!(choose([GatewayPod { node: None, ..pod("ready", 2001) }].iter()).is_empty());
+    }
+}

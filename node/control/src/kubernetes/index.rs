@@ -1,0 +1,66 @@
+//! Watches objects that are not compiled, such as Nodes, and keeps one value for each of them by name.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::pin::pin;
+
+use backon::BackoffBuilder as _;
+use futures_util::StreamExt as _;
+use kube::runtime::watcher::{Config, Event, watcher};
+use kube::{Api, Resource, ResourceExt as _};
+use serde::de::DeserializeOwned;
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
+
+/// Failures in a row after which a warning is logged, once.
+const WARN_AFTER: u32 = 6;
+
+/// Calls `changed` with the `value` of every object that `config` selects: after each complete list, and whenever a
+/// value changes. Never returns.
+pub(super) async fn follow<K, T>(
+    api: Api<K>,
+    config: Config,
+    value: impl Fn(&K) -> T,
+    changed: impl Fn(&BTreeMap<String, T>),
+) where
+    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
+    T: PartialEq,
+{
+    let mut events = pin!(watcher(api, config.timeout(WATCH_SECONDS)));
+    let mut backoff = READ_BACKOFF.build();
+    let (mut values, mut complete, mut failures) = (BTreeMap::new(), false, 0_u32);
+    while let Some(event) = events.next().await {
+        let differs = match event {
+            Ok(Event::Init) => {
+                (values, complete) = (BTreeMap::new(), false);
+                false
+            }
+            Ok(Event::InitApply(object) | Event::Apply(object)) => {
+                let (name, now) = (object.name_any(), value(&object));
+                let differs = values.get(&name) != Some(&now);
+                values.insert(name, now);
+                differs
+            }
+            Ok(Event::Delete(object)) => values.remove(&object.name_any()).is_some(),
+            Ok(Event::InitDone) => {
+                (complete, failures, backoff) = (true, 0, READ_BACKOFF.build());
+                true
+            }
+            Err(error) => {
+                failures = failures.saturating_add(1);
+                match failures {
+                    WARN_AFTER => warn!("cannot watch {}; will keep trying: {error}", K::plural(&())),
+                    _ => debug!("cannot watch {}: {error}", K::plural(&())),
+                }
+                sleep(backoff.next().unwrap_or(MAX_READ_DELAY)).await;
+                false
+            }
+        };
+        if complete && differs {
+            changed(&values);
+        }
+    }
+    std::future::pending().await
+}
