@@ -77,6 +77,8 @@ NARROWER: dict[str, Schema] = {
     "service.loadBalancerIP": ADDRESS,
     "traces.endpoint": {"type": "string", "pattern": "^https?://."},
     "traces.share": {"type": "number", "minimum": 0, "maximum": 1},
+    "kubernetes.lease.durationSeconds": {"type": "integer", "minimum": 2, "maximum": 300},
+    "kubernetes.lease.retryMilliseconds": {"type": "integer", "minimum": 100},
     "kubernetes.publish.nodeAddresses": one_of("InternalIP", "ExternalIP", "None"),
     "mode: pool.ranges": array(RANGE, minItems=1),
     "mode: service.serviceType": one_of("LoadBalancer", "ClusterIP", "NodePort"),

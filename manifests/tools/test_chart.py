@@ -179,6 +179,8 @@ class Values(unittest.TestCase):
             "gateway.config.traces.share=0": "gateway config traces endpoint",
             "gateway.config.capture.failClosed=true": "gateway.config.capture mesh.enabled",
             "reconciler.replicas=0": "reconciler replicas",
+            "reconciler.config.kubernetes.lease.durationSeconds=5": "reconciler.config.kubernetes.lease durationSeconds",
+            "reconciler.config.kubernetes.lease.retryMilliseconds=4000": "reconciler.config.kubernetes.lease retryMilliseconds",
             "addresses.mode=hosts": "addresses mode",
             "addresses.mode=pool": "addresses ranges",
             "addresses.ranges={10.0.0.0/24}": "addresses ranges",

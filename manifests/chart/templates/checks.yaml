@@ -7,6 +7,11 @@
 {{- fail (printf "gatewayClass.parameters.service.%s cannot be shared by all Gateways: set it in one Gateway's own GatewayParameters" .) }}
 {{- end }}
 {{- end }}
+{{- $lease := dig "kubernetes" "lease" dict (.Values.reconciler.config | default dict) }}
+{{- $deadline := int (dig "renewDeadlineSeconds" 7 $lease) }}
+{{- if or (ge $deadline (int (dig "durationSeconds" 10 $lease))) (gt (mul 2 (dig "retryMilliseconds" 1000 $lease)) (mul 1000 $deadline)) }}
+{{- fail (printf "reconciler.config.kubernetes.lease.renewDeadlineSeconds is %d, but must be less than durationSeconds and at least twice retryMilliseconds" $deadline) }}
+{{- end }}
 
 {{- /* A chart cannot label the namespace that holds its release. */}}
 {{- $label := "pod-security.kubernetes.io/enforce" }}
