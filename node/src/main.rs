@@ -46,6 +46,18 @@ enum Command {
         /// Capture, including clients in the host network. Same as `capture: {hostNetwork: true}`.
         #[arg(long, env = "MESHGATE_MESH_HOST_NETWORK")]
         mesh_host_network: bool,
+        /// Take over the sockets of a running gateway of the same node, and hand them to the next one.
+        #[arg(long, env = "MESHGATE_HANDOVER")]
+        handover: bool,
+        /// A file through which `meshgate started` sees that this process has started.
+        #[arg(long, env = "MESHGATE_STARTUP_FILE", value_name = "FILE")]
+        startup_file: Option<PathBuf>,
+    },
+    /// Succeed if the peer with this startup file has started. For a startup probe.
+    Started {
+        /// The peer's `--startup-file`.
+        #[arg(long, env = "MESHGATE_STARTUP_FILE", value_name = "FILE")]
+        startup_file: PathBuf,
     },
     /// Change the owner of folders, so that an unprivileged process can keep its state in them.
     #[command(hide = true)]
@@ -67,7 +79,17 @@ fn main() -> ExitCode {
     // Linux.
     let _ = rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
     let result = match Cli::parse().command {
-        Command::Run { config, with_parent, node, address, capture, mesh_fail_closed, mesh_host_network } => {
+        Command::Run {
+            config,
+            with_parent,
+            node,
+            address,
+            capture,
+            mesh_fail_closed,
+            mesh_host_network,
+            handover,
+            startup_file,
+        } => {
             let overrides = Overrides {
                 node,
                 addresses: address,
@@ -75,10 +97,13 @@ fn main() -> ExitCode {
                 fail_closed: mesh_fail_closed,
                 host_network: mesh_host_network,
             };
+            let mut options = app::RunOptions::default();
+            (options.with_parent, options.handover, options.startup_file) = (with_parent, handover, startup_file);
             Config::load(&config, overrides)
-                .and_then(|config| app::run(config, with_parent))
+                .and_then(|config| app::run_with(config, options))
                 .map(|()| ExitCode::SUCCESS)
         }
+        Command::Started { startup_file } => app::check_started(&startup_file).map(|()| ExitCode::SUCCESS),
         Command::Own { user, folders } => app::own(user, &folders).map(|()| ExitCode::SUCCESS),
         Command::Demo(options) => meshgate_demo::run(options),
     };

@@ -1,9 +1,10 @@
-//! Process-level building blocks that every part of a peer uses: shutdown phases, timers, the watchdog, cooperative
+//! Process-level building blocks that every part of a peer uses: shutdown phases, socket handover, timers, the watchdog, cooperative
 //! yielding, connection limits, logs and the metrics registry.
 
 pub mod conn_limit;
 pub mod coop;
 pub mod drain;
+pub mod handover;
 pub mod telemetry;
 pub mod timer;
 pub mod watchdog;

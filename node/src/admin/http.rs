@@ -12,6 +12,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
 use meshgate_runtime::telemetry::{OPENMETRICS, TEXT, Telemetry};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -35,11 +36,21 @@ pub struct Health {
 
 /// Serves until [`Phase::Cut`], because probes must see "not ready" while the process drains.
 pub async fn serve(listener: TcpListener, health: Health, drain: Drain) {
+    serve_shared(listener, health, drain, Handover::default()).await;
+}
+
+/// Like [`serve`], but only while this process is the node's active one.
+pub(crate) async fn serve_shared(listener: TcpListener, health: Health, drain: Drain, handover: Handover) {
     let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            accepted = handover.accept(&listener) => accepted,
+            // A scraper keeps its connection, and would never see the successor.
+            () = handover.passive(), if !connections.is_empty() => {
+                connections.shutdown().await;
+                continue;
+            }
             () = drain.reached(Phase::Cut) => break,
         };
         let Ok((stream, _)) = accepted else {

@@ -10,10 +10,10 @@ use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
 use meshgate_replica::replicate::ForwardError;
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
 use meshgate_wire::admin_messages;
 use prost::Message;
 use tokio::net::TcpListener;
-use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
 use super::leader::{FINDINGS, LeaderService, MAX_WAIT, WAIT, object_ref};
@@ -33,11 +33,22 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// The listener failed.
 pub async fn serve(context: Arc<AdminContext>, listener: TcpListener, drain: Drain) -> anyhow::Result<()> {
+    serve_shared(context, listener, drain, Handover::default()).await
+}
+
+/// Like [`serve`], but accepts only while this process is the node's active one.
+pub(crate) async fn serve_shared(
+    context: Arc<AdminContext>,
+    listener: TcpListener,
+    drain: Drain,
+    handover: Handover,
+) -> anyhow::Result<()> {
+    let accept = |()| async { Some((handover.accept(&listener).await.map(|(stream, _)| stream), ())) };
     let service = AdminServer::new(Service(context)).max_encoding_message_size(MAX_MESSAGE);
     tonic::transport::Server::builder()
         .concurrency_limit_per_connection(MAX_CALLS)
         .add_service(service)
-        .serve_with_incoming_shutdown(TcpListenerStream::new(listener), async move {
+        .serve_with_incoming_shutdown(futures_util::stream::unfold((), accept), async move {
             drain.reached(Phase::Cut).await;
         })
         .await?;

@@ -16,6 +16,7 @@ use meshgate_identity::{EpochSigner, KeyStore, LeaderKey, MeshCa, MeshTls, MeshV
 use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, Members};
 use meshgate_replica::replicate::{self, Dialer, ForwardHandler, Handles, MeshRpcClient, ReplicaConfig};
 use meshgate_runtime::drain::Drain;
+use meshgate_runtime::handover::Handover;
 use meshgate_runtime::telemetry::Telemetry;
 use meshgate_tunnel::{GossipChannel, PeerDirectory, Tunnel, TunnelConfig, TunnelRunner};
 use prometheus_client::metrics::counter::Counter;
@@ -25,11 +26,14 @@ use tracing::info;
 
 use super::discovery::TrustSource;
 use super::enrollment::{self, Enrollment, Issuer};
+use super::peer_directory::PeerPublisher;
 use super::renew::{Renewal, RenewalAlarm};
 use super::rotation::{Rotation, RotationStore};
+use super::startup::StartupFile;
 use super::workloads::{Certifier, IssuingHandler, WorkloadCertifier};
 use super::{
-    Tasks, adapters, candidate, data_plane, discovery, node_metadata, published_state, ready, views, wiring, workloads,
+    Tasks, adapters, candidate, data_plane, discovery, node_metadata, published_state, ready, takeover, views, wiring,
+    workloads,
 };
 use crate::admin::AdminContext;
 use crate::admin::http::Health;
@@ -40,6 +44,7 @@ pub(super) struct Threads {
     pub handles: Vec<JoinHandle<()>>,
     pub edge_done: watch::Receiver<bool>,
     pub tunnel: Tunnel,
+    pub handover: Handover,
 }
 
 /// The dependencies that all parts share.
@@ -51,25 +56,29 @@ pub(super) struct Base<'a> {
     pub keys: Arc<KeyStore>,
     pub telemetry: Telemetry,
     pub drain: &'a Drain,
+    pub handover: Handover,
 }
 
 /// Builds a peer; its tasks run on the current runtime, its threads are returned.
 pub(super) async fn build(
     config: &Config,
     started: Instant,
+    (hands_over, startup): (bool, &StartupFile),
     drain: &Drain,
     tasks: &mut Tasks,
 ) -> anyhow::Result<Threads> {
-    let base = Base::new(config, Enrollment::enter(config).await?, drain)?;
+    let member = Enrollment::enter(config).await?;
+    let (handover, coordinator) = takeover::join(config, hands_over, startup).await?;
+    let base = Base::new(config, member, drain, handover)?;
     let (head_sender, head) = watch::channel(SnapshotId::default());
-    let (directory_sender, directory) = watch::channel(Arc::default());
-    let (tunnel, gossip, tunnel_runner) = base.tunnel(directory)?;
+    let peers = PeerPublisher::new(config, base.handover.clone());
+    let (tunnel, gossip, tunnel_runner) = base.tunnel(peers.directory())?;
+    // Before the edge starts, because it closes the inherited sockets that are left.
+    let admin_sockets = wiring::AdminSockets::open(config, &base.handover)?;
     let cluster = base.start_gossip(gossip, tasks);
     let members = cluster.members();
-    let (view_sender, view) = watch::channel(Arc::default());
     let (live_sender, live) = watch::channel(replicate::LiveReport::default());
-    let mesh = base.replication(&members, view, live, tasks).await?;
-    wiring::follow_members(tasks, config, members.clone(), directory_sender, view_sender);
+    let mesh = base.replication(&members, peers.view(), live, tasks)?;
     wiring::follow_applied(tasks, mesh.replica.applied.clone(), head_sender);
     let unused = wiring::drop_unused_keys(Arc::clone(&base.keys), mesh.replica.applied.clone(), drain.clone());
     tasks.spawn_ok("listener keys", unused);
@@ -78,11 +87,12 @@ pub(super) async fn build(
     let data = match config.has(Role::Gateway) {
         true => {
             let tunnel = (tunnel.clone(), tunnel_runner);
-            data_plane::start(&base, &mesh.replica, &members, tunnel, head, tasks, &mut handles)?
+            data_plane::start(&base, &mesh.replica, peers.expected(), tunnel, head, tasks, &mut handles)?
         }
         false => data_plane::none(&base, &mesh.replica, tunnel_runner, tasks, &mut handles)?,
     };
-    wiring::follow_live(tasks, (data.live.clone(), data.captured), mesh.replica.applied.clone(), live_sender);
+    tasks.spawn_ok("members", peers.run(members.clone()));
+    wiring::follow_live(tasks, (data.live.clone(), data.captured), &mesh.replica, live_sender);
 
     let leader = match config.has(Role::Reconciler) {
         true => Some(base.reconciler(&mesh.replica, members.clone(), tasks).await?),
@@ -113,9 +123,16 @@ pub(super) async fn build(
         readiness: readiness.clone(),
         surroundings: data.surroundings,
     };
+    takeover::start(
+        tasks,
+        (base.handover.clone(), coordinator),
+        Arc::clone(&readiness),
+        startup.clone(),
+        drain.clone(),
+    );
     let health = Health { telemetry: base.telemetry, readiness };
-    handles.push(wiring::admin_thread(tasks, config, admin, health, drain.clone())?);
-    Ok(Threads { handles, edge_done: data.done, tunnel })
+    handles.push(wiring::admin_thread(tasks, admin_sockets, admin, health, drain.clone())?);
+    Ok(Threads { handles, edge_done: data.done, tunnel, handover: base.handover })
 }
 
 /// This peer's replica and the related handles.
@@ -148,14 +165,14 @@ impl Replication {
 }
 
 impl<'a> Base<'a> {
-    fn new(config: &'a Config, member: Enrollment, drain: &'a Drain) -> anyhow::Result<Self> {
+    fn new(config: &'a Config, member: Enrollment, drain: &'a Drain, handover: Handover) -> anyhow::Result<Self> {
         let node = NodeName::from(config.node.as_str());
         let keys = Arc::new(KeyStore::in_folder(config.run.join("keys").join(&config.node))?);
         let listener_keys = keys.load()?;
         info!(mesh = member.mesh_id(), instance = %member.identity.instance(), listener_keys, "identity loaded");
         let telemetry = Telemetry::new(&config.node);
         let workloads = workloads::load_saved(config, &member);
-        Ok(Base { config, node, member, workloads, keys, telemetry, drain })
+        Ok(Base { config, node, member, workloads, keys, telemetry, drain, handover })
     }
 
     /// The mesh's CA, where this process holds it.
@@ -254,7 +271,7 @@ impl<'a> Base<'a> {
             peers,
             reset_secret: self.member.reset_secret,
         };
-        let bound = Tunnel::bind(config)?;
+        let bound = Tunnel::bind_shared(config, self.handover.clone())?;
         self.telemetry.register(|registry| bound.0.metrics().register(registry));
         Ok(bound)
     }
@@ -269,14 +286,15 @@ impl<'a> Base<'a> {
         let facts = node_metadata::initial(self.config, &self.member.identity);
         let (cluster, runner) = GossipHandle::start(config, gossip.outgoing, gossip.incoming, facts);
         self.telemetry.register(|registry| cluster.metrics().register(registry));
-        tasks.spawn_ok("gossip", runner.run(self.drain.clone()));
+        tasks.spawn_ok("gossip", runner.with_handover(self.handover.clone()).run(self.drain.clone()));
         let seeds = self.member.seeds.clone();
-        let introducing = wiring::introduce(cluster.clone(), self.node.clone(), seeds, self.drain.clone());
+        let introducing =
+            wiring::introduce(cluster.clone(), self.node.clone(), seeds, self.handover.clone(), self.drain.clone());
         tasks.spawn_ok("introductions", introducing);
         cluster
     }
 
-    async fn replication(
+    fn replication(
         &self,
         members: &watch::Receiver<Arc<Members>>,
         view: watch::Receiver<Arc<replicate::PeerView>>,
@@ -308,13 +326,13 @@ impl<'a> Base<'a> {
             view,
             live,
         };
-        let (replica, parts) = self.telemetry.register(|registry| replicate::start(config, registry));
+        let (replica, parts) =
+            self.telemetry.register(|registry| replicate::start_shared(config, registry, self.handover.clone()));
         let address = self.config.at(self.config.ports.sync);
-        let incoming =
-            TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address} (replication)"))?;
+        let incoming = TcpListener::from_std(wiring::listen(&self.handover, address, "replication")?)?;
         tasks.spawn_ok("replica", parts.replica.run(self.drain.clone()));
         tasks.spawn_ok("sync client", parts.client.run(self.drain.clone()));
-        let incoming = wiring::accept(tasks, incoming, tls);
+        let incoming = wiring::accept(tasks, incoming, tls, self.handover.clone());
         tasks.spawn_ok("sync server", parts.server.run(incoming, self.drain.clone()));
         if self.config.has(Role::Gateway) {
             self.certify_pods(&replica, &caller, members.clone(), tasks);

@@ -8,10 +8,10 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::capture::{Capture, CaptureDeps, CaptureStatusHandle};
 use meshgate_dataplane::edge::{CaptureSockets, Edge, EdgeConfig, EdgeDeps, LiveReport, SocketStore};
 use meshgate_dataplane::proxy::{
-    AccessLog, AccessLogTarget, ClientLimiter, Clock, PodHost, ProxyContext, ProxyMetrics, Spans, UpstreamTls,
+    AccessLog, AccessLogTarget, ClientLimiter, Clock, ExpectedPeers, PodHost, ProxyContext, ProxyMetrics, Spans,
+    UpstreamTls,
 };
 use meshgate_identity::NodeName;
-use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::Handles;
 use meshgate_runtime::watchdog::Watchdog;
 use meshgate_tunnel::{Connected, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelRunner};
@@ -37,18 +37,18 @@ pub(super) struct DataPlane {
 pub(super) fn start(
     base: &Base<'_>,
     replica: &Handles,
-    members: &watch::Receiver<Arc<Members>>,
+    expected: ExpectedPeers,
     (tunnel, runner): (Tunnel, TunnelRunner),
     head: watch::Receiver<SnapshotId>,
     tasks: &mut Tasks,
     handles: &mut Vec<JoinHandle<()>>,
 ) -> anyhow::Result<DataPlane> {
-    let proxy = base.proxy(replica, &tunnel, members, tasks, handles)?;
+    let proxy = base.proxy(replica, &tunnel, expected, handles)?;
     let host = PodHost::new(Arc::clone(&proxy), head.clone());
     base.telemetry.register(|registry| host.register(registry));
     let maintenance = host.maintain();
     handles.push(wiring::tunnel_thread(tasks, runner, Arc::new(host), maintenance, base.drain.clone())?);
-    let captures = base.config.capture.as_ref().map(Capture::open);
+    let captures = base.config.capture.as_ref().map(|config| Capture::open_shared(config, base.handover.clone()));
     let (capture, listeners) =
         captures.map_or_else(Default::default, |(capture, listeners)| (Some(capture), listeners));
     let entrance = CaptureSockets { listeners, ..CaptureSockets::default() };
@@ -111,8 +111,7 @@ impl Base<'_> {
         &self,
         replica: &Handles,
         tunnel: &Tunnel,
-        members: &watch::Receiver<Arc<Members>>,
-        tasks: &mut Tasks,
+        expected: ExpectedPeers,
         handles: &mut Vec<JoinHandle<()>>,
     ) -> anyhow::Result<Arc<ProxyContext>> {
         let target = match self.config.access_log.as_str() {
@@ -126,8 +125,6 @@ impl Base<'_> {
         if let Some(writer) = writer {
             handles.push(wiring::thread("access-log", move || writer.run())?);
         }
-        let (keep_current, expected) = wiring::expected(&self.node, members.clone());
-        tasks.spawn_ok("expected peers", keep_current);
         let spans = self.config.traces.as_ref();
         let spans = spans.map(|traces| Spans::open(&traces.endpoint, traces.share, &self.node.0)).transpose()?;
         Ok(Arc::new(ProxyContext {
@@ -171,7 +168,7 @@ impl Base<'_> {
             ..EdgeConfig::default()
         };
         let keys = Arc::clone(&self.keys);
-        let sockets = SocketStore::default();
+        let sockets = SocketStore::shared(self.handover.clone());
         let deps = EdgeDeps { table_changed, keys, proxy, sockets, entrance, drain: self.drain.clone(), watchdog };
         let edge = Edge::start(config, deps).context("cannot start the edge")?;
         self.telemetry.register(|registry| edge.stats.register(registry));

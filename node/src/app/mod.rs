@@ -9,17 +9,22 @@ mod discovery;
 mod enrollment;
 mod node_metadata;
 mod ownership;
+mod peer_directory;
 mod published_state;
 mod ready;
 mod renew;
 mod rotation;
 mod shutdown;
+mod startup;
+mod takeover;
 mod views;
 mod wiring;
 mod workloads;
 
 pub use ownership::own;
+pub use startup::check_started;
 
+use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::Context;
@@ -30,18 +35,43 @@ use meshgate_runtime::watchdog::{CHECK_INTERVAL, Watchdog};
 use tokio::task::JoinSet;
 use tracing::{error, info};
 
+use startup::StartupFile;
+
 /// How long tasks may take to stop after [`Phase::Cut`].
 const END_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Threads of the control runtime: replication, gossip, election.
 const CONTROL_THREADS: usize = 2;
 
+/// How a peer's process relates to its surroundings.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RunOptions {
+    /// Stop at the end of standard input.
+    pub with_parent: bool,
+    /// Take over the sockets of a running process of the same node, and hand them to the next one.
+    pub handover: bool,
+    /// The file that [`check_started`] tests.
+    pub startup_file: Option<PathBuf>,
+}
+
 /// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.
 ///
 /// # Errors
 /// A component failed to start, or failed while running.
 pub fn run(config: Config, with_parent: bool) -> anyhow::Result<()> {
+    run_with(config, RunOptions { with_parent, ..RunOptions::default() })
+}
+
+/// Like [`run`], with all options.
+///
+/// # Errors
+/// A component failed to start, or failed while running.
+pub fn run_with(config: Config, options: RunOptions) -> anyhow::Result<()> {
     let started = Instant::now();
+    if options.handover {
+        takeover::check(&config)?;
+    }
     meshgate_runtime::telemetry::init_logs();
     // An error means that a provider is installed already, which is then the same one.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
@@ -51,7 +81,7 @@ pub fn run(config: Config, with_parent: bool) -> anyhow::Result<()> {
         .enable_all()
         .build()
         .context("cannot create the control runtime")?;
-    let result = control.block_on(peer(config, started, with_parent));
+    let result = control.block_on(peer(config, started, options));
     control.shutdown_timeout(END_WITHIN);
     result
 }
@@ -99,16 +129,17 @@ impl Tasks {
     }
 }
 
-async fn peer(config: Config, started: Instant, with_parent: bool) -> anyhow::Result<()> {
+async fn peer(config: Config, started: Instant, options: RunOptions) -> anyhow::Result<()> {
+    let startup = StartupFile::create(options.startup_file.as_deref())?;
     let (control, drain) = drain::channel();
     let (watchdog, watch) = Watchdog::new();
     // Never joined: it ends when nothing is left to watch.
     wiring::thread("watchdog", move || watch.run())?;
     let mut tasks = Tasks { set: JoinSet::new(), watchdog };
     tasks.beat(drain.clone());
-    let mut requested = std::pin::pin!(shutdown::requested(with_parent));
+    let mut requested = std::pin::pin!(shutdown::requested(options.with_parent));
     let threads = tokio::select! {
-        threads = build::build(&config, started, &drain, &mut tasks) => threads?,
+        threads = build::build(&config, started, (options.handover, &startup), &drain, &mut tasks) => threads?,
         // Startup can wait a long time for the API server or a reconciler.
         () = &mut requested => return Ok(()),
     };
@@ -120,7 +151,7 @@ async fn peer(config: Config, started: Instant, with_parent: bool) -> anyhow::Re
     if let Some(error) = &broken {
         error!("a component failed; exiting so that the process can restart from its saved state: {error:#}");
     }
-    shutdown::drain(&control, &config, threads.edge_done, &threads.tunnel).await;
+    shutdown::drain(&control, &config, threads.edge_done, &threads.tunnel, &threads.handover).await;
     let joined = tokio::time::timeout(END_WITHIN, async { while tasks.set.join_next().await.is_some() {} }).await;
     if joined.is_err() {
         error!("some tasks did not stop within {END_WITHIN:?}");

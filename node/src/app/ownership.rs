@@ -26,12 +26,19 @@ pub fn own(user: u32, folders: &[impl AsRef<Path>]) -> anyhow::Result<()> {
 
 fn contents(user: u32, folder: &Path, depth: usize) -> std::io::Result<()> {
     for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        // Symbolic links are not followed.
-        if entry.file_type()?.is_dir() && depth > 0 {
-            contents(user, &entry.path(), depth - 1)?;
+        match own_entry(user, &entry?, depth) {
+            // The running gateway has just replaced or removed it.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            result => result?,
         }
-        lchown(entry.path(), Some(user), Some(user))?;
     }
     Ok(())
+}
+
+fn own_entry(user: u32, entry: &fs::DirEntry, depth: usize) -> std::io::Result<()> {
+    // Symbolic links are not followed.
+    if entry.file_type()?.is_dir() && depth > 0 {
+        contents(user, &entry.path(), depth - 1)?;
+    }
+    lchown(entry.path(), Some(user), Some(user))
 }

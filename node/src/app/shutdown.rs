@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meshgate_config::Config;
 use meshgate_runtime::drain::{DrainControl, Phase};
+use meshgate_runtime::handover::Handover;
 use meshgate_tunnel::Tunnel;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -56,12 +57,17 @@ pub(super) async fn drain(
     config: &Config,
     mut edge_done: watch::Receiver<bool>,
     tunnel: &Tunnel,
+    handover: &Handover,
 ) {
     control.advance(Phase::Lead);
     let again = requested(false);
     tokio::pin!(again);
     let orderly = async {
-        tokio::time::sleep(Duration::from_secs(config.drain_lead_seconds.into())).await;
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_secs(config.drain_lead_seconds.into())) => {}
+            // The node keeps accepting, so load balancers have nothing to notice.
+            () = handover.passive() => info!("another process serves this node; waiting for open connections to end"),
+        }
         control.advance(Phase::Draining);
         let finished = async {
             // An error means that the edge is gone, which also counts as done.

@@ -1,6 +1,6 @@
 //! Pure projections of the gossip membership for replication, the tunnel and the election.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 
 use meshgate_core::snapshot::SnapshotId;
@@ -30,11 +30,6 @@ pub(super) fn peer_view(own: &NodeName, members: &Members) -> PeerView {
 pub(super) fn tunnels(own: &NodeName, members: &Members) -> HashMap<NodeName, SocketAddr> {
     let others = members.nodes().filter(|member| member.facts.roles.gateway && member.facts.node != *own);
     others.map(|member| (member.facts.node.clone(), member.facts.tunnel)).collect()
-}
-
-/// Nodes whose pods are reached by tunnel.
-pub(super) fn expected(own: &NodeName, members: &Members) -> HashSet<NodeName> {
-    tunnels(own, members).into_keys().collect()
 }
 
 /// The standby: the longest-running reconciler other than the leader.

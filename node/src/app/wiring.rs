@@ -1,26 +1,25 @@
 //! The channels between components, and the threads and small tasks that feed them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Context;
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
-use meshgate_config::{Config, Role, base_address};
-use meshgate_core::snapshot::{Frontend, Key, SnapshotId};
+use meshgate_config::{Config, base_address};
+use meshgate_core::snapshot::{Frontend, Gateway, Key, SnapshotId};
 use meshgate_core::table::{HeldResource, ListenerRequirements};
-use meshgate_dataplane::proxy::ExpectedPeers;
 use meshgate_dataplane::{capture, edge};
 use meshgate_identity::{KeyStore, MeshTls, NodeName};
 use meshgate_replica::gossip::{GossipHandle, Members};
-use meshgate_replica::replicate::{self, Applied, BoxedIo, ForwardError, ForwardHandler, PeerView};
+use meshgate_replica::replicate::{self, Applied, BoxedIo, ForwardError, ForwardHandler};
 use meshgate_runtime::conn_limit::ConnectionLimiter;
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
 use meshgate_runtime::timer;
 use meshgate_runtime::watchdog::CHECK_INTERVAL;
 use meshgate_tunnel::{InboundConnector, TunnelRunner};
@@ -57,7 +56,13 @@ pub(super) fn seeds(config: &Config) -> Vec<SocketAddr> {
 
 /// Contacts the seeds repeatedly until another peer is alive. Regular gossip rounds are slower, and a starting peer
 /// cannot catch up until it knows whom to follow.
-pub(super) async fn introduce(cluster: GossipHandle, own: NodeName, seeds: Vec<SocketAddr>, drain: Drain) {
+pub(super) async fn introduce(
+    cluster: GossipHandle,
+    own: NodeName,
+    seeds: Vec<SocketAddr>,
+    handover: Handover,
+    drain: Drain,
+) {
     let mut members = cluster.members();
     let heard = async {
         let heard = |members: &Arc<Members>| members.alive().any(|member| member.facts.node != own);
@@ -65,8 +70,9 @@ pub(super) async fn introduce(cluster: GossipHandle, own: NodeName, seeds: Vec<S
         let _ = members.wait_for(heard).await;
     };
     let introducing = async {
-        let mut tick = tokio::time::interval(INTRODUCE_EVERY);
-        loop {
+        handover.active().await;
+        let (mut tick, since) = (tokio::time::interval(INTRODUCE_EVERY), tokio::time::Instant::now());
+        while since.elapsed() < INTRODUCE_FOR {
             tick.tick().await;
             seeds.iter().for_each(|seed| cluster.introduce(*seed));
         }
@@ -74,7 +80,6 @@ pub(super) async fn introduce(cluster: GossipHandle, own: NodeName, seeds: Vec<S
     tokio::select! {
         () = heard => {}
         () = introducing => {}
-        () = tokio::time::sleep(INTRODUCE_FOR) => {}
         () = drain.reached(Phase::Cut) => {}
     }
 }
@@ -99,39 +104,6 @@ impl ForwardHandler for LateForward {
     }
 }
 
-/// Passes membership changes to the tunnel and to replication. Only gateways tunnel requests to each other.
-pub(super) fn follow_members(
-    tasks: &mut Tasks,
-    config: &Config,
-    mut members: watch::Receiver<Arc<Members>>,
-    directory: watch::Sender<Arc<HashMap<NodeName, SocketAddr>>>,
-    view: watch::Sender<Arc<PeerView>>,
-) {
-    let (own, gateway) = (NodeName::from(config.node.as_str()), config.has(Role::Gateway));
-    tasks.spawn_ok("members", async move {
-        loop {
-            let now = members.borrow_and_update().clone();
-            if gateway {
-                set(&directory, views::tunnels(&own, &now));
-            }
-            set(&view, views::peer_view(&own, &now));
-            if members.changed().await.is_err() {
-                return;
-            }
-        }
-    });
-}
-
-fn set<T: PartialEq>(sender: &watch::Sender<Arc<T>>, value: T) {
-    sender.send_if_modified(|now| {
-        let changed = **now != value;
-        if changed {
-            *now = Arc::new(value);
-        }
-        changed
-    });
-}
-
 /// Passes the applied head to the edge and the tunnel.
 pub(super) fn follow_applied(
     tasks: &mut Tasks,
@@ -154,13 +126,14 @@ pub(super) fn follow_applied(
 /// The reason reported when routes need capture and it is disabled.
 const OFF: &str = "the mesh is not enabled (manifests/components/mesh; `capture` in the configuration)";
 
-/// Passes the edge's live head, bind errors, missing keys and capture problems to replication.
+/// Passes the edge's live head, bind errors, missing keys, capture problems and disk problems to replication.
 pub(super) fn follow_live(
     tasks: &mut Tasks,
     (mut edge, captured): (watch::Receiver<edge::LiveReport>, Option<capture::CaptureStatusHandle>),
-    applied: watch::Receiver<Option<Arc<Applied>>>,
+    replica: &replicate::Handles,
     live: watch::Sender<replicate::LiveReport>,
 ) {
+    let (applied, mut persist_failed) = (replica.applied.clone(), replica.persist_failed.clone());
     let off = captured.is_none();
     // If capture is disabled, use a report that never changes.
     let captured = captured.unwrap_or_default();
@@ -184,22 +157,27 @@ pub(super) fn follow_live(
                     true => wanted.then(|| OFF.to_owned()),
                     false => capture.borrow_and_update().problem.clone(),
                 };
-                let uncaptured = problem.map(|message| replicate::BindError {
-                    gateway: Frontend::all(),
-                    listener: String::new(),
-                    address: String::new(),
-                    message,
+                let uncaptured = problem.map(|message| node_problem(Frontend::all(), message));
+                let unsaved = persist_failed.borrow_and_update().as_ref().map(|reason| {
+                    node_problem(Gateway::all(), format!("cannot save the configuration in the state folder: {reason}"))
                 });
-                let bind_errors = now.errors.iter().map(error).chain(uncaptured).collect();
+                // The list is capped, so the problem of all Gateways comes first.
+                let bind_errors = unsaved.into_iter().chain(now.errors.iter().map(error)).chain(uncaptured).collect();
                 replicate::LiveReport { head: now.head, bind_errors, held }
             };
             live.send_replace(report);
             tokio::select! {
                 changed = edge.changed() => if changed.is_err() { return },
                 Ok(()) = capture.changed() => {}
+                Ok(()) = persist_failed.changed() => {}
             }
         }
     });
+}
+
+/// A problem that concerns no particular listener.
+fn node_problem(gateway: Key, message: String) -> replicate::BindError {
+    replicate::BindError { gateway, listener: String::new(), address: String::new(), message }
 }
 
 /// Certificates whose private key is missing, and the Gateways that use them.
@@ -219,34 +197,12 @@ fn without_key(missing: &[Key], listening: &ListenerRequirements) -> Vec<HeldRes
     certificates.chain(gateways).collect()
 }
 
-/// Nodes reached by tunnel, and the task that keeps them current.
-pub(super) fn expected(
-    own: &NodeName,
-    mut members: watch::Receiver<Arc<Members>>,
-) -> (impl Future<Output = ()> + Send + 'static, ExpectedPeers) {
-    let own = own.clone();
-    let expected: ExpectedPeers = Arc::new(ArcSwap::default());
-    let writing = Arc::clone(&expected);
-    let task = async move {
-        loop {
-            let now = members.borrow_and_update().clone();
-            let nodes = views::expected(&own, &now);
-            if **writing.load() != nodes {
-                writing.store(Arc::new(nodes));
-            }
-            if members.changed().await.is_err() {
-                return;
-            }
-        }
-    };
-    (task, expected)
-}
-
 /// Accepts replication connections and runs their handshakes concurrently.
 pub(super) fn accept(
     tasks: &mut Tasks,
     listener: TcpListener,
     tls: MeshTls,
+    handover: Handover,
 ) -> impl Stream<Item = (BoxedIo, NodeName)> + Send + Unpin + 'static {
     let (ready, connections) = mpsc::channel(MAX_HANDSHAKES);
     // Ends when the server drops the stream.
@@ -255,7 +211,7 @@ pub(super) fn accept(
         let mut seats = ConnectionLimiter::new(MAX_HANDSHAKES_EACH);
         loop {
             let accepted = tokio::select! {
-                accepted = listener.accept(), if handshakes.len() < MAX_HANDSHAKES => accepted,
+                accepted = handover.accept(&listener), if handshakes.len() < MAX_HANDSHAKES => accepted,
                 Some(_) = handshakes.join_next(), if !handshakes.is_empty() => continue,
                 () = ready.closed() => return,
             };
@@ -393,28 +349,44 @@ pub(super) fn tunnel_thread(
     })
 }
 
+/// Inherits or binds a listener that stays open as long as the process.
+pub(super) fn listen(handover: &Handover, address: SocketAddr, what: &str) -> anyhow::Result<std::net::TcpListener> {
+    let listener = handover.permanent_socket(address, std::net::TcpListener::bind);
+    let listener = listener.with_context(|| format!("cannot listen on {address} ({what})"))?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
+/// The listeners of the admin API, and of metrics and health.
+pub(super) struct AdminSockets {
+    api: std::net::TcpListener,
+    metrics: std::net::TcpListener,
+    handover: Handover,
+}
+
+impl AdminSockets {
+    pub(super) fn open(config: &Config, handover: &Handover) -> anyhow::Result<Self> {
+        let api = listen(handover, config.admin(), "admin API")?;
+        let metrics = listen(handover, config.at(config.ports.metrics), "metrics and health")?;
+        Ok(AdminSockets { api, metrics, handover: handover.clone() })
+    }
+}
+
 /// Admin API, metrics and health have a runtime of their own: they must not disturb the data path.
 pub(super) fn admin_thread(
     tasks: &mut Tasks,
-    config: &Config,
+    AdminSockets { api, metrics, handover }: AdminSockets,
     context: AdminContext,
     health: Health,
     drain: Drain,
 ) -> anyhow::Result<JoinHandle<()>> {
-    let listen = |address: SocketAddr, what: &str| {
-        let listener =
-            std::net::TcpListener::bind(address).with_context(|| format!("cannot listen on {address} ({what})"))?;
-        listener.set_nonblocking(true)?;
-        anyhow::Ok(listener)
-    };
-    let api = listen(config.admin(), "admin API")?;
-    let metrics = listen(config.at(config.ports.metrics), "metrics and health")?;
     with_runtime(tasks, drain.clone(), "admin", move || {
         Box::pin(async move {
             let (api, metrics) = (TcpListener::from_std(api)?, TcpListener::from_std(metrics)?);
-            let health = admin::http::serve(metrics, health, drain.clone());
+            let health = admin::http::serve_shared(metrics, health, drain.clone(), handover.clone());
             let serving = async {
-                let (served, ()) = tokio::join!(admin::service::serve(Arc::new(context), api, drain.clone()), health);
+                let api = admin::service::serve_shared(Arc::new(context), api, drain.clone(), handover);
+                let (served, ()) = tokio::join!(api, health);
                 served
             };
             let cut = async {

@@ -1,10 +1,12 @@
 //! Peer processes, pods and a client for tests of the `meshgate` binary.
 
+#![allow(dead_code, reason = "each test binary uses a part")]
+
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 /// Long, because on a busy machine a pod may be ejected for a while first.
@@ -16,6 +18,11 @@ pub struct Process(Child);
 impl Process {
     /// Starts node `n<number>` on the folders below `folder`, with `config` as further lines of its configuration.
     pub fn start(folder: &Path, number: u8, config: &str) -> Process {
+        Process::start_with(folder, number, config, &[])
+    }
+
+    /// Like `start`, with further arguments.
+    pub fn start_with(folder: &Path, number: u8, config: &str, arguments: &[&str]) -> Process {
         let root = folder.display();
         let text = format!(
             "node: n{number}\nnumber: {number}\nsource: {root}/source\nrun: {root}/run\n\
@@ -27,11 +34,20 @@ impl Process {
         let child = Command::new(env!("CARGO_BIN_EXE_meshgate"))
             .args(["run", "--with-parent", "--config"])
             .arg(&path)
+            .args(arguments)
             .stdin(Stdio::piped())
             .stderr(log)
             .spawn()
             .unwrap();
         Process(child)
+    }
+
+    pub fn signal(&self, signal: rustix::process::Signal) {
+        rustix::process::kill_process(rustix::process::Pid::from_child(&self.0), signal).unwrap();
+    }
+
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.0.try_wait().unwrap()
     }
 
     pub fn kill(mut self) {

@@ -16,6 +16,7 @@ use quinn::{AsyncUdpSocket, ConnectionId, ConnectionIdGenerator, UdpPoller};
 
 use super::TunnelConfig;
 use super::endpoint::MAX_PACKET;
+use super::shared_socket::retain_packets;
 
 /// Length of the connection IDs that this node issues: a generation byte, random bytes and a MAC.
 const LOCAL_CID_LEN: usize = 8;
@@ -45,6 +46,11 @@ impl ConnectionIds {
         }
     }
 
+    /// Starts the IDs with `generation`, if the port is shared with other processes.
+    pub(super) fn of_generation(self, generation: Option<u8>) -> Self {
+        ConnectionIds { generation: generation.unwrap_or(self.generation), ..self }
+    }
+
     /// Generates the initial destination connection ID of an outgoing connection.
     pub(super) fn initial_cid(&self) -> ConnectionId {
         signed_cid::<INITIAL_CID_LEN>(&self.mesh_key, rand::random())
@@ -67,18 +73,7 @@ impl ConnectionIds {
 
     /// Removes rejected packets from a GRO batch of `datagram`-sized packets, in place. Returns the remaining length.
     fn filter_batch(&self, buffer: &mut [u8], datagram: usize) -> usize {
-        let (mut kept, mut at) = (0, 0);
-        while at < buffer.len() {
-            let end = buffer.len().min(at + datagram.max(1));
-            if buffer.get(at..end).is_some_and(|packet| self.admits(packet)) {
-                if kept != at {
-                    buffer.copy_within(at..end, kept);
-                }
-                kept += end - at;
-            }
-            at = end;
-        }
-        kept
+        retain_packets(buffer, datagram, |packet| self.admits(packet))
     }
 }
 

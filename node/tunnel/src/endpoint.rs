@@ -9,15 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_identity::{IdentityError, NodeIdentity, NodeName};
+use meshgate_runtime::handover::Handover;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
-    AckFrequencyConfig, AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, MtuDiscoveryConfig, Runtime as _,
-    ServerConfig, TokioRuntime, TransportConfig, VarInt,
+    AckFrequencyConfig, AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, MtuDiscoveryConfig, ServerConfig,
+    TokioRuntime, TransportConfig, VarInt,
 };
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{TunnelConfig, TunnelError};
 use crate::cid_filter::{ConnectionIds, FilteredSocket};
+use crate::shared_socket::shared_quic_socket;
 
 /// ALPN protocol of gossip connections.
 pub(super) const CONTROL_ALPN: &[u8] = b"meshgate-control/1";
@@ -60,11 +62,7 @@ const SOCKET_BUFFER: usize = 4 * 1024 * 1024;
 const MAX_INCOMING: usize = 1024;
 
 /// Binds a UDP socket that is not yet registered with a runtime.
-pub(super) fn bind(address: SocketAddr) -> Result<UdpSocket, TunnelError> {
-    try_bind(address).map_err(|source| TunnelError::Bind { address, source })
-}
-
-fn try_bind(address: SocketAddr) -> std::io::Result<UdpSocket> {
+pub(super) fn bind(address: SocketAddr) -> std::io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     // The kernel caps these sizes. A smaller grant is logged below.
     let _ = socket.set_recv_buffer_size(SOCKET_BUFFER);
@@ -88,9 +86,11 @@ pub(super) fn endpoint(
     socket: UdpSocket,
     config: &TunnelConfig,
     server: Option<ServerConfig>,
+    handover: &Handover,
 ) -> Result<(Endpoint, bool), TunnelError> {
-    let socket = TokioRuntime.wrap_udp_socket(socket).map_err(|error| TunnelError::Config(error.to_string()))?;
-    endpoint_on(Arc::new(FilteredSocket { socket, ids: ConnectionIds::new(config) }), config, server)
+    let socket = shared_quic_socket(socket, handover).map_err(|error| TunnelError::Config(error.to_string()))?;
+    let ids = ConnectionIds::new(config).of_generation(handover.generation());
+    endpoint_on(Arc::new(FilteredSocket { socket, ids }), config, server, ids)
 }
 
 /// Creates an endpoint on any packet socket. Also returns whether GSO is available.
@@ -98,12 +98,12 @@ pub(super) fn endpoint_on(
     socket: Arc<dyn AsyncUdpSocket>,
     config: &TunnelConfig,
     server: Option<ServerConfig>,
+    ids: ConnectionIds,
 ) -> Result<(Endpoint, bool), TunnelError> {
     let gso = socket.max_transmit_segments() > 1;
     let key = aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, &config.reset_secret);
     let mut endpoint = EndpointConfig::new(Arc::new(key));
-    let names = ConnectionIds::new(config);
-    endpoint.cid_generator(move || Box::new(names));
+    endpoint.cid_generator(move || Box::new(ids));
     endpoint.max_udp_payload_size(MAX_MTU).map_err(|error| TunnelError::Config(error.to_string()))?;
     let endpoint = Endpoint::new_with_abstract_socket(endpoint, server, socket, Arc::new(TokioRuntime))
         .map_err(|error| TunnelError::Config(error.to_string()))?;

@@ -15,6 +15,7 @@ use meshgate_http::relay::{Interim, Upgraded};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
 use meshgate_runtime::timer::within;
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::Semaphore;
@@ -50,6 +51,7 @@ pub(super) struct InboundConnection {
 pub(super) struct StreamServer {
     pub host: Arc<dyn InboundConnector>,
     pub drain: Drain,
+    pub handover: Handover,
     pub metrics: TunnelMetrics,
     permits: Arc<Semaphore>,
 }
@@ -58,10 +60,11 @@ impl StreamServer {
     pub(super) fn new(
         host: Arc<dyn InboundConnector>,
         drain: Drain,
+        handover: Handover,
         metrics: TunnelMetrics,
         room: Arc<Semaphore>,
     ) -> Self {
-        StreamServer { host, drain, metrics, permits: room }
+        StreamServer { host, drain, handover, metrics, permits: room }
     }
 
     /// Serves one stream to its end.
@@ -242,7 +245,8 @@ impl StreamServer {
     }
 
     async fn connect<T>(&self, connected: Connected<T>) -> Result<Admitted<T>, StreamRefusal> {
-        if self.drain.phase() >= Phase::Draining {
+        // A replaced process still reaches the pods, and a sender may have no connection to its successor yet.
+        if self.drain.phase() >= Phase::Draining && self.handover.is_active() {
             return Err(StreamRefusal::Draining);
         }
         within(POD_CONNECT_TIMEOUT, connected).await.unwrap_or(Err(StreamRefusal::NotHere))

@@ -11,9 +11,9 @@
 //!
 //! - Sending: `handle`, `client` (HTTP), `stream` (TCP and UDP) and `prove` (workload identity).
 //! - Receiving: `inbound`, which calls the proxy through the traits in `host`, and `principals`.
-//! - Connections: `runner`, `shared`, `peers`, `class`, `dialler`, `liveness` and `gossip`.
+//! - Connections: `runner`, `shared`, `peers`, `class`, `dialler`, `liveness`, `retire` and `gossip`.
 //! - Wire format: `header`, `frame`, `codec`, `raw` and `flow`.
-//! - Sockets: `endpoint`, `cid_filter` and `tcp` (the fallback).
+//! - Sockets: `endpoint`, `cid_filter`, `shared_socket` and `tcp` (the fallback).
 
 mod cid_filter;
 mod class;
@@ -37,8 +37,10 @@ mod peers;
 mod principals;
 mod prove;
 mod raw;
+mod retire;
 mod runner;
 mod shared;
+mod shared_socket;
 mod stream;
 mod stream_id;
 mod tcp;
@@ -50,6 +52,7 @@ pub use header::{StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget
 pub use host::{Admitted, Connected, InboundConnector, InvalidResponse, PodConnection, Revoked, Unsent};
 pub use metrics::TunnelMetrics;
 pub use runner::TunnelRunner;
+pub use shared_socket::shared_quic_socket;
 pub use stream_id::{ConnectionName, StreamIdCell, StreamName};
 pub use types::{PeerDirectory, Transport, TunnelConfig, TunnelError, TunnelFailure, TunnelFailureKind, TunnelStats};
 

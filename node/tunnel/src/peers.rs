@@ -83,6 +83,8 @@ pub(super) struct Link {
     silent_ticks: AtomicU32,
     idle_ticks: AtomicU32,
     closed: AtomicBool,
+    /// Whether the process at the other end has been replaced. The connection is then used only if there is no other.
+    retired: Arc<AtomicBool>,
 }
 
 /// Counts one stream against a connection until it is dropped.
@@ -194,7 +196,7 @@ impl Peer {
 
     fn lacks(&self, class: Class, below: Underlay) -> bool {
         let links = self.links.load();
-        let usable = || links.iter().filter(|link| link.underlay == below && link.takes(class));
+        let usable = || links.iter().filter(|link| link.underlay == below && link.takes(class) && !link.is_retired());
         usable().count() < MAX_LINKS && usable().all(|link| link.streams.load(Ordering::Relaxed) >= GROW_AT)
     }
 
@@ -235,12 +237,17 @@ impl Peer {
         begins.then_some(class)
     }
 
-    /// Records the result of a dial.
-    pub(super) fn end_dial(&self, class: Class, below: Underlay, result: Result<(Connection, Flows), String>) {
-        let dialling = self.dialling(below);
+    /// Records the result of a dial. Returns the flag that retires the new connection.
+    pub(super) fn end_dial(
+        &self,
+        class: Class,
+        below: Underlay,
+        result: Result<(Connection, Flows), String>,
+    ) -> Arc<AtomicBool> {
+        let (dialling, retired) = (self.dialling(below), Arc::default());
         match result {
             Ok(connection) => {
-                let link = Arc::new(Link::new(connection, class, below));
+                let link = Arc::new(Link::new(connection, class, below, Arc::clone(&retired)));
                 let mut links = Vec::clone(&self.links.load());
                 links.push(link);
                 self.links.store(Arc::new(links));
@@ -252,12 +259,16 @@ impl Peer {
         dialling.ticks.store(0, Ordering::Relaxed);
         self.dialled.send_modify(|count| *count += 1);
         self.record_transport();
+        retired
     }
 
     /// Records which transport new streams use, and logs a change.
     fn record_transport(&self) {
         let (node, links) = (&self.node, self.links.load());
-        let Some(best) = links.iter().filter(|link| link.usable()).map(|link| link.rank()).min() else { return };
+        let Some(best) = links.iter().filter(|link| link.usable() && !link.is_retired()).map(|link| link.rank()).min()
+        else {
+            return;
+        };
         let tcp = best == Link::TCP_RANK;
         match (self.on_tcp.swap(tcp, Ordering::Relaxed), tcp) {
             (false, true) => tracing::warn!(%node, "UDP to the peer is blocked; the tunnel falls back to TCP"),
@@ -353,7 +364,7 @@ impl Dialling {
 impl Link {
     const TCP_RANK: u8 = 1;
 
-    fn new((connection, flows): (Connection, Flows), class: Class, below: Underlay) -> Self {
+    fn new((connection, flows): (Connection, Flows), class: Class, below: Underlay, retired: Arc<AtomicBool>) -> Self {
         Link {
             name: ConnectionName::of(&connection),
             connection,
@@ -367,16 +378,22 @@ impl Link {
             silent_ticks: AtomicU32::new(0),
             idle_ticks: AtomicU32::new(0),
             closed: AtomicBool::new(false),
+            retired,
         }
     }
 
     /// Preference for new streams. Lower is better.
     fn rank(&self) -> u8 {
         match self.underlay {
+            _ if self.is_retired() => 3,
             Underlay::Udp if !self.is_suspect() => 0,
             Underlay::Tcp => Link::TCP_RANK,
             Underlay::Udp => 2,
         }
+    }
+
+    fn is_retired(&self) -> bool {
+        self.retired.load(Ordering::Relaxed)
     }
 
     fn is_suspect(&self) -> bool {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use meshgate_identity::{MeshTls, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
 use meshgate_runtime::timer;
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, Incoming, VarInt};
@@ -22,7 +23,7 @@ use super::gossip::{self, GossipChannel, GossipEnds};
 use super::peers::Peer;
 use super::shared::{DialRequest, Shared};
 use super::tcp::{self, Carrier};
-use super::{ConnectionName, InboundConnector, Tunnel, TunnelConfig, TunnelError, endpoint};
+use super::{ConnectionName, InboundConnector, Tunnel, TunnelConfig, TunnelError, endpoint, retire};
 use crate::inbound::{InboundConnection, StreamServer};
 use crate::liveness::TICK;
 use crate::principals::VerifiedPrincipals;
@@ -56,30 +57,49 @@ pub struct TunnelRunner {
     dialling: UdpSocket,
     dials: mpsc::Receiver<DialRequest>,
     gossip: GossipEnds,
+    handover: Handover,
 }
 
 impl Tunnel {
     /// Binds the sockets. The handle may be used, from any thread and runtime, as soon as the
     /// runner runs.
-    pub fn bind(mut config: TunnelConfig) -> Result<(Tunnel, GossipChannel, TunnelRunner), TunnelError> {
-        let (listening, listening_tcp) = bind_both(&mut config.listen)?;
-        let dialling = endpoint::bind((config.dial_from, 0).into())?;
+    pub fn bind(config: TunnelConfig) -> Result<(Tunnel, GossipChannel, TunnelRunner), TunnelError> {
+        Tunnel::bind_shared(config, Handover::default())
+    }
+
+    /// Like [`Tunnel::bind`], but shares the listening sockets with the other processes of this node.
+    pub fn bind_shared(
+        mut config: TunnelConfig,
+        handover: Handover,
+    ) -> Result<(Tunnel, GossipChannel, TunnelRunner), TunnelError> {
+        let (listening, listening_tcp) = bind_both(&mut config.listen, &handover)?;
+        let address = (config.dial_from, 0).into();
+        let dialling = endpoint::bind(address).map_err(|source| TunnelError::Bind { address, source })?;
         let (dial, dials) = mpsc::channel(DIAL_QUEUE);
         let (channel, gossip) = gossip::channel();
         let shared = Arc::new(Shared::new(config.peers.clone(), config.workloads.clone(), dial));
-        let runner = TunnelRunner { shared: shared.clone(), config, listening, listening_tcp, dialling, dials, gossip };
+        let runner = TunnelRunner {
+            shared: shared.clone(),
+            config,
+            listening,
+            listening_tcp,
+            dialling,
+            dials,
+            gossip,
+            handover,
+        };
         Ok((Tunnel { shared }, channel, runner))
     }
 }
 
 /// Binds the same port for UDP and TCP, and writes it back to `listen`.
-fn bind_both(listen: &mut SocketAddr) -> Result<(UdpSocket, std::net::TcpListener), TunnelError> {
+fn bind_both(listen: &mut SocketAddr, handover: &Handover) -> Result<(UdpSocket, std::net::TcpListener), TunnelError> {
     let mut attempt = 1;
     loop {
         let fail = |source| TunnelError::Bind { address: *listen, source };
-        let udp = endpoint::bind(*listen)?;
+        let udp = handover.permanent_socket(*listen, endpoint::bind).map_err(fail)?;
         let bound = udp.local_addr().map_err(fail)?;
-        match tcp::bind(bound) {
+        match handover.permanent_socket(bound, tcp::bind) {
             Ok(tcp) => {
                 *listen = bound;
                 return Ok((udp, tcp));
@@ -107,11 +127,11 @@ impl TunnelRunner {
     /// Runs the tunnel until the drain reaches [`Phase::Cut`]. Give it a current-thread runtime of its own: it drives
     /// all QUIC connections, and other tasks would delay them.
     pub async fn run(self, host: Arc<dyn InboundConnector>, drain: Drain) -> Result<(), TunnelError> {
-        let TunnelRunner { shared, config, listening, listening_tcp, dialling, mut dials, gossip } = self;
+        let TunnelRunner { shared, config, listening, listening_tcp, dialling, mut dials, gossip, handover } = self;
         let identity = config.identity.clone();
         let serving_udp = endpoint::server_config(&identity, Underlay::Udp)?;
-        let (server, gso) = endpoint::endpoint(listening, &config, Some(serving_udp))?;
-        let (endpoint, _) = endpoint::endpoint(dialling, &config, None)?;
+        let (server, gso) = endpoint::endpoint(listening, &config, Some(serving_udp), &handover)?;
+        let (endpoint, _) = endpoint::endpoint(dialling, &config, None, &Handover::default())?;
         let tls = MeshTls::speaking(identity.clone(), tcp::TCP_ALPN);
         let tls = tls.map_err(|error| TunnelError::Config(error.to_string()))?;
         let dialler = Dialler { config: Arc::new(config), endpoint, tls };
@@ -120,13 +140,9 @@ impl TunnelRunner {
         let sending =
             gossip::GossipSender { dialler: dialler.clone(), me: config.listen, metrics: shared.metrics.clone() };
         let mut sending = std::pin::pin!(sending.run(gossip.outgoing));
+        let (metrics, permits) = (shared.metrics.clone(), shared.inbound_permits.clone());
         let serving = ConnectionServer {
-            hosting: Arc::new(StreamServer::new(
-                host,
-                drain.clone(),
-                shared.metrics.clone(),
-                shared.inbound_permits.clone(),
-            )),
+            hosting: Arc::new(StreamServer::new(host, drain.clone(), handover, metrics, permits)),
             gossip: gossip.incoming,
             trust: identity.trust().clone(),
         };
@@ -202,11 +218,11 @@ fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSe
                     tracing::debug!(peer = %peer.node, address = %peer.address, %error, "tunnel dial failed");
                 }
                 let (flows, dialled) = (Flows::default(), connection.as_ref().ok().cloned());
-                peer.end_dial(class, below, connection.map(|connection| (connection, flows.clone())));
+                let retired = peer.end_dial(class, below, connection.map(|connection| (connection, flows.clone())));
                 drop(peer);
                 let received = async {
                     if let Some(connection) = dialled {
-                        flows.receive(&connection).await;
+                        tokio::join!(flows.receive(&connection), retire::listen(&connection, &retired));
                     }
                 };
                 match carrier {
@@ -225,7 +241,7 @@ async fn accept_tcp(listener: TcpListener, dialler: &Dialler, serving: &Connecti
     loop {
         while tasks.try_join_next().is_some() {}
         let Ok(permit) = room.clone().acquire_owned().await else { return };
-        let Ok((stream, from)) = listener.accept().await else {
+        let Ok((stream, from)) = serving.hosting.handover.accept(&listener).await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
@@ -293,7 +309,12 @@ impl ConnectionServer {
             return;
         };
         if control {
-            self.serve_gossip(connection, node).await;
+            let handover = self.hosting.handover.clone();
+            // Gossip is for the active process. The sender dials again, and reaches that one.
+            tokio::select! {
+                () = self.serve_gossip(connection.clone(), node) => {}
+                () = handover.passive() => connection.close(CLOSE_NORMAL, b"replaced"),
+            }
         } else {
             self.serve_streams(connection, node).await;
         }
@@ -325,6 +346,9 @@ impl ConnectionServer {
             let connection = connection.clone();
             async move { flows.receive(&connection).await }
         });
+        if self.hosting.handover.is_enabled() {
+            tasks.spawn(retire::announce(connection.clone(), self.hosting.handover.clone()));
+        }
         let mut expiry = timer::every(EXPIRY_CHECK);
         loop {
             tokio::select! {

@@ -24,6 +24,7 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::time::timeout;
 use tokio_util::sync::PollSender;
 
+use super::cid_filter::ConnectionIds;
 use super::endpoint::{self, CONNECT_TIMEOUT, MAX_PACKET, SERVER_NAME, Underlay};
 use super::{TunnelConfig, TunnelError};
 
@@ -87,7 +88,7 @@ impl Carrier {
         let (received, incoming) = mpsc::channel(QUEUE);
         let local = SocketAddr::new(config.dial_from, 0);
         let wire = PacketSocket { to_send, incoming: Mutex::new(incoming), local, remote };
-        let (endpoint, _) = endpoint::endpoint_on(Arc::new(wire), config, server)?;
+        let (endpoint, _) = endpoint::endpoint_on(Arc::new(wire), config, server, ConnectionIds::new(config))?;
         let (reading, writing) = tokio::io::split(stream);
         let pump = async move {
             // The end of either direction ends both.

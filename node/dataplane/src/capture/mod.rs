@@ -21,6 +21,7 @@ use meshgate_config;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::{CapturedAddresses, Table};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
 use meshgate_runtime::watchdog::LivenessCheck;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::sync::watch;
@@ -50,6 +51,8 @@ pub struct Capture {
     /// After a failure, the earliest time for the next attempt.
     retry_at: Option<Instant>,
     report: CaptureStatusHandle,
+    /// Only the node's active process touches the rules.
+    handover: Handover,
 }
 
 /// The inputs of [`Capture::run`].
@@ -70,9 +73,14 @@ impl Capture {
     /// Binds the sockets that captured connections are redirected to. An address family that the node lacks is skipped.
     /// If no socket can be bound, nothing is captured.
     pub fn open(config: &meshgate_config::Capture) -> (Capture, Vec<TcpListener>) {
+        Capture::open_shared(config, Handover::default())
+    }
+
+    /// Like [`Capture::open`], but shares the sockets and the rules with the other processes of this node.
+    pub fn open_shared(config: &meshgate_config::Capture, handover: Handover) -> (Capture, Vec<TcpListener>) {
         let (mut entrances, mut listeners, mut problem) = (Vec::new(), Vec::new(), None);
         for entrance in config.entrances() {
-            match bind(entrance) {
+            match handover.permanent_socket(entrance, bind) {
                 Ok(listener) => {
                     entrances.push(entrance);
                     listeners.push(listener);
@@ -88,7 +96,7 @@ impl Capture {
             report.publish(Err(problem));
         }
         let rules = Rules { entrances, host_network: config.host_network, fail_closed: config.fail_closed };
-        (Capture { rules, applied: None, edge_alive: false, retry_at: None, report }, listeners)
+        (Capture { rules, applied: None, edge_alive: false, retry_at: None, report, handover }, listeners)
     }
 
     /// Returns a handle to the capture status.
@@ -105,13 +113,19 @@ impl Capture {
         let mut beat = interval(HEARTBEAT_INTERVAL);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            let active = self.handover.is_active();
             let due = tokio::select! {
                 () = follows.drain.reached(Phase::Draining) => break,
                 _ = beat.tick() => true,
                 Ok(()) = follows.changed.changed() => false,
+                () = self.handover.becomes(!active) => false,
             };
             if due {
                 self.edge_alive = follows.serving.ran();
+            }
+            if !self.handover.is_active() {
+                self.applied = None;
+                continue;
             }
             let table = follows.table.load_full();
             let wanted = table.captured();
@@ -127,10 +141,12 @@ impl Capture {
                 self.report.publish(done.and_then(|()| bypassed().map_or(Ok(wanted.len()), Err)));
             }
         }
-        self.release().await;
+        if self.handover.is_active() {
+            self.release().await;
+        }
         drop(released);
         follows.drain.reached(Phase::Cut).await;
-        for entrance in &self.rules.entrances {
+        for entrance in self.rules.entrances.iter().filter(|_| self.handover.is_active()) {
             // An error means that the address is already gone.
             let _ = address::remove_from_loopback(entrance.ip());
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use meshgate_runtime::handover::Offer;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 
@@ -38,12 +39,15 @@ impl Dispatcher {
     }
 
     /// Accepts until the socket is told to close. It then empties the accept queue, because closing a socket resets the
-    /// connections that are queued on it.
+    /// connections that are queued on it. A passive process leaves the queue to the active one.
     pub async fn accept(self: Arc<Self>, listener: TcpListener, bound: Arc<BoundSocket>) -> io::Result<()> {
         let listener = watched(listener)?;
+        let handover = &self.shared.handover;
         loop {
+            let active = handover.is_active();
             let mut ready = tokio::select! {
-                ready = listener.readable() => ready?,
+                ready = listener.readable(), if active => ready?,
+                () = handover.becomes(!active) => continue,
                 () = bound.closing.closed() => break,
             };
             match self.drain_queue(listener.get_ref(), &bound) {
@@ -53,7 +57,7 @@ impl Dispatcher {
             }
         }
         for _ in 0..LAST_BATCHES {
-            if self.drain_queue(listener.get_ref(), &bound).is_err() {
+            if !handover.is_active() || self.drain_queue(listener.get_ref(), &bound).is_err() {
                 break;
             }
         }
@@ -73,7 +77,11 @@ impl Dispatcher {
     }
 
     /// Hands a UDP socket to the least loaded worker, and waits until the worker has closed it.
-    pub async fn serve_datagrams(self: Arc<Self>, socket: UdpSocket, bound: Arc<BoundSocket>) -> io::Result<()> {
+    pub async fn serve_datagrams(
+        self: Arc<Self>,
+        socket: (UdpSocket, Offer),
+        bound: Arc<BoundSocket>,
+    ) -> io::Result<()> {
         let Some(worker) = self.least_loaded() else { return Ok(()) };
         let (ended, end) = oneshot::channel();
         let datagrams = UdpListenerSocket { socket, bound, drain: self.shared.drain.clone(), ended };
@@ -85,7 +93,7 @@ impl Dispatcher {
     }
 
     /// Hands an HTTP/3 socket to the least loaded worker, and waits until the worker stops accepting on it.
-    pub async fn serve_http3(self: Arc<Self>, socket: UdpSocket, bound: Arc<BoundSocket>) -> io::Result<()> {
+    pub async fn serve_http3(self: Arc<Self>, socket: (UdpSocket, Offer), bound: Arc<BoundSocket>) -> io::Result<()> {
         let Some(worker) = self.least_loaded() else { return Ok(()) };
         let (ended, end) = oneshot::channel();
         let quic = Http3Socket { socket, bound, load: Arc::clone(&worker.load), ended };

@@ -124,6 +124,11 @@ impl Flows {
         self.open.retain(|_, flow| !flow.queue.is_closed() && !flow.activity.is_over(now));
     }
 
+    /// Returns whether there is no flow.
+    pub fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
     fn is_full(&self) -> bool {
         self.stats.flows.load(Ordering::Relaxed) >= self.max && self.open.len() >= RESERVED_FLOWS
     }

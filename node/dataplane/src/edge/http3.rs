@@ -4,6 +4,7 @@
 //! as hyperium/h3#330) fails only that request.
 
 mod body;
+mod connection_ids;
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,6 +17,8 @@ use h3::server::RequestResolver;
 use http_body_util::BodyExt as _;
 use meshgate_http::h1::MAX_HEAD;
 use meshgate_http::relay::Interim;
+use meshgate_runtime::handover::{Handover, Offer};
+use meshgate_tunnel::shared_quic_socket;
 use quinn::crypto::rustls::{HandshakeData, QuicServerConfig};
 use quinn::{Endpoint, EndpointConfig, IdleTimeout, Incoming, ServerConfig, TokioRuntime, TransportConfig};
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -34,6 +37,7 @@ use super::streams::{MAX_STREAMS, OpenStream, Streams, WINDOWS, flooded, idle};
 use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo};
 use body::{Http3Body, ResponseWriter};
+use connection_ids::GenerationIds;
 
 /// The ALPN protocol ID (RFC 9114 3.1).
 const ALPN: &[u8] = b"h3";
@@ -50,7 +54,7 @@ type Http3Error = Box<dyn std::error::Error + Send + Sync>;
 /// An HTTP/3 socket that is handed to a worker.
 pub struct Http3Socket {
     /// Bound, but not yet registered with a runtime.
-    pub socket: std::net::UdpSocket,
+    pub socket: (std::net::UdpSocket, Offer),
     /// The listener that the socket belongs to.
     pub bound: Arc<BoundSocket>,
     /// The worker's count of open connections.
@@ -61,9 +65,9 @@ pub struct Http3Socket {
 
 /// Serves a socket until its listener has closed and the last connection has ended.
 pub async fn serve(worker: Arc<Worker>, quic: Http3Socket, running: TaskTracker) {
-    let Http3Socket { socket, bound, load, ended } = quic;
+    let Http3Socket { socket: (socket, _offer), bound, load, ended } = quic;
     let endpoint = match config(&worker, &bound) {
-        Ok(config) => Endpoint::new(EndpointConfig::default(), Some(config), socket, Arc::new(TokioRuntime)),
+        Ok(config) => endpoint(socket, config, &worker.handover),
         Err(error) => return tracing::error!(address = %bound.address, %error, "cannot configure HTTP/3"),
     };
     let endpoint = match endpoint {
@@ -92,6 +96,15 @@ pub async fn serve(worker: Arc<Worker>, quic: Http3Socket, running: TaskTracker)
     endpoint.set_server_config(None);
     drop(ended);
     endpoint.wait_idle().await;
+}
+
+fn endpoint(socket: std::net::UdpSocket, server: ServerConfig, handover: &Handover) -> std::io::Result<Endpoint> {
+    let mut config = EndpointConfig::default();
+    if let Some(generation) = handover.generation() {
+        config.cid_generator(move || Box::new(GenerationIds(generation)));
+    }
+    let socket = shared_quic_socket(socket, handover)?;
+    Endpoint::new_with_abstract_socket(config, Some(server), socket, Arc::new(TokioRuntime))
 }
 
 fn config(worker: &Arc<Worker>, bound: &Arc<BoundSocket>) -> Result<ServerConfig, Http3Error> {

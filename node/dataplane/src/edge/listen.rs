@@ -6,10 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use meshgate_core::snapshot::{GatewayAddress, Protocol, SnapshotId, Transport};
 use meshgate_core::table::{Bind, ListenerRequirements, Table};
 use meshgate_http::h1::Closing;
 use meshgate_runtime::drain::Phase;
+use meshgate_runtime::handover::{Offer, SharedSocket};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -61,14 +63,16 @@ impl Listeners {
     /// Applies each new table until the drain, then closes all sockets. No connection is accepted after it returns.
     pub async fn run(mut self, mut changed: watch::Receiver<SnapshotId>) {
         let (drain, abandoned) = (self.shared.drain.clone(), self.shared.abandoned.clone());
-        let entrances = self.open_entrances();
+        let (entrances, handover) = (self.open_entrances(), self.shared.handover.clone());
         loop {
             changed.mark_unchanged();
-            let complete = self.follow().await;
+            let active = handover.is_active();
+            let complete = self.follow(active).await;
             tokio::select! {
                 () = drain.reached(Phase::Draining) => break,
                 () = abandoned.cancelled() => break,
                 () = next(&mut changed) => {}
+                () = handover.becomes(!active) => self.served = None,
                 () = tokio::time::sleep(RETRY_INTERVAL), if !complete => {}
             }
         }
@@ -96,8 +100,9 @@ impl Listeners {
         std::mem::take(&mut self.entrance.listeners).into_iter().filter_map(|listener| accept(listener).ok()).collect()
     }
 
-    /// Applies the current table. Returns false if a socket or a private key is missing.
-    async fn follow(&mut self) -> bool {
+    /// Applies the current table. Returns false if a socket or a private key is missing. A process that is not
+    /// `active` only closes sockets: it gets new ones when it takes over.
+    async fn follow(&mut self, active: bool) -> bool {
         let table = self.shared.proxy.table.load_full();
         self.shared.frontends.follow(&table);
         if self.served.as_ref().is_some_and(|served| Arc::ptr_eq(served, table.listening())) {
@@ -109,14 +114,19 @@ impl Listeners {
         let wanted = self.wanted(&table, &mut errors);
         self.close(|place| !wanted.contains(place)).await;
         for place in wanted {
-            if !self.open.contains_key(&place)
+            if active
+                && !self.open.contains_key(&place)
                 && let Err(error) = self.bind(&place)
             {
                 errors.push(bind_error(&place, &error));
             }
         }
+        if active && table.head() != SnapshotId::default() {
+            self.shared.handover.close_unused();
+        }
+        self.log_new(&errors);
         let complete = errors.is_empty() && missing_keys.is_empty();
-        self.served = complete.then(|| Arc::clone(table.listening()));
+        self.served = (complete && active).then(|| Arc::clone(table.listening()));
         let report = LiveReport { head: table.head(), bound: self.bound(), errors, missing_keys };
         self.report.send_if_modified(|now| {
             let new = *now != report;
@@ -126,6 +136,14 @@ impl Listeners {
             new
         });
         complete
+    }
+
+    /// Logs each failed bind once, and not on every retry.
+    fn log_new(&self, errors: &[BindError]) {
+        let before = self.report.borrow();
+        for error in errors.iter().filter(|error| error.address.is_some() && !before.errors.contains(error)) {
+            tracing::error!(gateway = %error.gateway, port = error.port, "{}", error.message);
+        }
     }
 
     fn wanted(&self, table: &Table, errors: &mut Vec<BindError>) -> Vec<SocketKey> {
@@ -184,13 +202,14 @@ impl Listeners {
         // The task is owned by `self.open`, and `close` waits for it.
         let (bound, accepting) = match transport {
             Transport::Tcp => {
-                let listener = self.socket(*address, |address| self.sockets.take_or_bind(address))?;
+                let (listener, offer) = self.socket(*address, |address| self.sockets.take_or_bind(address))?;
                 let bound = bound(listener.local_addr()?);
-                (Arc::clone(&bound), tokio::spawn(dispatcher.accept(listener, bound)))
+                let accepting = dispatcher.accept(listener, Arc::clone(&bound));
+                (bound, tokio::spawn(accepting.inspect(|_| drop(offer))))
             }
             Transport::Udp => {
                 let socket = self.socket(*address, UdpSocket::bind)?;
-                let bound = bound(socket.local_addr()?);
+                let bound = bound(socket.0.local_addr()?);
                 let accepting = match bind.protocol {
                     Protocol::Udp => tokio::spawn(dispatcher.serve_datagrams(socket, Arc::clone(&bound))),
                     _ => tokio::spawn(dispatcher.serve_http3(socket, Arc::clone(&bound))),
@@ -202,8 +221,13 @@ impl Listeners {
         Ok(())
     }
 
-    /// Binds an address. If a privileged port is denied, binds the port plus the configured offset.
-    fn socket<T>(&self, address: SocketAddr, bind: impl Fn(SocketAddr) -> io::Result<T>) -> io::Result<T> {
+    /// Inherits or binds a socket. If a privileged port is denied, binds the port plus the configured offset.
+    fn socket<T: SharedSocket>(
+        &self,
+        address: SocketAddr,
+        bind: impl Fn(SocketAddr) -> io::Result<T>,
+    ) -> io::Result<(T, Offer)> {
+        let bind = |address| self.shared.handover.socket(address, &bind);
         let offset = self.shared.config.port_offset_below_1024;
         match bind(address) {
             Err(error)

@@ -106,6 +106,7 @@ impl Edge {
             frontends: Arc::default(),
             table_changed: deps.table_changed.clone(),
             drain: deps.drain,
+            handover: deps.sockets.handover.clone(),
             watchdog: deps.watchdog,
             abandoned: CancellationToken::new(),
         };

@@ -5,6 +5,7 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
+use meshgate_runtime::handover::Handover;
 use parking_lot::Mutex;
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -13,16 +14,24 @@ const BACKLOG: i32 = 1024;
 
 /// Listening sockets by address. Clones share one store.
 #[derive(Clone, Debug, Default)]
-pub struct SocketStore(Arc<Mutex<HashMap<SocketAddr, TcpListener>>>);
+pub struct SocketStore {
+    listeners: Arc<Mutex<HashMap<SocketAddr, TcpListener>>>,
+    pub(super) handover: Handover,
+}
 
 impl SocketStore {
+    /// Creates a store for an edge that shares its sockets with the other processes of this node.
+    pub fn shared(handover: Handover) -> Self {
+        SocketStore { listeners: Arc::default(), handover }
+    }
+
     /// Adds a socket that is already listening.
     ///
     /// # Errors
     /// The socket has no local address.
     pub fn put(&self, listener: TcpListener) -> io::Result<()> {
         let address = listener.local_addr()?;
-        self.lock().insert(address, listener);
+        self.listeners.lock().insert(address, listener);
         Ok(())
     }
 
@@ -31,17 +40,13 @@ impl SocketStore {
     /// # Errors
     /// The address can't be bound.
     pub fn take_or_bind(&self, address: SocketAddr) -> io::Result<TcpListener> {
-        let stored = self.lock().remove(&address);
+        let stored = self.listeners.lock().remove(&address);
         let listener = match stored {
             Some(listener) => listener,
             None => bind(address)?,
         };
         listener.set_nonblocking(true)?;
         Ok(listener)
-    }
-
-    fn lock(&self) -> parking_lot::MutexGuard<'_, HashMap<SocketAddr, TcpListener>> {
-        self.0.lock()
     }
 }
 

@@ -2,14 +2,17 @@
 //! for each flow, and replies are sent from the listener's address.
 
 use std::cell::RefCell;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use meshgate_core::snapshot::Protocol;
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::{Datagrams, Forwarded, Offer};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
@@ -41,7 +44,7 @@ thread_local! {
 /// A UDP listener's socket that is handed to a worker.
 pub struct UdpListenerSocket {
     /// Bound, but not yet registered with a runtime.
-    pub socket: std::net::UdpSocket,
+    pub socket: (std::net::UdpSocket, Offer),
     /// The listener that the socket belongs to.
     pub bound: Arc<BoundSocket>,
     /// The shutdown phase.
@@ -57,32 +60,27 @@ struct Listener {
     socket: Arc<UdpSocket>,
     running: TaskTracker,
     flows: Flows,
+    /// The forwarding between this node's processes, if they share the socket.
+    shared: Option<Datagrams>,
 }
 
-/// Serves a socket until its listener closes. During a drain, flows get a short grace period for their replies.
+/// Serves a socket until its listener closes. During a drain, flows get a short grace period for their replies, or, if
+/// another process has taken over, run until they end.
 pub async fn serve(worker: Arc<Worker>, datagrams: UdpListenerSocket, running: TaskTracker) {
-    let UdpListenerSocket { socket, bound, drain, ended } = datagrams;
+    let UdpListenerSocket { socket: (socket, offer), bound, drain, ended } = datagrams;
     let socket = match socket.set_nonblocking(true).and_then(|()| UdpSocket::from_std(socket)) {
         Ok(socket) => Arc::new(socket),
         Err(error) => return tracing::error!(address = %bound.address, %error, "cannot serve the UDP socket"),
     };
     let flows = Flows::new(Arc::clone(&worker.stats), worker.config.max_flows);
-    let mut listener = Listener { worker, bound, socket, running, flows };
-    let bound = Arc::clone(&listener.bound);
-    let mut sweep = tokio::time::interval(SWEEP);
-    loop {
-        tokio::select! {
-            () = bound.closing.closed() => break,
-            ready = listener.socket.readable() => {
-                if let Err(error) = ready.and_then(|()| listener.take()) {
-                    tracing::debug!(address = %bound.address, %error, "cannot read a datagram");
-                }
-                tokio::task::yield_now().await;
-            }
-            _ = sweep.tick() => listener.flows.sweep(listener.now()),
-        }
-    }
+    let shared = worker.handover.datagrams(bound.address);
+    let mut listener = Listener { worker, bound: Arc::clone(&bound), socket, running, flows, shared };
+    listener.run(bound.closing.closed(), |_| false).await;
     if drain.phase() >= Phase::Draining {
+        if !listener.worker.handover.is_active() {
+            drop(ended);
+            return listener.run(std::future::pending(), Flows::is_empty).await;
+        }
         tokio::time::sleep(listener.worker.config.last_words).await;
     }
     // Flows hold the socket to send replies, so it closes only when they have all ended.
@@ -91,18 +89,50 @@ pub async fn serve(worker: Arc<Worker>, datagrams: UdpListenerSocket, running: T
     while Arc::strong_count(&socket) > 1 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    drop(socket);
+    drop((socket, offer));
     drop(ended);
 }
 
 impl Listener {
+    /// Serves datagrams until `done`, which is checked at every sweep, or until `stop` resolves.
+    async fn run(&mut self, stop: impl Future<Output = ()>, done: impl Fn(&Flows) -> bool) {
+        let (mut sweep, mut stop) = (tokio::time::interval(SWEEP), std::pin::pin!(stop));
+        loop {
+            let active = self.worker.handover.is_active();
+            let forwarded =
+                poll_fn(|cx| self.shared.as_ref().map_or(Poll::Pending, |shared| shared.poll_forwarded(cx)));
+            tokio::select! {
+                () = &mut stop => return,
+                ready = self.socket.readable(), if active => {
+                    if let Err(error) = ready.and_then(|()| self.take()) {
+                        tracing::debug!(address = %self.bound.address, %error, "cannot read a datagram");
+                    }
+                    tokio::task::yield_now().await;
+                }
+                Forwarded { client, payload } = forwarded => self.arrived(client, &payload),
+                () = self.worker.handover.becomes(!active) => {}
+                _ = sweep.tick() => {
+                    self.flows.sweep(self.now());
+                    if done(&self.flows) {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
     /// Reads up to one batch of datagrams.
     fn take(&mut self) -> io::Result<()> {
         SCRATCH.with(|scratch| {
             let Ok(mut scratch) = scratch.try_borrow_mut() else { return Ok(()) };
             for _ in 0..BATCH {
                 match self.socket.try_recv_from(&mut scratch) {
-                    Ok((length, client)) => self.arrived(client, scratch.get(..length).unwrap_or_default()),
+                    Ok((length, client)) => {
+                        let datagram = scratch.get(..length).unwrap_or_default();
+                        if !self.belongs_to_another_process(client, datagram) {
+                            self.arrived(client, datagram);
+                        }
+                    }
                     Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                     // An ICMP error for a reply that did not reach its client.
                     Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
@@ -111,6 +141,12 @@ impl Listener {
             }
             Ok(())
         })
+    }
+
+    /// Forwards a datagram if an earlier process of this node still serves its flow.
+    fn belongs_to_another_process(&self, client: SocketAddr, datagram: &[u8]) -> bool {
+        let Some(shared) = &self.shared else { return false };
+        self.flows.of(client, self.now()).is_none() && shared.forward_claimed(client, datagram)
     }
 
     fn now(&self) -> u64 {
@@ -151,6 +187,7 @@ impl Listener {
         let (sender, incoming) = mpsc::channel(QUEUE);
         let talk = FlowActivity::begin(now);
         let (socket, local, told) = (Arc::clone(&self.socket), Arc::clone(&self.worker.local), Arc::clone(&talk));
+        let claim = self.shared.as_ref().map(|shared| shared.claim(client));
         self.running.spawn(async move {
             let back = |datagram: &[u8]| {
                 told.answered(local.context().clock.now());
@@ -158,6 +195,7 @@ impl Listener {
                 let _ = socket.try_send_to(datagram, client);
             };
             session.flow(incoming, back).await;
+            drop(claim);
         });
         Some(self.flows.add(client, sender, talk))
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_runtime::drain::Drain;
+use meshgate_runtime::handover::Handover;
 use meshgate_runtime::watchdog::Watchdog;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -32,6 +33,8 @@ pub struct Shared {
     pub table_changed: watch::Receiver<SnapshotId>,
     /// The shutdown phase.
     pub drain: Drain,
+    /// Whether this process is the one that accepts connections.
+    pub handover: Handover,
     /// Cancelled when the edge's owner drops it, which stops all threads.
     pub abandoned: CancellationToken,
     /// Watches the runtime of every edge thread.
@@ -54,6 +57,8 @@ pub struct Worker {
     pub table_changed: watch::Receiver<SnapshotId>,
     /// Limits concurrent TLS handshakes.
     pub handshakes: Semaphore,
-    /// Shutdown has begun, so clients should send their next request elsewhere.
+    /// Whether this process is the one that reads the UDP sockets.
+    pub handover: Handover,
+    /// Shutdown has begun or another process has taken over, so clients should send their next request elsewhere.
     pub leaving: AtomicBool,
 }

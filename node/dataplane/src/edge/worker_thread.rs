@@ -76,6 +76,7 @@ async fn run(shared: Shared, mut incoming: mpsc::Receiver<Work>, pulse: Heartbea
         frontends: shared.frontends,
         table_changed: shared.table_changed,
         handshakes: Semaphore::new(HANDSHAKES),
+        handover: shared.handover,
         leaving: AtomicBool::new(false),
     });
     let connections = TaskTracker::new();
@@ -105,9 +106,16 @@ async fn run(shared: Shared, mut incoming: mpsc::Receiver<Work>, pulse: Heartbea
     }
 }
 
-/// Sets [`Worker::leaving`] when shutdown begins. Never returns.
+/// Sets [`Worker::leaving`] while this process is passive, and when shutdown begins. Never returns.
 async fn leave(drain: &Drain, worker: &Worker) {
-    drain.reached(Phase::Lead).await;
+    while drain.phase() == Phase::Serving {
+        let active = worker.handover.is_active();
+        worker.leaving.store(!active, Ordering::Relaxed);
+        tokio::select! {
+            () = drain.reached(Phase::Lead) => break,
+            () = worker.handover.becomes(!active) => {}
+        }
+    }
     worker.leaving.store(true, Ordering::Relaxed);
     std::future::pending::<()>().await;
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::{Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, spawn_chitchat};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
 use rand::seq::IteratorRandom as _;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -28,6 +29,8 @@ const PHI_WINDOW: usize = 1000;
 const PUSH_FANOUT: usize = 16;
 /// Pause before gossip restarts after a failure.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
+/// How long a replaced process stays alive in gossip, so that the node does not look dead before its successor is known.
+const OVERLAP: Duration = Duration::from_secs(5);
 /// A version of this node's values above this can only come from a malicious member.
 const ABSURD_VERSION: u64 = 1 << 48;
 /// Maximum keys in this node's own state. It sets only two itself.
@@ -47,11 +50,13 @@ pub struct GossipRunner {
     metrics: GossipMetrics,
     generation: u64,
     serial: u64,
+    handover: Handover,
 }
 
 /// The reason why an incarnation ended.
 enum IncarnationEnd {
     Drained,
+    Replaced,
     Broken(String),
 }
 
@@ -64,16 +69,39 @@ impl GossipRunner {
         introduced: mpsc::Receiver<SocketAddr>,
         metrics: GossipMetrics,
     ) -> Self {
-        GossipRunner { config, transport, metadata: facts, members, introduced, metrics, generation: 0, serial: 0 }
+        let handover = Handover::default();
+        GossipRunner {
+            config,
+            transport,
+            metadata: facts,
+            members,
+            introduced,
+            metrics,
+            generation: 0,
+            serial: 0,
+            handover,
+        }
+    }
+
+    /// Gossips only while this process is the node's active one. The last member list stays published meanwhile.
+    pub fn with_handover(self, handover: Handover) -> Self {
+        GossipRunner { handover, ..self }
     }
 
     /// Gossips until the drain reaches [`Phase::Cut`]. If chitchat's task ends or its state is corrupted, gossip
     /// restarts as a new incarnation. The last member list stays published meanwhile.
     pub async fn run(mut self, drain: Drain) {
         loop {
+            tokio::select! {
+                () = self.handover.active() => {}
+                () = drain.reached(Phase::Cut) => return,
+            }
             self.generation = now_ms().max(self.generation + 1);
-            let end = self.run_incarnation(&drain).await;
-            let IncarnationEnd::Broken(reason) = end else { return };
+            let reason = match self.run_incarnation(&drain).await {
+                IncarnationEnd::Drained => return,
+                IncarnationEnd::Replaced => continue,
+                IncarnationEnd::Broken(reason) => reason,
+            };
             self.metrics.restarts.inc();
             tracing::warn!(%reason, "gossip failed; restarting");
             tokio::select! {
@@ -111,10 +139,7 @@ impl GossipRunner {
         let (mut news, mut read_next) = (true, Instant::now());
         loop {
             tokio::select! {
-                () = drain.reached(Phase::Cut) => {
-                    let _ = handle.shutdown().await;
-                    return IncarnationEnd::Drained;
-                }
+                end = interruption(&self.handover, drain) => return self.stop(handle, end, drain).await,
                 ended = &mut terminated => return IncarnationEnd::Broken(match ended {
                     Ok(()) => "the gossip task ended".into(),
                     Err(error) => error.to_string(),
@@ -149,6 +174,17 @@ impl GossipRunner {
                 read_next = Instant::now() + READ_PAUSE;
             }
         }
+    }
+
+    /// Ends an incarnation. A replaced one first keeps sending heartbeats for [`OVERLAP`], with its last metadata.
+    async fn stop(&self, handle: ChitchatHandle, end: IncarnationEnd, drain: &Drain) -> IncarnationEnd {
+        tokio::select! {
+            () = tokio::time::sleep(OVERLAP) => {}
+            () = self.handover.active() => {}
+            () = drain.reached(Phase::Cut) => {}
+        }
+        let _ = handle.shutdown().await;
+        end
     }
 
     /// The gossip ID of this incarnation.
@@ -245,6 +281,14 @@ impl GossipRunner {
             catchup_callback: None,
             extra_liveness_predicate: None,
         }
+    }
+}
+
+/// Waits for a reason to end an incarnation that works.
+async fn interruption(handover: &Handover, drain: &Drain) -> IncarnationEnd {
+    tokio::select! {
+        () = drain.reached(Phase::Cut) => IncarnationEnd::Drained,
+        () = handover.passive() => IncarnationEnd::Replaced,
     }
 }
 

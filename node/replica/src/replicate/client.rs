@@ -7,6 +7,7 @@ use meshgate_core::replica::{AppliedState as HeldState, Follow, SourceDecision, 
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
 use meshgate_wire::{LeaderVerifier, Snapshot};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
@@ -48,14 +49,20 @@ pub struct ClientTask {
     pub(super) live: watch::Receiver<LiveReport>,
     pub(super) offers: mpsc::Sender<Offer>,
     pub(super) metrics: Metrics,
+    pub(super) handover: Handover,
 }
 
 impl ClientTask {
     /// Follows sources until the drain reaches [`Phase::Cut`].
     pub async fn run(self, drain: Drain) {
-        tokio::select! {
-            () = self.follow() => {}
-            () = drain.reached(Phase::Cut) => {}
+        loop {
+            // The sources depend on the role, so a change of it starts over.
+            let active = self.handover.is_active();
+            tokio::select! {
+                () = self.follow() => {}
+                () = self.handover.becomes(!active) => {}
+                () = drain.reached(Phase::Cut) => return,
+            }
         }
     }
 
@@ -87,9 +94,10 @@ impl ClientTask {
         view.peers.iter().find(|peer| peer.node == node).cloned()
     }
 
-    /// The candidate sources: all peers but this one.
+    /// The candidate sources: the other nodes or, for a passive process, the active one of its own node.
     fn sources<'a>(&self, view: &'a PeerView) -> Sources<'a, NodeName> {
-        let others = view.peers.iter().filter(|peer| peer.node != self.node);
+        let active = self.handover.is_active();
+        let others = view.peers.iter().filter(|peer| (peer.node != self.node) == active);
         Sources { leader: view.leader.as_ref(), peers: others.map(|peer| (&peer.node, peer.head)).collect() }
     }
 

@@ -30,7 +30,7 @@ pub use expected::RequiredAcks;
 pub use issue::{ISSUE, MAX_ISSUED, decode_issue, encode_issue};
 pub use rpc::MeshRpcClient;
 pub use server::ServerTask;
-pub use start::{Handles, ReplicaTask, Tasks, start};
+pub use start::{Handles, ReplicaTask, Tasks, start, start_shared};
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub use store::fuzzing;

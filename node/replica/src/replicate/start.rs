@@ -9,6 +9,7 @@ use meshgate_core::replica::{Outcome, Replica as Rules};
 use meshgate_core::table::{HeldResource, Table};
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
 use meshgate_wire::{Commit, LeafChange, SignedHeader, Snapshot};
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
@@ -77,9 +78,14 @@ pub struct ReplicaTask {
 /// Starts replication. Loads the state folder and applies it, so that a peer serves at once even if no source is
 /// reachable. This blocks: call it on a blocking thread, or before the runtime is busy.
 pub fn start(config: ReplicaConfig, registry: &mut Registry) -> (Handles, Tasks) {
+    start_shared(config, registry, Handover::default())
+}
+
+/// Like [`start`], but writes the state folder only while this process is the node's active one.
+pub fn start_shared(config: ReplicaConfig, registry: &mut Registry, handover: Handover) -> (Handles, Tasks) {
     let metrics = Metrics::register(registry);
     let begun = Instant::now();
-    let (store, loaded) = Store::open(&config.state_dir, &config.mesh_id, config.verifier.as_ref());
+    let (store, loaded) = Store::open(&config.state_dir, &config.mesh_id, config.verifier.as_ref(), &handover);
     let (marker, quarantine) = CrashMarker::open(&config.marker_dir, &config.state_dir);
     (0..loaded.damaged).for_each(|_| metrics.rejected(Reason::Disk));
     let outlets = StateChannels::new(Table::at(config.place), loaded.fence);
@@ -107,6 +113,7 @@ pub fn start(config: ReplicaConfig, registry: &mut Registry) -> (Handles, Tasks)
         live: config.live.clone(),
         offers,
         metrics: metrics.clone(),
+        handover,
     };
     let published: watch::Receiver<Option<Arc<Published>>> = outlets.published.subscribe();
     let service =
@@ -176,9 +183,11 @@ impl ReplicaTask {
             self.instance,
             AckSource::new(self.replica.outlets.applied.subscribe(), self.live.clone()),
         );
+        let following_role = self.replica.store.follow_role();
         tokio::select! {
             () = self.process_updates(&drain) => {}
             () = acknowledging => {}
+            () = following_role => {}
         }
         self.replica.store.close().await;
     }

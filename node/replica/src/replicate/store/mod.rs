@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meshgate_core::snapshot::Key;
+use meshgate_runtime::handover::Handover;
 use meshgate_wire::{Commit, LeaderVerifier, SignedHeader, Snapshot};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{oneshot, watch};
@@ -65,6 +66,8 @@ enum Command {
     Append(Arc<Commit>, Instant),
     Fence(oneshot::Sender<bool>),
     Close(oneshot::Sender<()>),
+    /// This process has become active or passive.
+    RoleChanged,
 }
 
 /// State shared by the handle and the writer thread.
@@ -81,6 +84,7 @@ struct Shared {
     /// The alarm: the reason why the state cannot be persisted, if any.
     failed: watch::Sender<Option<String>>,
     work: Mutex<WriterProgress>,
+    handover: Handover,
 }
 
 /// The progress of the writer thread.
@@ -169,7 +173,12 @@ pub(super) struct Store {
 
 impl Store {
     /// Loads the folder and starts the thread that writes it, which ends with the handle.
-    pub(super) fn open(dir: &Path, mesh_id: &str, verifier: &dyn LeaderVerifier) -> (Store, Loaded) {
+    pub(super) fn open(
+        dir: &Path,
+        mesh_id: &str,
+        verifier: &dyn LeaderVerifier,
+        handover: &Handover,
+    ) -> (Store, Loaded) {
         let shared = Arc::new(Shared {
             latest: Mutex::new(None),
             gap: AtomicBool::new(false),
@@ -177,6 +186,7 @@ impl Store {
             last_good: Mutex::new(None),
             failed: watch::Sender::new(None),
             work: Mutex::default(),
+            handover: handover.clone(),
         });
         let prepared = std::fs::create_dir_all(dir);
         if let Err(error) = &prepared {
@@ -202,6 +212,19 @@ impl Store {
     /// Subscribes to the alarm: the reason why the state cannot be persisted, if any.
     pub(super) fn failed(&self) -> watch::Receiver<Option<String>> {
         self.shared.failed.subscribe()
+    }
+
+    /// Wakes the writer thread whenever this process becomes active or passive. Never returns.
+    pub(super) fn follow_role(&self) -> impl Future<Output = ()> + use<> {
+        let (handover, queue) = (self.shared.handover.clone(), self.queue.clone());
+        async move {
+            loop {
+                let active = handover.is_active();
+                // A full queue wakes the thread anyway.
+                let _ = queue.try_send(Command::RoleChanged);
+                handover.becomes(!active).await;
+            }
+        }
     }
 
     /// Raises the alarm if a write hangs. Call it about once a second.

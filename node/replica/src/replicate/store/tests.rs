@@ -69,12 +69,15 @@ async fn store_one(store: &Store, before: &Snapshot, rev: u64, name: &str, signe
 #[tokio::test]
 async fn what_is_under_a_head_that_is_believed_need_not_be_by_anybody_who_is() {
     let (dir, old, new) = (tempfile::tempdir().unwrap(), signer([1; 32]), signer([2; 32]));
-    let (store, _) = Store::open(dir.path(), "mesh-1", &NoLeader);
+    let (store, _) = Store::open(dir.path(), "mesh-1", &NoLeader, &Handover::default());
     let first = store_one(&store, &Snapshot::default(), 1, "a", &old).await;
     let verifier = SingleKeyVerifier(new.public_key().to_vec());
-    assert!(Store::open(dir.path(), "mesh-1", &verifier).1.state.is_none(), "all of it is by the old one");
+    assert!(
+        Store::open(dir.path(), "mesh-1", &verifier, &Handover::default()).1.state.is_none(),
+        "all of it is by the old one"
+    );
     let second = store_one(&store, &first, 2, "b", &new).await;
-    let (_, loaded) = Store::open(dir.path(), "mesh-1", &verifier);
+    let (_, loaded) = Store::open(dir.path(), "mesh-1", &verifier, &Handover::default());
     assert_eq!(loaded.state.unwrap().1.roots(), second.roots());
     assert_eq!(loaded.damaged, 0);
 }
@@ -87,7 +90,7 @@ async fn a_folder_of_version_1_is_read() {
     let signer = signer(seed);
     let verifier = SingleKeyVerifier(signer.public_key().to_vec());
     let (written, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (store, _) = Store::open(written.path(), "mesh-1", &verifier);
+    let (store, _) = Store::open(written.path(), "mesh-1", &verifier, &Handover::default());
     store.set_last_good(LastGoodVersions::from([(pair("a").0, Bytes::from_static(b"old"))]));
     store.fence(4).await;
     let first = store_one(&store, &Snapshot::default(), 1, "a", &signer).await;
@@ -96,7 +99,7 @@ async fn a_folder_of_version_1_is_read() {
         let now = std::fs::read(written.path().join(name)).unwrap();
         std::fs::write(dir.path().join(name), frozen("state", name, &now)).unwrap();
     }
-    let (_, loaded) = Store::open(dir.path(), "mesh-1", &verifier);
+    let (_, loaded) = Store::open(dir.path(), "mesh-1", &verifier, &Handover::default());
     let (head, found) = loaded.state.unwrap();
     assert_eq!((head.id().rev, found.roots(), loaded.fence), (2, snapshot.roots(), 4));
     assert_eq!(loaded.last_good[&pair("a").0], "old");
@@ -114,7 +117,7 @@ impl LeaderVerifier for NoLeader {
 #[tokio::test]
 async fn the_alarm_of_a_late_fence_ends_with_the_next_write() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, _) = Store::open(dir.path(), "mesh", &NoLeader);
+    let (store, _) = Store::open(dir.path(), "mesh", &NoLeader, &Handover::default());
     store.shared.report(Some("epoch 2 is not on disk".to_owned()));
     store.fence(3).await;
     assert_eq!(*store.failed().borrow(), None);
@@ -124,7 +127,7 @@ async fn the_alarm_of_a_late_fence_ends_with_the_next_write() {
 #[tokio::test]
 async fn a_fence_that_found_no_room_in_the_queue_is_written_with_the_next() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, _) = Store::open(dir.path(), "mesh", &NoLeader);
+    let (store, _) = Store::open(dir.path(), "mesh", &NoLeader, &Handover::default());
     store.shared.fence.store(9, Ordering::Release);
     store.fence(8).await;
     assert_eq!(small_files::read_fence(dir.path()), 9);
@@ -133,7 +136,7 @@ async fn a_fence_that_found_no_room_in_the_queue_is_written_with_the_next() {
 #[tokio::test]
 async fn a_dead_thread_raises_the_alarm() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut store, _) = Store::open(dir.path(), "mesh", &NoLeader);
+    let (mut store, _) = Store::open(dir.path(), "mesh", &NoLeader, &Handover::default());
     let alarm = AlarmOnPanic(Arc::clone(&store.shared));
     let died = std::thread::spawn(move || {
         let _alarm = alarm;
@@ -150,7 +153,7 @@ async fn a_dead_thread_raises_the_alarm() {
 #[tokio::test]
 async fn a_write_that_hangs_raises_the_alarm_until_one_is_in_time() {
     let dir = tempfile::tempdir().unwrap();
-    let (store, _) = Store::open(dir.path(), "mesh", &NoLeader);
+    let (store, _) = Store::open(dir.path(), "mesh", &NoLeader, &Handover::default());
     let mut failed = store.failed();
     // After this the writer thread is running and idle.
     store.fence(1).await;

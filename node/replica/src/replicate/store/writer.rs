@@ -44,12 +44,25 @@ pub(super) struct Writer {
     fence: u64,
     /// The time of the next retry after an error.
     retry: Option<Instant>,
+    access: Access,
+}
+
+/// Whether this process may write the folder.
+enum Access {
+    /// No other process uses it.
+    Sole,
+    /// This is the node's active process. The lock keeps its writes apart from the last ones of its predecessor.
+    Shared { _lock: Option<File> },
+    /// Another process of this node writes it.
+    None,
 }
 
 impl Writer {
     pub(super) fn new(dir: PathBuf, shared: Arc<Shared>, resume: Option<Resume>, newest: u64) -> Writer {
-        let mut writer = Writer { dir, shared, open: None, newest, fence: 0, retry: None };
-        if let Some(resume) = resume {
+        let sole = !shared.handover.is_enabled();
+        let access = if sole { Access::Sole } else { Access::None };
+        let mut writer = Writer { dir, shared, open: None, newest, fence: 0, retry: None, access };
+        if let Some(resume) = resume.filter(|_| sole) {
             match writer.reopen(resume) {
                 Ok(open) => writer.open = Some(open),
                 Err(error) => writer.failed("cannot open the log", &error),
@@ -61,6 +74,7 @@ impl Writer {
     /// Runs until the handle is gone.
     pub(super) fn run(mut self, commands: &Receiver<Command>) {
         self.shared.begins(Instant::now());
+        self.follow_role();
         self.maintain();
         self.shared.done();
         loop {
@@ -73,6 +87,7 @@ impl Writer {
                 Some(Command::Append(_, since)) => *since,
                 _ => Instant::now(),
             });
+            self.follow_role();
             if let Some(command) = command {
                 self.handle(command);
             }
@@ -82,6 +97,25 @@ impl Writer {
             }
         }
         self.sync();
+    }
+
+    /// Starts or stops writing if this process has become active or passive. It starts with a new generation, because
+    /// another process has written the folder.
+    fn follow_role(&mut self) {
+        match (&self.access, self.shared.handover.is_active()) {
+            (Access::None, true) => {
+                // If the folder cannot be opened, the next write fails too and raises the alarm.
+                let lock = File::open(&self.dir).and_then(|folder| folder.lock().map(|()| folder));
+                self.access = Access::Shared { _lock: lock.ok() };
+                self.newest = base::generations(&self.dir).unwrap_or_default().first().copied().unwrap_or(self.newest);
+                self.fence = small_files::read_fence(&self.dir);
+            }
+            (Access::Shared { .. }, false) => {
+                self.sync();
+                (self.access, self.open, self.retry) = (Access::None, None, None);
+            }
+            _ => {}
+        }
     }
 
     /// The time until the next sync or retry is due.
@@ -96,6 +130,9 @@ impl Writer {
 
     fn handle(&mut self, command: Command) {
         match command {
+            Command::RoleChanged => {}
+            // A passive process gets its updates from the active one, which has stored their epoch.
+            Command::Fence(done) if matches!(self.access, Access::None) => drop(done.send(true)),
             Command::Append(commit, _) => self.append(&commit),
             Command::Fence(done) => {
                 let written = self.write_fence();
@@ -178,7 +215,7 @@ impl Writer {
     /// Performs the compaction, retry and sync that are due.
     fn maintain(&mut self) {
         let now = Instant::now();
-        if self.retry.is_some_and(|at| at > now) {
+        if matches!(self.access, Access::None) || self.retry.is_some_and(|at| at > now) {
             return;
         }
         let gap = self.shared.gap.swap(false, Ordering::AcqRel);

@@ -1,0 +1,322 @@
+//! Finds the other processes of this node, and moves the active role between them.
+//!
+//! The folder has the lock file and one Unix socket for each process, named after its generation. The role moves by
+//! sending the locked descriptor, so the lock is free only when its holder has exited.
+
+use std::collections::HashSet;
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::net::UnixListener;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, info, warn};
+
+use super::Handover;
+use super::link::{self, Link, TIMEOUT};
+use super::message::{self, Flow, Message};
+use super::shared::{Other, Shared};
+use crate::drain::{Drain, Phase};
+
+const LOCK_FILE: &str = "active";
+/// How often a passive process checks whether it can have the active role.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Talks to the other processes of this node. See [`Coordinator::run`].
+pub struct Coordinator {
+    process: Arc<Process>,
+    listener: UnixListener,
+    socket_path: PathBuf,
+    /// The processes that were running when this one started.
+    earlier: Vec<(u8, Arc<Link>)>,
+}
+
+/// This process's side of all links.
+struct Process {
+    shared: Arc<Shared>,
+    lock_path: PathBuf,
+    /// The locked file, while this process is active.
+    lock: Mutex<Option<OwnedFd>>,
+}
+
+impl Handover {
+    /// Joins the processes that use `folder`, and inherits their sockets. This process is active at once if no other
+    /// is. `generation` should be random; the next free one is used.
+    ///
+    /// # Errors
+    /// The folder is not writable.
+    pub async fn join(folder: &Path, generation: u8) -> io::Result<(Handover, Coordinator)> {
+        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        let (generation, listener) = listen(folder, generation)?;
+        let shared = Arc::new(Shared::new(generation));
+        let process =
+            Process { shared: Arc::clone(&shared), lock_path: folder.join(LOCK_FILE), lock: Mutex::new(None) };
+        let (mut earlier, mut logged) = (Vec::new(), false);
+        loop {
+            let found_active = process.connect_all(folder, &mut earlier).await?;
+            if process.try_lock()? || found_active {
+                break;
+            }
+            if !std::mem::replace(&mut logged, true) {
+                info!("another meshgate process serves this node, but has not offered its sockets yet; waiting");
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        let socket_path = socket_path(folder, generation);
+        Ok((Handover(Some(shared)), Coordinator { process: Arc::new(process), listener, socket_path, earlier }))
+    }
+}
+
+fn socket_path(folder: &Path, generation: u8) -> PathBuf {
+    folder.join(format!("{generation}.sock"))
+}
+
+/// Reserves the first free generation from `first` on.
+fn listen(folder: &Path, first: u8) -> io::Result<(u8, UnixListener)> {
+    for generation in (0..=u8::MAX).map(|step| first.wrapping_add(step)) {
+        match link::listen(&socket_path(folder, generation)) {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+            listener => return Ok((generation, listener?)),
+        }
+    }
+    Err(io::Error::other("256 processes use this folder already"))
+}
+
+impl Coordinator {
+    /// Serves the other processes until [`Phase::Cut`]. Call it once this process has opened its permanent sockets.
+    ///
+    /// A passive process takes the active role when `ready` resolves. After losing the role, it takes it back if the
+    /// successor exits or shuts down, unless it is shutting down itself.
+    pub async fn run(mut self, ready: impl Future<Output = ()>, drain: Drain) {
+        let mut links = JoinSet::new();
+        for (generation, link) in std::mem::take(&mut self.earlier) {
+            links.spawn(Arc::clone(&self.process).serve(generation, link, drain.clone()));
+        }
+        let accepting = async {
+            loop {
+                while links.try_join_next().is_some() {}
+                match self.listener.accept().await {
+                    Ok((stream, _)) => {
+                        links.spawn(Arc::clone(&self.process).welcome(Link::new(stream), drain.clone()));
+                    }
+                    Err(_) => sleep(POLL_INTERVAL).await,
+                }
+            }
+        };
+        let competing = async {
+            tokio::select! {
+                () = self.process.compete(ready) => {}
+                () = drain.reached(Phase::Lead) => {}
+            }
+            drain.reached(Phase::Cut).await;
+        };
+        tokio::select! {
+            () = accepting => {}
+            () = competing => {}
+        }
+    }
+}
+
+impl Drop for Coordinator {
+    fn drop(&mut self) {
+        // The next process removes a file that is left over.
+        let _ = fs::remove_file(&self.socket_path);
+    }
+}
+
+impl Process {
+    /// Connects to the processes that are not in `known` yet. Returns whether one of them is active.
+    async fn connect_all(&self, folder: &Path, known: &mut Vec<(u8, Arc<Link>)>) -> io::Result<bool> {
+        let mut found_active = false;
+        for entry in fs::read_dir(folder)? {
+            let path = entry?.path();
+            let generation = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".sock")?.parse::<u8>().ok());
+            let Some(generation) = generation else { continue };
+            if generation == self.shared.generation || known.iter().any(|(other, _)| *other == generation) {
+                continue;
+            }
+            match self.connect(&path).await {
+                Ok((link, active)) => {
+                    found_active |= active;
+                    known.push((generation, link));
+                }
+                // Its process was killed.
+                Err(error) if error.kind() == ErrorKind::ConnectionRefused => drop(fs::remove_file(&path)),
+                Err(error) => debug!(generation, %error, "another process of this node did not respond"),
+            }
+        }
+        Ok(found_active)
+    }
+
+    async fn connect(&self, path: &Path) -> io::Result<(Arc<Link>, bool)> {
+        let link = Arc::new(Link::connect(path)?);
+        link.send(&self.hello(), None).await?;
+        let (_, active) = self.read_introduction(&link).await?;
+        Ok((link, active))
+    }
+
+    /// Serves a process that has just started.
+    async fn welcome(self: Arc<Self>, link: Link, drain: Drain) {
+        let link = Arc::new(link);
+        let Ok((generation, _)) = self.read_introduction(&link).await else { return };
+        let introducing = async {
+            self.send_sockets(&link).await?;
+            self.send_claims(&link).await?;
+            link.send(&self.hello(), None).await
+        };
+        match introducing.await {
+            Ok(()) => self.serve(generation, link, drain).await,
+            Err(_) => self.forget(generation, &link),
+        }
+    }
+
+    fn hello(&self) -> Message<'static> {
+        Message::Hello { generation: self.shared.generation, active: self.shared.is_active() }
+    }
+
+    /// Reads up to the other process's hello, and registers it. Returns its generation and whether it is active.
+    async fn read_introduction(&self, link: &Arc<Link>) -> io::Result<(u8, bool)> {
+        let (mut buffer, mut claims) = (vec![0; message::MAX_LEN], HashSet::new());
+        loop {
+            let (length, descriptor) = timeout(TIMEOUT, link.receive(&mut buffer)).await??;
+            match (Message::decode(&buffer[..length]), descriptor) {
+                (Some(Message::Socket), Some(socket)) => self.shared.state.lock().inherit(socket),
+                (Some(Message::Claim(flows)), _) => claims.extend(flows),
+                (Some(Message::Hello { generation, active }), _) => {
+                    self.shared.state.lock().others.insert(generation, Other { link: Arc::clone(link), claims });
+                    return Ok((generation, active));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Handles another process's messages until it exits.
+    async fn serve(self: Arc<Self>, generation: u8, link: Arc<Link>, drain: Drain) {
+        let mut buffer = vec![0; message::MAX_LEN];
+        while let Ok((length, descriptor)) = link.receive(&mut buffer).await {
+            match (Message::decode(&buffer[..length]), descriptor) {
+                (Some(Message::Request { only_if_leaving }), _) => {
+                    if !only_if_leaving || drain.phase() > Phase::Serving {
+                        self.grant(&link).await;
+                    }
+                }
+                (Some(Message::Grant), Some(lock)) => {
+                    self.activate(lock);
+                    info!("took over this node's sockets from another process");
+                }
+                (Some(message), descriptor) => self.record(generation, message, descriptor),
+                (None, _) => {}
+            }
+        }
+        self.forget(generation, &link);
+    }
+
+    fn record(&self, generation: u8, message: Message<'_>, descriptor: Option<OwnedFd>) {
+        let mut state = self.shared.state.lock();
+        let Some(other) = state.others.get_mut(&generation) else { return };
+        match (message, descriptor) {
+            (Message::Claim(flows), _) => other.claims.extend(flows),
+            (Message::Release(flow), _) => drop(other.claims.remove(&flow)),
+            (Message::ReleaseAll, _) => other.claims.clear(),
+            (Message::Socket, Some(socket)) => state.inherit(socket),
+            (Message::Datagram(Flow { local, client }, payload), _) => {
+                if let Some(inbox) = state.inboxes.get(&local) {
+                    // A full queue drops the datagram, as a full socket buffer would.
+                    let _ = inbox.try_send(Some((client, payload.to_vec())));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn forget(&self, generation: u8, link: &Arc<Link>) {
+        self.shared.state.lock().others.retain(|other, known| *other != generation || !Arc::ptr_eq(&known.link, link));
+    }
+
+    /// Gives the active role to the process at `link`, if this process has it.
+    async fn grant(&self, link: &Link) {
+        let Some(lock) = self.lock.lock().take() else { return };
+        self.shared.set_active(false);
+        let granting = async {
+            // Listeners may have been opened since the introduction.
+            self.send_sockets(link).await?;
+            self.send_claims(link).await?;
+            link.send(&Message::Grant, Some(lock.as_fd())).await
+        };
+        if let Err(error) = granting.await {
+            warn!(%error, "cannot hand this node's sockets to the other process; this process keeps serving");
+            return self.activate(lock);
+        }
+        drop(lock);
+        info!("handed this node's sockets to another process; open connections stay here");
+        // Any of the others may be the active one later.
+        let links: Vec<_> = self.shared.state.lock().others.values().map(|other| Arc::clone(&other.link)).collect();
+        for other in links.iter().filter(|other| !std::ptr::eq(&***other, link)) {
+            let _ = self.send_claims(other).await;
+        }
+    }
+
+    async fn send_sockets(&self, link: &Link) -> io::Result<()> {
+        let sockets: Vec<_> = self.shared.state.lock().offered.values().cloned().collect();
+        for socket in sockets {
+            link.send(&Message::Socket, Some(socket.as_fd())).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_claims(&self, link: &Link) -> io::Result<()> {
+        if self.shared.is_active() {
+            return Ok(());
+        }
+        let flows: Vec<Flow> = self.shared.state.lock().flows.keys().copied().collect();
+        for flows in flows.chunks(message::MAX_FLOWS) {
+            link.send(&Message::Claim(flows.to_vec()), None).await?;
+        }
+        Ok(())
+    }
+
+    /// Asks for the active role once `ready`, and afterward takes it whenever it is vacant. Never returns.
+    async fn compete(&self, ready: impl Future<Output = ()>) {
+        if !self.shared.is_active() {
+            ready.await;
+            self.acquire(false).await;
+        }
+        loop {
+            self.shared.becomes(false).await;
+            self.acquire(true).await;
+            warn!("the process that replaced this one has stopped; serving this node again");
+        }
+    }
+
+    async fn acquire(&self, only_if_leaving: bool) {
+        while !self.shared.is_active() && !self.try_lock().unwrap_or_default() {
+            self.shared.state.lock().broadcast(&Message::Request { only_if_leaving });
+            // A timeout starts the next attempt.
+            let _ = timeout(POLL_INTERVAL, self.shared.becomes(true)).await;
+        }
+    }
+
+    /// Becomes active if no process is.
+    fn try_lock(&self) -> io::Result<bool> {
+        let file = File::options().create(true).append(true).open(&self.lock_path)?;
+        match file.try_lock() {
+            Ok(()) => self.activate(file.into()),
+            Err(TryLockError::WouldBlock) => return Ok(false),
+            Err(TryLockError::Error(error)) => return Err(error),
+        }
+        Ok(true)
+    }
+
+    fn activate(&self, lock: OwnedFd) {
+        *self.lock.lock() = Some(lock);
+        self.shared.set_active(true);
+        self.shared.state.lock().broadcast(&Message::ReleaseAll);
+    }
+}

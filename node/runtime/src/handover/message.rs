@@ -1,0 +1,129 @@
+//! The messages between two processes of a node. Processes of different versions exchange them, so a kind never changes
+//! its meaning, and a receiver ignores kinds and trailing bytes that it does not know.
+
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+
+/// The longest message: a header and the largest UDP datagram.
+pub(super) const MAX_LEN: usize = 1 + FLOW_LEN + u16::MAX as usize;
+/// The most flows in one message.
+pub(super) const MAX_FLOWS: usize = 1024;
+
+const ADDRESS_LEN: usize = 18;
+const FLOW_LEN: usize = 2 * ADDRESS_LEN;
+
+/// The datagrams from one client to one socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Flow {
+    pub local: SocketAddr,
+    pub client: SocketAddr,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Message<'a> {
+    /// Introduces the sender. It follows the sender's sockets and claims.
+    Hello { generation: u8, active: bool },
+    /// Carries one of the sender's sockets.
+    Socket,
+    /// Asks for the active role. With `only_if_leaving`, only from a process that is shutting down.
+    Request { only_if_leaving: bool },
+    /// Carries the lock, and with it the active role.
+    Grant,
+    /// The sender serves these flows, and wants their datagrams.
+    Claim(Vec<Flow>),
+    /// The flow has ended.
+    Release(Flow),
+    /// The sender has become active, which ends all its claims.
+    ReleaseAll,
+    /// A datagram that the sender read for the receiver.
+    Datagram(Flow, &'a [u8]),
+}
+
+impl<'a> Message<'a> {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let with_flows = |kind: u8, flows: &[Flow], rest: &[u8]| {
+            let mut bytes = Vec::with_capacity(1 + flows.len() * FLOW_LEN + rest.len());
+            bytes.push(kind);
+            flows.iter().flat_map(|flow| [flow.local, flow.client]).for_each(|address| put(address, &mut bytes));
+            bytes.extend_from_slice(rest);
+            bytes
+        };
+        match self {
+            Message::Hello { generation, active } => vec![1, *generation, u8::from(*active)],
+            Message::Socket => vec![2],
+            Message::Request { only_if_leaving } => vec![3, u8::from(*only_if_leaving)],
+            Message::Grant => vec![4],
+            Message::Claim(flows) => with_flows(5, flows, &[]),
+            Message::Release(flow) => with_flows(6, &[*flow], &[]),
+            Message::ReleaseAll => vec![7],
+            Message::Datagram(flow, payload) => with_flows(8, &[*flow], payload),
+        }
+    }
+
+    /// Returns `None` for a message that is unknown or too short.
+    pub(super) fn decode(bytes: &'a [u8]) -> Option<Self> {
+        Some(match bytes {
+            [1, generation, active, ..] => Message::Hello { generation: *generation, active: *active != 0 },
+            [2, ..] => Message::Socket,
+            [3, only_if_leaving, ..] => Message::Request { only_if_leaving: *only_if_leaving != 0 },
+            [4, ..] => Message::Grant,
+            [5, flows @ ..] => {
+                Message::Claim(flows.chunks(FLOW_LEN).filter_map(|flow| Some(take_flow(flow)?.0)).collect())
+            }
+            [6, flow @ ..] => Message::Release(take_flow(flow)?.0),
+            [7, ..] => Message::ReleaseAll,
+            [8, rest @ ..] => take_flow(rest).map(|(flow, payload)| Message::Datagram(flow, payload))?,
+            _ => return None,
+        })
+    }
+}
+
+fn put(address: SocketAddr, bytes: &mut Vec<u8>) {
+    let ip = match address.ip() {
+        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+        IpAddr::V6(ip) => ip,
+    };
+    bytes.extend_from_slice(&ip.octets());
+    bytes.extend_from_slice(&address.port().to_be_bytes());
+}
+
+fn take_address(bytes: &[u8]) -> Option<(SocketAddr, &[u8])> {
+    let (ip, rest) = bytes.split_first_chunk::<16>()?;
+    let (port, rest) = rest.split_first_chunk()?;
+    Some((SocketAddr::new(Ipv6Addr::from(*ip).to_canonical(), u16::from_be_bytes(*port)), rest))
+}
+
+fn take_flow(bytes: &[u8]) -> Option<(Flow, &[u8])> {
+    let (local, rest) = take_address(bytes)?;
+    let (client, rest) = take_address(rest)?;
+    Some((Flow { local, client }, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_is_stable_and_truncated_messages_are_ignored() {
+        let flow = Flow { local: "10.0.0.1:53".parse().unwrap(), client: "[fd00::2]:258".parse().unwrap() };
+        let addresses: &[u8] =
+            b"\0\0\0\0\0\0\0\0\0\0\xff\xff\x0a\0\0\x01\0\x35\xfd\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x02\x01\x02";
+        let cases = [
+            (Message::Hello { generation: 9, active: true }, vec![1, 9, 1]),
+            (Message::Socket, vec![2]),
+            (Message::Request { only_if_leaving: false }, vec![3, 0]),
+            (Message::Grant, vec![4]),
+            (Message::Claim(vec![flow, flow]), [&[5], addresses, addresses].concat()),
+            (Message::Release(flow), [&[6], addresses].concat()),
+            (Message::ReleaseAll, vec![7]),
+            (Message::Datagram(flow, b"hi"), [&[8], addresses, b"hi"].concat()),
+        ];
+        for (message, bytes) in cases {
+            assert_eq!(message.encode(), bytes);
+            for length in 0..bytes.len() {
+                assert_ne!(Message::decode(&bytes[..length]).as_ref(), Some(&message));
+            }
+            assert_eq!(Message::decode(&bytes), Some(message));
+        }
+        assert_eq!(Message::decode(&[99, 1, 2]), None);
+    }
+}

@@ -1,0 +1,116 @@
+//! Starts a gateway beside an earlier process of the same node, and decides when it takes over.
+
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use meshgate_config::{Config, Role};
+use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::{Coordinator, Handover};
+use tracing::{info, warn};
+
+use super::Tasks;
+use super::ready::Ready;
+use super::startup::StartupFile;
+use crate::admin::Readiness;
+
+/// How long the startup probe is held back beside a process that cannot hand over its sockets.
+///
+/// Kubernetes stops the old pod only after the new one is ready, so the probe has to pass eventually. It then moves on
+/// to the next node at once. Waiting longer than the old pod's grace period (40 s) keeps that to one node at a time.
+const STARTUP_DELAY_WITHOUT_HANDOVER: Duration = Duration::from_secs(45);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval of the log message about why this process does not take over.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The folder in which the processes of this node find each other.
+pub(super) fn folder(config: &Config) -> PathBuf {
+    config.run.join("handover").join(&config.node)
+}
+
+/// Rejects a configuration that cannot hand over.
+pub(super) fn check(config: &Config) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !config.has(Role::Reconciler),
+        "--handover needs `roles: [gateway]`: run the reconciler as a process of its own"
+    );
+    Ok(())
+}
+
+/// Joins the other processes of this node, if `enabled`. Returns once every fixed port is either inherited or free.
+pub(super) async fn join(
+    config: &Config,
+    enabled: bool,
+    startup: &StartupFile,
+) -> anyhow::Result<(Handover, Option<Coordinator>)> {
+    if !enabled {
+        return Ok((Handover::default(), None));
+    }
+    let folder = folder(config);
+    let (handover, coordinator) = Handover::join(&folder, rand::random())
+        .await
+        .with_context(|| format!("run: cannot use {} to hand over sockets", folder.display()))?;
+    let tunnel = config.at(config.ports.tunnel);
+    let udp_taken = || !handover.has_inherited::<UdpSocket>(tunnel) && in_use(UdpSocket::bind(tunnel));
+    let tcp_taken = |at: SocketAddr| !handover.has_inherited::<TcpListener>(at) && in_use(TcpListener::bind(at));
+    if udp_taken() {
+        warn!(
+            "cannot listen on {tunnel} (tunnel): another program has the port, or a version of meshgate that cannot \
+             hand over its sockets; waiting for it to exit"
+        );
+        let ports = [tunnel, config.at(config.ports.sync), config.at(config.ports.metrics), config.admin()];
+        let since = Instant::now();
+        while udp_taken() || ports.into_iter().any(tcp_taken) {
+            if since.elapsed() >= STARTUP_DELAY_WITHOUT_HANDOVER {
+                startup.pass()?;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+    if !handover.is_active() {
+        info!("another process serves this node; taking over its sockets once this one is ready");
+    }
+    Ok((handover, Some(coordinator)))
+}
+
+fn in_use<T>(bound: io::Result<T>) -> bool {
+    bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+}
+
+/// Takes over once this process is ready, and then passes the startup probe.
+pub(super) fn start(
+    tasks: &mut Tasks,
+    (handover, coordinator): (Handover, Option<Coordinator>),
+    readiness: Arc<Ready>,
+    startup: StartupFile,
+    drain: Drain,
+) {
+    if let Some(coordinator) = coordinator {
+        tasks.spawn_ok("handover", coordinator.run(ready(Arc::clone(&readiness), handover.clone()), drain.clone()));
+    }
+    tasks.spawn("startup probe", async move {
+        let started = async {
+            handover.active().await;
+            ready(readiness, handover).await;
+        };
+        tokio::select! {
+            () = started => startup.pass(),
+            () = drain.reached(Phase::Lead) => Ok(()),
+        }
+    });
+}
+
+async fn ready(readiness: Arc<Ready>, handover: Handover) {
+    let mut logged = Instant::now();
+    while let Some(reason) = readiness.not_ready() {
+        // An active process gives its reason on /readyz.
+        if !handover.is_active() && logged.elapsed() >= LOG_INTERVAL {
+            warn!("not taking over yet: {reason}");
+            logged = Instant::now();
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
