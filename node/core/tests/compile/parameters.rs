@@ -179,8 +179,8 @@ fn header_expressions_match_whole_values_where_a_gateway_asks_for_it() {
         with(gateway("ns/full", vec![listener("l HTTP 80")]), reference(None, "full")),
         gateway("ns/plain", vec![listener("l HTTP 80")]),
         service("ns/web", &["80"]),
-        canary("ns/a", &["full"], "test.*|qa"),
-        canary("ns/b", &["plain"], "test.*|qa"),
+        canary("ns/a", &["ns/full"], "test.*|qa"),
+        canary("ns/b", &["ns/plain"], "test.*|qa"),
     ]);
     let matched = |world: &World, name: &str| {
         let header = &world.route(Kind::HttpRoute, name).expect("it is served").rules[0].matches[0].headers[0];
@@ -192,7 +192,10 @@ fn header_expressions_match_whole_values_where_a_gateway_asks_for_it() {
     assert_eq!(matched(&world, "ns/a"), [true, false, true, false]);
     assert_eq!(matched(&world, "ns/b"), [true; 4]);
 
-    world.apply(vec![put(canary("ns/a", &["full"], "a)|(.*")), put(canary("ns/b", &["plain", "full"], "test.*"))]);
+    world.apply(vec![
+        put(canary("ns/a", &["ns/full"], "a)|(.*")),
+        put(canary("ns/b", &["ns/plain", "ns/full"], "test.*")),
+    ]);
     assert_eq!(matched(&world, "ns/a"), [false; 4], "the added group does not make it valid");
     assert_eq!(matched(&world, "ns/b"), [true, false, false, false]);
     let invalid = "MG0304 HTTPRoute ns/a spec.rules[0].matches[0].headers[0].value";
