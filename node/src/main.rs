@@ -68,6 +68,13 @@ enum Command {
         /// Folders to change recursively. Each is set to mode 0700.
         folders: Vec<PathBuf>,
     },
+    /// Make this node accept traffic for address ranges, so that Gateways can listen on their addresses.
+    #[command(hide = true)]
+    LocalRoute {
+        /// IPv4 or IPv6 ranges, such as 10.97.1.0/24.
+        #[arg(required = true, value_name = "RANGE")]
+        ranges: Vec<String>,
+    },
     /// Run three peers and their backends on this machine, without a cluster.
     Demo(meshgate_demo::Options),
 }
@@ -105,6 +112,9 @@ fn main() -> ExitCode {
         }
         Command::Started { startup_file } => app::check_started(&startup_file).map(|()| ExitCode::SUCCESS),
         Command::Own { user, folders } => app::own(user, &folders).map(|()| ExitCode::SUCCESS),
+        Command::LocalRoute { ranges } => {
+            meshgate_dataplane::capture::add_local_routes(&ranges).map(|()| ExitCode::SUCCESS)
+        }
         Command::Demo(options) => meshgate_demo::run(options),
     };
     result.unwrap_or_else(|error| {

@@ -138,7 +138,9 @@ impl Nodes {
     fn run(&self, config: &str) -> Child {
         let log = File::options().create(true).append(true).open(self.folder.path().join("log")).unwrap();
         let peer = Command::new("ip")
-            .args(["netns", "exec", &self.node(), env!("CARGO_BIN_EXE_meshgate"), "run", "--with-parent", "--config"])
+            // The image has no other programs.
+            .args(["netns", "exec", &self.node(), "env", "PATH=/nonexistent", env!("CARGO_BIN_EXE_meshgate")])
+            .args(["run", "--with-parent", "--config"])
             .arg(self.folder.path().join(config))
             .stdin(Stdio::piped())
             .stderr(log)
@@ -382,6 +384,88 @@ fn connections_are_captured_and_fall_through_while_the_peer_stands_still() {
     // As a firewall does that starts anew.
     nodes.nft("delete table inet meshgate");
     nodes.gets(SHOP, SERVED);
+}
+
+/// The table as the first release wrote it with `nft`, for `failClosed` and `hostNetwork`.
+fn released_table(services4: &str, services6: &str) -> String {
+    let rules = "meta nfproto @alive ip daddr . tcp dport @services4 dnat ip to 169.254.77.1:15001\n\
+                 ip daddr . tcp dport @services4 drop\n\
+                 meta nfproto @alive ip6 daddr . tcp dport @services6 dnat ip6 to [fd6d:6573:6867::1]:15001\n\
+                 ip6 daddr . tcp dport @services6 drop\n";
+    format!(
+        "table inet meshgate {{\n\
+         set services4 {{ type ipv4_addr . inet_service; elements = {{ {services4} }} }}\n\
+         set services6 {{ type ipv6_addr . inet_service; elements = {{ {services6} }} }}\n\
+         set alive {{ type nf_proto; flags timeout; }}\n\
+         chain prerouting {{ type nat hook prerouting priority -150;\n{rules}}}\n\
+         chain output {{ type nat hook output priority -150;\n{rules}}}\n}}\n"
+    )
+}
+
+#[test]
+#[ignore = "needs root, nft and ip"]
+fn a_table_that_nft_wrote_is_replaced_by_one_that_nft_lists_the_same() {
+    let mut nodes = Nodes::make(231, "{failClosed: true, hostNetwork: true}");
+    nodes.nft(&released_table("10.96.0.10 . 80, 10.96.0.11 . 80", "fd00:10:96::10 . 80"));
+    let expected = nodes.rules();
+    nodes.nft("delete table inet meshgate");
+    nodes.nft(&released_table("10.96.0.10 . 80, 10.96.0.99 . 80", "fd00:10:96::99 . 80"));
+    assert_eq!(nodes.get("10.96.0.99:80"), "TimedOut");
+    nodes.start();
+    nodes.gets(SHOP, SERVED);
+    assert_eq!(nodes.get("10.96.0.99:80"), "plain");
+    let listed = nodes.rules();
+    assert!(listed.contains("ipv4 timeout 2s") && listed.contains("ipv6 timeout 2s"), "{listed}");
+    // A fail-closed peer empties `alive` and leaves the rest.
+    nodes.signal(Signal::TERM);
+    nodes.wait();
+    assert_eq!(nodes.rules(), expected);
+}
+
+#[test]
+#[ignore = "needs root, nft and ip"]
+fn more_service_ports_than_fit_a_netlink_buffer_are_captured() {
+    let mut nodes = Nodes::make(232, "{}");
+    let ports = Vec::from_iter((1..=100).map(|port| format!("{{name: p{port}, port: {port}, appProtocol: http}}")));
+    let one = |n: u8| {
+        format!(
+            "apiVersion: v1\nkind: Service\nmetadata: {{name: s{n}, namespace: many}}\n\
+             spec: {{clusterIP: 10.96.1.{n}, clusterIPs: [10.96.1.{n}, 'fd00:10:97::{n}'], ports: [{}]}}\n---\n{}",
+            ports.join(", "),
+            route(&format!("s{n}"), "many").replace(&format!("namespace: s{n}"), "namespace: many")
+        )
+    };
+    nodes.declare("many", &Vec::from_iter((1..=50).map(one)).join("---\n"));
+    nodes.start();
+    nodes.eventually("all are captured", || nodes.metric("meshgate_captured_services").as_deref() == Some("10003"));
+    nodes.gets(SHOP, SERVED);
+    let rules = nodes.rules();
+    assert_eq!((rules.matches("10.96.1.").count(), rules.matches("fd00:10:97::").count()), (5_000, 5_000));
+}
+
+#[test]
+#[ignore = "needs root, nft and ip"]
+fn local_route_makes_the_node_accept_whole_ranges() {
+    let nodes = Nodes::make(233, "{}");
+    let local_route = |wrapper: &[&str], ranges: &[&str]| {
+        let mut command = Command::new("ip");
+        command.args(["netns", "exec", &nodes.node()]).args(wrapper).arg(env!("CARGO_BIN_EXE_meshgate"));
+        let output = command.arg("local-route").args(ranges).output().unwrap();
+        if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
+    };
+    let ranges = ["10.97.1.0/24", "fd00:97::/64"];
+    let invalid = local_route(&[], &[ranges[0], "10.97.2.0/33"]).unwrap_err();
+    assert!(invalid.contains(r#""10.97.2.0/33" is not a valid CIDR range"#), "{invalid}");
+    let denied = local_route(&["setpriv", "--bounding-set=-net_admin"], &ranges).unwrap_err();
+    assert!(denied.contains("10.97.1.0/24") && denied.contains("NET_ADMIN"), "{denied}");
+    assert!(within(&nodes.node(), || TcpListener::bind("10.97.1.7:80")).is_err());
+
+    // The second time replaces the routes of the first.
+    assert_eq!([local_route(&[], &ranges), local_route(&[], &ranges)], [Ok(()), Ok(())]);
+    nodes.serve("10.97.1.7:80", "four");
+    nodes.serve("[::]:81", "six");
+    nodes.gets("10.97.1.7:80", "four");
+    nodes.gets("[fd00:97::7]:81", "six");
 }
 
 /// Speaks before its clients do.

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 
 /// Settings for capturing connections from this node's pods to Services that have routes. Capture requires root with
-/// the capability `NET_ADMIN` in the node's network namespace, and the program `nft`.
+/// the capability `NET_ADMIN` in the node's network namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct Capture {

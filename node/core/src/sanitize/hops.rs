@@ -44,19 +44,22 @@ impl Cidr {
         }
     }
 
+    /// The network address and the prefix length.
+    pub fn prefix(&self) -> (IpAddr, u8) {
+        let network = match self.base {
+            IpAddr::V4(base) => IpAddr::V4((base.to_bits() & !u32::MAX.unbounded_shr(self.bits)).into()),
+            IpAddr::V6(base) => IpAddr::V6((base.to_bits() & !u128::MAX.unbounded_shr(self.bits)).into()),
+        };
+        (network, self.bits as u8)
+    }
+
     /// The n-th of [`Cidr::hosts`], counted from 0 and wrapping around.
     pub fn host(&self, n: u128) -> IpAddr {
         let free = if self.base.is_ipv4() { 32 } else { 128 } - self.bits;
         let offset = n % self.hosts() + u128::from(free > 1);
-        match self.base {
-            IpAddr::V4(base) => {
-                let network = base.to_bits() & u32::MAX.checked_shl(free).unwrap_or(0);
-                IpAddr::V4((network | u32::try_from(offset).unwrap_or(0)).into())
-            }
-            IpAddr::V6(base) => {
-                let network = base.to_bits() & u128::MAX.checked_shl(free).unwrap_or(0);
-                IpAddr::V6((network | offset).into())
-            }
+        match self.prefix().0 {
+            IpAddr::V4(network) => IpAddr::V4((network.to_bits() | u32::try_from(offset).unwrap_or(0)).into()),
+            IpAddr::V6(network) => IpAddr::V6((network.to_bits() | offset).into()),
         }
     }
 }

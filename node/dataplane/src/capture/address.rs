@@ -1,30 +1,36 @@
-//! Adds and removes the `lo` addresses that captured connections are redirected to, with one rtnetlink(7) message each.
+//! Makes addresses local to the node: those that captured connections are redirected to, and the ranges of Gateways.
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 
-use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with};
+use anyhow::{anyhow, bail};
+use meshgate_core::sanitize::Cidr;
+use netlink_bindings::rt_addr::{self, Ifaddrmsg};
+use netlink_bindings::rt_route::{self, RtmType, Rtmsg};
+use rustix::net::AddressFamily;
 
-use super::nft::NOT_PERMITTED;
+use super::netlink::{NOT_PERMITTED, route_request};
 
 /// `lo` is the first interface of every network namespace.
 const LO: u32 = 1;
 
-/// `RTM_NEWADDR` with `NLM_F_REQUEST`, `NLM_F_ACK`, `NLM_F_CREATE` and `NLM_F_REPLACE`.
-const NEW_ADDRESS: (u16, u16) = (20, 0x505);
-
-/// `RTM_DELADDR` with `NLM_F_REQUEST` and `NLM_F_ACK`.
-const DELETE_ADDRESS: (u16, u16) = (21, 0x005);
-
 /// `RT_SCOPE_HOST`: the node never uses the address as the source of traffic to other hosts.
 const HOST: u8 = 254;
+
+/// `RT_TABLE_LOCAL`.
+const LOCAL_TABLE: u8 = 255;
+
+/// `RTPROT_BOOT`, the origin that `ip route` gives its routes.
+const BOOT: u8 = 3;
 
 /// Adds an address to `lo`. Succeeds if it is already there.
 ///
 /// # Errors
 /// The process lacks `NET_ADMIN`, or the kernel returned another error.
 pub fn add_to_loopback(address: IpAddr) -> Result<(), String> {
-    request(NEW_ADDRESS, address).map_err(|error| match error.kind() {
+    let mut request = rt_addr::Request::new().set_change().op_newaddr_do(&on_loopback(address));
+    request.encode().push_local(address).push_address(address);
+    route_request(&request).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => NOT_PERMITTED.to_owned(),
         _ => format!("cannot add {address} to lo: {error}"),
     })
@@ -35,43 +41,43 @@ pub fn add_to_loopback(address: IpAddr) -> Result<(), String> {
 /// # Errors
 /// The kernel returned an error, for example because the address is not there.
 pub fn remove_from_loopback(address: IpAddr) -> io::Result<()> {
-    request(DELETE_ADDRESS, address)
+    let mut request = rt_addr::Request::new().op_deladdr_do(&on_loopback(address));
+    request.encode().push_local(address).push_address(address);
+    route_request(&request)
 }
 
-/// Sends a request and reads the kernel's acknowledgement, which is ready as soon as the send returns.
-fn request(what: (u16, u16), address: IpAddr) -> io::Result<()> {
-    // Without a protocol it is NETLINK_ROUTE.
-    let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
-    send(&socket, &message(what, address), SendFlags::empty())?;
-    let mut answer = [0; 512];
-    let (read, _) = recv(&socket, answer.as_mut_slice(), RecvFlags::DONTWAIT)?;
-    // `nlmsghdr`, then the error as a negative number, or 0.
-    let error = answer.get(16..20.min(read)).and_then(|error| error.try_into().ok()).map(i32::from_ne_bytes);
-    match error {
-        Some(0) => Ok(()),
-        Some(error) => Err(io::Error::from_raw_os_error(-error)),
-        None => Err(ErrorKind::InvalidData.into()),
+/// Makes the node accept traffic for whole address ranges, as `ip route replace local RANGE dev lo` does.
+///
+/// # Errors
+/// A range is invalid, in which case no route is added. Or the kernel rejected a route.
+pub fn add_local_routes(ranges: &[String]) -> anyhow::Result<()> {
+    let ranges: Result<Vec<Cidr>, String> = ranges.iter().map(|range| range.parse()).collect();
+    for range in ranges.map_err(|error| anyhow!(error))? {
+        let (network, length) = range.prefix();
+        let header = Rtmsg {
+            rtm_family: family(network),
+            rtm_dst_len: length,
+            rtm_table: LOCAL_TABLE,
+            rtm_protocol: BOOT,
+            rtm_scope: HOST,
+            rtm_type: RtmType::Local as u8,
+            ..Rtmsg::default()
+        };
+        let mut request = rt_route::Request::new().set_change().op_newroute_do(&header);
+        request.encode().push_dst(network).push_oif(LO);
+        if let Err(error) = route_request(&request) {
+            let hint = if error.kind() == ErrorKind::PermissionDenied { "; run as root with NET_ADMIN" } else { "" };
+            bail!("cannot add a local route for {network}/{length}: {error}{hint}");
+        }
     }
+    Ok(())
 }
 
-/// Encodes `nlmsghdr`, `ifaddrmsg`, and the address as `IFA_LOCAL` and `IFA_ADDRESS`.
-fn message((kind, flags): (u16, u16), address: IpAddr) -> Vec<u8> {
-    let (family, octets) = match address {
-        IpAddr::V4(address) => (AddressFamily::INET, address.octets().to_vec()),
-        IpAddr::V6(address) => (AddressFamily::INET6, address.octets().to_vec()),
-    };
-    let mut body = vec![family.as_raw() as u8, octets.len() as u8 * 8, 0, HOST];
-    body.extend(LO.to_ne_bytes());
-    for attribute in [2u16, 1] {
-        body.extend((4 + octets.len() as u16).to_ne_bytes());
-        body.extend(attribute.to_ne_bytes());
-        body.extend(&octets);
-    }
-    let mut message = (16 + body.len() as u32).to_ne_bytes().to_vec();
-    message.extend(kind.to_ne_bytes());
-    message.extend(flags.to_ne_bytes());
-    // Sequence number and port ID can be zero, because each socket carries one request.
-    message.extend([0; 8]);
-    message.extend(body);
-    message
+fn on_loopback(address: IpAddr) -> Ifaddrmsg {
+    let ifa_prefixlen = if address.is_ipv4() { 32 } else { 128 };
+    Ifaddrmsg { ifa_family: family(address), ifa_prefixlen, ifa_flags: 0, ifa_scope: HOST, ifa_index: LO }
+}
+
+fn family(address: IpAddr) -> u8 {
+    if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 }.as_raw() as u8
 }

@@ -6,6 +6,8 @@
 
 mod address;
 mod bypass;
+mod expression;
+mod netlink;
 mod nft;
 mod report;
 mod rules;
@@ -29,6 +31,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::DropGuard;
 use tracing::{info, warn};
 
+pub use address::add_local_routes;
 pub use report::{CaptureStatus, CaptureStatusHandle};
 use rules::Rules;
 

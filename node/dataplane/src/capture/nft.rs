@@ -1,47 +1,33 @@
-//! Runs the `nft` program.
+//! Commits nftables transactions by netlink. Nothing is read from the kernel, so the cost does not depend on the rules
+//! of other programs.
 
-use std::io::ErrorKind;
-use std::process::Stdio;
+use std::io;
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
+use rustix::io::Errno;
+use rustix::net::netlink::NETFILTER;
 
-/// Timeout for one run. `nft` first lists all tables, and waits for other processes that are changing them.
+use super::netlink::{NOT_PERMITTED, exchange};
+
+/// Timeout for one transaction. The kernel makes it wait for those of other programs.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs one transaction.
+/// Commits one transaction.
 ///
 /// # Errors
-/// `nft` or a capability is missing, or `nft` reported an error. The rules are then unchanged.
-pub async fn run(text: &str) -> Result<(), String> {
-    let mut nft = Command::new("nft");
-    nft.args(["-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-    let done = async {
-        let mut child = nft.spawn()?;
-        if let Some(mut stdin) = child.stdin.take() {
-            // A failed write means that `nft` has exited, and its stderr says why.
-            let _ = stdin.write_all(text.as_bytes()).await;
-        }
-        child.wait_with_output().await
+/// A capability is missing or the kernel rejected the transaction, and the rules are unchanged. Or it timed out, and
+/// may still take effect.
+pub async fn run(transaction: &[u8]) -> Result<(), String> {
+    let transaction = transaction.to_vec();
+    let committed = tokio::task::spawn_blocking(move || exchange(Some(NETFILTER), &transaction));
+    let Ok(joined) = tokio::time::timeout(TIMEOUT, committed).await else {
+        return Err(format!("the nftables transaction timed out after {} s", TIMEOUT.as_secs()));
     };
-    let output = match tokio::time::timeout(TIMEOUT, done).await {
-        Ok(Ok(output)) => output,
-        Ok(Err(error)) if error.kind() == ErrorKind::NotFound => {
-            return Err("the program `nft` is missing (package nftables)".to_owned());
+    joined.map_err(io::Error::other).flatten().map_err(|error| match Errno::from_io_error(&error) {
+        Some(Errno::PERM) => NOT_PERMITTED.to_owned(),
+        Some(Errno::PROTONOSUPPORT | Errno::OPNOTSUPP | Errno::NOENT) => {
+            format!("the kernel rejected the nftables rules; it needs nf_tables, nft_nat and nft_chain_nat: {error}")
         }
-        Ok(Err(error)) => return Err(format!("cannot run `nft`: {error}")),
-        Err(_) => return Err(format!("`nft` timed out after {} s", TIMEOUT.as_secs())),
-    };
-    if output.status.success() {
-        return Ok(());
-    }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(match said.contains("Operation not permitted") {
-        true => NOT_PERMITTED.to_owned(),
-        false => format!("`nft` rejected the rules: {}", said.lines().next().unwrap_or("no error output")),
+        _ => format!("the kernel rejected the nftables rules: {error}"),
     })
 }
-
-/// The error for a process without `NET_ADMIN`, including the remedy.
-pub const NOT_PERMITTED: &str = "the capability NET_ADMIN is missing: run as root with it (manifests/components/mesh)";
