@@ -5,6 +5,8 @@ pub mod conn_limit;
 pub mod coop;
 pub mod drain;
 pub mod handover;
+pub mod limits;
 pub mod telemetry;
+pub mod throttle;
 pub mod timer;
 pub mod watchdog;

@@ -56,6 +56,7 @@ impl Telemetry {
         let info = Info::new(vec![("version", env!("CARGO_PKG_VERSION").to_owned()), ("node", node.to_owned())]);
         registry.register("meshgate_build", "Version and node of this process", info);
         registry.register_collector(Box::new(Process { started: unix_seconds() }));
+        crate::limits::get().register(&mut registry);
         Telemetry { registry: Arc::new(Mutex::new(registry)) }
     }
 

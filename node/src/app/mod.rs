@@ -73,6 +73,7 @@ pub fn run_with(config: Config, options: RunOptions) -> anyhow::Result<()> {
         takeover::check(&config)?;
     }
     meshgate_runtime::telemetry::init_logs();
+    meshgate_runtime::limits::init();
     // An error means that a provider is installed already, which is then the same one.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let control = tokio::runtime::Builder::new_multi_thread()

@@ -15,7 +15,7 @@ type Unit = fn(u64) -> String;
 /// and `A * B` is a product. Most of these constants are private, so their values are read from the source.
 #[rustfmt::skip]
 const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
-    ("Client connections", count, "dataplane/src/edge/config.rs", "MAX_CONNECTIONS"),
+    ("Client connections", count, "runtime/src/limits.rs", "MAX_CONNECTIONS"),
     ("Concurrent HTTP/2 or HTTP/3 streams", count, "dataplane/src/edge/streams.rs", "MAX_STREAMS"),
     ("HTTP/1.1 request target", size, "http/src/h1/mod.rs", "MAX_TARGET"),
     ("Size of headers", size, "core/src/sanitize/mod.rs", "HEADER_BYTES"),
@@ -23,7 +23,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("HTTP/1.1 trailers", size, "http/src/h1/mod.rs", "MAX_TRAILERS"),
     ("TLS ClientHello", size, "core/src/client_hello.rs", "MAX_HELLO"),
     ("Idle WebSocket, TCP or TLS stream", time, "http/src/relay/upgrade.rs", "IDLE"),
-    ("UDP flows", count, "dataplane/src/edge/config.rs", "MAX_FLOWS"),
+    ("UDP flows", count, "runtime/src/limits.rs", "MAX_FLOWS"),
     ("Idle UDP flow", time, "dataplane/src/edge/flows.rs", "IDLE"),
     ("Age of an established UDP flow", time, "dataplane/src/edge/flows.rs", "ESTABLISHED_AFTER"),
     ("Idle established UDP flow", time, "dataplane/src/edge/flows.rs", "ESTABLISHED_IDLE"),
@@ -60,7 +60,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Gossip members", count, "replica/src/gossip/members.rs", "MAX_MEMBERS"),
     ("Time until a dead member is forgotten", time, "replica/src/gossip/runner.rs", "GRACE"),
     ("Silence of a peer in the tunnel", time, "tunnel/src/liveness.rs", "TICK * SILENT_TICKS"),
-    ("Inbound tunnel streams", count, "tunnel/src/shared.rs", "MAX_INBOUND_STREAMS"),
+    ("Inbound tunnel streams", count, "runtime/src/limits.rs", "MAX_INBOUND_STREAMS"),
     ("Waiting for an unknown pod", time, "dataplane/src/proxy/policy/authorization.rs", "UNKNOWN_POD_GRACE"),
     ("Join connections from one address", count, "identity/src/join/server.rs", "MAX_CONNECTIONS_EACH"),
     ("Burst of joins from one address", count, "identity/src/join/server.rs", "EACH.burst"),

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use meshgate_identity::NodeName;
 
 use super::class::Class;
-use super::shared::{MAX_INBOUND_STREAMS, Shared};
+use super::shared::Shared;
 use super::{TunnelMetrics, TunnelStats};
 
 /// A handle for opening streams to other nodes. Cheap to clone, and usable from any thread.
@@ -29,7 +29,7 @@ impl Tunnel {
 
     /// The number of inbound streams being served. A drain waits for it to reach zero.
     pub fn hosted(&self) -> usize {
-        MAX_INBOUND_STREAMS.saturating_sub(self.shared.inbound_permits.available_permits())
+        meshgate_runtime::limits::get().inbound_streams.saturating_sub(self.shared.inbound_permits.available_permits())
     }
 
     /// The tunnel's metrics.

@@ -10,9 +10,6 @@ use super::liveness::accept_timeout;
 use super::peers::{Link, Peer, Peers};
 use super::{PeerDirectory, TunnelFailureKind, TunnelMetrics};
 
-/// Maximum inbound streams served at once, over all connections of the process.
-pub(super) const MAX_INBOUND_STREAMS: usize = 16_384;
-
 /// A handle's request for another connection to a peer.
 pub(super) struct DialRequest(pub Arc<Peer>);
 
@@ -33,7 +30,7 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(directory: PeerDirectory, workloads: Workloads, dial: mpsc::Sender<DialRequest>) -> Self {
         let (peers, metrics, gso) = (Peers::new(), TunnelMetrics::default(), AtomicBool::new(false));
-        let hosted = Arc::new(Semaphore::new(MAX_INBOUND_STREAMS));
+        let hosted = Arc::new(Semaphore::new(meshgate_runtime::limits::get().inbound_streams));
         Shared { peers, directory, workloads, dial, metrics, gso, inbound_permits: hosted, ticked: Notify::new() }
     }
 

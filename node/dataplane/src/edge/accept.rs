@@ -123,6 +123,9 @@ impl Dispatcher {
             count(&stats.over_limit);
             return;
         }
+        if meshgate_runtime::limits::get().is_reserved(&stream) {
+            return count(&stats.no_descriptors);
+        }
         let Some(worker) = self.least_loaded() else { return };
         let open = OpenConnection::new(stats, &worker.load, &self.shared.proxy.metrics.connections);
         let accepted = Accepted { stream, client, bound: Arc::clone(bound), open };

@@ -7,14 +7,10 @@ use std::time::Duration;
 use http::HeaderValue;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::Protocol;
+use meshgate_runtime::limits;
+pub use meshgate_runtime::limits::{MAX_CONNECTIONS, MAX_FLOWS};
 
 use super::bound::BoundSocket;
-
-/// Default limit of concurrent connections per process. Further connections are closed at once.
-pub const MAX_CONNECTIONS: usize = 16_384;
-
-/// Default limit of concurrent UDP flows per process. Each flow uses a socket.
-pub const MAX_FLOWS: usize = 8_192;
 
 /// The edge's settings, fixed at startup.
 #[derive(Clone, Debug)]
@@ -27,7 +23,7 @@ pub struct EdgeConfig {
     pub threads: usize,
     /// Added to a port below 1024 if binding it is denied; 0 reports an error instead.
     pub port_offset_below_1024: u16,
-    /// Maximum concurrent connections.
+    /// Maximum concurrent connections. Further ones are closed at once.
     pub max_connections: usize,
     /// Maximum concurrent UDP flows. At the limit, flows that are not established are evicted.
     pub max_flows: usize,
@@ -76,8 +72,8 @@ impl Default for EdgeConfig {
             node_addresses: Vec::new(),
             threads: 0,
             port_offset_below_1024: 0,
-            max_connections: MAX_CONNECTIONS,
-            max_flows: MAX_FLOWS,
+            max_connections: limits::get().connections,
+            max_flows: limits::get().udp_flows,
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(75),
             handshake_timeout: Duration::from_secs(10),

@@ -25,7 +25,7 @@ pub struct EdgeStats {
     pub over_limit: AtomicU64,
     /// Connections closed at once because the worker's queue was full.
     pub queue_full: AtomicU64,
-    /// Calls to `accept` that failed for lack of file descriptors or memory.
+    /// Connections closed at once, and calls to `accept` that failed, for lack of file descriptors or memory.
     pub no_descriptors: AtomicU64,
     /// Connections captured on their way to a Service.
     pub captured: Arc<AtomicU64>,

@@ -226,6 +226,14 @@ pub const OVERLOADED: LocalReply = LocalReply::error(
      it is safe to retry shortly",
 );
 
+/// This peer or the endpoints' peers cannot open more connections or streams.
+pub const PEER_OVERLOADED: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "overloaded",
+    "the gateway is at its limit of connections to backends; nothing was sent to the backend, so it is safe to retry \
+     shortly",
+);
+
 /// The `Retry-After` of [`OVERLOADED`], in seconds (RFC 9110 10.2.3).
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 

@@ -33,13 +33,13 @@ use tokio_util::sync::CancellationToken;
 use super::authorization::{InboundAuthorizer, InboundStream, RevocableBody};
 use super::metrics::InboundMetrics;
 use super::source::{Source, Sources};
-use crate::proxy::layer4::dial_udp;
 use crate::proxy::local_reply;
 use crate::proxy::policy::authorization::{Initiator, PolicyRequest};
 use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived, while_allowed};
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::transport::pool::{Lease, Pool, PooledBody, RequestBody, SendError, Target, connect};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
+use crate::proxy::transport::socket::{dial_udp, is_overload};
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 
 /// How long a stream waits for this peer to reach the table revision that the sender used.
@@ -118,10 +118,7 @@ impl PodHost {
         let target = self.target(&header).await?;
         let source = self.source(&peer, &header).await?;
         let (verdict, opener) = self.authorize(&source, &header, Transport::Tcp).await?;
-        let lease = self.pool.checkout(&target).await.map_err(|error| {
-            tracing::debug!(endpoint = %header.endpoint, %error, "cannot connect to local pod");
-            StreamRefusal::NotHere
-        })?;
+        let lease = self.pool.checkout(&target).await.map_err(|error| dial_refusal(&header, &error))?;
         let (context, metrics) = (Arc::clone(&self.context), Arc::clone(&self.metrics));
         let ended = source.ended().cloned();
         let hosted =
@@ -231,7 +228,7 @@ impl InboundConnector for PodHost {
             let source = host.source(&peer, &header).await?;
             let (verdict, opener) = host.authorize(&source, &header, Transport::Tcp).await?;
             verdict.of_bytes().map_err(|denial| deny_stream(&header, denial))?;
-            let pod = connect(&target, host.context.source).await.map_err(|_| StreamRefusal::NotHere)?;
+            let pod = connect(&target, host.context.source).await.map_err(|error| dial_refusal(&header, &error))?;
             Ok(host.admit(pod, &inbound_stream(&source, &header, Transport::Tcp), opener))
         };
         connected.boxed()
@@ -244,8 +241,10 @@ impl InboundConnector for PodHost {
             let source = host.source(&peer, &header).await?;
             let (verdict, opener) = host.authorize(&source, &header, Transport::Udp).await?;
             verdict.of_bytes().map_err(|denial| deny_stream(&header, denial))?;
-            let pod = dial_udp(header.endpoint, host.context.source).map_err(|_| StreamRefusal::NotHere)?;
-            Ok(host.admit(pod, &inbound_stream(&source, &header, Transport::Udp), opener))
+            let (pod, port) =
+                dial_udp(header.endpoint, host.context.source).map_err(|error| dial_refusal(&header, &error))?;
+            let admitted = host.admit(pod, &inbound_stream(&source, &header, Transport::Udp), opener);
+            Ok(Admitted { held: Some(Box::new((admitted.held, port))), ..admitted })
         };
         connected.boxed()
     }
@@ -253,6 +252,12 @@ impl InboundConnector for PodHost {
 
 fn inbound_stream<'a>(source: &'a Source, header: &StreamHeader, transport: Transport) -> InboundStream<'a> {
     InboundStream { source, client: header.client.ip(), to: header.endpoint, transport }
+}
+
+/// Logs a failed dial and returns the refusal for the sender.
+fn dial_refusal(header: &StreamHeader, error: &std::io::Error) -> StreamRefusal {
+    tracing::debug!(endpoint = %header.endpoint, %error, "cannot connect to local pod");
+    if is_overload(error) { StreamRefusal::Overloaded } else { StreamRefusal::NotHere }
 }
 
 /// Logs a policy denial and returns the refusal for the sender.

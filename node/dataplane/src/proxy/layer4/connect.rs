@@ -23,6 +23,7 @@ use crate::proxy::reason::DENIED_BY_PEER;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::pool::{Target, connect};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
+use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
 use crate::proxy::upstream::attempt::choose_via;
@@ -65,7 +66,7 @@ pub(super) enum ConnectFailure {
     Refused,
     /// The endpoint's peer is unavailable. The endpoint may still be dialled directly.
     Node,
-    /// The endpoint's peer is overloaded.
+    /// The endpoint's peer or this one is overloaded.
     Full,
     /// The endpoint's peer denied the connection by policy.
     Denied,
@@ -284,10 +285,15 @@ impl Layer4Session {
             _ => {
                 let (address, tls, proxied) = (next.endpoint.address, next.tls.clone(), next.proxied);
                 let target = Target { address, app: AppProtocol::default(), tls, proxied };
-                connect(&target, context.source).await.map(PodConnection::Direct).map_err(|_| ConnectFailure::Refused)
+                connect(&target, context.source).await.map(PodConnection::Direct).map_err(|error| dial_failure(&error))
             }
         }
     }
+}
+
+/// Classifies the error of a direct connection.
+pub(super) fn dial_failure(error: &io::Error) -> ConnectFailure {
+    if is_overload(error) { ConnectFailure::Full } else { ConnectFailure::Refused }
 }
 
 /// Classifies a tunnel error. In every case, nothing has been sent to a pod.

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,12 +10,12 @@ use meshgate_identity::NodeName;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
-use super::connect::{Candidate, ConnectFailure, FailedEndpoints, failure};
+use super::connect::{Candidate, ConnectFailure, FailedEndpoints, dial_failure, failure};
 use super::session::Layer4Session;
 use crate::proxy::exchange::InFlight;
 use crate::proxy::reason::REVOKED;
 use crate::proxy::telemetry::metrics::{OK, Via};
-use crate::proxy::transport::pool::can_reach;
+use crate::proxy::transport::socket::{UdpPermit, dial_udp};
 
 /// The largest UDP datagram.
 const MAX_DATAGRAM: usize = 65_535;
@@ -37,19 +36,9 @@ struct FlowPath {
 
 enum PathKind {
     /// A UDP socket that is connected to the pod.
-    Direct(UdpSocket),
+    Direct { socket: UdpSocket, _permit: UdpPermit },
     /// A tunnel flow to the pod's peer.
     Tunnel(Box<dyn Flow>),
-}
-
-/// Opens a UDP socket that is connected to an endpoint, so that ICMP errors show when the endpoint is unreachable.
-pub(crate) fn dial_udp(address: SocketAddr, source: Option<IpAddr>) -> io::Result<UdpSocket> {
-    let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
-    let source = source.filter(|source| can_reach(*source, address.ip())).unwrap_or(any);
-    let socket = std::net::UdpSocket::bind(SocketAddr::new(source, 0))?;
-    socket.connect(address)?;
-    socket.set_nonblocking(true)?;
-    UdpSocket::from_std(socket)
 }
 
 impl Layer4Session {
@@ -134,8 +123,8 @@ impl Layer4Session {
                 flow.map(PathKind::Tunnel).map_err(|error| failure(&error))
             }
             _ => dial_udp(next.endpoint.address, context.source)
-                .map(PathKind::Direct)
-                .map_err(|_| ConnectFailure::Refused),
+                .map(|(socket, _permit)| PathKind::Direct { socket, _permit })
+                .map_err(|error| dial_failure(&error)),
         }
     }
 }
@@ -152,7 +141,7 @@ impl FlowPath {
             before => [before, &datagram].concat().into(),
         };
         match &mut self.way {
-            PathKind::Direct(socket) => match socket.send(&datagram).await {
+            PathKind::Direct { socket, .. } => match socket.send(&datagram).await {
                 // A datagram that is too large for the path is dropped, as UDP allows.
                 Err(error) if is_too_large(&error) => Ok(()),
                 sent => sent.map(drop),
@@ -164,7 +153,7 @@ impl FlowPath {
     /// Forwards datagrams from the pod and returns their total size. Cancellation is safe.
     async fn receive(&mut self, back: &impl Fn(&[u8])) -> io::Result<u64> {
         match &mut self.way {
-            PathKind::Direct(socket) => {
+            PathKind::Direct { socket, .. } => {
                 datagrams(socket).await?;
                 SCRATCH.with(|scratch| {
                     let Ok(mut scratch) = scratch.try_borrow_mut() else { return Ok(0) };

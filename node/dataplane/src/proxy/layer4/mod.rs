@@ -8,7 +8,6 @@ mod connect;
 mod flow;
 mod session;
 
-pub(super) use flow::dial_udp;
 pub use session::{Layer4Session, SessionInfo};
 
 use meshgate_core::snapshot::Protocol;

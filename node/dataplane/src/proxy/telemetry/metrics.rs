@@ -229,6 +229,7 @@ impl ProxyMetrics {
     /// Creates and registers the metrics. At a series limit, series of objects that are no longer in `table` are
     /// removed.
     pub fn new(registry: &mut Registry, table: &Arc<ArcSwap<Table>>) -> Self {
+        super::shortage::register(registry);
         let picks = Family::<PickLabels, Counter>::default();
         let pick = |via: Via| picks.get_or_create_owned(&PickLabels { via: via.name() });
         let metrics = ProxyMetrics {

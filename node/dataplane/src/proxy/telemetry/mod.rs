@@ -4,5 +4,6 @@ pub mod access_log;
 pub(crate) mod latency;
 pub(crate) mod mesh_metrics;
 pub mod metrics;
+pub(crate) mod shortage;
 pub(crate) mod spans;
 pub(crate) mod stream_metrics;

@@ -2,6 +2,7 @@
 
 pub mod pool;
 pub(crate) mod proxy_protocol;
+pub(crate) mod socket;
 pub(crate) mod tls;
 pub(crate) mod tunnel;
 pub(crate) mod upgrade;

@@ -25,6 +25,7 @@ use crate::proxy::state::context::{ConnectionInfo, LocalState, ProxyContext};
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::pool::{RequestBody, SendError, Target};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
+use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
 
@@ -63,7 +64,7 @@ pub enum NodeFailure {
     Dead,
     /// The peer is shutting down, but its node's pods keep running.
     Draining,
-    /// The peer is overloaded. Dialling its pods directly would bypass its limit.
+    /// The peer, which may be this one, is overloaded. Dialling its pods directly would bypass its limit.
     Full,
 }
 
@@ -181,7 +182,10 @@ impl Sender<'_> {
         let target = Target { address: endpoint.address, app: self.app, tls, proxied };
         let pool = &self.local.pool;
         let lease = if dial { Box::pin(pool.fresh(&target)).await } else { pool.checkout(&target).await };
-        let lease = lease.map_err(|_| AttemptError::Refused("connect"))?;
+        let lease = lease.map_err(|error| match is_overload(&error) {
+            true => AttemptError::Node(NodeFailure::Full),
+            false => AttemptError::Refused("connect"),
+        })?;
         let lease = lease.interim(self.interim);
         match lease.send(parts, RequestBody::from(body)).await {
             Ok(response) => {

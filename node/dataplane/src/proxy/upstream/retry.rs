@@ -206,7 +206,9 @@ impl<'a> RetryState<'a> {
             NodeFailure::Draining => self.fallback = Some(endpoint),
             // Prefer a node that is known to be up over one that may be down.
             NodeFailure::Dead => self.fallback = self.fallback.or(Some(endpoint)),
-            NodeFailure::Full => {}
+            // If a pod may have received the request, the reply must not suggest a retry.
+            NodeFailure::Full if self.maybe_received => {}
+            NodeFailure::Full => self.last_reply = Some(crate::proxy::local_reply::PEER_OVERLOADED),
         }
     }
 }

@@ -17,10 +17,11 @@ use meshgate_http::relay::{PodStream, ResetOnDrop};
 use rustls::ClientConfig;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{H1, H2_STREAMS, Target};
+use crate::proxy::transport::socket::dial_tcp;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 
 /// The timeout of a TCP connect.
@@ -119,7 +120,7 @@ async fn open_stream(target: &Target, source: Option<IpAddr>) -> io::Result<PodS
 /// Opens a layer 4 connection. It is reset if it is dropped before its end.
 ///
 /// # Errors
-/// [`dial`] fails, or the TLS handshake does.
+/// [`dial_tcp`] fails, or the TLS handshake does.
 pub(crate) async fn connect(target: &Target, source: Option<IpAddr>) -> io::Result<PodStream<ResetOnDrop>> {
     let stream = ResetOnDrop::new(dial_with_proxy_header(target, source).await?);
     match &target.tls {
@@ -130,7 +131,7 @@ pub(crate) async fn connect(target: &Target, source: Option<IpAddr>) -> io::Resu
 
 /// Dials the target, and sends the PROXY protocol header if it wants one.
 async fn dial_with_proxy_header(target: &Target, source: Option<IpAddr>) -> io::Result<TcpStream> {
-    let mut stream = dial(target.address, source).await?;
+    let mut stream = dial_tcp(target.address, source, CONNECT_TIMEOUT).await?;
     if let Some(ends) = target.proxied {
         // The header fits the send buffer of any new socket, so this needs no timeout.
         stream.write_all(&ends.of_connection()?).await?;
@@ -154,25 +155,4 @@ async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
         }
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out")),
     }
-}
-
-/// Opens a TCP connection.
-///
-/// # Errors
-/// The connection was refused or timed out.
-async fn dial(address: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    socket.set_nodelay(true)?;
-    if let Some(source) = source.filter(|source| can_reach(*source, address.ip())) {
-        socket.bind(SocketAddr::new(source, 0))?;
-    }
-    match tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(address)).await {
-        Ok(connected) => connected,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "connect timed out")),
-    }
-}
-
-/// Whether `source` can reach `target`: both have the same IP family, and both or neither are loopback addresses.
-pub(crate) fn can_reach(source: IpAddr, target: IpAddr) -> bool {
-    source.is_ipv4() == target.is_ipv4() && source.is_loopback() == target.is_loopback()
 }

@@ -12,13 +12,15 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
 use meshgate_core::snapshot::AppProtocol;
+use meshgate_runtime::limits;
 use parking_lot::Mutex;
 
-pub(crate) use connect::{can_reach, connect};
+pub(crate) use connect::connect;
 
 pub use body::{PooledBody, RequestBody};
 pub use lease::{Lease, SendError};
@@ -33,7 +35,8 @@ use meshgate_http::relay::PodStream;
 /// would dial again.
 const MAX_IDLE: usize = 512;
 
-/// How long a connection may stay idle. Servers typically wait 60 s or more, so the proxy closes first.
+/// How long a connection may stay idle. Many servers close sooner: Node.js, uvicorn and Apache after 5 s. So a
+/// connection is checked before it is reused, and a request that meets the close is retried if that is safe.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often idle connections are swept.
@@ -47,6 +50,14 @@ const H2_STREAMS_PER_ENDPOINT: usize = 4 * H2_STREAMS;
 
 /// The most HTTP/2 connections to one endpoint.
 const MAX_H2_CONNECTIONS: usize = 64;
+
+/// The number of pools in this process.
+static POOLS: AtomicUsize = AtomicUsize::new(0);
+
+/// The most idle connections in one pool. The process's limit is split evenly, so that threads share no counter.
+fn idle_limit() -> usize {
+    limits::get().idle_upstream_connections.div_ceil(POOLS.load(Ordering::Relaxed).max(1))
+}
 
 /// Where to connect to.
 #[derive(Clone, Debug)]
@@ -80,9 +91,17 @@ struct Inner {
     state: Mutex<State>,
 }
 
+impl Drop for Inner {
+    fn drop(&mut self) {
+        POOLS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 #[derive(Default)]
 struct State {
     h1: HashMap<PoolKey, Vec<IdleConnection>, RandomState>,
+    /// The number of connections in `h1`.
+    h1_count: usize,
     h2: HashMap<PoolKey, Vec<SharedH2Connection>, RandomState>,
     swept: Option<Instant>,
 }
@@ -106,6 +125,7 @@ struct SharedH2Connection {
 impl Pool {
     /// An empty pool whose dials come from `source`.
     pub fn new(source: Option<IpAddr>) -> Self {
+        POOLS.fetch_add(1, Ordering::Relaxed);
         Pool(Arc::new(Inner { source, state: Mutex::new(State::default()) }))
     }
 
@@ -142,7 +162,8 @@ impl Pool {
         }
     }
 
-    /// Closes connections that have been idle for too long. Does nothing if it ran within the last second.
+    /// Closes connections that have been idle for too long, and idle HTTP/2 connections over the limit. Does nothing if
+    /// it ran within the last second.
     pub fn sweep(&self) {
         let now = Instant::now();
         let mut state = self.0.state.lock();
@@ -154,8 +175,11 @@ impl Pool {
             idle.retain_mut(|idle| idle.connection.stream().is_idle() && now.duration_since(idle.since) < IDLE_TIMEOUT);
             !idle.is_empty()
         });
+        state.h1_count = state.h1.values().map(Vec::len).sum();
+        let mut free_slots = 0..idle_limit().saturating_sub(state.h1_count);
         state.h2.retain(|_, shared| {
             shared.retain(|shared| !shared.sender.is_closed() && shared.is_in_use(now));
+            shared.retain(|shared| shared.sender.streams() > 0 || free_slots.next().is_some());
             !shared.is_empty()
         });
     }
@@ -164,7 +188,7 @@ impl Pool {
     pub fn idle_connections(&self) -> (usize, usize) {
         let state = self.0.state.lock();
         let unused = |shared: &&SharedH2Connection| shared.sender.streams() == 0;
-        (state.h1.values().map(Vec::len).sum(), state.h2.values().flatten().filter(unused).count())
+        (state.h1_count, state.h2.values().flatten().filter(unused).count())
     }
 
     fn idle(&self, target: &Target) -> Option<Lease<'static>> {
@@ -180,9 +204,10 @@ impl Pool {
 
     /// Takes the most recently used connection that is still usable.
     fn idle_h1(&self, key: PoolKey) -> Option<H1> {
-        let mut state = self.0.state.lock();
+        let state = &mut *self.0.state.lock();
         let idle = state.h1.get_mut(&key)?;
         while let Some(mut last) = idle.pop() {
+            state.h1_count -= 1;
             if last.connection.stream().is_idle() {
                 return Some(last.connection);
             }
@@ -213,14 +238,19 @@ impl Pool {
         }
     }
 
-    /// Returns an HTTP/1 connection to the pool, or closes it if it must not be reused.
+    /// Returns an HTTP/1 connection to the pool, or closes it if it must not be reused or the pool is full.
     fn checkin(&self, key: Option<PoolKey>, connection: H1) {
         let Some(key) = key else { return };
-        let mut state = self.0.state.lock();
+        let state = &mut *self.0.state.lock();
+        if state.h1_count >= idle_limit() {
+            return;
+        }
         let since = *state.swept.get_or_insert_with(Instant::now);
         let idle = state.h1.entry(key).or_default();
         if idle.len() >= MAX_IDLE {
             idle.remove(0);
+        } else {
+            state.h1_count += 1;
         }
         // The time of the last sweep saves a clock read. The connection may be closed that much earlier.
         idle.push(IdleConnection { connection, since });

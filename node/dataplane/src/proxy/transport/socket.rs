@@ -1,0 +1,98 @@
+//! Opens sockets to pods, within the peer's share of its file descriptors and of the node's ephemeral ports.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use meshgate_runtime::limits;
+use rustix::io::Errno;
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::proxy::telemetry::shortage::Shortage;
+
+/// Narrows the range of ephemeral ports for one socket. The value has the upper bound in its high 16 bits.
+const IP_LOCAL_PORT_RANGE: libc::c_int = 51;
+
+/// A UDP socket takes its port from every program of the node, whatever their destinations.
+static UDP_PORTS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(limits::get().udp_sockets));
+
+/// Counts a UDP socket against the limit until dropped.
+pub(crate) type UdpPermit = SemaphorePermit<'static>;
+
+/// Returns whether a dial failed because this peer is at a limit. That says nothing about the endpoint's health.
+pub(crate) fn is_overload(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::QuotaExceeded
+}
+
+/// Opens a TCP connection.
+///
+/// # Errors
+/// The connection was refused or timed out, or there is no file descriptor or port for it.
+pub(super) async fn dial_tcp(address: SocketAddr, source: Option<IpAddr>, timeout: Duration) -> io::Result<TcpStream> {
+    let socket = outside_reserve(if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }, address)?;
+    socket.set_nodelay(true)?;
+    // Keeps some ports free even when one destination uses all others. Linux before 6.3 rejects the option.
+    let _ = set_ip_option(&socket, IP_LOCAL_PORT_RANGE, u32::from(limits::get().last_source_port) << 16);
+    if let Some(source) = source.filter(|source| can_reach(*source, address.ip())) {
+        // A port that `bind` chooses is taken for all destinations and programs, until TIME_WAIT ends. With this option
+        // `connect` chooses it, and connections to different destinations share it.
+        set_ip_option(&socket, libc::IP_BIND_ADDRESS_NO_PORT, 1)?;
+        socket.bind(SocketAddr::new(source, 0))?;
+    }
+    let connected = tokio::time::timeout(timeout, socket.connect(address)).await;
+    connected.map_err(|_| io::Error::new(ErrorKind::TimedOut, "connect timed out"))?.inspect_err(|error| {
+        if error.kind() == ErrorKind::AddrNotAvailable {
+            Shortage::TcpPorts.record(address);
+        }
+    })
+}
+
+/// Opens a UDP socket that is connected to an endpoint, so that ICMP errors show when the endpoint is unreachable.
+///
+/// # Errors
+/// There is no route to the endpoint, or no file descriptor or port for the socket.
+pub(crate) fn dial_udp(address: SocketAddr, source: Option<IpAddr>) -> io::Result<(UdpSocket, UdpPermit)> {
+    let permit = UDP_PORTS.try_acquire().map_err(|_| overload(Shortage::UdpPorts, address))?;
+    let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
+    let source = source.filter(|source| can_reach(*source, address.ip())).unwrap_or(any);
+    let socket = match std::net::UdpSocket::bind(SocketAddr::new(source, 0)) {
+        Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(overload(Shortage::UdpPorts, address)),
+        bound => outside_reserve(bound, address)?,
+    };
+    socket.connect(address)?;
+    socket.set_nonblocking(true)?;
+    Ok((UdpSocket::from_std(socket)?, permit))
+}
+
+/// Passes a new socket on, unless its descriptor is one of the reserve.
+fn outside_reserve<S: AsRawFd>(opened: io::Result<S>, destination: SocketAddr) -> io::Result<S> {
+    let exhausted = match &opened {
+        Ok(socket) => limits::get().is_reserved(socket),
+        Err(error) => matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE)),
+    };
+    if exhausted { Err(overload(Shortage::Files, destination)) } else { opened }
+}
+
+fn overload(shortage: Shortage, destination: SocketAddr) -> io::Error {
+    shortage.record(destination);
+    ErrorKind::QuotaExceeded.into()
+}
+
+/// Whether `source` can reach `target`: both have the same IP family, and both or neither are loopback addresses.
+fn can_reach(source: IpAddr, target: IpAddr) -> bool {
+    source.is_ipv4() == target.is_ipv4() && source.is_loopback() == target.is_loopback()
+}
+
+/// Sets a 32-bit option of the level `IPPROTO_IP`, which IPv6 sockets accept too.
+#[expect(unsafe_code, reason = "neither socket2 nor rustix has these options")]
+fn set_ip_option(socket: &TcpSocket, option: libc::c_int, value: u32) -> io::Result<()> {
+    let (pointer, length) = ((&raw const value).cast(), size_of_val(&value) as libc::socklen_t);
+    // SAFETY: the borrow keeps the descriptor open, and the kernel only reads the `length` bytes of `value`.
+    match unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_IP, option, pointer, length) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}

@@ -1,0 +1,11 @@
+//! Runs the `meshgate` binary under the conditions of a real node: few open files, few ephemeral ports, and a trace
+//! collector that is configured by the environment.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
+
+mod open_files;
+mod peer;
+mod ports;
+#[path = "../support/mod.rs"]
+#[allow(dead_code, reason = "shared with other tests")]
+mod support;
