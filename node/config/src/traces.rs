@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Traces {
-    /// URL of an OpenTelemetry collector that accepts OTLP over gRPC, such as `http://10.96.0.50:4317`. Only `http` is
-    /// supported.
+    /// URL of an OpenTelemetry collector that accepts OTLP over gRPC, such as `http://collector.tracing:4317`. The
+    /// scheme is `http` or `https`.
     pub endpoint: String,
     /// Fraction of requests to sample, from 0 to 1. A request with a `traceparent` header (W3C Trace Context) follows
     /// the client's sampling decision instead.
@@ -26,8 +26,11 @@ fn one_in_a_hundred() -> f64 {
 impl Traces {
     pub(super) fn check(&self) -> anyhow::Result<()> {
         let endpoint = &self.endpoint;
-        let uri = endpoint.parse::<http::Uri>().ok().filter(|uri| uri.scheme_str() == Some("http"));
-        ensure!(uri.is_some(), "traces.endpoint: {endpoint:?} must have the form http://HOST:PORT");
+        let uri = endpoint.parse::<http::Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+        ensure!(
+            uri.is_some(),
+            "traces.endpoint: {endpoint:?} must have the form http://HOST:PORT or https://HOST:PORT"
+        );
         ensure!((0.0..=1.0).contains(&self.share), "traces.share: must be 0 to 1, is {}", self.share);
         Ok(())
     }

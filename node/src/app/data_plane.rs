@@ -127,6 +127,7 @@ impl Base<'_> {
         }
         let spans = self.config.traces.as_ref();
         let spans = spans.map(|traces| Spans::open(&traces.endpoint, traces.share, &self.node.0)).transpose()?;
+        self.telemetry.register(|registry| spans.iter().for_each(|spans| spans.register(registry)));
         Ok(Arc::new(ProxyContext {
             node: self.node.clone(),
             source: Some(self.config.base()),

@@ -9,3 +9,4 @@ mod ports;
 #[path = "../support/mod.rs"]
 #[allow(dead_code, reason = "shared with other tests")]
 mod support;
+mod traces;

@@ -93,3 +93,19 @@ async fn a_sampled_request_is_a_span_between_its_client_and_its_backend() {
     drop(client);
     mesh.stop().await;
 }
+
+#[tokio::test]
+async fn a_new_trace_drops_the_clients_tracestate() {
+    let collector = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let spans = Spans::open(&format!("http://{}", collector.local_addr().unwrap()), 0.0, "n1").unwrap();
+    let valid = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00";
+    for (parent, kept) in [(Some(valid), true), (Some("00-invalid"), false), (None, false)] {
+        let mut request = http::Request::builder().header("tracestate", "a=1").header("tracestate", "b=2");
+        if let Some(parent) = parent {
+            request = request.header("traceparent", parent);
+        }
+        let (mut parts, ()) = request.body(()).unwrap().into_parts();
+        spans.begin(&mut parts);
+        assert_eq!(parts.headers.get_all("tracestate").iter().count(), if kept { 2 } else { 0 }, "{parent:?}");
+    }
+}

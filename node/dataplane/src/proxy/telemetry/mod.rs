@@ -5,5 +5,6 @@ pub(crate) mod latency;
 pub(crate) mod mesh_metrics;
 pub mod metrics;
 pub(crate) mod shortage;
+mod span_export;
 pub(crate) mod spans;
 pub(crate) mod stream_metrics;

@@ -8,17 +8,23 @@ use http::{HeaderMap, HeaderValue, request};
 use opentelemetry::propagation::{Extractor, TextMapPropagator as _};
 use opentelemetry::trace::{Span as _, SpanKind, Status, TraceContextExt as _, Tracer as _, TracerProvider as _};
 use opentelemetry::{Context, KeyValue, Value};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
+use opentelemetry_sdk::resource::EnvResourceDetector;
 use opentelemetry_sdk::trace::{
     BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracer, SdkTracerProvider, Span as Recorded,
 };
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
 
 use super::access_log::text;
+use super::span_export::Exporter;
 
 /// The header that names a request's trace and its parent (W3C Trace Context 3.2).
 pub const TRACEPARENT: &str = "traceparent";
+
+/// The header with the vendor data of a trace (W3C Trace Context 3.3).
+const TRACESTATE: &str = "tracestate";
 
 /// The most spans that may wait for export. Further ones are dropped.
 const QUEUE: usize = 8_192;
@@ -26,12 +32,10 @@ const QUEUE: usize = 8_192;
 /// How often spans are exported.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timeout of one export.
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Creates spans. Queued spans are flushed on drop.
 pub struct Spans {
     tracer: SdkTracer,
+    export_failures: Counter,
     _provider: SdkTracerProvider,
 }
 
@@ -56,21 +60,26 @@ impl Spans {
     /// runtime that will run the exporter.
     ///
     /// # Errors
-    /// `endpoint` is not a valid URL.
+    /// `endpoint` is not a valid URL, or it is an `https` URL and no CA can be loaded.
     pub fn open(endpoint: &str, sample_ratio: f64, node: &str) -> anyhow::Result<Spans> {
-        let exporter =
-            SpanExporter::builder().with_tonic().with_endpoint(endpoint).with_timeout(EXPORT_TIMEOUT).build();
+        let export_failures = Counter::default();
+        let exporter = Exporter::new(endpoint, export_failures.clone());
         let exporter = exporter.with_context(|| format!("traces.endpoint: {endpoint}"))?;
         let config =
             BatchConfigBuilder::default().with_max_queue_size(QUEUE).with_scheduled_delay(EXPORT_INTERVAL).build();
         let processor = BatchSpanProcessor::builder(exporter).with_batch_config(config).build();
-        let resource = Resource::builder_empty().with_service_name("meshgate");
         let provider = SdkTracerProvider::builder()
             .with_span_processor(processor)
             .with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(sample_ratio))))
-            .with_resource(resource.with_attribute(KeyValue::new("k8s.node.name", node.to_owned())).build())
+            .with_resource(resource(node))
             .build();
-        Ok(Spans { tracer: provider.tracer("meshgate"), _provider: provider })
+        Ok(Spans { tracer: provider.tracer("meshgate"), export_failures, _provider: provider })
+    }
+
+    /// Registers the exporter's metrics.
+    pub fn register(&self, registry: &mut Registry) {
+        let help = "Batches of spans that were lost because their export failed";
+        registry.register("meshgate_trace_export_failures", help, self.export_failures.clone());
     }
 
     /// Starts a span if the request is sampled, and makes it the parent in `traceparent`. If the client sent no trace
@@ -82,6 +91,10 @@ impl Spans {
         let span = builder.start_with_context(&self.tracer, &parent);
         let context = span.span_context();
         let has_parent = parent.span().span_context().is_valid();
+        if !has_parent {
+            // It belongs to another trace than the one that starts here.
+            parts.headers.remove(TRACESTATE);
+        }
         if span.is_recording() || !has_parent {
             let (trace, id, flags) = (context.trace_id(), context.span_id(), context.trace_flags().to_u8());
             if let Ok(value) = HeaderValue::try_from(format!("00-{trace:032x}-{id:016x}-{flags:02x}")) {
@@ -93,6 +106,17 @@ impl Spans {
         span.set_attribute(method);
         Some(Span(span))
     }
+}
+
+/// Describes this process. `OTEL_RESOURCE_ATTRIBUTES` overrides the defaults, and `OTEL_SERVICE_NAME` overrides both.
+fn resource(node: &str) -> Resource {
+    let name = std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty());
+    Resource::builder_empty()
+        .with_service_name("meshgate")
+        .with_attribute(KeyValue::new("k8s.node.name", node.to_owned()))
+        .with_detector(Box::new(EnvResourceDetector::new()))
+        .with_attributes(name.map(|name| KeyValue::new("service.name", name)))
+        .build()
 }
 
 impl Span {
