@@ -274,20 +274,25 @@ impl LeaseElection {
                 self.tenure.rules.written(sent, record);
                 // If two candidates pick the same epoch, only one gets past this write.
                 self.put_epoch(stored, epoch).await?;
-                self.next_since = None;
-                match (std::mem::replace(&mut self.ahead, StandbyCache::Nothing), after) {
-                    // If the Lease was released, the old leader was alive after all, so the cache must be verified
-                    // again.
-                    (StandbyCache::VerifiedAfterTerm, _) if !released => {}
-                    (StandbyCache::VerifiedDuringHandover, Some(after)) => self.source.resume_after(after),
-                    (StandbyCache::Nothing, _) if !others => {}
-                    (StandbyCache::Nothing, _) => self.source.forget(),
-                    _ => self.source.read_again(),
-                }
+                self.prepare_source(others, released, after);
                 self.tenure.open(epoch);
             }
         }
         Ok(self.tenure.term(started, current))
+    }
+
+    /// Decides how far a new term can rely on the cache. `others` have led since this process last did, the Lease was
+    /// `released`, and `after` holds the watermarks that its holder left.
+    fn prepare_source(&mut self, others: bool, released: bool, after: Option<String>) {
+        self.next_since = None;
+        match (std::mem::replace(&mut self.ahead, StandbyCache::Nothing), after) {
+            // If the Lease was released, the old leader was alive after all, so the cache must be verified again.
+            (StandbyCache::VerifiedAfterTerm, _) if !released => {}
+            (StandbyCache::VerifiedDuringHandover, Some(after)) => self.source.resume_after(after),
+            (StandbyCache::Nothing, _) if !others => {}
+            (StandbyCache::Nothing, _) => self.source.forget(),
+            _ => self.source.read_again(),
+        }
     }
 
     /// Interval at which non-leaders poll the Lease. A released Lease is taken within this time.
