@@ -161,6 +161,7 @@ impl Base<'_> {
         let config = EdgeConfig {
             node_number: self.config.number,
             node_addresses: self.config.node_addresses(),
+            extra_addresses: self.config.extra_addresses.clone(),
             threads: self.config.threads,
             port_offset_below_1024: self.config.low_port_offset,
             http3: self.config.http3,

@@ -19,6 +19,8 @@ pub struct EdgeConfig {
     pub node_number: Option<u8>,
     /// The node's own addresses, for Gateways that listen on node ports.
     pub node_addresses: Vec<IpAddr>,
+    /// Further addresses for those Gateways, which are bound even while the node does not have them.
+    pub extra_addresses: Vec<IpAddr>,
     /// Number of worker threads; 0 means one per core.
     pub threads: usize,
     /// Added to a port below 1024 if binding it is denied; 0 reports an error instead.
@@ -70,6 +72,7 @@ impl Default for EdgeConfig {
         EdgeConfig {
             node_number: None,
             node_addresses: Vec::new(),
+            extra_addresses: Vec::new(),
             threads: 0,
             port_offset_below_1024: 0,
             max_connections: limits::get().connections,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use tokio::task::JoinHandle;
 
 use super::accept::Dispatcher;
 use super::bound::BoundSocket;
+use super::sockets::bind_udp;
 use super::worker::Shared;
 use super::{BindError, BoundListener, CaptureSockets, LiveReport, SocketStore, captured};
 
@@ -185,7 +186,7 @@ impl Listeners {
                 config.node_number.map(ip).into_iter().collect()
             }
             GatewayAddress::Fixed(addresses) => addresses.clone(),
-            GatewayAddress::Node(_) => config.node_addresses.clone(),
+            GatewayAddress::Node(_) => [&config.node_addresses[..], &config.extra_addresses].concat(),
             GatewayAddress::Captured => Vec::new(),
         };
         ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
@@ -199,16 +200,17 @@ impl Listeners {
             Arc::new(BoundSocket { gateway, port, protocol, address, captures: false, closing: Closing::default() })
         };
         let dispatcher = Arc::clone(&self.dispatcher);
+        let extra = self.shared.config.extra_addresses.contains(&address.ip());
         // The task is owned by `self.open`, and `close` waits for it.
         let (bound, accepting) = match transport {
             Transport::Tcp => {
-                let (listener, offer) = self.socket(*address, |address| self.sockets.take_or_bind(address))?;
+                let (listener, offer) = self.socket(*address, |address| self.sockets.listen(address, extra))?;
                 let bound = bound(listener.local_addr()?);
                 let accepting = dispatcher.accept(listener, Arc::clone(&bound));
                 (bound, tokio::spawn(accepting.inspect(|_| drop(offer))))
             }
             Transport::Udp => {
-                let socket = self.socket(*address, UdpSocket::bind)?;
+                let socket = self.socket(*address, |address| bind_udp(address, extra))?;
                 let bound = bound(socket.0.local_addr()?);
                 let accepting = match bind.protocol {
                     Protocol::Udp => tokio::spawn(dispatcher.serve_datagrams(socket, Arc::clone(&bound))),

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 
 use meshgate_runtime::handover::Handover;
 use parking_lot::Mutex;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Socket, Type};
 
 /// Length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
@@ -40,10 +40,15 @@ impl SocketStore {
     /// # Errors
     /// The address can't be bound.
     pub fn take_or_bind(&self, address: SocketAddr) -> io::Result<TcpListener> {
+        self.listen(address, false)
+    }
+
+    /// Like [`Self::take_or_bind`]. With `freebind`, the node need not have the address.
+    pub(super) fn listen(&self, address: SocketAddr, freebind: bool) -> io::Result<TcpListener> {
         let stored = self.listeners.lock().remove(&address);
         let listener = match stored {
             Some(listener) => listener,
-            None => bind(address)?,
+            None => bind(address, freebind)?,
         };
         listener.set_nonblocking(true)?;
         Ok(listener)
@@ -51,8 +56,8 @@ impl SocketStore {
 }
 
 /// Binds without `SO_REUSEPORT`, so that a second owner of an address causes an error.
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+fn bind(address: SocketAddr, freebind: bool) -> io::Result<TcpListener> {
+    let socket = open(address, Type::STREAM, freebind)?;
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
@@ -60,6 +65,23 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
+}
+
+/// Binds a UDP socket. With `freebind`, the node need not have the address.
+pub(super) fn bind_udp(address: SocketAddr, freebind: bool) -> io::Result<UdpSocket> {
+    let socket = open(address, Type::DGRAM, freebind)?;
+    socket.bind(&address.into())?;
+    Ok(socket.into())
+}
+
+fn open(address: SocketAddr, kind: Type, freebind: bool) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), kind, None)?;
+    match address {
+        SocketAddr::V4(_) if freebind => socket.set_freebind_v4(true)?,
+        SocketAddr::V6(_) if freebind => socket.set_freebind_v6(true)?,
+        _ => {}
+    }
+    Ok(socket)
 }
 
 #[cfg(test)]

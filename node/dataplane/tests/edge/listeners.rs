@@ -127,3 +127,36 @@ async fn connections_over_the_limit_are_closed_at_once() {
     assert_eq!(get(address, "http://s/x").await.status, 200);
     mesh.stop().await;
 }
+
+#[tokio::test]
+#[ignore = "needs root and ip"]
+async fn an_extra_address_is_served_as_soon_as_the_node_gets_it() {
+    if !crate::namespace::entered("listeners::an_extra_address_is_served_as_soon_as_the_node_gets_it") {
+        return;
+    }
+    let a = Backend::start("a").await;
+    let (own, floating) = (IpAddr::from([127, 77, 5, 1]), IpAddr::from([192, 0, 2, 7]));
+    let extra_addresses = vec![floating, "2001:db8::7".parse().unwrap(), own];
+    let config = EdgeConfig { node_addresses: vec![own], extra_addresses, threads: 1, ..EdgeConfig::default() };
+    let (mut mesh, _) = one_with(Options { config, ..Options::default() }, &[("a", &a)], vec![prefix("/", "a")]).await;
+    let targets = [Transport::Tcp, Transport::Udp].map(|transport| TargetPort { port: 80, transport, target: 80 });
+    let http = listener("http", 80, None, None);
+    let udp = meshgate_core::snapshot::Listener {
+        name: "udp".into(),
+        protocol: meshgate_core::snapshot::Protocol::Udp,
+        ..http.clone()
+    };
+    let (address, listeners) = (GatewayAddress::Node(targets.into()), vec![http, udp]);
+    let gateway = meshgate_core::snapshot::Gateway { generation: 2, address, listeners, ..blank_gateway() };
+    mesh.resources.put(gateway_key(), Resource::Gateway(gateway));
+    mesh.apply().await;
+    let live = mesh.live.borrow().clone();
+    assert_eq!((live.errors, live.bound.len()), (Vec::new(), 6), "two listeners on three addresses");
+    assert!(std::net::TcpListener::bind((floating, 81)).is_err(), "the node does not have it yet");
+    let added = std::process::Command::new("ip").args(["address", "add", "192.0.2.7/32", "dev", "lo"]).status();
+    assert!(added.unwrap().success());
+    for ip in [floating, own] {
+        assert_eq!(get(SocketAddr::new(ip, 80), "http://s/x").await.status, 200);
+    }
+    mesh.stop().await;
+}
