@@ -7,6 +7,5 @@ mod open_files;
 mod peer;
 mod ports;
 #[path = "../support/mod.rs"]
-#[allow(dead_code, reason = "shared with other tests")]
 mod support;
 mod traces;
