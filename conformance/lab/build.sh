@@ -2,8 +2,8 @@
 # Builds programs and images into the cache. A target is a function build_NAME
 # and folders of sources; it is built when either has changed since its stamp.
 
-targets=(tools lab runtime coredns crds echo suite-v1.6.3 suite-v1.7.0)
-cluster_targets=(tools lab runtime coredns crds)
+targets=(tools lab balancer runtime coredns crds echo suite-v1.6.3 suite-v1.7.0 cert-manager)
+cluster_targets=(tools lab balancer runtime coredns crds)
 
 build() { # TARGET...
   local target code old=()
@@ -36,6 +36,8 @@ is_built() { [[ $(cat "$cache/stamps/$1" 2>/dev/null) == "$(stamp_of "$1")" ]]; 
 stamp_of() { # TARGET : the same in every checkout
   local folder=$1
   case $1 in
+    lab) folder="lab/main.go lab/go.mod lab/go.sum" ;;
+    balancer) folder="lab/balancer lab/go.mod" ;;
     echo) folder="suite-v1.6.3 echo-advanced" ;;
     crds) folder=suite-v1.6.3/go.mod ;;
     suite-v1.7.0) folder="suite-v1.7.0 suite-v1.6.3/cmd" ;;
@@ -75,6 +77,7 @@ build_lab() {
   place lab "$program" . -ldflags="$flags"
   ln -sfn "$program" "$bin/kubectl"
 }
+build_balancer() { place lab load-balancer ./balancer; }
 build_runtime() { # a module of its own: its dependencies' versions are not Kubernetes'
   local package
   for package in github.com/containerd/containerd/v2/cmd/{containerd,containerd-shim-runc-v2,ctr} \
@@ -115,6 +118,16 @@ build_echo() { # the images that the suites' manifests name; README.md says what
   pack echo-advanced.tar "${tags[@]}" -user 65532:65532 -env PATH=/usr/local/bin -entrypoint /usr/local/bin/server \
     "$bin/echo-server=/usr/local/bin/server" "$bin/echo-client=/usr/local/bin/client" \
     "$cache/certificates/cert.pem=/cert.crt" "$cache/certificates/key.pem=/cert.key"
+}
+build_cert-manager() {
+  local folder image=meshgate-lab.test/acmesolver:1
+  place cert-manager cert-manager .
+  pack cert-manager.tar -tag meshgate-lab.test/cert-manager:1 -user 65532:65532 -entrypoint /cert-manager \
+    -cmd controller -cmd $image "$bin/cert-manager=/cert-manager"
+  pack acmesolver.tar -tag $image -user 65532:65532 -entrypoint /cert-manager -entrypoint acmesolver "$bin/cert-manager=/cert-manager"
+  folder=$(cd cert-manager && go list -m -f '{{.Dir}}' github.com/cert-manager/cert-manager)
+  mkdir -p "$crds"
+  cat "$folder"/deploy/crds/*.yaml >"$crds/cert-manager.yaml"
 }
 build_suite-v1.6.3() { test_binary v1.6.3; }
 build_suite-v1.7.0() { # its sources need the language of Go 1.27

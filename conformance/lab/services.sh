@@ -30,9 +30,11 @@ start_scheduler() {
   start_service control kube-scheduler "$program" kube-scheduler \
     --kubeconfig="$pki/kube-scheduler.kubeconfig" --leader-elect=false --bind-address=127.0.0.1
 }
-start_load_balancer() { # in the root network: it sets the routes from there
-  spaces=${namespaces/--net/} start_service control load-balancer "$program" load-balancer --kubeconfig="$pki/admin.kubeconfig" --pool="$(with6 "$lb_cidr" "$lb_cidr6")"
+start_load_balancer() { # in the root network: it sets the routes from there; process 1 has the control machine's network
+  spaces=${namespaces/--net/} start_service control load-balancer load-balancer --kubeconfig="$pki/admin.kubeconfig" \
+    --pool="$(with6 "$lb_cidr" "$lb_cidr6")" --mode="$(balancer_mode)" --nat-namespace=/proc/1/ns/net
 }
+balancer_mode() { cat "$state/balancer" 2>/dev/null || echo l2; }
 start_kube_proxy() { # MACHINE NODE : NODE's object gives it addresses and zone
   # conntrack maximums are kernel-wide and read-only in a network namespace: 0 leaves them.
   start_service "$1" kube-proxy "$program" kube-proxy --kubeconfig="$pki/kube-proxy.kubeconfig" \
@@ -77,7 +79,8 @@ TOML
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [{$plugin, "ipMasq": false, "mtu": 1500,
   "ipam": {"type": "host-local", "dataDir": "/run/cni-addresses", "routes": [$routes], "ranges": [$ranges]}}]}
 JSON
-  start_service "$1" containerd containerd --config /var/lib/$prefix/containerd.toml
+  # Containers inherit this soft limit, as they inherit systemd's under containerd 2. The hard limit stays the host's.
+  start_service "$1" containerd prlimit --nofile=1024: containerd --config /var/lib/$prefix/containerd.toml
 }
 start_kubelet() { # NODE
   local number=${1#node} etc=$state/$1/var/lib/$prefix root

@@ -1,5 +1,5 @@
 // Command meshgate-lab is one binary that holds every Kubernetes server component,
-// etcd, kubectl and a load balancer, so that a test cluster can be built from the
+// etcd and kubectl, so that a test cluster can be built from the
 // Go module proxy alone.
 //
 //	meshgate-lab <component> [flags of that component]
@@ -41,7 +41,6 @@ var components = map[string]func() *cobra.Command{
 	"kube-scheduler":          func() *cobra.Command { return scheduler.NewSchedulerCommand() },
 	"kubelet":                 func() *cobra.Command { return kubelet.NewKubeletCommand(context.Background()) },
 	"kube-proxy":              proxy.NewProxyCommand,
-	"load-balancer":           newLoadBalancerCommand,
 }
 
 func main() {
