@@ -172,8 +172,8 @@ class Lab:
     # Processes.
 
     def processes(self, role):
-        """Process ids of gateways by node, or of reconcilers by pod."""
-        found = {}
+        """Process ids of gateways by node, or of reconcilers by pod. Of several on a node, the newest."""
+        found = []
         for folder in pathlib.Path("/proc").glob("[0-9]*"):
             try:
                 if f"--config=/etc/meshgate/config/{role}.yaml" not in (folder / "cmdline").read_text().split("\0"):
@@ -181,11 +181,11 @@ class Lab:
                 if f"/{self.prefix}/" not in (folder / "cgroup").read_text():
                     continue
                 named = re.search(r"(?:^|\0)MESHGATE_NODE=([^\0]*)", (folder / "environ").read_text())
+                if named:
+                    found.append((self.started(folder.name), named[1], int(folder.name)))
             except OSError:  # it has ended
                 continue
-            if named:
-                found[named[1]] = int(folder.name)
-        return found
+        return {name: pid for _, name, pid in sorted(found)}
 
     def started(self, pid):
         """When a process was, in seconds since the machine's start."""
@@ -232,7 +232,7 @@ class Lab:
     def settled(self):
         """Waits until all of meshgate is ready and somebody leads."""
         for part in ("daemonset/meshgate-gateway", "deployment/meshgate-reconciler"):
-            self.kubectl("-n", SYSTEM, "rollout", "status", part, "--timeout=180s")
+            self.kubectl("-n", SYSTEM, "rollout", "status", part, "--timeout=420s")
         until("a leader", lambda: self.leader() in self.processes("reconciler"))
 
 

@@ -1,0 +1,25 @@
+# One pod on each node, behind a Service. It answers HTTP, and echoes WebSocket messages at /echo.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: web}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata:
+      labels: {app: web}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers:
+      - name: web
+        image: meshgate-lab.test/web:1
+        imagePullPolicy: Never
+        args: [serve]
+        env: [{name: QUIET, value: "1"}]
+        readinessProbe: {httpGet: {path: /ready, port: 8080}, timeoutSeconds: 5}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec:
+  selector: {app: web}
+  ports: [{port: 80, targetPort: 8080}]
