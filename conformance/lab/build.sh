@@ -3,7 +3,8 @@
 # and folders of sources; it is built when either has changed since its stamp.
 
 targets=(tools lab balancer runtime coredns crds echo suite-v1.6.3 suite-v1.7.0 cert-manager)
-cluster_targets=(tools lab balancer runtime coredns crds)
+bare_targets=(tools lab balancer runtime)
+cluster_targets=("${bare_targets[@]}" coredns crds)
 
 build() { # TARGET...
   local target code old=()
