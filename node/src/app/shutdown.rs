@@ -1,7 +1,7 @@
 //! Graceful shutdown: fail readiness, stop accepting, finish requests, then close what is left.
 
 use std::io::Read;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use meshgate_config::Config;
 use meshgate_runtime::drain::{DrainControl, Phase};
@@ -49,12 +49,33 @@ pub(super) async fn requested(with_parent: bool) {
 
 /// Poll interval while waiting for inbound tunnel requests to finish.
 const HOSTED_POLL: Duration = Duration::from_millis(10);
+/// How long a replaced process stays after its last stream. QUIC's send buffers, unlike TCP's, end with the process.
+const FLUSH: Duration = Duration::from_secs(1);
+/// The longest lead and drain after a component has failed, when the node is waiting for a restart.
+const AFTER_FAILURE: DrainTimes = DrainTimes { lead: Duration::from_secs(3), limit: Duration::from_secs(30) };
 
-/// Runs the drain phases for their configured times. The last one ends early once no edge clients and no inbound tunnel
-/// requests are left. A second signal ends the drain at once.
+/// How long the phases of a drain last.
+#[derive(Clone, Copy)]
+pub(super) struct DrainTimes {
+    lead: Duration,
+    limit: Duration,
+}
+
+impl DrainTimes {
+    pub(super) fn of(config: &Config, failed: bool) -> DrainTimes {
+        let [lead, limit] = [config.drain_lead_seconds, config.drain_seconds].map(|s| Duration::from_secs(s.into()));
+        match failed {
+            true => DrainTimes { lead: lead.min(AFTER_FAILURE.lead), limit: limit.min(AFTER_FAILURE.limit) },
+            false => DrainTimes { lead, limit },
+        }
+    }
+}
+
+/// Runs the drain phases. The last one ends early once no edge clients and no inbound tunnel requests are left. A second
+/// signal ends the drain at once.
 pub(super) async fn drain(
     control: &DrainControl,
-    config: &Config,
+    times: DrainTimes,
     mut edge_done: watch::Receiver<bool>,
     tunnel: &Tunnel,
     handover: &Handover,
@@ -64,7 +85,7 @@ pub(super) async fn drain(
     tokio::pin!(again);
     let orderly = async {
         tokio::select! {
-            () = tokio::time::sleep(Duration::from_secs(config.drain_lead_seconds.into())) => {}
+            () = tokio::time::sleep(times.lead) => {}
             // The node keeps accepting, so load balancers have nothing to notice.
             () = handover.passive() => info!("another process serves this node; waiting for open connections to end"),
         }
@@ -72,13 +93,17 @@ pub(super) async fn drain(
         let finished = async {
             // An error means that the edge is gone, which also counts as done.
             let _ = edge_done.wait_for(|done| *done).await;
-            while tunnel.hosted() > 0 {
+            let flush = if handover.is_active() { Duration::ZERO } else { FLUSH };
+            let mut busy = Instant::now();
+            while tunnel.hosted() > 0 || busy.elapsed() < flush {
+                if tunnel.hosted() > 0 {
+                    busy = Instant::now();
+                }
                 tokio::time::sleep(HOSTED_POLL).await;
             }
         };
-        let bound = Duration::from_secs(config.drain_seconds.into());
-        if tokio::time::timeout(bound, finished).await.is_err() {
-            warn!("requests are still running after {} s: aborting them", config.drain_seconds);
+        if tokio::time::timeout(times.limit, finished).await.is_err() {
+            warn!("requests are still running after {} s: aborting them", times.limit.as_secs());
         }
     };
     tokio::select! {
