@@ -14,7 +14,7 @@ spec:
       maxSurge: 1
       maxUnavailable: 0
   # The old pod takes the sockets back if the new one dies within this time.
-  minReadySeconds: 5
+  minReadySeconds: 10
   template:
     metadata:
       labels:
@@ -93,7 +93,8 @@ spec:
         readinessProbe:
           httpGet: {path: /readyz, port: 15020}
           periodSeconds: 2
-          failureThreshold: 2
+          # Longer than the watchdog needs to end a successor that hangs. Kubernetes deletes an unready old pod at once.
+          failureThreshold: 6
         securityContext:
           runAsNonRoot: true
           runAsUser: 65532

@@ -136,12 +136,17 @@ impl Nodes {
 
     /// A peer in the node's network.
     fn run(&self, config: &str) -> Child {
+        self.run_with(config, &[])
+    }
+
+    fn run_with(&self, config: &str, flags: &[&str]) -> Child {
         let log = File::options().create(true).append(true).open(self.folder.path().join("log")).unwrap();
         let peer = Command::new("ip")
             // The image has no other programs.
             .args(["netns", "exec", &self.node(), "env", "PATH=/nonexistent", env!("CARGO_BIN_EXE_meshgate")])
             .args(["run", "--with-parent", "--config"])
             .arg(self.folder.path().join(config))
+            .args(flags)
             .stdin(Stdio::piped())
             .stderr(log)
             .spawn();
@@ -724,4 +729,35 @@ fn a_pod_speaks_for_itself_on_another_node() {
     nodes.eventually("the pod's service account is proven to the other node", shown);
     assert_eq!(nodes.get(SHOP), SERVED);
     assert!(nodes.metric_of(230, "meshgate_sources_refused_total{").is_none(), "nobody is refused");
+}
+
+#[test]
+#[ignore = "needs root, nft and ip"]
+fn capture_continues_through_a_handover() {
+    let mut nodes = Nodes::make(238, "{}");
+    let folder = nodes.folder.path().to_owned();
+    let config = fs::read_to_string(folder.join("config.yaml")).unwrap();
+    fs::write(folder.join("gateway.yaml"), format!("{config}roles: [gateway]\nseeds: [239]\n")).unwrap();
+    let reconciler =
+        config.replace("node: n\nnumber: 238", "node: r\nnumber: 239").replace("capture: {}", "roles: [reconciler]");
+    fs::write(folder.join("reconciler.yaml"), reconciler).unwrap();
+    let mut reconciler = nodes.run("reconciler.yaml");
+    nodes.peer = Some(nodes.run_with("gateway.yaml", &["--handover"]));
+    nodes.gets(SHOP, SERVED);
+
+    let successor = nodes.run_with("gateway.yaml", &["--handover"]);
+    nodes.eventually("the successor takes over", || {
+        assert_eq!(nodes.get(SHOP), SERVED);
+        fs::read_to_string(folder.join("log")).unwrap().contains("took over")
+    });
+    nodes.signal(Signal::TERM);
+    let mut old = nodes.peer.replace(successor).unwrap();
+    let mut exited = None;
+    nodes.eventually("the old process's rules would have expired", || {
+        assert_eq!(nodes.get(SHOP), SERVED);
+        exited = exited.or_else(|| old.try_wait().unwrap().map(|_| Instant::now()));
+        exited.is_some_and(|at| at.elapsed() > FALLS_THROUGH)
+    });
+    reconciler.kill().unwrap();
+    reconciler.wait().unwrap();
 }

@@ -24,7 +24,7 @@ spec:
     rollingUpdate:
       maxSurge: 1
       maxUnavailable: 0
-  minReadySeconds: 5
+  minReadySeconds: 10
   template:
     metadata:
       {{- include "meshgate.podMetadata" (dict "name" "meshgate-gateway" "values" .Values.gateway) | nindent 6 }}
@@ -90,7 +90,8 @@ spec:
         readinessProbe:
           httpGet: {path: /readyz, port: 15020}
           periodSeconds: 2
-          failureThreshold: 2
+          # Longer than the watchdog needs to end a successor that hangs. Kubernetes deletes an unready old pod at once.
+          failureThreshold: 6
         securityContext:
           runAsNonRoot: {{ ne $user 0 }}
           runAsUser: {{ $user }}

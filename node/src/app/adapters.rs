@@ -20,6 +20,7 @@ use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{
     Applied, BoxedIo, Dialer, Follower, Followers, KeyEnsurer, KeyLookup, MeshRpcClient, RequiredAcks,
 };
+use meshgate_runtime::handover::Handover;
 use meshgate_tunnel::{Transport, Tunnel};
 use meshgate_wire::Snapshot;
 use tokio::sync::watch;
@@ -96,7 +97,9 @@ pub(super) struct KeyFetcher {
     pub keys: Arc<KeyStore>,
     pub members: watch::Receiver<Arc<Members>>,
     pub caller: MeshRpcClient,
-    pub own: NodeName,
+    /// This node, and its replication address.
+    pub own: (NodeName, SocketAddr),
+    pub handover: Handover,
 }
 
 #[async_trait]
@@ -127,13 +130,16 @@ impl KeyFetcher {
     }
 
     /// The peers to ask, in order: the sender of the head, the leader, then the rest at random, so that the same few
-    /// unresponsive peers do not use up every attempt.
+    /// unresponsive peers do not use up every attempt. A passive process asks the active one of its node.
     fn sources(&self, source: Option<&NodeName>) -> Vec<(NodeName, SocketAddr)> {
+        if !self.handover.is_active() {
+            return vec![self.own.clone()];
+        }
         let members = self.members.borrow().clone();
         let leader = members.leader().map(|claim| claim.node);
         let mut sources: Vec<_> = members
             .nodes()
-            .filter(|member| member.alive && member.facts.node != self.own)
+            .filter(|member| member.alive && member.facts.node != self.own.0)
             .map(|member| (member.facts.node.clone(), member.facts.sync))
             .collect();
         sources.sort_by_cached_key(|(node, _)| {

@@ -79,7 +79,7 @@ pub(super) async fn build(
     let members = cluster.members();
     let (live_sender, live) = watch::channel(replicate::LiveReport::default());
     let mesh = base.replication(&members, peers.view(), live, tasks)?;
-    wiring::follow_applied(tasks, mesh.replica.applied.clone(), head_sender);
+    wiring::follow_applied(tasks, mesh.replica.applied.clone(), head_sender, base.handover.clone());
     let unused = wiring::drop_unused_keys(Arc::clone(&base.keys), mesh.replica.applied.clone(), drain.clone());
     tasks.spawn_ok("listener keys", unused);
 
@@ -214,7 +214,7 @@ impl<'a> Base<'a> {
         let certifier = self.ca().map_or_else(|| Certifier::Reconcilers(caller.clone(), members), Certifier::Own);
         let (table, applied) = (Arc::clone(&replica.table), replica.applied.clone());
         let follower = WorkloadCertifier { node, workloads, certifier, table, applied };
-        tasks.spawn_ok("pods' certificates", follower.run(self.drain.clone()));
+        tasks.spawn_ok("pods' certificates", follower.run(self.drain.clone(), self.handover.clone()));
     }
 
     /// Starts certificate renewal and peer discovery. On Kubernetes, a reconciler also starts the join server and
@@ -318,7 +318,8 @@ impl<'a> Base<'a> {
                 keys: Arc::clone(&self.keys),
                 members: members.clone(),
                 caller: caller.clone(),
-                own: self.node.clone(),
+                own: (self.node.clone(), self.config.at(self.config.ports.sync)),
+                handover: self.handover.clone(),
             }),
             key_lookup: Arc::new(adapters::StoredKeys(Arc::clone(&self.keys))),
             forward: Arc::new(forward.clone()),

@@ -52,21 +52,22 @@ const HOSTED_POLL: Duration = Duration::from_millis(10);
 /// How long a replaced process stays after its last stream. QUIC's send buffers, unlike TCP's, end with the process.
 const FLUSH: Duration = Duration::from_secs(1);
 /// The longest lead and drain after a component has failed, when the node is waiting for a restart.
-const AFTER_FAILURE: DrainTimes = DrainTimes { lead: Duration::from_secs(3), limit: Duration::from_secs(30) };
+const AFTER_FAILURE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(30));
 
 /// How long the phases of a drain last.
 #[derive(Clone, Copy)]
 pub(super) struct DrainTimes {
     lead: Duration,
     limit: Duration,
+    failed: bool,
 }
 
 impl DrainTimes {
     pub(super) fn of(config: &Config, failed: bool) -> DrainTimes {
         let [lead, limit] = [config.drain_lead_seconds, config.drain_seconds].map(|s| Duration::from_secs(s.into()));
         match failed {
-            true => DrainTimes { lead: lead.min(AFTER_FAILURE.lead), limit: limit.min(AFTER_FAILURE.limit) },
-            false => DrainTimes { lead, limit },
+            true => DrainTimes { lead: lead.min(AFTER_FAILURE.0), limit: limit.min(AFTER_FAILURE.1), failed },
+            false => DrainTimes { lead, limit, failed },
         }
     }
 }
@@ -108,6 +109,8 @@ pub(super) async fn drain(
     };
     tokio::select! {
         () = orderly => {}
+        // Another process now answers the probes, so this pod would look healthy and its predecessor would be deleted.
+        () = handover.passive(), if times.failed => {}
         () = &mut again => warn!("second signal: aborting the drain"),
     }
     control.advance(Phase::Cut);

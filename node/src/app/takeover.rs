@@ -22,6 +22,8 @@ use crate::admin::Readiness;
 /// Kubernetes stops the old pod only after the new one is ready, so the probe has to pass eventually. It then moves on
 /// to the next node at once. Waiting longer than the old pod's grace period (40 s) keeps that to one node at a time.
 const STARTUP_DELAY_WITHOUT_HANDOVER: Duration = Duration::from_secs(45);
+/// How long a takeover waits for private keys. The running process may lack them too.
+const KEY_WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval of the log message about why this process does not take over.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -104,8 +106,14 @@ pub(super) fn start(
 }
 
 async fn ready(readiness: Arc<Ready>, handover: Handover) {
-    let mut logged = Instant::now();
-    while let Some(reason) = readiness.not_ready() {
+    let (since, mut logged) = (Instant::now(), Instant::now());
+    // A passive process has no gossip, so the readiness check cannot tell that it is behind.
+    let behind = || {
+        let lacks_key = !readiness.live.borrow().missing_keys.is_empty() && since.elapsed() < KEY_WAIT;
+        let behind = !handover.is_active() && (handover.is_behind() || lacks_key);
+        behind.then(|| "the running process has a newer configuration".to_owned())
+    };
+    while let Some(reason) = behind().or_else(|| readiness.not_ready()) {
         // An active process gives its reason on /readyz.
         if !handover.is_active() && logged.elapsed() >= LOG_INTERVAL {
             warn!("not taking over yet: {reason}");

@@ -104,17 +104,19 @@ impl ForwardHandler for LateForward {
     }
 }
 
-/// Passes the applied head to the edge and the tunnel.
+/// Passes the applied head to the edge, the tunnel and the handover.
 pub(super) fn follow_applied(
     tasks: &mut Tasks,
     mut applied: watch::Receiver<Option<Arc<Applied>>>,
     head: watch::Sender<SnapshotId>,
+    handover: Handover,
 ) {
     tasks.spawn_ok("applied head", async move {
         loop {
             let now = applied.borrow_and_update().as_ref().map(|applied| applied.id());
             if let Some(now) = now {
                 head.send_replace(now);
+                handover.set_version(u128::from(now.epoch) << 64 | u128::from(now.rev));
             }
             if applied.changed().await.is_err() {
                 return;

@@ -16,6 +16,7 @@ use meshgate_replica::replicate::{
     Applied, ForwardError, ForwardHandler, ISSUE, MAX_ISSUED, MeshRpcClient, decode_issue, encode_issue,
 };
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
@@ -57,11 +58,15 @@ pub(super) struct WorkloadCertifier {
 }
 
 impl WorkloadCertifier {
-    /// Runs until [`Phase::Cut`].
-    pub(super) async fn run(mut self, drain: Drain) {
+    /// Runs until [`Phase::Cut`]. A passive process keeps the certificates that it has, and leaves the file alone.
+    pub(super) async fn run(mut self, drain: Drain, handover: Handover) {
         let (mut accounts, mut pods) = (BTreeSet::new(), self.table.load().population());
         let (mut first, mut failures) = (true, 0);
         loop {
+            tokio::select! {
+                () = drain.reached(Phase::Cut) => return,
+                () = handover.active() => {}
+            }
             let now = self.table.load().population();
             if first || !now.same(&pods) {
                 accounts = accounts_on(&now, &self.node);

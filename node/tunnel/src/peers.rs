@@ -283,6 +283,8 @@ impl Peer {
         self.udp.tick();
         self.tcp.tick();
         let links = self.links.load_full();
+        // Dial the successor of a replaced process now, or the next stream would still go to the old one.
+        links.iter().filter(|link| link.is_retired()).for_each(|link| self.demand.record(link.class));
         let silent = |links: &[Arc<Link>]| !links.is_empty() && links.iter().all(|link| !link.usable());
         let silent_before = silent(&links);
         let mut keep: Vec<Arc<Link>> = links.iter().filter(|link| link.tick(&self.node, metrics)).cloned().collect();

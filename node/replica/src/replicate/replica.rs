@@ -142,8 +142,11 @@ impl Replica {
                 }
                 ReplicaAction::Mark => {
                     self.publish_fence();
-                    work.marked = true;
-                    self.marker.set(apply::pairs(&work.changes));
+                    // The processes of a node share the marker.
+                    work.marked = self.store.is_active();
+                    if work.marked {
+                        self.marker.set(apply::pairs(&work.changes));
+                    }
                     ReplicaEvent::Marked
                 }
                 ReplicaAction::Apply => ReplicaEvent::Applied(self.apply(&mut work).await),

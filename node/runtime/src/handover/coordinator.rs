@@ -9,13 +9,14 @@ use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::net::UnixListener;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 use super::Handover;
@@ -27,6 +28,8 @@ use crate::drain::{Drain, Phase};
 const LOCK_FILE: &str = "active";
 /// How often a passive process checks whether it can have the active role.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a starting process waits for the others to respond. The watchdog ends one that hangs sooner.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Talks to the other processes of this node. See [`Coordinator::run`].
 pub struct Coordinator {
@@ -57,17 +60,15 @@ impl Handover {
         let shared = Arc::new(Shared::new(generation));
         let process =
             Process { shared: Arc::clone(&shared), lock_path: folder.join(LOCK_FILE), lock: Mutex::new(None) };
-        let (mut earlier, mut logged) = (Vec::new(), false);
-        loop {
-            let found_active = process.connect_all(folder, &mut earlier).await?;
-            if process.try_lock()? || found_active {
+        let (mut earlier, since) = (Vec::new(), Instant::now());
+        while !process.connect_all(folder, &mut earlier).await? {
+            if since.elapsed() >= JOIN_TIMEOUT {
+                warn!("another meshgate process of this node does not respond; starting without its sockets");
                 break;
-            }
-            if !std::mem::replace(&mut logged, true) {
-                info!("another meshgate process serves this node, but has not offered its sockets yet; waiting");
             }
             sleep(POLL_INTERVAL).await;
         }
+        process.try_lock()?;
         let socket_path = socket_path(folder, generation);
         Ok((Handover(Some(shared)), Coordinator { process: Arc::new(process), listener, socket_path, earlier }))
     }
@@ -92,7 +93,7 @@ impl Coordinator {
     /// Serves the other processes until [`Phase::Cut`]. Call it once this process has opened its permanent sockets.
     ///
     /// A passive process takes the active role when `ready` resolves. After losing the role, it takes it back if the
-    /// successor exits or shuts down, unless it is shutting down itself.
+    /// successor shuts down. Any process takes a role that is vacant, because someone has to read the UDP sockets.
     pub async fn run(mut self, ready: impl Future<Output = ()>, drain: Drain) {
         let mut links = JoinSet::new();
         for (generation, link) in std::mem::take(&mut self.earlier) {
@@ -109,16 +110,10 @@ impl Coordinator {
                 }
             }
         };
-        let competing = async {
-            tokio::select! {
-                () = self.process.compete(ready) => {}
-                () = drain.reached(Phase::Lead) => {}
-            }
-            drain.reached(Phase::Cut).await;
-        };
         tokio::select! {
             () = accepting => {}
-            () = competing => {}
+            () = self.process.compete(ready, &drain) => {}
+            () = drain.reached(Phase::Cut) => {}
         }
     }
 }
@@ -131,9 +126,9 @@ impl Drop for Coordinator {
 }
 
 impl Process {
-    /// Connects to the processes that are not in `known` yet. Returns whether one of them is active.
+    /// Connects to the processes that are not in `known` yet. Returns whether all of them responded.
     async fn connect_all(&self, folder: &Path, known: &mut Vec<(u8, Arc<Link>)>) -> io::Result<bool> {
-        let mut found_active = false;
+        let mut complete = true;
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
             let generation = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".sock")?.parse::<u8>().ok());
@@ -142,29 +137,29 @@ impl Process {
                 continue;
             }
             match self.connect(&path).await {
-                Ok((link, active)) => {
-                    found_active |= active;
-                    known.push((generation, link));
-                }
+                Ok(link) => known.push((generation, link)),
                 // Its process was killed.
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => drop(fs::remove_file(&path)),
-                Err(error) => debug!(generation, %error, "another process of this node did not respond"),
+                Err(error) => {
+                    debug!(generation, %error, "another process of this node did not respond");
+                    complete = false;
+                }
             }
         }
-        Ok(found_active)
+        Ok(complete)
     }
 
-    async fn connect(&self, path: &Path) -> io::Result<(Arc<Link>, bool)> {
+    async fn connect(&self, path: &Path) -> io::Result<Arc<Link>> {
         let link = Arc::new(Link::connect(path)?);
         link.send(&self.hello(), None).await?;
-        let (_, active) = self.read_introduction(&link).await?;
-        Ok((link, active))
+        self.read_introduction(&link).await?;
+        Ok(link)
     }
 
     /// Serves a process that has just started.
     async fn welcome(self: Arc<Self>, link: Link, drain: Drain) {
         let link = Arc::new(link);
-        let Ok((generation, _)) = self.read_introduction(&link).await else { return };
+        let Ok(generation) = self.read_introduction(&link).await else { return };
         let introducing = async {
             self.send_sockets(&link).await?;
             self.send_claims(&link).await?;
@@ -177,20 +172,24 @@ impl Process {
     }
 
     fn hello(&self) -> Message<'static> {
-        Message::Hello { generation: self.shared.generation, active: self.shared.is_active() }
+        Message::Hello { generation: self.shared.generation, version: self.shared.state.lock().version }
     }
 
-    /// Reads up to the other process's hello, and registers it. Returns its generation and whether it is active.
-    async fn read_introduction(&self, link: &Arc<Link>) -> io::Result<(u8, bool)> {
+    /// Reads up to the other process's hello, and registers it. Returns its generation.
+    async fn read_introduction(&self, link: &Arc<Link>) -> io::Result<u8> {
         let (mut buffer, mut claims) = (vec![0; message::MAX_LEN], HashSet::new());
         loop {
             let (length, descriptor) = timeout(TIMEOUT, link.receive(&mut buffer)).await??;
             match (Message::decode(&buffer[..length]), descriptor) {
                 (Some(Message::Socket), Some(socket)) => self.shared.state.lock().inherit(socket),
                 (Some(Message::Claim(flows)), _) => claims.extend(flows),
-                (Some(Message::Hello { generation, active }), _) => {
-                    self.shared.state.lock().others.insert(generation, Other { link: Arc::clone(link), claims });
-                    return Ok((generation, active));
+                (Some(Message::Hello { generation, version }), _) => {
+                    self.shared
+                        .state
+                        .lock()
+                        .others
+                        .insert(generation, Other { link: Arc::clone(link), claims, version });
+                    return Ok(generation);
                 }
                 _ => {}
             }
@@ -202,11 +201,9 @@ impl Process {
         let mut buffer = vec![0; message::MAX_LEN];
         while let Ok((length, descriptor)) = link.receive(&mut buffer).await {
             match (Message::decode(&buffer[..length]), descriptor) {
-                (Some(Message::Request { only_if_leaving }), _) => {
-                    if !only_if_leaving || drain.phase() > Phase::Serving {
-                        self.grant(&link).await;
-                    }
-                }
+                (Some(Message::Request { from }), _) if drain.phase() >= from => self.grant(&link).await,
+                // After an error the other process asks again.
+                (Some(Message::WantSockets), _) => drop(self.send_sockets(&link).await),
                 (Some(Message::Grant), Some(lock)) => {
                     self.activate(lock);
                     info!("took over this node's sockets from another process");
@@ -282,24 +279,32 @@ impl Process {
         Ok(())
     }
 
-    /// Asks for the active role once `ready`, and afterward takes it whenever it is vacant. Never returns.
-    async fn compete(&self, ready: impl Future<Output = ()>) {
-        if !self.shared.is_active() {
-            ready.await;
-            self.acquire(false).await;
-        }
+    /// Takes the active role whenever it is vacant, and asks for it whenever this process can serve the node better
+    /// than the active one. Never returns.
+    async fn compete(&self, ready: impl Future<Output = ()>, drain: &Drain) {
+        let (mut ready, mut is_ready, mut has_served) = (pin!(ready), false, false);
         loop {
-            self.shared.becomes(false).await;
-            self.acquire(true).await;
-            warn!("the process that replaced this one has stopped; serving this node again");
-        }
-    }
-
-    async fn acquire(&self, only_if_leaving: bool) {
-        while !self.shared.is_active() && !self.try_lock().unwrap_or_default() {
-            self.shared.state.lock().broadcast(&Message::Request { only_if_leaving });
-            // A timeout starts the next attempt.
-            let _ = timeout(POLL_INTERVAL, self.shared.becomes(true)).await;
+            if self.shared.is_active() {
+                has_served = true;
+                self.shared.becomes(false).await;
+            }
+            if self.try_lock().unwrap_or_default() {
+                warn!("the process that served this node has exited; this one takes over");
+                continue;
+            }
+            if drain.phase() == Phase::Serving {
+                let from = match (has_served, is_ready) {
+                    (true, _) => Phase::Lead,
+                    (false, true) => Phase::Serving,
+                    (false, false) => Phase::Draining,
+                };
+                self.shared.state.lock().broadcast(&Message::Request { from });
+            }
+            tokio::select! {
+                () = &mut ready, if !is_ready && !has_served => is_ready = true,
+                () = self.shared.becomes(true) => {}
+                () = sleep(POLL_INTERVAL) => {}
+            }
         }
     }
 

@@ -3,6 +3,8 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
+use crate::drain::Phase;
+
 /// The longest message: a header and the largest UDP datagram.
 pub(super) const MAX_LEN: usize = 1 + FLOW_LEN + u16::MAX as usize;
 /// The most flows in one message.
@@ -21,11 +23,11 @@ pub(super) struct Flow {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Message<'a> {
     /// Introduces the sender. It follows the sender's sockets and claims.
-    Hello { generation: u8, active: bool },
+    Hello { generation: u8, version: u128 },
     /// Carries one of the sender's sockets.
     Socket,
-    /// Asks for the active role. With `only_if_leaving`, only from a process that is shutting down.
-    Request { only_if_leaving: bool },
+    /// Asks for the active role, from a process whose shutdown has reached this phase.
+    Request { from: Phase },
     /// Carries the lock, and with it the active role.
     Grant,
     /// The sender serves these flows, and wants their datagrams.
@@ -36,6 +38,8 @@ pub(super) enum Message<'a> {
     ReleaseAll,
     /// A datagram that the sender read for the receiver.
     Datagram(Flow, &'a [u8]),
+    /// Asks for the receiver's sockets again.
+    WantSockets,
 }
 
 impl<'a> Message<'a> {
@@ -48,23 +52,30 @@ impl<'a> Message<'a> {
             bytes
         };
         match self {
-            Message::Hello { generation, active } => vec![1, *generation, u8::from(*active)],
+            Message::Hello { generation, version } => [&[1, *generation][..], &version.to_be_bytes()].concat(),
             Message::Socket => vec![2],
-            Message::Request { only_if_leaving } => vec![3, u8::from(*only_if_leaving)],
+            Message::Request { from: Phase::Serving } => vec![3, 0],
+            Message::Request { from: Phase::Lead } => vec![3, 1],
+            Message::Request { from: Phase::Draining | Phase::Cut } => vec![3, 2],
             Message::Grant => vec![4],
             Message::Claim(flows) => with_flows(5, flows, &[]),
             Message::Release(flow) => with_flows(6, &[*flow], &[]),
             Message::ReleaseAll => vec![7],
             Message::Datagram(flow, payload) => with_flows(8, &[*flow], payload),
+            Message::WantSockets => vec![9],
         }
     }
 
     /// Returns `None` for a message that is unknown or too short.
     pub(super) fn decode(bytes: &'a [u8]) -> Option<Self> {
         Some(match bytes {
-            [1, generation, active, ..] => Message::Hello { generation: *generation, active: *active != 0 },
+            [1, generation, rest @ ..] => {
+                Message::Hello { generation: *generation, version: u128::from_be_bytes(*rest.first_chunk()?) }
+            }
             [2, ..] => Message::Socket,
-            [3, only_if_leaving, ..] => Message::Request { only_if_leaving: *only_if_leaving != 0 },
+            [3, 0, ..] => Message::Request { from: Phase::Serving },
+            [3, 1, ..] => Message::Request { from: Phase::Lead },
+            [3, 2, ..] => Message::Request { from: Phase::Draining },
             [4, ..] => Message::Grant,
             [5, flows @ ..] => {
                 Message::Claim(flows.chunks(FLOW_LEN).filter_map(|flow| Some(take_flow(flow)?.0)).collect())
@@ -72,6 +83,7 @@ impl<'a> Message<'a> {
             [6, flow @ ..] => Message::Release(take_flow(flow)?.0),
             [7, ..] => Message::ReleaseAll,
             [8, rest @ ..] => take_flow(rest).map(|(flow, payload)| Message::Datagram(flow, payload))?,
+            [9, ..] => Message::WantSockets,
             _ => return None,
         })
     }
@@ -108,9 +120,10 @@ mod tests {
         let addresses: &[u8] =
             b"\0\0\0\0\0\0\0\0\0\0\xff\xff\x0a\0\0\x01\0\x35\xfd\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x02\x01\x02";
         let cases = [
-            (Message::Hello { generation: 9, active: true }, vec![1, 9, 1]),
+            (Message::Hello { generation: 9, version: 5 }, [&[1, 9][..], &[0; 15], &[5]].concat()),
+            (Message::WantSockets, vec![9]),
             (Message::Socket, vec![2]),
-            (Message::Request { only_if_leaving: false }, vec![3, 0]),
+            (Message::Request { from: Phase::Lead }, vec![3, 1]),
             (Message::Grant, vec![4]),
             (Message::Claim(vec![flow, flow]), [&[5], addresses, addresses].concat()),
             (Message::Release(flow), [&[6], addresses].concat()),

@@ -56,6 +56,21 @@ impl Handover {
         }
     }
 
+    /// Records the version of this process's configuration. Later versions are greater.
+    pub fn set_version(&self, version: u128) {
+        if let Some(shared) = &self.0 {
+            shared.state.lock().version = version;
+        }
+    }
+
+    /// Whether another process had a later version of the configuration when the two met.
+    pub fn is_behind(&self) -> bool {
+        self.0.as_ref().is_some_and(|shared| {
+            let state = shared.state.lock();
+            state.others.values().any(|other| other.version > state.version)
+        })
+    }
+
     /// A number that no other process of this node has. It starts this process's QUIC connection IDs.
     pub fn generation(&self) -> Option<u8> {
         self.0.as_ref().map(|shared| shared.generation)

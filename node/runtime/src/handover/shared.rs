@@ -37,6 +37,8 @@ pub(super) struct State {
     pub inboxes: HashMap<SocketAddr, mpsc::Sender<InboxItem>>,
     /// The UDP flows that this process serves. A new flow can start before the old one of its client is dropped.
     pub flows: HashMap<Flow, usize>,
+    /// The version of the configuration that this process has.
+    pub version: u128,
     /// The other processes, by generation.
     pub others: HashMap<u8, Other>,
 }
@@ -45,6 +47,8 @@ pub(super) struct State {
 pub(super) struct Other {
     pub link: Arc<Link>,
     pub claims: HashSet<Flow>,
+    /// The version of its configuration when it introduced itself.
+    pub version: u128,
 }
 
 impl Shared {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rustix::net::SocketType;
 
 use super::Handover;
+use super::message::Message;
 use super::shared::{Shared, SocketKey, key_of};
 
 /// A kind of socket that processes can share.
@@ -41,7 +42,12 @@ impl Handover {
     ) -> io::Result<(T, Offer)> {
         let Some(shared) = &self.0 else { return Ok((bind(address)?, Offer(None))) };
         let inherited = shared.state.lock().inherited.remove(&(T::TYPE, address));
-        let socket = inherited.map_or_else(|| bind(address), |socket| Ok(T::from(socket)))?;
+        let socket = inherited.map_or_else(|| bind(address), |socket| Ok(T::from(socket))).inspect_err(|error| {
+            // A passive process may have it. If so, the caller's next attempt succeeds.
+            if error.kind() == io::ErrorKind::AddrInUse {
+                shared.state.lock().broadcast(&Message::WantSockets);
+            }
+        })?;
         let copy = socket.as_fd().try_clone_to_owned()?;
         let key = key_of(&copy).ok_or_else(|| io::Error::other("the socket has no IP address"))?;
         shared.state.lock().offered.insert(key, Arc::new(copy));

@@ -85,3 +85,39 @@ async fn datagrams_reach_the_process_that_claims_their_flow_until_it_ends() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_process_that_is_not_ready_takes_over_only_from_one_that_has_stopped_accepting() {
+    let folder = tempfile::tempdir().unwrap();
+    let (old, control, _running) = start(folder.path(), true).await;
+    old.set_version(2);
+    let (new, _control, running) = start(folder.path(), false).await;
+    assert!(new.is_behind() && !old.is_behind());
+    new.set_version(2);
+    assert!(!new.is_behind());
+    control.advance(Phase::Lead);
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert!(old.is_active());
+    control.advance(Phase::Draining);
+    soon(new.active()).await;
+    running.abort();
+    soon(old.active()).await;
+}
+
+#[tokio::test]
+async fn a_socket_that_only_a_passive_process_has_is_inherited_on_a_later_attempt() {
+    let folder = tempfile::tempdir().unwrap();
+    let (old, _control, _running) = start(folder.path(), true).await;
+    let (socket, _offer) = old.socket(any_port(), UdpSocket::bind).unwrap();
+    let address = socket.local_addr().unwrap();
+    let (new, _control, _running) = start(folder.path(), true).await;
+    soon(new.active()).await;
+    new.close_unused();
+    assert!(new.socket(address, UdpSocket::bind).is_err());
+    soon(async {
+        while new.socket(address, UdpSocket::bind).is_err() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+}

@@ -214,6 +214,11 @@ impl Store {
         self.shared.failed.subscribe()
     }
 
+    /// Whether this process is the one that writes the node's files.
+    pub(super) fn is_active(&self) -> bool {
+        self.shared.handover.is_active()
+    }
+
     /// Wakes the writer thread whenever this process becomes active or passive. Never returns.
     pub(super) fn follow_role(&self) -> impl Future<Output = ()> + use<> {
         let (handover, queue) = (self.shared.handover.clone(), self.queue.clone());
