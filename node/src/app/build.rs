@@ -29,11 +29,11 @@ use super::enrollment::{self, Enrollment, Issuer};
 use super::peer_directory::PeerPublisher;
 use super::renew::{Renewal, RenewalAlarm};
 use super::rotation::{Rotation, RotationStore};
-use super::startup::StartupFile;
+use super::takeover::Takeover;
 use super::workloads::{Certifier, IssuingHandler, WorkloadCertifier};
 use super::{
-    Tasks, adapters, candidate, data_plane, discovery, node_metadata, published_state, ready, takeover, views, wiring,
-    workloads,
+    RunOptions, Tasks, adapters, candidate, data_plane, discovery, node_metadata, published_state, ready, views,
+    wiring, workloads,
 };
 use crate::admin::AdminContext;
 use crate::admin::http::Health;
@@ -63,13 +63,13 @@ pub(super) struct Base<'a> {
 pub(super) async fn build(
     config: &Config,
     started: Instant,
-    (hands_over, startup): (bool, &StartupFile),
+    options: &RunOptions,
     drain: &Drain,
     tasks: &mut Tasks,
 ) -> anyhow::Result<Threads> {
     let member = Enrollment::enter(config).await?;
-    let (handover, coordinator) = takeover::join(config, hands_over, startup).await?;
-    let base = Base::new(config, member, drain, handover)?;
+    let takeover = Takeover::join(config, options).await?;
+    let base = Base::new(config, member, drain, takeover.handover.clone())?;
     let (head_sender, head) = watch::channel(SnapshotId::default());
     let peers = PeerPublisher::new(config, base.handover.clone());
     let (tunnel, gossip, tunnel_runner) = base.tunnel(peers.directory())?;
@@ -123,13 +123,7 @@ pub(super) async fn build(
         readiness: readiness.clone(),
         surroundings: data.surroundings,
     };
-    takeover::start(
-        tasks,
-        (base.handover.clone(), coordinator),
-        Arc::clone(&readiness),
-        startup.clone(),
-        drain.clone(),
-    );
+    takeover.start(tasks, Arc::clone(&readiness), drain.clone());
     let health = Health { telemetry: base.telemetry, readiness };
     handles.push(wiring::admin_thread(tasks, admin_sockets, admin, health, drain.clone())?);
     Ok(Threads { handles, edge_done: data.done, tunnel, handover: base.handover })

@@ -35,8 +35,6 @@ use meshgate_runtime::watchdog::{CHECK_INTERVAL, Watchdog};
 use tokio::task::JoinSet;
 use tracing::{error, info};
 
-use startup::StartupFile;
-
 /// How long tasks may take to stop after [`Phase::Cut`].
 const END_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
 
@@ -131,7 +129,6 @@ impl Tasks {
 }
 
 async fn peer(config: Config, started: Instant, options: RunOptions) -> anyhow::Result<()> {
-    let startup = StartupFile::create(options.startup_file.as_deref())?;
     let (control, drain) = drain::channel();
     let (watchdog, watch) = Watchdog::new();
     // Never joined: it ends when nothing is left to watch.
@@ -140,7 +137,7 @@ async fn peer(config: Config, started: Instant, options: RunOptions) -> anyhow::
     tasks.beat(drain.clone());
     let mut requested = std::pin::pin!(shutdown::requested(options.with_parent));
     let threads = tokio::select! {
-        threads = build::build(&config, started, (options.handover, &startup), &drain, &mut tasks) => threads?,
+        threads = build::build(&config, started, &options, &drain, &mut tasks) => threads?,
         // Startup can wait a long time for the API server or a reconciler.
         () = &mut requested => return Ok(()),
     };

@@ -7,15 +7,14 @@ use std::path::Path;
 
 use anyhow::Context;
 
-/// This process's startup file, if it has one. Clones share the lock.
-#[derive(Clone, Default)]
-pub(super) struct StartupFile(Option<std::sync::Arc<File>>);
+/// This process's startup file, if it has one.
+pub(super) struct StartupFile(Option<File>);
 
 impl StartupFile {
     pub(super) fn create(path: Option<&Path>) -> anyhow::Result<StartupFile> {
         let Some(path) = path else { return Ok(StartupFile(None)) };
         let file = File::create(path).with_context(|| format!("--startup-file: cannot create {}", path.display()))?;
-        Ok(StartupFile(Some(file.into())))
+        Ok(StartupFile(Some(file)))
     }
 
     /// Makes the probe pass from now on.

@@ -12,9 +12,9 @@ use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::{Coordinator, Handover};
 use tracing::{info, warn};
 
-use super::Tasks;
 use super::ready::Ready;
 use super::startup::StartupFile;
+use super::{RunOptions, Tasks};
 use crate::admin::Readiness;
 
 /// How long the startup probe is held back beside a process that cannot hand over its sockets.
@@ -42,15 +42,48 @@ pub(super) fn check(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Joins the other processes of this node, if `enabled`. Returns once every fixed port is either inherited or free.
-pub(super) async fn join(
-    config: &Config,
-    enabled: bool,
-    startup: &StartupFile,
-) -> anyhow::Result<(Handover, Option<Coordinator>)> {
-    if !enabled {
-        return Ok((Handover::default(), None));
+/// The start of a process, from joining its predecessors to passing the startup probe.
+pub(super) struct Takeover {
+    pub handover: Handover,
+    coordinator: Option<Coordinator>,
+    startup: StartupFile,
+}
+
+impl Takeover {
+    /// Joins the other processes of this node, if the options enable that.
+    pub(super) async fn join(config: &Config, options: &RunOptions) -> anyhow::Result<Takeover> {
+        let startup = StartupFile::create(options.startup_file.as_deref())?;
+        if !options.handover {
+            return Ok(Takeover { handover: Handover::default(), coordinator: None, startup });
+        }
+        let (handover, coordinator) = inherit(config, &startup).await?;
+        Ok(Takeover { handover, coordinator: Some(coordinator), startup })
     }
+
+    /// Takes over once this process is ready, and then passes the startup probe.
+    pub(super) fn start(self, tasks: &mut Tasks, readiness: Arc<Ready>, drain: Drain) {
+        let Takeover { handover, coordinator, startup } = self;
+        if let Some(coordinator) = coordinator {
+            tasks.spawn_ok("handover", coordinator.run(ready(Arc::clone(&readiness), handover.clone()), drain.clone()));
+        }
+        // The task owns the lock, so the probe fails again once the shutdown begins.
+        tasks.spawn("startup probe", async move {
+            let passing = async {
+                handover.active().await;
+                ready(readiness, handover).await;
+                startup.pass()?;
+                std::future::pending().await
+            };
+            tokio::select! {
+                failed = passing => failed,
+                () = drain.reached(Phase::Lead) => Ok(()),
+            }
+        });
+    }
+}
+
+/// Returns once every fixed port is either inherited or free.
+async fn inherit(config: &Config, startup: &StartupFile) -> anyhow::Result<(Handover, Coordinator)> {
     let folder = folder(config);
     let (handover, coordinator) = Handover::join(&folder, rand::random())
         .await
@@ -75,34 +108,11 @@ pub(super) async fn join(
     if !handover.is_active() {
         info!("another process serves this node; taking over its sockets once this one is ready");
     }
-    Ok((handover, Some(coordinator)))
+    Ok((handover, coordinator))
 }
 
 fn in_use<T>(bound: io::Result<T>) -> bool {
     bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
-}
-
-/// Takes over once this process is ready, and then passes the startup probe.
-pub(super) fn start(
-    tasks: &mut Tasks,
-    (handover, coordinator): (Handover, Option<Coordinator>),
-    readiness: Arc<Ready>,
-    startup: StartupFile,
-    drain: Drain,
-) {
-    if let Some(coordinator) = coordinator {
-        tasks.spawn_ok("handover", coordinator.run(ready(Arc::clone(&readiness), handover.clone()), drain.clone()));
-    }
-    tasks.spawn("startup probe", async move {
-        let started = async {
-            handover.active().await;
-            ready(readiness, handover).await;
-        };
-        tokio::select! {
-            () = started => startup.pass(),
-            () = drain.reached(Phase::Lead) => Ok(()),
-        }
-    });
 }
 
 async fn ready(readiness: Arc<Ready>, handover: Handover) {
