@@ -187,13 +187,14 @@ fn tcp_echo() -> SocketAddr {
     address
 }
 
-/// Replies with the sender's address, which differs between flows.
+/// Replies with the datagram and the sender's address, which differs between flows.
 fn udp_pod() -> SocketAddr {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = socket.local_addr().unwrap();
     std::thread::spawn(move || {
-        while let Ok((_, from)) = socket.recv_from(&mut [0; 64]) {
-            let _ = socket.send_to(from.to_string().as_bytes(), from);
+        let mut datagram = [0; 64];
+        while let Ok((length, from)) = socket.recv_from(&mut datagram) {
+            let _ = socket.send_to(&[&datagram[..length], from.to_string().as_bytes()].concat(), from);
         }
     });
     address
@@ -218,10 +219,13 @@ fn assert_echoes(mut stream: &TcpStream) {
 /// The address from which the pod sees the socket's flow.
 fn flow_of(socket: &UdpSocket, node: u8) -> String {
     socket.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
-    let mut reply = [0; 64];
-    let attempt = |_| socket.send_to(b"?", at(node, ECHO)).and_then(|_| socket.recv(&mut reply)).ok();
-    let length = (0..TIMEOUT.as_secs()).find_map(attempt).expect("the flow gets a reply");
-    String::from_utf8_lossy(&reply[..length]).into_owned()
+    // The tag tells a reply from a late one to an earlier call.
+    let (tag, mut reply) = (format!("{} ", rand::random::<u64>()), [0; 128]);
+    let attempt = |_| {
+        let length = socket.send_to(tag.as_bytes(), at(node, ECHO)).and_then(|_| socket.recv(&mut reply)).ok()?;
+        String::from_utf8_lossy(&reply[..length]).strip_prefix(&tag).map(str::to_owned)
+    };
+    (0..TIMEOUT.as_secs()).find_map(attempt).expect("the flow gets a reply")
 }
 
 /// Sends requests on new connections until it is finished.
