@@ -76,7 +76,7 @@ class App:
         self.lab.cluster("load", self.lab.images / "web.tar")
         self.lab.kubectl("create", "namespace", self.namespace)
         self.apply("app.yaml", *self.manifests)
-        self.kubectl("rollout", "status", "daemonset/web", "--timeout=180s")
+        self.kubectl("rollout", "status", "deployment/web", "--timeout=180s")
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -1,6 +1,6 @@
-# One pod on each node, behind a Service. It answers HTTP, and echoes WebSocket messages at /echo.
+# One pod behind a Service. It answers HTTP, and echoes WebSocket messages at /echo. Other nodes reach it by the tunnel.
 apiVersion: apps/v1
-kind: DaemonSet
+kind: Deployment
 metadata: {name: web}
 spec:
   selector: {matchLabels: {app: web}}
@@ -8,6 +8,7 @@ spec:
     metadata:
       labels: {app: web}
     spec:
+      nodeName: node1
       terminationGracePeriodSeconds: 1
       containers:
       - name: web
@@ -15,7 +16,7 @@ spec:
         imagePullPolicy: Never
         args: [serve]
         env: [{name: QUIET, value: "1"}]
-        readinessProbe: {httpGet: {path: /ready, port: 8080}, timeoutSeconds: 5}
+        readinessProbe: {httpGet: {path: /ready, port: 8080}, periodSeconds: 2, timeoutSeconds: 5}
 ---
 apiVersion: v1
 kind: Service
