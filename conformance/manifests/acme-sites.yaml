@@ -1,15 +1,13 @@
-# An Ingress and a Gateway whose Secrets do not exist yet, and which redirect HTTP to HTTPS. Their hostnames belong to
-# two Services that `conformance/acme` points at their addresses, so that the cluster's DNS resolves them.
+# An Ingress and a Gateway whose Secrets do not exist yet, and which redirect HTTP to HTTPS.
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: web
-  annotations: {cert-manager.io/issuer: ingress}
 spec:
   ingressClassName: meshgate
-  tls: [{hosts: [ingress.meshgate-acme.svc.cluster.local], secretName: ingress-tls}]
+  tls: [{hosts: [ingress.test], secretName: ingress-tls}]
   rules:
-  - host: ingress.meshgate-acme.svc.cluster.local
+  - host: ingress.test
     http:
       paths:
       - {path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}
@@ -18,7 +16,6 @@ apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata:
   name: web
-  annotations: {cert-manager.io/issuer: gateway}
 spec:
   gatewayClassName: meshgate
   listeners:
@@ -26,7 +23,7 @@ spec:
   - name: https
     port: 443
     protocol: HTTPS
-    hostname: gateway.meshgate-acme.svc.cluster.local
+    hostname: gateway.test
     tls: {certificateRefs: [{name: gateway-tls}]}
 ---
 apiVersion: gateway.networking.k8s.io/v1
