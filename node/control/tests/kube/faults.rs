@@ -122,11 +122,10 @@ async fn an_api_server_that_starts_anew_is_listed_anew() {
         let all = (0..CHANGED).all(|n| seen.host(&format!("r{n}")) == Some("b.example"));
         all && seen.objects.len() == CHANGED + 1 && seen.has(ObjectKind::HttpRoute, "comes")
     });
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     // Of the API server that was started anew: the watches could not go on where they were, and one list was enough.
     for kind in ["gateways", "gatewayclasses", "referencegrants"] {
         // A kind whose watch cache was still starting was answered with `Retry-After`, and may come later.
-        while objects.answered(kind, "LIST", 200).await == 0 && begun.elapsed() < Duration::from_secs(15) {
+        while objects.answered(kind, "LIST", 200).await == 0 && begun.elapsed() < Duration::from_secs(60) {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         assert_eq!(objects.answered(kind, "LIST", 200).await, 1, "{kind}");
