@@ -62,7 +62,11 @@ conf_dir = "/var/lib/$prefix/net.d"
 restrict_oom_score_adj = true # this root may lack CAP_SYS_RESOURCE; runc then fails to start any pod
 [plugins."io.containerd.cri.v1.runtime".containerd.runtimes.runc]
 runtime_type = "io.containerd.runc.v2"
+base_runtime_spec = "/var/lib/$prefix/container.json"
 TOML
+  # A soft limit of 1,024 files and a high hard one, as containers inherit them from systemd under containerd 2.
+  # They cannot inherit them here, because Debian 12's runc raises its own soft limit and passes that on.
+  "$bin/ctr" oci spec | sed -E "s/\"(hard|soft)\": [0-9]+/\"\1\": 1024/; s/\"hard\": 1024/\"hard\": $(ulimit -Hn)/" > "$etc/container.json"
   # ptp routes all pod traffic, even within a node. With a bridge, Services between
   # pods of one node need br_netfilter: their answers would bypass kube-proxy's rules.
   # Addresses are kept in /run: a machine that went down has no pods.
@@ -79,8 +83,7 @@ TOML
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [{$plugin, "ipMasq": false, "mtu": 1500,
   "ipam": {"type": "host-local", "dataDir": "/run/cni-addresses", "routes": [$routes], "ranges": [$ranges]}}]}
 JSON
-  # Containers inherit this soft limit, as they inherit systemd's under containerd 2. The hard limit stays the host's.
-  start_service "$1" containerd prlimit --nofile=1024: containerd --config /var/lib/$prefix/containerd.toml
+  start_service "$1" containerd containerd --config /var/lib/$prefix/containerd.toml
 }
 start_kubelet() { # NODE
   local number=${1#node} etc=$state/$1/var/lib/$prefix root

@@ -54,7 +54,7 @@ class Stream:
         if not data or not self.expected:
             raise ConnectionError(f"unexpected data {data[:40]!r}" if data else "closed")
         self.received += data
-        if self.received.endswith(self.expected):
+        if self.expected in self.received:
             self.expected, self.confirmed_at = b"", self.sent_at
 
 

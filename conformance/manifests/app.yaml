@@ -1,8 +1,9 @@
-# One pod behind a Service. It answers HTTP, and echoes WebSocket messages at /echo. Other nodes reach it by the tunnel.
+# Pods on one node, which the other nodes reach by the tunnel. They answer HTTP, and echo WebSocket messages at /echo.
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: web}
 spec:
+  replicas: 2 # a peer opens at most 1,024 streams to one endpoint
   selector: {matchLabels: {app: web}}
   template:
     metadata:
