@@ -15,10 +15,11 @@ import (
 // kube-proxy's own health port, which clouds poll for Services with externalTrafficPolicy Cluster.
 const kubeProxyHealthPort = 10256
 
-// The rules replace the table in one transaction. Replies must come back through this machine, so clients' addresses
+// One transaction replaces the rules. The chains stay, so that no packet passes while they are hooked anew.
+// Replies must come back through this machine, so clients' addresses
 // are hidden, as behind any load balancer with ipMode Proxy.
 const rulesTemplate = `table inet balancer
-delete table inet balancer
+flush table inet balancer
 table inet balancer {
 chain prerouting {
 type nat hook prerouting priority dstnat - 10
