@@ -70,7 +70,7 @@ func (b *balancer) run(ctx context.Context, natNamespace string) {
 	}
 	var forward forwarder = routes{}
 	if b.mode.polls() {
-		forward = &nat{namespace: natNamespace, changed: notify}
+		forward = &nat{namespace: natNamespace, pools: b.pools, changed: notify}
 	}
 	core := b.informers.Core().V1()
 	watched := []cache.SharedIndexInformer{

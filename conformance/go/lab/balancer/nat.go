@@ -36,6 +36,7 @@ ct mark 1 masquerade
 // ignores EndpointSlices. Established connections stay with their node, because conntrack remembers them.
 type nat struct {
 	namespace string // file of the network namespace that the Service addresses are routed to
+	pools     pools
 	changed   func()
 	checks    map[netip.AddrPort]*healthCheck
 	applied   string
@@ -67,6 +68,11 @@ func (n *nat) update(ctx context.Context, cluster *view) {
 			check.stop()
 		}
 	}
+	// Drop what no rule forwards. Otherwise conntrack remembers the attempt as untranslated for two minutes, and a later
+	// connection from the same source port fails too.
+	for _, pool := range n.pools {
+		rules = append(rules, fmt.Sprintf("%s daddr %s drop", familyOf(pool.Addr()), pool))
+	}
 	n.apply(ctx, fmt.Sprintf(rulesTemplate, strings.Join(rules, "\n")))
 }
 
@@ -86,10 +92,7 @@ func spread(address netip.Addr, ports []v1.ServicePort, nodes []netip.Addr) []st
 	if len(nodes) == 0 {
 		return nil
 	}
-	family := "ip"
-	if address.Is6() {
-		family = "ip6"
-	}
+	family := familyOf(address)
 	slices.SortFunc(nodes, netip.Addr.Compare)
 	var entries, rules []string
 	for i, node := range nodes {
@@ -102,6 +105,14 @@ func spread(address netip.Addr, ports []v1.ServicePort, nodes []netip.Addr) []st
 		}
 	}
 	return rules
+}
+
+// familyOf returns the nftables keyword of an address's family.
+func familyOf(address netip.Addr) string {
+	if address.Is6() {
+		return "ip6"
+	}
+	return "ip"
 }
 
 func (n *nat) apply(ctx context.Context, rules string) {
