@@ -114,7 +114,7 @@ spec:
                     enum: [Required, Optional, Disabled]
                   from:
                     description: >-
-                      Address ranges that the mode applies to; by default, all addresses. Whoever connects from them can
+                      Address ranges that the mode applies to; by default, all addresses. A client in these ranges can
                       claim any client address. From other addresses, no header is read.
                     type: array
                     minItems: 1
