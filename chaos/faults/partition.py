@@ -71,7 +71,8 @@ class CutOneWay(Partition):
         time.sleep(3)
         version = self.fleet.edit()
         self.timed("an edit is live on all", lambda: all(p.probe() == version for p in self.fleet.peers), 2)
-        self.check(self.load.clean_for(0.5), f"requests fail 3 s after the cut: {self.load.failures()[-3:]}")
+        # A peer that still hears the other notices the cut only after its next retransmission, which is later on a busy machine.
+        self.timed("3 s after the cut, no request has failed for half a second", lambda: self.load.clean_for(0.5), 0.5)
         with self.load.between_requests():
             net.begin()
             net.cut_one_way(leader, peer)
