@@ -288,6 +288,11 @@ impl Reader<'_> {
                     }
                 }
                 Some(Err(error)) if is_not_found(&error) => return WatchEnd::Gone,
+                // The API server is working, so the delay that grew while it was down no longer applies.
+                Some(Err(error)) if is_expired(&error) => {
+                    *backoff = READ_BACKOFF.build();
+                    self.pause(backoff).await;
+                }
                 Some(Err(error)) => {
                     self.report_and_pause(watched, explain(&error), backoff).await;
                     works_at = Some(Instant::now() + WORKS_AFTER);
@@ -413,6 +418,11 @@ fn is_not_found(error: &watcher::Error) -> bool {
         | watcher::Error::WatchStartFailed(kube::Error::Api(status)) => status.code == 404,
         _ => false,
     }
+}
+
+/// Whether the watch cannot resume at its version. The watcher then lists again.
+fn is_expired(error: &watcher::Error) -> bool {
+    matches!(error, watcher::Error::WatchError(status) if status.code == 410)
 }
 
 /// Formats an error with its causes, which the messages of `kube` omit.
