@@ -2,7 +2,7 @@
 # Builds programs and images into the cache. A target is a function build_NAME
 # and folders of sources; it is built when either has changed since its stamp.
 
-targets=(tools lab balancer runtime coredns crds echo suite-v1.6.3 suite-v1.7.0)
+targets=(tools lab balancer runtime coredns crds echo cert-manager suite-v1.6.3 suite-v1.7.0)
 bare_targets=(tools lab balancer runtime)
 cluster_targets=("${bare_targets[@]}" coredns crds)
 
@@ -62,7 +62,7 @@ pack() { # IMAGE.tar MKIMAGE ARGUMENT...
 
 build_tools() {
   local program
-  for program in acme mkimage pause summary web; do place tools $program ./$program; done
+  for program in mkimage pause summary web; do place tools $program ./$program; done
   # The first is containerd's default, the second kubeadm's.
   pack pause.tar -tag "$pause_image" -tag registry.k8s.io/pause:3.10 -user 65535:65535 -entrypoint /pause "$bin/pause=/pause"
   pack web.tar -tag meshgate-lab.test/web:1 -entrypoint /web "$bin/web=/web"
@@ -119,6 +119,14 @@ build_echo() { # the images that the suites' manifests name; README.md says what
   pack echo-advanced.tar "${tags[@]}" -user 65532:65532 -env PATH=/usr/local/bin -entrypoint /usr/local/bin/server \
     "$bin/echo-server=/usr/local/bin/server" "$bin/echo-client=/usr/local/bin/client" \
     "$cache/certificates/cert.pem=/cert.crt" "$cache/certificates/key.pem=/cert.key"
+}
+build_cert-manager() { # without optimization, which shortens the build; the standard library stays as it is cached
+  local folder file flags=(-gcflags='all=-N -l -dwarf=false' -gcflags=std=)
+  place cert-manager cert-manager ./controller "${flags[@]}"
+  place cert-manager acmesolver ./acmesolver "${flags[@]}"
+  folder=$(cd cert-manager && go list -m -f '{{.Dir}}' github.com/cert-manager/cert-manager)
+  mkdir -p "$crds"
+  for file in "$folder"/deploy/crds/*.yaml; do echo ---; cat "$file"; done >"$crds/cert-manager.yaml"
 }
 build_suite-v1.6.3() { test_binary v1.6.3; }
 build_suite-v1.7.0() { # its sources need the language of Go 1.27

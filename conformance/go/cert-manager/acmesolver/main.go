@@ -1,0 +1,20 @@
+// Command acmesolver runs cert-manager's HTTP-01 solver, with the flags that the controller gives to a solver pod.
+package main
+
+import (
+	"flag"
+	"log"
+
+	"github.com/cert-manager/cert-manager/pkg/issuer/acme/http/solver"
+	"k8s.io/klog/v2"
+)
+
+func main() {
+	var server solver.HTTP01Solver
+	flag.IntVar(&server.ListenPort, "listen-port", 0, "the port to serve on")
+	flag.StringVar(&server.Domain, "domain", "", "the hostname being validated")
+	flag.StringVar(&server.Token, "token", "", "the last segment of the challenge's path")
+	flag.StringVar(&server.Key, "key", "", "the response to the challenge")
+	flag.Parse()
+	log.Fatal(server.Listen(klog.Background()))
+}
