@@ -41,7 +41,7 @@ pub(super) fn node_endpoints(
             failed == key && at.is_none_or(|at| at.port() == target && concerns(at))
         };
         let acknowledged = peer.live.is_some_and(|live| live >= gateway.since);
-        let was = |place: &NodeEndpoint| place.node.as_deref() == Some(&peer.node) && place.address == address;
+        let was = |endpoint: &NodeEndpoint| endpoint.node.as_deref() == Some(&peer.node) && endpoint.address == address;
         let known = before.iter().any(was);
         (peer.ready || peer.draining) && (acknowledged || known) && !peer.unbound.iter().any(fails)
     };
@@ -54,16 +54,16 @@ pub(super) fn node_endpoints(
             pod: None,
         })
     });
-    let lost = before.iter().filter(|place| {
-        let peer = peers.iter().find(|peer| Some(peer.node.as_str()) == place.node.as_deref());
+    let lost = before.iter().filter(|endpoint| {
+        let peer = peers.iter().find(|peer| Some(peer.node.as_str()) == endpoint.node.as_deref());
         match peer {
             Some(peer) => !peer.alive && isolated,
             None => !settled || isolated,
         }
     });
-    let mut places: Vec<NodeEndpoint> = heard.chain(lost.cloned()).collect();
-    places.sort();
-    places
+    let mut endpoints: Vec<NodeEndpoint> = heard.chain(lost.cloned()).collect();
+    endpoints.sort();
+    endpoints
 }
 
 #[cfg(test)]
@@ -89,21 +89,21 @@ mod tests {
     fn nodes(peers: &[ServingPeer], before: &[NodeEndpoint], settled: bool) -> String {
         let key = Key::new(Kind::Gateway, "ns", "g");
         let gateway = PublishedGateway { address: GatewayAddress::Node(Vec::new()), ports: Vec::new(), since: SINCE };
-        let places = node_endpoints(peers, (&key, &gateway), 20_080, before, settled);
-        let word = |place: &NodeEndpoint| {
-            format!("{}{}", place.node.as_deref().unwrap_or("?"), if place.ready { "" } else { "-" })
+        let endpoints = node_endpoints(peers, (&key, &gateway), 20_080, before, settled);
+        let word = |endpoint: &NodeEndpoint| {
+            format!("{}{}", endpoint.node.as_deref().unwrap_or("?"), if endpoint.ready { "" } else { "-" })
         };
-        places.iter().map(word).collect::<Vec<_>>().join(" ")
+        endpoints.iter().map(word).collect::<Vec<_>>().join(" ")
     }
 
     fn written(nodes: &str) -> Vec<NodeEndpoint> {
-        let place = |node: &str| NodeEndpoint {
+        let endpoint = |node: &str| NodeEndpoint {
             address: peer(node).addresses[0],
             node: Some(node.to_owned()),
             ready: true,
             pod: None,
         };
-        nodes.split_whitespace().map(place).collect()
+        nodes.split_whitespace().map(endpoint).collect()
     }
 
     #[test]
@@ -131,8 +131,8 @@ mod tests {
             let both = ServingPeer { addresses: vec![four, six], unbound, ..peer("a") };
             let gateway =
                 PublishedGateway { address: GatewayAddress::Node(Vec::new()), ports: Vec::new(), since: SINCE };
-            let places = node_endpoints(&[both], (&key, &gateway), 20_080, &[], true);
-            assert_eq!(places.iter().map(|place| place.address).collect::<Vec<_>>(), left, "{failed}");
+            let endpoints = node_endpoints(&[both], (&key, &gateway), 20_080, &[], true);
+            assert_eq!(endpoints.iter().map(|endpoint| endpoint.address).collect::<Vec<_>>(), left, "{failed}");
         }
     }
 

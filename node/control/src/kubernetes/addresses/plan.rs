@@ -42,19 +42,19 @@ pub(super) type Writes = BTreeMap<ObjectRef, Write>;
 /// Plans the writes that lead to the desired state.
 pub(super) fn plan(
     options: &AddressOptions,
-    wishes: &[ServiceRequest],
+    requests: &[ServiceRequest],
     serving: Serving<'_>,
     present: &ExistingObjects,
 ) -> Writes {
     let mut writes = Writes::new();
     let mut kept: BTreeSet<ObjectRef> = BTreeSet::new();
-    let refused = ownership::refused(options, wishes, present);
-    for (index, wish) in wishes.iter().enumerate() {
-        let (new, wanted) = (wish.service(options), service::wanted(options, wish));
-        if wish.known && wanted.has_ports() && !refused.contains(&index) && !present.contains_key(&new) {
+    let refused = ownership::refused(options, requests, present);
+    for (index, request) in requests.iter().enumerate() {
+        let (new, wanted) = (request.service(options), service::wanted(options, request));
+        if request.known && wanted.has_ports() && !refused.contains(&index) && !present.contains_key(&new) {
             writes.insert(new.clone(), Write::Create(wanted.object(&new.namespace, &new.name)));
         }
-        let Some((name, seen)) = ownership::current(options, wish, present) else { continue };
+        let Some((name, seen)) = ownership::current(options, request, present) else { continue };
         kept.insert(name.clone());
         if !wanted.has_ports() {
             // Keep the slices, so that a broken listener gets its endpoints back once it is fixed.
@@ -65,7 +65,7 @@ pub(super) fn plan(
             kept.extend(slices_of(name, present));
         } else {
             writes.extend(wanted.patch(seen, &seen.object()).map(|patch| (name.clone(), Write::Patch(patch))));
-            for slice in wanted_slices(wish, name, serving, present) {
+            for slice in wanted_slices(request, name, serving, present) {
                 kept.insert(slice.name.clone());
                 writes.extend(slice.write(present.get(&slice.name), (name, seen)).map(|write| (slice.name, write)));
             }
@@ -87,14 +87,15 @@ pub(super) fn plan(
 /// `present`. Deleting the Service would release the load balancer and its address.
 pub(super) fn protect_from_deletion(
     present: &mut ExistingObjects,
-    wishes: &[ServiceRequest],
+    requests: &[ServiceRequest],
     may_be_again: impl Fn(&ObjectRef) -> bool,
 ) {
-    let wished: BTreeSet<&Key> = wishes.iter().map(|wish| &wish.key).collect();
+    let requested: BTreeSet<&Key> = requests.iter().map(|request| &request.key).collect();
     let of_gateway = |(name, seen): (&ObjectRef, &Arc<ObservedObject>)| {
         let (namespace, gateway) = seen.annotations.get(names::GATEWAY)?.split_once('/')?;
         let key = Key::new(Kind::Gateway, namespace, gateway);
-        let spared = name.kind == ObjectKind::Service && !wished.contains(&key) && may_be_again(&names::object(&key));
+        let spared =
+            name.kind == ObjectKind::Service && !requested.contains(&key) && may_be_again(&names::object(&key));
         spared.then(|| name.clone())
     };
     let spared: Vec<ObjectRef> = present.iter().filter_map(of_gateway).collect();
@@ -107,7 +108,7 @@ pub(super) fn protect_from_deletion(
 pub(super) fn ready_endpoints(service: &ObjectRef, present: &ExistingObjects) -> Vec<NodeEndpoint> {
     let slices = slices_of(service, present);
     let seen = slices.iter().filter_map(|slice| present.get(slice));
-    seen.flat_map(|seen| read(&seen.object()).1).filter(|place| place.ready).collect()
+    seen.flat_map(|seen| read(&seen.object()).1).filter(|endpoint| endpoint.ready).collect()
 }
 
 pub(super) fn slices_of(service: &ObjectRef, present: &ExistingObjects) -> Vec<ObjectRef> {
@@ -129,32 +130,33 @@ struct Slice {
 }
 
 fn wanted_slices(
-    wish: &ServiceRequest,
+    request: &ServiceRequest,
     service: &ObjectRef,
     Serving { peers, settled, pods }: Serving<'_>,
     present: &ExistingObjects,
 ) -> impl Iterator<Item = Slice> {
     let slice = |port: &(u16, Transport), v4: bool| {
-        let target = wish.gateway.address.target(port.0, port.1)?;
+        let target = request.gateway.address.target(port.0, port.1)?;
         let family = if v4 { "ipv4" } else { "ipv6" };
         let name = format!("{}-{}-{family}", service.name, names::port(*port));
         let name = ObjectRef::new(ObjectKind::EndpointSlice, &service.namespace, &name);
         let before = present.get(&name).map(|seen| read(&seen.object()));
-        let before = before.filter(|(port, _)| *port == Some(target)).map(|(_, places)| places).unwrap_or_default();
-        let mut now = node_endpoints(peers, (&wish.key, &wish.gateway), target, &before, settled);
-        if let GatewayAddress::Fixed(ips) = &wish.gateway.address {
+        let before =
+            before.filter(|(port, _)| *port == Some(target)).map(|(_, endpoints)| endpoints).unwrap_or_default();
+        let mut now = node_endpoints(peers, (&request.key, &request.gateway), target, &before, settled);
+        if let GatewayAddress::Fixed(ips) = &request.gateway.address {
             // Every node serves these addresses, but they are useless if no node listens.
             let somebody = !now.is_empty() || !before.is_empty() && !settled;
-            let place = |ip: &IpAddr| NodeEndpoint { address: *ip, node: None, ready: true, pod: None };
-            now = ips.iter().filter(|_| somebody).map(place).collect();
+            let fixed = |ip: &IpAddr| NodeEndpoint { address: *ip, node: None, ready: true, pod: None };
+            now = ips.iter().filter(|_| somebody).map(fixed).collect();
             now.sort();
         }
-        now.retain(|place| place.address.is_ipv4() == v4);
-        for place in &mut now {
-            place.pod = match pods {
-                Some(pods) => place.node.as_ref().and_then(|node| pods.get(node)).cloned(),
+        now.retain(|endpoint| endpoint.address.is_ipv4() == v4);
+        for endpoint in &mut now {
+            endpoint.pod = match pods {
+                Some(pods) => endpoint.node.as_ref().and_then(|node| pods.get(node)).cloned(),
                 // A new leader leaves the references alone until it has read the pods.
-                None => before.iter().find(|known| known.node == place.node).and_then(|known| known.pod.clone()),
+                None => before.iter().find(|known| known.node == endpoint.node).and_then(|known| known.pod.clone()),
             };
         }
         (present.contains_key(&name) || !now.is_empty()).then_some(Slice {
@@ -165,7 +167,7 @@ fn wanted_slices(
             endpoints: now,
         })
     };
-    let slices: Vec<Slice> = wish
+    let slices: Vec<Slice> = request
         .gateway
         .ports
         .iter()
@@ -183,7 +185,7 @@ impl Slice {
         let ports = json!([
             {"name": names::port(self.port), "port": self.target, "protocol": names::protocol(self.port.1)}
         ]);
-        let endpoints: Vec<Value> = self.endpoints.iter().map(endpoint).collect();
+        let endpoints: Vec<Value> = self.endpoints.iter().map(endpoint_json).collect();
         let Some(seen) = there else {
             let labels = json!({
                 MANAGED_BY.0: MANAGED_BY.1,
@@ -219,23 +221,23 @@ impl Slice {
     }
 }
 
-fn endpoint(place: &NodeEndpoint) -> Value {
-    let conditions = json!({"ready": place.ready, "serving": true, "terminating": !place.ready});
-    let mut endpoint = json!({"addresses": [place.address], "conditions": conditions});
-    if let Some(node) = &place.node {
-        endpoint["nodeName"] = json!(node);
+fn endpoint_json(endpoint: &NodeEndpoint) -> Value {
+    let conditions = json!({"ready": endpoint.ready, "serving": true, "terminating": !endpoint.ready});
+    let mut object = json!({"addresses": [endpoint.address], "conditions": conditions});
+    if let Some(node) = &endpoint.node {
+        object["nodeName"] = json!(node);
     }
-    if let Some(pod) = &place.pod {
-        endpoint["targetRef"] = json!(pod);
+    if let Some(pod) = &endpoint.pod {
+        object["targetRef"] = json!(pod);
     }
-    endpoint
+    object
 }
 
 /// The port and the sorted endpoints of an existing slice.
 pub(super) fn read(slice: &Value) -> (Option<u16>, Vec<NodeEndpoint>) {
     let port = slice.pointer("/ports/0/port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
-    let endpoints = slice.get("endpoints").and_then(Value::as_array).into_iter().flatten();
-    let place = |endpoint: &Value| {
+    let listed = slice.get("endpoints").and_then(Value::as_array).into_iter().flatten();
+    let parse = |endpoint: &Value| {
         Some(NodeEndpoint {
             address: endpoint.pointer("/addresses/0")?.as_str()?.parse().ok()?,
             node: endpoint.get("nodeName").and_then(Value::as_str).map(str::to_owned),
@@ -243,7 +245,7 @@ pub(super) fn read(slice: &Value) -> (Option<u16>, Vec<NodeEndpoint>) {
             pod: endpoint.get("targetRef").and_then(|pod| PodRef::deserialize(pod).ok()),
         })
     };
-    let mut places: Vec<NodeEndpoint> = endpoints.filter_map(place).collect();
-    places.sort();
-    (port, places)
+    let mut endpoints: Vec<NodeEndpoint> = listed.filter_map(parse).collect();
+    endpoints.sort();
+    (port, endpoints)
 }

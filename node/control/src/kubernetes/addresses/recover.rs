@@ -22,8 +22,9 @@ pub(super) fn allocations(present: &ExistingObjects) -> Allocations {
     let allocation = |(name, seen): (_, &Arc<ObservedObject>)| {
         let (namespace, gateway) = seen.annotations.get(names::GATEWAY)?.split_once('/')?;
         let slices = slices_of(name, present);
-        let places = slices.iter().filter_map(|slice| present.get(slice)).flat_map(|seen| read(&seen.object()).1);
-        let fixed: BTreeSet<IpAddr> = places.filter(|place| place.node.is_none()).map(|place| place.address).collect();
+        let endpoints = slices.iter().filter_map(|slice| present.get(slice)).flat_map(|seen| read(&seen.object()).1);
+        let fixed: BTreeSet<IpAddr> =
+            endpoints.filter(|endpoint| endpoint.node.is_none()).map(|endpoint| endpoint.address).collect();
         let address = match fixed.is_empty() {
             true => GatewayAddress::Node(targets(&seen.object())),
             false => GatewayAddress::Fixed(fixed.into_iter().collect()),

@@ -59,9 +59,9 @@ pub(super) fn of_nodes(
     if endpoints.is_empty() {
         return Err(not_assigned("no node serves the Gateway"));
     }
-    let external = |place: &NodeEndpoint| facts.external.as_ref()?.get(place.node.as_ref()?);
+    let external = |endpoint: &NodeEndpoint| facts.external.as_ref()?.get(endpoint.node.as_ref()?);
     let ips: BTreeSet<IpAddr> = match publish.node_addresses {
-        NodeAddresses::InternalIP => endpoints.iter().map(|place| place.address).collect(),
+        NodeAddresses::InternalIP => endpoints.iter().map(|endpoint| endpoint.address).collect(),
         NodeAddresses::ExternalIP => endpoints.iter().filter_map(external).flatten().copied().collect(),
         NodeAddresses::None => BTreeSet::new(),
     };
@@ -85,12 +85,12 @@ pub(super) fn of_nodes(
 /// [`of_nodes`]. `waited` means that a load balancer has had time to assign a requested address.
 pub(super) fn resolve_addresses(
     options: &GatewayAddresses,
-    wish: &ServiceRequest,
+    request: &ServiceRequest,
     service: Result<&Value, AddressError>,
     nodes: Result<Vec<Address>, AddressError>,
     waited: bool,
 ) -> Result<Vec<Address>, AddressError> {
-    match (&wish.gateway.address, options) {
+    match (&request.gateway.address, options) {
         (GatewayAddress::Fixed(ips), _) => Ok(ips.iter().copied().map(Address::Ip).collect()),
         (_, GatewayAddresses::Service { service_type, external_ips, .. }) => {
             let service = service?;
@@ -98,18 +98,18 @@ pub(super) fn resolve_addresses(
                 let given = match service_type {
                     ServiceType::LoadBalancer => match of_load_balancer(service) {
                         // A load balancer that cannot give a requested address gives none.
-                        Err(_) if waited && !wish.addresses.is_empty() => Vec::new(),
+                        Err(_) if waited && !request.addresses.is_empty() => Vec::new(),
                         given => given?,
                     },
-                    ServiceType::NodePort if wish.cannot_restrict(*service_type) => {
+                    ServiceType::NodePort if request.cannot_restrict(*service_type) => {
                         return Err(not_assigned(UNRESTRICTED));
                     }
                     ServiceType::NodePort => nodes?,
                     ServiceType::ClusterIP => cluster_ips(service)?.into_iter().map(Address::Ip).collect(),
                 };
-                asked(&wish.addresses, given, *external_ips)
+                asked(&request.addresses, given, *external_ips)
             };
-            match wish.reach {
+            match request.reach {
                 Routability::Default => given(),
                 Routability::Cluster => Ok(vec![cluster_ip(service)?]),
                 Routability::Both => {
@@ -124,7 +124,7 @@ pub(super) fn resolve_addresses(
                 }
             }
         }
-        _ => asked(&wish.addresses, service.and(nodes)?, false),
+        _ => asked(&request.addresses, service.and(nodes)?, false),
     }
 }
 

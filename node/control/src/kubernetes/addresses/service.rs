@@ -29,13 +29,13 @@ pub(super) struct DesiredService {
 }
 
 /// Builds the desired Service of a Gateway.
-pub(super) fn wanted(options: &AddressOptions, wish: &ServiceRequest) -> DesiredService {
+pub(super) fn wanted(options: &AddressOptions, request: &ServiceRequest) -> DesiredService {
     let merged = |parameters: &BTreeMap<String, String>, own: &BTreeMap<String, String>| -> BTreeMap<_, _> {
         parameters.clone().into_iter().chain(own.clone()).collect()
     };
-    let mut labels = merged(&wish.service.labels, &wish.infrastructure.labels);
-    let mut annotations = merged(&wish.service.annotations, &wish.infrastructure.annotations);
-    let spec = spec(options, wish);
+    let mut labels = merged(&request.service.labels, &request.infrastructure.labels);
+    let mut annotations = merged(&request.service.annotations, &request.infrastructure.annotations);
+    let spec = spec(options, request);
     let mut from = json!({"labels": Vec::from_iter(labels.keys()), "annotations": Vec::from_iter(annotations.keys())});
     let set =
         Vec::from_iter(OPTIONAL.into_iter().filter(|field| spec.get(*field).is_some_and(|value| !value.is_null())));
@@ -43,43 +43,43 @@ pub(super) fn wanted(options: &AddressOptions, wish: &ServiceRequest) -> Desired
         from["spec"] = json!(set);
     }
     labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
-    labels.insert(GATEWAY_LABEL.to_owned(), names::label(&wish.key));
-    annotations.insert(GATEWAY.to_owned(), names::full(&wish.key));
+    labels.insert(GATEWAY_LABEL.to_owned(), names::label(&request.key));
+    annotations.insert(GATEWAY.to_owned(), names::full(&request.key));
     annotations.insert(INFRASTRUCTURE.to_owned(), from.to_string());
-    let owners = match &wish.uid {
+    let owners = match &request.uid {
         Some(uid) => {
-            json!([{"apiVersion": OWNER_VERSION, "kind": "Gateway", "name": wish.key.name, "uid": uid, "controller": true}])
+            json!([{"apiVersion": OWNER_VERSION, "kind": "Gateway", "name": request.key.name, "uid": uid, "controller": true}])
         }
         None => json!([]),
     };
-    DesiredService { labels, annotations, owners, spec, known: wish.known }
+    DesiredService { labels, annotations, owners, spec, known: request.known }
 }
 
-fn spec(options: &AddressOptions, wish: &ServiceRequest) -> Map<String, Value> {
+fn spec(options: &AddressOptions, request: &ServiceRequest) -> Map<String, Value> {
     let port = |(port, transport): &(u16, _)| {
         Some(json!({
             "name": names::port((*port, *transport)),
             "port": port,
             "protocol": names::protocol(*transport),
-            "targetPort": wish.gateway.address.target(*port, *transport)?,
+            "targetPort": request.gateway.address.target(*port, *transport)?,
         }))
     };
-    let ports: Vec<Value> = wish.gateway.ports.iter().filter_map(port).collect();
-    let asked: Vec<String> = wish.addresses.iter().map(ToString::to_string).collect();
-    let (kind, external) = match (wish.mode(options), &wish.gateway.address) {
+    let ports: Vec<Value> = request.gateway.ports.iter().filter_map(port).collect();
+    let asked: Vec<String> = request.addresses.iter().map(ToString::to_string).collect();
+    let (kind, external) = match (request.mode(options), &request.gateway.address) {
         // A cluster-internal Gateway gets no load balancer and no external IPs.
         (GatewayAddresses::Service { service_type, external_ips, .. }, GatewayAddress::Node(_))
-            if wish.reach != Routability::Cluster && !wish.cannot_restrict(service_type) =>
+            if request.reach != Routability::Cluster && !request.cannot_restrict(service_type) =>
         {
             (service_type, external_ips)
         }
         _ => (ServiceType::ClusterIP, false),
     };
     let balanced = kind == ServiceType::LoadBalancer;
-    let fixed = wish.addresses.first().copied().or(wish.service.load_balancer_ip);
-    let ranges: Vec<String> = wish.service.source_ranges.iter().flatten().map(ToString::to_string).collect();
+    let fixed = request.addresses.first().copied().or(request.service.load_balancer_ip);
+    let ranges: Vec<String> = request.service.source_ranges.iter().flatten().map(ToString::to_string).collect();
     let or_null = |wanted: bool, value: Value| if wanted { value } else { Value::Null };
-    let policy = if wish.service.any_node == Some(true) { "Cluster" } else { "Local" };
+    let policy = if request.service.any_node == Some(true) { "Cluster" } else { "Local" };
     let mut spec = json!({
         "type": kind,
         "ports": ports,
@@ -91,7 +91,7 @@ fn spec(options: &AddressOptions, wish: &ServiceRequest) -> Map<String, Value> {
         "externalIPs": or_null(external && !asked.is_empty(), asked.clone().into()),
     });
     // If no class is requested, leave the field alone: the cluster may have set a default.
-    if let Some(class) = wish.service.load_balancer_class.as_ref().filter(|_| balanced) {
+    if let Some(class) = request.service.load_balancer_class.as_ref().filter(|_| balanced) {
         spec["loadBalancerClass"] = class.clone().into();
     }
     match spec {

@@ -31,12 +31,12 @@ fn options() -> AddressOptions {
 /// The plan before the pods have been read.
 fn plan(
     options: &AddressOptions,
-    wishes: &[ServiceRequest],
+    requests: &[ServiceRequest],
     peers: &[ServingPeer],
     settled: bool,
     present: &ExistingObjects,
 ) -> Writes {
-    super::plan::plan(options, wishes, Serving { peers, settled, pods: None }, present)
+    super::plan::plan(options, requests, Serving { peers, settled, pods: None }, present)
 }
 
 fn no_nodes() -> Result<Vec<Address>, AddressError> {
@@ -46,13 +46,13 @@ fn no_nodes() -> Result<Vec<Address>, AddressError> {
 /// The addresses of the nodes in a Gateway's slices.
 fn nodes(
     options: &AddressOptions,
-    wish: &ServiceRequest,
+    request: &ServiceRequest,
     present: &ExistingObjects,
 ) -> Result<Vec<Address>, AddressError> {
-    of_nodes(&options.publish, &ready_endpoints(&wish.service(options), present), &NodeFacts::default())
+    of_nodes(&options.publish, &ready_endpoints(&request.service(options), present), &NodeFacts::default())
 }
 
-fn wish(name: &str, ports: &[u16]) -> ServiceRequest {
+fn request(name: &str, ports: &[u16]) -> ServiceRequest {
     let target = |port: &u16| TargetPort { port: *port, transport: Transport::Tcp, target: 20_000 + port };
     ServiceRequest {
         key: Key::new(Kind::Gateway, "shop", name),
@@ -142,20 +142,20 @@ impl Server {
     }
 
     /// Plans and writes until nothing is left to write. Returns the number of writes.
-    fn settle(&mut self, options: &AddressOptions, wishes: &[ServiceRequest], peers: &[ServingPeer]) -> usize {
+    fn settle(&mut self, options: &AddressOptions, requests: &[ServiceRequest], peers: &[ServingPeer]) -> usize {
         let before = self.writes;
         for _ in 0..5 {
-            let writes = plan(options, wishes, peers, true, &self.present());
+            let writes = plan(options, requests, peers, true, &self.present());
             if writes.is_empty() {
                 return self.writes - before;
             }
             self.take(writes);
         }
-        panic!("it never ends: {:?}", plan(options, wishes, peers, true, &self.present()));
+        panic!("it never ends: {:?}", plan(options, requests, peers, true, &self.present()));
     }
 
-    fn service(&self, wish: &ServiceRequest) -> &Value {
-        &self.objects[&wish.service(&options())]
+    fn service(&self, request: &ServiceRequest) -> &Value {
+        &self.objects[&request.service(&options())]
     }
 
     fn slice(&self, name: &str) -> &Value {
@@ -174,12 +174,12 @@ fn endpoint_nodes(slice: &Value) -> String {
 #[test]
 fn a_gateway_gets_a_service_and_a_slice_for_each_port_and_then_nothing_is_written() {
     let (mut server, options) = (Server::default(), options());
-    let mut wish = wish("web", &[80, 443]);
-    wish.infrastructure.labels = [("team".to_owned(), "a".to_owned())].into();
-    wish.infrastructure.annotations = [("note".to_owned(), "b".to_owned())].into();
+    let mut request = request("web", &[80, 443]);
+    request.infrastructure.labels = [("team".to_owned(), "a".to_owned())].into();
+    request.infrastructure.annotations = [("note".to_owned(), "b".to_owned())].into();
     let peers = [peer(1), peer(2)];
-    assert_eq!(server.settle(&options, std::slice::from_ref(&wish), &peers), 3);
-    let service = server.service(&wish);
+    assert_eq!(server.settle(&options, std::slice::from_ref(&request), &peers), 3);
+    let service = server.service(&request);
     assert_eq!(service["metadata"]["labels"]["team"], "a");
     assert_eq!(service["metadata"]["labels"]["gateway.networking.k8s.io/gateway-name"], "web");
     assert_eq!(service["metadata"]["annotations"]["note"], "b");
@@ -195,16 +195,16 @@ fn a_gateway_gets_a_service_and_a_slice_for_each_port_and_then_nothing_is_writte
         (endpoint_nodes(slice).as_str(), &slice["endpoints"][0]["addresses"][0]),
         ("node1 node2", &json!("10.88.0.1"))
     );
-    assert_eq!(server.settle(&options, std::slice::from_ref(&wish), &peers), 0, "nothing changed");
+    assert_eq!(server.settle(&options, std::slice::from_ref(&request), &peers), 0, "nothing changed");
 
     // Fields set by others stay; those that the Gateway dropped are removed.
-    let name = wish.service(&options);
+    let name = request.service(&options);
     server.objects.get_mut(&name).unwrap()["metadata"]["annotations"]["lb.example.com/id"] = "7".into();
-    wish.infrastructure = Infrastructure::default();
-    wish.gateway.ports.push((8080, Transport::Tcp));
-    wish.gateway.address = self::wish("web", &[80, 443, 8080]).gateway.address;
-    assert_eq!(server.settle(&options, std::slice::from_ref(&wish), &peers), 2);
-    let service = server.service(&wish);
+    request.infrastructure = Infrastructure::default();
+    request.gateway.ports.push((8080, Transport::Tcp));
+    request.gateway.address = self::request("web", &[80, 443, 8080]).gateway.address;
+    assert_eq!(server.settle(&options, std::slice::from_ref(&request), &peers), 2);
+    let service = server.service(&request);
     assert_eq!(service["metadata"]["labels"].get("team"), None);
     assert_eq!(service["metadata"]["annotations"].get("note"), None);
     assert_eq!(service["metadata"]["annotations"]["lb.example.com/id"], "7");
@@ -215,41 +215,41 @@ fn a_gateway_gets_a_service_and_a_slice_for_each_port_and_then_nothing_is_writte
 
 #[test]
 fn slices_follow_the_peers() {
-    let (mut server, options, wish) = (Server::default(), options(), wish("web", &[80]));
-    let wishes = std::slice::from_ref(&wish);
-    server.settle(&options, wishes, &[peer(1), peer(2), peer(3)]);
+    let (mut server, options, request) = (Server::default(), options(), request("web", &[80]));
+    let requests = std::slice::from_ref(&request);
+    server.settle(&options, requests, &[peer(1), peer(2), peer(3)]);
     let draining = ServingPeer { draining: true, ready: false, ..peer(1) };
     let dead = ServingPeer { alive: false, ..peer(2) };
-    assert_eq!(server.settle(&options, wishes, &[draining, dead, peer(3)]), 1);
+    assert_eq!(server.settle(&options, requests, &[draining, dead, peer(3)]), 1);
     assert_eq!(endpoint_nodes(server.slice("meshgate-web-tcp-80-ipv4")), "node1- node3");
     // After a takeover, before any peer has reported, nothing is written.
     let present = server.present();
-    assert_eq!(plan(&options, wishes, &[], false, &present), Writes::new());
-    assert_eq!(nodes(&options, &wish, &present), Ok(vec![Address::Ip([10, 88, 0, 3].into())]));
+    assert_eq!(plan(&options, requests, &[], false, &present), Writes::new());
+    assert_eq!(nodes(&options, &request, &present), Ok(vec![Address::Ip([10, 88, 0, 3].into())]));
 }
 
 #[test]
 fn a_node_with_two_families_is_in_the_slices_of_both() {
-    let (mut server, mut options, wish) = (Server::default(), options(), wish("web", &[80]));
-    let wishes = std::slice::from_ref(&wish);
+    let (mut server, mut options, request) = (Server::default(), options(), request("web", &[80]));
+    let requests = std::slice::from_ref(&request);
     let six: std::net::IpAddr = "fd00::1".parse().unwrap();
     let both = ServingPeer { addresses: vec![[10, 88, 0, 1].into(), six], ..peer(1) };
     let peers = [both, peer(2)];
-    assert_eq!(server.settle(&options, wishes, &peers), 3);
-    assert_eq!(server.service(&wish)["spec"]["ipFamilyPolicy"], "PreferDualStack");
+    assert_eq!(server.settle(&options, requests, &peers), 3);
+    assert_eq!(server.service(&request)["spec"]["ipFamilyPolicy"], "PreferDualStack");
     assert_eq!(endpoint_nodes(server.slice("meshgate-web-tcp-80-ipv4")), "node1 node2");
     let slice = server.slice("meshgate-web-tcp-80-ipv6");
     assert_eq!((endpoint_nodes(slice).as_str(), &slice["addressType"]), ("node1", &json!("IPv6")));
     options.addresses = GatewayAddresses::Host;
-    let on = nodes(&options, &wish, &server.present()).unwrap();
+    let on = nodes(&options, &request, &server.present()).unwrap();
     assert!(on.contains(&Address::Ip(six)) && on.len() == 3, "{on:?}");
 }
 
 #[test]
 fn a_gateway_whose_listeners_all_fail_keeps_its_service() {
-    let (mut server, options, wish) = (Server::default(), options(), wish("web", &[80]));
-    server.settle(&options, std::slice::from_ref(&wish), &[peer(1)]);
-    let broken = self::wish("web", &[]);
+    let (mut server, options, request) = (Server::default(), options(), request("web", &[80]));
+    server.settle(&options, std::slice::from_ref(&request), &[peer(1)]);
+    let broken = self::request("web", &[]);
     assert_eq!(server.settle(&options, std::slice::from_ref(&broken), &[peer(1)]), 0);
     assert_eq!(server.objects.len(), 2);
     assert_eq!(Server::default().settle(&options, &[broken], &[peer(1)]), 0, "and gets none without a port");
@@ -257,8 +257,8 @@ fn a_gateway_whose_listeners_all_fail_keeps_its_service() {
 
 #[test]
 fn a_gateway_that_is_not_published_for_a_while_keeps_its_service() {
-    let (mut server, options, wish) = (Server::default(), options(), wish("web", &[80]));
-    server.settle(&options, std::slice::from_ref(&wish), &[peer(1)]);
+    let (mut server, options, request) = (Server::default(), options(), request("web", &[80]));
+    server.settle(&options, std::slice::from_ref(&request), &[peer(1)]);
     let without = |may_be_again: bool| {
         let mut present = server.present();
         protect_from_deletion(&mut present, &[], |gateway| gateway.to_string() == "Gateway shop/web" && may_be_again);
@@ -269,10 +269,10 @@ fn a_gateway_that_is_not_published_for_a_while_keeps_its_service() {
 
 #[test]
 fn a_service_stays_as_it_is_while_it_is_not_known_what_is_asked_of_it() {
-    let (mut server, options, wish) = (Server::default(), options(), wish("web", &[80]));
+    let (mut server, options, request) = (Server::default(), options(), request("web", &[80]));
     let within = ServiceParameters { service_type: Some(ServiceType::ClusterIP), ..Default::default() };
-    server.settle(&options, &[ServiceRequest { service: within, ..wish }], &[peer(1)]);
-    let unknown = ServiceRequest { known: false, ..self::wish("web", &[80, 443]) };
+    server.settle(&options, &[ServiceRequest { service: within, ..request }], &[peer(1)]);
+    let unknown = ServiceRequest { known: false, ..self::request("web", &[80, 443]) };
     assert_eq!(server.settle(&options, std::slice::from_ref(&unknown), &[peer(1)]), 2, "its ports, and a slice");
     let spec = &server.service(&unknown)["spec"];
     assert_eq!((&spec["type"], spec["ports"].as_array().unwrap().len()), (&json!("ClusterIP"), 2));
@@ -292,7 +292,7 @@ fn what_is_not_ours_is_left_alone() {
 #[test]
 fn a_class_has_its_service_with_meshgate() {
     let (mut server, options) = (Server::default(), options());
-    let class = ServiceRequest { key: Key::new(Kind::Gateway, "", "edge"), uid: None, ..wish("edge", &[80]) };
+    let class = ServiceRequest { key: Key::new(Kind::Gateway, "", "edge"), uid: None, ..request("edge", &[80]) };
     server.settle(&options, std::slice::from_ref(&class), &[peer(1)]);
     let service = server.service(&class);
     assert_eq!(service["metadata"]["namespace"], "meshgate-system");
@@ -303,18 +303,18 @@ fn a_class_has_its_service_with_meshgate() {
 fn pools_and_hosts_have_services_within_the_cluster() {
     let (mut server, mut options) = (Server::default(), options());
     options.addresses = GatewayAddresses::Pool { ranges: vec!["10.97.1.0/24".to_owned()], announced: true };
-    let mut wish = wish("web", &[80]);
-    wish.gateway.address = GatewayAddress::Fixed(vec!["10.97.1.9".parse().unwrap()]);
-    server.settle(&options, std::slice::from_ref(&wish), &[peer(1)]);
-    assert_eq!(server.service(&wish)["spec"]["type"], "ClusterIP");
+    let mut request = request("web", &[80]);
+    request.gateway.address = GatewayAddress::Fixed(vec!["10.97.1.9".parse().unwrap()]);
+    server.settle(&options, std::slice::from_ref(&request), &[peer(1)]);
+    assert_eq!(server.service(&request)["spec"]["type"], "ClusterIP");
     let slice = server.slice("meshgate-web-tcp-80-ipv4");
     assert_eq!((endpoint_nodes(slice).as_str(), &slice["endpoints"][0]["addresses"][0]), ("*", &json!("10.97.1.9")));
     assert_eq!(slice["ports"][0]["port"], 80);
-    let reached = resolve_addresses(&options.addresses, &wish, Ok(server.service(&wish)), no_nodes(), true);
+    let reached = resolve_addresses(&options.addresses, &request, Ok(server.service(&request)), no_nodes(), true);
     assert_eq!(reached, Ok(vec![Address::Ip("10.97.1.9".parse().unwrap())]));
 
     options.addresses = GatewayAddresses::Host;
-    let host = self::wish("web", &[80]);
+    let host = self::request("web", &[80]);
     server.settle(&options, std::slice::from_ref(&host), &[peer(1), peer(2)]);
     let on = nodes(&options, &host, &server.present());
     let reached = resolve_addresses(&options.addresses, &host, Ok(server.service(&host)), on, true);
@@ -327,17 +327,18 @@ fn the_balancer_s_address_is_the_gateway_s_and_what_is_asked_for_must_be_given()
         let ingress: Vec<Value> = ips.iter().map(|ip| json!({"ip": ip})).collect();
         json!({"spec": {"clusterIPs": ["10.96.7.7"]}, "status": {"loadBalancer": {"ingress": ingress}}})
     };
-    let reached = |wish: &ServiceRequest, addresses: &GatewayAddresses, service: &Value, waited| match resolve_addresses(
-        addresses,
-        wish,
-        Ok(service),
-        no_nodes(),
-        waited,
-    ) {
-        Ok(addresses) => format!("{addresses:?}"),
-        Err(why) => why.reason.to_owned(),
-    };
-    let (default, plain) = (GatewayAddresses::default(), wish("web", &[80]));
+    let reached =
+        |request: &ServiceRequest, addresses: &GatewayAddresses, service: &Value, waited| match resolve_addresses(
+            addresses,
+            request,
+            Ok(service),
+            no_nodes(),
+            waited,
+        ) {
+            Ok(addresses) => format!("{addresses:?}"),
+            Err(why) => why.reason.to_owned(),
+        };
+    let (default, plain) = (GatewayAddresses::default(), request("web", &[80]));
     assert_eq!(reached(&plain, &default, &balanced(&["10.97.0.1"]), false), "[Ip(10.97.0.1)]");
     assert_eq!(reached(&plain, &default, &balanced(&[]), false), "AddressNotAssigned");
     assert_eq!(reached(&plain, &default, &balanced(&[]), true), "AddressNotAssigned", "however long it takes");
@@ -367,12 +368,12 @@ fn parameters_say_how_a_gateway_s_service_is() {
         let load_balancer_class = class.map(Into::into);
         ServiceRequest {
             service: ServiceParameters { service_type, load_balancer_class, any_node, ..Default::default() },
-            ..wish("web", &[80])
+            ..request("web", &[80])
         }
     };
-    let mut settle = |wish: &ServiceRequest| {
-        server.settle(&options, std::slice::from_ref(wish), &[peer(1)]);
-        let spec = &server.service(wish)["spec"];
+    let mut settle = |request: &ServiceRequest| {
+        server.settle(&options, std::slice::from_ref(request), &[peer(1)]);
+        let spec = &server.service(request)["spec"];
         ["type", "loadBalancerClass", "externalTrafficPolicy"]
             .map(|field| spec[field].as_str().unwrap_or("").to_owned())
     };
@@ -388,7 +389,7 @@ fn parameters_say_how_a_gateway_s_service_is() {
 fn a_gateway_for_the_cluster_has_nothing_that_leads_there_from_outside() {
     let options = options();
     let [of_all, of_cluster, of_both] = [Routability::Default, Routability::Cluster, Routability::Both]
-        .map(|reach| ServiceRequest { reach, ..wish("web", &[80]) });
+        .map(|reach| ServiceRequest { reach, ..request("web", &[80]) });
     let mut server = Server::default();
     server.settle(&options, std::slice::from_ref(&of_all), &[]);
     assert_eq!(server.service(&of_all)["spec"]["type"], "LoadBalancer");
@@ -397,7 +398,8 @@ fn a_gateway_for_the_cluster_has_nothing_that_leads_there_from_outside() {
     let mut service = server.service(&of_cluster).clone();
     assert_eq!((&service["spec"]["type"], service["spec"].get("externalTrafficPolicy")), (&json!("ClusterIP"), None));
     service["status"] = json!({"loadBalancer": {"ingress": [{"ip": "10.97.0.1"}]}});
-    let reached = |wish: &ServiceRequest| resolve_addresses(&options.addresses, wish, Ok(&service), no_nodes(), true);
+    let reached =
+        |request: &ServiceRequest| resolve_addresses(&options.addresses, request, Ok(&service), no_nodes(), true);
     let (within, outside) = (Address::Cluster([10, 96, 7, 7].into()), Address::Ip([10, 97, 0, 1].into()));
     assert_eq!(reached(&of_cluster), Ok(vec![within.clone()]));
     assert_eq!(reached(&of_both), Ok(vec![outside, within]));
@@ -408,9 +410,9 @@ fn a_gateway_for_the_cluster_has_nothing_that_leads_there_from_outside() {
 #[test]
 fn addresses_are_read_back_from_what_was_made_for_them() {
     let mut server = Server::default();
-    let (web, mut pool) = (wish("web", &[80, 443]), wish("pool", &[80]));
+    let (web, mut pool) = (request("web", &[80, 443]), request("pool", &[80]));
     pool.gateway.address = GatewayAddress::Fixed(vec!["10.97.1.9".parse().unwrap(), "fd00::9".parse().unwrap()]);
     server.settle(&options(), &[web.clone(), pool.clone()], &[peer(1)]);
-    let given = [web, pool].map(|wish| (wish.key, wish.gateway.address));
+    let given = [web, pool].map(|request| (request.key, request.gateway.address));
     assert_eq!(allocations(&server.present()), given.into());
 }

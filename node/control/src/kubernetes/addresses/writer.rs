@@ -158,7 +158,7 @@ impl ServiceWriter {
 
     /// The published Gateways, with their Service settings.
     fn service_requests(&self, scene: &PublishedState) -> Vec<ServiceRequest> {
-        let wish = |(key, gateway): (&meshgate_core::snapshot::Key, &super::PublishedGateway)| {
+        let request = |(key, gateway): (&meshgate_core::snapshot::Key, &super::PublishedGateway)| {
             let of_class = key.namespace.is_empty();
             let object = names::object(key);
             let asks = self.leader.book().status(&object).and_then(|status| status.asks.clone());
@@ -173,7 +173,7 @@ impl ServiceWriter {
             let (key, gateway) = (key.clone(), gateway.clone());
             Some(ServiceRequest { key, gateway, uid, infrastructure, service, addresses, reach, known })
         };
-        scene.gateways.iter().filter_map(wish).collect()
+        scene.gateways.iter().filter_map(request).collect()
     }
 
     /// Whether an unpublished Gateway may come back: it exists, and is ours or its class is missing and may be
@@ -195,7 +195,7 @@ impl ServiceWriter {
 impl ServiceTerm<'_> {
     fn reconcile(&mut self) {
         let scene = self.writer.scene.borrow().clone();
-        let wishes = self.writer.service_requests(&scene);
+        let requests = self.writer.service_requests(&scene);
         let mut present = present(&self.writer.view);
         let facts = self.facts.borrow().clone();
         let settled = self.began.elapsed() >= SETTLE;
@@ -204,12 +204,12 @@ impl ServiceTerm<'_> {
             || facts.external.is_some()
             || self.writer.options.publish.node_addresses != NodeAddresses::ExternalIP
         {
-            self.publish_addresses(&wishes, &present, &facts);
+            self.publish_addresses(&requests, &present, &facts);
             self.first = false;
         }
-        protect_from_deletion(&mut present, &wishes, |gateway| self.writer.may_return(gateway));
+        protect_from_deletion(&mut present, &requests, |gateway| self.writer.may_return(gateway));
         let serving = Serving { peers: &scene.peers, settled, pods: facts.pods.as_ref() };
-        let writes = plan(&self.writer.options, &wishes, serving, &present);
+        let writes = plan(&self.writer.options, &requests, serving, &present);
         self.records.retain(|object, record| record.in_flight || writes.contains_key(object));
         for (object, write) in writes {
             let from = present.get(&object).map(|seen| seen.resource_version.clone()).unwrap_or_default();
@@ -257,17 +257,17 @@ impl ServiceTerm<'_> {
     }
 
     /// Publishes the Gateways' addresses to the status writer.
-    fn publish_addresses(&mut self, wishes: &[ServiceRequest], present: &ExistingObjects, facts: &NodeFacts) {
+    fn publish_addresses(&mut self, requests: &[ServiceRequest], present: &ExistingObjects, facts: &NodeFacts) {
         let options = &self.writer.options;
-        let refused = ownership::refused(options, wishes, present);
+        let refused = ownership::refused(options, requests, present);
         let mut now = Addresses::new();
         let logged = std::mem::take(&mut self.contested);
-        for (index, wish) in wishes.iter().enumerate() {
-            let name = wish.service(options);
+        for (index, request) in requests.iter().enumerate() {
+            let name = request.service(options);
             let missing = if refused.contains(&index) {
                 let message = ownership::name_taken(&name);
                 if self.contested.insert(name.clone()) && !logged.contains(&name) {
-                    warn!("{}: {message}", names::object(&wish.key));
+                    warn!("{}: {message}", names::object(&request.key));
                 }
                 message
             } else {
@@ -276,7 +276,7 @@ impl ServiceTerm<'_> {
                     None => "the Gateway's Service does not exist yet".to_owned(),
                 }
             };
-            now.insert(wish.key.clone(), self.addresses(wish, present, facts, &missing));
+            now.insert(request.key.clone(), self.addresses(request, present, facts, &missing));
         }
         self.probes.keep(|key| now.contains_key(key));
         self.service_since.retain(|name, _| present.contains_key(name));
@@ -292,27 +292,28 @@ impl ServiceTerm<'_> {
     /// The addresses of one Gateway. `missing` is the message in case it has no Service.
     fn addresses(
         &mut self,
-        wish: &ServiceRequest,
+        request: &ServiceRequest,
         present: &ExistingObjects,
         facts: &NodeFacts,
         missing: &str,
     ) -> Result<Vec<Address>, AddressError> {
         let options = &self.writer.options;
-        let current = ownership::current(options, wish, present);
+        let current = ownership::current(options, request, present);
         // A Service from an earlier term has already waited long enough for its load balancer.
         let begun = self.began.checked_sub(BALANCER).filter(|_| self.first).unwrap_or_else(Instant::now);
         let since = current.map(|(name, _)| *self.service_since.entry(name.clone()).or_insert(begun));
         let waited = since.is_some_and(|since| since.elapsed() >= BALANCER);
         let endpoints = current.map(|(name, _)| ready_endpoints(name, present)).unwrap_or_default();
-        let (mode, service) = (wish.mode(options), current.map(|(_, seen)| seen.object()));
+        let (mode, service) = (request.mode(options), current.map(|(_, seen)| seen.object()));
         let service = service.as_ref().ok_or_else(|| not_assigned(missing));
-        let addresses = resolve_addresses(&mode, wish, service, of_nodes(&options.publish, &endpoints, facts), waited)?;
+        let addresses =
+            resolve_addresses(&mode, request, service, of_nodes(&options.publish, &endpoints, facts), waited)?;
         // Nodes have acknowledged their listeners, so their addresses need no probe.
         let at_nodes = matches!(
             mode,
             GatewayAddresses::Host | GatewayAddresses::Service { service_type: ServiceType::NodePort, .. }
         );
-        match self.probes.is_reachable(&wish.key, &wish.gateway, &addresses, self.first || at_nodes) {
+        match self.probes.is_reachable(&request.key, &request.gateway, &addresses, self.first || at_nodes) {
             true => Ok(addresses),
             false => Err(not_assigned("the Gateway's address does not accept connections yet")),
         }

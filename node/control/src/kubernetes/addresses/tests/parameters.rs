@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::*;
 
 fn with(name: &str, service: ServiceParameters) -> ServiceRequest {
-    ServiceRequest { service, ..wish(name, &[80]) }
+    ServiceRequest { service, ..request(name, &[80]) }
 }
 
 fn named(gateway: &str, service: &str) -> ServiceRequest {
@@ -25,19 +25,20 @@ fn services(server: &Server) -> Vec<String> {
 
 #[test]
 fn endpoints_name_their_pods_and_stay_without_one() {
-    let (mut server, options, wishes, peers) = (Server::default(), options(), [wish("web", &[80])], [peer(1), peer(2)]);
-    server.settle(&options, &wishes, &peers);
+    let (mut server, options, requests, peers) =
+        (Server::default(), options(), [request("web", &[80])], [peer(1), peer(2)]);
+    server.settle(&options, &requests, &peers);
     let write = |server: &mut Server, name: &str| {
         let pod = PodRef { namespace: "meshgate-system".into(), name: name.into(), uid: format!("uid-{name}") };
         let pods = BTreeMap::from([("node1".to_owned(), pod)]);
         let serving = Serving { peers: &peers, settled: true, pods: Some(&pods) };
-        let writes = super::super::plan::plan(&options, &wishes, serving, &server.present());
+        let writes = super::super::plan::plan(&options, &requests, serving, &server.present());
         let count = writes.len();
         server.take(writes);
         count
     };
     assert_eq!([write(&mut server, "old"), write(&mut server, "old"), write(&mut server, "new")], [1, 0, 1]);
-    assert_eq!(server.settle(&options, &wishes, &peers), 0, "a new leader has not read the pods yet");
+    assert_eq!(server.settle(&options, &requests, &peers), 0, "a new leader has not read the pods yet");
     let slice = server.slice("meshgate-web-tcp-80-ipv4");
     let expected = json!({"kind": "Pod", "namespace": "meshgate-system", "name": "new", "uid": "uid-new"});
     assert_eq!(slice["endpoints"][0]["targetRef"], expected);
@@ -58,11 +59,11 @@ fn what_parameters_set_goes_with_them_and_what_others_set_stays() {
         },
     );
     tuned.infrastructure.labels = texts(&[("b", "gateway")]);
-    let mut shown = |wish: &ServiceRequest, by_hand: Value| {
-        server.objects.entry(wish.service(&options)).and_modify(|service| merge(service, &by_hand));
-        server.settle(&options, std::slice::from_ref(wish), &[peer(1)]);
+    let mut shown = |request: &ServiceRequest, by_hand: Value| {
+        server.objects.entry(request.service(&options)).and_modify(|service| merge(service, &by_hand));
+        server.settle(&options, std::slice::from_ref(request), &[peer(1)]);
         assert_eq!(services(&server), ["meshgate-web=shop/web"]);
-        let (metadata, spec) = (&server.service(wish)["metadata"], &server.service(wish)["spec"]);
+        let (metadata, spec) = (&server.service(request)["metadata"], &server.service(request)["spec"]);
         let labels = &metadata["labels"];
         json!([
             labels["a"],
@@ -73,7 +74,7 @@ fn what_parameters_set_goes_with_them_and_what_others_set_stays() {
         ])
     };
     assert_eq!(shown(&tuned, json!({})), json!(["parameters", "gateway", "internal", "192.0.2.10", ["192.0.2.0/24"]]));
-    let plain = wish("web", &[80]);
+    let plain = request("web", &[80]);
     assert_eq!(shown(&plain, json!({})), json!([null, null, null, null, null]));
     let by_hand = json!({"spec": {"loadBalancerIP": "192.0.2.9", "loadBalancerSourceRanges": ["10.0.0.0/8"]}});
     assert_eq!(shown(&plain, by_hand), json!([null, null, null, "192.0.2.9", ["10.0.0.0/8"]]));
@@ -82,7 +83,7 @@ fn what_parameters_set_goes_with_them_and_what_others_set_stays() {
 #[test]
 fn a_new_name_replaces_the_service_once_it_exists() {
     let (mut server, options, peers) = (Server::default(), options(), [peer(1)]);
-    server.settle(&options, &[wish("web", &[80])], &peers);
+    server.settle(&options, &[request("web", &[80])], &peers);
     let renamed = [named("web", "edge")];
     let writes = plan(&options, &renamed, &peers, true, &server.present());
     assert!(matches!(Vec::from_iter(writes.values())[..], [Write::Create(_)]), "it may fail: {writes:?}");
@@ -93,7 +94,7 @@ fn a_new_name_replaces_the_service_once_it_exists() {
     server.settle(&options, &renamed, &peers);
     assert_eq!((services(&server), server.objects.len()), (vec!["edge=shop/web".to_owned()], 2));
     // The parameters, and with them the name, are lost.
-    assert_eq!(server.settle(&options, &[ServiceRequest { known: false, ..wish("web", &[80]) }], &peers), 0);
+    assert_eq!(server.settle(&options, &[ServiceRequest { known: false, ..request("web", &[80]) }], &peers), 0);
 }
 
 #[test]
@@ -102,16 +103,21 @@ fn a_chosen_name_takes_no_service_from_anybody() {
     let foreign = ObjectRef::new(ObjectKind::Service, "shop", "foreign");
     let labelled = json!({"metadata": {"labels": {"app.kubernetes.io/managed-by": "meshgate"}, "uid": "u"}});
     server.objects.insert(foreign.clone(), labelled.clone());
-    let wishes =
-        [named("a", "meshgate-web"), named("b", "edge"), named("c", "edge"), named("d", "foreign"), wish("web", &[80])];
-    server.settle(&options, &wishes, &peers);
+    let requests = [
+        named("a", "meshgate-web"),
+        named("b", "edge"),
+        named("c", "edge"),
+        named("d", "foreign"),
+        request("web", &[80]),
+    ];
+    server.settle(&options, &requests, &peers);
     let expected = ["edge=shop/b", "foreign=", "meshgate-web=shop/web"];
     assert_eq!(services(&server), expected);
     assert_eq!((&server.objects[&foreign], server.objects.len()), (&labelled, 5));
     // An owner keeps its Service, and a Gateway that is refused a new name keeps the old one.
-    let wishes = [named("a", "edge"), named("b", "edge"), named("web", "edge")];
-    assert_eq!(server.settle(&options, &wishes, &peers), 0);
-    assert_eq!(server.settle(&options, &wishes, &[peer(1), peer(2)]), 2, "both still follow the peers");
+    let requests = [named("a", "edge"), named("b", "edge"), named("web", "edge")];
+    assert_eq!(server.settle(&options, &requests, &peers), 0);
+    assert_eq!(server.settle(&options, &requests, &[peer(1), peer(2)]), 2, "both still follow the peers");
 }
 
 #[test]
@@ -119,11 +125,11 @@ fn each_type_of_service_publishes_its_own_addresses() {
     let (mut server, options) = (Server::default(), options());
     let mut of = |service_type, ranges: &[&str]| {
         let source_ranges = Some(ranges.iter().map(|range| range.parse().unwrap()).collect());
-        let wish =
+        let request =
             with("web", ServiceParameters { service_type: Some(service_type), source_ranges, ..Default::default() });
-        server.settle(&options, std::slice::from_ref(&wish), &[peer(1)]);
-        let (service, nodes) = (server.service(&wish), nodes(&options, &wish, &server.present()));
-        let addresses = resolve_addresses(&wish.mode(&options), &wish, Ok(service), nodes, true);
+        server.settle(&options, std::slice::from_ref(&request), &[peer(1)]);
+        let (service, nodes) = (server.service(&request), nodes(&options, &request, &server.present()));
+        let addresses = resolve_addresses(&request.mode(&options), &request, Ok(service), nodes, true);
         (service["spec"]["type"].clone(), addresses.map_err(|why| why.message))
     };
     let (kind, why) = of(ServiceType::LoadBalancer, &[]);
@@ -136,15 +142,15 @@ fn each_type_of_service_publishes_its_own_addresses() {
     assert!(kind == "ClusterIP" && why.is_err_and(|why| why.contains("loadBalancerSourceRanges")), "it fails closed");
 
     let mixed = json!({"spec": {"ports": [{"protocol": "TCP"}, {"protocol": "UDP"}]}});
-    let why = resolve_addresses(&options.addresses, &wish("web", &[80]), Ok(&mixed), no_nodes(), true).unwrap_err();
+    let why = resolve_addresses(&options.addresses, &request("web", &[80]), Ok(&mixed), no_nodes(), true).unwrap_err();
     assert!(why.message.contains("both TCP and UDP"), "{why:?}");
 }
 
 #[test]
 fn further_addresses_of_the_nodes_are_published() {
-    let (mut server, options, wish) = (Server::default(), options(), wish("web", &[80]));
-    server.settle(&options, std::slice::from_ref(&wish), &[peer(1)]);
-    let endpoints = ready_endpoints(&wish.service(&options), &server.present());
+    let (mut server, options, request) = (Server::default(), options(), request("web", &[80]));
+    server.settle(&options, std::slice::from_ref(&request), &[peer(1)]);
+    let endpoints = ready_endpoints(&request.service(&options), &server.present());
     let external = [1, 2].map(|number| (format!("node{number}"), vec![[203, 0, 113, number].into()]));
     let facts = NodeFacts { external: Some(external.into()), pods: None };
     let of = |node_addresses, addresses: &[&str], facts: &NodeFacts| {
