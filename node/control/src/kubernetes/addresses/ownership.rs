@@ -3,35 +3,62 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::intent::{ObjectKind, ObjectRef};
-use serde_json::Value;
 
 use super::desired::{ExistingObjects, ServiceRequest};
 use super::{AddressOptions, names};
 use crate::kubernetes::view::ObservedObject;
 
-/// Whether a Service was created for this Gateway.
-fn owns(request: &ServiceRequest, service: &ObservedObject) -> bool {
-    match service.annotations.get(names::GATEWAY) {
-        Some(gateway) => *gateway == names::full(&request.key),
-        None => {
-            let object = service.object();
-            request.uid.is_some()
-                && object.pointer("/metadata/ownerReferences/0/uid").and_then(Value::as_str) == request.uid.as_deref()
+/// The Gateway that a Service was created for.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    /// The `namespace/name` in the Service's annotation.
+    Name(String),
+    /// The UID in the owner reference of a Service without that annotation.
+    Uid(String),
+}
+
+impl Owner {
+    fn of(service: &ObservedObject) -> Option<Owner> {
+        match service.annotations.get(names::GATEWAY) {
+            Some(gateway) => Some(Owner::Name(gateway.clone())),
+            None => Some(Owner::Uid(service.object().pointer("/metadata/ownerReferences/0/uid")?.as_str()?.to_owned())),
         }
+    }
+
+    /// The ways in which a Service can refer to this Gateway.
+    fn all_for(request: &ServiceRequest) -> impl Iterator<Item = Owner> {
+        [Owner::Name(names::full(&request.key))].into_iter().chain(request.uid.clone().map(Owner::Uid))
     }
 }
 
-/// The Service that the Gateway has now. After a change of the name, that is the old one until the new one exists.
-pub(super) fn current<'a>(
-    options: &AddressOptions,
-    request: &ServiceRequest,
-    present: &'a ExistingObjects,
-) -> Option<(&'a ObjectRef, &'a ObservedObject)> {
-    let wanted = request.service(options);
-    let of_name = present.get_key_value(&wanted).into_iter();
-    let others =
-        present.iter().filter(|(name, _)| name.kind == ObjectKind::Service && name.namespace == wanted.namespace);
-    of_name.chain(others).map(|(name, seen)| (name, &**seen)).find(|(_, seen)| !seen.deleting && owns(request, seen))
+/// Whether a Service was created for this Gateway.
+fn owns(request: &ServiceRequest, service: &ObservedObject) -> bool {
+    Owner::of(service).is_some_and(|owner| Owner::all_for(request).any(|gateway| gateway == owner))
+}
+
+/// A Service and its name.
+pub(super) type OwnedService<'a> = (&'a ObjectRef, &'a ObservedObject);
+
+/// The Services that are not being deleted, by owner.
+pub(super) struct ServicesByOwner<'a>(BTreeMap<Owner, Vec<OwnedService<'a>>>);
+
+impl<'a> ServicesByOwner<'a> {
+    pub(super) fn new(present: &'a ExistingObjects) -> Self {
+        let mut index = BTreeMap::<_, Vec<_>>::new();
+        for (name, seen) in present.iter().filter(|(name, seen)| name.kind == ObjectKind::Service && !seen.deleting) {
+            if let Some(owner) = Owner::of(seen) {
+                index.entry(owner).or_default().push((name, &**seen));
+            }
+        }
+        ServicesByOwner(index)
+    }
+
+    /// The Service that the Gateway has now. After a change of the name, that is the old one until the new one exists.
+    pub(super) fn current(&self, options: &AddressOptions, request: &ServiceRequest) -> Option<OwnedService<'a>> {
+        let wanted = request.service(options);
+        let owned = Owner::all_for(request).filter_map(|owner| self.0.get(&owner)).flatten().copied();
+        owned.filter(|(name, _)| name.namespace == wanted.namespace).min_by_key(|(name, _)| (**name != wanted, *name))
+    }
 }
 
 /// The positions of the `requests` that cannot have the name that they want. A Service stays with its owner. Of those that

@@ -48,13 +48,14 @@ pub(super) fn plan(
 ) -> Writes {
     let mut writes = Writes::new();
     let mut kept: BTreeSet<ObjectRef> = BTreeSet::new();
+    let services = ownership::ServicesByOwner::new(present);
     let refused = ownership::refused(options, requests, present);
     for (index, request) in requests.iter().enumerate() {
         let (new, wanted) = (request.service(options), service::wanted(options, request));
         if request.known && wanted.has_ports() && !refused.contains(&index) && !present.contains_key(&new) {
             writes.insert(new.clone(), Write::Create(wanted.object(&new.namespace, &new.name)));
         }
-        let Some((name, seen)) = ownership::current(options, request, present) else { continue };
+        let Some((name, seen)) = services.current(options, request) else { continue };
         kept.insert(name.clone());
         if !wanted.has_ports() {
             // Keep the slices, so that a broken listener gets its endpoints back once it is fixed.

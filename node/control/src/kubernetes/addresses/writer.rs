@@ -259,6 +259,7 @@ impl ServiceTerm<'_> {
     /// Publishes the Gateways' addresses to the status writer.
     fn publish_addresses(&mut self, requests: &[ServiceRequest], present: &ExistingObjects, facts: &NodeFacts) {
         let options = &self.writer.options;
+        let services = ownership::ServicesByOwner::new(present);
         let refused = ownership::refused(options, requests, present);
         let mut now = Addresses::new();
         let logged = std::mem::take(&mut self.contested);
@@ -276,7 +277,8 @@ impl ServiceTerm<'_> {
                     None => "the Gateway's Service does not exist yet".to_owned(),
                 }
             };
-            now.insert(request.key.clone(), self.addresses(request, present, facts, &missing));
+            let current = services.current(options, request);
+            now.insert(request.key.clone(), self.addresses(request, current, present, facts, &missing));
         }
         self.probes.keep(|key| now.contains_key(key));
         self.service_since.retain(|name, _| present.contains_key(name));
@@ -293,12 +295,12 @@ impl ServiceTerm<'_> {
     fn addresses(
         &mut self,
         request: &ServiceRequest,
+        current: Option<ownership::OwnedService<'_>>,
         present: &ExistingObjects,
         facts: &NodeFacts,
         missing: &str,
     ) -> Result<Vec<Address>, AddressError> {
         let options = &self.writer.options;
-        let current = ownership::current(options, request, present);
         // A Service from an earlier term has already waited long enough for its load balancer.
         let begun = self.began.checked_sub(BALANCER).filter(|_| self.first).unwrap_or_else(Instant::now);
         let since = current.map(|(name, _)| *self.service_since.entry(name.clone()).or_insert(begun));
