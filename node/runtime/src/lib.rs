@@ -6,6 +6,7 @@ pub mod coop;
 pub mod drain;
 pub mod handover;
 pub mod limits;
+pub mod socket_addr;
 pub mod telemetry;
 pub mod throttle;
 pub mod timer;

@@ -3,13 +3,13 @@
 //! Delivery is best effort: a full queue drops the message and counts it.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use meshgate_identity::NodeName;
-use meshgate_runtime::timer;
+use meshgate_runtime::{socket_addr, timer};
 use quinn::{Connection, RecvStream};
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::JoinSet;
@@ -183,33 +183,13 @@ async fn connect(dialler: &Dialler, to: SocketAddr) -> Option<(Connection, Optio
     }
 }
 
+/// Sends the sender's gossip address, then the message. The packet's source address will not do, because a pod's traffic
+/// may be translated to its node's address.
 async fn send(connection: &Connection, me: SocketAddr, message: Bytes) -> Option<()> {
     let mut stream = connection.open_uni().await.ok()?;
-    let mut head = BytesMut::with_capacity(ADDRESS_LEN);
-    put_address(&mut head, me);
-    stream.write_all_chunks(&mut [head.freeze(), message]).await.ok()?;
+    let head = Bytes::copy_from_slice(&socket_addr::encode(me));
+    stream.write_all_chunks(&mut [head, message]).await.ok()?;
     stream.finish().ok()
-}
-
-/// Length of the sender's gossip address, which precedes each message. The packet's source address will not do, because
-/// a pod's traffic may be translated to its node's address.
-const ADDRESS_LEN: usize = 18;
-
-fn put_address(head: &mut BytesMut, address: SocketAddr) {
-    let ip = match address.ip() {
-        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
-        IpAddr::V6(ip) => ip,
-    };
-    head.put_u128(ip.to_bits());
-    head.put_u16(address.port());
-}
-
-fn take_address(message: &mut Bytes) -> Option<SocketAddr> {
-    if message.len() < ADDRESS_LEN {
-        return None;
-    }
-    let ip = IpAddr::V6(Ipv6Addr::from_bits(message.get_u128())).to_canonical();
-    Some(SocketAddr::new(ip, message.get_u16()))
 }
 
 /// Reads one message from a peer and queues it for gossip.
@@ -219,16 +199,17 @@ pub(super) async fn receive(
     incoming: Sender<Received>,
     metrics: TunnelMetrics,
 ) {
-    let Ok(Ok(message)) = timeout(MESSAGE_TIMEOUT, stream.read_to_end(MAX_GOSSIP_MESSAGE + ADDRESS_LEN)).await else {
+    let Ok(Ok(message)) = timeout(MESSAGE_TIMEOUT, stream.read_to_end(MAX_GOSSIP_MESSAGE + socket_addr::LEN)).await
+    else {
         metrics.gossip_dropped.inc();
         return;
     };
-    let mut message = Bytes::from(message);
-    let Some(from) = take_address(&mut message) else {
+    let message = Bytes::from(message);
+    let Some((from, payload)) = socket_addr::decode(&message) else {
         metrics.gossip_dropped.inc();
         return;
     };
-    if incoming.try_send((from, node, message)).is_err() {
+    if incoming.try_send((from, node, message.slice_ref(payload))).is_err() {
         metrics.gossip_dropped.inc();
     }
 }

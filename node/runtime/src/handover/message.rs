@@ -1,17 +1,17 @@
 //! The messages between two processes of a node. Processes of different versions exchange them, so a kind never changes
 //! its meaning, and a receiver ignores kinds and trailing bytes that it does not know.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use crate::drain::Phase;
+use crate::socket_addr;
 
 /// The longest message: a header and the largest UDP datagram.
 pub(super) const MAX_LEN: usize = 1 + FLOW_LEN + u16::MAX as usize;
 /// The most flows in one message.
 pub(super) const MAX_FLOWS: usize = 1024;
 
-const ADDRESS_LEN: usize = 18;
-const FLOW_LEN: usize = 2 * ADDRESS_LEN;
+const FLOW_LEN: usize = 2 * socket_addr::LEN;
 
 /// The datagrams from one client to one socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -47,7 +47,10 @@ impl<'a> Message<'a> {
         let with_flows = |kind: u8, flows: &[Flow], rest: &[u8]| {
             let mut bytes = Vec::with_capacity(1 + flows.len() * FLOW_LEN + rest.len());
             bytes.push(kind);
-            flows.iter().flat_map(|flow| [flow.local, flow.client]).for_each(|address| put(address, &mut bytes));
+            for flow in flows {
+                bytes.extend_from_slice(&socket_addr::encode(flow.local));
+                bytes.extend_from_slice(&socket_addr::encode(flow.client));
+            }
             bytes.extend_from_slice(rest);
             bytes
         };
@@ -89,24 +92,9 @@ impl<'a> Message<'a> {
     }
 }
 
-fn put(address: SocketAddr, bytes: &mut Vec<u8>) {
-    let ip = match address.ip() {
-        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
-        IpAddr::V6(ip) => ip,
-    };
-    bytes.extend_from_slice(&ip.octets());
-    bytes.extend_from_slice(&address.port().to_be_bytes());
-}
-
-fn take_address(bytes: &[u8]) -> Option<(SocketAddr, &[u8])> {
-    let (ip, rest) = bytes.split_first_chunk::<16>()?;
-    let (port, rest) = rest.split_first_chunk()?;
-    Some((SocketAddr::new(Ipv6Addr::from(*ip).to_canonical(), u16::from_be_bytes(*port)), rest))
-}
-
 fn take_flow(bytes: &[u8]) -> Option<(Flow, &[u8])> {
-    let (local, rest) = take_address(bytes)?;
-    let (client, rest) = take_address(rest)?;
+    let (local, rest) = socket_addr::decode(bytes)?;
+    let (client, rest) = socket_addr::decode(rest)?;
     Some((Flow { local, client }, rest))
 }
 
