@@ -10,6 +10,7 @@ use anyhow::Context;
 use meshgate_config::{Config, Role};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::{Coordinator, Handover};
+use meshgate_runtime::throttle::LogThrottle;
 use tracing::{info, warn};
 
 use super::ready::Ready;
@@ -25,8 +26,8 @@ const STARTUP_DELAY_WITHOUT_HANDOVER: Duration = Duration::from_secs(45);
 /// How long a takeover waits for private keys. The running process may lack them too.
 const KEY_WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval of the log message about why this process does not take over.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a takeover may take before the log says what it is waiting for.
+const LOG_AFTER: Duration = Duration::from_secs(10);
 
 /// The folder in which the processes of this node find each other.
 pub(super) fn folder(config: &Config) -> PathBuf {
@@ -116,7 +117,7 @@ fn in_use<T>(bound: io::Result<T>) -> bool {
 }
 
 async fn ready(readiness: Arc<Ready>, handover: Handover) {
-    let (since, mut logged) = (Instant::now(), Instant::now());
+    let (since, throttle) = (Instant::now(), LogThrottle::new());
     // A passive process has no gossip, so the readiness check cannot tell that it is behind.
     let behind = || {
         let lacks_key = !readiness.live.borrow().missing_keys.is_empty() && since.elapsed() < KEY_WAIT;
@@ -125,9 +126,8 @@ async fn ready(readiness: Arc<Ready>, handover: Handover) {
     };
     while let Some(reason) = behind().or_else(|| readiness.not_ready()) {
         // An active process gives its reason on /readyz.
-        if !handover.is_active() && logged.elapsed() >= LOG_INTERVAL {
+        if !handover.is_active() && since.elapsed() >= LOG_AFTER && throttle.allow() {
             warn!("not taking over yet: {reason}");
-            logged = Instant::now();
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
