@@ -1,5 +1,7 @@
 //! Tests of the connection pool, with real connections and manual ticks.
 
+mod retired;
+
 use meshgate_identity::{InstanceId, NodeIdentity, RunDir, Workloads};
 
 use super::*;
