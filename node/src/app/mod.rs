@@ -150,7 +150,7 @@ async fn peer(config: Config, started: Instant, options: RunOptions) -> anyhow::
         error!("a component failed; exiting so that the process can restart from its saved state: {error:#}");
     }
     let times = shutdown::DrainTimes::of(&config, broken.is_some());
-    shutdown::drain(&control, times, threads.edge_done, &threads.tunnel, &threads.handover).await;
+    shutdown::drain(&control, times, threads.edge_done, || threads.tunnel.hosted(), &threads.handover).await;
     let joined = tokio::time::timeout(END_WITHIN, async { while tasks.set.join_next().await.is_some() {} }).await;
     if joined.is_err() {
         error!("some tasks did not stop within {END_WITHIN:?}");

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use meshgate_config::Config;
 use meshgate_runtime::drain::{DrainControl, Phase};
 use meshgate_runtime::handover::Handover;
-use meshgate_tunnel::Tunnel;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -72,13 +71,13 @@ impl DrainTimes {
     }
 }
 
-/// Runs the drain phases. The last one ends early once no edge clients and no inbound tunnel requests are left. A second
-/// signal ends the drain at once.
+/// Runs the drain phases. The last one ends early once no edge clients and no inbound tunnel requests are left, which
+/// `hosted` counts. A second signal ends the drain at once.
 pub(super) async fn drain(
     control: &DrainControl,
     times: DrainTimes,
     mut edge_done: watch::Receiver<bool>,
-    tunnel: &Tunnel,
+    hosted: impl Fn() -> usize,
     handover: &Handover,
 ) {
     control.advance(Phase::Lead);
@@ -96,9 +95,11 @@ pub(super) async fn drain(
             let _ = edge_done.wait_for(|done| *done).await;
             let flush = if handover.is_active() { Duration::ZERO } else { FLUSH };
             let mut busy = Instant::now();
-            while tunnel.hosted() > 0 || busy.elapsed() < flush {
-                if tunnel.hosted() > 0 {
+            loop {
+                if hosted() > 0 {
                     busy = Instant::now();
+                } else if busy.elapsed() >= flush {
+                    break;
                 }
                 tokio::time::sleep(HOSTED_POLL).await;
             }
@@ -115,3 +116,6 @@ pub(super) async fn drain(
     }
     control.advance(Phase::Cut);
 }
+
+#[cfg(test)]
+mod tests;
