@@ -97,8 +97,9 @@ pub(super) struct KeyFetcher {
     pub keys: Arc<KeyStore>,
     pub members: watch::Receiver<Arc<Members>>,
     pub caller: MeshRpcClient,
-    /// This node, and its replication address.
-    pub own: (NodeName, SocketAddr),
+    pub node: NodeName,
+    /// This node's replication address.
+    pub sync_address: SocketAddr,
     pub handover: Handover,
 }
 
@@ -133,13 +134,13 @@ impl KeyFetcher {
     /// unresponsive peers do not use up every attempt. A passive process asks the active one of its node.
     fn sources(&self, source: Option<&NodeName>) -> Vec<(NodeName, SocketAddr)> {
         if !self.handover.is_active() {
-            return vec![self.own.clone()];
+            return vec![(self.node.clone(), self.sync_address)];
         }
         let members = self.members.borrow().clone();
         let leader = members.leader().map(|claim| claim.node);
         let mut sources: Vec<_> = members
             .nodes()
-            .filter(|member| member.alive && member.facts.node != self.own.0)
+            .filter(|member| member.alive && member.facts.node != self.node)
             .map(|member| (member.facts.node.clone(), member.facts.sync))
             .collect();
         sources.sort_by_cached_key(|(node, _)| {

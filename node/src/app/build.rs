@@ -300,6 +300,7 @@ impl<'a> Base<'a> {
         let caller = MeshRpcClient::new(Arc::clone(&dialer));
         let forward = wiring::LateForward::default();
         let verifier = Arc::new(MeshVerifier::new(self.member.identity.trust().clone()));
+        let address = self.config.at(self.config.ports.sync);
         let config = ReplicaConfig {
             node: self.node.clone(),
             place: Locality { node: Some(Arc::clone(&self.node.0)), zone: self.config.zone.as_deref().map(Arc::from) },
@@ -312,7 +313,8 @@ impl<'a> Base<'a> {
                 keys: Arc::clone(&self.keys),
                 members: members.clone(),
                 caller: caller.clone(),
-                own: (self.node.clone(), self.config.at(self.config.ports.sync)),
+                node: self.node.clone(),
+                sync_address: address,
                 handover: self.handover.clone(),
             }),
             key_lookup: Arc::new(adapters::StoredKeys(Arc::clone(&self.keys))),
@@ -323,7 +325,6 @@ impl<'a> Base<'a> {
         };
         let (replica, parts) =
             self.telemetry.register(|registry| replicate::start_shared(config, registry, self.handover.clone()));
-        let address = self.config.at(self.config.ports.sync);
         let incoming = TcpListener::from_std(wiring::listen(&self.handover, address, "replication")?)?;
         tasks.spawn_ok("replica", parts.replica.run(self.drain.clone()));
         tasks.spawn_ok("sync client", parts.client.run(self.drain.clone()));
