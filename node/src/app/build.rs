@@ -98,7 +98,7 @@ pub(super) async fn build(
         true => Some(base.reconciler(&mesh.replica, members.clone(), tasks).await?),
         false => None,
     };
-    base.maintain_membership(&cluster, leader.clone(), tasks).await?;
+    base.maintain_membership(&cluster, &mesh.replica, leader.clone(), tasks).await?;
     mesh.set_forward_handler(leader.clone(), members.clone(), base.ca());
     let readiness = Arc::new(ready::Ready {
         node: base.node.clone(),
@@ -216,6 +216,7 @@ impl<'a> Base<'a> {
     async fn maintain_membership(
         &self,
         cluster: &GossipHandle,
+        replica: &Handles,
         leader: Option<LeaderHandle>,
         tasks: &mut Tasks,
     ) -> anyhow::Result<()> {
@@ -230,7 +231,8 @@ impl<'a> Base<'a> {
             tasks.spawn("peer discovery", discovery::discover_peers(about, own, cluster.clone(), self.drain.clone()));
             let own = self.config.at(self.config.ports.tunnel);
             let file = enrollment::seeds_file(self.config, self.member.mesh_id());
-            tasks.spawn_ok("seeds", discovery::save_seeds(file, own, members.clone(), self.drain.clone()));
+            let failed = replica.persist_failed.clone();
+            tasks.spawn_ok("seeds", discovery::save_seeds(file, own, members.clone(), failed, self.drain.clone()));
         }
         if let Issuer::Reconciler(renewal) = &self.member.issuer {
             let (alarm, failures) = self.telemetry.register(|registry| {

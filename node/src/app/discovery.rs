@@ -199,8 +199,16 @@ pub(super) async fn discover_peers(
 }
 
 /// Saves the peers' addresses to disk, so that a restarted process can find them without the API server.
-pub(super) async fn save_seeds(path: PathBuf, own: SocketAddr, members: watch::Receiver<Arc<Members>>, drain: Drain) {
-    let mut kept = Vec::new();
+///
+/// A failure is logged once, and not while `persist_failed` already reports a problem with the same folder.
+pub(super) async fn save_seeds(
+    path: PathBuf,
+    own: SocketAddr,
+    members: watch::Receiver<Arc<Members>>,
+    persist_failed: watch::Receiver<Option<String>>,
+    drain: Drain,
+) {
+    let (mut kept, mut logged) = (Vec::new(), false);
     loop {
         tokio::select! {
             () = tokio::time::sleep(WRITE_EVERY) => {}
@@ -219,8 +227,12 @@ pub(super) async fn save_seeds(path: PathBuf, own: SocketAddr, members: watch::R
             Err(error) => Err(error),
         };
         match written {
-            Ok(()) => kept = now,
-            Err(error) => warn!("{}: cannot save the gossip seeds: {error}", path.display()),
+            Ok(()) => (kept, logged) = (now, false),
+            Err(_) if logged || persist_failed.borrow().is_some() => {}
+            Err(error) => {
+                warn!("{}: cannot save the gossip seeds: {error}", path.display());
+                logged = true;
+            }
         }
     }
 }

@@ -188,11 +188,14 @@ impl Store {
             work: Mutex::default(),
             handover: handover.clone(),
         });
-        let prepared = std::fs::create_dir_all(dir);
-        if let Err(error) = &prepared {
-            shared.report(Some(format!("{}: {error}", dir.display())));
-        }
-        let found = load::load(dir, mesh_id, verifier);
+        let found = match std::fs::create_dir_all(dir) {
+            Ok(()) => load::load(dir, mesh_id, verifier),
+            // The folder is missing or out of reach, so reading its files could only repeat the error.
+            Err(error) => {
+                shared.report(Some(format!("{}: {error}", dir.display())));
+                load::LoadOutcome::default()
+            }
+        };
         if let Some(state) = &found.loaded.state {
             shared.set_latest(state.clone());
         }
