@@ -20,12 +20,18 @@ pub struct Peer {
 impl Peer {
     /// Starts node `n<number>` through `wrapper`, with `config` as further lines of its configuration.
     pub fn start(folder: &Path, number: u8, wrapper: &[&str], config: &str) -> Peer {
-        let (root, path) = (folder.display(), folder.join(format!("{number}.yaml")));
+        let root = folder.display();
         let text = format!(
             "node: n{number}\nnumber: {number}\nsource: {root}/source\nrun: {root}/run\n\
              state: {root}/state-{number}\nthreads: 1\naccessLog: 'off'\n{config}"
         );
-        fs::write(&path, text).unwrap();
+        Peer::with_config(folder, number, wrapper, &text)
+    }
+
+    /// Like `start`, but `config` is the whole configuration.
+    pub fn with_config(folder: &Path, number: u8, wrapper: &[&str], config: &str) -> Peer {
+        let path = folder.join(format!("{number}.yaml"));
+        fs::write(&path, config).unwrap();
         let mut command = Command::new(wrapper[0]);
         command.args(&wrapper[1..]).args([env!("CARGO_BIN_EXE_meshgate"), "run", "--with-parent", "--config"]);
         let log = File::create(folder.join(format!("{number}.log"))).unwrap();

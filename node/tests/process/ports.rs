@@ -1,38 +1,27 @@
 //! A peer in a network namespace with few ephemeral ports. This process plays the node's other programs.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::os::fd::AsFd as _;
-use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use rustix::net::{AddressFamily, SocketType};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use crate::namespace::in_new_namespace;
 use crate::peer::{Peer, declare, route};
 use crate::support::TIMEOUT;
 
 /// 240 ports, of which the peer may use 210 for TCP and 120 for UDP.
 const RANGE: &str = "40000 40239";
 
-/// Runs a test on a thread in a new network namespace. Its threads and processes inherit the namespace.
+/// Runs a test in a new network namespace that has only the ephemeral ports of [`RANGE`].
 fn with_few_ports(name: &str, test: impl FnOnce() + Send) {
-    let ip = |arguments: &[&str]| assert!(Command::new("ip").args(arguments).status().unwrap().success());
-    let name = format!("meshgate-{}-{name}", std::process::id());
-    ip(&["netns", "add", &name]);
-    let namespace = File::open(format!("/run/netns/{name}")).unwrap();
-    ip(&["netns", "del", &name]);
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
-            ip(&["link", "set", "lo", "up"]);
-            fs::write("/proc/sys/net/ipv4/ip_local_port_range", RANGE).unwrap();
-            // By default, only loopback connections reuse a port that is in TIME_WAIT.
-            fs::write("/proc/sys/net/ipv4/tcp_tw_reuse", "0").unwrap();
-            test();
-        });
+    in_new_namespace(name, || {
+        fs::write("/proc/sys/net/ipv4/ip_local_port_range", RANGE).unwrap();
+        // By default, only loopback connections reuse a port that is in TIME_WAIT.
+        fs::write("/proc/sys/net/ipv4/tcp_tw_reuse", "0").unwrap();
+        test();
     });
 }
 
