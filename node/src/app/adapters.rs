@@ -64,8 +64,9 @@ impl Peers for StatusPeers {
                 .ack
                 .bind_errors
                 .into_iter()
-                .map(|error| {
-                    (error.gateway, error.listener, format!("{} {}", error.address, error.message).trim().to_owned())
+                .map(|error| match error.address.as_str() {
+                    "" => (error.gateway, error.listener, error.message),
+                    address => (error.gateway, error.listener, format!("{address}: {}", error.message)),
                 })
                 .collect(),
         };

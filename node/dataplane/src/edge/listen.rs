@@ -143,7 +143,8 @@ impl Listeners {
     fn log_new(&self, errors: &[BindError]) {
         let before = self.report.borrow();
         for error in errors.iter().filter(|error| error.address.is_some() && !before.errors.contains(error)) {
-            tracing::error!(gateway = %error.gateway, port = error.port, "{}", error.message);
+            let place = error.address.map(|address| format!(" on {address}")).unwrap_or_default();
+            tracing::error!(gateway = %error.gateway, port = error.port, "cannot listen{place}: {}", error.message);
         }
     }
 
@@ -293,6 +294,6 @@ fn bind_error(place: &SocketKey, error: &io::Error) -> BindError {
         }
         _ => "see the error",
     };
-    let message = format!("cannot listen on {address}: {error}; {hint}");
+    let message = format!("{error}; {hint}");
     BindError { gateway: bind.gateway.clone(), port: bind.port, address: Some(*address), message }
 }
