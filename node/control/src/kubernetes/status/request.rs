@@ -115,10 +115,14 @@ fn merge(target: &mut Value, patch: Value) {
 }
 
 /// Writes a status; returns the new `resourceVersion`.
-pub(super) async fn write(client: &Client, object: &ObjectRef, wish: StatusUpdate) -> Result<String, StatusWriteError> {
+pub(super) async fn write(
+    client: &Client,
+    object: &ObjectRef,
+    update: StatusUpdate,
+) -> Result<String, StatusWriteError> {
     for version in versions(object.kind) {
         let Some(path) = path(object, version) else { break };
-        let (method, kind, body) = wish.clone().into_request(object, version);
+        let (method, kind, body) = update.clone().into_request(object, version);
         let request = Request::builder()
             .method(method)
             .uri(path)

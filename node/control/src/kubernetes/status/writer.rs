@@ -367,10 +367,10 @@ impl<'a> StatusTerm<'a> {
         record.from.clone_from(&seen.resource_version);
         record.written_at = Some(now);
         let (uid, resource_version) = (seen.uid.clone(), seen.resource_version.clone());
-        let wish = StatusUpdate { uid, resource_version, present: seen.status(), patch: said };
+        let update = StatusUpdate { uid, resource_version, present: seen.status(), patch: said };
         let (client, object) = (self.writer.client.clone(), object.clone());
         Some(Box::pin(async move {
-            let written = write(&client, &object, wish).await;
+            let written = write(&client, &object, update).await;
             (object, written)
         }))
     }
