@@ -122,6 +122,15 @@ fn routes_name_the_set_or_the_gateway() {
 }
 
 #[test]
+fn a_route_attaches_to_a_listener_that_lost_a_conflict() {
+    let lost = set("ns/s", vec![listener("own HTTP 80 own.com")]);
+    let world = world(AllowedNamespaces::All, [lost, to("ns/r", Some("ns/s"))]);
+    assert_eq!(world.condition(ObjectKind::HttpRoute, "ns/r", "ListenerSet ns/s", "Accepted"), "True Accepted");
+    assert_eq!(world.statuses[&ObjectRef::new(S, "ns", "s")].listeners[0].attached, 1);
+    assert!(world.route(Kind::HttpRoute, "ns/r").is_none(), "it must not be served on the winner");
+}
+
+#[test]
 fn allowed_routes_are_of_the_sets_own_namespace() {
     let same = Listener { allowed_namespaces: AllowedNamespaces::Same, ..listener("a HTTP 80 a.com") };
     let parents = [to("ns/near", Some("ns/s")), to("gw/far", Some("ns/s"))];

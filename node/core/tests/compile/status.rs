@@ -88,6 +88,25 @@ fn listeners_are_in_declared_order_with_the_kinds_they_serve() {
 }
 
 #[test]
+fn a_route_attaches_to_a_listener_that_is_not_accepted() {
+    let passthrough = Listener { tls_terminate: false, ..listener("raw HTTPS 9443") };
+    let conflicts = ["a HTTP 80", "b HTTP 80", "c HTTP 81", "tcp TCP 81", "ok HTTP 82"].map(listener);
+    let world = World::of([
+        gateway_class("meshgate"),
+        gateway("ns/g", conflicts.into_iter().chain([passthrough]).collect()),
+        service("ns/web", &["80"]),
+        to("ns/one", "ns/g/a", &["one.com"]),
+        to("ns/all", "ns/g", &[]),
+        to("ns/kind", "ns/g/tcp", &[]),
+    ]);
+    assert_eq!(attached(&world, "ns/g"), [2, 1, 1, 0, 1, 1]);
+    assert_eq!(world.condition(R, "ns/one", "ns/g/a", "Accepted"), "True Accepted");
+    assert_eq!(world.condition(R, "ns/kind", "ns/g/tcp", "Accepted"), "False NotAllowedByListeners");
+    let served = |name| world.attachments(meshgate_core::snapshot::Kind::HttpRoute, name);
+    assert_eq!((served("ns/one"), served("ns/all")), (vec![], vec!["ok: *".to_owned()]));
+}
+
+#[test]
 fn a_gateway_that_serves_nothing_says_why() {
     let with_parameters = gateway("ns/parameters", vec![listener("l HTTP 80")]);
     let world = World::of([

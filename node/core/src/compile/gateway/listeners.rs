@@ -15,7 +15,7 @@ use crate::snapshot::{self, ClientValidation, HostPattern, Key, Protocol, Transp
 /// The reason and message of the first problem, for a condition.
 type FirstProblem = Option<(&'static str, String)>;
 
-/// A listener that routes can refer to. Conflicted listeners have none.
+/// A listener that routes can refer to, whether or not it is accepted.
 #[derive(Clone, Debug)]
 pub(crate) struct Section {
     /// Its name.
@@ -151,7 +151,7 @@ pub(crate) fn check_list(
         };
         match protocol(listener).and_then(in_the_way) {
             Ok(protocol) => checked.admitted(objects, meta, listener, protocol, (kinds, problem), &field),
-            Err(refusal) => checked.refused(meta, listener, refusal, &field),
+            Err(refusal) => checked.refused(meta, listener, refusal, kinds, &field),
         }
     }
     taken.append(own);
@@ -207,7 +207,14 @@ fn hostname(listener: &Listener) -> HostPattern {
 }
 
 impl ValidatedListeners {
-    fn refused(&mut self, meta: &Meta, listener: &Listener, refusal: ListenerRejection, field: &str) {
+    fn refused(
+        &mut self,
+        meta: &Meta,
+        listener: &Listener,
+        refusal: ListenerRejection,
+        kinds: Vec<ObjectKind>,
+        field: &str,
+    ) {
         let ListenerRejection { code, field: part, reason, conflict, message } = refusal;
         let name = listener.name.as_str();
         self.findings.push(code.at(&meta.object, format!("{field}{part}"), message.clone()));
@@ -218,10 +225,10 @@ impl ValidatedListeners {
         self.conditions.push(if conflict {
             condition_true_with(name, CONFLICTED, reason, message)
         } else {
-            // Routes can still refer to it, so that their status says why they cannot attach.
-            self.sections.push(section(meta, listener, Vec::new(), false));
             condition_false(name, CONFLICTED, "NoConflicts", "")
         });
+        // A listener's status does not affect attachment (Gateway API, `ListenerStatus.attachedRoutes`).
+        self.sections.push(section(meta, listener, kinds, false));
     }
 
     fn admitted(

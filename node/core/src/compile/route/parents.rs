@@ -101,7 +101,7 @@ fn no_listener(parent: &Parent, reference: &ParentRef, index: usize) -> AttachRe
         (Some(name), Some(port)) => format!("listener named {name} on port {port}"),
         (Some(name), None) => format!("listener named {name}"),
         (None, Some(port)) => format!("listener on port {port}"),
-        (None, None) => "listener that is not in conflict".to_owned(),
+        (None, None) => "listener".to_owned(),
     };
     let part = match (&reference.section_name, reference.port) {
         (Some(_), _) => ".sectionName",
