@@ -36,7 +36,7 @@ pub struct Cli {
 pub enum Verb {
     /// List the routes that a peer serves
     Routes(crate::routes::Args),
-    /// Show which route would serve a request, and why the others would not
+    /// Show the status that a request would get, and which route would serve it
     Explain(crate::explain::Args),
     /// List the peers with their state, configuration revision and tunnel health
     Peers,

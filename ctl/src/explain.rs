@@ -1,5 +1,7 @@
-//! `meshctl explain`: shows which route would serve a request, and why the others would not.
+//! `meshctl explain`: shows the status that a request would get, which route would serve it, and why the others
+//! would not.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -12,7 +14,7 @@ use crate::analyze::Manifests;
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
-use crate::output::{Explained, Explanation, ObjectName, Tried};
+use crate::output::{Explained, Explanation, ObjectName, PossibleReply, Tried};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
 use crate::{human, kinds};
@@ -28,6 +30,12 @@ pub struct Args {
     /// Request header, as in curl; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE", value_parser = header)]
     headers: Vec<Header>,
+    /// IP address of the client
+    #[arg(long, value_name = "ADDRESS")]
+    source: Option<IpAddr>,
+    /// Service account of the client's pod, as NAMESPACE/NAME
+    #[arg(long, value_name = "ACCOUNT", value_parser = account, conflicts_with = "source")]
+    service_account: Option<String>,
     /// Consider only this Gateway, given as NAMESPACE/NAME or NAME
     #[arg(long, default_value = "", hide_default_value = true)]
     gateway: String,
@@ -41,18 +49,38 @@ fn header(text: &str) -> Result<Header, String> {
     Ok(Header { name: name.trim().to_owned(), value: value.trim().to_owned() })
 }
 
-/// Prints how each Gateway handles the request. The exit code is 1 if none has a route for it.
+fn account(text: &str) -> Result<String, String> {
+    match text.split('/').collect::<Vec<_>>()[..] {
+        [namespace, name] if !namespace.is_empty() && !name.is_empty() => Ok(text.to_owned()),
+        _ => Err("expected NAMESPACE/NAME".to_owned()),
+    }
+}
+
+/// Prints how each Gateway handles the request. The exit code is 1 if it fails at all of them.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
+    let source = args.source.map(|address| address.to_string()).unwrap_or_default();
+    let service_account = args.service_account.unwrap_or_default();
     let url = if args.url.contains("://") { args.url } else { format!("http://{}", args.url) };
-    let request = ExplainRequest { method: args.method, url, headers: args.headers, gateway: args.gateway };
+    let request = ExplainRequest {
+        method: args.method,
+        url,
+        headers: args.headers,
+        gateway: args.gateway,
+        source,
+        service_account,
+    };
     let answer = match &args.file {
         Some(directory) => admin_messages::explain(&offline(directory)?, &request)
             .map_err(|error| Failure::Usage(format!("invalid request: {error}")))?,
         None => mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.explain(request.clone()).await).await?,
     };
     let explanation = Explanation::from(answer);
+    if explanation.client.is_none() && !(request.source.is_empty() && request.service_account.is_empty()) {
+        let message = "the peer is too old for --source and --service-account; upgrade it, or use -f";
+        return Err(Failure::Usage(message.to_owned()));
+    }
     print(screen, &request, &explanation)?;
-    Ok(Outcome::finding_if(!explanation.explained.iter().any(|told| told.status.is_none())))
+    Ok(Outcome::finding_if(!explanation.explained.iter().any(Explained::succeeds)))
 }
 
 /// Builds the routing table that peers would build from the directory's manifests.
@@ -77,11 +105,17 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
         }
         Format::Table | Format::Wide => {}
     }
+    if let Some(client) = &explanation.client {
+        screen.lines(&[vec![plain(format!("Client: {client}"))]])?;
+    }
     if let (Some(status), Some(reason)) = (explanation.refused, &explanation.reason) {
         return screen.lines(&[vec![plain(asked), Cell::new(format!("is rejected: {status} {reason}"), Tint::Bad)]]);
     }
     if explanation.explained.is_empty() {
-        let none = "reaches no listener: none matches this host, scheme and port";
+        let none = match explanation.client {
+            Some(_) => "reaches no listener or mesh route: none matches this host, scheme, port and client",
+            None => "reaches no listener: none matches this host, scheme and port",
+        };
         return screen.lines(&[vec![plain(asked), Cell::new(none, Tint::Bad)]]);
     }
     for (number, told) in explanation.explained.iter().enumerate() {
@@ -89,6 +123,7 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
             screen.lines(&[Vec::new()])?;
         }
         screen.lines(&[headline(told)])?;
+        screen.lines(&told.possible.iter().map(possible).collect::<Vec<_>>())?;
         // Hide rules with another path by default, because a host may have thousands.
         let (shown, other_paths): (Vec<_>, Vec<_>) =
             told.tried.iter().partition(|tried| screen.is_wide() || tried.lacks.as_deref() != Some("path"));
@@ -110,18 +145,33 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
     Ok(())
 }
 
-/// `Gateway infra/web, port 80: HTTPRoute shop/cart#0`
+/// `Gateway infra/web, port 80: HTTPRoute shop/cart#0`, with the status before the rule if it is a local reply.
 fn headline(told: &Explained) -> Vec<Cell> {
     let ObjectName { namespace, name } = &told.gateway;
-    let gateway =
-        if namespace.is_empty() { format!("IngressClass {name}") } else { format!("Gateway {namespace}/{name}") };
-    let gateway = plain(format!("{gateway}, port {}:", told.port));
-    let answer = match (taken(told), told.status, &told.reason) {
-        (_, Some(status), Some(reason)) => Cell::new(format!("{status} {reason}"), Tint::Bad),
-        (Some(tried), ..) => Cell::new(rule(tried), Tint::Good),
-        _ => plain("no result"),
+    let gateway = match namespace.is_empty() {
+        true => format!("IngressClass {name}"),
+        false => format!("{} {namespace}/{name}", told.gateway_kind),
     };
-    vec![gateway, answer]
+    let gateway = plain(format!("{gateway}, port {}:", told.port));
+    let tint = match told.status {
+        _ if told.succeeds() => Tint::Good,
+        Some(_) => Tint::Bad,
+        None => Tint::Warn,
+    };
+    let answer = match (told.status.zip(told.reason.as_ref()), taken(told)) {
+        (Some((status, reason)), Some(tried)) => format!("{status} {reason} ({})", rule(tried)),
+        (Some((status, reason)), None) => format!("{status} {reason}"),
+        (None, Some(tried)) => rule(tried),
+        (None, None) => "no result".to_owned(),
+    };
+    vec![gateway, Cell::new(answer, tint)]
+}
+
+/// `  or 503 no_endpoints if the backend cart-v2:80 is chosen (10% of requests)`
+fn possible(PossibleReply { status, reason, condition, percent }: &PossibleReply) -> Vec<Cell> {
+    let share = percent.map(|percent| format!(" ({}% of requests)", (percent * 100.0).ceil() / 100.0));
+    let reply = Cell::new(format!("{status} {reason}"), Tint::Warn);
+    vec![plain("  or"), reply, plain(format!("{condition}{}", share.unwrap_or_default()))]
 }
 
 fn matches(shown: &[&Tried]) -> Table {
@@ -157,7 +207,7 @@ fn endpoints(told: &Explained) -> Table {
 }
 
 fn taken(told: &Explained) -> Option<&Tried> {
-    told.tried.iter().find(|tried| tried.verdict == "taken").filter(|_| told.status.is_none())
+    told.tried.iter().find(|tried| tried.verdict == "taken").filter(|_| !told.is_unrouted())
 }
 
 fn name(tried: &Tried) -> String {

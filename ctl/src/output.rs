@@ -25,7 +25,7 @@ use meshgate_proto::admin as proto;
 use serde::Serialize;
 
 pub use check::{Finding, Findings, Leader, ObjectRef, PeerDigest, Verification, WaitReport};
-pub use explain::{Explained, Explanation, Tried};
+pub use explain::{Explained, Explanation, PossibleReply, Tried};
 pub use status::{Bound, PeerVersion, Status, Version};
 
 /// Identifies a configuration snapshot. Snapshots are ordered by epoch, then by revision.

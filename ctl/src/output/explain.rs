@@ -16,6 +16,8 @@ pub struct Explanation {
     pub reason: Option<String>,
     /// One entry for each Gateway port that has a listener for the host.
     pub explained: Vec<Explained>,
+    /// The client that was assumed, if a source or service account is given.
+    pub client: Option<String>,
 }
 
 /// The routing decision of one Gateway port.
@@ -25,7 +27,7 @@ pub struct Explained {
     pub gateway: ObjectName,
     /// The port on which the request arrives.
     pub port: u32,
-    /// The status of the Gateway's local reply, if no rule serves the request.
+    /// The status of the local reply that the client gets; `null` if the request can reach a pod.
     pub status: Option<u32>,
     /// The reason for that local reply.
     pub reason: Option<String>,
@@ -33,6 +35,36 @@ pub struct Explained {
     pub tried: Vec<Tried>,
     /// Endpoints of the rule's backends.
     pub endpoints: Vec<Endpoint>,
+    /// Other local replies that the client can get.
+    pub possible: Vec<PossibleReply>,
+    /// `Gateway`, or `Service` if `gateway` names a Service whose routes handle the request.
+    pub gateway_kind: String,
+}
+
+impl Explained {
+    /// Whether the request is forwarded or gets a local reply that is no error, whichever backend is chosen.
+    pub fn succeeds(&self) -> bool {
+        let shares = self.possible.iter().filter(|reply| reply.percent.is_some());
+        self.status.into_iter().chain(shares.map(|reply| reply.status)).all(|status| status < 400)
+    }
+
+    /// Whether the request is rejected before any rule handles it, even if one matches.
+    pub fn is_unrouted(&self) -> bool {
+        matches!(self.reason.as_deref(), Some("misdirected" | "path_of_guarded"))
+    }
+}
+
+/// A local reply that depends on chance, or on something that the configuration and the request do not show.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct PossibleReply {
+    /// The HTTP status.
+    pub status: u32,
+    /// The reason.
+    pub reason: String,
+    /// When the client gets it, such as `if the credentials are wrong`.
+    pub condition: String,
+    /// The percentage of requests that get it, if backend weights decide that.
+    pub percent: Option<f64>,
 }
 
 /// The result of evaluating one match against the request.
@@ -66,6 +98,7 @@ impl From<proto::ExplainResponse> for Explanation {
             refused: Some(answer.refused).filter(|status| *status != 0),
             reason: some(answer.reason),
             explained: answer.explained.into_iter().map(Explained::from).collect(),
+            client: some(answer.client),
         }
     }
 }
@@ -79,7 +112,15 @@ impl From<proto::Explained> for Explained {
             reason: some(explained.reason),
             tried: explained.tried.into_iter().map(Tried::from).collect(),
             endpoints: explained.endpoints.into_iter().map(Endpoint::from).collect(),
+            possible: explained.possible.into_iter().map(PossibleReply::from).collect(),
+            gateway_kind: some(explained.gateway_kind).unwrap_or_else(|| "Gateway".to_owned()),
         }
+    }
+}
+
+impl From<proto::PossibleReply> for PossibleReply {
+    fn from(proto::PossibleReply { status, reason, condition, percent }: proto::PossibleReply) -> Self {
+        Self { status, reason, condition, percent: Some(percent).filter(|percent| *percent > 0.0) }
     }
 }
 

@@ -18,6 +18,7 @@ use std::time::Instant;
 
 use meshgate_control::LeaderHandle;
 use meshgate_core::snapshot::SnapshotId;
+use meshgate_core::table::Sender;
 use meshgate_dataplane::proxy::Totals;
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
@@ -64,6 +65,8 @@ pub struct AdminContext {
     pub readiness: Arc<dyn Readiness>,
     /// The data plane's state.
     pub surroundings: Arc<dyn DataPlaneInfo>,
+    /// This peer's settings that decide what it believes of a client's request.
+    pub sender: Sender,
 }
 
 impl AdminContext {
@@ -75,6 +78,12 @@ impl AdminContext {
         }
         self.members.borrow().leader()
     }
+}
+
+/// The settings of a peer that `Explain` needs.
+pub(crate) fn sender(config: &meshgate_config::Config) -> anyhow::Result<Sender> {
+    let trusted_proxies = config.trusted_proxies()?.into();
+    Ok(Sender { address: None, trusted_proxies, keep_underscores: config.underscores_in_headers })
 }
 
 /// Converts a head ID to its protobuf message.

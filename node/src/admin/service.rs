@@ -139,7 +139,7 @@ impl Admin for Service {
         let Some(applied) = self.0.applied.borrow().clone() else {
             return Err(Status::unavailable("this peer has no configuration yet; retry in a moment"));
         };
-        let explained = admin_messages::explain(&applied.table, request.get_ref())
+        let explained = admin_messages::explain_with(&applied.table, &self.0.sender, request.get_ref())
             .map_err(|error| Status::invalid_argument(format!("invalid request: {error}")))?;
         Ok(Response::new(pb::ExplainResponse { head: Some(head_to_proto(applied.id())), ..explained }))
     }

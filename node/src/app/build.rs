@@ -122,6 +122,7 @@ pub(super) async fn build(
         verifier: mesh.verifier,
         readiness: readiness.clone(),
         surroundings: data.surroundings,
+        sender: crate::admin::sender(config)?,
     };
     takeover.start(tasks, Arc::clone(&readiness), drain.clone());
     let health = Health { telemetry: base.telemetry, readiness };

@@ -1,10 +1,11 @@
 //! Converts table queries to admin API messages. Peers use it to respond to `meshctl`, which also uses it offline.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use http::{Request, request};
 use meshgate_core::snapshot::{Frontend, Key};
-use meshgate_core::table::{MatchOutcome, RouteExplanation, RouteLine, Table};
+use meshgate_core::table::{MatchOutcome, RouteExplanation, RouteLine, Sender, Table};
 use meshgate_proto::admin as pb;
 
 /// The kind, namespace and name of a route's parent: a Gateway or a Service.
@@ -53,21 +54,83 @@ pub fn route(line: RouteLine, addresses: &BTreeMap<(String, u32), Vec<String>>) 
     }
 }
 
-/// Explains how a request would be routed.
+/// Like [`explain_with`], for a peer with default settings. An invalid client counts as unknown.
 ///
 /// # Errors
 /// The method, URL or a header is invalid.
 pub fn explain(table: &Table, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, http::Error> {
-    let parts = parts(request)?;
-    let mut response = pb::ExplainResponse::default();
-    match table.explain(parts, |gateway| is_meant(gateway, &request.gateway)) {
+    let client = Client::of(table, request).unwrap_or_default();
+    Ok(explain_for(table, &Sender::default(), client, parts(request)?, &request.gateway))
+}
+
+/// Explains how a request would be handled. `peer` has the peer's settings; the client is described in `request`.
+///
+/// # Errors
+/// The method, the URL, a header or the client is invalid.
+pub fn explain_with(table: &Table, peer: &Sender, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, String> {
+    let parts = parts(request).map_err(|error| error.to_string())?;
+    Ok(explain_for(table, peer, Client::of(table, request)?, parts, &request.gateway))
+}
+
+fn explain_for(
+    table: &Table,
+    peer: &Sender,
+    client: Client,
+    parts: request::Parts,
+    gateway: &str,
+) -> pb::ExplainResponse {
+    let sender = Sender { address: client.address, ..peer.clone() };
+    let mut response = pb::ExplainResponse { client: client.description, ..pb::ExplainResponse::default() };
+    match client.table.as_ref().unwrap_or(table).explain_from(&sender, parts, |key| is_meant(key, gateway)) {
         Ok(explained) => response.explained = explained.into_iter().map(explanation_to_proto).collect(),
         Err(refused) => {
             response.refused = refused.status.as_u16().into();
             refused.reason.clone_into(&mut response.reason);
         }
     }
-    Ok(response)
+    response
+}
+
+/// The client of an explained request.
+#[derive(Default)]
+struct Client {
+    address: Option<IpAddr>,
+    description: String,
+    /// The table with the client's pod added, if no such pod exists.
+    table: Option<Table>,
+}
+
+impl Client {
+    fn of(table: &Table, request: &pb::ExplainRequest) -> Result<Self, String> {
+        let (address, assumed) = match (request.source.as_str(), request.service_account.as_str()) {
+            ("", "") => return Ok(Client::default()),
+            (source, "") => {
+                let address = source.parse::<IpAddr>();
+                (address.map_err(|_| format!("the source {source:?} is not an IP address"))?.to_canonical(), None)
+            }
+            ("", account) => {
+                let (namespace, name) = account
+                    .split_once('/')
+                    .filter(|(namespace, name)| !namespace.is_empty() && !name.is_empty() && !name.contains('/'))
+                    .ok_or_else(|| format!("the service account {account:?} is not NAMESPACE/NAME"))?;
+                table.pod_of_account(namespace, name).map(|(_, address)| (address, None)).unwrap_or_else(|| {
+                    let (table, address) = table.with_assumed_pod(namespace, name);
+                    (address, Some(table))
+                })
+            }
+            _ => return Err("give a source address or a service account, not both".to_owned()),
+        };
+        let description = match table.workload(address) {
+            _ if assumed.is_some() => {
+                format!("{address}, an assumed pod without labels, service account {}", request.service_account)
+            }
+            Some((Key { namespace, name, .. }, pod)) => {
+                format!("{address}, pod {namespace}/{name}, service account {namespace}/{}", pod.service_account)
+            }
+            None => address.to_string(),
+        };
+        Ok(Client { address: Some(address), description, table: assumed })
+    }
 }
 
 fn parts(request: &pb::ExplainRequest) -> Result<request::Parts, http::Error> {
@@ -79,7 +142,14 @@ fn parts(request: &pb::ExplainRequest) -> Result<request::Parts, http::Error> {
 }
 
 fn explanation_to_proto(explained: RouteExplanation<'_>) -> pb::Explained {
-    let (status, reason) = explained.rejected.unwrap_or_default();
+    let (status, reason) = explained.forecast.reply.unwrap_or_default();
+    let possible = explained.forecast.possible.into_iter().map(|possible| pb::PossibleReply {
+        status: possible.reply.0.into(),
+        reason: possible.reply.1.to_owned(),
+        condition: possible.condition,
+        percent: possible.percent.unwrap_or_default(),
+    });
+    let (kind, namespace, name) = parent(explained.gateway);
     let tried = explained.tried.into_iter().map(|(line, verdict)| {
         let (verdict, lacks) = match verdict {
             MatchOutcome::Taken => ("taken", String::new()),
@@ -95,8 +165,10 @@ fn explanation_to_proto(explained: RouteExplanation<'_>) -> pb::Explained {
         pod: endpoint.pod.as_deref().unwrap_or_default().to_owned(),
     });
     pb::Explained {
-        gateway_namespace: explained.gateway.namespace.to_string(),
-        gateway_name: explained.gateway.name.to_string(),
+        gateway_namespace: namespace.to_owned(),
+        gateway_name: name.to_owned(),
+        gateway_kind: kind.to_owned(),
+        possible: possible.collect(),
         port: explained.port.into(),
         status: status.into(),
         reason: reason.to_owned(),

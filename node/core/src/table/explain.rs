@@ -1,14 +1,32 @@
-//! Explains a routing decision for `meshctl explain`: the result of [`Table::decide`], and the host's matches in
-//! evaluation order, each with the reason it failed.
+//! Explains a request for `meshctl explain`: the result of [`Table::decide`], the host's matches in evaluation order,
+//! each with the reason it failed, and the response that the client would get.
 
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use http::header::HOST;
 use http::uri::Scheme;
-use http::{Version, request};
+use http::{HeaderValue, Uri, Version, request};
 
+use super::client::{forwarded_tls, trusted_ranges};
+use super::forecast::{Forecast, Reply, RoutedRequest};
+use super::gateway::ListenerEntry;
 use super::lines::line;
 use super::mismatch::Mismatch;
-use super::{Decision, Endpoint, RequestHead, RouteLine, Table};
-use crate::sanitize::{self, Connection, Refused};
-use crate::snapshot::{BackendTarget, HostPattern, Key, Kind, Protocol};
+use super::{Decision, Endpoint, Matched, RequestHead, RouteLine, Table};
+use crate::sanitize::{self, Canonical, Cidr, Connection, Refused};
+use crate::snapshot::{HostPattern, Key, Kind, Protocol};
+
+/// The client of an explained request, and the settings of the peer that it connects to.
+#[derive(Clone, Debug, Default)]
+pub struct Sender {
+    /// The address that the connection comes from, if known.
+    pub address: Option<IpAddr>,
+    /// The peer's `trustedProxies`.
+    pub trusted_proxies: Arc<[Cidr]>,
+    /// The peer's `underscoresInHeaders`.
+    pub keep_underscores: bool,
+}
 
 /// The outcome of evaluating one match against a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +42,7 @@ pub enum MatchOutcome<'t> {
 /// The routing decision of one Gateway port for a request.
 #[derive(Debug)]
 pub struct RouteExplanation<'t> {
-    /// The Gateway.
+    /// The Gateway, or the [`Kind::Frontend`] of a Service.
     pub gateway: &'t Key,
     /// The port on which the request would arrive.
     pub port: u16,
@@ -34,44 +52,107 @@ pub struct RouteExplanation<'t> {
     pub tried: Vec<(RouteLine, MatchOutcome<'t>)>,
     /// Endpoints of the rule's backends, each with the backend's `name:port`.
     pub endpoints: Vec<(String, &'t Endpoint)>,
+    /// The response that the client would get.
+    pub forecast: Forecast,
+}
+
+/// A request as an HTTP/1.1 client sends it, and where the client connects to.
+struct Sent<'a> {
+    parts: request::Parts,
+    tls: bool,
+    /// The URL's host in lower case. A `Host` header may name another.
+    server: String,
+    /// The URL's port.
+    port: Option<u16>,
+    sender: &'a Sender,
+}
+
+/// A request as one Gateway sees it.
+struct Received {
+    parts: request::Parts,
+    canonical: Canonical,
+    /// The ranges of trusted proxies, if the client is one.
+    trusted: Option<Arc<[Cidr]>>,
+}
+
+impl<'a> Sent<'a> {
+    fn new(mut parts: request::Parts, sender: &'a Sender) -> Self {
+        let url = parts.uri.clone();
+        let tls = url.scheme() == Some(&Scheme::HTTPS);
+        // Any other scheme stays in the target, so that sanitizing rejects it.
+        parts.version = Version::HTTP_2;
+        if let Some(authority) = url.authority().filter(|_| tls || url.scheme() == Some(&Scheme::HTTP))
+            && let Ok(host) = HeaderValue::from_str(authority.as_str())
+            && let Ok(target) =
+                Uri::try_from(url.query().map_or(url.path().to_owned(), |it| format!("{}?{it}", url.path())))
+        {
+            parts.headers.entry(HOST).or_insert(host);
+            (parts.uri, parts.version) = (target, Version::HTTP_11);
+        }
+        let server = url.host().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+        Sent { parts, tls, server, port: url.port_u16(), sender }
+    }
+
+    fn default_port(&self) -> u16 {
+        self.port.unwrap_or(if self.tls { 443 } else { 80 })
+    }
 }
 
 impl Table {
-    /// Explains how each Gateway that could receive the request would route it. A Gateway qualifies if it passes
-    /// `wanted` and has a listener for the scheme of `parts.uri`, and for its port if one is given. The client is
-    /// assumed to have a valid certificate where one is required.
+    /// Like [`Table::explain_from`], for an unknown client and a peer with default settings.
     ///
     /// # Errors
     /// The request is invalid, so every Gateway rejects it before routing ([`sanitize::request`]).
     pub fn explain(
         &self,
-        mut parts: request::Parts,
+        parts: request::Parts,
         wanted: impl Fn(&Key) -> bool,
     ) -> Result<Vec<RouteExplanation<'_>>, Refused> {
-        // In HTTP/2 the URI alone gives the host, so no `Host` header is needed.
-        parts.version = Version::HTTP_2;
-        let tls = parts.uri.scheme() == Some(&Scheme::HTTPS);
-        let asked = parts.uri.port_u16();
-        let mut connection = Connection::new([0, 0, 0, 0].into(), asked.unwrap_or(if tls { 443 } else { 80 }));
-        connection.tls = tls;
-        let canonical = sanitize::request(&mut parts, &connection)?;
-        let head = RequestHead {
-            host: &canonical.host,
-            path: &canonical.path,
-            query: canonical.query.as_deref(),
-            method: &parts.method,
-            headers: &parts.headers,
-            sni: tls.then_some(&canonical.host),
-            verified: None,
-        };
-        let mut gateways: Vec<&Key> =
-            self.gateways().filter(|gateway| gateway.kind == Kind::Gateway && wanted(gateway)).collect();
+        self.explain_from(&Sender::default(), parts, wanted)
+    }
+
+    /// Explains how each Gateway that could receive the request would handle it. A Gateway qualifies if it passes
+    /// `wanted` and has a listener for the scheme of `parts.uri`, and for its port if one is given. If the sender has
+    /// an address and the URL names a Service, the routes of that Service are used instead. The client is assumed to
+    /// have a valid certificate where one is required.
+    ///
+    /// # Errors
+    /// The request is invalid, so every Gateway rejects it before routing ([`sanitize::request`]).
+    pub fn explain_from(
+        &self,
+        sender: &Sender,
+        parts: request::Parts,
+        wanted: impl Fn(&Key) -> bool,
+    ) -> Result<Vec<RouteExplanation<'_>>, Refused> {
+        let sent = Sent::new(parts, sender);
+        let entrances = self.entrances(&sent).into_iter().filter(|(gateway, _)| wanted(gateway));
+        let received: Vec<_> =
+            entrances.map(|(gateway, port)| (gateway, port, self.receive(&sent, Some(gateway), port))).collect();
+        if received.iter().all(|(.., received)| received.is_err()) {
+            self.receive(&sent, received.first().map(|(gateway, ..)| *gateway), sent.default_port())?;
+        }
+        let explained = received.into_iter().filter_map(|(gateway, port, received)| match received {
+            Ok(received) => self.explain_at((gateway, port), &sent, &received),
+            Err(refused) => Some(rejection((gateway, port), (refused.status.as_u16(), refused.reason), Vec::new())),
+        });
+        Ok(explained.collect())
+    }
+
+    /// The Gateways or the Service frontend at which the request could arrive, each with a port; sorted.
+    fn entrances(&self, sent: &Sent<'_>) -> Vec<(&Key, u16)> {
+        let mut asked = sent.port;
+        let mut gateways: Vec<&Key> = self.gateways().collect();
+        if let Some(client) = sent.sender.address {
+            let (port, clients) = (sent.default_port(), self.workload(client).map(|(pod, _)| &*pod.namespace));
+            if let Some(service) = self.service_named(&sent.server, port, clients) {
+                let bind = self.frontend_of_service(&service, port, clients);
+                let frontend = bind.and_then(|bind| self.gateways.get_key_value(&bind.gateway));
+                (gateways, asked) = (frontend.map(|(key, _)| key).into_iter().collect(), Some(port));
+            }
+        }
         gateways.sort_unstable();
-        let ports = gateways.into_iter().flat_map(|gateway| self.ports(gateway, tls).map(move |port| (gateway, port)));
-        Ok(ports
-            .filter(|(_, port)| asked.is_none_or(|asked| asked == *port))
-            .filter_map(|(gateway, port)| self.explain_at(gateway, port, &head))
-            .collect())
+        let ports = gateways.into_iter().flat_map(|key| self.ports(key, sent.tls).map(move |port| (key, port)));
+        ports.filter(|(_, port)| asked.is_none_or(|asked| asked == *port)).collect()
     }
 
     /// The HTTPS ports of a Gateway if `tls` is set, otherwise its HTTP ports.
@@ -85,37 +166,82 @@ impl Table {
         ports.into_iter()
     }
 
-    /// Returns `None` if no listener on the port matches the host.
-    fn explain_at<'t>(&'t self, gateway: &'t Key, port: u16, head: &RequestHead<'_>) -> Option<RouteExplanation<'t>> {
-        let (entry, _) = self.select_listener(gateway, port, head.host)?;
-        let trust = entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice());
-        let head = RequestHead { verified: trust, ..*head };
-        let host = HostPattern::Exact(head.host.to_owned());
-        let (mut tried, mut taken) = (Vec::new(), false);
-        for (pattern, paths) in entry.hosts.sorted().into_iter().filter(|(pattern, _)| pattern.covers(&host)) {
-            for candidate in paths.sorted() {
-                let verdict = match candidate.mismatch(&head) {
-                    Some(lack) => MatchOutcome::Lacks(lack),
-                    None if std::mem::replace(&mut taken, true) => MatchOutcome::Later,
-                    None => MatchOutcome::Taken,
-                };
-                tried.push((line(gateway, entry, &pattern, candidate), verdict));
-            }
-        }
-        let (rejected, endpoints) = match self.decide(gateway, port, &head) {
-            Decision::Reject(status, reason) => (Some((status.as_u16(), reason)), Vec::new()),
-            Decision::Rule(matched) => {
-                let backends = matched.action.backends.iter().filter_map(|backend| match &backend.target {
-                    BackendTarget::Service { service, port } => Some((service, *port)),
-                    BackendTarget::Invalid { .. } => None,
-                });
-                let endpoints = backends.flat_map(|(service, port)| {
-                    let found = self.service(service, port).into_iter().flat_map(|found| &found.endpoints);
-                    found.map(move |endpoint| (format!("{}:{port}", service.name), endpoint))
-                });
-                (None, endpoints.collect())
-            }
-        };
-        Some(RouteExplanation { gateway, port, rejected, tried, endpoints })
+    /// Sanitizes the request with the parameters of a Gateway, or with the defaults.
+    fn receive(&self, sent: &Sent<'_>, gateway: Option<&Key>, port: u16) -> Result<Received, Refused> {
+        let Sender { address, trusted_proxies, keep_underscores } = sent.sender;
+        let parameters = gateway.and_then(|gateway| self.parameters(gateway));
+        let own = parameters.and_then(|parameters| parameters.trusted_proxies.as_ref());
+        let trusted = address.and_then(|address| trusted_ranges(own, trusted_proxies, address));
+        let mut connection = Connection::new(address.unwrap_or([0, 0, 0, 0].into()), port);
+        (connection.tls, connection.trusted, connection.underscores) = (sent.tls, trusted.is_some(), *keep_underscores);
+        let mut parts = sent.parts.clone();
+        let canonical = sanitize::request(&mut parts, &connection)?;
+        Ok(Received { parts, canonical, trusted })
     }
+
+    /// Returns `None` if no listener on the port matches the host.
+    fn explain_at<'t>(
+        &'t self,
+        (gateway, port): (&'t Key, u16),
+        sent: &Sent<'_>,
+        Received { parts, canonical, trusted }: &Received,
+    ) -> Option<RouteExplanation<'t>> {
+        let (entry, _) = self.select_listener(gateway, port, &canonical.host)?;
+        let head = RequestHead {
+            host: &canonical.host,
+            path: &canonical.path,
+            query: canonical.query.as_deref(),
+            method: &parts.method,
+            headers: &parts.headers,
+            sni: sent.tls.then_some(&sent.server),
+            verified: entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice()),
+        };
+        let tried = tried(gateway, entry, &head);
+        let matched = match self.decide(gateway, port, &head) {
+            Decision::Reject(status, why) => return Some(rejection((gateway, port), (status.as_u16(), why), tried)),
+            Decision::Rule(matched) => matched,
+        };
+        // Policies know a pod by the address of its connection, whatever its headers say.
+        let proxies = trusted.as_deref().filter(|_| gateway.kind == Kind::Gateway).unwrap_or_default();
+        let client = sent.sender.address.map(|address| sanitize::client_address(address, head.headers, proxies));
+        let secure = trusted.as_ref().and_then(|_| forwarded_tls(head.headers)).unwrap_or(sent.tls);
+        let routed = RoutedRequest { table: self, gateway, port, matched, parts, path: head.path, client, secure };
+        let (endpoints, forecast) = (self.endpoints_of(&matched), routed.forecast());
+        Some(RouteExplanation { gateway, port, rejected: None, tried, endpoints, forecast })
+    }
+
+    fn endpoints_of<'t>(&'t self, matched: &Matched<'t>) -> Vec<(String, &'t Endpoint)> {
+        let backends = matched.action.backends.iter().filter_map(|backend| self.resolve(backend));
+        let endpoints = backends.flat_map(|(service, number, port)| {
+            port.endpoints.iter().map(move |endpoint| (format!("{}:{number}", service.name), endpoint))
+        });
+        endpoints.collect()
+    }
+}
+
+/// Evaluates all matches of the request's host.
+fn tried<'t>(gateway: &Key, entry: &'t ListenerEntry, head: &RequestHead<'_>) -> Vec<(RouteLine, MatchOutcome<'t>)> {
+    let host = HostPattern::Exact(head.host.to_owned());
+    let (mut tried, mut taken) = (Vec::new(), false);
+    for (pattern, paths) in entry.hosts.sorted().into_iter().filter(|(pattern, _)| pattern.covers(&host)) {
+        for candidate in paths.sorted() {
+            let verdict = match candidate.mismatch(head) {
+                Some(lack) => MatchOutcome::Lacks(lack),
+                None if std::mem::replace(&mut taken, true) => MatchOutcome::Later,
+                None => MatchOutcome::Taken,
+            };
+            tried.push((line(gateway, entry, &pattern, candidate), verdict));
+        }
+    }
+    tried
+}
+
+/// The explanation of a request that no rule serves.
+fn rejection<'t>(
+    (gateway, port): (&'t Key, u16),
+    reply: Reply,
+    tried: Vec<(RouteLine, MatchOutcome<'t>)>,
+) -> RouteExplanation<'t> {
+    let forecast = Forecast { reply: Some(reply), possible: Vec::new() };
+    RouteExplanation { gateway, port, rejected: Some(reply), tried, endpoints: Vec::new(), forecast }
 }

@@ -45,8 +45,11 @@ impl PodSet {
 
     /// The pods on a node, with their keys.
     pub fn on<'p>(&'p self, node: &'p str) -> impl Iterator<Item = (&'p Key, &'p Workload)> {
-        let all = self.0.iter().filter_map(|(key, resource)| Some((key, workload_of(resource)?)));
-        all.filter(move |(_, workload)| workload.node == node)
+        self.iter().filter(move |(_, workload)| workload.node == node)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Workload)> {
+        self.0.iter().filter_map(|(key, resource)| Some((key, workload_of(resource)?)))
     }
 }
 
@@ -155,11 +158,14 @@ impl Table {
 
     /// Like [`Table::frontend`], given the client's namespace; `None` means that the client is not a pod.
     pub fn frontend_of(&self, to: SocketAddr, clients: Option<&str>) -> Option<Bind> {
-        let service = self.mesh.services.get(to.ip())?;
+        self.frontend_of_service(self.mesh.services.get(to.ip())?, to.port(), clients)
+    }
+
+    pub(super) fn frontend_of_service(&self, service: &Key, dialled: u16, clients: Option<&str>) -> Option<Bind> {
         let of = |routes: &str| {
             let frontend = Frontend { namespace: &service.namespace, service: &service.name, routes };
             let (key, entry) = self.gateways.get_key_value(&frontend.key())?;
-            let (port, protocol) = entry.binds().find(|(port, _)| *port == to.port())?;
+            let (port, protocol) = entry.binds().find(|(port, _)| *port == dialled)?;
             Some(Bind { gateway: key.clone(), port, protocol })
         };
         clients.and_then(of).or_else(|| of(&service.namespace))

@@ -2,7 +2,9 @@
 //! start to end.
 
 mod action;
+mod client;
 mod explain;
+mod forecast;
 mod gateway;
 mod host;
 mod layer4;
@@ -43,7 +45,9 @@ use crate::snapshot::{
 #[doc(hidden)]
 pub use crate::compat::table::*;
 pub use action::{Action, RuleExtension};
-pub use explain::{MatchOutcome, RouteExplanation};
+pub use client::{forwarded_tls, trusted_ranges};
+pub use explain::{MatchOutcome, RouteExplanation, Sender};
+pub use forecast::{Forecast, PossibleReply, Reply};
 use gateway::{GatewayEntry, ListenerEntry};
 pub use layer4::Layer4Match;
 use listening::Certificates;

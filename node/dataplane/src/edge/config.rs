@@ -51,8 +51,7 @@ pub struct EdgeConfig {
 impl EdgeConfig {
     /// Returns the trusted proxy ranges if the client is in one. The Gateway's `ranges` override the global ones.
     pub(super) fn trusts(&self, ranges: Option<&Arc<[Cidr]>>, client: IpAddr) -> Option<Arc<[Cidr]>> {
-        let ranges = ranges.unwrap_or(&self.trusted_proxies);
-        ranges.iter().any(|range| range.contains(client)).then(|| Arc::clone(ranges))
+        meshgate_core::table::trusted_ranges(ranges, &self.trusted_proxies, client)
     }
 
     /// Returns the `Alt-Svc` value that advertises HTTP/3 to clients of an HTTPS port (RFC 7838).

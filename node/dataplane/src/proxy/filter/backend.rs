@@ -2,7 +2,7 @@
 
 use meshgate_core::balance::choose_backend;
 use meshgate_core::session::SessionToken;
-use meshgate_core::snapshot::{Backend, BackendTarget, Key};
+use meshgate_core::snapshot::{Backend, Key};
 use meshgate_core::table::{Action, ServicePort, Table};
 
 use crate::proxy::local_reply::{self, LocalReply};
@@ -32,11 +32,8 @@ pub(super) fn choose<'t>(
         return Err(local_reply::RULE_BROKEN);
     }
     let Some((index, backend)) = pick(table, action, session) else { return Err(local_reply::NO_BACKEND) };
-    let BackendTarget::Service { service, port: number } = &backend.target else {
-        return Err(local_reply::BACKEND_INVALID);
-    };
-    let Some(port) = table.service(service, *number) else { return Err(local_reply::BACKEND_INVALID) };
-    Ok(Choice { backend, index, service, number: *number, port })
+    let Some((service, number, port)) = table.resolve(backend) else { return Err(local_reply::BACKEND_INVALID) };
+    Ok(Choice { backend, index, service, number, port })
 }
 
 /// The backend of the client's sticky session, or else one by weight.

@@ -208,12 +208,7 @@ impl ConnectionInfo {
     /// Whether the client uses TLS, which may be terminated at a trusted proxy. `headers` must be sanitized, so that
     /// only a trusted proxy can have set `X-Forwarded-Proto`.
     pub(crate) fn is_secure(&self, headers: &HeaderMap) -> bool {
-        let Some(forwarded) = self.trusted.as_ref().and_then(|_| headers.get("x-forwarded-proto")) else {
-            return self.tls;
-        };
-        let first = forwarded.as_bytes().split(|byte| *byte == b',').next().unwrap_or_default().trim_ascii();
-        // Some proxies report the scheme after a WebSocket upgrade.
-        first.eq_ignore_ascii_case(b"https") || first.eq_ignore_ascii_case(b"wss")
+        self.trusted.as_ref().and_then(|_| meshgate_core::table::forwarded_tls(headers)).unwrap_or(self.tls)
     }
 
     /// The client's scheme: `http` or `https`.

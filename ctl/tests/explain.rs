@@ -1,0 +1,78 @@
+//! `explain -f`: the status that a client would get, for Gateways and for Services with routes.
+
+mod fake;
+
+const MANIFESTS: &str = "
+{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: ours},
+ spec: {controllerName: meshgate.dev/gateway-controller}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: web},
+ spec: {gatewayClassName: ours, listeners: [{name: http, port: 8080, protocol: HTTP}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: shop},
+ spec: {parentRefs: [{name: web}, {group: '', kind: Service, name: cart}], rules: [
+  {backendRefs: [{name: cart, port: 80}]},
+  {matches: [{path: {value: /empty}}], backendRefs: [{name: empty, port: 80}]},
+  {matches: [{path: {value: /split}}], backendRefs: [{name: cart, port: 80, weight: 3}, {name: none, port: 80}]},
+  {matches: [{path: {value: /old}}], filters: [{type: RequestRedirect, requestRedirect: {statusCode: 301}}]}]}}
+---
+{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: ours},
+ spec: {controller: meshgate.dev/ingress-controller}}
+---
+{apiVersion: networking.k8s.io/v1, kind: Ingress,
+ metadata: {name: office, annotations: {nginx.ingress.kubernetes.io/allowlist-source-range: 10.7.0.0/16}},
+ spec: {ingressClassName: ours, defaultBackend: {service: {name: empty, port: {number: 80}}}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: cart}, spec: {ports: [{port: 80}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: empty}, spec: {ports: [{port: 80}]}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: cart, labels: {kubernetes.io/service-name: cart}},
+ addressType: IPv4, ports: [{port: 3000}], endpoints: [{addresses: [10.1.0.1]}]}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: cart, labels: {app: cart}}, spec: {nodeName: a, serviceAccountName: cart},
+ status: {phase: Running, podIP: 10.1.0.1, podIPs: [{ip: 10.1.0.1}]}}
+---
+{apiVersion: meshgate.dev/v1alpha1, kind: AuthorizationPolicy, metadata: {name: cart},
+ spec: {targetRefs: [{kind: Pod, selector: {matchLabels: {app: cart}}}], rules: [
+  {sources: [{type: ServiceAccount, serviceAccount: {name: till}}]},
+  {sources: [{type: Gateway, gateway: {name: web}}], httpAttributes: {methods: [GET]}}]}}
+";
+
+#[test]
+fn the_status_depends_on_policies_backends_and_the_client() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("all.yaml"), format!("---{MANIFESTS}")).unwrap();
+    for (question, code, text) in [
+        ("a.test:8080/", 0, "Gateway default/web, port 8080: HTTPRoute default/shop#0\n"),
+        ("a.test:8080/ -X POST", 1, "8080: 403 denied_authorization (HTTPRoute default/shop#0)\n"),
+        ("a.test:8080/empty", 1, "8080: 503 no_endpoints (HTTPRoute default/shop#1)\n"),
+        ("a.test:8080/split", 1, "or 500 backend_invalid if the backend (BackendNotFound) is chosen (25% of requests)"),
+        ("a.test:8080/old", 0, "8080: 301 redirect (HTTPRoute default/shop#3)\n"),
+        ("a.test:80/", 1, "or 403 client_denied if the route does not allow the source address"),
+        ("a.test:80/ --source 10.8.0.1", 1, "80: 403 client_denied"),
+        ("a.test:80/ --source 10.7.0.1", 1, "80: 503 no_endpoints"),
+        ("cart --service-account default/till", 0, "Service default/cart, port 80: HTTPRoute default/shop#0\n"),
+        ("cart.default --service-account other/till", 1, "80: 403 denied_authorization"),
+        ("cart --service-account default/cart", 1, "Client: 10.1.0.1, pod default/cart, service account default/cart"),
+        ("cart.default.svc.cluster.local --source 10.9.9.9", 1, "80: 403 denied_authorization"),
+        ("empty --service-account default/till", 1, "reaches no listener or mesh route"),
+        ("cart --service-account till", 2, ""),
+        ("cart --source till", 2, ""),
+    ] {
+        let run = fake::run(&format!("explain -f {} {question}", folder.path().display()));
+        assert!(
+            run.code == code && run.stdout.contains(text),
+            "{question}: {}\n{}{}",
+            run.code,
+            run.stdout,
+            run.stderr
+        );
+    }
+}
+
+#[test]
+fn a_peer_that_ignores_the_client_is_not_believed() {
+    let run = fake::mesh::fake().serve().run("explain shop.example --source 10.0.0.1");
+    assert!(run.code == 2 && run.stderr.contains("too old"), "{}{}", run.stdout, run.stderr);
+}

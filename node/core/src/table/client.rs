@@ -1,0 +1,60 @@
+//! What the table knows about a request's client: whether it is a trusted proxy, which pod it is, and which Service a
+//! name leads it to. The proxy and `meshctl explain` share the rules about trusted proxies.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use http::HeaderMap;
+
+use super::Table;
+use crate::sanitize::Cidr;
+use crate::snapshot::{Key, Kind, Resource, Workload};
+
+/// The address of a pod that does not exist. It is reserved for documentation (RFC 5737).
+const ASSUMED_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+
+/// Returns the ranges of trusted proxies if the client is in one. A Gateway's own ranges override the peer's.
+pub fn trusted_ranges(gateway: Option<&Arc<[Cidr]>>, peer: &Arc<[Cidr]>, client: IpAddr) -> Option<Arc<[Cidr]>> {
+    let ranges = gateway.unwrap_or(peer);
+    ranges.iter().any(|range| range.contains(client)).then(|| Arc::clone(ranges))
+}
+
+/// Whether a trusted proxy reports that its client uses TLS; `None` if it reports no scheme.
+pub fn forwarded_tls(headers: &HeaderMap) -> Option<bool> {
+    let first = headers.get("x-forwarded-proto")?.as_bytes().split(|byte| *byte == b',').next()?.trim_ascii();
+    // Some proxies report the scheme after a WebSocket upgrade.
+    Some(first.eq_ignore_ascii_case(b"https") || first.eq_ignore_ascii_case(b"wss"))
+}
+
+impl Table {
+    /// The first pod by name that runs as a service account and has an address of its own, with that address.
+    pub fn pod_of_account(&self, namespace: &str, account: &str) -> Option<(Key, IpAddr)> {
+        let pods = self.population();
+        let runs_as = |(key, pod): &(&Key, &Workload)| *key.namespace == *namespace && pod.service_account == account;
+        pods.iter().filter(runs_as).filter_map(|(key, pod)| Some((key.clone(), *pod.addresses.first()?))).min()
+    }
+
+    /// A copy of the table with one more pod, which runs as a service account and has no labels, and the pod's address.
+    pub fn with_assumed_pod(&self, namespace: &str, account: &str) -> (Table, IpAddr) {
+        let (addresses, service_account) = (vec![ASSUMED_ADDRESS], account.to_owned());
+        // The newest pod owns an address.
+        let pod = Workload { addresses, service_account, created: Some(i64::MAX), ..Workload::default() };
+        let change = (Key::new(Kind::Workload, namespace, "(assumed)"), Some(Arc::new(Resource::Workload(pod))));
+        (self.update(self.head, &[change]).0, ASSUMED_ADDRESS)
+    }
+
+    /// The Service whose cluster IP or DNS name is `host`. `clients` is the namespace of the client's pod; only pods
+    /// resolve the short names `NAME` and `NAME.NAMESPACE`.
+    pub(super) fn service_named(&self, host: &str, port: u16, clients: Option<&str>) -> Option<Key> {
+        if let Ok(address) = host.trim_matches(['[', ']']).parse() {
+            return self.service_at(SocketAddr::new(address, port)).map(|(service, _)| service);
+        }
+        let (name, namespace) = match host.split('.').collect::<Vec<_>>()[..] {
+            [name] => (name, clients?),
+            [name, namespace] if clients.is_some() => (name, namespace),
+            [name, namespace, "svc", ..] => (name, namespace),
+            _ => return None,
+        };
+        Some(Key::new(Kind::Service, namespace, name)).filter(|service| self.knows(service))
+    }
+}

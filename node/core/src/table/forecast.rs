@@ -1,0 +1,240 @@
+//! Predicts the response to a routed request without sending it, for `meshctl explain`.
+//!
+//! Each decision is made by the function that the proxy calls for it, in the order of the proxy's filter pipeline. A
+//! property test compares the result with the responses of a running peer.
+
+use std::net::IpAddr;
+
+use http::header::{AUTHORIZATION, CONTENT_LENGTH};
+use http::request;
+
+use super::{Denial, Endpoint, Flow, Matched, Origin, ServicePort, Table};
+use crate::filter::{apply_rewrite, preflight};
+use crate::snapshot::{Authorities, Backend, BackendTarget, ExternalAuth, Filter, Key, Kind, Transport};
+
+/// The status and reason of a local reply.
+pub type Reply = (u16, &'static str);
+
+const RULE_BROKEN: Reply = (500, "rule_broken");
+const CLIENT_DENIED: Reply = (403, "client_denied");
+const UNAUTHORIZED: Reply = (401, "unauthorized");
+
+/// The response that a request would get.
+#[derive(Debug, Default, PartialEq)]
+pub struct Forecast {
+    /// The local reply; `None` if the request can reach a pod. If the backends of a rule lead to different local
+    /// replies, it is the one of the backend with the highest weight.
+    pub reply: Option<Reply>,
+    /// Other local replies that the request can get.
+    pub possible: Vec<PossibleReply>,
+}
+
+/// A local reply that depends on chance, or on something that the table and the request do not show.
+#[derive(Debug, PartialEq)]
+pub struct PossibleReply {
+    /// The reply.
+    pub reply: Reply,
+    /// When the client gets it, such as `if the credentials are wrong`.
+    pub condition: String,
+    /// The percentage of requests that get it, if backend weights decide that.
+    pub percent: Option<f64>,
+}
+
+/// A sanitized request and the rule that it matched.
+pub(super) struct RoutedRequest<'a> {
+    pub(super) table: &'a Table,
+    pub(super) gateway: &'a Key,
+    pub(super) port: u16,
+    pub(super) matched: Matched<'a>,
+    pub(super) parts: &'a request::Parts,
+    /// The normalised path.
+    pub(super) path: &'a str,
+    /// The client's address, as reported by trusted proxies if there are any.
+    pub(super) client: Option<IpAddr>,
+    /// Whether the client uses TLS, which a trusted proxy may have terminated.
+    pub(super) secure: bool,
+}
+
+impl Table {
+    /// The Service of a backend, its port number and that port. `None` if the backend does not resolve.
+    pub fn resolve<'t>(&'t self, backend: &'t Backend) -> Option<(&'t Key, u16, &'t ServicePort)> {
+        let BackendTarget::Service { service, port } = &backend.target else { return None };
+        Some((service, *port, self.service(service, *port)?))
+    }
+}
+
+impl Forecast {
+    fn may_get(&mut self, reply: Reply, condition: impl Into<String>) {
+        self.possible.push(PossibleReply { reply, condition: condition.into(), percent: None });
+    }
+}
+
+impl RoutedRequest<'_> {
+    pub(super) fn forecast(&self) -> Forecast {
+        let mut forecast = Forecast::default();
+        forecast.reply = self.admit(&mut forecast).and_then(|()| self.dispatch(&mut forecast)).err();
+        forecast
+    }
+
+    /// Everything that comes before the choice of a backend.
+    fn admit(&self, forecast: &mut Forecast) -> Result<(), Reply> {
+        let filters = &self.matched.action.filters;
+        self.preflight(filters)?;
+        if !self.is_captured() {
+            let verdict = self.table.judge_entering(self.gateway, self.port);
+            verdict.of_request(self.parts.method.as_str(), self.path).map_err(denied)?;
+        }
+        self.redirect(filters)?;
+        let mut access: Vec<&Filter> = filters.iter().filter(|filter| filter.is_guard()).collect();
+        access.sort_by_key(|filter| match filter {
+            Filter::Limits(_) => 0,
+            Filter::Clients(_) => 1,
+            Filter::BodySize(_) => 2,
+            Filter::BasicAuth(_) => 3,
+            _ => 4,
+        });
+        access.into_iter().try_for_each(|filter| self.access(filter, forecast))
+    }
+
+    fn preflight(&self, filters: &[Filter]) -> Result<(), Reply> {
+        let request::Parts { method, headers, .. } = self.parts;
+        let replies =
+            |filter: &Filter| matches!(filter, Filter::Cors(cors) if preflight(cors, method, headers).is_some());
+        if filters.iter().any(replies) { Err((204, "preflight")) } else { Ok(()) }
+    }
+
+    fn redirect(&self, filters: &[Filter]) -> Result<(), Reply> {
+        filters.iter().try_for_each(|filter| match filter {
+            Filter::Redirect(redirect) if !(redirect.unless_tls && self.secure) => {
+                Err(if self.matched.action.broken { RULE_BROKEN } else { (redirect.status, "redirect") })
+            }
+            _ => Ok(()),
+        })
+    }
+
+    /// The match has no wildcard arm, so that a new filter must be considered here.
+    fn access(&self, filter: &Filter, forecast: &mut Forecast) -> Result<(), Reply> {
+        let headers = &self.parts.headers;
+        match filter {
+            Filter::Limits(_) => forecast.may_get((503, "client_limited"), "if the client exceeds the route's limits"),
+            Filter::Clients(ranges) => match self.client {
+                Some(client) if ranges.admits(client) => {}
+                Some(_) => return Err(CLIENT_DENIED),
+                None => forecast.may_get(CLIENT_DENIED, "if the route does not allow the source address"),
+            },
+            Filter::BodySize(limit) => {
+                let declared = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
+                if declared.is_some_and(|length| length > *limit) {
+                    return Err((413, "body_too_large"));
+                }
+            }
+            Filter::BasicAuth(_) if !headers.contains_key(AUTHORIZATION) => return Err(UNAUTHORIZED),
+            Filter::BasicAuth(_) => forecast.may_get(UNAUTHORIZED, "if the credentials are wrong"),
+            Filter::ExternalAuth(auth) => self.external_auth(auth, forecast)?,
+            Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => {}
+            Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) => {}
+        }
+        Ok(())
+    }
+
+    fn external_auth(&self, auth: &ExternalAuth, forecast: &mut Forecast) -> Result<(), Reply> {
+        const FAILED: Reply = (500, "auth_failed");
+        let is_reachable = |target: &BackendTarget| match target {
+            BackendTarget::Service { service, port } => {
+                self.table.service(service, *port).is_some_and(|port| !port.endpoints.is_empty())
+            }
+            BackendTarget::Invalid { .. } => false,
+        };
+        if !auth.target.as_ref().is_none_or(is_reachable) {
+            return Err(FAILED);
+        }
+        let anonymous = if auth.sign_in.is_some() { (302, "redirect") } else { UNAUTHORIZED };
+        forecast.may_get(anonymous, "if the authentication service does not know the client");
+        forecast.may_get((403, "auth_denied"), "if the authentication service denies the request");
+        forecast.may_get(FAILED, "if the authentication service fails");
+        Ok(())
+    }
+
+    /// Follows the request to every backend that can be chosen.
+    fn dispatch(&self, forecast: &mut Forecast) -> Result<(), Reply> {
+        let action = self.matched.action;
+        if action.broken {
+            return Err(RULE_BROKEN);
+        }
+        let weighted = action.backends.iter().filter(|backend| backend.weight > 0);
+        let results: Vec<_> = weighted.map(|backend| (backend, self.send(backend, forecast))).collect();
+        let (_, heaviest) = results.iter().max_by_key(|(backend, _)| backend.weight).ok_or((500, "no_backend"))?;
+        let result = if results.iter().any(|(_, result)| result.is_ok()) { Ok(()) } else { *heaviest };
+        let total: f64 = results.iter().map(|(backend, _)| f64::from(backend.weight)).sum();
+        for (backend, other) in results.iter().filter(|(_, other)| *other != result) {
+            let Err(reply) = *other else { continue };
+            let condition = format!("if the backend {} is chosen", backend.target.summary());
+            let percent = Some(100.0 * f64::from(backend.weight) / total);
+            forecast.possible.push(PossibleReply { reply, condition, percent });
+        }
+        result
+    }
+
+    fn send(&self, backend: &Backend, forecast: &mut Forecast) -> Result<(), Reply> {
+        let (.., port) = self.table.resolve(backend).ok_or((500, "backend_invalid"))?;
+        if backend.filters.iter().any(Filter::is_guard) {
+            return Err(RULE_BROKEN);
+        }
+        self.redirect(&backend.filters)?;
+        self.preflight(&backend.filters)?;
+        let path = self.rewritten_path(backend)?;
+        if let Some(Authorities::Bundles(keys)) = port.tls.as_ref().map(|tls| &tls.authorities)
+            && keys.iter().all(|key| self.table.trust_bundle(key).is_none())
+        {
+            return Err((500, "backend_untrusted"));
+        }
+        if port.endpoints.is_empty() {
+            return Err((503, "no_endpoints"));
+        }
+        let denials: Vec<Denial> = port.endpoints.iter().filter_map(|to| self.authorize(to, &path).err()).collect();
+        // The proxy waits for an unknown pod, so that denial outlasts the others.
+        let Some(denial) = denials.iter().find(|denial| **denial == Denial::UnknownPod).or(denials.first()) else {
+            return Ok(());
+        };
+        let (denying, all) = (denials.len(), port.endpoints.len());
+        if denying == all {
+            return Err(denied(*denial));
+        }
+        let name = backend.target.summary();
+        let condition = format!("if every attempt goes to a pod of {name} that denies it ({denying} of {all} do)");
+        forecast.may_get(denied(*denial), condition);
+        Ok(())
+    }
+
+    /// The path that the pod gets.
+    fn rewritten_path(&self, backend: &Backend) -> Result<String, Reply> {
+        let (mut path, mut headers) = (self.path.to_owned(), self.parts.headers.clone());
+        for filter in self.matched.action.filters.iter().chain(&backend.filters) {
+            let Filter::Rewrite(rewrite) = filter else { continue };
+            let rewritten = apply_rewrite(rewrite, &path, self.matched.path(), &mut headers);
+            path = rewritten.map_err(|refused| (refused.status.as_u16(), refused.reason))?.unwrap_or(path);
+        }
+        Ok(path)
+    }
+
+    fn authorize(&self, endpoint: &Endpoint, path: &str) -> Result<(), Denial> {
+        if !self.table.has_policies(self.is_captured()) {
+            return Ok(());
+        }
+        let origin = match self.client.filter(|_| self.is_captured()) {
+            Some(client) => Origin::Client(client),
+            None => Origin::Gateways(std::slice::from_ref(self.gateway)),
+        };
+        let (to, node) = (endpoint.address, endpoint.node.as_deref());
+        let flow = Flow { origin, to, transport: Transport::Tcp, node, to_own_node: false };
+        self.table.judge(&flow).of_request(self.parts.method.as_str(), path)
+    }
+
+    fn is_captured(&self) -> bool {
+        self.gateway.kind == Kind::Frontend
+    }
+}
+
+fn denied(denial: Denial) -> Reply {
+    (403, denial.name())
+}
