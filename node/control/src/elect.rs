@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::lease_file::LeaseFile;
+use crate::fault_log::FaultLog;
 
 /// One period of leadership, from acquiring the lease to losing it.
 #[derive(Clone, Debug)]
@@ -118,6 +119,7 @@ pub async fn run(candidate: FileCandidate, terms: watch::Sender<Option<Term>>, d
             DIRECTORY_TIMES,
             candidate.epochs,
         ),
+        failures: FaultLog::new(),
     };
     loop {
         // File operations block (the lock, the epoch's fsync), so they leave the runtime.
@@ -203,6 +205,7 @@ impl ElectionState {
 struct FileElection {
     file: LeaseFile,
     tenure: ElectionState,
+    failures: FaultLog,
 }
 
 impl FileElection {
@@ -211,7 +214,9 @@ impl FileElection {
         match self.attempt(current.clone()) {
             Ok(term) => term,
             Err(error) => {
-                warn!("lease not renewed: {error:#}");
+                if let Some(suppressed) = self.failures.allow() {
+                    warn!(suppressed, "lease not renewed: {error:#}");
+                }
                 current.filter(Term::holds)
             }
         }

@@ -5,6 +5,7 @@
 //! that for every change.
 
 pub mod elect;
+mod fault_log;
 pub mod kubernetes;
 mod last_good;
 pub mod lease_file;
@@ -20,7 +21,7 @@ pub mod status_store;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshgate_core::compile::Settings;
+use meshgate_core::compile::{RouteSocket, Settings};
 use meshgate_core::intent::ObjectRef;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::KeyStore;
@@ -32,6 +33,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::warn;
 
 use self::elect::Term;
+use self::fault_log::FaultLog;
 use self::source::{Nodes, SourceConfig, Wake};
 
 /// Timeout for a requested read of the source.
@@ -79,8 +81,23 @@ pub struct ReconcileConfig {
     pub commits: mpsc::Sender<Commit>,
 }
 
-/// A request to read the source now. The reply is the head that reflects the read.
-type ReadNow = oneshot::Sender<Result<SnapshotId, String>>;
+/// A request to read the source now.
+struct ReadNow {
+    /// The object of interest, if there is one.
+    object: Option<ObjectRef>,
+    reply: oneshot::Sender<Result<Reading, String>>,
+}
+
+/// The result of a requested read of the source.
+#[derive(Debug)]
+pub struct Reading {
+    /// The head that reflects the read.
+    pub head: SnapshotId,
+    /// Why nothing serves the object of interest.
+    pub not_served: Option<String>,
+    /// The sockets that serve the object of interest, if it is a route or an Ingress.
+    pub sockets: Vec<RouteSocket>,
+}
 
 /// Ends the session's wait for changes of the source.
 type SharedWaker = Arc<Mutex<Option<Wake>>>;
@@ -126,6 +143,14 @@ impl LeaderHandle {
     /// # Errors
     /// This process is not the leader, or the source cannot be read.
     pub async fn read_now(&self, object: Option<&ObjectRef>) -> Result<SnapshotId, String> {
+        Ok(self.read_about(None, object).await?.head)
+    }
+
+    /// Like [`LeaderHandle::read_now`] for `part`, and also says whether `object` is served afterwards.
+    ///
+    /// # Errors
+    /// This process is not the leader, or the source cannot be read.
+    pub async fn read_about(&self, object: Option<&ObjectRef>, part: Option<&ObjectRef>) -> Result<Reading, String> {
         let unavailable = || "this peer is not the leader".to_owned();
         if self.term().is_none() {
             return Err(unavailable());
@@ -133,9 +158,9 @@ impl LeaderHandle {
         let busy = "too many pending requests to read the source; retry";
         let _place = self.permits.try_acquire().map_err(|_| busy.to_owned())?;
         let read = async {
-            self.source.refresh(object).await?;
-            let (answer, answered) = oneshot::channel();
-            self.requests.try_send(answer).map_err(|_| busy.to_owned())?;
+            self.source.refresh(part).await?;
+            let (reply, answered) = oneshot::channel();
+            self.requests.try_send(ReadNow { object: object.cloned(), reply }).map_err(|_| busy.to_owned())?;
             let waker = self.waker.lock().clone();
             if let Some(wake) = waker {
                 wake();
@@ -154,6 +179,7 @@ struct LeaderState {
     store: StatusStore,
     waiting: mpsc::Receiver<ReadNow>,
     waker: SharedWaker,
+    failures: FaultLog,
 }
 
 /// Creates a reconciler. Returns its handle and the future that runs it.
@@ -173,7 +199,10 @@ pub fn start(
         terms: terms.clone(),
         book: book.reader(),
     };
-    (handle, run(config, LeaderState { last_rev: 0, store: book, waiting, waker }, terms, drain))
+    (
+        handle,
+        run(config, LeaderState { last_rev: 0, store: book, waiting, waker, failures: FaultLog::new() }, terms, drain),
+    )
 }
 
 /// Runs a session for every term, until the process drains.
@@ -194,7 +223,9 @@ async fn run(
         desk = tokio::task::spawn_blocking(move || {
             let epoch = term.epoch;
             if let Err(error) = session::lead(&config, &term, &mut desk, &session_drain) {
-                warn!(epoch, "the leader session failed: {error:#}");
+                if let Some(suppressed) = desk.failures.allow() {
+                    warn!(epoch, suppressed, "the leader session failed: {error:#}");
+                }
                 desk.store.complain(&config.source.name(), &format!("{error:#}"));
                 // The term may still be valid, and an immediate retry would spin on a persistent error.
                 std::thread::sleep(session::AFTER_FAULT);

@@ -8,6 +8,7 @@ use meshgate_core::snapshot::{Key, Kind, Resource};
 use meshgate_identity::{KeyHash, KeyStore};
 use tracing::warn;
 
+use crate::fault_log::MAX_LOGGED;
 use crate::status_store::object;
 
 /// Private keys by Secret.
@@ -51,18 +52,29 @@ impl PrivateKeys {
         }
         // Do this first, so that no key is dropped between the check below and its use.
         store.give_out(&served, &withdrawn);
-        changed.append(&mut self.refused);
+        // Sorted, like `changed`.
+        let before = std::mem::take(&mut self.refused);
+        changed.extend(before.iter().cloned());
         changed.sort_unstable();
         changed.dedup();
+        let mut new = 0;
         for secret in changed {
             if let Some(PrivateKey { key_hash, der }) = self.read.get(&secret)
                 && self.served.get(&secret) == Some(key_hash)
                 && store.get(key_hash).is_none()
                 && let Err(error) = store.insert(*key_hash, der.clone_key())
             {
-                warn!("the private key of {secret} is not served: {error}");
+                if before.binary_search(&secret).is_err() {
+                    new += 1;
+                    if new <= MAX_LOGGED {
+                        warn!("the private key of {secret} is not served: {error}");
+                    }
+                }
                 self.refused.push(secret);
             }
+        }
+        if new > MAX_LOGGED {
+            warn!("and {} more private keys are not served", new - MAX_LOGGED);
         }
     }
 

@@ -19,7 +19,8 @@ use super::elect::Term;
 use super::private_keys::PrivateKeys;
 use super::publish::{Publisher, Resources};
 use super::source::Source;
-use super::{LeaderState, ReadNow, ReconcileConfig, passwords};
+use super::{LeaderState, ReadNow, Reading, ReconcileConfig, passwords};
+use crate::fault_log::{FaultLog, log_findings};
 use crate::last_good::LastGood;
 use crate::status_store::{PassRecord, StatusStore};
 
@@ -102,16 +103,18 @@ fn first(
 
 /// The last error in reading the source; empty after a successful read.
 #[derive(Default)]
-struct LastReadError(String);
+struct LastReadError(String, FaultLog);
 
 impl LastReadError {
-    /// Reports a read error unless it is a repeat, then pauses, because the cause may persist.
+    /// Reports a read error, then pauses, because the cause may persist.
     fn unreadable(&mut self, config: &ReconcileConfig, book: &StatusStore, error: &anyhow::Error) -> String {
         let error = format!("{error:#}");
         if self.0 != error {
             self.0.clone_from(&error);
-            warn!("the source can't be read; the published configuration stays in use: {error}");
             book.complain(&config.source.name(), &error);
+        }
+        if let Some(suppressed) = self.1.allow() {
+            warn!(suppressed, "the source can't be read; the published configuration stays in use: {error}");
         }
         std::thread::sleep(AFTER_FAULT);
         error
@@ -208,15 +211,23 @@ impl LeaderSession<'_> {
                 Err(error) => Err(self.trouble.unreadable(self.config, self.store, &error)),
             };
             let ended = outcome.is_err() && !self.term.holds();
-            for request in asked {
+            for ReadNow { object, reply } in asked {
                 // The caller may have timed out.
-                let _ = request.send(outcome.clone().map(|()| self.publisher.head()));
+                let _ = reply.send(outcome.clone().map(|()| self.reading(object.as_ref())));
             }
             if ended {
                 break;
             }
         }
         Ok(())
+    }
+
+    fn reading(&self, object: Option<&ObjectRef>) -> Reading {
+        Reading {
+            head: self.publisher.head(),
+            not_served: object.and_then(|object| self.compiler.why_not_served(object)),
+            sockets: object.map(|object| self.compiler.sockets_of(object)).unwrap_or_default(),
+        }
     }
 
     /// Compiles and publishes one batch. Records the result even if publishing fails, because the compiler reports each
@@ -265,10 +276,7 @@ impl LeaderSession<'_> {
             refused: unsent,
             statuses,
         });
-        for finding in new {
-            let object = finding.object.as_ref().map(ToString::to_string).unwrap_or_default();
-            warn!(code = finding.code, origin = finding.origin, "{object} {}: {}", finding.field, finding.message);
-        }
+        log_findings(&new);
         published.map(|_| ())
     }
 

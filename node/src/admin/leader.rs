@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use meshgate_control::LeaderHandle;
 use meshgate_control::status_store::{ChangeStamp, resource_key};
-use meshgate_core::compile::ObjectStatus;
+use meshgate_control::{LeaderHandle, Reading};
+use meshgate_core::compile::RouteSocket;
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
-use meshgate_core::snapshot::{Frontend, Key, SnapshotId};
+use meshgate_core::snapshot::{Frontend, Key, Kind, SnapshotId};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::Members;
@@ -174,19 +174,19 @@ impl LeaderService {
         deleted: bool,
         give_up: Instant,
     ) -> Result<WaitTarget, Box<pb::WaitResponse>> {
-        let read = async |part| self.leader.read_now(part).await.map_err(|reason| Box::new(rejected(vec![reason])));
-        read(object).await?;
-        let target = self.target(object, deleted, give_up).await;
+        let failed = |reason| Box::new(rejected(vec![reason]));
+        let read = async |part| self.leader.read_about(object, part).await.map_err(failed);
+        let target = self.target(object, read(object).await?, deleted, give_up).await;
         if target.is_ok() || object.is_none() || Instant::now() >= give_up {
             return target;
         }
-        read(None).await?;
-        self.target(object, deleted, give_up).await
+        self.target(object, read(None).await?, deleted, give_up).await
     }
 
     async fn target(
         &self,
         object: Option<&ObjectRef>,
+        reading: Reading,
         deleted: bool,
         give_up: Instant,
     ) -> Result<WaitTarget, Box<pb::WaitResponse>> {
@@ -197,7 +197,7 @@ impl LeaderService {
                 return Err(Box::new(rejected(reasons)));
             }
             let changed = book.changed_last().ok_or_else(|| Box::new(result("not_found")))?;
-            return Ok(WaitTarget { changed, key: None });
+            return Ok(WaitTarget { changed, key: None, sockets: Vec::new() });
         };
         if deleted {
             while book.knows(object) && Instant::now() < give_up {
@@ -214,8 +214,8 @@ impl LeaderService {
                 return Err(Box::new(result("not_found")));
             }
             let mut reasons = errors(&book.findings_of(object));
-            if reasons.is_empty() && unattached(book.status(object).as_deref(), object) {
-                reasons.push(format!("no parent accepts {object}, so it is not served"));
+            if reasons.is_empty() {
+                reasons.extend(reading.not_served.map(|why| format!("{object} is not served: {why}")));
             }
             if !reasons.is_empty() {
                 return Err(Box::new(rejected(reasons)));
@@ -224,7 +224,8 @@ impl LeaderService {
         let key = resource_key(object);
         // An object without a resource of its own (a ReferenceGrant, a Namespace, a class) affects other resources.
         let changed = if key.is_some() { book.changed(object) } else { book.changed_last() };
-        Ok(WaitTarget { changed: changed.ok_or_else(|| Box::new(result("not_found")))?, key })
+        let sockets = if deleted { Vec::new() } else { reading.sockets };
+        Ok(WaitTarget { changed: changed.ok_or_else(|| Box::new(result("not_found")))?, key, sockets })
     }
 }
 
@@ -232,6 +233,8 @@ impl LeaderService {
 struct WaitTarget {
     changed: ChangeStamp,
     key: Option<Key>,
+    /// The sockets that serve the target, if it is a route.
+    sockets: Vec<RouteSocket>,
 }
 
 impl WaitTarget {
@@ -287,19 +290,30 @@ impl WaitTarget {
         silent.chain(held).collect()
     }
 
-    /// The peers' bind errors, if the target is a Gateway.
+    /// The peers' bind errors that concern the target.
     fn not_bound(&self, expected: &RequiredAcks) -> Option<Vec<String>> {
-        let key = self.key.as_ref()?;
-        let errors: Vec<String> = expected
-            .peers
-            .iter()
-            .filter_map(|(node, follower)| Some((node, follower.as_ref()?)))
-            .flat_map(|(node, follower)| {
-                let of_key = follower.ack.bind_errors.iter().filter(|error| error.gateway == *key);
-                of_key.map(move |error| format!("{node} can't listen on {}: {}", error.address, error.message))
+        let followers = expected.peers.iter().filter_map(|(node, follower)| Some((node, follower.as_ref()?)));
+        let errors = followers.flat_map(|(node, follower)| {
+            self.bind_errors(&follower.ack.bind_errors).into_iter().map(move |error| match error.gateway.kind {
+                Kind::Frontend => format!("{node} does not capture connections to Services: {}", error.message),
+                _ => format!("{node} can't listen on {}: {}", error.address, error.message),
             })
-            .collect();
-        (!errors.is_empty()).then_some(errors)
+        });
+        Some(errors.collect::<Vec<_>>()).filter(|errors| !errors.is_empty())
+    }
+
+    /// Of one peer's errors: all of a Gateway's, or those of a route's sockets if none of them is left.
+    fn bind_errors<'e>(&self, errors: &'e [BindError]) -> Vec<&'e BindError> {
+        let breaks = |error: &BindError, socket: &RouteSocket| match socket.gateway.kind {
+            Kind::Frontend => error.gateway == Frontend::all(),
+            _ => {
+                let is_port = |port| error.address.is_empty() || error.address.ends_with(&format!(":{port}"));
+                error.gateway == socket.gateway && socket.port.is_none_or(is_port)
+            }
+        };
+        let all_broken = self.sockets.iter().all(|socket| errors.iter().any(|error| breaks(error, socket)));
+        let of_route = |error: &BindError| all_broken && self.sockets.iter().any(|socket| breaks(error, socket));
+        errors.iter().filter(|error| self.key.as_ref() == Some(&error.gateway) || of_route(error)).collect()
     }
 }
 
@@ -320,14 +334,6 @@ fn all_errors(findings: &[Finding]) -> Vec<String> {
         reasons.push(format!("and {} more: `meshctl analyze` shows all", errors.len() - MAX_REASONS));
     }
     reasons
-}
-
-/// Whether the object is a route that no parent accepts, so that it is not served anywhere.
-fn unattached(status: Option<&ObjectStatus>, object: &ObjectRef) -> bool {
-    let accepted = |status: &ObjectStatus| {
-        status.conditions.iter().any(|condition| condition.kind == "Accepted" && condition.status)
-    };
-    object.kind.is_route() && !status.is_some_and(accepted)
 }
 
 fn result(result: &str) -> pb::WaitResponse {
@@ -405,7 +411,7 @@ mod tests {
 
     fn done(followers: &[(NodeName, Follower)], members: &[Member], settled: bool) -> bool {
         let changed = ChangeStamp { head: HEAD, read_at: Instant::now() };
-        let target = WaitTarget { changed, key: None };
+        let target = WaitTarget { changed, key: None, sockets: Vec::new() };
         target.done(&expected(followers, members, None, settled))
     }
 

@@ -78,6 +78,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Series of mesh requests or bytes", count, "dataplane/src/proxy/telemetry/mesh_metrics.rs", "MAX_SERIES"),
     ("Series of mesh durations", count, "dataplane/src/proxy/telemetry/mesh_metrics.rs", "MAX_DURATIONS"),
     ("Series of streams or their bytes", count, "dataplane/src/proxy/telemetry/stream_metrics.rs", "MAX_SERIES"),
+    ("Objects logged with the same finding", count, "control/src/fault_log.rs", "MAX_LOGGED"),
     ("Queued access log lines", count, "dataplane/src/proxy/telemetry/access_log.rs", "QUEUE"),
     ("Client text in an access log field", size, "dataplane/src/proxy/telemetry/access_log.rs", "MAX_TEXT"),
 ];

@@ -13,6 +13,7 @@ use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
+use crate::fault_log::FaultLog;
 
 /// Failures in a row after which a warning is logged, once.
 const WARN_AFTER: u32 = 6;
@@ -31,6 +32,7 @@ pub(super) async fn follow<K, T>(
     let mut events = pin!(watcher(api, config.timeout(WATCH_SECONDS)));
     let mut backoff = READ_BACKOFF.build();
     let (mut values, mut complete, mut failures) = (BTreeMap::new(), false, 0_u32);
+    let log = FaultLog::new();
     while let Some(event) = events.next().await {
         let differs = match event {
             Ok(Event::Init) => {
@@ -50,9 +52,9 @@ pub(super) async fn follow<K, T>(
             }
             Err(error) => {
                 failures = failures.saturating_add(1);
-                match failures {
-                    WARN_AFTER => warn!("cannot watch {}; will keep trying: {error}", K::plural(&())),
-                    _ => debug!("cannot watch {}: {error}", K::plural(&())),
+                match (failures >= WARN_AFTER).then(|| log.allow()).flatten() {
+                    Some(suppressed) => warn!(suppressed, "cannot watch {}; will keep trying: {error}", K::plural(&())),
+                    None => debug!("cannot watch {}: {error}", K::plural(&())),
                 }
                 sleep(backoff.next().unwrap_or(MAX_READ_DELAY)).await;
                 false

@@ -23,6 +23,7 @@ use tracing::{info, warn};
 use self::encoding::{lease, meta, record, stated_duration};
 use super::source::KubeSource;
 use crate::elect::{ElectionState, KnownEpochs, Term, publish};
+use crate::fault_log::FaultLog;
 
 /// Names of the Lease and of the ConfigMap with the epoch, in meshgate's own namespace.
 pub const LEASE: &str = "meshgate-leader";
@@ -91,7 +92,7 @@ pub async fn run_with(times: LeaseTimes, candidate: LeaseCandidate, terms: watch
         own: format!("{node}/{instance}"),
         known: None,
         unread: 0,
-        trouble: String::new(),
+        failures: FaultLog::new(),
         troubled_since: None,
         source,
         is_next,
@@ -168,8 +169,7 @@ struct LeaseElection {
     known: Option<Versioned<Option<LeaseRecord>>>,
     /// Renewals since the Lease was last read.
     unread: u32,
-    /// The last error logged.
-    trouble: String,
+    failures: FaultLog,
     /// When requests to the API server began to fail.
     troubled_since: Option<Instant>,
     source: KubeSource,
@@ -193,8 +193,8 @@ impl LeaseElection {
         let attempt = attempt.unwrap_or_else(|_| Err(anyhow::anyhow!("no response within {limit:?}")));
         match attempt {
             Ok(term) => {
-                self.troubled_since = None;
-                if !std::mem::take(&mut self.trouble).is_empty() {
+                if self.troubled_since.take().is_some() {
+                    self.failures = FaultLog::new();
                     info!("access to the lease has recovered");
                     self.source.notify_recovered();
                 }
@@ -203,10 +203,8 @@ impl LeaseElection {
             Err(error) => {
                 // A failed write may have been applied, so the Lease must be reread.
                 self.known = None;
-                let error = format!("{error:#}");
-                if self.trouble != error {
-                    warn!("lease not renewed: {error}");
-                    self.trouble = error;
+                if let Some(suppressed) = self.failures.allow() {
+                    warn!(suppressed, "lease not renewed: {error:#}");
                 }
                 let since = *self.troubled_since.get_or_insert_with(Instant::now);
                 if self.ahead != StandbyCache::Nothing && since.elapsed() >= limit {
@@ -346,7 +344,7 @@ impl LeaseElection {
     /// Whether the holder of the Lease is shutting down or late to renew it.
     fn may_be_free_soon(&self) -> bool {
         let soon = self.handover.is_some() || self.tenure.rules.is_late(Instant::now());
-        soon && self.ahead != StandbyCache::Nothing && self.trouble.is_empty()
+        soon && self.ahead != StandbyCache::Nothing && self.troubled_since.is_none()
     }
 
     async fn lease(&mut self) -> anyhow::Result<Versioned<Option<LeaseRecord>>> {

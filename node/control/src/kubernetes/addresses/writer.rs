@@ -27,6 +27,7 @@ use super::resolve::{Address, AddressError, Addresses, not_assigned, of_nodes, r
 use super::{AddressOptions, PublishedState, names, ownership, present};
 use crate::LeaderHandle;
 use crate::elect::Term;
+use crate::fault_log::FaultLog;
 use crate::kubernetes::client::write_delay;
 use crate::kubernetes::view::ObjectsView;
 
@@ -100,6 +101,7 @@ struct ServiceTerm<'a> {
     /// The Services whose names were refused to a Gateway, so that each is logged once.
     contested: BTreeSet<ObjectRef>,
     first: bool,
+    failures: FaultLog,
 }
 
 impl ServiceWriter {
@@ -132,6 +134,7 @@ impl ServiceWriter {
             facts: facts.clone(),
             contested: BTreeSet::new(),
             first: true,
+            failures: FaultLog::new(),
         };
         let mut looked: Option<Instant> = None;
         while leads() {
@@ -250,7 +253,10 @@ impl ServiceTerm<'_> {
                 record.failures += 1;
                 let pause = write_delay(RETRY, record.failures, MAX_RETRY);
                 record.again = Instant::now() + pause;
-                warn!("cannot write {object}; retrying in {pause:?}: {error}");
+                match self.failures.allow() {
+                    Some(suppressed) => warn!(suppressed, "cannot write {object}; retrying in {pause:?}: {error}"),
+                    None => debug!("cannot write {object}; retrying in {pause:?}: {error}"),
+                }
                 record.error = Some(error);
             }
         }

@@ -14,9 +14,13 @@ use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{Reader, explain};
+use crate::fault_log::FaultLog;
 use crate::kubernetes::client::READ_BACKOFF;
 use crate::kubernetes::kinds::{KINDS, WatchedKind, is_name};
 use crate::kubernetes::raw::Raw;
+
+/// One missing permission can deny thousands of objects.
+static DENIALS: FaultLog = FaultLog::new();
 
 /// Timeout for fetching one object.
 const GET_WITHIN: Duration = Duration::from_secs(10);
@@ -107,8 +111,10 @@ impl Reader<'_> {
             state.references.fetched(target);
             is_new
         });
-        if is_new == Some(true) {
-            warn!("cannot read {target}; retrying every {DENIED_AGAIN:?}: {why}");
+        if is_new == Some(true)
+            && let Some(suppressed) = DENIALS.allow()
+        {
+            warn!(suppressed, "cannot read {target}; retrying every {DENIED_AGAIN:?}: {why}");
         }
     }
 

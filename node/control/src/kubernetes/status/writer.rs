@@ -24,6 +24,7 @@ use super::programmed::{PeerAcks, Peers, Programmed, StatusVerdict, brief, degra
 use super::queue::Queue;
 use super::request::{StatusUpdate, StatusWriteError, bundle, write};
 use crate::elect::Term;
+use crate::fault_log::FaultLog;
 use crate::kubernetes::addresses::Addresses;
 use crate::kubernetes::client::write_delay;
 use crate::kubernetes::view::{ObjectsView, ObservedObject};
@@ -102,6 +103,7 @@ struct StatusTerm<'a> {
     /// The problems of peers that still serve.
     degraded: Option<String>,
     flights: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
+    failures: FaultLog,
 }
 
 impl StatusWriter {
@@ -158,6 +160,7 @@ impl<'a> StatusTerm<'a> {
             term,
             bundle,
             began: Instant::now(),
+            failures: FaultLog::new(),
             queue,
             records,
             waiting,
@@ -395,7 +398,10 @@ impl<'a> StatusTerm<'a> {
                 debug!(%object, "status write found no object; retrying while the watch still has it")
             }
             Err(StatusWriteError::Conflict) => debug!(%object, "status write conflicted; retrying"),
-            Err(StatusWriteError::Other(error)) => warn!("can't write the status of {object}: {error}"),
+            Err(StatusWriteError::Other(error)) => match self.failures.allow() {
+                Some(suppressed) => warn!(suppressed, "can't write the status of {object}: {error}"),
+                None => debug!("can't write the status of {object}: {error}"),
+            },
         }
         record.from.clear();
         let pause = write_delay(RETRY, record.failures, MAX_RETRY);

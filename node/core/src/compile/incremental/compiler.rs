@@ -2,6 +2,7 @@
 
 mod full;
 mod ingresses;
+pub(crate) mod serving;
 
 use std::collections::{BTreeMap, BTreeSet};
 

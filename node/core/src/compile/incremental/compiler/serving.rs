@@ -1,0 +1,164 @@
+//! Says whether an object is served, and if not, why. `meshctl wait` asks this before it waits for peers.
+
+use std::collections::BTreeSet;
+
+use super::{Compiler, route};
+use crate::compile::diagnostics::status::{ACCEPTED, PROGRAMMED};
+use crate::compile::gateway::gateways;
+use crate::compile::ingress_class::members::{class_of, gateway_key};
+use crate::compile::objects::certificates;
+use crate::compile::route::routes;
+use crate::compile::{MESH_CONTROLLER, codes};
+use crate::intent::{Ingress, IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
+use crate::snapshot::{Key, Kind, Resource};
+
+/// A socket through which a route is served.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RouteSocket {
+    /// The Gateway, or the [`Kind::Frontend`] of a Service.
+    pub gateway: Key,
+    /// The listener's port; `None` if the Gateway has no other port.
+    pub port: Option<u16>,
+}
+
+impl Compiler {
+    /// Returns why nothing serves an object; `None` if it is served or has no valid version.
+    pub fn why_not_served(&self, name: &ObjectRef) -> Option<String> {
+        let object = self.world.objects.get(name.kind, &name.namespace, &name.name)?;
+        let Object { meta, spec } = object;
+        let unless_published = |kind, why: &str| {
+            (!self.resources.contains_key(&Key::new(kind, &name.namespace, &name.name))).then(|| why.to_owned())
+        };
+        match spec {
+            Spec::GatewayClass(class) => foreign(name, &class.controller_name, &self.settings.controller_name),
+            Spec::Mesh(mesh) => {
+                foreign(name, &mesh.controller_name, MESH_CONTROLLER).or_else(|| self.refusal(name, ""))
+            }
+            Spec::IngressClass(class) => self.foreign_ingress_class(name, class),
+            Spec::Gateway(_) if self.resources.contains_key(&gateways::key(meta)) => None,
+            Spec::Gateway(gateway) => self
+                .refusal(name, "")
+                .or_else(|| self.missing_or_unserved(&ObjectRef::new(ObjectKind::GatewayClass, "", &gateway.class))),
+            Spec::ListenerSet(set) => self.refusal(name, "").or_else(|| {
+                let namespace = set.parent.namespace.as_deref().unwrap_or(&name.namespace);
+                self.missing_or_unserved(&ObjectRef::new(ObjectKind::Gateway, namespace, &set.parent.name))
+            }),
+            Spec::Ingress(ingress) => self.unserved_ingress(meta, ingress),
+            Spec::BackendTlsPolicy(_) => self.unused_policy(object),
+            Spec::EndpointSlice(_) => {
+                unless_published(Kind::Endpoints, "it has no label kubernetes.io/service-name, so no Service uses it")
+            }
+            Spec::Pod(_) => unless_published(Kind::Workload, "it is not running, or no policy or mesh route needs it"),
+            Spec::NetworkPolicy(_) => {
+                unless_published(Kind::NetworkPolicy, "no Service has routes, so it is left to the pod network")
+            }
+            _ if name.kind.is_route() => self.unserved_route(object),
+            _ if matches!(name.kind, ObjectKind::Secret | ObjectKind::ConfigMap) => self.unused_secret(name),
+            _ => None,
+        }
+    }
+
+    /// Returns the sockets through which a route or Ingress is served. Other objects have none.
+    pub fn sockets_of(&self, name: &ObjectRef) -> Vec<RouteSocket> {
+        let is_route = name.kind.is_route() || name.kind == ObjectKind::Ingress;
+        let compiled = self.resources.get(&routes::key(name)).and_then(route).filter(|_| is_route);
+        let sockets = compiled.into_iter().flat_map(|route| &route.attachments).map(|attachment| {
+            let listeners = match self.resources.get(&attachment.gateway) {
+                Some(Resource::Gateway(gateway)) => gateway.listeners.as_slice(),
+                _ => &[],
+            };
+            let port = listeners.iter().find(|listener| listener.name == attachment.listener).map(|found| found.port);
+            let port = port.filter(|port| listeners.iter().any(|other| other.port != *port));
+            RouteSocket { gateway: attachment.gateway.clone(), port }
+        });
+        sockets.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The first condition that says why an object, or its listener or parent `scope`, is not served.
+    fn refusal(&self, name: &ObjectRef, scope: &str) -> Option<String> {
+        let mut conditions = self.reports.status(name)?.conditions.iter().filter(|it| it.scope == scope && !it.status);
+        let found = conditions.find(|condition| matches!(condition.kind, ACCEPTED | PROGRAMMED))?;
+        Some(format!("{} ({})", found.message, found.reason))
+    }
+
+    /// Why a class or parent does not serve the objects that name it.
+    fn missing_or_unserved(&self, name: &ObjectRef) -> Option<String> {
+        match self.world.objects.get(name.kind, &name.namespace, &name.name).map(|object| &object.spec) {
+            None => Some(format!("{name} does not exist")),
+            Some(Spec::GatewayClass(_)) => self.why_not_served(name),
+            Some(_) => self.why_not_served(name).map(|why| format!("{name} is not served: {why}")),
+        }
+    }
+
+    fn foreign_ingress_class(&self, name: &ObjectRef, class: &IngressClass) -> Option<String> {
+        let ours = &self.settings.ingress_controller;
+        let adopts = |other: &IngressClass| other.controller == *ours && other.also.iter().any(|it| **it == *name.name);
+        let is_adopted = self.world.objects.ingress_classes().any(|(_, other)| adopts(other));
+        foreign(name, &class.controller, ours).filter(|_| !is_adopted)
+    }
+
+    fn unserved_ingress(&self, meta: &Meta, ingress: &Ingress) -> Option<String> {
+        let class = match class_of(&self.world.objects, (meta, ingress)) {
+            Ok(class) => class,
+            Err(finding) => return Some(finding.message),
+        };
+        if !self.world.classes.contains_key(&gateway_key(class)) {
+            return self.why_not_served(&class.object).or_else(|| Some(format!("{} is not served", class.object)));
+        }
+        let key = routes::key(&meta.object);
+        if ingress.options.canary.is_none() {
+            let why = "it has no rules, or its class has no address";
+            return (!self.resources.contains_key(&key)).then(|| why.to_owned());
+        }
+        // A canary's rules are in the resource of its main Ingress.
+        let findings = self.units.get(&key)?.findings.iter();
+        let unused: Vec<_> = findings.filter(|finding| finding.code == codes::CANARY_UNUSED.id).collect();
+        unused.first().filter(|_| unused.len() >= ingress.paths.len()).map(|finding| finding.message.clone())
+    }
+
+    fn unserved_route(&self, object: &Object) -> Option<String> {
+        let name = &object.meta.object;
+        let key = routes::key(name);
+        if self.resources.contains_key(&key) {
+            return None;
+        }
+        let listeners = self.units.get(&key).into_iter().flat_map(|unit| &unit.attached);
+        let mut reasons: Vec<String> = listeners
+            .filter_map(|(owner, listener)| {
+                let why = self.refusal(owner, listener)?;
+                Some(format!("listener {listener} of {owner} is not served: {why}"))
+            })
+            .collect();
+        if reasons.is_empty() {
+            let parents = routes::of(object)?.parents.iter().filter_map(|parent| {
+                let kind =
+                    ObjectKind::ALL.iter().find(|kind| kind.group() == parent.group && kind.name() == parent.kind);
+                let namespace = parent.namespace.as_deref().unwrap_or(&name.namespace);
+                let kind = kind.filter(|kind| !kind.is_route() && parent.name != crate::intent::DEFAULT_GATEWAYS)?;
+                self.missing_or_unserved(&ObjectRef::new(*kind, namespace, &parent.name))
+            });
+            reasons.extend(parents);
+        }
+        Some(if reasons.is_empty() { "no parent accepts it".to_owned() } else { reasons.join("; ") })
+    }
+
+    /// A BackendTLSPolicy has an effect only on Services that a served route leads to.
+    fn unused_policy(&self, object: &Object) -> Option<String> {
+        let targets = object.refers_to().into_iter().filter(|target| target.kind == ObjectKind::Service);
+        let mut services = targets.map(|target| Key::new(Kind::Service, &target.namespace, &target.name));
+        let is_used = services.any(|service| self.ancestors.of(&service).next().is_some());
+        (!is_used).then(|| "no route that meshgate serves leads to its Services".to_owned())
+    }
+
+    fn unused_secret(&self, name: &ObjectRef) -> Option<String> {
+        let is_published = certificates::keys(name).iter().any(|key| self.resources.contains_key(key));
+        // Passwords are part of an Ingress's own resource.
+        let is_served = |user: &ObjectRef| user.kind == ObjectKind::Ingress && self.why_not_served(user).is_none();
+        let is_used = is_published || self.world.objects.referrers.of(name).any(is_served);
+        (!is_used).then(|| "nothing that meshgate serves uses it".to_owned())
+    }
+}
+
+fn foreign(class: &ObjectRef, controller: &str, ours: &str) -> Option<String> {
+    (controller != ours).then(|| format!("{class} belongs to the controller {controller:?}, and meshgate is {ours:?}"))
+}
