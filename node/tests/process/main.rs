@@ -1,12 +1,14 @@
 //! Runs the `meshgate` binary under the conditions of a real node: few open files, few ephemeral ports, missing
-//! permissions, and a trace collector that is configured by the environment.
+//! permissions, and a trace collector that is configured by the environment. Also holds its admin API to what it serves.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 
+mod admin;
 #[allow(dead_code, reason = "this binary uses a part")]
 #[path = "../../control/tests/kube/server.rs"]
 mod api_server;
 mod conditions;
+mod explain;
 mod namespace;
 mod open_files;
 mod peer;
@@ -14,3 +16,4 @@ mod ports;
 #[path = "../support/mod.rs"]
 mod support;
 mod traces;
+mod wait;
