@@ -247,7 +247,7 @@ fn lists_are_unpacked_and_unknown_kinds_ignored() {
     let batch = open(&dir).read().unwrap();
     assert_eq!(services(&batch), [set("a", 1), set("b", 2)]);
     let found: Vec<_> = batch.findings.iter().map(|f| (f.code, f.severity, f.origin.as_str())).collect();
-    assert_eq!(found, [("MG0004", Severity::Warning, "list.json:1"), ("MG0005", Severity::Error, "junk.yaml:1")]);
+    assert_eq!(found, [("MG0005", Severity::Error, "junk.yaml:1")]);
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn a_refused_object_keeps_its_previous_version() {
     let batch = directory.read().unwrap();
     assert!(batch.changes.is_empty(), "{:?}", batch.changes);
     let found: Vec<_> = batch.findings.iter().map(|f| (f.field.as_str(), f.origin.as_str())).collect();
-    assert_eq!(found, [("spec.ports[0].port", "x.yaml:7"), ("spec.ports[0].port", "x.yaml:1")]);
+    assert_eq!(found, [("spec.ports[0].port", "x.yaml:13"), ("spec.ports[0].port", "x.yaml:6")]);
     assert!(batch.findings[0].message.ends_with("the object is left out"), "{}", batch.findings[0].message);
     assert!(batch.findings[1].message.ends_with("the previous version stays in use"));
     // The same spec again is the same hash, whatever its layout.
@@ -283,7 +283,7 @@ fn a_file_that_cannot_be_read_keeps_its_objects() {
     fs::write(dir.path().join("x.yaml"), [0xff, 0xfe, 0xfd]).unwrap();
     let batch = directory.read().unwrap();
     assert!(batch.changes.is_empty());
-    assert_eq!(one(&batch).message, "is not UTF-8; its objects stay in use");
+    assert_eq!(one(&batch).message, "is not valid UTF-16LE; save it as UTF-8; its objects stay in use");
     // And the finding stays while the file does.
     assert_eq!(directory.read().unwrap().findings.len(), 1);
     std::os::unix::fs::symlink("nothing", dir.path().join("dangling.yaml")).unwrap();
@@ -349,4 +349,27 @@ fn the_demo_loads_without_findings() {
     assert_eq!((count(ObjectKind::Gateway), count(ObjectKind::HttpRoute), count(ObjectKind::Ingress)), (2, 7, 1));
     assert_eq!((count(ObjectKind::Service), count(ObjectKind::EndpointSlice)), (6, 6));
     assert_eq!((count(ObjectKind::Secret), count(ObjectKind::Namespace)), (1, 5));
+}
+
+#[test]
+fn a_review_follows_edits_and_only_files_are_checked_for_unknown_fields() {
+    let dir = TempDir::new().unwrap();
+    let route = serde_json::json!({
+        "apiVersion": "gateway.networking.k8s.io/v1", "kind": "HTTPRoute", "metadata": {"name": "r"},
+        "spec": {"rules": [{"backendRefs": [{"name": "x", "port": 1}]}]},
+    });
+    write(dir.path(), "r.json", &route.to_string());
+    write(dir.path(), "x.yaml", &service("x", 1));
+    let mut directory = open(&dir);
+    directory.enable_review();
+    assert_eq!(one(&directory.read().unwrap()).code, "MG0032");
+    fs::remove_file(dir.path().join("r.json")).unwrap();
+    assert_eq!(*directory.read_paths(&["r.json".into()]).unwrap().findings, []);
+
+    let mut newer = route;
+    newer["spec"]["rules"][0]["matches"] = serde_json::json!([{"cookies": []}]);
+    write(dir.path(), "r.json", &newer.to_string());
+    assert_eq!(one(&directory.read().unwrap()).code, "MG0017");
+    let from_api_server = meshgate_api::translate(newer, "");
+    assert!(from_api_server.object.is_some() && from_api_server.findings.is_empty());
 }

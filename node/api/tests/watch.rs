@@ -142,3 +142,19 @@ fn a_wait_ends_when_woken() {
     assert!(!watcher.wait(Duration::from_secs(60)).unwrap());
     thread.join().unwrap();
 }
+
+#[test]
+fn folders_are_watched_at_any_depth() {
+    let dir = TempDir::new().unwrap();
+    let (mut directory, mut watcher) = watch(&dir);
+    for folder in ["a", "a/b", "a/b/c"] {
+        fs::create_dir(dir.path().join(folder)).unwrap();
+        assert!(watcher.wait(SOON).unwrap());
+        assert_eq!(watcher.take(), Changes::Everything);
+    }
+    fs::write(dir.path().join("a/b/c/x.yaml"), service("x")).unwrap();
+    assert!(watcher.wait(SOON).unwrap());
+    let changes = watcher.take();
+    assert_eq!(changes, files(&["a/b/c/x.yaml"]));
+    assert!(directory.read_changes(&changes).unwrap().changes.iter().any(|(name, _)| &*name.name == "x"));
+}

@@ -91,6 +91,7 @@ impl SourceConfig {
         match self {
             SourceConfig::Directory { path, last_good } => {
                 let mut directory = Directory::open(path)?;
+                directory.enable_review();
                 directory.recall(last_good).context("cannot store the last known good manifests")?;
                 let watcher = directory.watch()?;
                 Ok(Box::new(WatchedDirectory { directory, watcher, references: References::default() }))

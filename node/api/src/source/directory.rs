@@ -11,21 +11,32 @@ use meshgate_core::intent::{Finding, ObjectRef, Severity};
 use super::file::FileState;
 use super::index::{Files, ObjectIndex};
 use super::last_good::LastGoodStore;
-use super::listing::{self, Identity, ReadError, Stamp};
+use super::listing::{self, Content, Identity, ReadError, Stamp};
+use super::review::Review;
 use super::watch::{Changes, Watcher};
-use super::{Batch, MAX_OBJECTS, PrivateKeyChange, SourceError};
+use super::{Batch, MAX_OBJECTS, PrivateKeyChange, SourceError, Summary};
 use crate::translate::{PrivateKey, code, unnamed};
 
-/// A directory of manifests: `*.yaml`, `*.yml` and `*.json` in it and one level below.
+/// Above this many objects, a review waits for the next full read, so that the cost of an edit stays constant.
+const MAX_REVIEWED_ON_EDIT: usize = 200;
+
+/// A directory of manifests: `*.yaml`, `*.yml` and `*.json` in it, at any depth.
 pub struct Directory {
     root: PathBuf,
     identity: Identity,
     files: Files,
     index: ObjectIndex,
-    /// Findings about subdirectories that could not be listed.
-    unreadable: Vec<Finding>,
+    /// Subdirectories that could not be listed, each with its error.
+    pub(super) unreadable: Vec<(String, String)>,
     /// The value of `unreadable` when `findings` was last collected.
-    collected: Vec<Finding>,
+    collected: Vec<(String, String)>,
+    /// What the last listing left out.
+    pub(super) skipped: Vec<String>,
+    review: Option<Review>,
+    /// The findings of the last review; `None` before the first.
+    reviewed: Option<Vec<Finding>>,
+    /// A file has changed since the last review.
+    needs_review: bool,
     /// All findings, as last collected.
     findings: Arc<Vec<Finding>>,
     last_good: Option<LastGoodStore>,
@@ -41,7 +52,22 @@ impl Directory {
         let root = path.as_ref().to_owned();
         let identity = identity(&root)?;
         fs::read_dir(&root).map_err(|source| SourceError::Unreadable { path: root.clone(), source })?;
-        Ok(Directory {
+        Ok(Directory::new(root, identity))
+    }
+
+    /// A reader without a directory, which is given its files one by one.
+    pub(super) fn detached(review: Review) -> Self {
+        Directory { review: Some(review), ..Directory::new(PathBuf::new(), Identity::default()) }
+    }
+
+    /// Also reports what the manifests lack as a whole: a class of meshgate's, endpoints, and replacements for the
+    /// security policies of other implementations.
+    pub fn enable_review(&mut self) {
+        self.review = Some(Review::default());
+    }
+
+    fn new(root: PathBuf, identity: Identity) -> Self {
+        Directory {
             root,
             identity,
             files: Files::default(),
@@ -52,7 +78,11 @@ impl Directory {
             last_good: None,
             recalled: Batch::default(),
             keys: Vec::new(),
-        })
+            skipped: Vec::new(),
+            review: None,
+            reviewed: None,
+            needs_review: true,
+        }
     }
 
     /// Restores the last known good manifests from `folder`, and stores them there from now on.
@@ -65,9 +95,8 @@ impl Directory {
     pub fn recall(&mut self, folder: impl AsRef<Path>) -> std::io::Result<()> {
         let memory = LastGoodStore::open(folder.as_ref(), &self.root)?;
         for (path, text) in memory.texts() {
-            let Some(format) = listing::format(&path) else { continue };
             let path: Arc<str> = path.into();
-            let mut state = FileState::default().next(&path, None, &text, format);
+            let mut state = FileState::default().next(&path, None, &text);
             self.keys.append(&mut state.keys);
             self.index.replace(&path, None, Some(&state));
             self.files.insert(path, state);
@@ -87,7 +116,10 @@ impl Directory {
     /// call tries again.
     pub fn read(&mut self) -> Result<Batch, SourceError> {
         let identity = identity(&self.root)?;
-        let listing = listing::list(&self.root)?;
+        let listing = listing::list(&self.root).map_err(|source| match source.kind() {
+            std::io::ErrorKind::QuotaExceeded => SourceError::TooManyFiles(self.root.clone()),
+            _ => SourceError::Unreadable { path: self.root.clone(), source },
+        })?;
         let vanished = listing.files.is_empty() && listing.unreadable.is_empty() && !self.files.is_empty();
         if vanished && identity != self.identity {
             return Err(SourceError::Replaced(self.root.clone()));
@@ -109,12 +141,27 @@ impl Directory {
                 Err(message) => self.fail(&path, None, &message),
             }
         }
-        let problem = |(directory, error): (String, String)| {
-            let message = format!("the directory cannot be read: {error}; its objects stay in use");
-            unnamed(code::FILE, Severity::Error, message, &directory)
-        };
-        self.unreadable = listing.unreadable.into_iter().map(problem).collect();
-        Ok(self.finish())
+        self.unreadable = listing.unreadable;
+        // Editors' hidden files come and go, and are not worth a line each time.
+        let is_news =
+            |name: &String| !name.starts_with('.') && !name.contains("/.") && self.skipped.binary_search(name).is_err();
+        let is_news = self.reviewed.is_none() || listing.skipped.iter().any(is_news);
+        self.skipped = listing.skipped;
+        self.skipped.sort();
+        if is_news {
+            tracing::info!(directory = %self.root.display(), "{}", self.summary());
+        }
+        Ok(self.finish(true))
+    }
+
+    pub(super) fn summary(&self) -> Summary {
+        let documents = || self.files.values().flat_map(FileState::documents).map(|(_, document)| document);
+        Summary {
+            files: self.files.len(),
+            objects: documents().map(|document| document.objects).sum(),
+            ignored: documents().map(|document| document.unrelated).sum(),
+            skipped: self.skipped.clone(),
+        }
     }
 
     /// Reads only the given files, even if their metadata is unchanged. Paths are relative to the directory or start
@@ -126,7 +173,7 @@ impl Directory {
         let paths: BTreeSet<_> = paths.iter().map(|path| path.strip_prefix(&self.root).unwrap_or(path)).collect();
         for path in paths {
             let name = path.to_string_lossy();
-            if listing::format(&name).is_none() || path.components().count() > 2 {
+            if !listing::is_manifest(&name) {
                 continue;
             }
             let name: Arc<str> = name.into();
@@ -138,7 +185,7 @@ impl Directory {
                 self.remove(&name);
             }
         }
-        Ok(self.finish())
+        Ok(self.finish(self.index.len() <= MAX_REVIEWED_ON_EDIT))
     }
 
     /// Sets the origin of findings that have none to the `file:line` of their object.
@@ -173,11 +220,10 @@ impl Directory {
 
     /// The private keys in the current and the last known good version of a file.
     fn keys_in(&self, path: &str) -> Vec<PrivateKey> {
-        let Some(format) = listing::format(path) else { return Vec::new() };
-        let now = listing::read(&self.root.join(path)).ok().map(|(_, text)| text);
+        let now = listing::read(&self.root.join(path)).ok().map(|content| content.text);
         let good = self.last_good.as_ref().and_then(|memory| memory.text(path));
         let texts = now.into_iter().chain(good);
-        texts.flat_map(|text| FileState::default().next(path, None, &text, format).keys).collect()
+        texts.flat_map(|text| FileState::default().next(path, None, &text).keys).collect()
     }
 
     /// Reads what a [`Watcher`] reported.
@@ -198,13 +244,35 @@ impl Directory {
         batch
     }
 
-    fn finish(&mut self) -> Batch {
+    /// Reviews the published objects if a file has changed. Returns whether the findings differ.
+    fn update_review(&mut self) -> bool {
+        let before = self.reviewed.get_or_insert_default();
+        let Some(review) = self.review.as_ref().filter(|_| self.needs_review) else { return false };
+        let mut foreign = Vec::new();
+        for (path, file) in &self.files {
+            for (line, document) in file.documents() {
+                foreign.extend(document.foreign.iter().map(|object| (format!("{path}:{line}"), object)));
+            }
+        }
+        let before = std::mem::take(before);
+        let mut findings = review.findings(&self.index.objects(), &foreign);
+        self.locate(&mut findings);
+        self.needs_review = false;
+        *self.reviewed.insert(findings) != before
+    }
+
+    pub(super) fn finish(&mut self, review: bool) -> Batch {
         let mut batch = self.publish();
         batch.follow(std::mem::take(&mut self.recalled));
-        if self.index.take_stale() || self.unreadable != self.collected {
+        let reviewed = review && self.update_review();
+        if self.index.take_stale() || reviewed || self.unreadable != self.collected {
             self.collected.clone_from(&self.unreadable);
             let mut findings = self.index.findings(&self.files);
-            findings.extend(self.unreadable.iter().cloned());
+            findings.extend(self.unreadable.iter().map(|(directory, error)| {
+                let message = format!("the directory cannot be read: {error}; its objects stay in use");
+                unnamed(code::FILE, Severity::Error, message, directory)
+            }));
+            findings.extend(self.reviewed.iter().flatten().cloned());
             findings.sort();
             if *self.findings != findings {
                 self.findings = Arc::new(findings);
@@ -216,6 +284,7 @@ impl Directory {
 
     fn remove(&mut self, path: &Arc<str>) {
         if let Some(before) = self.files.remove(path) {
+            self.needs_review = true;
             self.index.replace(path, Some(&before), None);
             if let Some(memory) = &self.last_good {
                 memory.forget(path);
@@ -224,9 +293,8 @@ impl Directory {
     }
 
     /// Applies the result of reading one file. On any error, the file keeps its last good objects.
-    fn load(&mut self, path: &Arc<str>, read: Result<(Stamp, String), ReadError>) {
-        let Some(format) = listing::format(path) else { return };
-        let (stamp, text) = match read {
+    pub(super) fn load(&mut self, path: &Arc<str>, read: Result<Content, ReadError>) {
+        let Content { stamp: read_stamp, text, guessed } = match read {
             Ok(read) => read,
             // The next read determines whether the file was really deleted.
             Err(ReadError::Gone) => return self.fail(path, None, "does not exist, or is a dangling symlink"),
@@ -235,12 +303,17 @@ impl Directory {
         };
         let empty = FileState::default();
         let before = self.files.get(path);
-        let mut after = before.unwrap_or(&empty).next(path, Some(stamp), &text, format);
+        let mut after = before.unwrap_or(&empty).next(path, read_stamp, &text);
+        after.warning = guessed.map(|line| {
+            let message = "is not UTF-8, so it is read as Windows-1252; save it as UTF-8".to_owned();
+            unnamed(code::FILE, Severity::Warning, message, &format!("{path}:{line}"))
+        });
+        self.needs_review = true;
         self.keys.append(&mut after.keys);
         let others = self.index.len() - before.map_or(0, |before| before.names.len()).min(self.index.len());
         if others + after.names.len() > MAX_OBJECTS {
             let message = format!("would exceed the limit of {MAX_OBJECTS} objects");
-            return self.fail_with(path, Some(stamp), code::LIMIT, &message);
+            return self.fail_with(path, read_stamp, code::LIMIT, &message);
         }
         self.index.replace(path, before, Some(&after));
         if let Some(memory) = &mut self.last_good
@@ -251,7 +324,7 @@ impl Directory {
         self.files.insert(Arc::clone(path), after);
     }
 
-    fn fail(&mut self, path: &Arc<str>, stamp: Option<Stamp>, message: &str) {
+    pub(super) fn fail(&mut self, path: &Arc<str>, stamp: Option<Stamp>, message: &str) {
         self.fail_with(path, stamp, code::FILE, message);
     }
 

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use meshgate_core::intent::{Finding, Object, ObjectRef, Spec};
 use serde_json::Value;
 
-use super::{MAX_OBJECT, yaml};
-use crate::translate::{PrivateKey, Translated, code, refuse, translate};
+use super::split::Format;
+use super::{MAX_OBJECT, lines, yaml};
+use crate::translate::foreign::{Facts, ForeignObject};
+use crate::translate::{Manifest, PrivateKey, Translated, code, refuse, translate_manifest};
 
 /// An object as one document declares it.
 pub(super) struct Entry {
@@ -15,8 +17,9 @@ pub(super) struct Entry {
     pub(super) name: ObjectRef,
     /// The object; `None` if it was rejected.
     pub(super) object: Option<Object>,
-    /// Its findings. Their origin is filled in later, when the file and line are known.
-    pub(super) findings: Vec<Finding>,
+    /// Its findings, each with its 0-based line within the document. Their origin is filled in later.
+    pub(super) findings: Vec<(usize, Finding)>,
+    pub(super) facts: Facts,
 }
 
 impl Entry {
@@ -45,29 +48,61 @@ pub(super) struct Document {
     text: Box<str>,
     pub(super) entries: Vec<Arc<Entry>>,
     /// Findings that belong to no named object.
-    pub(super) notes: Vec<Finding>,
+    pub(super) notes: Vec<(usize, Finding)>,
+    /// The policies and plugins of other implementations.
+    pub(super) foreign: Vec<ForeignObject>,
+    /// The number of objects, and how many of them have a kind that meshgate does not read.
+    pub(super) objects: usize,
+    pub(super) unrelated: usize,
     pub(super) broken: Option<ParseError>,
 }
 
-/// The syntax of a file.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
-    Yaml,
-    Json,
-}
-
 impl Document {
+    fn new(hash: blake3::Hash, broken: Option<ParseError>) -> Self {
+        let (entries, notes, foreign) = (Vec::new(), Vec::new(), Vec::new());
+        Document { hash, text: "".into(), entries, notes, foreign, objects: 0, unrelated: 0, broken }
+    }
+
     /// Parses and translates a document. Private keys are moved to `keys` and not retained.
     pub(super) fn parse(text: &str, hash: blake3::Hash, format: Format, keys: &mut Vec<PrivateKey>) -> Self {
-        let mut document = Document { hash, text: "".into(), entries: Vec::new(), notes: Vec::new(), broken: None };
+        let mut objects = Vec::new();
         match value(text, format) {
-            Ok(value) => {
-                let mut shown = Redactor { text: text.to_owned(), at: 0, is_small: is_small(text) };
-                document.unpack(value, &mut shown, keys);
-                document.text = shown.text.into();
-            }
-            Err(broken) => document.broken = Some(broken),
+            Ok(value) => unpack(String::new(), value, &mut objects),
+            Err(broken) => return Document::new(hash, Some(broken)),
         }
+        let mut document = Document::new(hash, None);
+        let mut shown = Redactor { text: text.to_owned(), at: 0, is_small: is_small(text) };
+        let (mut ours, mut fields) = (Vec::new(), Vec::new());
+        for (at, value) in objects {
+            document.objects += usize::from(value.get("kind").is_some());
+            match read(value, &mut shown) {
+                Manifest::Ours(translated, facts) => {
+                    fields.extend(translated.findings.iter().map(|finding| format!("{at}.{}", finding.field)));
+                    ours.push((translated, facts));
+                }
+                Manifest::Foreign(foreign) => {
+                    document.unrelated += 1;
+                    document.foreign.push(foreign);
+                }
+                Manifest::Unrelated => document.unrelated += 1,
+            }
+        }
+        let mut lines = lines::of_fields(text, &fields).into_iter();
+        for (translated, facts) in ours {
+            let Translated { name, mut object, key, findings, .. } = *translated;
+            let findings = findings.into_iter().map(|finding| (lines.next().unwrap_or(0), finding));
+            let Some(name) = name else {
+                document.notes.extend(findings);
+                continue;
+            };
+            if let Some(object) = &mut object {
+                // Files have no generation counter; the snapshot derives one from the hash of the spec.
+                object.meta.generation = 0;
+            }
+            keys.extend(key);
+            document.entries.push(Arc::new(Entry { name, object, findings: findings.collect(), facts }));
+        }
+        document.text = shown.text.into();
         document
     }
 
@@ -77,8 +112,7 @@ impl Document {
                        If this is intended, end the file with a newline"
             .to_owned();
         let line = text.lines().count().saturating_sub(1);
-        let broken = Some(ParseError { line, code: code::CUT_OFF, message });
-        Document { hash, text: "".into(), entries: Vec::new(), notes: Vec::new(), broken }
+        Document::new(hash, Some(ParseError { line, code: code::CUT_OFF, message }))
     }
 
     /// Whether `cut` is a prefix of this document that ends in the middle of a line.
@@ -87,46 +121,39 @@ impl Document {
         let same = |(was, is): (u8, u8)| was == is || was == 0;
         !matches!(rest, [] | [b'\n' | b'\r', ..]) && self.text.bytes().zip(cut.bytes()).all(same)
     }
+}
 
-    /// Adds the document's object, or each item if it is a list.
-    fn unpack(&mut self, mut value: Value, shown: &mut Redactor, keys: &mut Vec<PrivateKey>) {
-        let kind = value.get("kind").and_then(Value::as_str).unwrap_or_default();
-        let Some(item_kind) = kind.strip_suffix("List").map(str::to_owned) else {
-            return self.add(value, shown, keys);
-        };
-        let Some(Value::Array(items)) = value.get_mut("items").map(Value::take) else {
-            return self.add(value, shown, keys);
-        };
-        let api_version = value.get("apiVersion").cloned().unwrap_or_default();
-        for mut item in items {
-            // Items of a typed list may omit `kind` and `apiVersion`.
-            if let Some(fields) = item.as_object_mut().filter(|_| !item_kind.is_empty()) {
-                fields.entry("kind").or_insert_with(|| item_kind.clone().into());
-                fields.entry("apiVersion").or_insert_with(|| api_version.clone());
+/// Adds an object with its path in the document, or each item if it is a list.
+fn unpack(at: String, mut value: Value, out: &mut Vec<(String, Value)>) {
+    let item_kind = value["kind"].as_str().and_then(|kind| kind.strip_suffix("List")).map(str::to_owned);
+    let api_version = value["apiVersion"].clone();
+    match (item_kind, value.get_mut("items")) {
+        (Some(_), Some(Value::Null)) => {}
+        (Some(item_kind), Some(Value::Array(items))) => {
+            for (i, mut item) in std::mem::take(items).into_iter().enumerate() {
+                // Items of a typed list may omit `kind` and `apiVersion`.
+                if let Some(fields) = item.as_object_mut().filter(|_| !item_kind.is_empty()) {
+                    fields.entry("kind").or_insert_with(|| item_kind.clone().into());
+                    fields.entry("apiVersion").or_insert_with(|| api_version.clone());
+                }
+                unpack(format!("{at}.items[{i}]"), item, out);
             }
-            self.add(item, shown, keys);
         }
+        _ => out.extend((!value.is_null()).then_some((at, value))),
     }
+}
 
-    fn add(&mut self, value: Value, shown: &mut Redactor, keys: &mut Vec<PrivateKey>) {
-        let secret = ["data", "stringData"].iter().filter_map(|data| value.get(data)?.get("tls.key")?.as_str());
-        secret.flat_map(str::split_whitespace).for_each(|token| shown.redact(token));
-        let size = if shown.is_small { 0 } else { size(&value) };
-        let Translated { name, object, key, findings, .. } = if size > MAX_OBJECT {
-            let message = format!("is {size} bytes; an object may be at most {MAX_OBJECT} bytes");
-            refuse(&value, code::LIMIT, message)
-        } else {
-            translate(value, "")
-        };
-        let Some(name) = name else { return self.notes.extend(findings) };
-        let object = object.map(|mut object| {
-            // Files have no generation counter; the snapshot derives one from the hash of the spec.
-            object.meta.generation = 0;
-            object
-        });
-        keys.extend(key);
-        self.entries.push(Arc::new(Entry { name, object, findings }));
+/// Translates an object, after redacting its private key in the document's text.
+fn read(value: Value, shown: &mut Redactor) -> Manifest {
+    let secret = ["data", "stringData"].iter().filter_map(|data| value.get(data)?.get("tls.key")?.as_str());
+    secret.flat_map(str::split_whitespace).for_each(|token| shown.redact(token));
+    let size = if shown.is_small { 0 } else { size(&value) };
+    // A CRD can be larger than the limit, and is of no interest.
+    if size > MAX_OBJECT && value["kind"] != "CustomResourceDefinition" {
+        let message = format!("is {size} bytes; an object may be at most {MAX_OBJECT} bytes");
+        return Manifest::Ours(Box::new(refuse(&value, code::LIMIT, message)), Facts::default());
     }
+    translate_manifest(value)
 }
 
 /// A document's text, from which private keys are being redacted.
@@ -172,18 +199,22 @@ fn size(value: &Value) -> usize {
 }
 
 fn value(text: &str, format: Format) -> Result<Value, ParseError> {
-    match format {
-        Format::Json => serde_json::from_str(text).map_err(|error| ParseError {
-            line: error.line().saturating_sub(1),
-            code: code::SYNTAX,
-            message: without_position(&error.to_string()),
-        }),
-        Format::Yaml => yaml::parse(text).map_err(|error| ParseError {
-            line: error.location().map_or(0, |at| usize::try_from(at.line()).unwrap_or(0).saturating_sub(1)),
-            code: code::SYNTAX,
-            message: without_position(&error.to_string()),
-        }),
+    let failed = |line: usize, message: String| ParseError {
+        line: line.saturating_sub(1),
+        code: code::SYNTAX,
+        message: without_position(&message),
+    };
+    let json = || serde_json::from_str::<Value>(text).map_err(|error| failed(error.line(), error.to_string()));
+    if format == Format::Json {
+        return json();
     }
+    yaml::parse(text).map_err(|error| {
+        // For text that is meant as JSON, the JSON parser has the clearer message.
+        let is_json = text.trim_start().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'));
+        is_json.then(json).and_then(Result::err).unwrap_or_else(|| {
+            failed(error.location().map_or(0, |at| usize::try_from(at.line()).unwrap_or(0)), error.to_string())
+        })
+    })
 }
 
 /// Strips the position from a parser message, because it is relative to the document and not the file.
@@ -192,59 +223,9 @@ fn without_position(message: &str) -> String {
     first.rfind(" at line ").map_or(first, |end| &first[..end]).trim_start_matches("error: ").to_owned()
 }
 
-/// Splits a file into documents, each with its 0-based first line. Skips empty documents.
-pub(super) fn split(text: &str, format: Format) -> Vec<(usize, &str)> {
-    if format == Format::Json {
-        return if text.trim().is_empty() { Vec::new() } else { vec![(0, text)] };
-    }
-    let mut out = Vec::new();
-    let (mut start, mut first) = (0, 0);
-    let mut at = 0;
-    let mut push = |line: usize, text: &'_ str, from: usize, to: usize| {
-        let chunk = text.get(from..to).unwrap_or_default();
-        if has_content(chunk) {
-            out.push((line, from, to));
-        }
-    };
-    for (number, line) in text.split_inclusive('\n').enumerate() {
-        let content = line.trim_end();
-        let separator = content == "---" || content.starts_with("--- ") || content.starts_with("---\t");
-        if separator || content == "..." {
-            push(first, text, start, at);
-            // What follows the marker on its line belongs to the document.
-            start = at + 3;
-            first = number;
-        }
-        at += line.len();
-    }
-    push(first, text, start, text.len());
-    out.into_iter().filter_map(|(line, from, to)| Some((line, text.get(from..to)?))).collect()
-}
-
-fn has_content(chunk: &str) -> bool {
-    chunk.lines().any(|line| {
-        let line = line.trim();
-        !line.is_empty() && !line.starts_with(['#', '%'])
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn documents_are_split_at_markers_only() {
-        let text = "# only a comment\n---\na: 1\ntext: |\n  ---\n  x\n---\n\n---  # named\nb: 2\n...\nc: ---\n";
-        let lines: Vec<_> = split(text, Format::Yaml).into_iter().map(|(line, _)| line).collect();
-        assert_eq!(lines, [1, 8, 10]);
-        let parsed: Vec<_> = split(text, Format::Yaml)
-            .into_iter()
-            .map(|(_, chunk)| value(chunk, Format::Yaml).map_err(|broken| broken.message).unwrap())
-            .collect();
-        assert_eq!(parsed[0]["text"], "---\nx\n");
-        assert_eq!(parsed[1]["b"], 2);
-        assert_eq!(parsed[2]["c"], "---");
-    }
 
     #[test]
     fn private_keys_are_not_kept_in_the_text_and_a_cut_is_still_seen() {
@@ -266,11 +247,6 @@ mod tests {
         let folded = format!("data: {{tls.key: \"{}\\\n  {}\"}}\n", &key[..20], &key[20..]);
         let document = Document::parse(&folded, blake3::hash(b""), Format::Yaml, &mut Vec::new());
         assert!(document.broken.is_none() && document.text.is_empty());
-    }
-
-    #[test]
-    fn crlf_files_split_alike() {
-        assert_eq!(split("a: 1\r\n---\r\nb: 2\r\n", Format::Yaml).len(), 2);
     }
 
     #[test]

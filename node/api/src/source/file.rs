@@ -5,8 +5,9 @@ use std::sync::Arc;
 use meshgate_core::collections::{HashMap, HashSet};
 use meshgate_core::intent::{Finding, ObjectRef, Severity};
 
-use super::document::{Document, Entry, Format, split};
+use super::document::{Document, Entry};
 use super::listing::Stamp;
+use super::split::{Chunk, split};
 use crate::translate::{PrivateKey, code, unnamed};
 
 /// A document and its position in the file.
@@ -34,6 +35,8 @@ pub(super) struct FileState {
     last_good: Vec<LocatedDocument>,
     /// A file-level error.
     problem: Option<Finding>,
+    /// A warning about the file's encoding.
+    pub(super) warning: Option<Finding>,
     /// The declared objects, each with its 1-based line.
     pub(super) names: HashMap<ObjectRef, (usize, Arc<Entry>)>,
     pub(super) duplicates: Vec<Duplicate>,
@@ -43,7 +46,7 @@ pub(super) struct FileState {
 
 impl FileState {
     /// Computes the state for the file's new text, reusing unchanged documents.
-    pub(super) fn next(&self, path: &str, stamp: Option<Stamp>, text: &str, format: Format) -> Self {
+    pub(super) fn next(&self, path: &str, stamp: Option<Stamp>, text: &str) -> Self {
         let mut next = FileState { stamp, ..FileState::default() };
         if text.trim().is_empty() && !self.names.is_empty() {
             let message = "became empty; its objects stay in use. Delete the file to remove them";
@@ -59,9 +62,9 @@ impl FileState {
             .chain(&self.last_good)
             .map(|placed| (placed.document.hash, &placed.document))
             .collect();
-        let chunks = split(text, format);
+        let chunks = split(text);
         let last = chunks.len().saturating_sub(1);
-        for (i, (line, chunk)) in chunks.into_iter().enumerate() {
+        for (i, Chunk { line, text: chunk, format }) in chunks.into_iter().enumerate() {
             let hash = blake3::hash(chunk.as_bytes());
             let document = match known.get(&hash) {
                 Some(known) => Arc::clone(known),
@@ -75,6 +78,11 @@ impl FileState {
         }
         next.collect();
         next
+    }
+
+    /// The current documents, each with its 1-based first line.
+    pub(super) fn documents(&self) -> impl Iterator<Item = (usize, &Document)> {
+        self.documents.iter().map(|placed| (placed.line + 1, &*placed.document))
     }
 
     /// Whether every document parsed and no object was rejected.
@@ -93,7 +101,10 @@ impl FileState {
                 && document.notes.is_empty()
                 && document.entries.iter().all(|entry| entry.findings.is_empty())
         };
-        self.problem.is_none() && self.duplicates.is_empty() && self.documents.iter().all(silent)
+        self.problem.is_none()
+            && self.warning.is_none()
+            && self.duplicates.is_empty()
+            && self.documents.iter().all(silent)
     }
 
     /// Whether both states have the same findings. May return `false` for equal ones.
@@ -154,20 +165,20 @@ impl FileState {
     /// Appends the file's findings, with their origins, to `out`. `note` gives a suffix for the messages about an
     /// object.
     pub(super) fn findings(&self, path: &str, out: &mut Vec<Finding>, note: impl Fn(&Entry) -> &'static str) {
-        out.extend(self.problem.clone());
+        out.extend(self.problem.iter().chain(&self.warning).cloned());
         for LocatedDocument { line, document } in &self.documents {
-            let origin = || format!("{path}:{}", line + 1);
-            out.extend(document.notes.iter().cloned().map(|finding| Finding { origin: origin(), ..finding }));
+            let origin = |within: usize| format!("{path}:{}", line + 1 + within);
+            out.extend(document.notes.iter().cloned().map(|(at, finding)| Finding { origin: origin(at), ..finding }));
             for entry in document.entries.iter().filter(|entry| !entry.findings.is_empty()) {
                 let note = note(entry);
-                out.extend(entry.findings.iter().cloned().map(|finding| {
+                out.extend(entry.findings.iter().cloned().map(|(at, finding)| {
                     let message = format!("{}{note}", finding.message);
-                    Finding { origin: origin(), message, ..finding }
+                    Finding { origin: origin(at), message, ..finding }
                 }));
             }
             if let Some(broken) = &document.broken {
                 let kept = if self.last_good.is_empty() { "" } else { "; the file's previous objects stay in use" };
-                let place = format!("{path}:{}", line + 1 + broken.line);
+                let place = origin(broken.line);
                 out.push(unnamed(broken.code, Severity::Error, format!("{}{kept}", broken.message), &place));
             }
         }

@@ -8,8 +8,10 @@ use meshgate_core::intent::{Finding, Meta, Object, ObjectKind, ObjectRef, Severi
 
 use super::document::Entry;
 use super::file::FileState;
+use super::review::Objects;
 use super::{Batch, PrivateKeyChange};
 use crate::translate::code;
+use crate::translate::foreign::Facts;
 
 /// The files of a directory, by path.
 pub(super) type Files = HashMap<Arc<str>, FileState>;
@@ -46,6 +48,11 @@ impl ObjectIndex {
         let path = self.declared_in.get(name)?.first()?;
         let (line, _) = files.get(path)?.names.get(name)?;
         Some((path, *line))
+    }
+
+    /// The published objects.
+    pub(super) fn objects(&self) -> Objects<'_> {
+        self.published.iter().filter_map(|(name, entry)| Some((name, (entry.object.as_ref()?, &entry.facts)))).collect()
     }
 
     /// Whether a version of the object is published.
@@ -164,7 +171,7 @@ impl ObjectIndex {
         let labels = [("kubernetes.io/metadata.name".to_owned(), name.name.to_string())].into();
         let meta = Meta { object: name.clone(), generation: 0, created: None, labels };
         let object = Some(Object { meta, spec: Spec::Namespace });
-        Some(Arc::new(Entry { name: name.clone(), object, findings: Vec::new() }))
+        Some(Arc::new(Entry { name: name.clone(), object, findings: Vec::new(), facts: Facts::default() }))
     }
 
     /// Publishes `next` and adds any difference to `batch`. Returns whether the object was added or removed.

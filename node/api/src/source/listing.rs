@@ -1,14 +1,15 @@
 //! Filesystem access: lists the manifest files of a directory, and reads one file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, File, Metadata};
-use std::io::{self, Read as _};
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::document::Format;
-use super::{MAX_FILE, MAX_FILES, SourceError};
+use meshgate_core::text;
+
+use super::{MAX_FILE, MAX_FILES};
 
 /// Device and inode, which distinguish a file or directory from a replacement at the same path.
 pub(super) type Identity = (u64, u64);
@@ -38,80 +39,94 @@ pub(super) fn identity(meta: &Metadata) -> Identity {
     (meta.dev(), meta.ino())
 }
 
-/// The manifests in a directory and its immediate subdirectories.
+/// The manifests in a directory and in its subdirectories at any depth.
 #[derive(Default)]
 pub(super) struct Listing {
     /// Keyed by relative path; `Err` for an entry that is not a readable regular file.
     pub(super) files: BTreeMap<Arc<str>, Result<Stamp, String>>,
     /// Subdirectories that cannot be listed, each with a trailing `/` and its error.
     pub(super) unreadable: Vec<(String, String)>,
+    /// The subdirectories, each with a trailing `/`.
+    pub(super) directories: Vec<String>,
+    /// Hidden entries, and files whose names are not those of manifests.
+    pub(super) skipped: Vec<String>,
 }
 
-/// The format implied by a file name; `None` if the file is not a manifest.
-pub(super) fn format(name: &str) -> Option<Format> {
+/// Whether a file has the name of a manifest. Hidden files do not: editors and atomic writers keep drafts in them.
+pub(super) fn is_manifest(name: &str) -> bool {
     let base = name.rsplit('/').next().unwrap_or(name);
-    if base.starts_with('.') {
-        return None;
-    }
-    match base.rsplit_once('.')?.1 {
-        "yaml" | "yml" => Some(Format::Yaml),
-        "json" => Some(Format::Json),
-        _ => None,
-    }
+    let extension = base.rsplit_once('.').map_or("", |(_, extension)| extension);
+    !base.starts_with('.') && ["yaml", "yml", "json"].iter().any(|known| extension.eq_ignore_ascii_case(known))
 }
 
-/// Lists the manifests.
-pub(super) fn list(root: &Path) -> Result<Listing, SourceError> {
+/// Lists the manifests. Follows symlinks, but enters no directory twice and none that contains `root`.
+///
+/// # Errors
+/// `root` cannot be listed, or has more than [`MAX_FILES`] manifests or subdirectories (`QuotaExceeded`).
+pub(super) fn list(root: &Path) -> io::Result<Listing> {
     let mut listing = Listing::default();
-    let entries = read_dir(root).map_err(|source| SourceError::Unreadable { path: root.to_owned(), source })?;
-    for name in entries {
-        match fs::metadata(root.join(&name)) {
-            Ok(meta) if meta.is_dir() => list_below(root, &name, &mut listing),
-            other => add(name, other, &mut listing),
+    let above = fs::canonicalize(root)?;
+    let mut seen: BTreeSet<Identity> =
+        above.ancestors().skip(1).filter_map(|path| Some(identity(&fs::metadata(path).ok()?))).collect();
+    let mut next = VecDeque::from([(String::new(), identity(&fs::metadata(root)?))]);
+    while let Some((directory, id)) = next.pop_front() {
+        if !seen.insert(id) && !directory.is_empty() {
+            continue;
         }
-        if listing.files.len() > MAX_FILES {
-            return Err(SourceError::TooManyFiles(root.to_owned()));
+        let entries = match read_dir(&root.join(&directory)) {
+            Ok(entries) => entries,
+            Err(error) if directory.is_empty() => return Err(error),
+            Err(error) => {
+                listing.unreadable.push((directory, error.to_string()));
+                continue;
+            }
+        };
+        for (name, is_link) in entries {
+            let path = format!("{directory}{name}");
+            match fs::metadata(root.join(&path)) {
+                // The files of a mounted ConfigMap are reached through the symlinks that point into `..data`.
+                _ if name.starts_with("..") => {}
+                _ if name.starts_with('.') => listing.skipped.push(path),
+                // Links come last, so that a directory is known by its own name if it has one here.
+                Ok(meta) if meta.is_dir() && is_link => next.push_back((path + "/", identity(&meta))),
+                Ok(meta) if meta.is_dir() => next.push_front((path + "/", identity(&meta))),
+                Err(error) if error.kind() != io::ErrorKind::NotFound && !is_manifest(&name) => {
+                    listing.unreadable.push((path + "/", error.to_string()));
+                }
+                other => add(path, other, &mut listing),
+            }
+        }
+        listing.directories.extend((!directory.is_empty()).then_some(directory));
+        if listing.files.len().max(listing.directories.len()) > MAX_FILES {
+            let message = format!("it holds more than {MAX_FILES} manifests or subdirectories");
+            return Err(io::Error::new(io::ErrorKind::QuotaExceeded, message));
         }
     }
     Ok(listing)
 }
 
-fn list_below(root: &Path, directory: &str, listing: &mut Listing) {
-    match read_dir(&root.join(directory)) {
-        Ok(names) => {
-            for name in names {
-                let name = format!("{directory}/{name}");
-                match fs::metadata(root.join(&name)) {
-                    Ok(meta) if meta.is_dir() => {}
-                    other => add(name, other, listing),
-                }
-            }
-        }
-        Err(error) => listing.unreadable.push((format!("{directory}/"), error.to_string())),
-    }
-}
-
 fn add(name: String, meta: io::Result<Metadata>, listing: &mut Listing) {
-    if format(&name).is_some() {
+    if is_manifest(&name) {
         let stamp = match meta {
             Ok(meta) if meta.is_file() => Ok(Stamp::of(&meta)),
             Ok(_) => Err("is neither a file nor a directory".to_owned()),
             Err(error) => Err(format!("cannot be read: {error}")),
         };
         listing.files.insert(name.into(), stamp);
+    } else {
+        listing.skipped.push(name);
     }
 }
 
-/// Lists a directory without its dotfiles. The `..data` entries of a mounted ConfigMap are reached through the symlinks
-/// that point into them.
-fn read_dir(path: &Path) -> io::Result<Vec<String>> {
+/// The sorted names in a directory, each with whether it is a symlink.
+fn read_dir(path: &Path) -> io::Result<Vec<(String, bool)>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(path)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        if !name.starts_with('.') {
-            names.push(name);
-        }
+        let entry = entry?;
+        let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
+        names.push((entry.file_name().to_string_lossy().into_owned(), is_link));
     }
+    names.sort();
     Ok(names)
 }
 
@@ -121,32 +136,47 @@ pub(super) enum ReadError {
     Gone,
     /// An I/O error, which may be transient.
     Failed(String),
-    /// The file is too large, not UTF-8 or not a regular file. Retrying is useless until it changes.
+    /// The file is too large, not text or not a regular file. Retrying is useless until it changes.
     Unusable(String),
 }
 
-/// Reads a file, and returns the metadata of the version that was read.
-pub(super) fn read(path: &Path) -> Result<(Stamp, String), ReadError> {
-    let read = || -> io::Result<Result<(Stamp, Vec<u8>), String>> {
-        let file = File::open(path)?;
-        let meta = file.metadata()?;
-        if !meta.is_file() {
-            return Ok(Err("is not a file".to_owned()));
+impl From<io::Error> for ReadError {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::NotFound => ReadError::Gone,
+            _ => ReadError::Failed(format!("cannot be read: {error}")),
         }
-        let mut bytes = Vec::with_capacity(usize::try_from(meta.len().min(MAX_FILE)).unwrap_or(0));
-        file.take(MAX_FILE + 1).read_to_end(&mut bytes)?;
-        if bytes.len() as u64 > MAX_FILE {
-            return Ok(Err(format!("is larger than {MAX_FILE} bytes; split it")));
-        }
-        Ok(Ok((Stamp::of(&meta), bytes)))
-    };
-    match read() {
-        Ok(Ok((stamp, bytes))) => match String::from_utf8(bytes) {
-            Ok(text) => Ok((stamp, text)),
-            Err(_) => Err(ReadError::Unusable("is not UTF-8".to_owned())),
-        },
-        Ok(Err(message)) => Err(ReadError::Unusable(message)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(ReadError::Gone),
-        Err(error) => Err(ReadError::Failed(format!("cannot be read: {error}"))),
     }
+}
+
+/// The decoded content of a file.
+pub(super) struct Content {
+    /// The metadata of the version that was read.
+    pub(super) stamp: Option<Stamp>,
+    pub(super) text: String,
+    /// The first 1-based line with a character, outside comments, whose encoding had to be guessed.
+    pub(super) guessed: Option<usize>,
+}
+
+/// Reads a regular file.
+pub(super) fn read(path: &Path) -> Result<Content, ReadError> {
+    let file = File::open(path)?;
+    let meta = file.metadata()?;
+    if !meta.is_file() {
+        return Err(ReadError::Unusable("is not a file".to_owned()));
+    }
+    Ok(Content { stamp: Some(Stamp::of(&meta)), ..read_stream(file)? })
+}
+
+/// Reads a file or a pipe to its end.
+pub(super) fn read_stream(stream: impl Read) -> Result<Content, ReadError> {
+    let mut bytes = Vec::with_capacity(4 << 10);
+    stream.take(MAX_FILE + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > MAX_FILE {
+        return Err(ReadError::Unusable(format!("is larger than {MAX_FILE} bytes; split it")));
+    }
+    let text = text::decode(&bytes).map_err(ReadError::Unusable)?.into_owned();
+    let matters = |line: &str| !line.starts_with('#') && !line.split(" #").next().unwrap_or(line).is_ascii();
+    let guessed = text::is_guessed(&bytes).then(|| text.lines().position(matters)).flatten().map(|line| line + 1);
+    Ok(Content { stamp: None, text, guessed })
 }

@@ -9,7 +9,12 @@ mod document;
 mod file;
 mod index;
 mod last_good;
+mod lines;
 mod listing;
+mod offline;
+mod review;
+mod split;
+mod summary;
 mod watch;
 mod yaml;
 
@@ -21,6 +26,8 @@ use std::sync::Arc;
 use meshgate_core::intent::{Finding, Object, ObjectRef, ObjectRejection};
 
 pub use self::directory::Directory;
+pub use self::offline::Offline;
+pub use self::summary::Summary;
 pub use self::watch::{Changes, Waker, Watcher};
 use crate::translate::PrivateKey;
 
@@ -52,7 +59,7 @@ pub enum SourceError {
     #[error("the directory {path} was replaced by an empty one; the previous configuration stays in use", path = .0.display())]
     Replaced(PathBuf),
     /// More files than [`MAX_FILES`].
-    #[error("the directory {path} holds more than {MAX_FILES} manifests", path = .0.display())]
+    #[error("the directory {path} holds more than {MAX_FILES} manifests or subdirectories", path = .0.display())]
     TooManyFiles(PathBuf),
     /// The inotify watch failed.
     #[error("cannot watch the directory {path}: {source}", path = path.display())]

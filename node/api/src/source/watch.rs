@@ -28,6 +28,9 @@ const BURST: Duration = Duration::from_millis(50);
 /// Poll interval for detecting that the directory has reappeared or been replaced, which inotify does not report.
 const ROOT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Maximum number of times that the directory is listed to find subdirectories to watch.
+const MAX_LISTINGS: usize = 8;
+
 /// The files to read again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changes {
@@ -61,7 +64,7 @@ impl Waker {
     }
 }
 
-/// Watches a directory and its immediate subdirectories.
+/// Watches a directory and its subdirectories.
 pub struct Watcher {
     root: PathBuf,
     inotify: Inotify,
@@ -198,14 +201,14 @@ impl Watcher {
             self.changes = Changes::Everything;
         } else if name.starts_with('.') {
             // Ignore the internal files of editors and mounted volumes.
-        } else if listing::format(&name).is_some() && !event.mask.contains(EventMask::ISDIR) {
+        } else if listing::is_manifest(&name) && !event.mask.contains(EventMask::ISDIR) {
             // A new file is complete once it is closed. A link is complete on creation and gets no close event.
             let whole =
                 || fs::symlink_metadata(self.root.join(&path)).is_ok_and(|meta| !meta.is_file() || meta.nlink() > 1);
             if !event.mask.contains(EventMask::CREATE) || whole() {
                 self.changes.add(path);
             }
-        } else if place.as_os_str().is_empty() {
+        } else {
             let known = self.directories.values().any(|known| *known == path);
             if known || fs::metadata(self.root.join(&path)).is_ok_and(|meta| meta.is_dir()) {
                 self.everything();
@@ -253,18 +256,24 @@ impl Watcher {
             }
             Err(error) => return Err(error),
         };
-        for entry in fs::read_dir(&self.root)?.filter_map(Result::ok) {
-            let name = entry.file_name();
-            if name.to_string_lossy().starts_with('.') || !entry.path().is_dir() {
-                continue;
+        // A directory that is created before its parent is watched causes no event, so list until none is new.
+        let mut tried = BTreeSet::new();
+        for _ in 0..MAX_LISTINGS {
+            // The next read reports a failure to list.
+            let mut new = listing::list(&self.root).map(|listing| listing.directories).unwrap_or_default();
+            new.retain(|name| tried.insert(name.clone()));
+            if new.is_empty() {
+                break;
             }
-            match self.inotify.watches().add(entry.path(), mask) {
-                Ok(place) => {
-                    self.directories.insert(place, name.into());
+            for name in new {
+                match self.inotify.watches().add(self.root.join(&name), mask) {
+                    Ok(place) => {
+                        self.directories.insert(place, name.into());
+                    }
+                    // The subdirectory is gone or unreadable, which the next read reports.
+                    Err(error) if error.kind() != io::ErrorKind::StorageFull => {}
+                    Err(error) => return Err(error),
                 }
-                // The subdirectory is gone or unreadable, which the next read reports.
-                Err(error) if error.kind() != io::ErrorKind::StorageFull => {}
-                Err(error) => return Err(error),
             }
         }
         self.watched = identity;

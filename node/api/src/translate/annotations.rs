@@ -19,7 +19,7 @@ mod canary;
 mod external_auth;
 mod unsupported;
 
-const NGINX: &str = "nginx.ingress.kubernetes.io/";
+pub(super) const NGINX: &str = "nginx.ingress.kubernetes.io/";
 const OURS: &str = "meshgate.dev/";
 
 /// The ingress-nginx defaults of `cors-allow-methods` and `cors-allow-headers`.

@@ -1,6 +1,6 @@
 //! Collects the findings about one object, and provides the validations that many fields share.
 
-use meshgate_core::intent::{Finding, ObjectRef, Severity};
+use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
 
 use super::{code, pattern};
 
@@ -10,13 +10,19 @@ pub(super) struct Checker {
     pub(super) object: Option<ObjectRef>,
     /// An API server would reject the object.
     pub(super) refused: bool,
+    /// The object is from a file, so no API server has checked its field names.
+    pub(super) from_file: bool,
     origin: String,
     findings: Vec<Finding>,
 }
 
 impl Checker {
     pub(super) fn new(origin: &str) -> Self {
-        Checker { object: None, refused: false, origin: origin.to_owned(), findings: Vec::new() }
+        Checker { object: None, refused: false, from_file: false, origin: origin.to_owned(), findings: Vec::new() }
+    }
+
+    pub(super) fn kind(&self) -> Option<ObjectKind> {
+        self.object.as_ref().map(|object| object.kind)
     }
 
     pub(super) fn into_findings(self) -> Vec<Finding> {

@@ -6,7 +6,7 @@ use meshgate_core::intent::{Finding, Meta, ObjectKind, ObjectRef, Severity};
 use serde_json::Value;
 
 use super::check::{Checker, quote};
-use super::{code, pattern, unnamed};
+use super::{code, pattern, spelling, unnamed};
 
 /// The kinds that meshgate supports.
 pub fn kinds() -> impl Iterator<Item = ObjectKind> {
@@ -37,16 +37,52 @@ impl KindError {
             }
             KindError::Unknown => {
                 let name = value.pointer("/metadata/name").and_then(Value::as_str).unwrap_or("(unnamed)");
+                let meant = meant_kind(value);
+                let hint = meant.map(|kind| {
+                    let api_version = [kind.group(), kind.versions()[0]].join("/");
+                    format!(" (did you mean {} of {}?)", kind.name(), api_version.trim_start_matches('/'))
+                });
+                let hint = hint.unwrap_or_default();
+                let is_policy = meant.is_some_and(|kind| kind.name().ends_with("Policy"));
+                let severity = if is_policy { Severity::Error } else { Severity::Warning };
                 let message = format!(
-                    "{} {} of {} is ignored: meshgate does not support this kind or API version",
-                    text("kind"),
+                    "{} {} of {} is ignored: meshgate does not support this kind or API version{hint}",
+                    text("kind").escape_debug(),
                     quote(name),
                     quote(&text("apiVersion"))
                 );
-                vec![unnamed(code::UNKNOWN_KIND, Severity::Warning, message, origin)]
+                vec![unnamed(code::UNKNOWN_KIND, severity, message, origin)]
             }
         }
     }
+}
+
+/// The kind that an object with a wrong kind, group or version is probably meant to have.
+fn meant_kind(value: &Value) -> Option<ObjectKind> {
+    let (kind, group) = (value["kind"].as_str()?, group_of(value));
+    let is_built_in = !group.contains('.') || group == "networking.k8s.io";
+    let may_be_meant = |known: &ObjectKind| {
+        let same_group = group == known.group() || spelling::is_close(group, known.group());
+        (same_group || is_built_in || group.contains("meshgate") || group.starts_with("gateway.networking."))
+            && spelling::is_close(kind, known.name())
+    };
+    let candidates = kinds().filter(may_be_meant);
+    candidates.min_by_key(|known| strsim::osa_distance(&kind.to_lowercase(), &known.name().to_lowercase()))
+}
+
+fn group_of(value: &Value) -> &str {
+    value["apiVersion"].as_str().and_then(|text| text.split_once('/')).map_or("", |(group, _)| group)
+}
+
+/// Whether an object of an unknown kind is meant to affect routing, unlike a Deployment or a ServiceAccount.
+pub(super) fn concerns_routing(value: &Value) -> bool {
+    let (kind, group) = (value["kind"].as_str().unwrap_or_default(), group_of(value));
+    meant_kind(value).is_some()
+        || group.starts_with("gateway.networking.")
+        || group.contains("meshgate")
+        || ["Route", "Gateway", "VirtualService", "VirtualServer", "HTTPProxy"].iter().any(|end| kind.ends_with(end))
+        || (group == "gateway.envoyproxy.io" && kind.ends_with("Policy"))
+        || (kind.ends_with("List") && !group.contains('.'))
 }
 
 /// The kind of an object.
@@ -91,15 +127,21 @@ pub(super) fn read(value: &Value, kind: ObjectKind, check: &mut Checker) -> Opti
         return None;
     }
     let object = ObjectRef::new(kind, namespace, name);
-    let mut labels = BTreeMap::new();
-    if matches!(kind, ObjectKind::Namespace | ObjectKind::Gateway | ObjectKind::Pod) {
-        let declared = meta.get("labels").and_then(Value::as_object).into_iter().flatten();
-        labels.extend(declared.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))));
-    }
-    if kind == ObjectKind::Namespace {
-        labels.insert("kubernetes.io/metadata.name".to_owned(), name.to_owned());
-    }
+    let labels = labels(value, &object);
     let created = text("creationTimestamp").parse::<jiff::Timestamp>().ok().map(jiff::Timestamp::as_second);
     let generation = meta.get("generation").and_then(Value::as_u64).unwrap_or(0);
     Some(Meta { object, generation, created, labels })
+}
+
+/// The labels of an object, if its kind can be selected by them.
+pub(super) fn labels(value: &Value, object: &ObjectRef) -> BTreeMap<String, String> {
+    let mut labels = BTreeMap::new();
+    if matches!(object.kind, ObjectKind::Namespace | ObjectKind::Gateway | ObjectKind::Pod) {
+        let declared = value["metadata"]["labels"].as_object().into_iter().flatten();
+        labels.extend(declared.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))));
+    }
+    if object.kind == ObjectKind::Namespace {
+        labels.insert("kubernetes.io/metadata.name".to_owned(), object.name.to_string());
+    }
+    labels
 }

@@ -12,6 +12,7 @@ mod check;
 mod cors;
 mod duration;
 mod filters;
+pub(crate) mod foreign;
 mod gateway;
 mod gateway_tls;
 mod grpc;
@@ -27,16 +28,21 @@ mod nginx_config_map;
 mod parameters;
 mod pattern;
 mod pod;
+mod probe;
 mod route;
 mod secret;
 mod session;
+mod spelling;
 mod stream;
+mod unknown_fields;
 
 use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, ObjectRejection, Severity, Spec};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use self::check::Checker;
+use self::foreign::{Facts, ForeignObject};
+use self::meta::KindError;
 pub use self::meta::{kinds, versions};
 pub use self::secret::PrivateKey;
 use crate::types;
@@ -71,12 +77,22 @@ pub mod code {
     pub const UNSUPPORTED: &str = "MG0015";
     /// A policy cannot be enforced as written, so it denies all traffic that it applies to.
     pub const DENIES: &str = "MG0016";
+    /// A field of an object in a file is misspelt, misplaced or unknown.
+    pub const UNKNOWN_FIELD: &str = "MG0017";
     /// A certificate or its key cannot be used.
     pub const CERTIFICATE: &str = "MG0020";
     /// A private key does not belong to its certificate.
     pub const KEY_MISMATCH: &str = "MG0021";
     /// A certificate is expired or not yet valid.
     pub const EXPIRED: &str = "MG0022";
+    /// Another implementation's policy or annotation would have protected a route.
+    pub const UNPROTECTED: &str = "MG0030";
+    /// A class in a file names another controller.
+    pub const OTHER_CONTROLLER: &str = "MG0031";
+    /// The files have no ready endpoint for a Service that a route uses.
+    pub const NO_ENDPOINTS: &str = "MG0032";
+    /// The name of a Service's port matches no port of its EndpointSlices.
+    pub const PORT_NAME: &str = "MG0033";
 }
 
 /// The result of translating one object.
@@ -95,14 +111,44 @@ pub struct Translated {
     pub refusal: Option<ObjectRejection>,
 }
 
-/// Translates one object. `origin` is copied into the findings; it is `file:line` or empty.
+/// Translates one object, and ignores its unknown fields, which a newer API server may accept. `origin` is copied into
+/// the findings; it is `file:line` or empty.
 pub fn translate(value: Value, origin: &str) -> Translated {
-    let kind = match meta::kind_of(&value) {
-        Ok(kind) => kind,
-        Err(kind) => return Translated { findings: kind.into_finding(&value, origin), ..Translated::default() },
-    };
-    let mut check = Checker::new(origin);
-    let Some(head) = meta::read(&value, kind, &mut check) else {
+    match meta::kind_of(&value) {
+        Ok(kind) => translate_kind(kind, value, Checker::new(origin)),
+        Err(error) => Translated { findings: error.into_finding(&value, origin), ..Translated::default() },
+    }
+}
+
+/// An object in a file.
+pub(crate) enum Manifest {
+    /// An object that is meant for meshgate.
+    Ours(Box<Translated>, Facts),
+    /// A policy or plugin of another implementation.
+    Foreign(ForeignObject),
+    /// An object that has nothing to do with routing.
+    Unrelated,
+}
+
+/// Translates an object from a file. Unlike [`translate`], this checks the names of its fields.
+pub(crate) fn translate_manifest(value: Value) -> Manifest {
+    match meta::kind_of(&value) {
+        Ok(kind) => {
+            let mut check = Checker::new("");
+            check.from_file = true;
+            let facts = Facts::of(kind, &value);
+            Manifest::Ours(Box::new(translate_kind(kind, value, check)), facts)
+        }
+        Err(error) => match ForeignObject::of(&value) {
+            Some(foreign) => Manifest::Foreign(foreign),
+            None if matches!(error, KindError::Unknown) && !meta::concerns_routing(&value) => Manifest::Unrelated,
+            None => Manifest::Ours(Box::new(translate(value, "")), Facts::default()),
+        },
+    }
+}
+
+fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Translated {
+    let Some(mut head) = meta::read(&value, kind, &mut check) else {
         return Translated { findings: check.into_findings(), ..Translated::default() };
     };
     check.object = Some(head.object.clone());
@@ -126,9 +172,16 @@ pub fn translate(value: Value, origin: &str) -> Translated {
     if !of_interest {
         return Translated { findings: check.into_findings(), ..Translated::default() };
     }
+    if check.from_file {
+        unknown_fields::quote_labels(&mut value, &mut check);
+        unknown_fields::check_metadata(&value, &mut check);
+        head.labels = meta::labels(&value, &name);
+    }
     let mut key = None;
     let spec = spec(kind, value, &mut check, &mut key);
-    let refused = check.refused || spec.is_none();
+    // Leaving a Namespace out would drop the labels that it does have, and a selector could then admit more.
+    let has_labels = kind == ObjectKind::Namespace && head.labels.len() > 1;
+    let refused = (check.refused && !has_labels) || spec.is_none();
     let findings = check.into_findings();
     let generation = head.generation;
     let object = spec.map(|spec| Object { meta: head, spec });
@@ -183,7 +236,12 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: &mut Option<Pr
             Spec::Certificate(certificate)
         }
         ObjectKind::ConfigMap => Spec::TrustBundle(secret::config_map(decode(value, check)?, check)?),
-        ObjectKind::Namespace => Spec::Namespace,
+        ObjectKind::Namespace => {
+            if check.from_file {
+                unknown_fields::report(&probe::decode::<k8s_openapi::api::core::v1::Namespace>(&value, "").1, check);
+            }
+            Spec::Namespace
+        }
         ObjectKind::GatewayParameters => Spec::GatewayParameters(parameters::parameters(decode(value, check)?, check)),
         ObjectKind::Mesh => Spec::Mesh(gateway::class(decode(value, check)?, check)),
         ObjectKind::Pod => Spec::Pod(pod::pod(decode(value, check)?, check)),
@@ -195,7 +253,14 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: &mut Option<Pr
 
 /// Decodes an object; a field of the wrong type is reported by its path.
 fn decode<T: DeserializeOwned>(value: Value, check: &mut Checker) -> Option<T> {
-    match serde_path_to_error::deserialize(value) {
+    let decoded = if check.from_file {
+        let (decoded, unknown) = probe::decode(&value, "");
+        unknown_fields::report(&unknown, check);
+        decoded
+    } else {
+        serde_path_to_error::deserialize(value)
+    };
+    match decoded {
         Ok(object) => Some(object),
         Err(error) => {
             let path = error.path().to_string();
@@ -214,7 +279,8 @@ fn decode<T: DeserializeOwned>(value: Value, check: &mut Checker) -> Option<T> {
 /// Like [`decode`], for kinds that change often. Tracking the field path doubles the cost of decoding, so it is done
 /// only in a second attempt after a failure.
 fn decode_often<T: DeserializeOwned>(value: Value, check: &mut Checker) -> Option<T> {
-    T::deserialize(&value).ok().or_else(|| decode(value, check))
+    let quick = if check.from_file { None } else { T::deserialize(&value).ok() };
+    quick.or_else(|| decode(value, check))
 }
 
 /// Creates a finding that belongs to no named object.

@@ -12,7 +12,12 @@ use serde_json::Value;
 
 use super::check::{Checker, quote};
 use super::gateway::selector;
-use super::{code, decode};
+use super::{code, decode, spelling};
+
+/// The fields of NetworkPolicy and AuthorizationPolicy, for suggestions.
+const POLICY_FIELDS: &str = "podSelector policyTypes ingress egress from to ports namespaceSelector ipBlock cidr except \
+    protocol port endPort targetRefs action rules group kind name selector sources networkAttributes httpAttributes \
+    type serviceAccount gateway namespace methods paths value";
 
 /// Unknown fields. They cannot be ignored, because they might narrow what the known fields allow.
 pub(super) type UnknownFields = BTreeMap<String, Value>;
@@ -76,7 +81,16 @@ struct Port {
 /// Reports an error for each unknown field.
 pub(super) fn reject_unknown_fields(at: &str, rest: &UnknownFields, check: &mut Checker) {
     for name in rest.keys() {
-        check.refuse(code::UNSUPPORTED, &format!("{at}.{name}"), "is not known to this version of meshgate");
+        let hint = match spelling::nearest(name, POLICY_FIELDS.split(' ')) {
+            Some(meant) if meant == name => " at this place; check its indentation".to_owned(),
+            Some(meant) => format!(" (did you mean `{meant}`?)"),
+            None => String::new(),
+        };
+        check.refuse(
+            code::UNSUPPORTED,
+            &format!("{at}.{name}"),
+            format!("is not known to this version of meshgate{hint}"),
+        );
     }
 }
 

@@ -1,8 +1,8 @@
 //! Reports unsupported ingress-nginx annotations, with advice for each.
 
-use super::{Annotations, OURS, boolean};
+use super::{Annotations, NGINX, OURS, boolean};
 use crate::translate::check::Checker;
-use crate::translate::code;
+use crate::translate::{code, spelling};
 
 /// Annotations that tune nginx internals. They are ignored silently: meshgate does not buffer, spool to disk or log
 /// twice.
@@ -42,6 +42,10 @@ const RESTRICTIONS: [(&str, &str); 4] = [
         "run a web application firewall in front of the gateway or in the application, and remove the annotation",
     ),
 ];
+
+/// Supported annotations that restrict access. A misspelling of one would leave the Ingress open.
+const GUARDS: &str = "allowlist-source-range whitelist-source-range denylist-source-range auth-type auth-secret \
+                      auth-url limit-rps limit-rpm limit-connections force-ssl-redirect";
 
 const CLIENT_CERTIFICATES: &str =
     "to verify client certificates, move the host to a Gateway with spec.tls.frontend and remove the annotation";
@@ -117,6 +121,13 @@ fn is_for_hosts(name: &str) -> bool {
     name.starts_with("auth-tls-") || name == "server-snippet"
 }
 
+/// The restricting annotation that an unknown one resembles.
+fn misspelt_guard(name: &str, ours: bool) -> Option<&'static str> {
+    let mut guards = GUARDS.split(' ').chain(RESTRICTIONS.map(|(name, _)| name));
+    let is_known = IGNORED.iter().any(|(known, _)| *known == name) || guards.clone().any(|guard| guard == name);
+    guards.find(|guard| (ours || !is_known) && spelling::is_close(name, guard))
+}
+
 /// Reports the annotations that are still unread. Returns whether the Ingress must fail closed, and whether all of its
 /// hosts must.
 pub(super) fn report_remaining(annotations: Annotations, check: &mut Checker) -> (bool, bool) {
@@ -142,6 +153,10 @@ pub(super) fn report_remaining(annotations: Annotations, check: &mut Checker) ->
                 "is not supported, and ignoring it would admit any client: the Ingress responds with 500; {action}"
             );
             check.error(code::UNSUPPORTED, &field, message);
+        } else if let Some(meant) = misspelt_guard(name, ours).filter(|_| check.from_file) {
+            let message =
+                format!("is not known, and ignoring it could admit more traffic (did you mean `{NGINX}{meant}`?)");
+            check.refuse(code::UNKNOWN_FIELD, &field, message);
         } else {
             let action =
                 of(&IGNORED, name).filter(|_| !ours).unwrap_or("this version of meshgate does not recognize it");

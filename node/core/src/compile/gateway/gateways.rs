@@ -179,7 +179,11 @@ pub(crate) fn compile(objects: &Objects, controller: &str, mut allotments: BTree
             let allotment = allotments.remove(&key(meta)).unwrap_or_default();
             output.add(objects, meta, gateway, allotment);
         } else if objects.get(ObjectKind::GatewayClass, "", &gateway.class).is_none() {
-            let message = format!("GatewayClass {} does not exist, so nothing serves this Gateway", gateway.class);
+            let message = format!(
+                "GatewayClass {} does not exist, so nothing serves this Gateway; create it with controllerName {}",
+                gateway.class,
+                crate::compile::GATEWAY_CONTROLLER
+            );
             output.findings.push(codes::CLASS_NOT_FOUND.at(&meta.object, "spec.gatewayClassName", message));
         }
     }

@@ -1,5 +1,6 @@
 //! Looks up Ingresses, and decides which class serves each of them.
 
+use crate::compile::INGRESS_CONTROLLER;
 use crate::compile::codes;
 use crate::compile::objects::store::Objects;
 use crate::intent::{Finding, Ingress, IngressClass, Meta, Object, ObjectKind, Spec};
@@ -42,12 +43,18 @@ pub(crate) fn class_of<'a>(objects: &'a Objects, (meta, ingress): IngressEntry<'
         Some(name) => match objects.get(ObjectKind::IngressClass, "", name) {
             Some(class) => Ok(served_by(&class.meta)),
             None => {
-                let message = format!("IngressClass {name} does not exist, so nothing serves this Ingress");
+                let message = format!(
+                    "IngressClass {name} does not exist, so nothing serves this Ingress; create it with controller \
+                     {INGRESS_CONTROLLER}"
+                );
                 Err(Box::new(codes::CLASS_NOT_FOUND.at(&meta.object, field, message)))
             }
         },
         None => default_class(objects).map(served_by).ok_or_else(|| {
-            let message = "no class is named and there is no default IngressClass, so nothing serves this Ingress";
+            let message = format!(
+                "no class is named and there is no default IngressClass, so nothing serves this Ingress; name an \
+                 IngressClass with controller {INGRESS_CONTROLLER}"
+            );
             Box::new(codes::NO_INGRESS_CLASS.at(&meta.object, field, message))
         }),
     }

@@ -1,0 +1,78 @@
+//! Reads manifests once from files, folders and standard input, with the code of the directory source.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use meshgate_core::compile::ObjectChange;
+use meshgate_core::intent::Finding;
+
+use super::review::Review;
+use super::{Directory, Summary, listing};
+
+/// The name of standard input among the paths.
+const STDIN: &str = "-";
+
+/// The manifests that `meshctl -f` was given.
+pub struct Offline {
+    /// The valid objects.
+    pub objects: Vec<ObjectChange>,
+    /// The findings that need no compilation.
+    pub findings: Vec<Finding>,
+    /// What was read.
+    pub summary: Summary,
+    directory: Directory,
+}
+
+impl Offline {
+    /// Reads folders at any depth, files of any name, and `-` for standard input. A file that several paths lead to is
+    /// read once. `ingress_class` is a class of another controller whose Ingresses count as served.
+    ///
+    /// # Errors
+    /// A path does not exist, or is a folder that cannot be listed.
+    pub fn read(paths: &[PathBuf], ingress_class: Option<String>) -> io::Result<Self> {
+        let mut directory = Directory::detached(Review { ingress_class });
+        let mut seen = BTreeSet::new();
+        let mut is_new = |path: &Path| seen.insert(fs::canonicalize(path).unwrap_or_else(|_| path.to_owned()));
+        for path in paths {
+            let failed =
+                |error: io::Error| io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()));
+            if !is_new(path) {
+                continue;
+            }
+            if path == Path::new(STDIN) {
+                directory.load(&"<stdin>".into(), listing::read_stream(io::stdin().lock()));
+            } else if fs::metadata(path).map_err(failed)?.is_dir() {
+                let listing = listing::list(path).map_err(failed)?;
+                // The files of a single folder are named as a peer would name them.
+                let prefix = if paths.len() == 1 { Path::new("") } else { path };
+                let named = |name: &str| prefix.join(name).to_string_lossy().into_owned();
+                for (name, stamp) in listing.files.iter().filter(|(name, _)| is_new(&path.join(&***name))) {
+                    match stamp {
+                        Ok(_) => directory.load(&named(name).into(), listing::read(&path.join(&**name))),
+                        Err(message) => directory.fail(&named(name).into(), None, message),
+                    }
+                }
+                directory.skipped.extend(listing.skipped.iter().map(|name| named(name)));
+                directory
+                    .unreadable
+                    .extend(listing.unreadable.iter().map(|(name, error)| (named(name), error.clone())));
+            } else {
+                // It may be a pipe, as with `-f <(helm template .)`.
+                let read = File::open(path).map_err(Into::into).and_then(listing::read_stream);
+                directory.load(&path.to_string_lossy().into(), read);
+            }
+        }
+        // A file that was named explicitly is read although its folder skips it.
+        directory.skipped.retain(|name| !paths.iter().any(|path| path == Path::new(name)));
+        let batch = directory.finish(true);
+        let summary = directory.summary();
+        Ok(Offline { objects: batch.changes, findings: batch.findings.to_vec(), summary, directory })
+    }
+
+    /// Sets the origin of findings that have none to the `file:line` of their object.
+    pub fn locate(&self, findings: &mut [Finding]) {
+        self.directory.locate(findings);
+    }
+}
