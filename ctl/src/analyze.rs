@@ -1,11 +1,10 @@
-//! `meshctl analyze`: lists the findings of a running mesh or of a directory of manifests.
+//! `meshctl analyze`: lists the findings of a running mesh or of manifests in files.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use meshgate_api::{Batch, Directory, SourceError};
-use meshgate_core::compile::{Allocations, Compiled, Compiler, ObjectChange, Settings};
-use meshgate_core::intent::{IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
+use meshgate_api::source::Summary;
+use meshgate_api::translate::code;
+use meshgate_core::compile::codes::{CLASS_NOT_FOUND, NO_INGRESS_CLASS};
 use meshgate_proto::admin::ListFindingsRequest;
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
@@ -13,6 +12,7 @@ use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
 use crate::kinds;
+use crate::manifests::Manifests;
 use crate::output::{Finding, Findings};
 use crate::screen::Screen;
 use crate::table::{Cell, Tint, plain};
@@ -20,117 +20,108 @@ use crate::table::{Cell, Tint, plain};
 /// Flags of `meshctl analyze`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Show only findings in this namespace
+    /// Show only findings in this namespace, and files that cannot be read
     #[arg(short = 'n', long)]
     namespace: Option<String>,
     /// Show findings in all namespaces (the default)
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
-    /// Check a directory of manifests offline, without contacting a peer
-    #[arg(short = 'f', long = "file", value_name = "DIR")]
-    file: Option<PathBuf>,
+    /// Check manifests offline: a file, a folder at any depth, or - for standard input; may be repeated
+    #[arg(short = 'f', long = "file", value_name = "PATH")]
+    file: Vec<PathBuf>,
     /// With -f: check the Ingresses of this class as if meshgate served it
     #[arg(long, value_name = "CLASS", requires = "file")]
     ingress_class: Option<String>,
+    /// The lowest severity that results in exit code 1
+    #[arg(long, value_name = "SEVERITY", value_enum, default_value_t = FailOn::Warning)]
+    fail_on: FailOn,
 }
 
-/// Prints the findings, errors first. Any finding results in exit code 1.
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum FailOn {
+    Warning,
+    Error,
+    Never,
+}
+
+/// The document of `-o json` and `-o yaml`.
+#[derive(serde::Serialize)]
+struct Report {
+    #[serde(flatten)]
+    found: Findings,
+    /// What `-f` read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    read: Option<Summary>,
+}
+
+/// Prints the findings, errors first.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
-    let namespace = args.namespace.unwrap_or_default();
-    let mut findings = match &args.file {
-        Some(directory) => offline(directory, &namespace, args.ingress_class)?,
-        None => live(mesh, namespace).await?,
+    let (mut findings, read) = if args.file.is_empty() {
+        (live(mesh).await?, None)
+    } else {
+        let Manifests { findings, summary, .. } = Manifests::read(&args.file, args.ingress_class)?;
+        (findings, Some(summary))
     };
+    if let Some(namespace) = args.namespace.filter(|namespace| !namespace.is_empty()) {
+        findings.retain(|finding| concerns(finding, &namespace));
+    }
     sort(&mut findings);
-    let found = Findings { findings };
-    print(screen, &found)?;
-    Ok(Outcome::finding_if(!found.findings.is_empty()))
-}
-
-/// Reads, translates and compiles the directory with the leader's code, and returns the findings.
-fn offline(directory: &Path, namespace: &str, ingress_class: Option<String>) -> Result<Vec<Finding>, Failure> {
-    let Manifests { source, batch, compiled, .. } = Manifests::read_with(directory, ingress_class)?;
-    let mut findings: Vec<_> = compiled.findings.into_iter().flat_map(|(_, findings)| findings).collect();
-    source.locate(&mut findings);
-    findings.extend(batch.findings.iter().cloned());
-    let wanted = findings.iter().filter(|finding| {
-        namespace.is_empty() || finding.object.as_ref().is_some_and(|object| *object.namespace == *namespace)
+    let fails = findings.iter().any(|finding| match args.fail_on {
+        FailOn::Warning => true,
+        FailOn::Error => finding.severity == "error",
+        FailOn::Never => false,
     });
-    Ok(wanted.map(Finding::from).collect())
+    print(screen, &Report { found: Findings { findings }, read })?;
+    Ok(Outcome::finding_if(fails))
 }
 
-/// A directory of manifests, compiled as the leader would compile it.
-pub struct Manifests {
-    source: Directory,
-    batch: Batch,
-    compiled: Compiled,
-    /// Holds the resources that peers would receive.
-    pub compiler: Compiler,
-}
-
-impl Manifests {
-    /// Reads and compiles a directory.
-    pub fn read(directory: &Path) -> Result<Self, Failure> {
-        Manifests::read_with(directory, None)
-    }
-
-    /// Like [`Self::read`], but also serves the Ingresses of `ingress_class`.
-    fn read_with(directory: &Path, ingress_class: Option<String>) -> Result<Self, Failure> {
-        let unreadable = |error: SourceError| Failure::Local(std::io::Error::other(error));
-        let mut source = Directory::open(directory).map_err(unreadable)?;
-        let mut batch = source.read().map_err(unreadable)?;
-        let settings = Settings::default();
-        if let Some(name) = ingress_class {
-            count_ingresses(&batch.changes, directory, &name)?;
-            let [theirs, ours] = adopted(&settings, name);
-            let is_there = batch.changes.iter().any(|(object, _)| *object == theirs.0);
-            batch.changes.extend((!is_there).then_some(theirs).into_iter().chain([ours]));
-        }
-        let mut compiler = Compiler::new(settings, Allocations::new());
-        let compiled = compiler.apply(std::mem::take(&mut batch.changes));
-        Ok(Manifests { source, batch, compiled, compiler })
-    }
-}
-
-/// Prints how many Ingresses have the class `name` or no class. Fails if there are none, because an empty report would
-/// look like a clean one.
-fn count_ingresses(objects: &[ObjectChange], directory: &Path, name: &str) -> Result<(), Failure> {
-    let ingresses = objects.iter().filter_map(|(_, object)| match &object.as_ref()?.spec {
-        Spec::Ingress(ingress) => Some(ingress.class.as_deref()),
-        _ => None,
-    });
-    let (ours, others): (Vec<_>, Vec<_>) = ingresses.partition(|class| class.is_none_or(|class| class == name));
-    if ours.is_empty() {
-        let directory = directory.display();
-        let there: BTreeSet<&str> = others.into_iter().flatten().collect();
-        let there = match there.is_empty() {
-            true => "or of any other class".to_owned(),
-            false => format!("only of {}", there.into_iter().collect::<Vec<_>>().join(", ")),
-        };
-        return Err(Failure::Usage(format!("{directory} has no Ingress of class {name}, {there}")));
-    }
-    let (count, plural) = (ours.len(), if ours.len() == 1 { "" } else { "es" });
-    eprintln!("{count} Ingress{plural} of class {name}.");
-    Ok(())
-}
-
-/// Synthesizes the foreign IngressClass `name`, and a meshgate IngressClass that also serves it.
-fn adopted(settings: &Settings, name: String) -> [ObjectChange; 2] {
-    let class = |name: &str, controller: &str, also| {
-        let object = ObjectRef::new(ObjectKind::IngressClass, "", name);
-        let class = IngressClass { controller: controller.to_owned(), is_default: false, also, parameters: None };
-        let spec = Spec::IngressClass(class);
-        let meta = Meta { object: object.clone(), generation: 0, created: None, labels: BTreeMap::new() };
-        (object, Some(Object { meta, spec }))
-    };
-    [class(&name, "", Vec::new()), class("meshgate-would-serve", &settings.ingress_controller, vec![name.clone()])]
+/// Whether a finding may be about a namespace. One without an object, or with misspelt metadata, may be about any.
+fn concerns(finding: &Finding, namespace: &str) -> bool {
+    let (object, field) = (&finding.object, finding.field.as_deref().unwrap_or_default());
+    object.namespace == namespace
+        || object.kind.is_empty()
+        || (object.kind == "Namespace" && object.name == namespace)
+        || (finding.code == code::UNKNOWN_FIELD && !field.starts_with("spec.") && finding.severity == "error")
+        || finding.code == code::OTHER_CONTROLLER
 }
 
 /// Fetches the leader's findings.
-async fn live(mesh: &Mesh, namespace: String) -> Result<Vec<Finding>, Failure> {
-    let request = ListFindingsRequest { namespace };
+async fn live(mesh: &Mesh) -> Result<Vec<Finding>, Failure> {
+    let request = ListFindingsRequest::default();
     let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_findings(request.clone()).await).await?;
     Ok(answer.findings.into_iter().map(Finding::from).collect())
+}
+
+/// Prints to stderr the findings that make an answer about `manifests` incomplete or unexpected.
+pub fn print_caveats(manifests: &Manifests) {
+    let codes = [
+        code::UNKNOWN_KIND,
+        code::DENIES,
+        code::UNKNOWN_FIELD,
+        code::UNPROTECTED,
+        code::OTHER_CONTROLLER,
+        code::PORT_NAME,
+        CLASS_NOT_FOUND.id,
+        NO_INGRESS_CLASS.id,
+    ];
+    let matters = |finding: &&Finding| codes.contains(&finding.code.as_str()) || manifests.unread.contains(finding);
+    manifests.findings.iter().filter(matters).for_each(print_to_stderr);
+}
+
+/// Prints to stderr the files and objects that the leader could not read. Peers serve without a leader, so it is no
+/// error if none responds.
+pub async fn print_live_caveats(mesh: &Mesh) {
+    // The codes below MG0020 are those of reading.
+    let is_unread = |finding: &&Finding| {
+        let in_file = finding.origin.is_some() && finding.code.as_str() < code::CERTIFICATE;
+        finding.severity == "error" && (in_file || finding.object.kind.is_empty())
+    };
+    live(mesh).await.unwrap_or_default().iter().filter(is_unread).for_each(print_to_stderr);
+}
+
+fn print_to_stderr(finding: &Finding) {
+    let words: Vec<String> = line(finding).iter().map(|cell| cell.paint(false)).collect();
+    eprintln!("{}", words.join(" "));
 }
 
 /// Errors first, then by object, then by field.
@@ -142,13 +133,15 @@ fn sort(findings: &mut [Finding]) {
     });
 }
 
-fn print(screen: &Screen, found: &Findings) -> Result<(), Failure> {
-    let findings = &found.findings;
+fn print(screen: &Screen, report: &Report) -> Result<(), Failure> {
+    let findings = &report.found.findings;
     match screen.format {
-        Format::Json | Format::Yaml => screen.document(found),
+        Format::Json | Format::Yaml => screen.document(report),
         Format::Name => {
             let name = |it: &Finding| kinds::reference(&it.object.kind, &it.object.namespace, &it.object.name);
-            screen.names(findings.iter().map(name))
+            let (unnamed, named): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.object.kind.is_empty());
+            unnamed.into_iter().for_each(print_to_stderr);
+            screen.names(named.into_iter().map(name))
         }
         Format::Table | Format::Wide if findings.is_empty() => {
             screen.lines(&[vec![Cell::new("No findings.", Tint::Good)]])

@@ -10,14 +10,14 @@ use meshgate_core::table::Table as Routing;
 use meshgate_proto::admin::{ExplainRequest, Header};
 use meshgate_wire::admin_messages;
 
-use crate::analyze::Manifests;
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
+use crate::manifests::Manifests;
 use crate::output::{Explained, Explanation, ObjectName, PossibleReply, Tried};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
-use crate::{human, kinds};
+use crate::{analyze, human, kinds};
 
 /// Flags of `meshctl explain`.
 #[derive(clap::Args)]
@@ -39,9 +39,9 @@ pub struct Args {
     /// Consider only this Gateway, given as NAMESPACE/NAME or NAME
     #[arg(long, default_value = "", hide_default_value = true)]
     gateway: String,
-    /// Use a directory of manifests offline, without contacting a peer
-    #[arg(short = 'f', long = "file", value_name = "DIR")]
-    file: Option<PathBuf>,
+    /// Use manifests offline: a file, a folder at any depth, or - for standard input; may be repeated
+    #[arg(short = 'f', long = "file", value_name = "PATH")]
+    file: Vec<PathBuf>,
 }
 
 fn header(text: &str) -> Result<Header, String> {
@@ -69,8 +69,10 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         source,
         service_account,
     };
-    let answer = match &args.file {
-        Some(directory) => admin_messages::explain(&offline(directory)?, &request)
+    let manifests = (!args.file.is_empty()).then(|| Manifests::read(&args.file, None)).transpose()?;
+    manifests.iter().for_each(analyze::print_caveats);
+    let answer = match &manifests {
+        Some(manifests) => admin_messages::explain(&offline(manifests), &request)
             .map_err(|error| Failure::Usage(format!("invalid request: {error}")))?,
         None => mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.explain(request.clone()).await).await?,
     };
@@ -80,19 +82,23 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         return Err(Failure::Usage(message.to_owned()));
     }
     print(screen, &request, &explanation)?;
+    match manifests {
+        Some(manifests) if !manifests.unread.is_empty() => return Ok(Outcome::Finding),
+        Some(_) => {}
+        None => analyze::print_live_caveats(mesh).await,
+    }
     Ok(Outcome::finding_if(!explanation.explained.iter().any(Explained::succeeds)))
 }
 
-/// Builds the routing table that peers would build from the directory's manifests.
-fn offline(directory: &std::path::Path) -> Result<Routing, Failure> {
-    let manifests = Manifests::read(directory)?;
+/// Builds the routing table that peers would build from the manifests.
+fn offline(manifests: &Manifests) -> Routing {
     let resources: Vec<(Key, Arc<Resource>)> = manifests
         .compiler
         .resources()
         .iter()
         .map(|(key, resource)| (key.clone(), Arc::new(resource.clone())))
         .collect();
-    Ok(Routing::build(SnapshotId::default(), resources.iter().map(|(key, resource)| (key, resource))).0)
+    Routing::build(SnapshotId::default(), resources.iter().map(|(key, resource)| (key, resource))).0
 }
 
 fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -> Result<(), Failure> {

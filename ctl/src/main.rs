@@ -10,6 +10,7 @@ mod flags;
 mod human;
 mod kinds;
 mod leader;
+mod manifests;
 mod output;
 mod peers;
 mod port_forward;

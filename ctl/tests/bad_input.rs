@@ -29,6 +29,13 @@ apiVersion: v1
 kind: Service
 metadata: {name: cart, namespace: shop}
 spec: {ports: [{port: 80}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: cart, namespace: shop, labels: {kubernetes.io/service-name: cart}}
+addressType: IPv4
+ports: [{port: 3000}]
+endpoints: [{addresses: [127.0.0.2]}]
 ";
 
 /// An HTTPRoute in `shop` on host `<name>.example`, with one rule.
@@ -68,7 +75,7 @@ fn directory() -> tempfile::TempDir {
     write("00-good.yaml", GOOD);
     write("10-route.yaml", &route("good", "good", TO_CART));
     write("20-broken.yaml", "kind: HTTPRoute\nspec: [");
-    write("21-unknown.yaml", "apiVersion: example.dev/v1\nkind: Teapot\nmetadata: {name: brown}\n");
+    write("21-unknown.yaml", "apiVersion: meshgate.dev/v1\nkind: Teapot\nmetadata: {name: brown}\n");
     write("22-missing.yaml", &route("missing", "missing", "backendRefs: [{name: nowhere, port: 80}]"));
     let regex = format!("matches: [{{path: {{type: RegularExpression, value: '/(['}}}}]\n    {TO_CART}");
     write("23-regex.yaml", &route("regex", "regex", &regex));

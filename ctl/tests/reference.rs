@@ -61,6 +61,11 @@ fn valid_objects() -> Value {
             "parentRefs": [{"name": "a"}], "rules": [{"backendRefs": [{"name": "a", "port": 80}]}],
         })),
         "Service": object("v1", "Service", json!({"clusterIP": "10.96.0.9", "ports": [{"port": 80}]})),
+        "EndpointSlice": {
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+            "metadata": {"name": "a", "labels": {"kubernetes.io/service-name": "a"}},
+            "addressType": "IPv4", "ports": [{"port": 80}], "endpoints": [{"addresses": ["10.0.0.9"]}],
+        },
     })
 }
 

@@ -1,0 +1,86 @@
+//! Reads the manifests that `-f` names, and compiles them as the leader would.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use meshgate_api::source::{Offline, Summary};
+use meshgate_core::compile::{Allocations, Compiler, ObjectChange, Settings};
+use meshgate_core::intent::{IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
+
+use crate::failure::Failure;
+use crate::output::Finding;
+
+/// A set of compiled manifests.
+pub struct Manifests {
+    /// What was read.
+    pub summary: Summary,
+    /// All findings.
+    pub findings: Vec<Finding>,
+    /// The errors among them that left out a file, a document or an object.
+    pub unread: Vec<Finding>,
+    /// Holds the resources that peers would receive.
+    pub compiler: Compiler,
+}
+
+impl Manifests {
+    /// Reads and compiles files, folders and `-`, and prints how much it read. The Ingresses of `ingress_class` count
+    /// as served. Fails if there is nothing to check, because an empty report would look like a clean one.
+    pub fn read(paths: &[PathBuf], ingress_class: Option<String>) -> Result<Self, Failure> {
+        let mut read = Offline::read(paths, ingress_class.clone()).map_err(Failure::Local)?;
+        eprintln!("{}", read.summary);
+        let mut objects = std::mem::take(&mut read.objects);
+        let valid: BTreeSet<&ObjectRef> = objects.iter().map(|(name, _)| name).collect();
+        let left_out = read.findings.iter().filter(|it| it.object.as_ref().is_none_or(|name| !valid.contains(name)));
+        let unread: Vec<Finding> = left_out.map(Finding::from).filter(|finding| finding.severity == "error").collect();
+        if read.summary.objects == 0 && read.findings.is_empty() {
+            return Err(Failure::Usage("-f names no Kubernetes objects".to_owned()));
+        }
+        let settings = Settings::default();
+        if let Some(name) = ingress_class {
+            match count_ingresses(&objects, &name) {
+                Ok(count) => eprintln!("{count} Ingress{} of class {name}.", if count == 1 { "" } else { "es" }),
+                Err(problem) if unread.is_empty() => return Err(Failure::Usage(problem)),
+                // The Ingresses may be among what could not be read, which the report must show.
+                Err(problem) => eprintln!("So far {problem}."),
+            }
+            let [theirs, ours] = adopted(&settings, name);
+            let is_there = objects.iter().any(|(object, _)| *object == theirs.0);
+            objects.extend((!is_there).then_some(theirs).into_iter().chain([ours]));
+        }
+        let mut compiler = Compiler::new(settings, Allocations::new());
+        let mut compiled: Vec<_> = compiler.apply(objects).findings.into_iter().flat_map(|(_, found)| found).collect();
+        read.locate(&mut compiled);
+        let findings = compiled.iter().chain(&read.findings).map(Finding::from).collect();
+        Ok(Manifests { summary: read.summary, findings, unread, compiler })
+    }
+}
+
+/// Counts the Ingresses that have the class `name` or no class. The error says which classes there are instead.
+fn count_ingresses(objects: &[ObjectChange], name: &str) -> Result<usize, String> {
+    let ingresses = objects.iter().filter_map(|(_, object)| match &object.as_ref()?.spec {
+        Spec::Ingress(ingress) => Some(ingress.class.as_deref()),
+        _ => None,
+    });
+    let (ours, others): (Vec<_>, Vec<_>) = ingresses.partition(|class| class.is_none_or(|class| class == name));
+    if !ours.is_empty() {
+        return Ok(ours.len());
+    }
+    let there: BTreeSet<&str> = others.into_iter().flatten().collect();
+    let there = match there.is_empty() {
+        true => "or of any other class".to_owned(),
+        false => format!("only of {}", there.into_iter().collect::<Vec<_>>().join(", ")),
+    };
+    Err(format!("the manifests have no Ingress of class {name}, {there}"))
+}
+
+/// Synthesizes the foreign IngressClass `name`, and a meshgate IngressClass that also serves it.
+fn adopted(settings: &Settings, name: String) -> [ObjectChange; 2] {
+    let class = |name: &str, controller: &str, also| {
+        let object = ObjectRef::new(ObjectKind::IngressClass, "", name);
+        let class = IngressClass { controller: controller.to_owned(), is_default: false, also, parameters: None };
+        let spec = Spec::IngressClass(class);
+        let meta = Meta { object: object.clone(), generation: 0, created: None, labels: BTreeMap::new() };
+        (object, Some(Object { meta, spec }))
+    };
+    [class(&name, "", Vec::new()), class("meshgate-would-serve", &settings.ingress_controller, vec![name.clone()])]
+}
