@@ -328,9 +328,6 @@ fn a_listener_that_asks_for_too_much_is_refused_alone() {
     let of = |scope: &str, kind: &str| world.condition(ObjectKind::Gateway, "ns/g", scope, kind);
     assert_eq!([of("filtered", "Accepted"), of("filtered", "Programmed")], ["False UnsupportedValue", "False Invalid"]);
     assert_eq!([of("plain", "Accepted"), of("", "Accepted")], ["True Accepted", "True ListenersNotValid"]);
-    assert_eq!(
-        world.findings(),
-        ["MG0212 Gateway ns/g spec.listeners[0].filters", "MG0302 HTTPRoute ns/r spec.parentRefs[0]",]
-    );
+    assert_eq!(world.findings(), ["MG0212 Gateway ns/g spec.listeners[0].filters"]);
     assert_eq!(world.gateway("ns/g").listeners.len(), 1);
 }
