@@ -41,6 +41,8 @@ fn every_kind_of_key_fits_its_certificate() {
         assert_eq!(public.chain.len(), 1);
         let private = translated.key.as_ref().unwrap();
         assert_eq!(private.key_hash, public.key_hash);
+        let info = rcgen::PublicKeyData::subject_public_key_info(&key);
+        assert_eq!(private.key_hash, aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &info).as_ref());
         assert_eq!(private.der.secret_der(), key.serialized_der());
     }
 }
@@ -95,7 +97,56 @@ fn other_secrets_are_left_alone() {
     let translated = translate(other.clone(), "");
     assert!(translated.name.is_none() && translated.findings.is_empty());
     other["stringData"] = json!({"tls.crt": "x"});
-    assert_eq!(translate(other, "").findings[0].field, "type");
+    assert_eq!(translate(other, "").findings[0].field, "data[\"tls.key\"]");
+}
+
+macro_rules! openssl {
+    ($name:literal) => {
+        include_str!(concat!("../../testdata/openssl/", $name))
+    };
+}
+
+#[test]
+fn an_opaque_secret_is_a_certificate_unless_only_its_ca_bundle_is_usable() {
+    let mut opaque = secret(openssl!("version-1.crt"), openssl!("with-parameters.key"));
+    for kind in [json!("Opaque"), Value::Null] {
+        opaque["type"] = kind;
+        let translated = translate(opaque.clone(), "");
+        assert_eq!((certificate(&translated).chain.len(), translated.key.is_some()), (1, true));
+    }
+    opaque["stringData"]["ca.crt"] = json!(openssl!("trusted.crt"));
+    assert_eq!(certificate(&translate(opaque.clone(), "")).authorities.len(), 1);
+    opaque["stringData"]["tls.key"] = json!("encrypted");
+    let translated = translate(opaque.clone(), "");
+    assert!(matches!(translated.object.unwrap().spec, Spec::TrustBundle(_)));
+    assert_eq!(translated.findings[0].severity, Severity::Warning);
+    opaque["stringData"] = json!({"ca.crt": openssl!("rejected.crt")});
+    assert!(translate(opaque, "").object.is_none());
+}
+
+#[test]
+fn the_forms_that_openssl_reads_are_read() {
+    let (chain, key) = (openssl!("version-1.crt"), openssl!("with-parameters.key"));
+    let plain = translate(secret(chain, key), "");
+    let edits: [fn(&str) -> String; 6] = [
+        |text| format!("\u{feff}{}", text.replace('\n', "\r\n")),
+        |text| text.replace('\n', " \t\n  "),
+        |text| format!("Bag Attributes\n    localKeyID: 01\n{}", text.trim_end()),
+        |text| text.replace(" CERTIFICATE", " X509 CERTIFICATE").replace("EC PRIVATE", "PRIVATE"),
+        |text| text.replace("-----\n-----", "----------"),
+        |_| [openssl!("no-public.key"), openssl!("trusted.crt")].concat(),
+    ];
+    for edit in edits {
+        let translated = translate(secret(&edit(chain), &edit(key)), "");
+        assert_eq!(certificate(&translated).chain, certificate(&plain).chain, "{}", edit(chain));
+    }
+    let curves = [
+        (openssl!("explicit-curve.crt"), openssl!("explicit-curve.key")),
+        (openssl!("compressed.crt"), openssl!("compressed.key")),
+    ];
+    for (chain, key) in curves {
+        assert_eq!(certificate(&translate(secret(chain, key), "")).key_hash, certificate(&plain).key_hash);
+    }
 }
 
 #[test]

@@ -27,6 +27,7 @@ mod network_policy;
 mod nginx_config_map;
 mod parameters;
 mod pattern;
+mod pem;
 mod pod;
 mod probe;
 mod route;
@@ -153,10 +154,9 @@ fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Tra
     };
     check.object = Some(head.object.clone());
     let name = head.object.clone();
+    let is_certificate = kind == ObjectKind::Secret && secret::is_tls(&value, &mut check);
     let of_interest = match kind {
-        ObjectKind::Secret => {
-            secret::is_tls(&value, &mut check) || secret::has_bundle(&value) || secret::has_passwords(&value)
-        }
+        ObjectKind::Secret => is_certificate || secret::has_bundle(&value) || secret::has_passwords(&value),
         ObjectKind::ConfigMap => {
             nginx_config_map::check(&value, &mut check);
             secret::has_bundle(&value)
@@ -178,7 +178,7 @@ fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Tra
         head.labels = meta::labels(&value, &name);
     }
     let mut key = None;
-    let spec = spec(kind, value, &mut check, &mut key);
+    let spec = spec(kind, value, &mut check, is_certificate.then_some(&mut key));
     // Leaving a Namespace out would drop the labels that it does have, and a selector could then admit more.
     let has_labels = kind == ObjectKind::Namespace && head.labels.len() > 1;
     let refused = (check.refused && !has_labels) || spec.is_none();
@@ -200,8 +200,8 @@ fn refusal(generation: u64, draft: Option<Object>, findings: &[Finding]) -> Obje
     ObjectRejection { generation, message, draft: draft.map(Box::new) }
 }
 
-/// Translates the kind-specific part of an object.
-fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: &mut Option<PrivateKey>) -> Option<Spec> {
+/// Translates the kind-specific part of an object. `key` is set for a TLS Secret, and receives its private key.
+fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Option<PrivateKey>>) -> Option<Spec> {
     let alpha2 = value.get("apiVersion").and_then(Value::as_str).is_some_and(|version| version.ends_with("/v1alpha2"));
     Some(match kind {
         ObjectKind::GatewayClass => Spec::GatewayClass(gateway::class(decode(value, check)?, check)),
@@ -224,15 +224,13 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: &mut Option<Pr
         ObjectKind::Ingress => Spec::Ingress(ingress::ingress(decode_often(value, check)?, check)),
         ObjectKind::Service => Spec::Service(network::service(decode(value, check)?, check)),
         ObjectKind::EndpointSlice => Spec::EndpointSlice(network::endpoint_slice(decode_often(value, check)?, check)),
-        ObjectKind::Secret if value.get("type").and_then(Value::as_str) != Some("kubernetes.io/tls") => {
-            match secret::has_bundle(&value) {
-                true => Spec::TrustBundle(secret::trust_bundle(decode(value, check)?, check)?),
-                false => Spec::Passwords(secret::passwords(decode(value, check)?)),
-            }
-        }
+        ObjectKind::Secret if key.is_none() => match secret::has_bundle(&value) {
+            true => Spec::TrustBundle(secret::trust_bundle(decode(value, check)?, check)?),
+            false => Spec::Passwords(secret::passwords(decode(value, check)?)),
+        },
         ObjectKind::Secret => {
             let (certificate, private) = secret::certificate(decode(value, check)?, check)?;
-            *key = Some(private);
+            *key? = Some(private);
             Spec::Certificate(certificate)
         }
         ObjectKind::ConfigMap => Spec::TrustBundle(secret::config_map(decode(value, check)?, check)?),

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use meshgate_core::intent::{Certificate, Passwords, TrustBundle};
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::PrivateKeyDer;
+use serde::Deserialize as _;
 use serde_json::Value;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 use super::check::Checker;
-use super::{code, keypair};
+use super::{code, keypair, pem};
 
 const CHAIN: &str = "data[\"tls.crt\"]";
 const KEY: &str = "data[\"tls.key\"]";
@@ -50,16 +50,31 @@ impl fmt::Debug for PrivateKey {
     }
 }
 
-/// Whether a Secret has the type `kubernetes.io/tls`. Warns about a certificate in a Secret of another type.
+/// Whether a Secret is read as a certificate: it has the type `kubernetes.io/tls`, or both `tls.crt` and `tls.key`.
+/// Warns about a certificate that is ignored.
 pub(super) fn is_tls(value: &Value, check: &mut Checker) -> bool {
-    let kind = value.get("type").and_then(Value::as_str).unwrap_or_default();
-    let looks_like_it =
-        ["data", "stringData"].iter().any(|data| value.get(data).is_some_and(|data| data.get("tls.crt").is_some()));
-    if kind != "kubernetes.io/tls" && looks_like_it {
-        let message = "has a certificate, but its type is not kubernetes.io/tls: the certificate is ignored";
-        check.warn(code::CERTIFICATE, "type", message);
+    if value.get("type").and_then(Value::as_str) == Some("kubernetes.io/tls") {
+        return true;
     }
-    kind == "kubernetes.io/tls"
+    if !has(value, "tls.crt") || !has(value, "tls.key") {
+        if has(value, "tls.crt") && !has_bundle(value) {
+            check.warn(code::CERTIFICATE, KEY, "is missing, so the certificate in tls.crt is ignored");
+        }
+        return false;
+    }
+    if has_passwords(value) && !has_bundle(value) {
+        let message = "is ignored, because the Secret also has an htpasswd file; use a Secret for each";
+        check.warn(code::CERTIFICATE, CHAIN, message);
+        return false;
+    }
+    // A certificate that meshgate cannot use may be meant for another program, and must not cost the CA bundle beside it.
+    let mut trial = Checker::new("");
+    if has_bundle(value) && Secret::deserialize(value).ok().and_then(|secret| certificate(secret, &mut trial)).is_none()
+    {
+        check.warn(code::CERTIFICATE, CHAIN, format!("is ignored, and only {CA} is used: {}", trial.errors()));
+        return false;
+    }
+    true
 }
 
 /// Reads the certificate and key of a TLS Secret. Returns `None` if they cannot be used.
@@ -89,14 +104,13 @@ pub(super) fn certificate(secret: Secret, check: &mut Checker) -> Option<(Certif
         check.refuse(code::CERTIFICATE, KEY, message);
         return None;
     };
-    let info = leaf.public_key();
-    if public != info.subject_public_key.data.as_ref() {
+    if !public.encodings.iter().any(|encoding| encoding[..] == leaf.public_key().subject_public_key.data[..]) {
         let message = "the private key does not belong to the first certificate in tls.crt";
         check.refuse(code::KEY_MISMATCH, KEY, message);
         return None;
     }
     check_validity(&leaf, check);
-    let key_hash = keypair::sha256(info.raw);
+    let key_hash = public.hash;
     let not_after = leaf.validity().not_after.timestamp();
     let dns_names = dns_names(&leaf);
     let certificate = Certificate { key_hash, dns_names, not_after, chain, authorities };
@@ -118,9 +132,13 @@ pub(super) fn trust_bundle(secret: Secret, check: &mut Checker) -> Option<TrustB
 
 /// Whether a Secret or ConfigMap has a CA bundle.
 pub(super) fn has_bundle(value: &Value) -> bool {
-    // An empty value counts as missing.
+    has(value, CA)
+}
+
+/// Whether a Secret or ConfigMap has a data key. An empty value counts as missing.
+fn has(value: &Value, key: &str) -> bool {
     let is_there =
-        |data: &Value| data.get(CA).is_some_and(|text| text.as_str().is_none_or(|text| !text.trim().is_empty()));
+        |data: &Value| data.get(key).is_some_and(|text| text.as_str().is_none_or(|text| !text.trim().is_empty()));
     ["data", "stringData"].iter().any(|data| value.get(data).is_some_and(is_there))
 }
 
@@ -141,13 +159,12 @@ pub(super) fn passwords(secret: Secret) -> Passwords {
 
 /// Parses a PEM bundle, in which every certificate must be valid DER.
 fn bundle(field: &str, pem: &[u8], check: &mut Checker) -> Option<Vec<Vec<u8>>> {
-    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let good = |der: &CertificateDer<'_>| X509Certificate::from_der(der).is_ok_and(|(rest, _)| rest.is_empty());
+    let parsed: Option<Vec<_>> =
+        pem::certificates(pem).map(|all| all.into_iter().filter(|one| !one.rejected).map(|one| one.der).collect());
+    let good = |der: &Vec<u8>| X509Certificate::from_der(der).is_ok();
     match parsed {
-        Ok(bundle) if (1..=MAX_BUNDLE).contains(&bundle.len()) && bundle.iter().all(good) => {
-            Some(bundle.into_iter().map(|certificate| certificate.to_vec()).collect())
-        }
-        Ok(bundle) if bundle.iter().all(good) => {
+        Some(bundle) if (1..=MAX_BUNDLE).contains(&bundle.len()) && bundle.iter().all(good) => Some(bundle),
+        Some(bundle) if bundle.iter().all(good) => {
             let message = format!("holds {} PEM certificates; 1 to {MAX_BUNDLE} are allowed", bundle.len());
             check.error(code::CERTIFICATE, field, message);
             None
@@ -164,17 +181,16 @@ fn chain(pem: Option<&[u8]>, check: &mut Checker) -> Option<Vec<Vec<u8>>> {
         check.refuse(code::REQUIRED, CHAIN, "is required: a PEM certificate chain, leaf first");
         return None;
     };
-    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    match parsed {
-        Ok(chain) if (1..=MAX_CHAIN).contains(&chain.len()) => {
-            Some(chain.into_iter().map(|certificate| certificate.to_vec()).collect())
+    match pem::certificates(pem) {
+        Some(chain) if (1..=MAX_CHAIN).contains(&chain.len()) => {
+            Some(chain.into_iter().map(|certificate| certificate.der).collect())
         }
-        Ok(chain) => {
+        Some(chain) => {
             let message = format!("holds {} PEM certificates; 1 to {MAX_CHAIN} are allowed", chain.len());
             check.refuse(code::CERTIFICATE, CHAIN, message);
             None
         }
-        Err(_) => {
+        None => {
             check.refuse(code::CERTIFICATE, CHAIN, "is not valid PEM");
             None
         }
@@ -186,7 +202,7 @@ fn key(pem: Option<&[u8]>, check: &mut Checker) -> Option<PrivateKeyDer<'static>
         check.refuse(code::REQUIRED, KEY, "is required: a PEM private key");
         return None;
     };
-    let key = PrivateKeyDer::from_pem_slice(pem).ok();
+    let key = pem::private_key(pem);
     if key.is_none() {
         // Omit the parser's message, which might quote the key.
         let message = "is not a PEM private key: PKCS#8, PKCS#1 and SEC1 are allowed, without a passphrase";
