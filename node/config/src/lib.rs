@@ -125,6 +125,10 @@ pub struct Config {
     /// client gets 503. `0` disables the limit.
     #[serde(default = "max_requests_per_endpoint")]
     pub max_requests_per_endpoint: u32,
+    /// How long an idle connection to a pod is kept for reuse. Set it below the idle timeout of backends that do not
+    /// announce theirs in a `Keep-Alive` header. `0` disables the reuse of HTTP/1.1 connections.
+    #[serde(default = "upstream_idle_seconds")]
+    pub upstream_idle_seconds: u32,
     /// Adds the response headers `x-meshgate-via` (how the request reached its endpoint) and `x-meshgate-attempts` (the
     /// number of attempts).
     #[serde(default)]
@@ -250,6 +254,10 @@ fn access_log_off() -> String {
 
 fn max_requests_per_endpoint() -> u32 {
     1_024
+}
+
+fn upstream_idle_seconds() -> u32 {
+    30
 }
 
 fn drain_seconds() -> u32 {

@@ -120,6 +120,7 @@ impl Layout {
             access_log: "off".to_owned(),
             traces: None,
             max_requests_per_endpoint: 1_024,
+            upstream_idle_seconds: 30,
             debug_headers: true,
             http3: false,
             underscores_in_headers: false,

@@ -1,6 +1,7 @@
 //! Chunked bodies (RFC 9112 7.1), in requests and in responses.
 //!
-//! - The decoded body depends neither on the direction nor on how the stream is split into reads.
+//! - The decoded body does not depend on how the stream is split into reads.
+//! - Both directions agree on a valid body. A response may be sloppy, and its connection is then not reused.
 //! - The decoder agrees with a simple reference decoder on what is valid, on the data, and on where the body ends.
 //! - Chunk extensions and trailers stay within their limits.
 //! - A decoded body survives encoding and decoding.
@@ -20,8 +21,16 @@ pub fn check(input: &[u8]) {
     let Some(stream) = Stream::from_input(input) else { return };
     let response = http_peer::fetch(&Method::GET, [vec![RESPONSE_HEAD], stream.whole()].concat());
     let response = response.expect("the head is valid");
-    let body = &response.body;
-    assert_eq!(*body, request_body([vec![REQUEST_HEAD], stream.split()].concat()));
+    assert_eq!(
+        Some(&response),
+        http_peer::fetch(&Method::GET, [vec![RESPONSE_HEAD], stream.split()].concat()).as_ref()
+    );
+    let body = &request_body([vec![REQUEST_HEAD], stream.split()].concat());
+    if body.complete {
+        assert_eq!(*body, response.body);
+    } else {
+        assert!(!response.reusable && response.body.data.starts_with(&body.data));
+    }
     let Some(expected) = reference_decode(&stream.bytes) else {
         return assert!(!body.complete, "an invalid body was accepted");
     };

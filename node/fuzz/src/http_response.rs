@@ -54,6 +54,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         seed("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\nA: b\r\n\r\n"),
         seed("HTTP/1.1 304 Not Modified\r\nContent-Length: 7\r\nContent-Length: 7\r\nConnection: close\r\n\r\n"),
         seed("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nraw"),
+        seed("\nHTTP/1.1  200\nA : b\n c\nContent-Length: 1\nTransfer-Encoding: chunked\n\n2 \nab\n0\n\n"),
         seed(format!("HTTP/1.1 200 OK\r\n{}\r\n", "A:\r\n".repeat(MAX_FIELDS))),
         long_seed("HTTP/1.1 200 OK\r\nA: ", MAX_HEAD - 24, "\r\n\r\n"),
     ];

@@ -15,3 +15,8 @@ pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// A type-erased request or response body.
 pub type Body = UnsyncBoxBody<Bytes, BodyError>;
+
+/// The pod's response is not valid HTTP.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid response: {0}")]
+pub struct InvalidResponse(pub BodyError);

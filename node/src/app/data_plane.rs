@@ -142,6 +142,7 @@ impl Base<'_> {
                 0 => u32::MAX,
                 limit => limit,
             },
+            upstream_idle: std::time::Duration::from_secs(self.config.upstream_idle_seconds.into()),
             debug_headers: self.config.debug_headers,
             keep_underscores: self.config.underscores_in_headers,
             retained: Arc::default(),

@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use super::class::Class;
 use super::endpoint::CONNECT_TIMEOUT;
 use super::frame::{
-    ABANDONED, CLIENT_GONE, FrameReader, FrameWriter, FramedBody, Incoming, Kind, StreamError, TIMED_OUT,
+    ABANDONED, CLIENT_GONE, FrameReader, FrameWriter, FramedBody, Incoming, Kind, MALFORMED, StreamError, TIMED_OUT,
 };
 use super::peers::{Peer, Slot};
 use super::raw::Raw;
@@ -78,7 +78,8 @@ impl Tunnel {
         if ended && !upgrades {
             upload.writer.queue_end();
         }
-        accepted(self.shared.accept_failure(slot.link()), &mut upload, &mut reader, &mut body).await?;
+        let login = header.connection.is_some_and(|connection| connection.login);
+        accepted(self.shared.accept_failure(slot.link()), &mut upload, &mut reader, &mut body, login).await?;
         let responded = if upgrades {
             Box::pin(upgrade_response(reader, slot, upload.writer, interim.as_ref())).await
         } else {
@@ -91,9 +92,10 @@ impl Tunnel {
         };
         responded.map_err(|error| match error {
             // The receiver withdraws its acceptance.
-            StreamError::UpstreamUnsent => {
-                TunnelFailure { kind: TunnelFailureKind::Refused(StreamRefusal::NotHere), accepted: false }
+            StreamError::UpstreamUnsent(refusal) => {
+                TunnelFailure { kind: TunnelFailureKind::Refused(refusal), accepted: false }
             }
+            StreamError::UpstreamTls => TunnelFailure { kind: TunnelFailureKind::PodTls, accepted: true },
             StreamError::UpstreamBroke { heard } => {
                 TunnelFailure { kind: TunnelFailureKind::Pod { heard }, accepted: true }
             }
@@ -271,6 +273,7 @@ async fn accepted(
     upload: &mut Upload,
     reader: &mut FrameReader,
     body: &mut AttemptBody,
+    login: bool,
 ) -> Result<(), TunnelFailure> {
     let fail = |kind| TunnelFailure { kind, accepted: false };
     let mut pump = pin!(upload.pump(body));
@@ -280,7 +283,12 @@ async fn accepted(
     let answer = loop {
         tokio::select! {
             biased;
-            answer = &mut answer => break answer.map_err(failure_before_reply)?,
+            answer = &mut answer => match answer {
+                Err(StreamError::Reset(MALFORMED)) if login => {
+                    return Err(fail(TunnelFailureKind::Unreachable("its version cannot keep a login private".into())));
+                }
+                answer => break answer.map_err(failure_before_reply)?,
+            },
             pumped = &mut pump, if pumping => match pumped {
                 Ok(()) => pumping = false,
                 Err(PumpError::Client(error)) => return Err(fail(TunnelFailureKind::Client(error.to_string()))),

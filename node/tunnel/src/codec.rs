@@ -2,6 +2,7 @@
 //! heads are written field by field, to avoid an allocation for each header.
 
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU64;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use http::uri::{Authority, PathAndQuery, Scheme};
@@ -14,7 +15,7 @@ use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
 use rustls_pki_types::CertificateDer;
 
 use self::wire::stream_header::App;
-use super::{StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget};
+use super::{ClientConnection, StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget};
 
 /// A message or frame that violates the protocol.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +40,7 @@ pub(super) fn encode_header(header: &StreamHeader, speaker: u32, buffer: &mut By
         prost::encoding::message::encode(8, &secure(target), buffer);
     }
     put_number(9, speaker, buffer);
+    put_number(10, header.connection.map_or(0, |connection| connection.id.get()), buffer);
 }
 
 /// Decodes a stream header and its principal number.
@@ -58,6 +60,7 @@ pub(super) fn decode_header(bytes: Bytes) -> Result<(StreamHeader, u32), Malform
         client: address(&header.client_ip, header.client_port)?,
         chosen_by: SnapshotId { epoch: header.epoch, rev: header.rev },
         speaker: StreamPrincipal::Unsaid,
+        connection: NonZeroU64::new(header.client_connection).map(|id| ClientConnection { id, login: false }),
         carriage: None,
     };
     Ok((header, speaker))
@@ -198,6 +201,7 @@ pub(super) fn encode_refusal(refusal: StreamRefusal) -> Vec<u8> {
         StreamRefusal::Denied => Reason::Denied,
         StreamRefusal::Overloaded => Reason::Overloaded,
         StreamRefusal::Draining => Reason::Draining,
+        StreamRefusal::TlsFailed => Reason::TlsFailed,
     };
     wire::Refused { reason: reason.into() }.encode_to_vec()
 }
@@ -211,6 +215,7 @@ pub(super) fn decode_refusal(bytes: Bytes) -> Result<StreamRefusal, Malformed> {
         Reason::Denied => StreamRefusal::Denied,
         Reason::Overloaded => StreamRefusal::Overloaded,
         Reason::Draining => StreamRefusal::Draining,
+        Reason::TlsFailed => StreamRefusal::TlsFailed,
         Reason::NotHere | Reason::Unspecified => StreamRefusal::NotHere,
     })
 }
@@ -319,6 +324,7 @@ mod tests {
                 secure: app.map(|app| Box::new(secure(app))),
                 proxied: None,
                 speaker: StreamPrincipal::Unsaid,
+                connection: app.map(|_| ClientConnection { id: NonZeroU64::MAX, login: false }),
                 carriage: None,
             };
             let mut buffer = BytesMut::new();
@@ -344,6 +350,7 @@ mod tests {
             })),
             proxied: None,
             speaker: StreamPrincipal::Unsaid,
+            connection: None,
             carriage: None,
         };
         let mut now = BytesMut::new();

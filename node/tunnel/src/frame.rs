@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 use tokio::io::{AsyncRead as _, ReadBuf};
 
 use super::codec::{self, Malformed};
-use super::{Revoked, StreamHeader};
+use super::{InvalidResponse, Revoked, StreamHeader, StreamRefusal};
 
 /// Reset code: the client is gone.
 pub(super) const CLIENT_GONE: VarInt = VarInt::from_u32(1);
@@ -30,6 +30,10 @@ pub(super) const UNSENT: &[u8] = &[1];
 pub(super) const INVALID_RESPONSE: &[u8] = &[2];
 /// Content of a `Failed` frame: a policy change denies the request. Older peers read it as a pod failure.
 pub(super) const REVOKED: &[u8] = &[3];
+/// Content of a `Failed` frame: the TLS handshake failed, so nothing was sent. Older peers read it as a pod failure.
+pub(super) const TLS_UNSENT: &[u8] = &[4];
+/// Content of a `Failed` frame: TLS to the pod failed later. Older peers read it as a pod failure.
+pub(super) const TLS_FAILED: &[u8] = &[5];
 /// Reset code: the stream was abandoned before it was accepted.
 pub(super) const ABANDONED: VarInt = VarInt::from_u32(5);
 /// Reset code: a deadline passed.
@@ -74,13 +78,14 @@ pub(super) enum Kind {
     Proxied = 14,
     OpenSecure = 16,
     Prove = 17,
+    Login = 18,
 }
 
 impl Kind {
     fn of(code: u8) -> Option<Self> {
         use Kind::*;
         let openings = [Open, OpenSecure, Connect, ConnectSecure, Flow, Proxied, Prove, Accepted, Refused, Failed];
-        let others = [Head, Data, End, Trailers, Interim, Datagram];
+        let others = [Head, Data, End, Trailers, Interim, Datagram, Login];
         others.into_iter().chain(openings).find(|kind| *kind as u8 == code)
     }
 }
@@ -97,7 +102,9 @@ pub(super) enum StreamError {
     #[error("the upstream failed")]
     UpstreamFailed,
     #[error("nothing was sent to the upstream")]
-    UpstreamUnsent,
+    UpstreamUnsent(StreamRefusal),
+    #[error("TLS to the upstream failed")]
+    UpstreamTls,
     #[error("the upstream connection failed")]
     UpstreamBroke { heard: bool },
     #[error("{0}")]
@@ -161,6 +168,9 @@ impl FrameWriter {
 
     /// Queues the frames that open a stream of this kind. `speaker` is the principal's number on the connection.
     pub(super) fn queue_opening(&mut self, kind: Kind, header: &StreamHeader, speaker: u32) {
+        if header.connection.is_some_and(|connection| connection.login) {
+            self.queue(Kind::Login, |_| {});
+        }
         if let Some(dialled) = header.proxied {
             self.queue(Kind::Proxied, |buffer| buffer.extend_from_slice(&codec::encode_proxied(dialled)));
         }
@@ -369,7 +379,9 @@ impl<S: ChunkSource> FrameReader<S> {
             let content = self.buffer.split_to(length);
             if kind == Kind::Failed {
                 return Poll::Ready(Err(match &*content {
-                    UNSENT => StreamError::UpstreamUnsent,
+                    UNSENT => StreamError::UpstreamUnsent(StreamRefusal::NotHere),
+                    TLS_UNSENT => StreamError::UpstreamUnsent(StreamRefusal::TlsFailed),
+                    TLS_FAILED => StreamError::UpstreamTls,
                     REVOKED => Revoked.into(),
                     content => StreamError::UpstreamBroke { heard: content == INVALID_RESPONSE },
                 }));
@@ -459,6 +471,7 @@ impl<T: Unpin> Body for FramedBody<T> {
         }
         let told = |error| match error {
             StreamError::Revoked(revoked) => BodyError::from(revoked),
+            error @ StreamError::UpstreamBroke { heard: true } => InvalidResponse(error.into()).into(),
             error => error.into(),
         };
         Poll::Ready(frame.map_err(told).transpose())

@@ -1,6 +1,7 @@
 //! The header that opens a stream, and the reasons for which the receiving peer may refuse it.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 
 use meshgate_core::snapshot::{AppProtocol, Key, SnapshotId};
 use meshgate_identity::Account;
@@ -25,8 +26,20 @@ pub struct StreamHeader {
     pub proxied: Option<SocketAddr>,
     /// The principal on whose behalf the stream is opened.
     pub speaker: StreamPrincipal,
+    /// The client's connection. `None` for a stream that is not a request, and from an older peer.
+    pub connection: Option<ClientConnection>,
     /// Receives the stream's ID, for the caller's logs. It is not sent to the peer.
     pub carriage: Option<StreamIdCell>,
+}
+
+/// Identifies a client's connection, so that the receiver can keep its login apart from other clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientConnection {
+    /// A random number.
+    pub id: NonZeroU64,
+    /// The client logs in to the connection to the pod, or has done so. An older peer, which would share that
+    /// connection, then counts as unreachable.
+    pub login: bool,
 }
 
 /// The principal on whose behalf a stream is opened. The receiving tunnel has verified the proof of a `Pod`.
@@ -65,4 +78,6 @@ pub enum StreamRefusal {
     Overloaded,
     /// The peer is shutting down. Its pods can still be dialled directly.
     Draining,
+    /// The TLS handshake with the endpoint failed.
+    TlsFailed,
 }

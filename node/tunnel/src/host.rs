@@ -59,10 +59,10 @@ pub trait PodConnection: Send {
 #[error("nothing was sent: {0}")]
 pub struct Unsent(pub BodyError);
 
-/// Error of [`PodConnection::send`]: the pod sent an invalid response.
+/// Error of [`PodConnection::send`], alone or inside [`Unsent`]: TLS to the pod failed.
 #[derive(Debug, thiserror::Error)]
-#[error("invalid response: {0}")]
-pub struct InvalidResponse(pub BodyError);
+#[error("TLS failed: {0}")]
+pub struct TlsFailure(pub BodyError);
 
 /// Error of [`PodConnection::send`] or of the response body: a policy change denies the request.
 #[derive(Debug, thiserror::Error)]

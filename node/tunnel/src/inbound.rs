@@ -24,12 +24,12 @@ use tokio_util::sync::CancellationToken;
 use super::flow::{FlowEnd, Flows};
 use super::frame::{
     ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, FramedBody, INVALID_RESPONSE, Incoming, Kind, MALFORMED,
-    REVOKED, StreamError, TIMED_OUT, UNSENT, UPSTREAM_FAILED,
+    REVOKED, StreamError, TIMED_OUT, TLS_FAILED, TLS_UNSENT, UNSENT, UPSTREAM_FAILED,
 };
 use super::metrics::{TunnelMetrics, refusal_reason};
 use super::{
-    Admitted, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revoked, StreamHeader,
-    StreamRefusal, Unsent, codec, raw,
+    Admitted, ClientConnection, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revoked,
+    StreamHeader, StreamRefusal, TlsFailure, Unsent, codec, raw,
 };
 use crate::principals::VerifiedPrincipals;
 
@@ -288,6 +288,10 @@ enum Opening {
 
 async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
     let (mut proxied, mut first) = (None, reader.next().await?);
+    let login = matches!(first, Incoming::Frame(Kind::Login, _));
+    if login {
+        first = reader.next().await?;
+    }
     if let Incoming::Frame(Kind::Proxied, content) = first {
         proxied = Some(codec::decode_proxied(content)?);
         first = reader.next().await?;
@@ -303,7 +307,8 @@ async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
         return Err(codec::Malformed("a stream must open with a header").into());
     }
     let (header, speaker) = codec::decode_header(content)?;
-    let header = StreamHeader { proxied, ..header };
+    let connection = header.connection.map(|connection| ClientConnection { login, ..connection });
+    let header = StreamHeader { proxied, connection, ..header };
     if header.secure.is_some() != secure {
         return Err(codec::Malformed("the frame kind and the stream header disagree about TLS").into());
     }
@@ -360,6 +365,10 @@ async fn refuse(writer: &mut FrameWriter, refusal: StreamRefusal) -> Result<&'st
 /// Reports an upstream failure with a frame, because a reset would overtake and discard earlier data.
 async fn failed(writer: &mut FrameWriter, error: &BodyError) -> Result<&'static str, StreamError> {
     let (content, word): (&[u8], _) = match error {
+        error if error.downcast_ref().is_some_and(|Unsent(cause)| cause.is::<TlsFailure>()) => {
+            (TLS_UNSENT, refusal_reason(StreamRefusal::TlsFailed))
+        }
+        error if error.is::<TlsFailure>() => (TLS_FAILED, refusal_reason(StreamRefusal::TlsFailed)),
         error if error.is::<Unsent>() => (UNSENT, "upstream_failed"),
         error if error.is::<InvalidResponse>() => (INVALID_RESPONSE, "upstream_failed"),
         error if error.is::<Revoked>() => (REVOKED, "revoked"),

@@ -48,8 +48,9 @@ mod types;
 
 pub use gossip::{GossipChannel, MAX_GOSSIP_MESSAGE, Received};
 pub use handle::Tunnel;
-pub use header::{StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget};
-pub use host::{Admitted, Connected, InboundConnector, InvalidResponse, PodConnection, Revoked, Unsent};
+pub use header::{ClientConnection, StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget};
+pub use host::{Admitted, Connected, InboundConnector, PodConnection, Revoked, TlsFailure, Unsent};
+pub use meshgate_http::InvalidResponse;
 pub use metrics::TunnelMetrics;
 pub use runner::TunnelRunner;
 pub use shared_socket::shared_quic_socket;

@@ -99,6 +99,7 @@ impl TunnelMetrics {
             TunnelFailureKind::Unreachable(_) => "unreachable",
             TunnelFailureKind::Broken(_) => "broken",
             TunnelFailureKind::Pod { .. } => "pod",
+            TunnelFailureKind::PodTls => refusal_reason(StreamRefusal::TlsFailed),
             TunnelFailureKind::Revoked => "revoked",
             TunnelFailureKind::Client(_) => "client",
         };
@@ -150,5 +151,6 @@ pub(super) fn refusal_reason(refusal: StreamRefusal) -> &'static str {
         StreamRefusal::Denied => "denied",
         StreamRefusal::Overloaded => "overloaded",
         StreamRefusal::Draining => "draining",
+        StreamRefusal::TlsFailed => "tls_failed",
     }
 }

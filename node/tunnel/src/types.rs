@@ -58,6 +58,9 @@ pub enum TunnelFailureKind {
         /// The pod sent bytes that were not a valid response.
         heard: bool,
     },
+    /// The receiver reports that TLS to the pod failed after the request was sent.
+    #[error("TLS to the pod failed")]
+    PodTls,
     /// A policy change on the receiver denies the request.
     #[error("a policy change denies the request")]
     Revoked,

@@ -34,6 +34,7 @@ fn header() -> StreamHeader {
         secure: None,
         proxied: None,
         speaker: StreamPrincipal::default(),
+        connection: None,
         carriage: None,
     }
 }

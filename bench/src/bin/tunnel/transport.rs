@@ -168,6 +168,7 @@ fn header() -> StreamHeader {
         secure: None,
         proxied: None,
         speaker: StreamPrincipal::Node,
+        connection: None,
         carriage: None,
     }
 }

@@ -35,11 +35,12 @@ pub(super) fn request(headers: &mut HeaderMap, version: Version) -> Result<(), R
     Ok(())
 }
 
-/// Checks a response's framing.
+/// Checks a response's framing and merges equal `Content-Length` lines. The HTTP/1.1 client has already repaired what it
+/// could. An older peer has not, and sends no body for such a response.
 ///
 /// # Errors
 /// A short reason for a 502 response.
-pub(super) fn response(version: Version, headers: &HeaderMap) -> Result<(), &'static str> {
+pub(super) fn response(version: Version, headers: &mut HeaderMap) -> Result<(), &'static str> {
     if headers.contains_key(TRANSFER_ENCODING) {
         // HTTP/1.0 has no transfer codings, so the end of such a body is ambiguous (RFC 9112 6.1).
         if version == Version::HTTP_10 {
@@ -53,10 +54,16 @@ pub(super) fn response(version: Version, headers: &HeaderMap) -> Result<(), &'st
         }
     }
     let mut lengths = headers.get_all(CONTENT_LENGTH).iter();
-    if lengths.next().is_some_and(|length| !is_length(length)) {
+    let Some(first) = lengths.next() else { return Ok(()) };
+    if !is_length(first) {
         return Err("upstream_content_length_bad");
     }
-    if lengths.next().is_some() { Err("upstream_content_length_repeated") } else { Ok(()) }
+    let Some(second) = lengths.next().cloned() else { return Ok(()) };
+    if *first != second || lengths.any(|length| length != first) {
+        return Err("upstream_content_length_repeated");
+    }
+    headers.insert(CONTENT_LENGTH, second);
+    Ok(())
 }
 
 fn exactly_chunked(headers: &HeaderMap) -> bool {

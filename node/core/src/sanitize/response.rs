@@ -1,4 +1,4 @@
-//! Sanitizes responses and trailers. Backends are checked as strictly as clients.
+//! Sanitizes responses and trailers.
 
 use http::header::{CONNECTION, CONTENT_LENGTH, TRAILER, UPGRADE};
 use http::{HeaderMap, HeaderValue, StatusCode, response};
@@ -19,7 +19,7 @@ pub fn response(parts: &mut response::Parts) -> Result<(), Refused> {
         return Err(refuse("upstream_headers_too_large"));
     }
     if survey.framing {
-        framing::response(parts.version, &parts.headers).map_err(refuse)?;
+        framing::response(parts.version, &mut parts.headers).map_err(refuse)?;
     }
     if !survey.hop {
         return Ok(());

@@ -282,11 +282,12 @@ fn responses_lose_hop_by_hop_fields() {
 
 #[test]
 fn responses_that_would_confuse_clients_are_refused() {
+    assert_eq!(all(&receive(200, "Content-Length: 3\nContent-Length: 3").unwrap(), "content-length"), ["3"]);
     let many: String = (0..=HEADER_COUNT).map(|n| format!("x-{n}: 1\n")).collect();
     let cases = [
         ("Transfer-Encoding: chunked\nContent-Length: 3", "upstream_transfer_encoding_and_length"),
         ("Transfer-Encoding: gzip, chunked", "upstream_transfer_encoding_unknown"),
-        ("Content-Length: 3\nContent-Length: 3", "upstream_content_length_repeated"),
+        ("Content-Length: 3\nContent-Length: 4", "upstream_content_length_repeated"),
         ("Content-Length: -3", "upstream_content_length_bad"),
         (many.as_str(), "upstream_headers_too_large"),
     ];

@@ -137,6 +137,7 @@ pub(super) fn connection_info(
         tls_version: None,
         alternative: worker.config.alt_svc(bound).filter(|_| parameters.http3 != Some(false)),
         verdicts: Arc::default(),
+        logins: Arc::default(),
     }
 }
 

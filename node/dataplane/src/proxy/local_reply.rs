@@ -7,6 +7,8 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use meshgate_core::table::Denial;
 use meshgate_http::h1;
 
+use super::reason::UPSTREAM_TLS_FAILED;
+
 /// A response that the proxy generates instead of a backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalReply {
@@ -244,6 +246,22 @@ pub const ALL_REFUSED: LocalReply = LocalReply::error(
     "no endpoint of the backend Service accepted the request; nothing was sent to the backend, so it is safe to retry",
 );
 
+/// The TLS handshake failed with an endpoint, and no other accepted the request.
+pub const TLS_FAILED: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    UPSTREAM_TLS_FAILED,
+    "the TLS handshake with the backend failed; check that it speaks TLS and that its certificate matches the \
+     BackendTLSPolicy; nothing was sent to the backend",
+);
+
+/// TLS to the backend failed after the request was sent.
+pub const TLS_BROKEN: LocalReply = LocalReply::error(
+    StatusCode::BAD_GATEWAY,
+    UPSTREAM_TLS_FAILED,
+    "TLS to the backend failed after the handshake; check whether it requires a client certificate; it may have \
+     received the request, so retry only if the request is idempotent",
+);
+
 /// The client aborted its request body. This is not a backend failure.
 pub const CLIENT_BROKEN: LocalReply = LocalReply {
     status: StatusCode::BAD_REQUEST,
@@ -276,7 +294,7 @@ pub const UPSTREAM_BROKEN: LocalReply = LocalReply::error(
 pub const RESPONSE_REFUSED: LocalReply = LocalReply::error(
     StatusCode::BAD_GATEWAY,
     "response_refused",
-    "the backend received the request, but its response is not valid HTTP",
+    "the backend received the request, but its response is malformed (not valid HTTP) or has too large a head",
 );
 
 /// The backend did not switch to the requested protocol.

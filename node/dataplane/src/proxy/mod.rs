@@ -43,6 +43,7 @@ pub use state::caller::Caller;
 pub use state::clock::Clock;
 pub use state::context::{ConnectionInfo, ExpectedPeers, LocalState, ProxyContext};
 pub use state::limits::ClientLimiter;
+pub use state::logins::Logins;
 pub use telemetry::access_log::{self, AccessLog, AccessLogTarget};
 pub use telemetry::metrics::{self, ProxyMetrics, Totals};
 pub use telemetry::spans::Spans;

@@ -5,3 +5,6 @@ pub(crate) const REVOKED: &str = "revoked";
 
 /// The peer on the pod's node denied the request. It may have newer policies than this one.
 pub(crate) const DENIED_BY_PEER: &str = "denied_by_peer";
+
+/// TLS to a pod failed.
+pub(crate) const UPSTREAM_TLS_FAILED: &str = "upstream_tls_failed";

@@ -153,7 +153,7 @@ async fn a_pod_that_is_not_whom_the_policy_means_hears_nothing() {
     for said in edge.exchange(b"secret").await {
         assert!(said.map_or(true, |said| said.is_empty()), "its authority is another one");
     }
-    until("both are counted", || edge.mesh.metrics().contains("reason=\"all_refused\"} 2")).await;
+    until("both are counted", || edge.mesh.metrics().contains("reason=\"upstream_tls_failed\"} 2")).await;
     let nobody = BackendTls { authorities: Authorities::Bundles(vec![]), ..policy() };
     secure(&mut edge.mesh.resources, Some(nobody));
     edge.mesh.apply().await;

@@ -59,6 +59,7 @@ pub fn header(endpoint: SocketAddr, client: &str) -> StreamHeader {
         secure: None,
         proxied: None,
         speaker: StreamPrincipal::default(),
+        connection: None,
         carriage: None,
     }
 }

@@ -52,6 +52,7 @@ pub struct Options {
     pub remote: Arc<dyn Remote>,
     pub expected: Vec<&'static str>,
     pub max_requests_per_endpoint: u32,
+    pub upstream_idle: std::time::Duration,
     pub keep_underscores: bool,
     /// Of certificates that are shown to pods.
     pub keys: Option<Arc<KeyStore>>,
@@ -67,6 +68,7 @@ impl Default for Options {
             remote: Arc::new(NoTunnel),
             expected: Vec::new(),
             max_requests_per_endpoint: 1_024,
+            upstream_idle: std::time::Duration::from_secs(30),
             keep_underscores: false,
             keys: None,
         }
@@ -124,6 +126,7 @@ pub fn context(node: &str, table: Table, options: &Options, registry: &mut Regis
         access_log: options.access_log.clone(),
         spans: options.spans.lock().unwrap().take(),
         max_requests_per_endpoint: options.max_requests_per_endpoint,
+        upstream_idle: options.upstream_idle,
         debug_headers: true,
         keep_underscores: options.keep_underscores,
         retained: Arc::default(),

@@ -237,6 +237,7 @@ async fn a_host_waits_for_the_head_that_chose_only_where_it_does_not_know_the_en
         secure: None,
         proxied: None,
         speaker: StreamPrincipal::default(),
+        connection: None,
         carriage: None,
     };
     let sender = NodeName::from("n1");

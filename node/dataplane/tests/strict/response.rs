@@ -103,9 +103,9 @@ fn framing() -> Vec<Case> {
         closes("up to the end", ok("", "ok"), GoodThenGone(200, "ok")),
         closes("HTTP/1.0", "HTTP/1.0 200 OK\r\n\r\nok", GoodThenGone(200, "ok")),
         keeps("Connection close", ok("Content-Length: 2\r\nConnection: close\r\n", "ok"), GoodThenGone(200, "ok")),
-        keeps("CL and TE", ok("Content-Length: 2\r\nTransfer-Encoding: chunked\r\n", "2\r\nok\r\n0\r\n\r\n"), Bad),
-        keeps("TE and CL", ok("Transfer-Encoding: chunked\r\nContent-Length: 2\r\n", "2\r\nok\r\n0\r\n\r\n"), Bad),
         keeps("two CLs that differ", ok("Content-Length: 2\r\nContent-Length: 3\r\n", "ok!"), Bad),
+        keeps("a list of CLs that differ", ok("Content-Length: 2, 3\r\n", "ok!"), Bad),
+        keeps("a chunk that is too short", ok("Transfer-Encoding: chunked\r\n", "3\r\nok\r\n0\r\n\r\n"), BadOrBroken),
         keeps("a bad CL", ok("Content-Length: +2\r\n", "ok"), Bad),
         keeps("an empty CL", ok("Content-Length:\r\n", "ok"), Bad),
         keeps("a CL beyond 64 bits", ok("Content-Length: 18446744073709551618\r\n", "ok"), Bad),
@@ -135,12 +135,8 @@ fn syntax() -> Vec<Case> {
     let storm = "HTTP/1.1 100 Continue\r\n\r\n".repeat(10_000);
     let hints = "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n";
     vec![
-        keeps("bare LFs", "HTTP/1.1 200 OK\nContent-Length: 2\n\nok", Bad),
-        keeps("a bare LF between fields", ok("X: y\nContent-Length: 2\r\n", "ok"), Bad),
-        keeps("a bare CR in a value", ok("X: y\rz\r\nContent-Length: 2\r\n", "ok"), Bad),
         keeps("NUL in a value", ok("X: y\0z\r\nContent-Length: 2\r\n", "ok"), Bad),
-        keeps("a space before a colon", ok("Content-Length : 2\r\n", "ok"), Bad),
-        keeps("a folded line", ok("X: y\r\n z\r\nContent-Length: 2\r\n", "ok"), Bad),
+        keeps("no reason", "HTTP/1.1 200\r\nContent-Length: 2\r\n\r\nok", Good(200, "ok")),
         keeps("no colon", ok("X\r\nContent-Length: 2\r\n", "ok"), Bad),
         keeps("a status of two digits", "HTTP/1.1 20 OK\r\nContent-Length: 2\r\n\r\nok", Bad),
         keeps("status 99", "HTTP/1.1 099 OK\r\nContent-Length: 2\r\n\r\nok", Bad),
@@ -157,6 +153,34 @@ fn syntax() -> Vec<Case> {
             Bad,
         ),
     ]
+}
+
+/// Responses that are accepted, but make their connection doubtful.
+fn sloppy() -> Vec<Case> {
+    let chunks = "2\r\nok\r\n0\r\n\r\n";
+    let chunked = |body| ok("Transfer-Encoding: chunked\r\n", body);
+    let status = |line| format!("{line}\r\nContent-Length: 2\r\n\r\nok");
+    let answers = [
+        ("CL and TE", ok("Content-Length: 1\r\nTransfer-Encoding: chunked\r\n", chunks)),
+        ("TE and CL", ok("Transfer-Encoding: chunked\r\nContent-Length: 99\r\n", chunks)),
+        ("TE identity", ok("Transfer-Encoding: identity\r\nContent-Length: 2\r\n", "ok")),
+        ("TE with an empty element", ok("Transfer-Encoding: , Chunked\r\n", chunks)),
+        ("two equal CLs", ok("Content-Length: 2\r\nContent-Length: 2\r\n", "ok")),
+        ("a list of equal CLs", ok("Content-Length: 2, 02\r\n", "ok")),
+        ("bare LFs", "HTTP/1.1 200 OK\nContent-Length: 2\n\nok".to_owned()),
+        ("a bare LF between fields", ok("X: y\nContent-Length: 2\r\n", "ok")),
+        ("a bare CR in a value", ok("X: y\rContent-Length: 1\r\nContent-Length: 2\r\n", "ok")),
+        ("a space before a colon", ok("Content-Length : 2\r\n", "ok")),
+        ("a folded line", ok("X: y\r\n Content-Length: 1\r\nContent-Length:\r\n\t2\r\n", "ok")),
+        ("a space before the first field", ok(" Content-Length: 1\r\nContent-Length: 2\r\n", "ok")),
+        ("an empty line first", status("\r\nHTTP/1.1 200 OK")),
+        ("blanks in the status line", status("HTTP/1.1  200\tOK")),
+        ("HTTP/1.2", status("HTTP/1.2 200")),
+        ("blanks after a chunk size", chunked("2  \r\nok\r\n0 ;a=b\r\n\r\n")),
+        ("bare LFs in chunks", chunked("2\nok\n0\n\n")),
+        ("a folded trailer", chunked("2\r\nok\r\n0\r\nX : y\r\n z\r\n\r\n")),
+    ];
+    answers.into_iter().map(|(name, answer)| keeps(name, answer, Want::GoodThenGone(200, "ok"))).collect()
 }
 
 fn surplus() -> Vec<Case> {
@@ -238,7 +262,7 @@ async fn try_all(cases: &[Case], way: Way) -> Vec<String> {
 
 #[tokio::test]
 async fn what_a_backend_says_reaches_only_who_asked() {
-    let cases: Vec<Case> = [framing(), syntax(), surplus()].into_iter().flatten().collect();
+    let cases: Vec<Case> = [framing(), syntax(), sloppy(), surplus()].into_iter().flatten().collect();
     let mut wrong = try_all(&cases, Way::Direct).await;
     wrong.extend(try_all(&cases, Way::Tunnel).await);
     let names: Vec<&str> = cases.iter().map(|case| case.name).collect();

@@ -5,8 +5,9 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use http::{Response, StatusCode, request, response};
 use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -14,11 +15,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::decode::{Decoded, Decoder};
 use super::encode::{self, Encoder};
 use super::framing::{Framing, HeaderSummary};
-use super::head::{self, Scan};
+use super::head;
 use super::input::poll_fill;
 use super::prefixed::Prefixed;
+use super::repair::{self, LenientScan};
 use super::write_buffer::WriteBuffer;
 use super::{BodyError, Interim, MAX_HEAD, Upgraded, buffer_pool};
+use crate::InvalidResponse;
 use crate::relay::MAX_INTERIM_READ;
 
 /// Initial read size, enough for the head and body of most responses.
@@ -27,10 +30,22 @@ const READ: usize = 16 * 1024;
 /// Read size once a response has filled a whole read.
 const READ_LONG: usize = 64 * 1024;
 
+/// How long before the timeout of a pod's `Keep-Alive` a connection is given up, but at most half of that timeout.
+const KEEP_ALIVE_MARGIN: Duration = Duration::from_secs(1);
+
 /// An idle connection.
 #[derive(Debug)]
 pub struct Connection<S> {
     stream: S,
+    hint: Option<KeepAlive>,
+}
+
+/// The idle timeout that a pod has announced on a connection.
+#[derive(Clone, Copy, Debug)]
+struct KeepAlive {
+    timeout: Duration,
+    /// When the last response head arrived. The pod's timer can start then, if the body fits into the socket buffers.
+    since: Instant,
 }
 
 /// A request that got no response.
@@ -50,7 +65,10 @@ struct Exchange<'a, S, B> {
     upload: Upload<B>,
     head: &'a request::Parts,
     input: BytesMut,
-    scan: Scan,
+    scan: LenientScan,
+    /// A head needed repair, so the connection is not reused.
+    repaired: bool,
+    hint: Option<KeepAlive>,
     received_any: bool,
     skipped: usize,
     /// The error that stopped the request from being written. The pod may still have responded.
@@ -75,6 +93,7 @@ pub struct Incoming<S, B> {
     decoder: Decoder,
     /// The connection may be reused.
     keep: bool,
+    hint: Option<KeepAlive>,
     read: usize,
 }
 
@@ -83,12 +102,18 @@ impl<S> Connection<S> {
     pub fn stream(&mut self) -> &mut S {
         &mut self.stream
     }
+
+    /// The time from which a request might cross the pod's close, if the pod has announced its idle timeout.
+    pub fn reusable_until(&self) -> Option<Instant> {
+        let KeepAlive { timeout, since } = self.hint?;
+        since.checked_add(timeout.saturating_sub(KEEP_ALIVE_MARGIN.min(timeout / 2)))
+    }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
     /// Wraps a connected stream.
     pub fn new(stream: S) -> Self {
-        Connection { stream }
+        Connection { stream, hint: None }
     }
 
     /// Sends a request in origin form. Returns the response, which for a 101 has [`Upgraded`] in its extensions.
@@ -105,7 +130,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
     where
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
     {
-        let mut exchange = Exchange::new(self.stream, head, body);
+        let mut exchange = Exchange::new(self, head, body);
         match poll_fn(|cx| exchange.poll_response(interim, cx)).await {
             Ok(answer) => Ok(exchange.into_response(answer)),
             Err(error) => {
@@ -120,12 +145,23 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     B: Body<Data = Bytes, Error = BodyError> + Unpin,
 {
-    fn new(stream: S, head: &'a request::Parts, body: B) -> Self {
+    fn new(Connection { stream, hint }: Connection<S>, head: &'a request::Parts, body: B) -> Self {
         let mut out = WriteBuffer::default();
         let encoder = encode::request(head, body.is_end_stream(), body.size_hint().exact(), &mut out);
         let upload = Upload { ended: false, body, encoder, out };
-        let (input, scan) = (BytesMut::new(), Scan::default());
-        Exchange { stream, upload, head, input, scan, received_any: false, skipped: 0, broken: None }
+        let (input, scan) = (BytesMut::new(), LenientScan::default());
+        Exchange {
+            stream,
+            upload,
+            head,
+            input,
+            scan,
+            repaired: false,
+            hint,
+            received_any: false,
+            skipped: 0,
+            broken: None,
+        }
     }
 
     fn poll_response(
@@ -146,15 +182,15 @@ where
                 if !parts.status.is_informational() || parts.status == StatusCode::SWITCHING_PROTOCOLS {
                     return Poll::Ready(Ok(parts));
                 }
-                self.skipped += 1;
-                if self.skipped > MAX_INTERIM_READ {
-                    return Poll::Ready(Err("too many interim responses".into()));
-                }
+                self.skip("too many interim responses")?;
                 if let Some(interim) = interim {
                     interim.put(parts.status, parts.headers);
                 }
             }
             match poll_fill(&mut self.stream, &mut self.input, READ, cx) {
+                Poll::Ready(Ok(0)) if !self.input.is_empty() => {
+                    return Poll::Ready(Err(invalid("the head is incomplete")));
+                }
                 Poll::Ready(Ok(0)) => {
                     let error = self.broken.take().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into());
                     return Poll::Ready(Err(error.into()));
@@ -172,37 +208,70 @@ where
         }
     }
 
+    /// Counts something that precedes the final response.
+    fn skip(&mut self, too_many: &'static str) -> Result<(), BodyError> {
+        self.skipped += 1;
+        if self.skipped > MAX_INTERIM_READ { Err(invalid(too_many)) } else { Ok(()) }
+    }
+
     fn take_head(&mut self) -> Result<Option<response::Parts>, BodyError> {
-        let end = self.scan.end(&self.input).map_err(|_| "response head has a line that ends with a bare LF")?;
+        // The previous response may have left an empty line behind.
+        while let [b'\n', rest @ ..] | [b'\r', b'\n', rest @ ..] = &self.input[..] {
+            self.input.advance(self.input.len() - rest.len());
+            (self.scan, self.repaired) = (LenientScan::default(), true);
+            self.skip("too many empty lines")?;
+        }
+        if !repair::may_be_response(&self.input) {
+            return Err(invalid("it does not start with HTTP/"));
+        }
+        let end = self.scan.end(&self.input);
         if end.unwrap_or(self.input.len()) > MAX_HEAD {
-            return Err("response head is too large".into());
+            return Err(invalid("the head is too large"));
         }
         let Some(end) = end else { return Ok(None) };
-        self.scan = Scan::default();
-        let parts = head::response(self.input.split_to(end).freeze()).ok_or("response head is malformed")?;
-        Ok(Some(parts))
+        self.repaired |= std::mem::take(&mut self.scan).bare_lf;
+        let bytes = self.input.split_to(end).freeze();
+        let parts = head::response(bytes.clone()).or_else(|| {
+            self.repaired = true;
+            head::response(repair::head(&bytes)?)
+        });
+        parts
+            .map(Some)
+            .ok_or_else(|| invalid("the status line or a header is malformed, or there are too many headers"))
     }
 
     fn into_response(self, mut parts: response::Parts) -> Response<Incoming<S, B>> {
         if parts.status == StatusCode::SWITCHING_PROTOCOLS {
             parts.extensions.insert(Upgraded::new(Prefixed { prefix: self.input, inner: self.stream }));
-            let none = Decoder::new(Framing::None);
-            let body = Incoming { connection: None, upload: None, failed: None, decoder: none, keep: false, read: 0 };
+            let decoder = Decoder::new(Framing::None);
+            let body =
+                Incoming { connection: None, upload: None, failed: None, decoder, keep: false, hint: None, read: 0 };
             return Response::from_parts(parts, body);
         }
-        let said = HeaderSummary::from_headers(&parts.headers);
+        let mut said = HeaderSummary::from_headers(&parts.headers);
+        let plain = said.is_plain(parts.version);
+        if !plain {
+            repair::framing(&mut parts.headers, parts.version);
+            said = HeaderSummary::from_headers(&parts.headers);
+        }
+        let timeout = said.idle_timeout().or(self.hint.map(|hint| hint.timeout));
         let framing = said.of_response(&self.head.method, parts.status, parts.version);
         let known = !matches!(framing, Framing::Unknown | Framing::UntilClose);
         let body = Incoming {
-            keep: known && self.broken.is_none() && said.keeps_alive(parts.version),
+            keep: known && plain && !self.repaired && self.broken.is_none() && said.keeps_alive(parts.version),
+            hint: timeout.map(|timeout| KeepAlive { timeout, since: Instant::now() }),
             connection: Some((self.stream, self.input)),
             upload: (self.broken.is_none() && !self.upload.is_done()).then(|| Box::new(self.upload)),
             failed: None,
-            decoder: Decoder::new(framing),
+            decoder: Decoder::for_response(framing),
             read: READ,
         };
         Response::from_parts(parts, body)
     }
+}
+
+fn invalid(why: impl Into<BodyError>) -> BodyError {
+    InvalidResponse(why.into()).into()
 }
 
 /// The reason why a request could not be sent.
@@ -282,9 +351,9 @@ where
         }
         let sent = self.upload.take().is_none();
         let (stream, mut input) = self.connection.take()?;
-        let idle = self.keep && sent && input.is_empty();
+        let idle = self.keep && sent && input.is_empty() && !self.decoder.is_repaired();
         buffer_pool::give(&mut input);
-        idle.then_some(Connection { stream })
+        idle.then_some(Connection { stream, hint: self.hint })
     }
 
     /// Continues sending the request if the response began before the request ended. If the request body fails, so does
@@ -319,7 +388,7 @@ where
         }
         loop {
             let Some((stream, input)) = &mut this.connection else { return Poll::Ready(None) };
-            match this.decoder.decode(input)? {
+            match this.decoder.decode(input).map_err(invalid)? {
                 Decoded::Frame(frame) => return Poll::Ready(Some(Ok(frame))),
                 Decoded::End => return Poll::Ready(None),
                 Decoded::More => {}

@@ -1,11 +1,11 @@
 //! Decodes a body that is framed by a length, by chunks (RFC 9112 7.1), or by the end of the connection.
 
 use bytes::{Buf, Bytes, BytesMut};
-use http::HeaderMap;
 use http_body::{Frame, SizeHint};
 
 use super::framing::Framing;
 use super::head::{self, Scan};
+use super::repair::{self, LenientScan};
 use super::{MAX_EXTENSIONS, MAX_TRAILERS};
 
 /// Maximum digits in a chunk size.
@@ -41,6 +41,11 @@ pub(super) enum Decoded {
 pub(super) struct Decoder {
     state: State,
     extensions: usize,
+    /// The body is a response, whose chunks may be sloppy.
+    lenient: bool,
+    /// A chunk-size line ended with LF alone, so a chunk may too.
+    bare_lf: bool,
+    repaired: bool,
 }
 
 #[derive(Debug)]
@@ -51,6 +56,7 @@ enum State {
     Chunk(u64),
     ChunkEnd,
     Trailers(Scan),
+    LenientTrailers(LenientScan),
     Done,
     Broken(BadBody),
 }
@@ -64,7 +70,18 @@ impl Decoder {
             Framing::Chunked => State::Size,
             Framing::UntilClose => State::UntilClose,
         };
-        Decoder { state, extensions: 0 }
+        Decoder { state, extensions: 0, lenient: false, bare_lf: false, repaired: false }
+    }
+
+    /// Creates a decoder for a response. It also accepts bare LFs, white space after a chunk size, and the trailers that
+    /// [`repair`] can correct.
+    pub(super) fn for_response(framing: Framing) -> Self {
+        Decoder { lenient: true, ..Decoder::new(framing) }
+    }
+
+    /// Returns whether the body had something that only a response may have.
+    pub(super) fn is_repaired(&self) -> bool {
+        self.repaired
     }
 
     /// Returns whether the body has been read to its end.
@@ -132,6 +149,10 @@ impl Decoder {
                     }
                     return Ok(data(piece));
                 }
+                State::ChunkEnd if self.bare_lf && input.starts_with(b"\n") => {
+                    input.advance(1);
+                    self.state = State::Size;
+                }
                 State::ChunkEnd => {
                     if !b"\r\n".starts_with(input.get(..input.len().min(2)).unwrap_or_default()) {
                         return Err(BadBody::ChunkEnd);
@@ -142,21 +163,69 @@ impl Decoder {
                     input.advance(2);
                     self.state = State::Size;
                 }
-                State::Size => match size(input, &mut self.extensions)? {
+                State::Size => match self.size(input)? {
                     None => return Ok(Decoded::More),
+                    Some(0) if self.lenient => self.state = State::LenientTrailers(LenientScan::default()),
                     Some(0) => self.state = State::Trailers(Scan::default()),
                     Some(size) => self.state = State::Chunk(size),
                 },
-                State::Trailers(scan) => match trailers(scan, input)? {
-                    None => return Ok(Decoded::More),
-                    Some(fields) => {
-                        self.state = State::Done;
-                        let none = fields.is_empty();
-                        return Ok(if none { Decoded::End } else { Decoded::Frame(Frame::trailers(fields)) });
-                    }
-                },
+                State::Trailers(scan) => {
+                    let end = scan.end(input).map_err(|_| BadBody::Trailers)?;
+                    return self.trailers(input, end);
+                }
+                State::LenientTrailers(scan) => {
+                    let end = scan.end(input);
+                    self.repaired |= scan.bare_lf;
+                    return self.trailers(input, end);
+                }
             }
         }
+    }
+
+    /// Takes a chunk-size line from the input and returns the size, or `None` if the line is incomplete.
+    fn size(&mut self, input: &mut BytesMut) -> Result<Option<u64>, BadBody> {
+        let end = memchr::memchr(b'\n', input);
+        let line = input.get(..end.unwrap_or(input.len())).unwrap_or_default();
+        let (digits, rest) = line.split_at(line.iter().take_while(|byte| byte.is_ascii_hexdigit()).count());
+        if digits.len() > MAX_DIGITS || digits.is_empty() && !rest.is_empty() {
+            return Err(BadBody::Size);
+        }
+        if self.extensions + rest.len() > MAX_EXTENSIONS {
+            return Err(BadBody::Extension);
+        }
+        let blanks = rest.iter().take_while(|byte| self.lenient && matches!(byte, b' ' | b'\t')).count();
+        if !matches!(rest.get(blanks), None | Some(b'\r' | b';')) {
+            return Err(BadBody::Size);
+        }
+        let Some(end) = end else { return Ok(None) };
+        let extension = rest.strip_suffix(b"\r").or(self.lenient.then_some(rest)).ok_or(BadBody::Size)?;
+        if extension.iter().any(|byte| byte.is_ascii_control() && *byte != b'\t') {
+            return Err(BadBody::Extension);
+        }
+        self.bare_lf = extension.len() == rest.len();
+        self.repaired |= self.bare_lf || blanks > 0;
+        // Some servers pad every size to a fixed width, so a few blanks do not count towards the limit.
+        self.extensions += extension.len() - blanks.min(MAX_DIGITS);
+        let size = str::from_utf8(digits).ok().and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        input.advance(end + 1);
+        size.map(Some).ok_or(BadBody::Size)
+    }
+
+    /// Takes the trailer section from the input, if its `end` has been found.
+    fn trailers(&mut self, input: &mut BytesMut, end: Option<usize>) -> Result<Decoded, BadBody> {
+        if end.unwrap_or(input.len()) > MAX_TRAILERS {
+            return Err(BadBody::Trailers);
+        }
+        let Some(end) = end else { return Ok(Decoded::More) };
+        let section = input.split_to(end).freeze();
+        let mut fields = head::trailers(section.clone());
+        if fields.is_none() && self.lenient {
+            self.repaired = true;
+            fields = head::trailers(repair::fields(&section));
+        }
+        let fields = fields.ok_or(BadBody::Trailers)?;
+        self.state = State::Done;
+        Ok(if fields.is_empty() { Decoded::End } else { Decoded::Frame(Frame::trailers(fields)) })
     }
 }
 
@@ -169,43 +238,4 @@ fn piece(input: &mut BytesMut, left: &mut u64) -> BytesMut {
     let length = usize::try_from(*left).map_or(input.len(), |left| left.min(input.len()));
     *left -= length as u64;
     if length == input.len() { input.split() } else { input.split_to(length) }
-}
-
-/// Takes a chunk-size line from the input and returns the size, or `None` if the line is incomplete.
-fn size(input: &mut BytesMut, extensions: &mut usize) -> Result<Option<u64>, BadBody> {
-    let end = memchr::memchr(b'\n', input);
-    let line = input.get(..end.unwrap_or(input.len())).unwrap_or_default();
-    let digits = line.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
-    let rest = line.get(digits..).unwrap_or_default();
-    if digits > MAX_DIGITS || digits == 0 && !rest.is_empty() {
-        return Err(BadBody::Size);
-    }
-    if *extensions + rest.len() > MAX_EXTENSIONS {
-        return Err(BadBody::Extension);
-    }
-    if !matches!(rest.first(), None | Some(b'\r' | b';')) {
-        return Err(BadBody::Size);
-    }
-    let Some(end) = end else { return Ok(None) };
-    let extension = rest.strip_suffix(b"\r").ok_or(BadBody::Size)?;
-    if extension.iter().any(|byte| byte.is_ascii_control() && *byte != b'\t') {
-        return Err(BadBody::Extension);
-    }
-    *extensions += extension.len();
-    let digits = line.get(..digits).and_then(|digits| std::str::from_utf8(digits).ok());
-    let size = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()).ok_or(BadBody::Size)?;
-    input.advance(end + 1);
-    Ok(Some(size))
-}
-
-/// Takes the trailer section from the input, or returns `None` if it is incomplete.
-fn trailers(scan: &mut Scan, input: &mut BytesMut) -> Result<Option<HeaderMap>, BadBody> {
-    let end = scan.end(input).map_err(|_| BadBody::Trailers)?;
-    if end.unwrap_or(input.len()) > MAX_TRAILERS {
-        return Err(BadBody::Trailers);
-    }
-    match end {
-        None => Ok(None),
-        Some(end) => head::trailers(input.split_to(end).freeze()).map(Some).ok_or(BadBody::Trailers),
-    }
 }

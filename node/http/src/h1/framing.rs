@@ -1,5 +1,7 @@
 //! Determines where a body ends (RFC 9112 6) and whether the connection persists (RFC 9112 9.3).
 
+use std::time::Duration;
+
 use http::header::{CONNECTION, CONTENT_LENGTH, DATE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 
@@ -25,10 +27,13 @@ pub(super) struct HeaderSummary<'a> {
     length: Option<&'a HeaderValue>,
     /// There are `Content-Length` lines with different values.
     lengths_differ: bool,
+    several_lengths: bool,
     coding: Option<&'a HeaderValue>,
     several_codings: bool,
     close: bool,
     keep_alive: bool,
+    /// The value of `Keep-Alive`.
+    hint: Option<&'a HeaderValue>,
     /// There is an `Upgrade`.
     pub(super) upgrade: bool,
     /// There is a `Date`.
@@ -47,6 +52,7 @@ impl<'a> HeaderSummary<'a> {
     pub(super) fn note(&mut self, name: &HeaderName, value: &'a HeaderValue) {
         if *name == CONTENT_LENGTH {
             self.lengths_differ |= self.length.is_some_and(|first| first != value);
+            self.several_lengths |= self.length.is_some();
             self.length = Some(value);
         } else if *name == TRANSFER_ENCODING {
             self.several_codings |= self.coding.is_some();
@@ -63,6 +69,9 @@ impl<'a> HeaderSummary<'a> {
         } else {
             self.upgrade |= *name == UPGRADE;
             self.date |= *name == DATE;
+            if name.as_str() == "keep-alive" {
+                self.hint = Some(value);
+            }
         }
     }
 
@@ -99,6 +108,20 @@ impl<'a> HeaderSummary<'a> {
             Framing::None if self.length.is_none() => Framing::UntilClose,
             framing => framing,
         }
+    }
+
+    /// Whether there is at most one framing header, with a plain value.
+    pub(super) fn is_plain(&self, version: Version) -> bool {
+        !self.several_lengths && self.of_request(version) != Framing::Unknown
+    }
+
+    /// The `timeout` of `Keep-Alive`: how long the sender keeps an idle connection open.
+    pub(super) fn idle_timeout(&self) -> Option<Duration> {
+        self.hint?.to_str().ok()?.split([',', ';']).find_map(|parameter| {
+            let (_, value) =
+                parameter.split_once('=').filter(|(name, _)| name.trim().eq_ignore_ascii_case("timeout"))?;
+            Duration::try_from_secs_f64(value.trim().trim_matches('"').parse().ok()?).ok()
+        })
     }
 
     /// Returns whether the sender wants to keep the connection open.

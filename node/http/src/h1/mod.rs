@@ -7,7 +7,7 @@
 //! reads them, and [`encode`] writes heads and bodies into the [`write_buffer`].
 //!
 //! A protocol error by a client gets an error response ([`Refused`]) and closes its connection. A protocol error by a
-//! pod fails the request and closes the connection to the pod.
+//! pod closes the connection to the pod, and fails the request unless [`repair`] can correct the response.
 
 mod body;
 mod buffer_pool;
@@ -21,6 +21,7 @@ mod head;
 mod input;
 mod prefixed;
 mod refused;
+mod repair;
 mod serve;
 mod shared;
 mod socket;

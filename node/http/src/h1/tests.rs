@@ -86,7 +86,7 @@ fn what_is_no_head_is_refused() {
 }
 
 #[test]
-fn response_heads_are_as_strict() {
+fn response_heads_are_as_strict_before_any_repair() {
     let head = |text: &'static str| head::response(Bytes::from_static(text.as_bytes()));
     let parts = head("HTTP/1.0 404 Not here\r\nA: b\r\n\r\n").unwrap();
     assert_eq!((parts.status, parts.version), (StatusCode::NOT_FOUND, Version::HTTP_10));

@@ -67,7 +67,13 @@ impl From<h2::Error> for StreamFailure {
     fn from(error: h2::Error) -> Self {
         let left = error.is_go_away() && error.reason() == Some(Reason::NO_ERROR);
         let unsent = error.is_remote() && (left || error.reason() == Some(Reason::REFUSED_STREAM));
-        StreamFailure { unsent, error: error.into() }
+        // The codec reports a malformed response as a protocol error of its own.
+        let faults = [Reason::PROTOCOL_ERROR, Reason::FRAME_SIZE_ERROR, Reason::COMPRESSION_ERROR];
+        let invalid = error.is_library() && error.reason().is_some_and(|reason| faults.contains(&reason));
+        StreamFailure {
+            unsent,
+            error: if invalid { crate::InvalidResponse(error.into()).into() } else { error.into() },
+        }
     }
 }
 

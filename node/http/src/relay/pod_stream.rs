@@ -64,7 +64,12 @@ macro_rules! within {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for PodStream<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        within!(self, stream => stream.poll_read(cx, into))
+        // Many servers close TLS without `close_notify`. That counts as the end of the stream, as without TLS. A body
+        // with a length or with chunks still shows whether it was cut short.
+        match within!(self, stream => stream.poll_read(cx, into)) {
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+            polled => polled,
+        }
     }
 }
 

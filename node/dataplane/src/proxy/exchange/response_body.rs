@@ -19,6 +19,7 @@ use super::grpc::Encoder;
 use super::{Exchange, InFlight};
 use crate::proxy::policy::revocation::RevocationWatch;
 use crate::proxy::reason::REVOKED;
+use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::pool::PooledBody;
 use crate::proxy::transport::sanitize_trailers;
 
@@ -193,7 +194,7 @@ impl ResponseBody {
                 }
             }
             Poll::Ready(Some(Err(error))) => {
-                self.abort(if error.is::<Revoked>() { REVOKED } else { "upstream_broken" });
+                self.abort(if error.is::<Revoked>() { REVOKED } else { Fault::of(error).reply().reason });
             }
         }
         polled

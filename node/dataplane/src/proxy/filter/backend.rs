@@ -6,6 +6,7 @@ use meshgate_core::snapshot::{Backend, Key};
 use meshgate_core::table::{Action, ServicePort, Table};
 
 use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::state::logins::Logins;
 
 /// The backend that serves a request.
 #[derive(Clone, Copy)]
@@ -26,19 +27,24 @@ pub(crate) struct Choice<'t> {
 pub(super) fn choose<'t>(
     table: &'t Table,
     action: &'t Action,
-    session: Option<&SessionToken>,
+    client: (Option<&SessionToken>, &Logins),
 ) -> Result<Choice<'t>, LocalReply> {
     if action.broken {
         return Err(local_reply::RULE_BROKEN);
     }
-    let Some((index, backend)) = pick(table, action, session) else { return Err(local_reply::NO_BACKEND) };
+    let Some((index, backend)) = pick(table, action, client) else { return Err(local_reply::NO_BACKEND) };
     let Some((service, number, port)) = table.resolve(backend) else { return Err(local_reply::BACKEND_INVALID) };
     Ok(Choice { backend, index, service, number, port })
 }
 
-/// The backend of the client's sticky session, or else one by weight.
-fn pick<'t>(table: &Table, action: &'t Action, session: Option<&SessionToken>) -> Option<(usize, &'t Backend)> {
-    if let Some(index) = session.and_then(|session| session.backend(&action.backends, table)) {
+/// The backend of the client's login or sticky session, or else one by weight.
+fn pick<'t>(
+    table: &Table,
+    action: &'t Action,
+    (session, logins): (Option<&SessionToken>, &Logins),
+) -> Option<(usize, &'t Backend)> {
+    let of_session = || session?.backend(&action.backends, table);
+    if let Some(index) = logins.backend(&action.backends, table).or_else(of_session) {
         return Some((index, action.backends.get(index)?));
     }
     match action.backends.as_slice() {

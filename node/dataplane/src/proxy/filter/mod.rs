@@ -103,7 +103,8 @@ pub(super) async fn prepare<'a>(
     request: &mut FilteredRequest<'a>,
     session: Option<&SessionToken>,
 ) -> Result<Choice<'a>, LocalReply> {
-    let choice = backend::choose(&request.routed.view.table, request.routed.matched.action, session)?;
+    let logins = &request.routed.connection.logins;
+    let choice = backend::choose(&request.routed.view.table, request.routed.matched.action, (session, logins))?;
     // A backend's own filters apply to the requests that would go to it (HTTPBackendRef.filters).
     let of_backend = &choice.backend.filters;
     // Access filters are not run for a backend, and a restriction that is not enforced denies.

@@ -20,10 +20,10 @@ use meshgate_http::relay::{PodStream, ResetOnDrop, Upgraded};
 use meshgate_http::replay::Replay;
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
-use meshgate_runtime::timer::CoarseTimer;
+use meshgate_runtime::timer::{CoarseTimer, within};
 use meshgate_tunnel::{
     Admitted, Connected as Answer, InboundConnector, InvalidResponse, PodConnection, Revoked, StreamHeader,
-    StreamRefusal, Unsent,
+    StreamRefusal, TlsFailure, Unsent,
 };
 use prometheus_client::registry::Registry;
 use tokio::net::UdpSocket;
@@ -37,13 +37,18 @@ use crate::proxy::local_reply;
 use crate::proxy::policy::authorization::{Initiator, PolicyRequest};
 use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived, while_allowed};
 use crate::proxy::state::context::ProxyContext;
-use crate::proxy::transport::pool::{Lease, Pool, PooledBody, RequestBody, SendError, Target, connect};
+use crate::proxy::transport::fault::Fault;
+use crate::proxy::transport::pool::{Lease, Owner, Pool, PooledBody, RequestBody, SendError, Target, connect};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::{dial_udp, is_overload};
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 
 /// How long a stream waits for this peer to reach the table revision that the sender used.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a request's stream waits for a new connection before it is accepted anyway. The sender waits only 5 s for
+/// that, and a TLS handshake may take longer. A TCP connect times out sooner, so a dead pod is still a refusal.
+const ACCEPT_DELAY: Duration = Duration::from_millis(2200);
 
 /// How often idle connections are swept.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -64,7 +69,7 @@ pub struct PodHost {
 impl PodHost {
     /// Creates a host. `applied` reports the revision of the context's table.
     pub fn new(context: Arc<ProxyContext>, applied: watch::Receiver<SnapshotId>) -> Self {
-        let pool = Pool::new(context.source);
+        let pool = Pool::with_idle_timeout(context.source, context.upstream_idle);
         let (sources, authorizer, metrics) = (Arc::default(), Arc::default(), Arc::default());
         PodHost { context, applied, pool, sources, authorizer, metrics, timer: CoarseTimer::default() }
     }
@@ -115,16 +120,30 @@ impl PodHost {
         peer: NodeName,
         header: StreamHeader,
     ) -> Result<Admitted<Box<dyn PodConnection>>, StreamRefusal> {
-        let target = self.target(&header).await?;
+        let owner = Owner::remote(&peer, header.connection.map(|connection| connection.id), header.client);
+        let target = Target { owner: Some(owner), ..self.target(&header).await? };
         let source = self.source(&peer, &header).await?;
         let (verdict, opener) = self.authorize(&source, &header, Transport::Tcp).await?;
-        let lease = self.pool.checkout(&target).await.map_err(|error| dial_refusal(&header, &error))?;
+        let lease = self.checkout(&target).await.map_err(|error| dial_refusal(&header, &error))?;
         let (context, metrics) = (Arc::clone(&self.context), Arc::clone(&self.metrics));
         let ended = source.ended().cloned();
         let hosted =
             Connected { host: self, target, lease, verdict, initiator: opener, source, client: header.client.ip() };
         let pod = metrics.count(&context, &header, Box::new(hosted));
         Ok(Admitted { pod, ended, held: None })
+    }
+
+    /// Gets a connection for a request, or at least starts to.
+    async fn checkout(&self, target: &Target) -> std::io::Result<Checkout> {
+        if let Some(lease) = self.pool.idle(target) {
+            return Ok(Checkout::Ready(lease));
+        }
+        let (pool, target) = (self.pool.clone(), target.clone());
+        let mut dial = async move { pool.fresh(&target).await }.boxed();
+        match within(ACCEPT_DELAY, &mut dial).await {
+            Some(dialled) => dialled.map(Checkout::Ready),
+            None => Ok(Checkout::Slow(dial)),
+        }
     }
 
     /// Returns the policy verdict for a stream, and its initiator. The sender may have allowed it under newer policies,
@@ -160,7 +179,7 @@ impl PodHost {
         let listed = self.find_endpoint(header, Self::look_up).await?;
         let tls = self.tls_config(header).await?;
         let proxied = header.proxied.map(|dialled| ProxiedAddresses { client: header.client, dialled });
-        Ok(Target { address: header.endpoint, app: header.app.unwrap_or(listed), tls, proxied })
+        Ok(Target { address: header.endpoint, app: header.app.unwrap_or(listed), tls, proxied, owner: None })
     }
 
     /// Looks up the endpoint. If it is not found and the sender's table is newer, waits for that table and tries again.
@@ -257,7 +276,11 @@ fn inbound_stream<'a>(source: &'a Source, header: &StreamHeader, transport: Tran
 /// Logs a failed dial and returns the refusal for the sender.
 fn dial_refusal(header: &StreamHeader, error: &std::io::Error) -> StreamRefusal {
     tracing::debug!(endpoint = %header.endpoint, %error, "cannot connect to local pod");
-    if is_overload(error) { StreamRefusal::Overloaded } else { StreamRefusal::NotHere }
+    match Fault::of_io(error) {
+        _ if is_overload(error) => StreamRefusal::Overloaded,
+        Fault::Tls => StreamRefusal::TlsFailed,
+        _ => StreamRefusal::NotHere,
+    }
 }
 
 /// Logs a policy denial and returns the refusal for the sender.
@@ -267,11 +290,19 @@ fn deny_stream(header: &StreamHeader, denial: Denial) -> StreamRefusal {
     StreamRefusal::Denied
 }
 
+/// A connection from the pool.
+#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+enum Checkout {
+    Ready(Lease<'static>),
+    /// Its TLS handshake is still in progress.
+    Slow(BoxFuture<'static, std::io::Result<Lease<'static>>>),
+}
+
 /// A connection to a local pod, ready for one request.
 struct Connected {
     host: PodHost,
     target: Target,
-    lease: Lease<'static>,
+    lease: Checkout,
     /// Which requests policies allow.
     verdict: PolicyVerdict,
     /// The initiator, if there were policies when the stream opened.
@@ -343,12 +374,17 @@ impl PodHost {
     async fn send_to_pod(
         &self,
         target: &Target,
-        lease: Lease<'static>,
+        lease: Checkout,
         parts: &request::Parts,
         body: Body,
     ) -> Result<Response<Body>, BodyError> {
         let interim = parts.extensions.get::<Interim>();
+        let lease = match lease {
+            Checkout::Ready(lease) => lease,
+            Checkout::Slow(dial) => dial.await.map_err(|error| mark(error.into(), true))?,
+        };
         let lease = lease.interim(interim);
+        let into_tunnel_result = |sent, unsent| into_tunnel_result(target.address, sent, unsent);
         if !lease.reused() {
             return into_tunnel_result(lease.send(parts, RequestBody::Other(body)).await, true);
         }
@@ -364,7 +400,7 @@ impl PodHost {
         let safe = parts.method.is_safe() && replay.is_empty();
         match (may_retry(&failed, safe), replay.attempt()) {
             (true, Some(second)) => {
-                let lease = self.pool.fresh(target).await.map_err(|error| mark_unsent(error.into(), failed.unsent))?;
+                let lease = self.pool.fresh(target).await.map_err(|error| mark(error.into(), failed.unsent))?;
                 into_tunnel_result(lease.interim(interim).send(parts, RequestBody::from(second)).await, failed.unsent)
             }
             _ => into_tunnel_result(Err(failed), true),
@@ -401,6 +437,7 @@ fn may_retry(failed: &SendError, safe: bool) -> bool {
 
 /// Converts the pod's result into the one for the sender. `unsent` means that no earlier attempt sent anything.
 fn into_tunnel_result(
+    endpoint: SocketAddr,
     sent: Result<Response<PooledBody>, SendError>,
     unsent: bool,
 ) -> Result<Response<Body>, BodyError> {
@@ -409,15 +446,20 @@ fn into_tunnel_result(
         Ok(response)
             if response.version() == Version::HTTP_10 && response.headers().contains_key(TRANSFER_ENCODING) =>
         {
-            Err(InvalidResponse("Transfer-Encoding in HTTP/1.0".into()).into())
+            let error = InvalidResponse("Transfer-Encoding in HTTP/1.0".into());
+            Fault::InvalidResponse.log(endpoint, &error);
+            Err(error.into())
         }
         Ok(response) => Ok(response.map(|body| body.boxed_unsync())),
-        Err(failed) if !failed.silent => Err(InvalidResponse(failed.error).into()),
-        Err(failed) => Err(mark_unsent(failed.error, unsent && failed.unsent)),
+        Err(failed) => {
+            Fault::of(&failed.error).log(endpoint, &failed.error);
+            Err(mark(failed.error, unsent && failed.unsent))
+        }
     }
 }
 
-/// Marks the error as [`Unsent`] if nothing reached the pod.
-fn mark_unsent(error: BodyError, unsent: bool) -> BodyError {
+/// Marks the error as a [`TlsFailure`] if it is one, and as [`Unsent`] if nothing reached the pod.
+fn mark(error: BodyError, unsent: bool) -> BodyError {
+    let error = if Fault::of(&error) == Fault::Tls { TlsFailure(error).into() } else { error };
     if unsent { Unsent(error).into() } else { error }
 }

@@ -19,8 +19,9 @@ use tokio_util::sync::CancellationToken;
 use super::session::{Layer4Session, SessionInfo};
 use crate::proxy::exchange::InFlight;
 use crate::proxy::policy::authorization::{ActiveStream, Permit, UNKNOWN_POD_GRACE};
-use crate::proxy::reason::DENIED_BY_PEER;
+use crate::proxy::reason::{DENIED_BY_PEER, UPSTREAM_TLS_FAILED};
 use crate::proxy::telemetry::metrics::Via;
+use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::pool::{Target, connect};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::is_overload;
@@ -64,6 +65,8 @@ pub(super) struct Candidate {
 pub(super) enum ConnectFailure {
     /// The endpoint itself refused the connection.
     Refused,
+    /// The TLS handshake with the endpoint failed.
+    Tls,
     /// The endpoint's peer is unavailable. The endpoint may still be dialled directly.
     Node,
     /// The endpoint's peer or this one is overloaded.
@@ -80,6 +83,8 @@ pub(super) struct FailedEndpoints {
     fallback: Option<Endpoint>,
     /// The reason, if policies denied any of them.
     denied: Option<&'static str>,
+    /// The TLS handshake with one of them failed.
+    tls_failed: bool,
     /// Endpoints whose pods are not known yet, so policies cannot be evaluated.
     unknown_pods: Vec<SocketAddr>,
 }
@@ -111,6 +116,7 @@ impl Layer4Session {
                     tokio::time::sleep(TABLE_POLL_INTERVAL).await;
                     continue;
                 }
+                Err("all_refused") if tried.tls_failed => return Err(UPSTREAM_TLS_FAILED),
                 next => next?,
             };
             let in_flight = InFlight::new(&next.endpoint.state);
@@ -230,7 +236,7 @@ impl Layer4Session {
         tried: &mut FailedEndpoints,
     ) {
         let why = match failure {
-            ConnectFailure::Refused => {
+            ConnectFailure::Refused | ConnectFailure::Tls => {
                 let view = self.local.view();
                 let context = self.local.context();
                 if let Some(port) = self.port(&view.table)
@@ -238,7 +244,9 @@ impl Layer4Session {
                 {
                     context.metrics.ejected(self.backend());
                 }
-                "connect"
+                let tls = matches!(failure, ConnectFailure::Tls);
+                tried.tls_failed |= tls;
+                if tls { "tls" } else { "connect" }
             }
             ConnectFailure::Node => "peer_dead",
             ConnectFailure::Full => "peer_full",
@@ -270,6 +278,7 @@ impl Layer4Session {
             secure,
             proxied,
             speaker: principal,
+            connection: None,
             carriage,
         }
     }
@@ -284,7 +293,7 @@ impl Layer4Session {
             }
             _ => {
                 let (address, tls, proxied) = (next.endpoint.address, next.tls.clone(), next.proxied);
-                let target = Target { address, app: AppProtocol::default(), tls, proxied };
+                let target = Target { address, app: AppProtocol::default(), tls, proxied, owner: None };
                 connect(&target, context.source).await.map(PodConnection::Direct).map_err(|error| dial_failure(&error))
             }
         }
@@ -293,7 +302,11 @@ impl Layer4Session {
 
 /// Classifies the error of a direct connection.
 pub(super) fn dial_failure(error: &io::Error) -> ConnectFailure {
-    if is_overload(error) { ConnectFailure::Full } else { ConnectFailure::Refused }
+    match Fault::of_io(error) {
+        _ if is_overload(error) => ConnectFailure::Full,
+        Fault::Tls => ConnectFailure::Tls,
+        _ => ConnectFailure::Refused,
+    }
 }
 
 /// Classifies a tunnel error. In every case, nothing has been sent to a pod.
@@ -304,6 +317,7 @@ pub(super) fn failure(error: &RemoteError) -> ConnectFailure {
         RemoteError::Refused(StreamRefusal::Draining) | RemoteError::Unreachable(_) | RemoteError::Broken(_) => {
             ConnectFailure::Node
         }
+        RemoteError::Refused(StreamRefusal::TlsFailed) | RemoteError::PodTls => ConnectFailure::Tls,
         RemoteError::Refused(_) | RemoteError::Pod { .. } => ConnectFailure::Refused,
     }
 }

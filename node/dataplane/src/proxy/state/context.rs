@@ -21,6 +21,7 @@ use super::caller::Caller;
 use super::clock::Clock;
 use super::credentials::CredentialCache;
 use super::limits::ClientLimiter;
+use super::logins::Logins;
 use super::mirrors::Mirrors;
 use super::view::View;
 use crate::proxy::origin::is_captured;
@@ -61,6 +62,8 @@ pub struct ProxyContext {
     pub keep_underscores: bool,
     /// The most concurrent requests from this peer to one endpoint.
     pub max_requests_per_endpoint: u32,
+    /// How long an idle connection to a pod is kept.
+    pub upstream_idle: Duration,
     /// Request body bytes that are buffered for retries, across the process.
     pub retained: Arc<AtomicUsize>,
     /// The state of per-client rate and concurrency limits.
@@ -122,13 +125,15 @@ pub struct ConnectionInfo {
     pub alternative: Option<HeaderValue>,
     /// Cached policy verdicts.
     pub verdicts: Arc<ConnectionVerdicts>,
+    /// Where the client has logged in by NTLM or Negotiate.
+    pub logins: Arc<Logins>,
 }
 
 impl LocalState {
     /// Creates a thread's state. The owner must call [`LocalState::tick`] whenever the timer is due.
     pub fn new(context: Arc<ProxyContext>) -> Self {
         LocalState {
-            pool: Pool::new(context.source),
+            pool: Pool::with_idle_timeout(context.source, context.upstream_idle),
             timer: CoarseTimer::default(),
             mirrors: Mirrors::default(),
             credentials: CredentialCache::default(),

@@ -5,6 +5,7 @@ pub(crate) mod clock;
 pub(crate) mod context;
 pub(crate) mod credentials;
 pub(crate) mod limits;
+pub(crate) mod logins;
 pub(crate) mod mirrors;
 pub(crate) mod session;
 pub(crate) mod view;

@@ -1,11 +1,13 @@
 //! The connections that carry a request to a pod: pooled ones, with TLS or the PROXY protocol, and the tunnel.
 
+pub(crate) mod fault;
 pub mod pool;
 pub(crate) mod proxy_protocol;
 pub(crate) mod socket;
 pub(crate) mod tls;
 pub(crate) mod tunnel;
 pub(crate) mod upgrade;
+mod verifier;
 
 use std::task::Poll;
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use meshgate_runtime::limits;
 use rustix::io::Errno;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -15,6 +16,14 @@ use crate::proxy::telemetry::shortage::Shortage;
 
 /// Narrows the range of ephemeral ports for one socket. The value has the upper bound in its high 16 bits.
 const IP_LOCAL_PORT_RANGE: libc::c_int = 51;
+
+/// How long a TCP connection may be silent before keepalive probes start. They keep it in the tables of NAT and
+/// firewalls, and end it if the pod has vanished.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(30);
+
+/// The probes, after which a vanished pod is noticed within a minute in all.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(Duration::from_secs(10)).with_retries(3);
 
 /// A UDP socket takes its port from every program of the node, whatever their destinations.
 static UDP_PORTS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(limits::get().udp_sockets));
@@ -34,6 +43,7 @@ pub(crate) fn is_overload(error: &io::Error) -> bool {
 pub(super) async fn dial_tcp(address: SocketAddr, source: Option<IpAddr>, timeout: Duration) -> io::Result<TcpStream> {
     let socket = outside_reserve(if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }, address)?;
     socket.set_nodelay(true)?;
+    SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
     // Keeps some ports free even when one destination uses all others. Linux before 6.3 rejects the option.
     let _ = set_ip_option(&socket, IP_LOCAL_PORT_RANGE, u32::from(limits::get().last_source_port) << 16);
     if let Some(source) = source.filter(|source| can_reach(*source, address.ip())) {
@@ -94,5 +104,18 @@ fn set_ip_option(socket: &TcpSocket, option: libc::c_int, value: u32) -> io::Res
     match unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_IP, option, pointer, length) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn connections_to_pods_have_tcp_keepalive() {
+        let pod = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = dial_tcp(pod.local_addr().unwrap(), None, Duration::from_secs(20)).await.unwrap();
+        let socket = SockRef::from(&stream);
+        assert_eq!((socket.keepalive().unwrap(), socket.tcp_keepalive_time().unwrap()), (true, KEEPALIVE_TIME));
     }
 }

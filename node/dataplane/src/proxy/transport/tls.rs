@@ -13,12 +13,12 @@ use meshgate_core::snapshot::{Authorities, BackendTls, Key, SubjectName};
 use meshgate_core::table::Table;
 use meshgate_identity::KeyStore;
 use parking_lot::Mutex;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use webpki::{EndEntityCert, KeyUsage};
+use rustls::{ClientConfig, RootCertStore};
+use rustls_pki_types::{CertificateDer, ServerName};
+
+use super::verifier::Verifier;
 
 /// The TLS client configuration for the pods of one Service port.
 pub struct UpstreamTlsConfig {
@@ -86,7 +86,13 @@ impl UpstreamTls {
             known.used = Instant::now();
             return Some(Arc::clone(&known.config));
         }
-        let roots = self.roots(tls, &bundles)?;
+        let verifier = Verifier {
+            skip_verification: tls.authorities == Authorities::Anybody,
+            roots: self.roots(tls, &bundles)?,
+            named: bundles.iter().map(|der| der.to_vec()).collect(),
+            names: tls.names.clone(),
+            algorithms: self.provider.signature_verification_algorithms,
+        };
         let client = match client_certificate {
             Some(certificate) => {
                 let key = self.keys.as_ref()?.get(&certificate.key_hash)?;
@@ -95,7 +101,7 @@ impl UpstreamTls {
             }
             None => None,
         };
-        let secure = Arc::new(self.make(tls, roots, client)?);
+        let secure = Arc::new(self.make(tls, verifier, client)?);
         let mut all = self.cache.lock();
         let used = Instant::now();
         all.retain(|_, made| used.duration_since(made.used) < CACHE_TTL || Arc::strong_count(&made.config) > 1);
@@ -120,19 +126,13 @@ impl UpstreamTls {
         (!roots.is_empty()).then_some(roots)
     }
 
-    fn make(&self, tls: &BackendTls, roots: RootCertStore, client: Option<CertifiedKey>) -> Option<UpstreamTlsConfig> {
+    fn make(&self, tls: &BackendTls, verifier: Verifier, client: Option<CertifiedKey>) -> Option<UpstreamTlsConfig> {
         let anybody = tls.authorities == Authorities::Anybody;
         // Without a hostname, no SNI is sent.
         let hostname = if anybody && tls.hostname.is_empty() { UNNAMED } else { &tls.hostname };
         let name = ServerName::try_from(hostname.to_owned())
             .inspect_err(|error| tracing::warn!(hostname = tls.hostname, %error, "invalid hostname for backend TLS"))
             .ok()?;
-        let verifier = Verifier {
-            skip_verification: anybody,
-            roots,
-            names: tls.names.clone(),
-            provider: Arc::clone(&self.provider),
-        };
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .inspect_err(|error| tracing::error!(%error, "cannot configure backend TLS"))
@@ -173,86 +173,4 @@ fn fingerprint(tls: &BackendTls, bundles: &[&[u8]], client_certificate: Option<&
     part(b"shown");
     client_certificate.into_iter().flatten().for_each(|der| part(der));
     *hasher.finalize().as_bytes()
-}
-
-/// Verifies a pod's certificate chain, and that the certificate has one of `names` or, if there are none, the server
-/// name.
-#[derive(Debug)]
-struct Verifier {
-    /// Skips certificate verification.
-    skip_verification: bool,
-    roots: RootCertStore,
-    names: Vec<SubjectName>,
-    provider: Arc<CryptoProvider>,
-}
-
-impl Verifier {
-    fn has_name(&self, certificate: &EndEntityCert<'_>, server: &ServerName<'_>) -> bool {
-        if self.names.is_empty() {
-            return certificate.verify_is_valid_for_subject_name(server).is_ok();
-        }
-        self.names.iter().any(|name| match name {
-            SubjectName::Uri(uri) => certificate.valid_uri_names().any(|found| found == uri),
-            // A wildcard name must appear literally in the certificate.
-            SubjectName::Dns(name) if name.starts_with("*.") => {
-                certificate.valid_dns_names().any(|found| found.eq_ignore_ascii_case(name))
-            }
-            SubjectName::Dns(name) => ServerName::try_from(name.as_str())
-                .is_ok_and(|name| certificate.verify_is_valid_for_subject_name(&name).is_ok()),
-        })
-    }
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if self.skip_verification {
-            return Ok(ServerCertVerified::assertion());
-        }
-        let refuse = |error| Error::InvalidCertificate(error);
-        let certificate = EndEntityCert::try_from(end_entity).map_err(|_| refuse(CertificateError::BadEncoding))?;
-        certificate
-            .verify_for_usage(
-                self.provider.signature_verification_algorithms.all,
-                &self.roots.roots,
-                intermediates,
-                now,
-                KeyUsage::server_auth(),
-                None,
-                None,
-            )
-            .map_err(|error| Error::General(format!("the pod's certificate is not trusted: {error}")))?;
-        if self.has_name(&certificate, server_name) {
-            return Ok(ServerCertVerified::assertion());
-        }
-        Err(refuse(CertificateError::NotValidForName))
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }

@@ -42,9 +42,11 @@ pub enum RemoteError {
     Broken(BodyError),
     /// The peer reports that its connection to the pod failed.
     Pod {
-        /// At least one byte of a response had arrived.
+        /// The pod sent bytes that were not a valid response.
         heard: bool,
     },
+    /// The peer reports that TLS to the pod failed after the request was sent.
+    PodTls,
     /// A policy change on the peer revoked the request.
     Revoked,
 }
@@ -80,6 +82,7 @@ impl From<TunnelFailure> for RemoteError {
             TunnelFailureKind::Refused(refusal) if unsent => RemoteError::Refused(refusal),
             TunnelFailureKind::Unreachable(_) if unsent => RemoteError::Unreachable(failure.into()),
             TunnelFailureKind::Pod { heard } => RemoteError::Pod { heard },
+            TunnelFailureKind::PodTls => RemoteError::PodTls,
             TunnelFailureKind::Revoked => RemoteError::Revoked,
             _ => RemoteError::Broken(failure.into()),
         }

@@ -14,7 +14,7 @@ use meshgate_http::relay::Upgraded;
 use meshgate_http::replay::{AttemptBody, Replay};
 use meshgate_identity::NodeName;
 use meshgate_runtime::timer::CoarseTimer;
-use meshgate_tunnel::{StreamHeader, StreamIdCell, StreamRefusal, UpstreamTlsTarget};
+use meshgate_tunnel::{ClientConnection, StreamHeader, StreamIdCell, StreamRefusal, UpstreamTlsTarget};
 use tokio_util::sync::CancellationToken;
 
 use crate::proxy::exchange::response_body::BodySource;
@@ -23,7 +23,9 @@ use crate::proxy::policy::revocation::{REGISTRATION_DELAY, before_deadline};
 use crate::proxy::reason::DENIED_BY_PEER;
 use crate::proxy::state::context::{ConnectionInfo, LocalState, ProxyContext};
 use crate::proxy::telemetry::metrics::Via;
-use crate::proxy::transport::pool::{RequestBody, SendError, Target};
+use crate::proxy::transport::fault::Fault;
+use crate::proxy::transport::pool::login::{asks_for_login, logs_in};
+use crate::proxy::transport::pool::{Owner, RequestBody, SendError, Target};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
@@ -37,6 +39,8 @@ pub type AttemptResult = Result<(response::Parts, BodySource), AttemptError>;
 pub enum AttemptError {
     /// The endpoint refused before anything was sent. Another one may be tried.
     Refused(&'static str),
+    /// The TLS handshake with the endpoint failed. Another one may be tried.
+    Handshake,
     /// The endpoint's peer is unavailable for all pods of its node. Nothing was sent.
     Node(NodeFailure),
     /// The pooled connection was stale, and nothing was sent: the endpoint itself may be fine.
@@ -46,7 +50,8 @@ pub enum AttemptError {
     /// - `silent`: no byte of a response arrived.
     /// - `reused`: the connection had been used before, so the endpoint itself may be healthy.
     /// - `lost`: the endpoint's peer failed, not the pod.
-    Broken { silent: bool, reused: bool, lost: bool },
+    /// - `fault`: the cause.
+    Broken { silent: bool, reused: bool, lost: bool, fault: Fault },
     /// Policies deny the request at this endpoint. Nothing was sent.
     Denied(&'static str),
     /// The pod is not known yet, so policies cannot be evaluated. Nothing was sent.
@@ -130,12 +135,20 @@ impl Sender<'_> {
             Denial::UnknownPod => AttemptError::UnknownPod,
             denial => AttemptError::Denied(denial.name()),
         })?;
-        match (via, &endpoint.node) {
+        let (logins, has_credentials) = (&self.connection.logins, logs_in(&parts.headers));
+        let attempted = match (via, &endpoint.node) {
             (Via::Tunnel, Some(node)) => {
-                self.remote((NodeName(Arc::clone(node)), carriage), endpoint, parts, body).await
+                let login = has_credentials || logins.has_started(endpoint.address);
+                self.remote((NodeName(Arc::clone(node)), carriage), (endpoint, login), parts, body).await
             }
             _ => self.direct(endpoint, dial, parts, body).await,
+        };
+        if let Ok((head, _)) = &attempted
+            && (has_credentials || asks_for_login(head.status, &head.headers))
+        {
+            logins.record(&self.local.pool, endpoint.address, has_credentials);
         }
+        attempted
     }
 
     /// Makes an upgraded connection end when policies deny the request that opened it.
@@ -179,11 +192,13 @@ impl Sender<'_> {
         let tls = self.tls.as_ref().map(|secured| Arc::clone(&secured.tls));
         let ConnectionInfo { client, dialled, .. } = *self.connection;
         let proxied = self.proxy_protocol.then_some(ProxiedAddresses { client, dialled });
-        let target = Target { address: endpoint.address, app: self.app, tls, proxied };
+        let owner = Some(Owner::local(self.connection.logins.id()));
+        let target = Target { address: endpoint.address, app: self.app, tls, proxied, owner };
         let pool = &self.local.pool;
         let lease = if dial { Box::pin(pool.fresh(&target)).await } else { pool.checkout(&target).await };
         let lease = lease.map_err(|error| match is_overload(&error) {
             true => AttemptError::Node(NodeFailure::Full),
+            false if Fault::of_io(&error) == Fault::Tls => AttemptError::Handshake,
             false => AttemptError::Refused("connect"),
         })?;
         let lease = lease.interim(self.interim);
@@ -193,10 +208,14 @@ impl Sender<'_> {
                 Ok((parts, BodySource::Pooled(body)))
             }
             Err(SendError { unsent: true, reused: true, .. }) => Err(AttemptError::Stale),
+            Err(SendError { unsent: true, error, .. }) if Fault::of(&error) == Fault::Tls => {
+                Err(AttemptError::Handshake)
+            }
             Err(SendError { unsent: true, .. }) => Err(AttemptError::Refused("unsent")),
             Err(SendError { silent, reused, error, .. }) => {
-                tracing::debug!(endpoint = %endpoint.address, %error, "backend connection failed before the response");
-                Err(AttemptError::Broken { silent, reused, lost: false })
+                let fault = Fault::of(&error);
+                fault.log(endpoint.address, &error);
+                Err(AttemptError::Broken { silent, reused, lost: false, fault })
             }
         }
     }
@@ -204,7 +223,7 @@ impl Sender<'_> {
     async fn remote(
         &self,
         (node, carriage): (NodeName, Option<StreamIdCell>),
-        endpoint: &Endpoint,
+        (endpoint, login): (&Endpoint, bool),
         parts: &request::Parts,
         body: AttemptBody,
     ) -> AttemptResult {
@@ -219,8 +238,10 @@ impl Sender<'_> {
             }),
             proxied: self.proxy_protocol.then_some(self.connection.dialled),
             speaker: self.connection.principal(),
+            connection: Some(ClientConnection { id: self.connection.logins.id(), login }),
             carriage,
         };
+        let at_pod = |silent, fault| Err(AttemptError::Broken { silent, reused: false, lost: false, fault });
         match self.local.context().remote.send(&node, header, parts, body.interim(self.interim)).await {
             Ok(response) => {
                 let (parts, body) = response.into_parts();
@@ -229,14 +250,17 @@ impl Sender<'_> {
             Err(RemoteError::Refused(StreamRefusal::Draining)) => Err(AttemptError::Node(NodeFailure::Draining)),
             Err(RemoteError::Refused(StreamRefusal::Overloaded)) => Err(AttemptError::Node(NodeFailure::Full)),
             Err(RemoteError::Refused(StreamRefusal::Denied)) => Err(AttemptError::Denied(DENIED_BY_PEER)),
+            Err(RemoteError::Refused(StreamRefusal::TlsFailed)) => Err(AttemptError::Handshake),
             Err(RemoteError::Refused(_)) => Err(AttemptError::Refused("refused")),
             Err(RemoteError::Unreachable(_)) => Err(AttemptError::Node(NodeFailure::Dead)),
             Err(RemoteError::Broken(error)) => {
                 tracing::debug!(%node, endpoint = %endpoint.address, %error, "tunnel stream failed");
-                Err(AttemptError::Broken { silent: true, reused: false, lost: true })
+                Err(AttemptError::Broken { silent: true, reused: false, lost: true, fault: Fault::Connection })
             }
             Err(RemoteError::Revoked) => Err(AttemptError::Revoked),
-            Err(RemoteError::Pod { heard }) => Err(AttemptError::Broken { silent: !heard, reused: false, lost: false }),
+            Err(RemoteError::Pod { heard: true }) => at_pod(false, Fault::InvalidResponse),
+            Err(RemoteError::Pod { heard: false }) => at_pod(true, Fault::Connection),
+            Err(RemoteError::PodTls) => at_pod(true, Fault::Tls),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The retry loop: sends a request to an endpoint of a Service, and to other endpoints where a retry is allowed.
 
+mod failure;
 mod timeout;
 
 use std::pin::pin;
@@ -20,10 +21,10 @@ use crate::proxy::exchange::response_body::{BodyLimits, BodySource, Guards, Resp
 use crate::proxy::exchange::{Exchange, InFlight};
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived};
-use crate::proxy::reason::REVOKED;
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::session::StickySession;
 use crate::proxy::telemetry::metrics::{OK, Via};
+use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::pool::PooledBody;
 use crate::proxy::transport::upgrade;
 
@@ -219,9 +220,10 @@ impl<'a> Forward<'a> {
         Err(tried.last_reply.take().unwrap_or(none))
     }
 
-    /// The ID of the endpoint that the client's session is pinned to.
+    /// The ID of the endpoint that the client's login or session is pinned to.
     fn sticky_endpoint(&self) -> Option<u64> {
-        Some(self.sticky.as_ref()?.session?.endpoint)
+        let of_login = self.sender.connection.logins.endpoint(self.port).map(|endpoint| endpoint.id);
+        of_login.or_else(|| Some(self.sticky.as_ref()?.session?.endpoint))
     }
 
     fn pick(&self, tried: &RetryState<'_>, now: u64) -> Picked<'a> {
@@ -292,140 +294,6 @@ impl<'a> Forward<'a> {
         affords
     }
 
-    /// Decides the next step after a failed attempt.
-    fn on_failure(
-        &self,
-        failed: AttemptError,
-        (endpoint, via): (&'a Endpoint, Via),
-        tried: &mut RetryState<'a>,
-        exchange: &mut Exchange,
-    ) -> NextStep {
-        let repeats = self.policy.may_resend(&self.parts.method, !self.body.is_empty());
-        let mut pause = Duration::ZERO;
-        match failed {
-            // The client's body failed, which says nothing about the endpoint.
-            _ if self.body.broke() => return NextStep::Reply(self.aborted_reply()),
-            // A stale connection says nothing about its endpoint. The next attempt dials, so this happens at most once.
-            AttemptError::Stale => {
-                tried.redial(endpoint, via);
-                exchange.record_retry("stale");
-            }
-            AttemptError::Node(why) => {
-                tried.record_peer_failure(why, endpoint, self.port, exchange.now());
-                exchange.record_retry(why.name());
-            }
-            AttemptError::Refused(why) => {
-                self.record_failure(endpoint, exchange);
-                tried.attempts += 1;
-                tried.record_refusal(endpoint, exchange.now());
-                pause = self.pause_after_refusal(tried);
-                exchange.record_retry(why);
-            }
-            AttemptError::Broken { silent, reused, lost } => {
-                if !(reused && silent) {
-                    self.record_failure(endpoint, exchange);
-                }
-                if !(silent && repeats && self.may_retry("broken", tried, exchange)) {
-                    return NextStep::Reply(self.aborted_reply());
-                }
-                if reused {
-                    tried.redial(endpoint, via);
-                } else {
-                    tried.record_abort(endpoint, lost);
-                }
-                pause = self.pause_after_loss(tried);
-            }
-            AttemptError::Denied(why) => return self.on_denial(why, endpoint, tried, exchange),
-            AttemptError::UnknownPod => {
-                tried.record_unknown_pod(endpoint);
-                return NextStep::Retry(Duration::ZERO);
-            }
-            AttemptError::Revoked => return NextStep::Reply(local_reply::denied(REVOKED)),
-            // The backend was still waiting for the client's body.
-            AttemptError::TimedOut if self.body.awaited() => return NextStep::Reply(local_reply::CLIENT_SLOW),
-            // Do not blame the endpoint, or any client could eject endpoints with a short deadline.
-            AttemptError::TimedOut if self.is_client_deadline(exchange) => {
-                return NextStep::Reply(local_reply::TIMEOUT);
-            }
-            AttemptError::TimedOut => {
-                self.record_failure(endpoint, exchange);
-                // Waiting as long again is only worthwhile if the rule asks for retries.
-                if !(repeats && self.policy.has_retries() && self.may_retry("timeout", tried, exchange)) {
-                    return NextStep::Reply(local_reply::TIMEOUT);
-                }
-                tried.refused.push(endpoint.address);
-                tried.last_reply = Some(local_reply::TIMEOUT);
-                pause = self.pause_after_loss(tried);
-            }
-        }
-        self.retry_after(pause, matches!(failed, AttemptError::Broken { .. }), tried, exchange)
-    }
-
-    /// Retries after `pause`, if the request's deadline allows it.
-    fn retry_after(&self, pause: Duration, broken: bool, tried: &mut RetryState<'a>, exchange: &Exchange) -> NextStep {
-        // Once a pod may have received the request, the reply must not say that a retry is safe.
-        if broken || tried.last_reply.is_none() {
-            tried.last_reply = Some(if broken { local_reply::UPSTREAM_BROKEN } else { local_reply::ALL_REFUSED });
-        }
-        let again = pause.is_zero() || self.has_time_for(pause, exchange);
-        if again {
-            NextStep::Retry(pause)
-        } else {
-            NextStep::Reply(tried.last_reply.take().unwrap_or(local_reply::TIMEOUT))
-        }
-    }
-
-    /// Handles a policy denial at one endpoint. Other endpoints are still tried, because their pods may have other
-    /// labels.
-    fn on_denial(
-        &self,
-        why: &'static str,
-        endpoint: &Endpoint,
-        tried: &mut RetryState<'a>,
-        exchange: &mut Exchange,
-    ) -> NextStep {
-        tried.record_denial(endpoint);
-        let reply = tried.last_reply.get_or_insert(local_reply::denied(why));
-        if tried.refused.len() >= self.port.endpoints.len() {
-            return NextStep::Reply(reply.clone());
-        }
-        exchange.record_retry(why);
-        NextStep::Retry(Duration::ZERO)
-    }
-
-    /// Counts an attempt that may have reached a pod, and returns whether a retry may follow.
-    fn may_retry(&self, reason: &'static str, tried: &mut RetryState<'a>, exchange: &mut Exchange) -> bool {
-        tried.attempts += 1;
-        let may = tried.attempts < self.policy.attempts()
-            && self.body.returns()
-            && self.has_time_for(Duration::ZERO, exchange)
-            && self.take_retry_budget(reason, exchange);
-        if may {
-            exchange.record_retry(reason);
-        }
-        may
-    }
-
-    fn pause_after_refusal(&self, tried: &RetryState<'_>) -> Duration {
-        // By default there is no pause while untried endpoints remain.
-        let all_tried = tried.refused.len() >= self.port.endpoints.len();
-        let pauses = self.policy.has_backoff() || self.policy.has_retries() && all_tried;
-        if pauses { self.policy.pause(tried.attempts, rand::random()) } else { Duration::ZERO }
-    }
-
-    fn pause_after_loss(&self, tried: &RetryState<'_>) -> Duration {
-        if self.policy.has_retries() { self.policy.pause(tried.attempts, rand::random()) } else { Duration::ZERO }
-    }
-
-    /// The reply to an aborted attempt, depending on whether the client or the backend caused it.
-    fn aborted_reply(&self) -> LocalReply {
-        match self.body.broke() {
-            true if self.body.is_too_large() => local_reply::BODY_TOO_LARGE,
-            true => local_reply::CLIENT_BROKEN,
-            false => local_reply::UPSTREAM_BROKEN,
-        }
-    }
-
     fn finish_response(
         &self,
         (endpoint, via, attempts): (&Endpoint, Via, u32),
@@ -440,7 +308,7 @@ impl<'a> Forward<'a> {
             Err(refused) => return send_local_reply(self.context, exchange, &refused),
         };
         if let Err(refused) = sanitize::response(&mut parts) {
-            tracing::debug!(reason = refused.reason, "invalid response from backend");
+            Fault::InvalidResponse.log(endpoint.address, &refused.reason);
             return send_local_reply(self.context, exchange, &local_reply::RESPONSE_REFUSED);
         }
         self.response_hooks.iter().for_each(|hook| hook(&mut parts.headers));

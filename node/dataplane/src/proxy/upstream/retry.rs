@@ -112,6 +112,8 @@ pub struct RetryState<'a> {
     nodes: u32,
     /// The number of endpoints that refused.
     refusals: usize,
+    /// The TLS handshake with an endpoint failed.
+    pub tls_failed: bool,
     /// A pod may have received the request.
     pub maybe_received: bool,
     /// Policies denied the request at an endpoint. Unlike a refusal, that is no sign of a rollout.
@@ -150,8 +152,14 @@ impl<'a> RetryState<'a> {
     pub fn for_newer_table(mut self, policy: RetryPolicy<'_>) -> RetryState<'static> {
         self.refused.retain(|address| !self.unknown_pods.contains(address));
         let attempts = if policy.is_default() { 0 } else { self.attempts };
-        let last = (!self.denied && !self.refused.is_empty()).then_some(crate::proxy::local_reply::ALL_REFUSED);
-        RetryState { refused: self.refused, attempts, last_reply: last, ..RetryState::default() }
+        let last = (!self.denied && !self.refused.is_empty()).then(|| self.refusal());
+        let tls_failed = self.tls_failed;
+        RetryState { refused: self.refused, attempts, last_reply: last, tls_failed, ..RetryState::default() }
+    }
+
+    /// The reply if every endpoint refuses.
+    pub fn refusal(&self) -> LocalReply {
+        if self.tls_failed { crate::proxy::local_reply::TLS_FAILED } else { crate::proxy::local_reply::ALL_REFUSED }
     }
 
     /// Records a stale pooled connection to the endpoint.

@@ -83,7 +83,7 @@ impl Subrequest {
                 }
                 Err(AttemptError::Stale) => tried.redial(endpoint, via),
                 Err(AttemptError::Node(why)) => tried.record_peer_failure(why, endpoint, port, clock.now()),
-                Err(AttemptError::Refused(_)) => {
+                Err(AttemptError::Refused(_) | AttemptError::Handshake) => {
                     tried.attempts += 1;
                     tried.record_refusal(endpoint, clock.now());
                 }

@@ -125,12 +125,22 @@ async fn answers_are_read_and_connections_kept_where_that_is_safe() {
 #[tokio::test]
 async fn framing_that_two_could_read_differently_is_not_read_at_all() {
     for says in [
-        b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n".as_slice(),
+        b"HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n".as_slice(),
         b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 3\r\n\r\nabc",
         b"HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n",
     ] {
         assert_eq!(asked(Method::GET, says, false).await.unwrap(), (200, Ok(String::new()), false));
     }
+}
+
+#[tokio::test]
+async fn a_sloppy_head_is_returned_in_clean_form() {
+    let says = b"HTTP/1.1 200\nA : b\n\t c \nB: d\re\nContent-Length: 9\nTransfer-Encoding: chunked,\n\n";
+    let (connection, _task) = pod(says, false);
+    let answer = connection.send(&head(Method::GET), no_body(), None).await.unwrap();
+    let mut fields: Vec<_> = answer.headers().iter().map(|(name, value)| format!("{name}={value:?}")).collect();
+    fields.sort();
+    assert_eq!(fields, ["a=\"b c\"", "b=\"d e\"", "transfer-encoding=\"chunked\""]);
 }
 
 #[tokio::test]
@@ -149,9 +159,9 @@ async fn answers_that_break_off_are_errors() {
 async fn failures_say_what_was_sent_and_heard() {
     let failure = asked(Method::GET, b"", true).await.unwrap_err();
     assert!(failure.written && !failure.heard);
-    for says in [b"HTTP/1.1 200 OK\r\nA: b\n\r\n".as_slice(), b"HTTP/1.1 2", b"what?\r\n\r\n"] {
+    for says in [b"HTTP/1.1 200 OK\r\nA b\r\n\r\n".as_slice(), b"HTTP/1.1 2", b"what?\r\n\r\n"] {
         let failure = asked(Method::GET, says, true).await.unwrap_err();
-        assert!(failure.written && failure.heard);
+        assert!(failure.written && failure.heard && failure.error.is::<crate::InvalidResponse>());
     }
     let (near, far) = duplex(64);
     drop(far);

@@ -14,6 +14,7 @@ use meshgate_core::snapshot::AppProtocol;
 use meshgate_http::h1::Connection;
 use meshgate_http::http2::{Client, ping_timed_out};
 use meshgate_http::relay::{PodStream, ResetOnDrop};
+use meshgate_tunnel::TlsFailure;
 use rustls::ClientConfig;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -21,6 +22,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{H1, H2_STREAMS, Target};
+use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::socket::dial_tcp;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 
@@ -28,7 +30,7 @@ use crate::proxy::transport::tls::UpstreamTlsConfig;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a TLS handshake may take.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for a pod's HTTP/2 SETTINGS.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -147,12 +149,12 @@ async fn tls_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     config: &Arc<ClientConfig>,
 ) -> io::Result<PodStream<S>> {
     let handshake = TlsConnector::from(Arc::clone(config)).connect(tls.name.clone(), stream);
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
-        Ok(Ok(stream)) => Ok(PodStream::Tls(Box::new(stream))),
-        Ok(Err(error)) => {
-            tracing::debug!(%address, %error, "TLS handshake with pod failed");
-            Err(error)
+    let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out"));
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(timed_out) {
+        Ok(stream) => Ok(PodStream::Tls(Box::new(stream))),
+        Err(error) => {
+            Fault::Tls.log(address, &error);
+            Err(io::Error::new(error.kind(), TlsFailure(error.into())))
         }
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out")),
     }
 }

@@ -8,7 +8,8 @@ use meshgate_http::BodyError;
 use meshgate_http::h1::{Interim, SendFailure};
 use meshgate_http::http2::{self, Stream};
 
-use super::{H1, Pool, PoolKey, PooledBody, RequestBody, Target, websocket};
+use super::login::{asks_for_login, logs_in};
+use super::{H1, Keys, Owner, Pool, PoolKey, PooledBody, RequestBody, Target, websocket};
 
 /// A live connection, checked out for one request. Dropped unused, an HTTP/1 connection is closed.
 pub struct Lease<'a> {
@@ -18,8 +19,8 @@ pub struct Lease<'a> {
 }
 
 enum LeasedConnection {
-    H1(Pool, Option<PoolKey>, H1),
-    H2(Pool, Target, Stream),
+    H1(Pool, Keys, H1),
+    H2 { pool: Pool, target: Target, stream: Stream, private: bool },
 }
 
 /// A request that got no response.
@@ -37,6 +38,10 @@ pub struct SendError {
 }
 
 impl SendError {
+    pub(super) fn of_dial(error: std::io::Error) -> Self {
+        SendError { unsent: true, silent: true, reused: false, error: error.into() }
+    }
+
     pub(super) fn of_h2(http2::StreamFailure { unsent, error }: http2::StreamFailure, reused: bool) -> Self {
         SendError { unsent, silent: true, reused, error }
     }
@@ -49,12 +54,16 @@ impl fmt::Display for SendError {
 }
 
 impl<'a> Lease<'a> {
-    pub(super) fn h1(pool: Pool, key: Option<PoolKey>, connection: H1, reused: bool) -> Self {
-        Lease { connection: LeasedConnection::H1(pool, key, connection), reused, interim: None }
+    pub(super) fn h1(pool: Pool, keys: Keys, connection: H1, reused: bool) -> Self {
+        Lease { connection: LeasedConnection::H1(pool, keys, connection), reused, interim: None }
     }
 
     pub(super) fn h2(pool: Pool, target: Target, stream: Stream, reused: bool) -> Self {
-        Lease { connection: LeasedConnection::H2(pool, target, stream), reused, interim: None }
+        Lease { connection: LeasedConnection::H2 { pool, target, stream, private: false }, reused, interim: None }
+    }
+
+    pub(super) fn private_h2(pool: Pool, target: Target, stream: Stream, reused: bool) -> Self {
+        Lease { connection: LeasedConnection::H2 { pool, target, stream, private: true }, reused, interim: None }
     }
 
     /// Whether the connection has served requests before. If so, the pod may have closed it by now.
@@ -77,22 +86,44 @@ impl<'a> Lease<'a> {
     pub async fn send(self, head: &request::Parts, body: RequestBody) -> Result<Response<PooledBody>, SendError> {
         let reused = self.reused;
         match self.connection {
-            LeasedConnection::H1(pool, key, connection) => match connection.send(head, body, self.interim).await {
-                Ok(response) => Ok(response.map(|incoming| PooledBody::h1(incoming, pool, key))),
+            LeasedConnection::H1(pool, keys, connection) => match connection.send(head, body, self.interim).await {
+                Ok(response) => {
+                    let key = keys.after(head, &response);
+                    Ok(response.map(|incoming| PooledBody::h1(incoming, pool, key)))
+                }
                 Err(SendFailure { written, heard, error }) => {
                     Err(SendError { unsent: !written, silent: !heard, reused, error })
                 }
             },
-            LeasedConnection::H2(pool, target, stream) if websocket::is_requested(head) => {
+            LeasedConnection::H2 { pool, target, stream, .. } if websocket::is_requested(head) => {
                 Box::pin(websocket::send(pool.0.source, &target, stream, head)).await
             }
-            LeasedConnection::H2(_, target, stream) => {
+            LeasedConnection::H2 { pool, target, mut stream, private } => {
+                let mut reused = reused;
+                // Other clients may be using this connection, so a login needs another.
+                if !private && logs_in(&head.headers) {
+                    let key = target.keys().private.filter(|key| key.owner.is_some_and(Owner::is_exact));
+                    stream = Box::pin(pool.fresh_h2(&target, key)).await.map_err(SendError::of_dial)?;
+                    reused = false;
+                }
                 // Boxed, to keep the future of HTTP/1 requests small.
                 let sent =
                     Box::pin(stream.client().send(absolute(head, target.tls.is_some()), body, self.interim)).await;
                 let response = sent.map_err(|failure| SendError::of_h2(failure, reused))?;
                 Ok(response.map(|incoming| PooledBody::h2(incoming, stream)))
             }
+        }
+    }
+}
+
+impl Keys {
+    /// The key under which an HTTP/1 connection is kept after this exchange.
+    fn after<B>(self, request: &request::Parts, response: &Response<B>) -> Option<PoolKey> {
+        let (status, headers) = (response.status(), response.headers());
+        if self.is_private || logs_in(&request.headers) || asks_for_login(status, headers) {
+            self.private.filter(|key| key.owner.is_some_and(|owner| owner.may_keep(status, headers)))
+        } else {
+            self.shared
         }
     }
 }

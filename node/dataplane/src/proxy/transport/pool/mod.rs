@@ -5,7 +5,9 @@
 
 mod body;
 mod connect;
+mod idle;
 mod lease;
+pub(crate) mod login;
 mod websocket;
 
 use std::collections::HashMap;
@@ -24,19 +26,17 @@ pub(crate) use connect::connect;
 
 pub use body::{PooledBody, RequestBody};
 pub use lease::{Lease, SendError};
+pub use login::Owner;
 
 use super::proxy_protocol::ProxiedAddresses;
 use super::tls::UpstreamTlsConfig;
+use idle::{IdleConnection, IdleConnections};
 use meshgate_http::h1::Connection;
 use meshgate_http::http2;
 use meshgate_http::relay::PodStream;
 
-/// The most idle HTTP/1 connections for one endpoint. It must cover a thread's concurrent requests, or every burst
-/// would dial again.
-const MAX_IDLE: usize = 512;
-
-/// How long a connection may stay idle. Many servers close sooner: Node.js, uvicorn and Apache after 5 s. So a
-/// connection is checked before it is reused, and a request that meets the close is retried if that is safe.
+/// How long a connection may stay idle by default. Many servers close sooner, and not all announce it. So a connection
+/// is checked before it is reused, and a request that meets the close is retried if that is safe.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often idle connections are swept.
@@ -68,17 +68,38 @@ pub struct Target {
     pub app: AppProtocol,
     /// The TLS configuration, or `None` for plain text.
     pub tls: Option<Arc<UpstreamTlsConfig>>,
-    /// The addresses for a PROXY protocol header. Such a connection belongs to one client, so it is not pooled.
+    /// The addresses for a PROXY protocol header. Such a connection belongs to one client, so it is not shared.
     pub proxied: Option<ProxiedAddresses>,
+    /// The client's connection. Without one, a connection that carried a login is closed.
+    pub owner: Option<Owner>,
 }
 
-/// Identifies interchangeable connections: the endpoint, and the ID of the TLS configuration (0 for none).
-type PoolKey = (SocketAddr, u64);
+/// Identifies interchangeable connections.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct PoolKey {
+    address: SocketAddr,
+    /// The ID of the TLS configuration, or 0 for none.
+    tls: u64,
+    /// Set for a private connection.
+    owner: Option<Owner>,
+}
+
+/// The keys under which a connection may be kept.
+#[derive(Clone, Copy)]
+struct Keys {
+    /// `None` if the connection must not serve other clients.
+    shared: Option<PoolKey>,
+    /// The key of the client's private connections.
+    private: Option<PoolKey>,
+    /// The connection has carried a login.
+    is_private: bool,
+}
 
 impl Target {
-    /// The pool key, or `None` if connections to this target must not be reused.
-    fn pool_key(&self) -> Option<PoolKey> {
-        self.proxied.is_none().then(|| (self.address, self.tls.as_ref().map_or(0, |tls| tls.id)))
+    fn keys(&self) -> Keys {
+        let key = PoolKey { address: self.address, tls: self.tls.as_ref().map_or(0, |tls| tls.id), owner: self.owner };
+        let shared = self.proxied.is_none().then_some(PoolKey { owner: None, ..key });
+        Keys { shared, private: self.owner.map(|_| key), is_private: false }
     }
 }
 
@@ -88,6 +109,7 @@ pub struct Pool(Arc<Inner>);
 
 struct Inner {
     source: Option<IpAddr>,
+    idle_timeout: Duration,
     state: Mutex<State>,
 }
 
@@ -99,21 +121,13 @@ impl Drop for Inner {
 
 #[derive(Default)]
 struct State {
-    h1: HashMap<PoolKey, Vec<IdleConnection>, RandomState>,
-    /// The number of connections in `h1`.
-    h1_count: usize,
+    h1: IdleConnections,
     h2: HashMap<PoolKey, Vec<SharedH2Connection>, RandomState>,
     swept: Option<Instant>,
 }
 
 /// An HTTP/1 connection.
 type H1 = Connection<PodStream>;
-
-/// An idle HTTP/1 connection.
-struct IdleConnection {
-    connection: H1,
-    since: Instant,
-}
 
 /// An HTTP/2 connection.
 #[derive(Clone)]
@@ -125,8 +139,13 @@ struct SharedH2Connection {
 impl Pool {
     /// An empty pool whose dials come from `source`.
     pub fn new(source: Option<IpAddr>) -> Self {
+        Pool::with_idle_timeout(source, IDLE_TIMEOUT)
+    }
+
+    /// An empty pool that keeps idle connections for `idle_timeout`.
+    pub(crate) fn with_idle_timeout(source: Option<IpAddr>, idle_timeout: Duration) -> Self {
         POOLS.fetch_add(1, Ordering::Relaxed);
-        Pool(Arc::new(Inner { source, state: Mutex::new(State::default()) }))
+        Pool(Arc::new(Inner { source, idle_timeout, state: Mutex::new(State::default()) }))
     }
 
     /// A live connection for one request: an idle one, else a new one.
@@ -149,17 +168,35 @@ impl Pool {
         match target.app {
             AppProtocol::Http1 => {
                 let connection = connect::http1(target, self.0.source).await?;
-                Ok(Lease::h1(self.clone(), target.pool_key(), connection, false))
+                Ok(Lease::h1(self.clone(), target.keys(), connection, false))
             }
             AppProtocol::H2c => {
-                let sender = connect::http2(target, self.0.source).await?;
-                let lease = Lease::h2(self.clone(), target.clone(), sender.stream(), false);
-                if let Some(key) = target.pool_key() {
-                    self.share(key, SharedH2Connection { sender, used: Instant::now() });
-                }
-                Ok(lease)
+                let stream = self.fresh_h2(target, target.keys().shared).await?;
+                Ok(Lease::h2(self.clone(), target.clone(), stream, false))
             }
         }
+    }
+
+    /// A stream on a new HTTP/2 connection, which is kept under `key`.
+    async fn fresh_h2(&self, target: &Target, key: Option<PoolKey>) -> io::Result<http2::Stream> {
+        let sender = connect::http2(target, self.0.source).await?;
+        let stream = sender.stream();
+        if let Some(key) = key {
+            self.share(key, SharedH2Connection { sender, used: Instant::now() });
+        }
+        Ok(stream)
+    }
+
+    /// Closes the private connections of a client connection that has ended.
+    pub(crate) fn forget(&self, owner: Owner) {
+        let mut state = self.0.state.lock();
+        state.h1.forget(owner);
+        state.h2.retain(|key, _| key.owner != Some(owner));
+    }
+
+    /// How long a connection may stay idle. A login needs its connection even if reuse is disabled.
+    fn idle_timeout(&self, key: &PoolKey) -> Duration {
+        if key.owner.is_some() && self.0.idle_timeout.is_zero() { IDLE_TIMEOUT } else { self.0.idle_timeout }
     }
 
     /// Closes connections that have been idle for too long, and idle HTTP/2 connections over the limit. Does nothing if
@@ -171,14 +208,10 @@ impl Pool {
             return;
         }
         state.swept = Some(now);
-        state.h1.retain(|_, idle| {
-            idle.retain_mut(|idle| idle.connection.stream().is_idle() && now.duration_since(idle.since) < IDLE_TIMEOUT);
-            !idle.is_empty()
-        });
-        state.h1_count = state.h1.values().map(Vec::len).sum();
-        let mut free_slots = 0..idle_limit().saturating_sub(state.h1_count);
-        state.h2.retain(|_, shared| {
-            shared.retain(|shared| !shared.sender.is_closed() && shared.is_in_use(now));
+        state.h1.sweep(now);
+        let mut free_slots = 0..idle_limit().saturating_sub(state.h1.count());
+        state.h2.retain(|key, shared| {
+            shared.retain(|shared| !shared.sender.is_closed() && shared.is_in_use(now, self.idle_timeout(key)));
             shared.retain(|shared| shared.sender.streams() > 0 || free_slots.next().is_some());
             !shared.is_empty()
         });
@@ -188,31 +221,25 @@ impl Pool {
     pub fn idle_connections(&self) -> (usize, usize) {
         let state = self.0.state.lock();
         let unused = |shared: &&SharedH2Connection| shared.sender.streams() == 0;
-        (state.h1_count, state.h2.values().flatten().filter(unused).count())
+        (state.h1.count(), state.h2.values().flatten().filter(unused).count())
     }
 
-    fn idle(&self, target: &Target) -> Option<Lease<'static>> {
-        let key = target.pool_key()?;
+    /// An open connection for one request, if there is one. The client's private connection comes first.
+    pub(crate) fn idle(&self, target: &Target) -> Option<Lease<'static>> {
+        let mut keys = target.keys();
         match target.app {
             AppProtocol::Http1 => {
-                let connection = self.idle_h1(key)?;
-                Some(Lease::h1(self.clone(), Some(key), connection, true))
+                let idle = &mut self.0.state.lock().h1;
+                let private = keys.private.filter(|_| idle.has_private()).and_then(|key| idle.take(key));
+                keys.is_private = private.is_some();
+                let connection = private.or_else(|| idle.take(keys.shared?))?;
+                Some(Lease::h1(self.clone(), keys, connection, true))
             }
-            AppProtocol::H2c => Some(Lease::h2(self.clone(), target.clone(), self.shared_h2(key)?, true)),
+            AppProtocol::H2c => match keys.private.and_then(|key| self.shared_h2(key)) {
+                Some(stream) => Some(Lease::private_h2(self.clone(), target.clone(), stream, true)),
+                None => Some(Lease::h2(self.clone(), target.clone(), self.shared_h2(keys.shared?)?, true)),
+            },
         }
-    }
-
-    /// Takes the most recently used connection that is still usable.
-    fn idle_h1(&self, key: PoolKey) -> Option<H1> {
-        let state = &mut *self.0.state.lock();
-        let idle = state.h1.get_mut(&key)?;
-        while let Some(mut last) = idle.pop() {
-            state.h1_count -= 1;
-            if last.connection.stream().is_idle() {
-                return Some(last.connection);
-            }
-        }
-        None
     }
 
     /// Opens a stream on the least loaded connection. Returns `None` if that one is full and another may be opened.
@@ -241,19 +268,16 @@ impl Pool {
     /// Returns an HTTP/1 connection to the pool, or closes it if it must not be reused or the pool is full.
     fn checkin(&self, key: Option<PoolKey>, connection: H1) {
         let Some(key) = key else { return };
-        let state = &mut *self.0.state.lock();
-        if state.h1_count >= idle_limit() {
+        let (timeout, hint) = (self.idle_timeout(&key), connection.reusable_until());
+        if timeout.is_zero() {
             return;
         }
-        let since = *state.swept.get_or_insert_with(Instant::now);
-        let idle = state.h1.entry(key).or_default();
-        if idle.len() >= MAX_IDLE {
-            idle.remove(0);
-        } else {
-            state.h1_count += 1;
-        }
+        let punctual = hint.is_some() || timeout < IDLE_TIMEOUT || key.owner.is_some();
+        let state = &mut *self.0.state.lock();
         // The time of the last sweep saves a clock read. The connection may be closed that much earlier.
-        idle.push(IdleConnection { connection, since });
+        let since = if punctual { Instant::now() } else { *state.swept.get_or_insert_with(Instant::now) };
+        let expires = hint.into_iter().fold(since + timeout, Instant::min);
+        state.h1.put(key, IdleConnection { connection, expires, punctual }, idle_limit());
     }
 }
 
@@ -270,7 +294,7 @@ impl SharedH2Connection {
         self.sender.max_streams().clamp(1, H2_STREAMS)
     }
 
-    fn is_in_use(&self, now: Instant) -> bool {
-        self.sender.streams() > 0 || now.duration_since(self.used) < IDLE_TIMEOUT
+    fn is_in_use(&self, now: Instant, idle_timeout: Duration) -> bool {
+        self.sender.streams() > 0 || now.duration_since(self.used) < idle_timeout
     }
 }

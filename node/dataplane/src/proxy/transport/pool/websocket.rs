@@ -26,8 +26,7 @@ pub(super) async fn send(
     stream: Stream,
     head: &request::Parts,
 ) -> Result<Response<PooledBody>, SendError> {
-    let unsent = |error: std::io::Error| SendError { unsent: true, silent: true, reused: false, error: error.into() };
-    let Some(sender) = connect::http2_connect(target, source).await.map_err(unsent)? else {
+    let Some(sender) = connect::http2_connect(target, source).await.map_err(SendError::of_dial)? else {
         let mut refused = Response::new(PooledBody::none());
         *refused.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
         return Ok(refused);
