@@ -131,6 +131,17 @@ spec:
                   If false, HTTP/3 is not advertised and the Service gets no UDP port for it, for load balancers that cannot
                   mix TCP and UDP. It has an effect only if meshgate is configured with http3.
                 type: boolean
+              allowHiddenDotSegments:
+                description: >-
+                  Whether a path may hide a dot segment, as in a%2F..%2Fb or ..;x. By default it gets 400. If true, it is
+                  forwarded unless it could lead around an access rule or out of a rewritten prefix. The backend must then
+                  guard against path traversal itself. A change applies to new connections.
+                type: boolean
+              preserveHeaderCase:
+                description: >-
+                  Whether header names keep their case between HTTP/1.1 clients and HTTP/1.1 backends. By default they are
+                  sent in lower case. A change applies to new connections.
+                type: boolean
               trustedProxies:
                 description: >-
                   Address ranges of the proxies in front of the Gateway. Their X-Forwarded headers are trusted and

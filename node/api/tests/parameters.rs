@@ -35,6 +35,7 @@ fn every_field_arrives_and_what_is_missing_is_left_open() {
         "service": service, "trustedProxies": ["10.0.0.0/8"], "accessLog": false,
         "timeouts": {"requestHeaders": "5s", "idle": "10m"},
         "proxyProtocol": {"mode": "Optional", "from": ["10.1.0.0/16"]}, "headerRegexMatch": "Full", "http3": false,
+        "allowHiddenDotSegments": true, "preserveHeaderCase": false,
     }));
     let expected = GatewayParameters {
         service: ServiceParameters {
@@ -55,6 +56,8 @@ fn every_field_arrives_and_what_is_missing_is_left_open() {
             access_log: Some(false),
             proxy_protocol: Some(ProxyProtocol { from: ["10.1.0.0/16".parse().unwrap()].into(), optional: true }),
             http3: Some(false),
+            allow_hidden_dot_segments: Some(true),
+            preserve_header_case: Some(false),
         },
         full_header_match: Some(true),
     };

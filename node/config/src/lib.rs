@@ -129,6 +129,10 @@ pub struct Config {
     /// announce theirs in a `Keep-Alive` header. `0` disables the reuse of HTTP/1.1 connections.
     #[serde(default = "upstream_idle_seconds")]
     pub upstream_idle_seconds: u32,
+    /// Maximum size of a request or response head in bytes, from 1024 to 131072. It includes the request target, and
+    /// holds for every HTTP version. Use the same value on all peers.
+    #[serde(default = "max_header_bytes")]
+    pub max_header_bytes: u32,
     /// Adds the response headers `x-meshgate-via` (how the request reached its endpoint) and `x-meshgate-attempts` (the
     /// number of attempts).
     #[serde(default)]
@@ -260,6 +264,10 @@ fn upstream_idle_seconds() -> u32 {
     30
 }
 
+fn max_header_bytes() -> u32 {
+    meshgate_core::sanitize::HEADER_BYTES as u32
+}
+
 fn drain_seconds() -> u32 {
     240
 }
@@ -327,6 +335,9 @@ impl Config {
             (Some(_), Some(_)) => bail!("source: set either `source` or `kubernetes`, not both"),
             (None, None) => bail!("source: required unless `kubernetes` is set"),
         }
+        // The largest head must fit into one frame of the tunnel.
+        let bytes = self.max_header_bytes;
+        ensure!((1024..=131_072).contains(&bytes), "maxHeaderBytes: must be from 1024 to 131072, is {bytes}");
         self.trusted_proxies()?;
         self.proxy_protocol_from()?;
         if let Some(capture) = &self.capture {

@@ -5,7 +5,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
 use crate::route_regex::RouteRegex;
 use crate::sanitize::Refused;
-use crate::sanitize::path::{assembled, rewritten};
+use crate::sanitize::path::{assembled, hides_dots, rewritten};
 use crate::snapshot::{HeaderModifier, PathRewrite, Redirect, Rewrite};
 
 mod cors;
@@ -93,6 +93,8 @@ fn rewrite_path(rewrite: &PathRewrite, path: &str, matched: MatchedPath<'_>) -> 
             Ok(Some(rewritten(&expand_template(template, path, matched))))
         }
         PathRewrite::Template(template) => within(template).map(Some),
+        // Access rules were checked for where the dots lead from the old prefix, not from the new one.
+        PathRewrite::Prefix(_) if hides_dots(path) => Err(ESCAPES_REWRITE),
         PathRewrite::Prefix(replacement) => Ok(replace_prefix(replacement, path, matched)),
     }
 }
@@ -354,6 +356,8 @@ mod tests {
         let new = |path| rewrite_path(&template, path, MatchedPath::Regex(&regex));
         assert_eq!(new("/apix"), Ok(Some("/public/x".into())));
         assert_eq!(new("/api../secret"), Err(ESCAPES_REWRITE));
+        let prefix = PathRewrite::Prefix("/public".into());
+        assert_eq!(rewrite_path(&prefix, "/api/..%2Fsecret", MatchedPath::Prefix("/api")), Err(ESCAPES_REWRITE));
     }
 
     #[test]

@@ -173,6 +173,10 @@ pub struct Parameters {
     pub proxy_protocol: Option<ProxyProtocol>,
     /// `Some(false)`: HTTP/3 is not advertised, and the Gateway's Service has no port for it.
     pub http3: Option<bool>,
+    /// Whether a path may have segments that only some backends read as `.` or `..`.
+    pub allow_hidden_dot_segments: Option<bool>,
+    /// Whether header names keep their case over HTTP/1.1.
+    pub preserve_header_case: Option<bool>,
 }
 
 /// The clients of a Gateway that send a PROXY protocol header.

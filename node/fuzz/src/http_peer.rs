@@ -67,6 +67,8 @@ pub(crate) fn serve(reads: Vec<Bytes>, response: Response<Content>) -> Served {
         idle_timeout: timeout,
         last_words: timeout,
         half_closed: timeout,
+        max_head: h1::MAX_HEAD,
+        keep_case: false,
         closing: &Closing::default(),
         interim: &Interim::default(),
     };
@@ -118,7 +120,7 @@ pub(crate) fn field_bytes(headers: &HeaderMap) -> usize {
 /// Whether the fields and the space that an encoder adds could push this message over a limit.
 pub(crate) fn is_near_limit(headers: &HeaderMap, body: &Content) -> bool {
     headers.len() + 3 > h1::MAX_FIELDS
-        || field_bytes(headers) + h1::MAX_TARGET + 1024 > h1::MAX_HEAD
+        || field_bytes(headers) + 9 * 1024 > h1::MAX_HEAD
         || field_bytes(&body.trailers) + 1024 > h1::MAX_TRAILERS
 }
 

@@ -25,7 +25,7 @@ pub fn check(input: &[u8]) {
         assert_eq!((&head.method, &head.uri, head.version), (&other.head.method, &other.head.uri, other.head.version));
         assert_eq!((&head.headers, body), (&other.head.headers, &other.body));
         assert!(head.uri.path().len() <= MAX_TARGET);
-        assert!(head.headers.len() <= MAX_FIELDS && field_bytes(&head.headers) <= MAX_HEAD);
+        assert!(head.headers.keys_len() <= MAX_FIELDS && field_bytes(&head.headers) <= MAX_HEAD);
         if body.complete {
             check_forwarding(request);
         }
@@ -43,6 +43,10 @@ fn check_forwarding(ParsedRequest { head, body }: &ParsedRequest) {
         return;
     }
     let target = canonical.path + &canonical.query.map(|query| format!("?{query}")).unwrap_or_default();
+    if target.len() > 8 * 1024 {
+        return;
+    }
+    head.extensions.clear();
     head.uri = target.parse().expect("the canonical target is a URI");
     let upstream = http_peer::serve(vec![http_peer::encode_request(&head, body)], Response::default());
     assert_eq!((upstream.requests.len(), upstream.rejected), (1, false));
@@ -62,7 +66,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         seed("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n2;x\r\nab\r\n0\r\nA: b\r\n\r\n"),
         seed("GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade, te\r\nUpgrade: websocket\r\nTE: trailers\r\n\r\n"),
         seed(format!("GET / HTTP/1.1\r\nHost: a\r\n{}\r\n", "A:\r\n".repeat(MAX_FIELDS - 1))),
-        long_seed("GET /", MAX_TARGET - 1, " HTTP/1.1\r\nHost: a\r\n\r\n"),
+        long_seed("GET /", MAX_HEAD - 27, " HTTP/1.1\r\nHost: a\r\n\r\n"),
         long_seed("GET / HTTP/1.1\r\nA: ", MAX_HEAD - 23, "\r\n\r\n"),
     ]
 }

@@ -21,7 +21,7 @@ pub fn check(input: &[u8]) {
     let response = http_peer::fetch(&method, stream.whole());
     assert_eq!(response, http_peer::fetch(&method, stream.split()));
     let Some(response) = response else { return };
-    assert!(response.headers.len() <= MAX_FIELDS && field_bytes(&response.headers) <= MAX_HEAD);
+    assert!(response.headers.keys_len() <= MAX_FIELDS && field_bytes(&response.headers) <= MAX_HEAD);
     assert!(response.body.complete || !response.reusable);
     if response.body.complete && response.status != StatusCode::SWITCHING_PROTOCOLS {
         check_forwarding(&method, response);

@@ -1,6 +1,6 @@
 //! Path normalization, for request paths and for the paths in routes and rewrites.
 //!
-//! - Normalization is idempotent, never lengthens a path, and returns only printable ASCII.
+//! - Normalization is idempotent and returns only printable ASCII.
 //! - The result has no dot segment, even for a backend that decodes escapes or strips `;parameters`.
 //! - The case of an escape does not matter, nor does escaping an unreserved character.
 //! - Rewrites produce normalized paths.
@@ -11,7 +11,7 @@ use meshgate_core::sanitize::path::{assembled, decoded, normalise, pattern, rewr
 pub fn check(input: &[u8]) {
     let Ok(path) = str::from_utf8(input) else { return };
     if let Ok(normalized) = normalise(path) {
-        assert!(normalized.len() <= path.len());
+        assert!(normalized.len() <= 3 * path.len());
         assert_normalized(&normalized);
         assert_eq!(normalise(&respell(&normalized)).as_ref(), Ok(&normalized));
     }
@@ -27,8 +27,8 @@ fn assert_normalized(path: &str) {
     assert_eq!(normalise(path).as_deref(), Ok(path));
     assert!(path.starts_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#".contains(&byte)));
     let bytes = percent_decode(path);
-    assert!(!bytes.iter().any(|byte| byte.is_ascii_control() || *byte == b'\\'), "{path}");
-    assert!(!bytes.split(|byte| *byte == b'/').any(|segment| matches!(segment, b"." | b"..")), "{path}");
+    assert!(!bytes.contains(&0), "{path}");
+    assert!(!bytes.split(|byte| b"/\\".contains(byte)).any(|segment| matches!(segment, b"." | b"..")), "{path}");
     assert!(!path.split('/').any(|segment| segment.starts_with(".;") || segment.starts_with("..;")), "{path}");
     if let Some(merged) = decoded(path) {
         assert!(!merged.contains("//"), "{path}");

@@ -6,9 +6,12 @@ pub mod h1;
 pub mod http2;
 pub mod relay;
 pub mod replay;
+mod spelling;
 
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
+
+pub use spelling::{HeaderCase, RawTarget, ReasonPhrase, keep_spelling};
 
 /// The error that ended a body early.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;

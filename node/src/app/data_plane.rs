@@ -144,6 +144,7 @@ impl Base<'_> {
             },
             upstream_idle: std::time::Duration::from_secs(self.config.upstream_idle_seconds.into()),
             debug_headers: self.config.debug_headers,
+            max_header_bytes: self.config.max_header_bytes as usize,
             keep_underscores: self.config.underscores_in_headers,
             retained: Arc::default(),
             used: ClientLimiter::default(),

@@ -17,9 +17,10 @@ type Unit = fn(u64) -> String;
 const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Client connections", count, "runtime/src/limits.rs", "MAX_CONNECTIONS"),
     ("Concurrent HTTP/2 or HTTP/3 streams", count, "dataplane/src/edge/streams.rs", "MAX_STREAMS"),
-    ("HTTP/1.1 request target", size, "http/src/h1/mod.rs", "MAX_TARGET"),
-    ("Size of headers", size, "core/src/sanitize/mod.rs", "HEADER_BYTES"),
+    ("Size of a head", size, "core/src/sanitize/mod.rs", "HEADER_BYTES"),
     ("Number of headers", count, "core/src/sanitize/mod.rs", "HEADER_COUNT"),
+    ("Header lines, including cookies", count, "core/src/sanitize/mod.rs", "HEADER_LINES"),
+    ("Header names that keep their case", size, "http/src/spelling.rs", "MAX_NAMES"),
     ("HTTP/1.1 trailers", size, "http/src/h1/mod.rs", "MAX_TRAILERS"),
     ("TLS ClientHello", size, "core/src/client_hello.rs", "MAX_HELLO"),
     ("Idle WebSocket, TCP or TLS stream", time, "http/src/relay/upgrade.rs", "IDLE"),

@@ -71,17 +71,17 @@ impl Tunnel {
         let ended = body.is_end_stream();
         let interim = body.take_interim();
         // An upgraded request continues after its head, so the stream must stay open.
-        let upgrades = ended && head.headers.contains_key(header::UPGRADE);
+        let upgrades = head.headers.contains_key(header::UPGRADE);
         writer.queue_opening(Kind::Open, &header, speaker);
         writer.queue(Kind::Head, |buffer| codec::encode_request(head, ended, interim.is_some(), buffer));
-        let mut upload = Upload { writer, ended, upgrades };
+        let mut upload = Upload { writer, ended, upgrades, has_body: !ended };
         if ended && !upgrades {
             upload.writer.queue_end();
         }
         let login = header.connection.is_some_and(|connection| connection.login);
         accepted(self.shared.accept_failure(slot.link()), &mut upload, &mut reader, &mut body, login).await?;
         let responded = if upgrades {
-            Box::pin(upgrade_response(reader, slot, upload.writer, interim.as_ref())).await
+            Box::pin(upgrade_response(reader, slot, (upload, body), interim.as_ref())).await
         } else {
             let upload = upload.spawn(body);
             if upload.is_some() {
@@ -197,8 +197,9 @@ impl Tunnel {
 struct Upload {
     writer: FrameWriter,
     ended: bool,
-    /// The request asks for an upgrade, so the stream stays open after the head.
+    /// The request asks for an upgrade, so the stream stays open after the request.
     upgrades: bool,
+    has_body: bool,
 }
 
 enum PumpError {
@@ -211,7 +212,7 @@ impl Upload {
     /// body is queued before the next await.
     async fn pump(&mut self, body: &mut AttemptBody) -> Result<(), PumpError> {
         loop {
-            if self.upgrades {
+            if self.ended && self.upgrades {
                 return self.writer.flush().await.map_err(PumpError::Stream);
             }
             if self.ended {
@@ -223,6 +224,15 @@ impl Upload {
             let next = self.writer.next_of(body).await.map_err(PumpError::Stream)?;
             self.take(next).map_err(PumpError::Client)?;
         }
+    }
+
+    /// Sends the rest of `body` and leaves the stream open. Cancel-safe.
+    async fn send_rest(&mut self, body: &mut AttemptBody) -> Result<(), PumpError> {
+        while !self.ended {
+            let next = self.writer.next_of(body).await.map_err(PumpError::Stream)?;
+            self.take(next).map_err(PumpError::Client)?;
+        }
+        self.writer.flush().await.map_err(PumpError::Stream)
     }
 
     fn take(&mut self, frame: Option<Result<Frame<Bytes>, BodyError>>) -> Result<(), BodyError> {
@@ -335,18 +345,37 @@ async fn respond(
 async fn upgrade_response(
     mut reader: FrameReader,
     slot: Slot,
-    mut writer: FrameWriter,
+    (mut upload, mut body): (Upload, AttemptBody),
     interim: Option<&Interim>,
 ) -> Result<Response<Body>, StreamError> {
-    let (mut response, end) = head(&mut reader, interim).await?;
+    let (mut response, end) = {
+        let mut head = pin!(head(&mut reader, interim));
+        tokio::select! {
+            biased;
+            sent = upload.send_rest(&mut body) => match sent {
+                Err(PumpError::Client(_)) => return Err(StreamError::ClientGone),
+                // A receiver that stopped reading may still have responded.
+                Ok(()) | Err(PumpError::Stream(_)) => head.await?,
+            },
+            head = &mut head => head?,
+        }
+    };
     if response.status() == StatusCode::SWITCHING_PROTOCOLS && !end {
-        response.extensions_mut().insert(Upgraded::new(Raw::new(writer, reader, slot)));
+        upload.send_rest(&mut body).await.map_err(|error| match error {
+            PumpError::Stream(error) => error,
+            PumpError::Client(_) => StreamError::ClientGone,
+        })?;
+        response.extensions_mut().insert(Upgraded::new(Raw::new(upload.writer, reader, slot)));
         return Ok(response.map(|()| meshgate_http::replay::empty()));
     }
-    writer.queue_end();
-    // The receiver has already responded, so it does not matter if it stopped reading.
-    let _ = writer.finish().await;
-    rest(reader, response, end, slot).await
+    if !upload.has_body {
+        upload.writer.queue_end();
+    }
+    if upload.ended {
+        // The receiver has already responded, so it does not matter if it stopped reading.
+        let _ = upload.writer.finish().await;
+    }
+    rest(reader, response, end, (slot, upload.spawn(body))).await
 }
 
 /// Reads the final response head, and passes 1xx responses to `interim`.

@@ -9,6 +9,7 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
 use meshgate_core::snapshot::{AppProtocol, Key, Kind, SnapshotId};
 use meshgate_http::relay::Interim;
+use meshgate_http::{HeaderCase, RawTarget, ReasonPhrase};
 use meshgate_proto::tunnel as wire;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
@@ -138,6 +139,10 @@ pub(super) fn encode_request(head: &request::Parts, end: bool, interim: bool, bu
     put_fields(5, &head.headers, buffer);
     put_number(6, end, buffer);
     put_number(7, interim, buffer);
+    put_bytes(8, head.extensions.get().map_or(&[], RawTarget::as_bytes), buffer);
+    if let Some(case) = head.extensions.get::<HeaderCase>() {
+        put_always(9, case.as_bytes(), buffer);
+    }
 }
 
 /// Decodes a request head, and whether the request has no body. If the sender wants 1xx responses, the request gets an
@@ -150,6 +155,14 @@ pub(super) fn decode_request(bytes: Bytes) -> Result<(Request<()>, bool), Malfor
     *request.headers_mut() = fields(head.headers)?;
     if head.interim {
         request.extensions_mut().insert(Interim::default());
+    }
+    if !head.raw_target.is_empty() {
+        // Policies inspect the URI, so the pod must not get anything else.
+        let raw = RawTarget::new(head.raw_target).filter(|raw| raw.spells(request.uri()));
+        request.extensions_mut().insert(raw.ok_or(Malformed("the raw target differs from the request URI"))?);
+    }
+    if let Some(names) = head.header_case {
+        request.extensions_mut().insert(HeaderCase::new(names));
     }
     Ok((request, head.end))
 }
@@ -173,6 +186,10 @@ pub(super) fn encode_response<B>(response: &Response<B>, end: bool, buffer: &mut
     put_number(1, response.status().as_u16(), buffer);
     put_fields(2, response.headers(), buffer);
     put_number(3, end, buffer);
+    put_bytes(4, response.extensions().get().map_or(&[], ReasonPhrase::as_bytes), buffer);
+    if let Some(case) = response.extensions().get::<HeaderCase>() {
+        put_always(5, case.as_bytes(), buffer);
+    }
 }
 
 /// Decodes a response head, and whether the response has no body.
@@ -182,6 +199,12 @@ pub(super) fn decode_response(bytes: Bytes) -> Result<(Response<()>, bool), Malf
     let mut response = Response::new(());
     *response.status_mut() = status.ok_or(Malformed("invalid response status"))?;
     *response.headers_mut() = fields(head.headers)?;
+    if let Some(phrase) = ReasonPhrase::new(&head.reason_phrase) {
+        response.extensions_mut().insert(phrase);
+    }
+    if let Some(names) = head.header_case {
+        response.extensions_mut().insert(HeaderCase::new(names));
+    }
     Ok((response, head.end))
 }
 
@@ -379,6 +402,15 @@ mod tests {
         for refusal in [NotHere, Terminating, Denied, Overloaded, Draining] {
             let name = format!("refused-{refusal:?}");
             assert_eq!(decode_refusal(read(&name, &encode_refusal(refusal))).unwrap(), refusal);
+        }
+    }
+
+    #[test]
+    fn a_raw_target_cannot_name_another_path() {
+        for (raw, is_valid) in [("/%70ublic", true), ("/admin", false), ("/public HTTP/1.1\r\n", false)] {
+            let (method, path) = ("GET".into(), "/public".into());
+            let head = wire::RequestHead { method, path, raw_target: raw.into(), ..Default::default() };
+            assert_eq!(decode_request(head.encode_to_vec().into()).is_ok(), is_valid, "{raw:?}");
         }
     }
 

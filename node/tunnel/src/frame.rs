@@ -427,7 +427,7 @@ impl<S: ChunkSource> FrameReader<S> {
         poll_fn(|cx| self.poll_body(cx)).await
     }
 
-    fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, StreamError>> {
+    pub(super) fn poll_body(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, StreamError>> {
         Poll::Ready(Ok(match ready!(self.poll_next(cx))? {
             Incoming::Data(data) => Some(Frame::data(data)),
             Incoming::Frame(Kind::Trailers, content) => {

@@ -32,6 +32,7 @@ use super::{
     StreamHeader, StreamRefusal, TlsFailure, Unsent, codec, raw,
 };
 use crate::principals::VerifiedPrincipals;
+use crate::upgrade_body::UpgradeBody;
 
 /// Timeout for reading the opening frames of a stream.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
@@ -178,11 +179,14 @@ impl StreamServer {
         writer.set_drop_code(UPSTREAM_FAILED);
         writer.queue(Kind::Accepted, |_| {});
         writer.flush().await?;
-        let (body, reader) = if end {
-            (meshgate_http::replay::empty(), Some(reader))
+        let (body, upgrade, _open) = if request.headers().contains_key(http::header::UPGRADE) {
+            let body = UpgradeBody::new(reader, end);
+            (body.clone().boxed_unsync(), Some(body), None)
+        } else if end {
+            (meshgate_http::replay::empty(), None, Some(reader))
         } else {
             // The body owns the reader, so that the upstream connection can poll it from any task.
-            (FramedBody::new(reader, ()).boxed_unsync(), None)
+            (FramedBody::new(reader, ()).boxed_unsync(), None, None)
         };
         let interim = request.extensions().get::<Interim>().cloned();
         let sent = hosted.send(request.map(|()| body));
@@ -193,7 +197,8 @@ impl StreamServer {
                 return failed(writer, &error).await;
             }
         };
-        if let (Some(upgraded), Some(reader)) = (response.extensions_mut().remove::<Upgraded>(), reader) {
+        if let (Some(upgraded), Some(body)) = (response.extensions_mut().remove::<Upgraded>(), upgrade.clone()) {
+            let reader = body.into_reader().await?;
             writer.queue(Kind::Head, |buffer| codec::encode_response(&response, false, buffer));
             writer.flush().await?;
             Box::pin(raw::copy(writer, reader, &upgraded)).await;

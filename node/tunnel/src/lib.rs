@@ -45,6 +45,7 @@ mod stream;
 mod stream_id;
 mod tcp;
 mod types;
+mod upgrade_body;
 
 pub use gossip::{GossipChannel, MAX_GOSSIP_MESSAGE, Received};
 pub use handle::Tunnel;

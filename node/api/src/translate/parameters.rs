@@ -34,6 +34,8 @@ pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) ->
             access_log: spec.access_log,
             proxy_protocol: spec.proxy_protocol.map(|declared| proxy_protocol(declared, check)),
             http3: spec.http3,
+            allow_hidden_dot_segments: spec.allow_hidden_dot_segments,
+            preserve_header_case: spec.preserve_header_case,
         },
         full_header_match,
     }

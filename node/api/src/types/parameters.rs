@@ -27,6 +27,10 @@ pub struct GatewayParametersSpec {
     pub header_regex_match: Option<HeaderRegexMatch>,
     /// Whether to offer HTTP/3, if the peers serve it.
     pub http3: Option<bool>,
+    /// Whether a path may have segments that only some backends read as `.` or `..`.
+    pub allow_hidden_dot_segments: Option<bool>,
+    /// Whether header names keep their case over HTTP/1.1.
+    pub preserve_header_case: Option<bool>,
 }
 
 /// `spec.proxyProtocol`.

@@ -79,6 +79,11 @@ impl GatewayParameters {
                 access_log: self.parameters.access_log.or(parameters.access_log),
                 proxy_protocol: self.parameters.proxy_protocol.or_else(|| parameters.proxy_protocol.clone()),
                 http3: self.parameters.http3.or(parameters.http3),
+                allow_hidden_dot_segments: self
+                    .parameters
+                    .allow_hidden_dot_segments
+                    .or(parameters.allow_hidden_dot_segments),
+                preserve_header_case: self.parameters.preserve_header_case.or(parameters.preserve_header_case),
             },
             full_header_match: self.full_header_match.or(others.full_header_match),
         }

@@ -1,10 +1,9 @@
 //! Determines the single authority of a request (RFC 9110 7.2, RFC 9112 3.2, RFC 9113 8.3.1).
 
-use std::borrow::Cow;
 use std::net::Ipv6Addr;
 
 use http::header::HOST;
-use http::{HeaderMap, HeaderValue, Version, request};
+use http::{HeaderValue, Version, request};
 
 /// Longest host name, in bytes (RFC 1035 2.3.4).
 const HOST_LIMIT: usize = 253;
@@ -44,20 +43,6 @@ impl Authority {
             None => return Err("authority_bad_port"),
         };
         Ok(Authority { host, port })
-    }
-
-    /// Makes this authority the only `Host` header and returns its value. An identical header is left in place.
-    pub(super) fn set(&self, headers: &mut HeaderMap) -> Option<HeaderValue> {
-        let written = match self.port {
-            Some(port) => Cow::Owned(format!("{}:{port}", self.host)),
-            None => Cow::Borrowed(&*self.host),
-        };
-        if let Some(line) = headers.get(HOST).filter(|line| line.as_bytes() == written.as_bytes()) {
-            return Some(line.clone());
-        }
-        let value = HeaderValue::from_str(&written).ok()?;
-        headers.insert(HOST, value.clone());
-        Some(value)
     }
 
     /// Whether two authorities are equivalent. A missing port is the scheme's default.
@@ -119,6 +104,15 @@ pub(super) fn of(parts: &request::Parts, tls: bool) -> Result<Authority, &'stati
         (Some(authority), _) | (None, Some(authority)) => Ok(authority),
         (None, None) => Err("host_missing"),
     }
+}
+
+/// Makes the authority that [`of`] accepted the `Host` header, and returns its value. It keeps the client's spelling,
+/// because signatures cover it.
+pub(super) fn set_host(parts: &mut request::Parts) -> Option<HeaderValue> {
+    let Some(target) = parts.uri.authority() else { return parts.headers.get(HOST).cloned() };
+    let value = HeaderValue::from_str(target.as_str()).ok()?;
+    parts.headers.insert(HOST, value.clone());
+    Some(value)
 }
 
 fn parse_header(value: &HeaderValue) -> Result<Authority, &'static str> {

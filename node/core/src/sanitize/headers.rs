@@ -7,7 +7,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version};
 use smallvec::SmallVec;
 
-use super::{Connection, HEADER_BYTES, HEADER_COUNT, Refused};
+use super::{Connection, HEADER_COUNT, HEADER_LINES, Refused};
 
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -53,6 +53,9 @@ impl HeaderClass {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct HeaderScan {
     lines: usize,
+    /// The number of headers. Repeated `Cookie` or `Set-Cookie` lines do not count.
+    fields: usize,
+    /// Their size in HTTP/1.1, with cookies joined.
     bytes: usize,
     /// A value starts or ends with white space, which HTTP/2 forbids and a codec for HTTP/1.1
     /// would trim (RFC 9113 8.2.1).
@@ -76,7 +79,7 @@ impl HeaderScan {
     pub(super) fn of(headers: &HeaderMap) -> Self {
         let blank = |byte: Option<&u8>| matches!(byte, Some(b' ' | b'\t'));
         let mut survey = HeaderScan::default();
-        let mut cookies = 0;
+        let (mut cookies, mut set_cookies) = (0_usize, 0_usize);
         for (name, value) in headers {
             let (text, value) = (name.as_str(), value.as_bytes());
             survey.lines += 1;
@@ -90,15 +93,19 @@ impl HeaderScan {
             if sort == HeaderClass::default() {
                 survey.expect |= text == "expect";
                 cookies += usize::from(text == "cookie");
+                set_cookies += usize::from(text == "set-cookie");
             }
         }
         survey.cookies = cookies > 1;
+        let joined = cookies.saturating_sub(1);
+        survey.fields = survey.lines - joined - set_cookies.saturating_sub(1);
+        survey.bytes -= joined * ("cookie: \r\n".len() - "; ".len());
         survey
     }
 
-    /// Whether there are more fields, or longer ones, than the limits allow.
-    pub(super) fn too_many(&self) -> bool {
-        self.lines > HEADER_COUNT || self.bytes > HEADER_BYTES
+    /// Whether there are too many fields, or they need more than `bytes` with the empty line that ends them.
+    pub(super) fn exceeds(&self, bytes: usize) -> bool {
+        self.fields > HEADER_COUNT || self.lines > HEADER_LINES || self.bytes + 2 > bytes
     }
 }
 

@@ -1,5 +1,5 @@
 //! Validates and normalises requests before routing, the same way for every HTTP version, and does the same for
-//! responses. The request that is matched is the request that is forwarded.
+//! responses. The request that is forwarded is equivalent to the one that is matched.
 
 mod authority;
 mod framing;
@@ -16,12 +16,16 @@ use http::{HeaderValue, Method, StatusCode, request};
 
 use headers::HeaderScan;
 pub use hops::{Cidr, client_address};
-pub use response::{interim, response, trailers};
+pub use response::{interim, response, response_within, trailers};
 
-/// The maximum number of headers in a message. More cause a 431, or a 502 if they come from a backend.
+/// The maximum number of headers in a message. More cause a 431, or a 502 if they come from a backend. All `Cookie`
+/// lines count as one, and so do all `Set-Cookie` lines.
 pub const HEADER_COUNT: usize = 100;
 
-/// The maximum total size of a message's headers in bytes: names, values and 4 per header.
+/// The maximum number of header lines in a message, including those with cookies.
+pub const HEADER_LINES: usize = 1000;
+
+/// The default maximum size of a message's head in bytes. For every version, it is measured as HTTP/1.1 would write it.
 pub const HEADER_BYTES: usize = 64 * 1024;
 
 /// Properties of a client's connection, computed once for all of its requests.
@@ -33,6 +37,10 @@ pub struct Connection {
     pub trusted: bool,
     /// Keep headers with `_` in their name.
     pub underscores: bool,
+    /// Accept path segments that only some backends read as `.` or `..`.
+    pub hidden_dots: bool,
+    /// The maximum size of a request head, including the target.
+    pub max_head: usize,
     /// The client's address, for `X-Forwarded-For`.
     address: HeaderValue,
     /// Port of the listener (logical), for `X-Forwarded-Port`.
@@ -45,7 +53,15 @@ impl Connection {
         let address = client.to_canonical().to_string();
         // A formatted IP address is always a valid header value.
         let address = HeaderValue::try_from(address).unwrap_or_else(|_| HeaderValue::from_static("unknown"));
-        Connection { tls: false, trusted: false, underscores: false, address, port: port.into() }
+        Connection {
+            tls: false,
+            trusted: false,
+            underscores: false,
+            hidden_dots: false,
+            max_head: HEADER_BYTES,
+            address,
+            port: port.into(),
+        }
     }
 
     /// The client's address.
@@ -61,9 +77,9 @@ pub struct Canonical {
     pub host: String,
     /// Port in the authority, if any.
     pub port: Option<u16>,
-    /// The normalised path, which is both matched and forwarded.
+    /// The normalised path, which routes and policies match.
     pub path: String,
-    /// Query without `?`.
+    /// Query without `?`. Bytes that are not ASCII are escaped.
     pub query: Option<String>,
     /// The protocol asked for by `Connection: upgrade`, lower case (`websocket`).
     pub upgrade: Option<String>,
@@ -87,10 +103,10 @@ pub struct Refused {
 /// `parts.uri` stays as it was.
 ///
 /// The codec has already checked the message syntax. These are the remaining checks (RFC 9110 7.2 and 7.6.1, RFC 9112
-/// 3.2 and 6.1, RFC 9113 8.2 and 8.3). HTTP/1.0 requests need a `Host` too, because routing depends on it.
+/// 3.2 and 6.1, RFC 9113 8.2 and 8.3). The caller supplies a `Host` if an HTTP/1.0 request has none.
 ///
 /// # Errors
-/// The client's fault: 400 (authority, path, framing), 405 (`CONNECT`), 417, 431, 501.
+/// The client's fault: 400 (authority, path, framing), 405 (`CONNECT`), 414, 417, 431, 501.
 pub fn request(parts: &mut request::Parts, connection: &Connection) -> Result<Canonical, Refused> {
     let bad = |reason| Refused { status: StatusCode::BAD_REQUEST, reason, close: false };
     let survey = HeaderScan::of(&parts.headers);
@@ -100,16 +116,13 @@ pub fn request(parts: &mut request::Parts, connection: &Connection) -> Result<Ca
     if parts.method == Method::CONNECT {
         return Err(Refused { status: StatusCode::METHOD_NOT_ALLOWED, reason: "connect", close: true });
     }
-    if survey.too_many() {
-        let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
-        return Err(Refused { status, reason: "headers_too_large", close: true });
-    }
+    check_size(parts, &survey, connection.max_head)?;
     if survey.padded {
         return Err(bad("header_padded"));
     }
     let authority = authority::of(parts, connection.tls).map_err(bad)?;
-    let path = target_path(parts).map_err(bad)?;
-    let query = parts.uri.query().map(query).transpose().map_err(bad)?;
+    let path = target_path(parts, connection.hidden_dots).map_err(bad)?;
+    let query = parts.uri.query().map(path::printable_query);
     if survey.expect {
         headers::expect(&mut parts.headers)?;
     }
@@ -120,23 +133,34 @@ pub fn request(parts: &mut request::Parts, connection: &Connection) -> Result<Ca
     if survey.cookies {
         headers::join_cookies(&mut parts.headers);
     }
-    let host = authority.set(&mut parts.headers).ok_or_else(|| bad("authority_bad_host"))?;
+    let host = authority::set_host(parts).ok_or_else(|| bad("authority_bad_host"))?;
     headers::forwarded(&mut parts.headers, &survey, connection, &host);
     Ok(Canonical { host: authority.host, port: authority.port, path, query, upgrade, waits: survey.expect })
 }
 
-/// The normalised path of the request target; `*` only for `OPTIONS` (RFC 9112 3.2.4).
-fn target_path(parts: &request::Parts) -> Result<String, &'static str> {
-    match parts.uri.path() {
-        "*" if parts.method == Method::OPTIONS => Ok("*".to_owned()),
-        path => path::normalise(path),
+/// The rejection of a target that alone exceeds the limit for a head.
+pub const TARGET_TOO_LONG: Refused =
+    Refused { status: StatusCode::URI_TOO_LONG, reason: "target_too_long", close: true };
+
+/// Applies the limits for a request head.
+fn check_size(parts: &request::Parts, survey: &HeaderScan, max_head: usize) -> Result<(), Refused> {
+    let target = parts.uri.path_and_query().map_or(0, |target| target.as_str().len());
+    let line = parts.method.as_str().len() + target + "  HTTP/1.1\r\n".len();
+    if line > max_head {
+        return Err(TARGET_TOO_LONG);
     }
+    let host = parts.uri.authority().map_or(0, |authority| authority.as_str().len() + "host: \r\n".len());
+    if survey.exceeds(max_head.saturating_sub(line + host)) {
+        let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+        return Err(Refused { status, reason: "headers_too_large", close: true });
+    }
+    Ok(())
 }
 
-/// Returns the query unchanged, and rejects it only if it has bytes that are invalid in a URI.
-fn query(raw: &str) -> Result<String, &'static str> {
-    match raw.bytes().all(|byte| (0x21..0x7f).contains(&byte)) {
-        true => Ok(raw.to_owned()),
-        false => Err("query_bad_character"),
+/// The normalised path of the request target; `*` only for `OPTIONS` (RFC 9112 3.2.4).
+fn target_path(parts: &request::Parts, hidden_dots: bool) -> Result<String, &'static str> {
+    match parts.uri.path() {
+        "*" if parts.method == Method::OPTIONS => Ok("*".to_owned()),
+        path => path::normalise_with(path, hidden_dots),
     }
 }

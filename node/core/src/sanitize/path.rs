@@ -1,9 +1,14 @@
 //! Normalises paths, so that routes match the same path that backends see (RFC 3986 6.2.2).
 //!
-//! Escaped unreserved characters are decoded, other escapes are upper-cased, and dot segments are removed. Paths that
-//! two parsers could read differently are rejected. `%2F` stays an opaque byte, and empty segments (`//`) are
-//! preserved, because merging them would change the resource requested. Access checks must also consider how a backend
-//! that does decode and merge would read the path ([`decoded`]).
+//! Escaped unreserved characters are decoded, other escapes are upper-cased, characters that a URI does not allow are
+//! escaped, and dot segments are removed. The result is printable ASCII, so it is safe in a header or a log line. `%2F`
+//! stays an opaque byte, and empty segments (`//`) are preserved, because merging them would change the resource
+//! requested. Access checks must also consider how a lenient backend would read the path (`readings`).
+
+mod readings;
+
+pub use readings::decoded;
+pub(crate) use readings::{hides_dots, readings};
 
 /// Normalises the path of a request.
 ///
@@ -12,49 +17,59 @@
 /// # Errors
 /// A short reason for a 400 response.
 pub fn normalise(path: &str) -> Result<String, &'static str> {
+    normalise_with(path, false)
+}
+
+/// Like [`normalise`]. With `hidden_dots`, a segment that only some backends read as `.` or `..` is kept.
+///
+/// # Errors
+/// A short reason for a 400 response.
+pub fn normalise_with(path: &str, hidden_dots: bool) -> Result<String, &'static str> {
     if !path.starts_with('/') {
         return Err("path_not_absolute");
     }
     if is_plain(path) {
         return Ok(path.to_owned());
     }
-    remove_dot_segments(&decode(path.as_bytes())?)
+    remove_dot_segments(&decode(path.as_bytes())?, hidden_dots)
 }
 
-/// The fast path: whether the path has no escapes, no segment that starts with a dot, and no forbidden byte.
+/// Whether `sent` differs from the normalised path `normal` only in what it escapes, and how.
+pub fn is_spelling_of(sent: &[u8], normal: &str) -> bool {
+    sent == normal.as_bytes() || decode(sent).is_ok_and(|decoded| decoded == normal)
+}
+
+/// Escapes the bytes of a query that are not printable ASCII.
+pub(super) fn printable_query(query: &str) -> String {
+    if query.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return query.to_owned();
+    }
+    escaped(query.as_bytes(), |_| false)
+}
+
+/// Escapes the bytes that are not printable ASCII, and those that `also` selects.
+pub fn escaped(bytes: &[u8], also: impl Fn(u8) -> bool) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for &byte in bytes {
+        if byte.is_ascii_graphic() && !also(byte) { text.push(char::from(byte)) } else { push_escape(&mut text, byte) }
+    }
+    text
+}
+
+/// The fast path: whether the path has no escapes, no segment that starts with a dot, and no byte to escape.
 fn is_plain(path: &str) -> bool {
     let mut before = 0;
     path.bytes().all(|byte| {
         let hidden = byte == b'.' && before == b'/';
         before = byte;
-        !hidden && matches!(byte, 0x21..0x7f) && !matches!(byte, b'%' | b'\\' | b'?' | b'#')
+        !hidden && byte != b'%' && !is_always_escaped(byte)
     })
-}
-
-/// A normalised path as seen by a backend that decodes escapes and merges empty segments, as nginx and many
-/// applications do. The result has the form of [`pattern`]. Returns `None` if that changes nothing, which is the common
-/// case.
-pub fn decoded(path: &str) -> Option<String> {
-    if !path.contains('%') && !path.contains("//") {
-        return None;
-    }
-    let mut decoded = String::with_capacity(path.len());
-    let mut at = 0;
-    while let Some(&byte) = path.as_bytes().get(at) {
-        let escaped = escape(path.as_bytes(), at).filter(|&escaped| escaped != b'%' && !is_always_escaped(escaped));
-        at += if escaped.is_some() { 3 } else { 1 };
-        match escaped.unwrap_or(byte) {
-            b'/' if decoded.ends_with('/') => {}
-            byte => decoded.push(char::from(byte)),
-        }
-    }
-    (decoded != path).then_some(decoded)
 }
 
 /// Normalises a path from a route match like a request path. A path that would be rejected in a request is left
 /// unchanged, and never matches.
 pub fn pattern(path: &str) -> String {
-    encode(path).and_then(|encoded| normalise(&encoded).ok()).unwrap_or_else(|| path.to_owned())
+    encode(&path.replace('\\', "%5C")).and_then(|encoded| normalise(&encoded).ok()).unwrap_or_else(|| path.to_owned())
 }
 
 /// Makes a path from a rewrite filter safe to send: invalid characters are escaped and dot segments removed. Falls back
@@ -67,7 +82,7 @@ pub fn rewritten(path: &str) -> String {
 /// segment or would be rejected in a request: `/api../x` is harmless, but its suffix in `/public/../x` is not.
 pub fn assembled(path: &str) -> Option<String> {
     let decoded = decode(absolute(path)?.as_bytes()).ok()?;
-    remove_dot_segments(&decoded).ok().filter(|without| *without == decoded)
+    remove_dot_segments(&decoded, false).ok().filter(|without| *without == decoded)
 }
 
 /// Like [`encode`], and adds a leading `/` if it is missing.
@@ -77,46 +92,34 @@ fn absolute(path: &str) -> Option<String> {
 
 /// Escapes characters that are invalid in a path. Returns `None` for control characters and backslashes.
 fn encode(path: &str) -> Option<String> {
-    let mut encoded = String::with_capacity(path.len());
-    for byte in path.bytes() {
-        match byte {
-            0..0x20 | 0x7f | b'\\' => return None,
-            byte if is_always_escaped(byte) => push_escape(&mut encoded, byte),
-            byte => encoded.push(char::from(byte)),
-        }
-    }
-    Some(encoded)
+    let is_unfit = |byte: u8| byte.is_ascii_control() || byte == b'\\';
+    (!path.bytes().any(is_unfit)).then(|| escaped(path.as_bytes(), is_always_escaped))
 }
 
-/// Whether a byte must be escaped in a path.
+/// Whether a byte is escaped in a normalised path.
 fn is_always_escaped(byte: u8) -> bool {
-    matches!(byte, b' ' | b'"' | b'<' | b'>' | b'?' | b'#' | b'`' | b'{' | b'}' | 0x80..)
+    matches!(byte, 0..=b' ' | b'"' | b'<' | b'>' | b'?' | b'#' | b'\\' | b'`' | b'{' | b'}' | 0x7f..)
 }
 
-/// Decodes unreserved characters, upper-cases the other escapes, and rejects ambiguous input.
+/// Gives every byte its normal spelling.
 fn decode(path: &[u8]) -> Result<String, &'static str> {
     let mut decoded = String::with_capacity(path.len());
     let mut at = 0;
     while let Some(&byte) = path.get(at) {
         match byte {
             b'%' => {
-                let escaped = escape(path, at).ok_or("path_bad_escape")?;
-                at += 3;
-                match escaped {
-                    b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
-                        decoded.push(char::from(escaped));
+                match escape(path, at).ok_or("path_bad_escape")? {
+                    0 => return Err("path_control"),
+                    plain @ (b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~') => {
+                        decoded.push(char::from(plain));
                     }
-                    0..0x20 | 0x7f => return Err("path_control"),
-                    b'\\' => return Err("path_backslash"),
-                    _ if overlong(escaped, escape(path, at)) => return Err("path_overlong"),
-                    _ => push_escape(&mut decoded, escaped),
+                    other => push_escape(&mut decoded, other),
                 }
-                continue;
+                at += 2;
             }
             0..0x20 | 0x7f => return Err("path_control"),
-            0x80.. => return Err("path_not_ascii"),
-            b'\\' => return Err("path_backslash"),
             b' ' | b'?' | b'#' => return Err("path_bad_character"),
+            _ if is_always_escaped(byte) => push_escape(&mut decoded, byte),
             _ => decoded.push(char::from(byte)),
         }
         at += 1;
@@ -133,16 +136,6 @@ fn escape(path: &[u8], at: usize) -> Option<u8> {
     u8::try_from(digit(at + 1)? << 4 | digit(at + 2)?).ok()
 }
 
-/// Whether a byte starts an overlong UTF-8 sequence: a lax decoder reads `%C0%AE` as a dot.
-fn overlong(byte: u8, next: Option<u8>) -> bool {
-    match byte {
-        0xc0 | 0xc1 => true,
-        0xe0 => matches!(next, Some(0x80..0xa0)),
-        0xf0 => matches!(next, Some(0x80..0x90)),
-        _ => false,
-    }
-}
-
 fn push_escape(text: &mut String, byte: u8) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     text.push('%');
@@ -151,10 +144,7 @@ fn push_escape(text: &mut String, byte: u8) {
 }
 
 /// RFC 3986 5.2.4 on a path that starts with `/`; leaving the root is an error.
-fn remove_dot_segments(path: &str) -> Result<String, &'static str> {
-    if !path.contains("/.") && !path.contains("%2F.") {
-        return Ok(path.to_owned());
-    }
+fn remove_dot_segments(path: &str, hidden_dots: bool) -> Result<String, &'static str> {
     let mut kept: Vec<&str> = Vec::new();
     let mut segments = path.split('/').skip(1).peekable();
     while let Some(segment) = segments.next() {
@@ -162,8 +152,10 @@ fn remove_dot_segments(path: &str) -> Result<String, &'static str> {
         match segment {
             "." => {}
             ".." => drop(kept.pop().ok_or("path_above_root")?),
-            _ if hidden_dots(segment) => return Err("path_hidden_dots"),
             _ => {
+                if !hidden_dots {
+                    readings::check_segment(segment)?;
+                }
                 kept.push(segment);
                 continue;
             }
@@ -173,15 +165,6 @@ fn remove_dot_segments(path: &str) -> Result<String, &'static str> {
         }
     }
     Ok(kept.iter().flat_map(|segment| ["/", segment]).collect())
-}
-
-/// Whether some backends would see a dot segment in here: `..;a` (path parameters cut off) or
-/// `..%2Fa` (slash decoded).
-fn hidden_dots(segment: &str) -> bool {
-    segment.split("%2F").any(|part| {
-        let (name, parameters) = part.split_once(';').map_or((part, false), |(name, _)| (name, true));
-        matches!(name, "." | "..") && (parameters || name.len() < segment.len())
-    })
 }
 
 #[cfg(test)]
@@ -214,6 +197,11 @@ mod tests {
             ("/%252e%252e/", "/%252e%252e/"),
             ("/a;b=1/c", "/a;b=1/c"),
             ("/ADMIN", "/ADMIN"),
+            ("/a%0d%0a", "/a%0D%0A"),
+            ("/a%5cb\\c", "/a%5Cb%5Cc"),
+            ("/é{\"<`>}|", "/%C3%A9%7B%22%3C%60%3E%7D|"),
+            // GBK and Latin-1 text that begins like overlong UTF-8.
+            ("/%c0%ae%b0%c8/%c0%af%d6%f2/%c1%ac/%c0", "/%C0%AE%B0%C8/%C0%AF%D6%F2/%C1%AC/%C0"),
         ];
         for (raw, expected) in cases {
             assert_eq!(normalise(raw).as_deref(), Ok(expected), "{raw}");
@@ -229,11 +217,14 @@ mod tests {
             ("/a/../..", "path_above_root"),
             ("/%2e%2e", "path_above_root"),
             ("/a%00", "path_control"),
-            ("/a%0d%0a", "path_control"),
             ("/a\u{1}", "path_control"),
-            ("/a%5cb", "path_backslash"),
-            ("/a\\b", "path_backslash"),
-            ("/é", "path_not_ascii"),
+            ("/p/..%5cb", "path_backslash"),
+            ("/p/a\\..\\b", "path_backslash"),
+            ("/p/.%09./b", "path_hidden_dots"),
+            ("/p/..%3B/b", "path_hidden_dots"),
+            ("/p/é%c0%af..", "path_overlong"),
+            ("/p/%c0%afb", "path_overlong"),
+            ("/p/.%f0%80%80%ae", "path_overlong"),
             ("/%zz", "path_bad_escape"),
             ("/%2", "path_bad_escape"),
             ("/%", "path_bad_escape"),
@@ -247,6 +238,22 @@ mod tests {
         for (raw, expected) in cases {
             assert_eq!(normalise(raw), Err(expected), "{raw}");
         }
+    }
+
+    #[test]
+    fn every_escape_but_nul_passes_and_stays_printable() {
+        for byte in 1..=u8::MAX {
+            let sent = format!("/a%{byte:02x}b");
+            let normal = normalise(&sent).expect(&sent);
+            assert!(normal.bytes().all(|byte| byte.is_ascii_graphic()) && is_spelling_of(sent.as_bytes(), &normal));
+        }
+        assert!(!is_spelling_of(b"/a/%2e%2e/b", "/b") && !is_spelling_of(b"/a%2Fb", "/a/b"));
+    }
+
+    #[test]
+    fn hidden_dots_can_be_kept() {
+        assert_eq!(normalise_with("/a/../p/..%2fb", true).as_deref(), Ok("/p/..%2Fb"));
+        assert_eq!(normalise_with("/..", true), Err("path_above_root"));
     }
 
     #[test]
@@ -270,6 +277,7 @@ mod tests {
     fn patterns_take_the_form_of_requests() {
         assert_eq!(pattern("/café"), "/caf%C3%A9");
         assert_eq!(pattern("/%61"), "/a");
+        assert_eq!(Ok(pattern("/{a}\\b")), normalise("/{a}\\b"));
         assert_eq!(pattern("/a/../.."), "/a/../..");
         assert_eq!(rewritten("a b?c"), "/a%20b%3Fc");
         assert_eq!(rewritten("/../.."), "/");

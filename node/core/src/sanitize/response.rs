@@ -13,9 +13,17 @@ use super::{Refused, framing, headers};
 /// # Errors
 /// The backend's fault: 502. `close` is about the backend's connection.
 pub fn response(parts: &mut response::Parts) -> Result<(), Refused> {
+    response_within(parts, super::HEADER_BYTES)
+}
+
+/// Like [`response()`], with `max_head` as the limit for the size of the headers.
+///
+/// # Errors
+/// The backend's fault: 502.
+pub fn response_within(parts: &mut response::Parts, max_head: usize) -> Result<(), Refused> {
     let refuse = |reason| Refused { status: StatusCode::BAD_GATEWAY, reason, close: true };
     let survey = HeaderScan::of(&parts.headers);
-    if survey.too_many() {
+    if survey.exceeds(max_head) {
         return Err(refuse("upstream_headers_too_large"));
     }
     if survey.framing {

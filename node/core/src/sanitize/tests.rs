@@ -56,10 +56,10 @@ fn a_plain_request_becomes_canonical() {
     assert_eq!(canonical.path, "/b");
     assert_eq!(canonical.query.as_deref(), Some("x=%20"));
     assert_eq!(canonical.upgrade, None);
-    assert_eq!(all(&headers, "host"), ["shop.example:8080"]);
+    assert_eq!(all(&headers, "host"), ["Shop.Example.:8080"]);
     assert_eq!(all(&headers, "x-forwarded-for"), ["192.0.2.7"]);
     assert_eq!(all(&headers, "x-forwarded-proto"), ["http"]);
-    assert_eq!(all(&headers, "x-forwarded-host"), ["shop.example:8080"]);
+    assert_eq!(all(&headers, "x-forwarded-host"), ["Shop.Example.:8080"]);
     assert_eq!(all(&headers, "x-forwarded-port"), ["80"]);
     assert_eq!(headers.len(), 6);
 }
@@ -190,6 +190,25 @@ fn expectations_and_limits() {
     let large = format!("Host: a\nx-large: {}", "x".repeat(HEADER_BYTES));
     assert_eq!(refusal(send("GET /", &large)), (431, "headers_too_large", true));
     assert_eq!(refusal(send2("GET http://a/", "x-a: b ")), (400, "header_padded", false));
+}
+
+#[test]
+fn one_limit_holds_for_the_head_of_every_version() {
+    let cookies = vec!["a=1"; 120];
+    let joined = format!("Host: a\nCookie: {}", cookies.join("; "));
+    let split: String = cookies.iter().map(|cookie| format!("Cookie: {cookie}\n")).collect();
+    let size = format!("GET /x?y HTTP/1.1\r\n{}\r\n\r\n", joined.replace('\n', "\r\n")).len();
+    for (max_head, status) in [(size, None), (size - 1, Some(431)), (10, Some(414))] {
+        let connection = Connection { max_head, ..client() };
+        let refused = |version, line, headers| send_as(&connection, version, line, headers).err();
+        for refused in [
+            refused(Version::HTTP_11, "GET /x?y", &joined),
+            refused(Version::HTTP_2, "GET http://a/x?y", &split),
+            refused(Version::HTTP_3, "GET https://a/x?y", &split),
+        ] {
+            assert_eq!(refused.map(|refused| refused.status.as_u16()), status, "at most {max_head}");
+        }
+    }
 }
 
 #[test]

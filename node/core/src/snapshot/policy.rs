@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{LabelSelector, Transport};
 use crate::sanitize::Cidr;
+use crate::sanitize::path::{hides_dots, readings};
 
 /// A NetworkPolicy (`networking.k8s.io/v1`). Its namespace is that of its key.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -120,8 +121,15 @@ pub enum PathRange {
 }
 
 impl HttpAttributes {
-    /// Whether a request matches. `path` is normalised and has no query.
+    /// Whether a request matches. `path` is normalised and has no query. If it hides dot segments, every path that
+    /// they may lead to must match too.
     pub fn hold_for(&self, method: &str, path: &str) -> bool {
+        (self.methods.is_empty() || self.methods.iter().any(|known| known == method))
+            && (self.paths.is_empty()
+                || self.covers(path) && (!hides_dots(path) || readings(path).iter().all(|path| self.covers(path))))
+    }
+
+    fn covers(&self, path: &str) -> bool {
         let below = |prefix: &str| {
             let rest = path.strip_prefix(prefix.trim_end_matches('/'));
             rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -131,8 +139,7 @@ impl HttpAttributes {
             PathRange::Prefix(prefix) => below(prefix),
             PathRange::Unknown => false,
         };
-        (self.methods.is_empty() || self.methods.iter().any(|known| known == method))
-            && (self.paths.is_empty() || self.paths.iter().any(holds))
+        self.paths.iter().any(holds)
     }
 }
 
@@ -151,6 +158,10 @@ mod tests {
             ("/a/", "/a/b", true),
             ("/a", "/ab", false),
             ("/a/b", "/a", false),
+            ("/a", "/a/b%2F..%2Fc", true),
+            ("/a", "/a/..%2Fc", false),
+            ("/a", "/a/..;/c", false),
+            ("/a", "/a/b%5C..%5C..%5Cc", false),
         ];
         for (prefix, path, expected) in cases {
             let http = HttpAttributes { methods: vec!["GET".into()], paths: vec![PathRange::Prefix(prefix.into())] };

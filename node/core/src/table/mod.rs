@@ -36,7 +36,7 @@ use smol_str::SmolStr;
 
 use crate::balance::{EndpointState, RetryBudget};
 use crate::route_regex::RegexCache;
-use crate::sanitize::path::decoded;
+use crate::sanitize::path::readings;
 use crate::snapshot::{
     AppProtocol, BackendTls, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, Resource,
     SessionAffinity, SnapshotId, Transport, feature,
@@ -356,11 +356,11 @@ impl Table {
         }
         let Some(found) = listener.hosts.find(head.host, |paths| paths.find(head)) else { return NO_ROUTE };
         // The backend may decode the path into one that another rule protects with access filters.
-        if let Some(path) = decoded(head.path)
-            && let Some(other) =
-                listener.hosts.find(head.host, |paths| paths.find(&RequestHead { path: &path, ..*head }))
-            && other.rule.action.is_stricter_than(&found.rule.action)
-        {
+        let is_guarded = |path: &String| {
+            let other = listener.hosts.find(head.host, |paths| paths.find(&RequestHead { path, ..*head }));
+            other.is_some_and(|other| other.rule.action.is_stricter_than(&found.rule.action))
+        };
+        if readings(head.path).iter().any(is_guarded) {
             return Decision::Reject(StatusCode::BAD_REQUEST, "path_of_guarded");
         }
         Decision::Rule(Matched::new(&listener.listener.name, found))

@@ -14,8 +14,8 @@ use http::header::{CONTENT_LENGTH, SEC_WEBSOCKET_ACCEPT};
 use http::{Method, Response, StatusCode, request};
 use http_body::Body as _;
 use meshgate_http::BodyError;
-use meshgate_http::h1::{self, Closing};
-use meshgate_http::http2::{Duplex, Outgoing, ReceivedBody, ping_timed_out};
+use meshgate_http::h1::Closing;
+use meshgate_http::http2::{Duplex, Outgoing, RawPaths, ReceivedBody, header_list_size, ping_timed_out};
 use meshgate_http::relay::{self, Interim, Upgraded};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -43,16 +43,17 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let (timer, info) = (&worker.local.timer, Arc::new(info));
+    let paths = RawPaths::default();
     let handshake = Builder::new()
         .max_concurrent_streams(MAX_STREAMS)
         .max_local_error_reset_streams(Some(MAX_ERROR_RESETS))
         .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
-        .max_header_list_size(h1::MAX_HEAD as u32)
+        .max_header_list_size(header_list_size(info.canonical.max_head))
         .initial_window_size(WINDOWS.0)
         .initial_connection_window_size(WINDOWS.1)
         .max_send_buffer_size(SEND_BUFFER)
         .enable_connect_protocol()
-        .handshake(FloodLimit::new(stream, Arc::clone(&worker.stats)));
+        .handshake(paths.wrap(FloodLimit::new(stream, Arc::clone(&worker.stats))));
     let mut connection = tokio::select! {
         biased;
         // Boxed, or the handshake's state would occupy memory for the whole life of the connection.
@@ -70,14 +71,14 @@ where
     });
     let idled = tokio::select! {
         biased;
-        ended = accept(&mut connection, worker, &info, &streams) => return ended,
+        ended = accept(&mut connection, worker, &info, &streams, &paths) => return ended,
         failed = &mut failed => return failed,
         () = closing.closed() => false,
         () = idle(worker, &streams, info.idle_timeout) => true,
     };
     connection.graceful_shutdown();
     tokio::select! {
-        ended = accept(&mut connection, worker, &info, &streams) => ended,
+        ended = accept(&mut connection, worker, &info, &streams, &paths) => ended,
         failed = failed => failed,
         // All responses have been queued. Do not wait forever for a client that does not read the last one.
         () = timer.after(info.idle_timeout), if idled => Ok(()),
@@ -90,10 +91,12 @@ async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     worker: &Arc<Worker>,
     info: &Arc<ConnectionInfo>,
     streams: &Arc<Streams>,
+    paths: &RawPaths,
 ) -> io::Result<()> {
     while let Some(accepted) = connection.accept().await {
         let (request, respond) = accepted.map_err(io::Error::other)?;
-        let (head, stream) = request.into_parts();
+        let (mut head, stream) = request.into_parts();
+        paths.restore(&mut head);
         let (head, info, busy) = (Box::new(head), Arc::clone(info), OpenStream::new(streams, worker));
         tokio::spawn(async move {
             if let Err(error) = exchange(head, (respond, stream), info, busy).await {

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::select;
 use h3::server::RequestResolver;
 use http_body_util::BodyExt as _;
-use meshgate_http::h1::MAX_HEAD;
+use meshgate_http::http2::header_list_size;
 use meshgate_http::relay::Interim;
 use meshgate_runtime::handover::{Handover, Offer};
 use meshgate_tunnel::shared_quic_socket;
@@ -187,7 +187,7 @@ fn info(worker: &Worker, bound: &BoundSocket, connection: &quinn::Connection) ->
 async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn::Connection) -> Result<(), Http3Error> {
     let streams = Streams::new(worker.local.context().clock.now());
     let mut codec = h3::server::builder();
-    codec.max_field_section_size(MAX_HEAD as u64).send_grease(false);
+    codec.max_field_section_size(header_list_size(worker.local.context().max_header_bytes).into()).send_grease(false);
     let mut http = codec.build::<_, Bytes>(h3_quinn::Connection::new(connection.clone())).await?;
     let mut known = info(worker, bound, connection);
     let mut tasks = JoinSet::new();

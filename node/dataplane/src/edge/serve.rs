@@ -115,6 +115,8 @@ pub(super) fn connection_info(
     canonical.tls = bound.protocol.is_tls();
     canonical.trusted = trusted.is_some();
     canonical.underscores = worker.local.context().keep_underscores;
+    canonical.hidden_dots = parameters.allow_hidden_dot_segments == Some(true);
+    canonical.max_head = worker.local.context().max_header_bytes;
     ConnectionInfo {
         gateway: bound.gateway.clone(),
         port: bound.port,
@@ -134,6 +136,7 @@ pub(super) fn connection_info(
         header_timeout: parameters.header_timeout.unwrap_or(worker.config.header_timeout),
         idle_timeout: parameters.idle_timeout.unwrap_or(worker.config.idle_timeout),
         logged: parameters.access_log.unwrap_or(true),
+        keep_case: parameters.preserve_header_case == Some(true),
         tls_version: None,
         alternative: worker.config.alt_svc(bound).filter(|_| parameters.http3 != Some(false)),
         verdicts: Arc::default(),
@@ -197,6 +200,8 @@ where
         idle_timeout: info.idle_timeout,
         last_words: worker.config.last_words,
         half_closed: worker.config.half_closed,
+        max_head: info.canonical.max_head,
+        keep_case: info.keep_case,
         closing,
         interim: &interim,
     };

@@ -39,7 +39,7 @@ impl LocalReply {
             }
             StatusCode::MISDIRECTED_REQUEST => "this connection cannot serve this host; open a new connection for it",
             StatusCode::BAD_REQUEST => {
-                "'//' or an escape such as '%2F' in this path would bypass the route's access rules; send the \
+                "'//', ';' or an escape such as '%2F' in this path would bypass the route's access rules; send the \
                  normalized path"
             }
             _ => "this request cannot be routed as configured; check the route's status",

@@ -67,7 +67,7 @@ async fn read_head(stream: &mut TcpStream) -> String {
 async fn what_is_no_request_is_answered_counted_and_ends_the_connection() {
     let a = Backend::start("a").await;
     let (mesh, address) = one(&[("a", &a)], vec![prefix("/", "a")]).await;
-    let long = "a".repeat(9000);
+    let long = "a".repeat(70_000);
     for (bytes, status, reason) in [
         ("GET / HTTP/1.1\nHost: a\r\n\r\n".to_owned(), 400, "head_bare_lf"),
         ("GET / HTTP/1.1\r\nHost : a\r\n\r\n".to_owned(), 400, "field_name_bad"),
@@ -76,7 +76,7 @@ async fn what_is_no_request_is_answered_counted_and_ends_the_connection() {
         ("GET / HTTP/1.2\r\n\r\n".to_owned(), 505, "version_unknown"),
         (format!("GET /{long} HTTP/1.1\r\n\r\n"), 414, "target_too_long"),
         (format!("GET / HTTP/1.1\r\n{}\r\n", "A: b\r\n".repeat(101)), 431, "headers_too_large"),
-        (format!("GET / HTTP/1.1\r\nA: {}\r\n\r\n", long.repeat(8)), 431, "headers_too_large"),
+        (format!("GET / HTTP/1.1\r\nA: {long}\r\n\r\n"), 431, "headers_too_large"),
     ] {
         let answer = raw(address, format!("{bytes}GET /behind HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{reason}: {answer}");

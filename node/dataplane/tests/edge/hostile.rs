@@ -138,8 +138,8 @@ async fn a_backend_that_switches_protocols_unasked_is_not_followed() {
         let _ = stream.write_all(answer).await;
         stream
     });
-    let headers = [("upgrade", "x"), ("connection", "upgrade")];
-    // A request with a body does not ask for it.
+    // Without `Connection: upgrade`, a request does not ask for it.
+    let headers = [("upgrade", "x")];
     let answer = Client::h1(address).await.send(Method::POST, "http://s/x", &headers, "x".into()).await.unwrap();
     assert_eq!(answer.status, 502, "{}", answer.text());
     assert!(answer.text().starts_with("response_refused"), "{}", answer.text());

@@ -43,6 +43,7 @@ mod revoked;
 mod scripted;
 mod serving;
 mod sessions;
+mod spelling;
 mod stream;
 mod timeouts;
 mod tls;

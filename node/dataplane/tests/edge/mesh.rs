@@ -54,6 +54,7 @@ pub struct Options {
     pub max_requests_per_endpoint: u32,
     pub upstream_idle: std::time::Duration,
     pub keep_underscores: bool,
+    pub max_header_bytes: usize,
     /// Of certificates that are shown to pods.
     pub keys: Option<Arc<KeyStore>>,
 }
@@ -70,6 +71,7 @@ impl Default for Options {
             max_requests_per_endpoint: 1_024,
             upstream_idle: std::time::Duration::from_secs(30),
             keep_underscores: false,
+            max_header_bytes: 64 * 1024,
             keys: None,
         }
     }
@@ -129,6 +131,7 @@ pub fn context(node: &str, table: Table, options: &Options, registry: &mut Regis
         upstream_idle: options.upstream_idle,
         debug_headers: true,
         keep_underscores: options.keep_underscores,
+        max_header_bytes: options.max_header_bytes,
         retained: Arc::default(),
         used: Default::default(),
         upstream_tls: UpstreamTls::new(options.keys.clone()),

@@ -66,7 +66,9 @@ fn paths() -> Vec<Case> {
         ("a path with NUL", to("/ok/\0"), Refused),
         ("a path with a tab", to("/ok/\t"), Refused),
         ("a path with a fragment", to("/ok/x#y"), Refused),
-        ("a path that is not ASCII", to("/ok/\u{e9}"), Refused),
+        ("a path that is not ASCII", to("/ok/\u{e9}"), One(&["GET /ok/\u{e9} HTTP/1.1"])),
+        ("quotes in the query", to("/ok?a=\"<b>\""), One(&["GET /ok?a=\"<b>\" HTTP/1.1"])),
+        ("quotes and hidden dots", to("/ok/..%2fadmin?\""), Refused),
         ("a path with a backslash", to("/ok/..\\admin"), Refused),
         ("a path above the root", to("/../admin"), Refused),
         ("dot segments", to("/ok/../admin/x"), One(&["GET /admin/x HTTP/1.1", "x-rule: admin"])),
@@ -93,7 +95,7 @@ fn authorities() -> Vec<Case> {
         ("an authority with a space", of("a b", &[]), Refused),
         ("an authority with CRLF", of("a\r\nx: y", &[]), Refused),
         ("an authority with a comma", of("a,b", &[]), Refused),
-        ("an authority in capitals with a dot", of("Shop.Example.", &[]), One(&["host: shop.example"])),
+        ("an authority in capitals with a dot", of("Shop.Example.", &[]), One(&["host: Shop.Example."])),
     ]
 }
 

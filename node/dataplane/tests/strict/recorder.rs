@@ -124,7 +124,7 @@ async fn serve(stream: TcpStream, all: Arc<Mutex<All>>) {
 /// What no backend should have to read.
 fn unclean(seen: &Seen, head: &[u8]) -> Option<String> {
     let line: Vec<&str> = seen.line().split(' ').collect();
-    let visible = |text: &str| !text.is_empty() && text.bytes().all(|byte| (0x21..0x7f).contains(&byte));
+    let visible = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte != b' ' && !byte.is_ascii_control());
     if line.len() != 3 || line[2] != "HTTP/1.1" || !line.iter().all(|part| visible(part)) {
         return Some(format!("request line {:?}", seen.line()));
     }

@@ -37,6 +37,7 @@ const KEEP_ALIVE_MARGIN: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Connection<S> {
     stream: S,
+    max_head: usize,
     hint: Option<KeepAlive>,
 }
 
@@ -69,6 +70,7 @@ struct Exchange<'a, S, B> {
     /// A head needed repair, so the connection is not reused.
     repaired: bool,
     hint: Option<KeepAlive>,
+    max_head: usize,
     received_any: bool,
     skipped: usize,
     /// The error that stopped the request from being written. The pod may still have responded.
@@ -113,7 +115,13 @@ impl<S> Connection<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
     /// Wraps a connected stream.
     pub fn new(stream: S) -> Self {
-        Connection { stream, hint: None }
+        Connection { stream, hint: None, max_head: MAX_HEAD }
+    }
+
+    /// Sets the maximum bytes in the head of the next response.
+    #[must_use]
+    pub fn max_head(self, max_head: usize) -> Self {
+        Connection { max_head, ..self }
     }
 
     /// Sends a request in origin form. Returns the response, which for a 101 has [`Upgraded`] in its extensions.
@@ -131,7 +139,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
     {
         let mut exchange = Exchange::new(self, head, body);
-        match poll_fn(|cx| exchange.poll_response(interim, cx)).await {
+        let mut answer = poll_fn(|cx| exchange.poll_response(interim, cx)).await;
+        // The new protocol begins after the request's body (RFC 9110 7.8).
+        if answer.as_ref().is_ok_and(|parts| parts.status == StatusCode::SWITCHING_PROTOCOLS)
+            && head.headers.contains_key(http::header::UPGRADE)
+            && let Err(UploadFailed::Body(error)) = poll_fn(|cx| exchange.upload.poll(&mut exchange.stream, cx)).await
+        {
+            answer = Err(error);
+        }
+        match answer {
             Ok(answer) => Ok(exchange.into_response(answer)),
             Err(error) => {
                 Err(SendFailure { written: exchange.upload.out.total > 0, heard: exchange.received_any, error })
@@ -145,7 +161,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     B: Body<Data = Bytes, Error = BodyError> + Unpin,
 {
-    fn new(Connection { stream, hint }: Connection<S>, head: &'a request::Parts, body: B) -> Self {
+    fn new(Connection { stream, hint, max_head }: Connection<S>, head: &'a request::Parts, body: B) -> Self {
         let mut out = WriteBuffer::default();
         let encoder = encode::request(head, body.is_end_stream(), body.size_hint().exact(), &mut out);
         let upload = Upload { ended: false, body, encoder, out };
@@ -158,6 +174,7 @@ where
             scan,
             repaired: false,
             hint,
+            max_head,
             received_any: false,
             skipped: 0,
             broken: None,
@@ -225,7 +242,7 @@ where
             return Err(invalid("it does not start with HTTP/"));
         }
         let end = self.scan.end(&self.input);
-        if end.unwrap_or(self.input.len()) > MAX_HEAD {
+        if end.unwrap_or(self.input.len()) > self.max_head {
             return Err(invalid("the head is too large"));
         }
         let Some(end) = end else { return Ok(None) };
@@ -235,9 +252,10 @@ where
             self.repaired = true;
             head::response(repair::head(&bytes)?)
         });
-        parts
-            .map(Some)
-            .ok_or_else(|| invalid("the status line or a header is malformed, or there are too many headers"))
+        let mut parts =
+            parts.ok_or_else(|| invalid("the status line or a header is malformed, or there are too many headers"))?;
+        crate::spelling::record_response(&bytes, self.head, &mut parts);
+        Ok(Some(parts))
     }
 
     fn into_response(self, mut parts: response::Parts) -> Response<Incoming<S, B>> {
@@ -353,7 +371,7 @@ where
         let (stream, mut input) = self.connection.take()?;
         let idle = self.keep && sent && input.is_empty() && !self.decoder.is_repaired();
         buffer_pool::give(&mut input);
-        idle.then_some(Connection { stream, hint: self.hint })
+        idle.then_some(Connection { stream, hint: self.hint, max_head: MAX_HEAD })
     }
 
     /// Continues sending the request if the response began before the request ended. If the request body fails, so does

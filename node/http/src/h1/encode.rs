@@ -3,12 +3,13 @@
 
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
-use http::{HeaderMap, Method, StatusCode, Version, request, response};
+use http::{Extensions, HeaderMap, Method, StatusCode, Version, request, response};
 use http_body::Frame;
 
 use super::framing::{self, Framing, HeaderSummary};
 use super::write_buffer::WriteBuffer;
 use super::{BodyError, date};
+use crate::{HeaderCase, RawTarget, ReasonPhrase};
 
 /// The header line that must accompany `Upgrade`.
 const UPGRADES: &[u8] = b"connection: upgrade\r\n";
@@ -87,9 +88,11 @@ fn last_chunk(trailers: &HeaderMap, out: &mut WriteBuffer) {
 /// Writes a request head in origin form. Returns the encoder for its body.
 pub(super) fn request(head: &request::Parts, empty: bool, exact: Option<u64>, out: &mut WriteBuffer) -> Encoder {
     let buffer = out.buffer();
+    let start = buffer.len();
     buffer.extend_from_slice(head.method.as_str().as_bytes());
     buffer.push(b' ');
-    buffer.extend_from_slice(head.uri.path_and_query().map_or("/", |target| target.as_str()).as_bytes());
+    let target = head.uri.path_and_query().map_or("/", |target| target.as_str()).as_bytes();
+    buffer.extend_from_slice(head.extensions.get().map_or(target, RawTarget::as_bytes));
     buffer.extend_from_slice(b" HTTP/1.1\r\n");
     let said = fields(&head.headers, buffer);
     let framing = match (said.length(), empty, exact) {
@@ -106,8 +109,16 @@ pub(super) fn request(head: &request::Parts, empty: bool, exact: Option<u64>, ou
     if said.upgrade {
         buffer.extend_from_slice(UPGRADES);
     }
-    buffer.extend_from_slice(b"\r\n");
+    end_head(&head.extensions, start, buffer);
     Encoder(framing)
+}
+
+/// Ends the head that begins at `start`, and restores the case of its header names if that was recorded.
+fn end_head(extensions: &Extensions, start: usize, buffer: &mut Vec<u8>) {
+    if let Some(case) = extensions.get::<HeaderCase>() {
+        case.restore(buffer.get_mut(start..).unwrap_or_default());
+    }
+    buffer.extend_from_slice(b"\r\n");
 }
 
 /// The properties of the request and the connection that affect how a response is encoded.
@@ -131,7 +142,8 @@ pub(super) fn response(
     out: &mut WriteBuffer,
 ) -> Encoder {
     let buffer = out.buffer();
-    status_line(head.status, buffer);
+    let start = buffer.len();
+    status_line(head.status, head.extensions.get(), buffer);
     // RFC 9110 8.6: a 204 has no `Content-Length`, even if the pod sent one.
     let without_length = (head.status == StatusCode::NO_CONTENT).then(|| {
         let mut headers = head.headers.clone();
@@ -162,26 +174,28 @@ pub(super) fn response(
     } else if wire.version == Version::HTTP_10 {
         buffer.extend_from_slice(b"connection: keep-alive\r\n");
     }
-    buffer.extend_from_slice(b"\r\n");
+    end_head(&head.extensions, start, buffer);
     Encoder(framing)
 }
 
 /// Writes an interim response (RFC 9110 15.2).
 pub(super) fn interim(status: StatusCode, headers: &HeaderMap, out: &mut WriteBuffer) {
     let buffer = out.buffer();
-    status_line(status, buffer);
+    status_line(status, None, buffer);
     fields(headers, buffer);
     buffer.extend_from_slice(b"\r\n");
 }
 
-fn status_line(status: StatusCode, buffer: &mut Vec<u8>) {
-    if status == StatusCode::OK {
+fn status_line(status: StatusCode, phrase: Option<&ReasonPhrase>, buffer: &mut Vec<u8>) {
+    if status == StatusCode::OK && phrase.is_none() {
         return buffer.extend_from_slice(b"HTTP/1.1 200 OK\r\n");
     }
     buffer.extend_from_slice(b"HTTP/1.1 ");
     buffer.extend_from_slice(status.as_str().as_bytes());
     buffer.push(b' ');
-    buffer.extend_from_slice(status.canonical_reason().unwrap_or_default().as_bytes());
+    buffer.extend_from_slice(
+        phrase.map_or(status.canonical_reason().unwrap_or_default().as_bytes(), ReasonPhrase::as_bytes),
+    );
     buffer.extend_from_slice(b"\r\n");
 }
 

@@ -5,14 +5,14 @@ use std::mem::MaybeUninit;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, request, response,
+    Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, request,
+    response,
 };
+use meshgate_core::sanitize::HEADER_LINES;
 
 use super::refused::{self, Refused};
-use super::{MAX_FIELDS, MAX_HEAD, MAX_TARGET};
-
-/// Allowance in the request line for the method, the version and the spaces around the target.
-const AROUND_TARGET: usize = 64;
+use super::{MAX_FIELDS, MAX_TARGET};
+use crate::spelling::{HeaderCase, RawTarget, escape_for_uri};
 
 /// Spare capacity in a parsed header map, so that it does not grow when the proxy adds its own headers.
 const ADDED_FIELDS: usize = 8;
@@ -49,11 +49,17 @@ impl Scan {
     }
 }
 
-/// Takes a request head from the input, once it is complete.
+/// Takes a request head of at most `max_head` bytes from the input, once it is complete. `keep_case` records the case
+/// of its header names.
 ///
 /// # Errors
 /// The input does not begin with a request.
-pub(super) fn take_request(scan: &mut Scan, input: &mut BytesMut) -> Result<Option<Box<request::Parts>>, Refused> {
+pub(super) fn take_request(
+    scan: &mut Scan,
+    input: &mut BytesMut,
+    max_head: usize,
+    keep_case: bool,
+) -> Result<Option<Box<request::Parts>>, Refused> {
     // Empty lines before a request are ignored (RFC 9112 2.2).
     while scan.seen == 0 && input.starts_with(b"\r\n") {
         input.advance(2);
@@ -61,31 +67,27 @@ pub(super) fn take_request(scan: &mut Scan, input: &mut BytesMut) -> Result<Opti
     if input.as_ref() == b"\r" {
         return Ok(None);
     }
-    let end = scan.end(input).map_err(|BareLf| refused::BARE_LF)?;
-    let Some(end) = end else { return too_long(input).map(|()| None) };
-    if end > MAX_HEAD {
-        return Err(refused::HEAD_TOO_LARGE);
-    }
-    check_request_line_length(input)?;
+    // Bytes past the limit are not examined, so that the result does not depend on how they arrive.
+    let allowed = input.get(..max_head).unwrap_or(input);
+    let end = scan.end(allowed).map_err(|BareLf| refused::BARE_LF)?;
+    let Some(end) = end else { return check_incomplete(allowed, max_head).map(|()| None) };
     *scan = Scan::default();
-    request(input.split_to(end).freeze()).map(Some)
+    let head = input.split_to(end).freeze();
+    let mut parts = request(&head)?;
+    if keep_case {
+        parts.extensions.insert(HeaderCase::of(&head));
+    }
+    Ok(Some(parts))
 }
 
 /// Rejects an incomplete head that can no longer become a valid request.
-fn too_long(input: &[u8]) -> Result<(), Refused> {
+fn check_incomplete(input: &[u8], max_head: usize) -> Result<(), Refused> {
     let first = input.first().is_none_or(|byte| byte.is_ascii_graphic() || *byte == b'\r');
-    if !first {
-        return Err(refused::REQUEST_LINE);
-    }
-    check_request_line_length(input)?;
-    if input.len() >= MAX_HEAD { Err(refused::HEAD_TOO_LARGE) } else { Ok(()) }
-}
-
-/// Applies to complete heads as well as partial ones, so that the result does not depend on how the bytes arrive.
-fn check_request_line_length(input: &[u8]) -> Result<(), Refused> {
-    match input.get(..MAX_TARGET + AROUND_TARGET) {
-        Some(start) if memchr::memchr(b'\n', start).is_none() => Err(refused::TARGET_TOO_LONG),
-        _ => Ok(()),
+    match input.len() < max_head {
+        _ if !first => Err(refused::REQUEST_LINE),
+        true => Ok(()),
+        false if input.contains(&b'\n') => Err(refused::HEAD_TOO_LARGE),
+        false => Err(refused::TARGET_TOO_LONG),
     }
 }
 
@@ -93,18 +95,47 @@ fn check_request_line_length(input: &[u8]) -> Result<(), Refused> {
 ///
 /// # Errors
 /// The head is malformed or exceeds a limit.
-pub(super) fn request(head: Bytes) -> Result<Box<request::Parts>, Refused> {
-    let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
+fn request(head: &Bytes) -> Result<Box<request::Parts>, Refused> {
+    match request_with(head, &mut [const { MaybeUninit::uninit() }; MAX_FIELDS]) {
+        Err(refused::HEAD_TOO_LARGE) if has_many(head, b"cookie:") => {
+            request_with(head, &mut vec![MaybeUninit::uninit(); HEADER_LINES])
+        }
+        Err(refused::REQUEST_LINE) => request_not_utf8(head),
+        result => result,
+    }
+}
+
+/// Whether a head has more than [`MAX_FIELDS`] lines only because of those that begin with `name`.
+fn has_many(head: &[u8], name: &[u8]) -> bool {
+    let lines = || head.split(|byte| *byte == b'\n').skip(1).filter(|line| line.len() > 1);
+    let is_named = |line: &&[u8]| line.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name));
+    lines().count() > MAX_FIELDS && lines().filter(|line| !is_named(line)).count() < MAX_FIELDS
+}
+
+/// Parses a head whose target is not UTF-8, which httparse requires, by escaping the target first.
+fn request_not_utf8(head: &Bytes) -> Result<Box<request::Parts>, Refused> {
+    let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    let mut words = line.split(|byte| *byte == b' ');
+    let (Some(method), Some(target)) = (words.next(), words.next()) else { return Err(refused::REQUEST_LINE) };
+    let raw = RawTarget::new(head.slice_ref(target)).filter(|_| str::from_utf8(target).is_err());
+    let raw = raw.ok_or(refused::REQUEST_LINE)?;
+    let rest = head.get(method.len() + 1 + target.len()..).unwrap_or_default();
+    let mut parts = request(&[method, b" ", escape_for_uri(target).as_bytes(), rest].concat().into())?;
+    parts.extensions.insert(raw);
+    Ok(parts)
+}
+
+fn request_with<'b>(
+    head: &'b Bytes,
+    fields: &mut [MaybeUninit<httparse::Header<'b>>],
+) -> Result<Box<request::Parts>, Refused> {
     let mut parsed = httparse::Request::new(&mut []);
-    let complete = parsed.parse_with_uninit_headers(&head, &mut fields).map_err(|error| rejection_for(error, &head))?;
+    let complete = parsed.parse_with_uninit_headers(head, fields).map_err(|error| rejection_for(error, head))?;
     let (Some(method), Some(path), Some(version)) = (parsed.method, parsed.path, parsed.version) else {
         return Err(refused::REQUEST_LINE);
     };
     if complete != httparse::Status::Complete(head.len()) {
         return Err(refused::REQUEST_LINE);
-    }
-    if path.len() > MAX_TARGET {
-        return Err(refused::TARGET_TOO_LONG);
     }
     // `Uri` would drop a fragment, so routes would match something other than what the client sent.
     if memchr::memchr(b'#', path.as_bytes()).is_some() {
@@ -112,10 +143,23 @@ pub(super) fn request(head: Bytes) -> Result<Box<request::Parts>, Refused> {
     }
     let mut parts = Box::new(Request::new(()).into_parts().0);
     parts.method = Method::from_bytes(method.as_bytes()).map_err(|_| refused::REQUEST_LINE)?;
-    parts.uri = Uri::from_maybe_shared(head.slice_ref(path.as_bytes())).map_err(|_| refused::TARGET)?;
+    let target = head.slice_ref(path.as_bytes());
+    parts.uri = Uri::from_maybe_shared(target.clone()).or_else(|_| escaped_uri(target, &mut parts.extensions))?;
     parts.version = if version == 0 { Version::HTTP_10 } else { Version::HTTP_11 };
-    parts.headers = map(&head, parsed.headers).ok_or(refused::FIELD_NAME)?;
+    parts.headers = map(head, parsed.headers).ok_or(refused::FIELD_NAME)?;
     Ok(parts)
+}
+
+/// Parses a target with characters that a URI does not allow, such as quotes in the query, and records its spelling.
+fn escaped_uri(target: Bytes, extensions: &mut Extensions) -> Result<Uri, Refused> {
+    let escaped = escape_for_uri(&target);
+    if escaped.len() > MAX_TARGET {
+        return Err(refused::TARGET_TOO_LONG);
+    }
+    if let Some(raw) = RawTarget::new(target) {
+        extensions.insert(raw);
+    }
+    escaped.try_into().map_err(|_| refused::TARGET)
 }
 
 fn rejection_for(error: httparse::Error, head: &[u8]) -> Refused {
@@ -143,17 +187,22 @@ fn other_version(head: &[u8]) -> bool {
 
 /// Parses a response head. Returns `None` if it is malformed.
 pub(super) fn response(head: Bytes) -> Option<response::Parts> {
-    let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
+    response_with(&head, &mut [const { MaybeUninit::uninit() }; MAX_FIELDS]).or_else(|| {
+        has_many(&head, b"set-cookie:").then(|| response_with(&head, &mut vec![MaybeUninit::uninit(); HEADER_LINES]))?
+    })
+}
+
+fn response_with<'b>(head: &'b Bytes, fields: &mut [MaybeUninit<httparse::Header<'b>>]) -> Option<response::Parts> {
     let mut parsed = httparse::Response::new(&mut []);
     let complete =
-        httparse::ParserConfig::default().parse_response_with_uninit_headers(&mut parsed, &head, &mut fields).ok()?;
+        httparse::ParserConfig::default().parse_response_with_uninit_headers(&mut parsed, head, fields).ok()?;
     if complete != httparse::Status::Complete(head.len()) {
         return None;
     }
     let (mut parts, ()) = Response::new(()).into_parts();
     parts.status = StatusCode::from_u16(parsed.code?).ok()?;
     parts.version = if parsed.version? == 0 { Version::HTTP_10 } else { Version::HTTP_11 };
-    parts.headers = map(&head, parsed.headers)?;
+    parts.headers = map(head, parsed.headers)?;
     Some(parts)
 }
 

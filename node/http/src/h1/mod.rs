@@ -41,13 +41,13 @@ pub use socket::Socket;
 pub use crate::BodyError;
 pub use crate::relay::{Interim, Upgraded};
 
-/// Maximum bytes in a request target. A longer one gets 414.
-pub const MAX_TARGET: usize = 8 * 1024;
+/// Maximum bytes in a request target, however large a head may be: the most that a URI holds. A longer one gets 414.
+pub const MAX_TARGET: usize = 65_534;
 
-/// Maximum bytes in a head. A larger request head gets 431.
-pub const MAX_HEAD: usize = 64 * 1024;
+/// The default maximum of bytes in a head. A larger request head gets 431.
+pub const MAX_HEAD: usize = meshgate_core::sanitize::HEADER_BYTES;
 
-/// Maximum header fields in a head. A request with more gets 431.
+/// Maximum header fields in a head, with all cookies as one. A request with more gets 431.
 pub const MAX_FIELDS: usize = 100;
 
 /// Maximum bytes in all chunk extensions of a body.

@@ -47,14 +47,14 @@ pub(super) const VERSION: Refused = Refused {
 pub(super) const TARGET_TOO_LONG: Refused = Refused {
     status: StatusCode::URI_TOO_LONG,
     reason: "target_too_long",
-    text: "the request target is longer than 8 KiB",
+    text: "the request target is too long; shorten it, or raise maxHeaderBytes",
 };
 
 /// The head is too large.
 pub(super) const HEAD_TOO_LARGE: Refused = Refused {
     status: StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
     reason: "headers_too_large",
-    text: "the request head exceeds 100 header fields or 64 KiB",
+    text: "the request head has more than 100 headers, or is larger than maxHeaderBytes",
 };
 
 /// The head did not arrive within the header timeout.

@@ -55,6 +55,10 @@ pub struct Settings<'a> {
     /// How long a half-closed client is served while nothing is written to it. Without a write, a half-close cannot be
     /// told from a full close.
     pub half_closed: Duration,
+    /// Maximum bytes in a request head.
+    pub max_head: usize,
+    /// Records the case of header names in each request's [`HeaderCase`](crate::HeaderCase).
+    pub keep_case: bool,
     /// Tells the connection to finish the current request and close.
     pub closing: &'a Closing,
     /// The queue of interim responses for the current request.

@@ -18,7 +18,7 @@ use super::{MAX_EXTENSIONS, MAX_FIELDS, MAX_HEAD, MAX_TARGET, MAX_TRAILERS};
 
 /// Parses a head, or returns its rejection.
 fn parsed(bytes: &[u8]) -> Result<Option<String>, (u16, &'static str)> {
-    match head::take_request(&mut Scan::default(), &mut BytesMut::from(bytes)) {
+    match head::take_request(&mut Scan::default(), &mut BytesMut::from(bytes), MAX_HEAD, false) {
         Ok(parts) => Ok(parts.map(|parts| format!("{} {} {:?}", parts.method, parts.uri, parts.version))),
         Err(refused) => Err((refused.status.as_u16(), refused.reason)),
     }
@@ -29,6 +29,7 @@ fn heads_are_parsed() {
     for (bytes, said) in [
         ("GET / HTTP/1.1\r\n\r\n", "GET / HTTP/1.1"),
         ("\r\n\r\nGET /a?b=c HTTP/1.0\r\nA:b\r\n\r\n", "GET /a?b=c HTTP/1.0"),
+        ("GET /`?a=\"<b>\" HTTP/1.1\r\n\r\n", "GET /%60?a=%22%3Cb%3E%22 HTTP/1.1"),
         ("OPTIONS * HTTP/1.1\r\nHost: a\r\n\r\n", "OPTIONS * HTTP/1.1"),
         ("GET http://a/b HTTP/1.1\r\nHost: a\r\n\r\nrest", "GET http://a/b HTTP/1.1"),
         ("M-SEARCH / HTTP/1.1\r\nX: \t obs\x7e \t \r\nEmpty:\r\n\r\n", "M-SEARCH / HTTP/1.1"),
@@ -339,7 +340,7 @@ fn head_in_pieces(pieces: &[&[u8]]) -> Result<Option<(String, HeaderMap, Vec<u8>
     let (mut scan, mut input) = (Scan::default(), BytesMut::new());
     for (index, piece) in pieces.iter().enumerate() {
         input.extend_from_slice(piece);
-        match head::take_request(&mut scan, &mut input) {
+        match head::take_request(&mut scan, &mut input, MAX_HEAD, false) {
             Ok(None) => {}
             Ok(Some(parts)) => {
                 let rest = [&input[..], &pieces[index + 1..].concat()].concat();
@@ -380,11 +381,11 @@ fn text() -> impl Strategy<Value = Vec<u8>> {
 
 #[test]
 fn the_request_line_limit_does_not_depend_on_read_boundaries() {
-    for (method_length, rejection) in [(53, None), (54, Some(414)), (100, Some(414))] {
-        let head = format!("{} /{} HTTP/1.1\r\n\r\n", "M".repeat(method_length), "a".repeat(MAX_TARGET - 2));
-        for cut in MAX_TARGET..=head.len() {
+    for (length, rejection) in [(MAX_HEAD - 18, None), (MAX_HEAD - 17, Some(431)), (MAX_HEAD - 15, Some(414))] {
+        let head = format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(length));
+        for cut in MAX_HEAD - 20..=head.len() {
             let (first, second) = head.as_bytes().split_at(cut);
-            assert_eq!(head_in_pieces(&[first, second]).err(), rejection, "method of {method_length}, cut at {cut}");
+            assert_eq!(head_in_pieces(&[first, second]).err(), rejection, "{length} bytes, cut at {cut}");
         }
     }
 }

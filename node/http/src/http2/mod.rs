@@ -8,11 +8,13 @@
 mod client;
 mod duplex;
 mod outgoing;
+mod raw_paths;
 mod received;
 
 pub use client::{Client, Stream, StreamFailure};
 pub use duplex::Duplex;
 pub use outgoing::Outgoing;
+pub use raw_paths::{RawPaths, RawPathsStream};
 pub use received::ReceivedBody;
 
 use std::time::Duration;
@@ -35,6 +37,13 @@ pub fn strip_connection_fields(headers: &mut HeaderMap) {
     while let Some(name) = headers.iter().find(is_forbidden).map(|(name, _)| name.clone()) {
         headers.remove(name);
     }
+}
+
+/// The header list size (RFC 9113 6.5.2, RFC 9114 4.2.2) that admits every head of `max_head` bytes. That size counts
+/// 32 bytes and the name for each line, also for each cookie.
+pub fn header_list_size(max_head: usize) -> u32 {
+    let overhead = meshgate_core::sanitize::HEADER_LINES * (32 + "cookie".len());
+    u32::try_from(max_head + overhead).unwrap_or(u32::MAX)
 }
 
 /// Sends a PING at the interval `every`. Resolves when one is not acknowledged `within` the timeout.

@@ -171,6 +171,8 @@ fn parameters(message: pb::Parameters) -> Decoded<Parameters> {
         access_log: message.access_log,
         proxy_protocol: message.proxy_protocol.map(proxy_protocol).transpose()?,
         http3: message.http3,
+        allow_hidden_dot_segments: message.allow_hidden_dot_segments,
+        preserve_header_case: message.preserve_header_case,
     })
 }
 

@@ -76,6 +76,8 @@ fn parameters(parameters: &Parameters) -> pb::Parameters {
             .as_ref()
             .map(|clients| pb::ProxyProtocol { from: Some(ranges(&clients.from)), optional: clients.optional }),
         http3: parameters.http3,
+        allow_hidden_dot_segments: parameters.allow_hidden_dot_segments,
+        preserve_header_case: parameters.preserve_header_case,
     }
 }
 

@@ -52,6 +52,8 @@ fn a_gateway_s_proxy_protocol_arrives_and_an_older_peer_holds_it_back() {
     let Resource::Gateway(mut gateway) = examples::tuned() else { panic!("a Gateway") };
     let needs = |value| pb::Gateway::decode(value).unwrap().needs.contains(&decode::CLIENT_PROXY_PROTOCOL);
     gateway.parameters.http3 = Some(false);
+    gateway.parameters.allow_hidden_dot_segments = Some(true);
+    gateway.parameters.preserve_header_case = Some(false);
     assert!(!needs(encode(&Resource::Gateway(gateway.clone()))));
     let optional = ProxyProtocol { from: ["10.0.0.0/8".parse().unwrap()].into(), optional: true };
     for clients in [optional, ProxyProtocol::default()] {

@@ -158,7 +158,7 @@ fn make(
     };
     let mut config = builder.with_cert_resolver(Arc::new(Resolver(pairs)));
     if listener.protocol == Protocol::Https {
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     }
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

@@ -68,12 +68,13 @@ fn timeout(timeouts: Timeouts) -> Duration {
     rule.unwrap_or(DEFAULT_HEAD_TIMEOUT).min(DEFAULT_HEAD_TIMEOUT)
 }
 
-/// Clones a request head without its extensions.
+/// Clones a request head with only the extensions that record its spelling.
 fn clone_head(parts: &request::Parts) -> request::Parts {
     let mut request = http::Request::new(());
     *request.method_mut() = parts.method.clone();
     *request.uri_mut() = parts.uri.clone();
     *request.version_mut() = parts.version;
     *request.headers_mut() = parts.headers.clone();
+    *request.extensions_mut() = meshgate_http::keep_spelling(&parts.extensions);
     request.into_parts().0
 }

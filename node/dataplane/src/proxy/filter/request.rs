@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, Uri, Version, request};
-use meshgate_core::sanitize::Canonical;
+use meshgate_core::sanitize::path::is_spelling_of;
+use meshgate_core::sanitize::{Canonical, TARGET_TOO_LONG};
 use meshgate_core::snapshot::Filter;
 use meshgate_core::table::Matched;
+use meshgate_http::RawTarget;
 
 use super::hooks::Hooks;
 use crate::proxy::local_reply::{self, LocalReply};
@@ -78,29 +81,39 @@ impl<'a> FilteredRequest<'a> {
         }
     }
 
-    /// Puts the final target into the head. Fails if a rewrite made an invalid one.
+    /// Puts the final target into the head: normalized in the URI, which policies inspect, and as the client spelled it
+    /// in a [`RawTarget`].
     pub(super) fn finish_head(&mut self) -> Result<(), LocalReply> {
-        let sent = std::mem::take(&mut self.parts.uri);
-        let target = origin_form(self.routed.canonical, self.rewritten_path.take(), sent);
-        self.parts.uri = target.ok_or(local_reply::RULE_BROKEN)?;
+        let (canonical, rewritten) = (self.routed.canonical, self.rewritten_path.take());
+        let path = rewritten.as_deref().unwrap_or(&canonical.path);
+        let sent = std::mem::take(&mut self.parts.uri).into_parts().path_and_query;
+        let raw = self.parts.extensions.remove::<RawTarget>();
+        // An absolute form without a path (`http://a?x`) has the path `/`, which was not written.
+        let is_normal = |sent: &PathAndQuery| {
+            sent.as_str().starts_with(path) && sent.path() == path && sent.query() == canonical.query.as_deref()
+        };
+        let target = match sent {
+            Some(sent) if raw.is_none() && is_normal(&sent) => sent,
+            sent => {
+                let raw = raw.or_else(|| RawTarget::new(Bytes::copy_from_slice(sent?.as_str().as_bytes())));
+                if let Some(raw) = raw.and_then(|raw| with_path(raw, path)) {
+                    self.parts.extensions.insert(raw);
+                }
+                let target = canonical.query.as_ref().map_or_else(|| path.into(), |query| format!("{path}?{query}"));
+                // Escapes or a rewrite can make it longer than a URI may be.
+                PathAndQuery::try_from(target).map_err(|_| local_reply::refused(TARGET_TOO_LONG))?
+            }
+        };
+        self.parts.uri = Uri::from(target);
         self.parts.version = Version::HTTP_11;
         Ok(())
     }
 }
 
-/// The request target in origin form. The client's own is reused if it is the same. An absolute form without a path
-/// (`http://a?x`) never is: its path `/` was not written.
-fn origin_form(canonical: &Canonical, path: Option<String>, sent: Uri) -> Option<Uri> {
-    let path = path.as_deref().unwrap_or(&canonical.path);
-    let written = sent.path_and_query().is_some_and(|target| target.as_str().starts_with(path));
-    let same = written && sent.path() == path && sent.query() == canonical.query.as_deref();
-    if same && sent.authority().is_none() {
-        return Some(sent);
+/// Replaces the client's path if it is not a spelling of `path`, as after a rewrite or the removal of dot segments.
+fn with_path(raw: RawTarget, path: &str) -> Option<RawTarget> {
+    match raw.split() {
+        (sent, _) if is_spelling_of(sent, path) => Some(raw),
+        (_, query) => RawTarget::new([path.as_bytes(), query].concat().into()),
     }
-    let target = match (same, &canonical.query) {
-        (true, _) => sent.into_parts().path_and_query?,
-        (false, None) => PathAndQuery::try_from(path).ok()?,
-        (false, Some(query)) => PathAndQuery::try_from(format!("{path}?{query}")).ok()?,
-    };
-    Some(Uri::from(target))
 }

@@ -12,7 +12,7 @@ use http::header::{TRANSFER_ENCODING, UPGRADE};
 use http::{Method, Request, Response, Uri, Version, request};
 use http_body::Body as _;
 use http_body_util::{BodyExt, Full};
-use meshgate_core::sanitize::path::normalise;
+use meshgate_core::sanitize::path::normalise_with;
 use meshgate_core::snapshot::{AppProtocol, SnapshotId, Transport};
 use meshgate_core::table::{Denial, LocalEndpointState as Known, PolicyVerdict};
 use meshgate_http::h1::Interim;
@@ -179,7 +179,8 @@ impl PodHost {
         let listed = self.find_endpoint(header, Self::look_up).await?;
         let tls = self.tls_config(header).await?;
         let proxied = header.proxied.map(|dialled| ProxiedAddresses { client: header.client, dialled });
-        Ok(Target { address: header.endpoint, app: header.app.unwrap_or(listed), tls, proxied, owner: None })
+        let max_head = self.context.max_header_bytes;
+        Ok(Target { address: header.endpoint, app: header.app.unwrap_or(listed), tls, proxied, owner: None, max_head })
     }
 
     /// Looks up the endpoint. If it is not found and the sender's table is newer, waits for that table and tries again.
@@ -421,7 +422,7 @@ fn authorize_request(verdict: &PolicyVerdict, parts: &request::Parts) -> Result<
     let is_inspectable = || {
         let mut protocols =
             parts.headers.get_all(UPGRADE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b','));
-        normalise(path).is_ok_and(|normal| normal == path)
+        normalise_with(path, true).is_ok_and(|normal| normal == path)
             && !protocols.any(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"h2c"))
     };
     match verdict {

@@ -293,7 +293,7 @@ impl Layer4Session {
             }
             _ => {
                 let (address, tls, proxied) = (next.endpoint.address, next.tls.clone(), next.proxied);
-                let target = Target { address, app: AppProtocol::default(), tls, proxied, owner: None };
+                let target = Target { address, app: AppProtocol::default(), tls, proxied, owner: None, max_head: 0 };
                 connect(&target, context.source).await.map(PodConnection::Direct).map_err(|error| dial_failure(&error))
             }
         }

@@ -3,6 +3,7 @@
 mod captured;
 mod dispatch;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::{HeaderValue, Request, Response, Version, header, request};
@@ -56,6 +57,9 @@ async fn serve(
     let (connection, passing) = captured::refresh(&view.table, connection);
     let span = context.spans.as_ref().and_then(|spans| spans.begin(&mut parts));
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
+    if parts.version == Version::HTTP_10 {
+        supply_host(&connection, &mut parts);
+    }
     let canonical = match sanitize::request(&mut parts, &connection.canonical) {
         Ok(canonical) => canonical,
         Err(refused) => return send_local_reply(context, exchange, &local_reply::refused(refused)),
@@ -103,6 +107,25 @@ async fn serve(
         add_route_to_debug_header(context, &matched, view.table.head(), &mut response);
     }
     response
+}
+
+/// Gives an HTTP/1.0 request without `Host` the authority of its target, or else the name or address that the client
+/// dialled (RFC 9112 3.3).
+fn supply_host(connection: &ConnectionInfo, parts: &mut request::Parts) {
+    let header::Entry::Vacant(host) = parts.headers.entry(header::HOST) else { return };
+    let name = match (connection.sni.as_deref(), connection.dialled.ip().to_canonical()) {
+        (Some(sni), _) if !sni.is_empty() => sni.to_owned(),
+        (_, IpAddr::V4(address)) => address.to_string(),
+        (_, IpAddr::V6(address)) => format!("[{address}]"),
+    };
+    let authority = match (parts.uri.authority(), connection.tls, connection.port) {
+        (Some(authority), ..) => authority.to_string(),
+        (None, false, 80) | (None, true, 443) => name,
+        (None, _, port) => format!("{name}:{port}"),
+    };
+    if let Ok(authority) = HeaderValue::try_from(authority) {
+        host.insert(authority);
+    }
 }
 
 /// Replies to a client that sent a malformed request.

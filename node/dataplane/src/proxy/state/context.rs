@@ -60,6 +60,8 @@ pub struct ProxyContext {
     pub debug_headers: bool,
     /// Keeps request headers with `_` in their names.
     pub keep_underscores: bool,
+    /// The maximum size of a request or response head.
+    pub max_header_bytes: usize,
     /// The most concurrent requests from this peer to one endpoint.
     pub max_requests_per_endpoint: u32,
     /// How long an idle connection to a pod is kept.
@@ -121,6 +123,8 @@ pub struct ConnectionInfo {
     pub idle_timeout: Duration,
     /// Whether requests are written to the access log, if that is enabled.
     pub logged: bool,
+    /// Whether header names keep their case over HTTP/1.1.
+    pub keep_case: bool,
     /// The `Alt-Svc` header for responses.
     pub alternative: Option<HeaderValue>,
     /// Cached policy verdicts.

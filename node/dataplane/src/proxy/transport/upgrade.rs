@@ -22,7 +22,7 @@ const ACCEPT_SALT: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Adds the upgrade headers to `parts` if the client made a valid upgrade request. Otherwise the request is forwarded
 /// as a plain one, because a server may ignore `Upgrade` (RFC 9110 7.8).
-pub(crate) fn prepare_request(canonical: &Canonical, parts: &mut request::Parts, no_body: bool) {
+pub(crate) fn prepare_request(canonical: &Canonical, parts: &mut request::Parts, can_upgrade: bool) {
     let extended_connect = !parts.extensions.is_empty() && is_extended_connect(parts);
     if extended_connect {
         let key = STANDARD.encode(rand::random::<[u8; 16]>());
@@ -31,7 +31,7 @@ pub(crate) fn prepare_request(canonical: &Canonical, parts: &mut request::Parts,
         }
     }
     let protocol = if extended_connect { Some(WEBSOCKET) } else { canonical.upgrade.as_deref() };
-    let Some(protocol) = protocol.filter(|protocol| no_body && is_valid_request(protocol, parts)) else { return };
+    let Some(protocol) = protocol.filter(|protocol| can_upgrade && is_valid_request(protocol, parts)) else { return };
     if let Ok(protocol) = HeaderValue::from_str(protocol) {
         parts.headers.insert(UPGRADE, protocol);
         parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));

@@ -192,8 +192,9 @@ impl Sender<'_> {
         let tls = self.tls.as_ref().map(|secured| Arc::clone(&secured.tls));
         let ConnectionInfo { client, dialled, .. } = *self.connection;
         let proxied = self.proxy_protocol.then_some(ProxiedAddresses { client, dialled });
+        let max_head = self.local.context().max_header_bytes;
         let owner = Some(Owner::local(self.connection.logins.id()));
-        let target = Target { address: endpoint.address, app: self.app, tls, proxied, owner };
+        let target = Target { address: endpoint.address, app: self.app, tls, proxied, owner, max_head };
         let pool = &self.local.pool;
         let lease = if dial { Box::pin(pool.fresh(&target)).await } else { pool.checkout(&target).await };
         let lease = lease.map_err(|error| match is_overload(&error) {

@@ -307,7 +307,7 @@ impl<'a> Forward<'a> {
             Ok(upgraded) => upgraded,
             Err(refused) => return send_local_reply(self.context, exchange, &refused),
         };
-        if let Err(refused) = sanitize::response(&mut parts) {
+        if let Err(refused) = sanitize::response_within(&mut parts, self.context.max_header_bytes) {
             Fault::InvalidResponse.log(endpoint.address, &refused.reason);
             return send_local_reply(self.context, exchange, &local_reply::RESPONSE_REFUSED);
         }
@@ -320,7 +320,7 @@ impl<'a> Forward<'a> {
             parts.headers.insert(ATTEMPTS, HeaderValue::from(attempts));
         }
         parts.version = Version::HTTP_11;
-        parts.extensions.clear();
+        parts.extensions = meshgate_http::keep_spelling(&parts.extensions);
         exchange.record_response(parts.status, OK, false);
         if let Some(upgraded) = upgraded {
             let upgraded = self.sender.revocable(endpoint, self.parts, upgraded);

@@ -46,7 +46,7 @@ where
     ) -> Poll<io::Result<Head>> {
         let mut inner = self.shared.lock();
         loop {
-            match head::take_request(scan, &mut inner.input) {
+            match head::take_request(scan, &mut inner.input, self.settings.max_head, self.settings.keep_case) {
                 Ok(Some(parts)) => return Poll::Ready(Ok(Head::Request(parts))),
                 Ok(None) => {}
                 Err(refused) => return Poll::Ready(Ok(Head::Refused(refused))),

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_http::h1::Connection;
-use meshgate_http::http2::{Client, ping_timed_out};
+use meshgate_http::http2::{Client, header_list_size, ping_timed_out};
 use meshgate_http::relay::{PodStream, ResetOnDrop};
 use meshgate_tunnel::TlsFailure;
 use rustls::ClientConfig;
@@ -35,9 +35,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for a pod's HTTP/2 SETTINGS.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The largest HTTP/2 response head, in bytes.
-const MAX_HEAD: usize = 64 * 1024;
-
 /// The HTTP/2 receive window of a stream. The connection window covers all streams, so a slow client never stalls the
 /// responses of other clients.
 const STREAM_WINDOW: u32 = 128 * 1024;
@@ -53,7 +50,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(6 * 60);
 
 /// A new HTTP/1 connection.
 pub(super) async fn http1(target: &Target, source: Option<IpAddr>) -> io::Result<H1> {
-    Ok(Connection::new(open_stream(target, source).await?))
+    Ok(Connection::new(open_stream(target, source).await?).max_head(target.max_head))
 }
 
 /// A new HTTP/2 connection, by prior knowledge.
@@ -83,7 +80,7 @@ async fn h2_handshake(target: &Target, source: Option<IpAddr>) -> io::Result<(Se
         .initial_max_send_streams(H2_STREAMS)
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_header_list_size(MAX_HEAD as u32)
+        .max_header_list_size(header_list_size(target.max_head))
         .enable_push(false)
         .handshake(stream)
         .await

@@ -4,9 +4,9 @@ use std::fmt;
 
 use http::uri::{Authority, Parts as UriParts, PathAndQuery, Scheme};
 use http::{Request, Response, Uri, Version, header, request};
-use meshgate_http::BodyError;
 use meshgate_http::h1::{Interim, SendFailure};
 use meshgate_http::http2::{self, Stream};
+use meshgate_http::{BodyError, RawTarget};
 
 use super::login::{asks_for_login, logs_in};
 use super::{H1, Keys, Owner, Pool, PoolKey, PooledBody, RequestBody, Target, websocket};
@@ -138,7 +138,9 @@ pub(super) fn absolute(head: &request::Parts, tls: bool) -> Request<()> {
     let mut parts = UriParts::default();
     parts.scheme = Some(if tls { Scheme::HTTPS } else { Scheme::HTTP });
     parts.authority = Some(authority.unwrap_or_else(|| Authority::from_static("localhost")));
-    parts.path_and_query = Some(head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/")));
+    let raw = head.extensions.get().and_then(RawTarget::to_path_and_query);
+    parts.path_and_query =
+        Some(raw.or_else(|| head.uri.path_and_query().cloned()).unwrap_or_else(|| PathAndQuery::from_static("/")));
     if let Ok(uri) = Uri::from_parts(parts) {
         *request.uri_mut() = uri;
     }

@@ -72,6 +72,8 @@ pub struct Target {
     pub proxied: Option<ProxiedAddresses>,
     /// The client's connection. Without one, a connection that carried a login is closed.
     pub owner: Option<Owner>,
+    /// The maximum size of a response head.
+    pub max_head: usize,
 }
 
 /// Identifies interchangeable connections.
@@ -232,7 +234,7 @@ impl Pool {
                 let idle = &mut self.0.state.lock().h1;
                 let private = keys.private.filter(|_| idle.has_private()).and_then(|key| idle.take(key));
                 keys.is_private = private.is_some();
-                let connection = private.or_else(|| idle.take(keys.shared?))?;
+                let connection = private.or_else(|| idle.take(keys.shared?))?.max_head(target.max_head);
                 Some(Lease::h1(self.clone(), keys, connection, true))
             }
             AppProtocol::H2c => match keys.private.and_then(|key| self.shared_h2(key)) {
