@@ -2,7 +2,7 @@
 # Builds programs and images into the cache. A target is a function build_NAME
 # and folders of sources; it is built when either has changed since its stamp.
 
-targets=(tools lab balancer runtime coredns crds echo cert-manager suite-v1.6.3 suite-v1.7.0)
+targets=(tools lab balancer runtime coredns crds echo cert-manager protocols suite-v1.6.3 suite-v1.7.0)
 bare_targets=(tools lab balancer runtime)
 cluster_targets=("${bare_targets[@]}" coredns crds)
 
@@ -127,6 +127,12 @@ build_cert-manager() { # without optimization, which shortens the build; the sta
   folder=$(cd cert-manager && go list -m -f '{{.Dir}}' github.com/cert-manager/cert-manager)
   mkdir -p "$crds"
   for file in "$folder"/deploy/crds/*.yaml; do echo ---; cat "$file"; done >"$crds/cert-manager.yaml"
+}
+build_protocols() { # without optimization, like cert-manager
+  local flags=(-gcflags='all=-N -l -dwarf=false' -gcflags=std=)
+  place protocols h2spec github.com/summerwind/h2spec/cmd/h2spec "${flags[@]}"
+  place protocols grpc-interop-client google.golang.org/grpc/interop/client "${flags[@]}"
+  place protocols grpc-interop-server google.golang.org/grpc/interop/server "${flags[@]}"
 }
 build_suite-v1.6.3() { test_binary v1.6.3; }
 build_suite-v1.7.0() { # its sources need the language of Go 1.27
