@@ -7,6 +7,7 @@ pub mod http2;
 pub mod relay;
 pub mod replay;
 mod spelling;
+pub mod upload;
 
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;

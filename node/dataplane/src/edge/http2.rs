@@ -4,12 +4,12 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use h2::RecvStream;
 use h2::ext::Protocol;
 use h2::server::{Builder, Connection, SendResponse};
+use h2::{Ping, PingPong, RecvStream};
 use http::header::{CONTENT_LENGTH, SEC_WEBSOCKET_ACCEPT};
 use http::{Method, Response, StatusCode, request};
 use http_body::Body as _;
@@ -18,10 +18,13 @@ use meshgate_http::h1::Closing;
 use meshgate_http::http2::{Duplex, Outgoing, RawPaths, ReceivedBody, header_list_size, ping_timed_out};
 use meshgate_http::relay::{self, Interim, Upgraded};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
 use super::flood_limit::FloodLimit;
 use super::responses::{self, NextResponse};
-use super::streams::{MAX_STREAMS, OpenStream, Streams, WINDOWS, flooded, idle};
+use super::streams::{MAX_STREAMS, OpenStream, Streams, flooded, idle};
+use super::windows::{CONNECTION_WINDOW, DISTANT, UploadWindows};
 use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo, WEBSOCKET};
 
@@ -49,8 +52,7 @@ where
         .max_local_error_reset_streams(Some(MAX_ERROR_RESETS))
         .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
         .max_header_list_size(header_list_size(info.canonical.max_head))
-        .initial_window_size(WINDOWS.0)
-        .initial_connection_window_size(WINDOWS.1)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buffer_size(SEND_BUFFER)
         .enable_connect_protocol()
         .handshake(paths.wrap(FloodLimit::new(stream, Arc::clone(&worker.stats))));
@@ -61,20 +63,29 @@ where
         () = timer.after(info.header_timeout) => return Err(io::ErrorKind::TimedOut.into()),
     };
     let streams = Streams::new(worker.local.context().clock.now());
-    let pings = connection.ping_pong();
+    let (pings, distant) = (connection.ping_pong(), Notify::new());
     let mut failed = pin!(async {
         tokio::select! {
             biased;
             () = streams.abused.cancelled() => flooded(worker),
-            () = ping_timed_out(pings, PING, PING) => Err(io::ErrorKind::TimedOut.into()),
+            () = ping(pings, &streams.uploading, &distant) => Err(io::ErrorKind::TimedOut.into()),
         }
     });
-    let idled = tokio::select! {
-        biased;
-        ended = accept(&mut connection, worker, &info, &streams, &paths) => return ended,
-        failed = &mut failed => return failed,
-        () = closing.closed() => false,
-        () = idle(worker, &streams, info.idle_timeout) => true,
+    let mut windows = None;
+    let idled = loop {
+        tokio::select! {
+            biased;
+            ended = accept(&mut connection, worker, &info, &streams, &paths) => return ended,
+            failed = &mut failed => return failed,
+            () = closing.closed() => break false,
+            () = idle(worker, &streams, info.idle_timeout) => break true,
+            () = distant.notified(), if windows.is_none() => {
+                let grown = windows.insert(UploadWindows::take());
+                connection.set_target_window_size(grown.connection());
+                // This fails only if the client has not acknowledged the first SETTINGS. Its window then stays small.
+                let _ = connection.set_initial_window_size(grown.stream());
+            }
+        }
     };
     connection.graceful_shutdown();
     tokio::select! {
@@ -82,6 +93,28 @@ where
         failed = failed => failed,
         // All responses have been queued. Do not wait forever for a client that does not read the last one.
         () = timer.after(info.idle_timeout), if idled => Ok(()),
+    }
+}
+
+/// Sends keep-alive PINGs, and resolves when one times out. An extra PING measures the round-trip time at the first
+/// large upload, and notifies `distant` if the windows should grow.
+async fn ping(pings: Option<PingPong>, uploading: &Notify, distant: &Notify) {
+    let Some(mut pings) = pings else { return std::future::pending().await };
+    loop {
+        let measuring = tokio::select! {
+            () = uploading.notified() => true,
+            () = sleep(PING) => false,
+        };
+        let sent = Instant::now();
+        if timeout(PING, pings.ping(Ping::opaque())).await.is_err() {
+            return;
+        }
+        if measuring {
+            if sent.elapsed() >= DISTANT {
+                distant.notify_one();
+            }
+            return ping_timed_out(Some(pings), PING, PING).await;
+        }
     }
 }
 
@@ -114,7 +147,10 @@ async fn exchange(
     info: Arc<ConnectionInfo>,
     busy: OpenStream,
 ) -> Result<(), BodyError> {
-    let received = ReceivedBody::new(stream, &head.headers);
+    let mut received = ReceivedBody::new(stream, &head.headers);
+    if !received.is_end_stream() {
+        received.set_meter(busy.meter());
+    }
     let (body, websocket) = if opens_websocket(&head) {
         // The proxy treats it like any other upgrade. Its `Protocol` stays in the extensions.
         head.method = Method::GET;

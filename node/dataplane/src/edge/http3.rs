@@ -33,7 +33,8 @@ use super::handshake::count_failure;
 use super::responses::{self, NextResponse};
 use super::serve::connection_info;
 use super::stats::{OpenConnection, count};
-use super::streams::{MAX_STREAMS, OpenStream, Streams, WINDOWS, flooded, idle};
+use super::streams::{MAX_STREAMS, OpenStream, Streams, flooded, idle};
+use super::windows::{CONNECTION_WINDOW, HTTP3_STREAM_WINDOW, UploadWindows};
 use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo};
 use body::{Http3Body, ResponseWriter};
@@ -119,9 +120,9 @@ fn config(worker: &Arc<Worker>, bound: &Arc<BoundSocket>) -> Result<ServerConfig
     transport
         .max_concurrent_bidi_streams(MAX_STREAMS.into())
         .max_concurrent_uni_streams(MAX_CONTROL_STREAMS.into())
-        .stream_receive_window(WINDOWS.0.into())
-        .receive_window(WINDOWS.1.into())
-        .send_window(WINDOWS.1.into())
+        .stream_receive_window(HTTP3_STREAM_WINDOW.into())
+        .receive_window(CONNECTION_WINDOW.into())
+        .send_window(CONNECTION_WINDOW.into())
         .max_idle_timeout(Some(IdleTimeout::try_from(IDLE_AND_KEEP_ALIVE.0)?))
         .keep_alive_interval(Some(IDLE_AND_KEEP_ALIVE.1))
         .datagram_receive_buffer_size(None);
@@ -191,7 +192,7 @@ async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn:
     let mut http = codec.build::<_, Bytes>(h3_quinn::Connection::new(connection.clone())).await?;
     let mut known = info(worker, bound, connection);
     let mut tasks = JoinSet::new();
-    let mut leaves = false;
+    let (mut leaves, mut windows) = (false, None);
     while !(leaves && tasks.is_empty()) {
         let ends = select(Box::pin(bound.closing.closed()), Box::pin(idle(worker, &streams, known.idle_timeout)));
         tokio::select! {
@@ -210,6 +211,9 @@ async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn:
                 Err(error) => tracing::error!(client = %known.client, %error, "HTTP/3 request task panicked"),
             },
             () = streams.abused.cancelled() => return flooded(worker).map_err(Into::into),
+            () = streams.uploading.notified(), if windows.is_none() => {
+                connection.set_receive_window(windows.insert(UploadWindows::take()).connection().into());
+            }
             _ = ends, if !leaves => {
                 leaves = true;
                 http.shutdown(0).await?;
@@ -231,7 +235,7 @@ async fn exchange(
     let (request, stream) = timeout(info.header_timeout, request.resolve_request()).await??;
     let (send, receive) = stream.split();
     let mut answer = ResponseWriter::new(send, request.method(), info.idle_timeout);
-    let body = timeout(info.header_timeout, Http3Body::of(&request, receive)).await??;
+    let body = timeout(info.header_timeout, Http3Body::of(&request, receive, busy.meter())).await??;
     let (head, ()) = request.into_parts();
     let body = ClientBody::Other(body.boxed_unsync());
     let interim = Interim::default();

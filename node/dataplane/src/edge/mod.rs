@@ -26,6 +26,7 @@ mod stats;
 mod streams;
 mod tls;
 mod udp;
+mod windows;
 mod worker;
 mod worker_thread;
 

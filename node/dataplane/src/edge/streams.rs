@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use meshgate_http::upload::UploadMeter;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::stats::count;
@@ -13,9 +15,6 @@ use super::worker::Worker;
 
 /// Maximum concurrent streams on a connection.
 pub(super) const MAX_STREAMS: u32 = 100;
-
-/// Flow-control windows in bytes: per stream, and per connection.
-pub(super) const WINDOWS: (u32, u32) = (64 * 1024, 1024 * 1024);
 
 /// Requests that may be aborted before their response. Each request that gets a response earns one back.
 ///
@@ -33,6 +32,8 @@ pub struct Streams {
     abort_budget: AtomicI64,
     /// Cancelled when that budget is used up.
     pub abused: CancellationToken,
+    /// Notified when a request body turns out to be large.
+    pub uploading: Arc<Notify>,
 }
 
 impl Streams {
@@ -43,6 +44,7 @@ impl Streams {
             last: AtomicU64::new(now),
             abort_budget: AtomicI64::new(MAX_ABORTED),
             abused: CancellationToken::new(),
+            uploading: Arc::default(),
         })
     }
 
@@ -69,6 +71,11 @@ impl OpenStream {
     pub fn new(streams: &Arc<Streams>, worker: &Arc<Worker>) -> Self {
         streams.open.fetch_add(1, Ordering::Relaxed);
         OpenStream { streams: Arc::clone(streams), worker: Arc::clone(worker), answered: false }
+    }
+
+    /// A meter for the request's body.
+    pub fn meter(&self) -> UploadMeter {
+        UploadMeter::new(&self.streams.uploading)
     }
 
     /// Records that the request has its response, so it does not count as aborted.

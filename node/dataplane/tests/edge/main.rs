@@ -57,4 +57,5 @@ mod trusted_proxies;
 mod tunnel;
 mod udp;
 mod upgrade;
+mod uploads;
 mod wire;

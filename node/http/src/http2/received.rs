@@ -11,6 +11,7 @@ use http_body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
 
 use super::BodyError;
+use crate::upload::UploadMeter;
 
 /// An incoming body. Reading it releases flow-control capacity. Every reset before its end is an error, even one with
 /// NO_ERROR, because a truncated body must not look complete.
@@ -21,13 +22,20 @@ pub struct ReceivedBody {
     left: Option<u64>,
     /// For a response: tells the task that uploads the request that the response was read completely.
     pub(super) whole: Option<oneshot::Sender<()>>,
+    meter: UploadMeter,
 }
 
 impl ReceivedBody {
     /// Creates the body that follows a head with these headers.
     pub fn new(stream: RecvStream, headers: &HeaderMap) -> Self {
         let said = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        ReceivedBody { left: said.or_else(|| stream.is_end_stream().then_some(0)), stream, whole: None }
+        let left = said.or_else(|| stream.is_end_stream().then_some(0));
+        ReceivedBody { left, stream, whole: None, meter: UploadMeter::default() }
+    }
+
+    /// Counts what is read from now on.
+    pub fn set_meter(&mut self, meter: UploadMeter) {
+        self.meter = meter;
     }
 
     /// Polls the next data. Returns `None` after the last.
@@ -36,6 +44,7 @@ impl ReceivedBody {
         // This fails only for a closed stream, which needs no more capacity.
         let _ = self.stream.flow_control().release_capacity(data.len());
         self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
+        self.meter.count(data.len());
         Poll::Ready(Ok(Some(data)))
     }
 }

@@ -13,6 +13,7 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
+use meshgate_http::upload::UploadMeter;
 use tokio::time::timeout;
 
 use super::Http3Error;
@@ -26,6 +27,7 @@ pub struct Http3Body {
     /// Bytes still expected, if the request has a `Content-Length`.
     left: Option<u64>,
     phase: Phase,
+    meter: UploadMeter,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,9 +46,10 @@ impl Http3Body {
     pub async fn of(
         request: &Request<()>,
         stream: RequestStream<h3_quinn::RecvStream, Bytes>,
+        meter: UploadMeter,
     ) -> Result<Http3Body, Http3Error> {
         let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        let mut body = Http3Body { stream, first: None, left: length, phase: Phase::Data };
+        let mut body = Http3Body { stream, first: None, left: length, phase: Phase::Data, meter };
         let bare = matches!(*request.method(), Method::GET | Method::HEAD | Method::DELETE | Method::OPTIONS);
         if length.is_some_and(|length| length > 0) {
             return Ok(body);
@@ -69,6 +72,7 @@ impl Http3Body {
             return Poll::Ready(if whole { Ok(None) } else { Err("body is shorter than its Content-Length".into()) });
         };
         let data = data.copy_to_bytes(data.remaining());
+        self.meter.count(data.len());
         if let Some(left) = &mut self.left {
             *left = left.checked_sub(data.len() as u64).ok_or("body is longer than its Content-Length")?;
         }
