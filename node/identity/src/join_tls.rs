@@ -92,6 +92,10 @@ impl fmt::Debug for ReconcilerCertResolver {
 
 impl ResolvesServerCert for ReconcilerCertResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.now().inspect_err(|error| tracing::warn!(%error, "cannot issue the join server's certificate")).ok()
+        self.now()
+            .inspect_err(
+                |error| meshgate_runtime::warn_throttled!(%error, "cannot issue the join server's certificate"),
+            )
+            .ok()
     }
 }

@@ -152,7 +152,9 @@ impl NodeIdentity {
             }
             match self.renew() {
                 Ok(()) => tracing::info!(node = %self.0.node, "node certificate renewed"),
-                Err(error) => tracing::warn!(node = %self.0.node, %error, "node certificate renewal failed; retrying"),
+                Err(error) => {
+                    meshgate_runtime::warn_throttled!(node = %self.0.node, %error, "node certificate renewal failed; retrying")
+                }
             }
         }
     }

@@ -27,3 +27,14 @@ impl LogThrottle {
         due
     }
 }
+
+/// Logs a warning like `tracing::warn!`, with a [`LogThrottle`] for this place in the code.
+#[macro_export]
+macro_rules! warn_throttled {
+    ($($event:tt)*) => {{
+        static THROTTLE: $crate::throttle::LogThrottle = $crate::throttle::LogThrottle::new();
+        if THROTTLE.allow() {
+            ::tracing::warn!($($event)*);
+        }
+    }};
+}

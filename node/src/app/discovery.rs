@@ -136,7 +136,7 @@ impl TrustPublisher {
                 true
             }
             Err(error) => {
-                warn!("cannot write the trust ConfigMap; retrying: {error:#}");
+                meshgate_runtime::warn_throttled!("cannot write the trust ConfigMap; retrying: {error:#}");
                 false
             }
         }

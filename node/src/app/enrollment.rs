@@ -90,7 +90,7 @@ impl Enrollment {
         let mut patience = RetryLog::default();
         let (joined, mut seeds) = loop {
             let trust = TrustFile::read(&kubernetes.trust).unwrap_or_else(|error| {
-                warn!("cannot read the mounted trust ConfigMap: {error}");
+                meshgate_runtime::warn_throttled!("cannot read the mounted trust ConfigMap: {error}");
                 None
             });
             match (&kept, trust) {

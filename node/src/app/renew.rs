@@ -230,7 +230,9 @@ impl Renewal {
             Ok(true) => {
                 info!(roots = ?self.identity.trust().roots(), "rotating the mesh's CA: updated the trusted roots")
             }
-            Err(error) => return warn!("cannot use the roots in the trust ConfigMap: {error}"),
+            Err(error) => {
+                return meshgate_runtime::warn_throttled!("cannot use the roots in the trust ConfigMap: {error}");
+            }
         }
         self.joined = self.joined.believing(&mounted);
         if let Err(error) = self.joined.write(&self.joiner.run) {

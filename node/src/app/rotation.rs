@@ -12,7 +12,7 @@ use meshgate_identity::{Authorities, MeshCa, RunDir, StepError, TrustReport};
 use meshgate_replica::gossip::Members;
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
 /// Poll interval of the stored state: in directory mode, and on Kubernetes.
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
@@ -122,7 +122,7 @@ impl Rotation {
                 self.ca.follow(&next)?;
             }
             Err(waits @ StepError::Waits { .. }) => return Ok(waits.to_string()),
-            Err(error) => warn!("cannot continue rotating the mesh's CA: {error}"),
+            Err(error) => meshgate_runtime::warn_throttled!("cannot continue rotating the mesh's CA: {error}"),
         }
         Ok(String::new())
     }

@@ -103,7 +103,7 @@ impl GossipRunner {
                 IncarnationEnd::Broken(reason) => reason,
             };
             self.metrics.restarts.inc();
-            tracing::warn!(%reason, "gossip failed; restarting");
+            meshgate_runtime::warn_throttled!(%reason, "gossip failed; restarting");
             tokio::select! {
                 () = drain.reached(Phase::Cut) => return,
                 () = tokio::time::sleep(RESTART_PAUSE) => {}
