@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meshgate_runtime::handover::Offer;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::oneshot;
 
@@ -26,6 +27,12 @@ const BATCH: usize = 64;
 /// Batches accepted from a socket that is closing: enough to empty its accept queue.
 const LAST_BATCHES: usize = 16;
 
+/// Silence on a client's connection before TCP keepalive probes begin. They find vanished clients, and keep the
+/// connection in the tables of load balancers and NATs.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(Duration::from_secs(15)).with_retries(4);
+
 /// Hands connections to workers.
 pub struct Dispatcher {
     shared: Shared,
@@ -41,6 +48,8 @@ impl Dispatcher {
     /// Accepts until the socket is told to close. It then empties the accept queue, because closing a socket resets the
     /// connections that are queued on it. A passive process leaves the queue to the active one.
     pub async fn accept(self: Arc<Self>, listener: TcpListener, bound: Arc<BoundSocket>) -> io::Result<()> {
+        // Accepted connections inherit it, which saves system calls for each.
+        SockRef::from(&listener).set_tcp_keepalive(&KEEPALIVE)?;
         let listener = watched(listener)?;
         let handover = &self.shared.handover;
         loop {
@@ -111,7 +120,7 @@ impl Dispatcher {
 
     async fn back_off(&self, error: &io::Error, bound: &BoundSocket) {
         count(&self.shared.stats.no_descriptors);
-        tracing::warn!(address = %bound.address, %error, "cannot accept connections; check the open file limit");
+        meshgate_runtime::warn_throttled!(address = %bound.address, %error, "cannot accept connections; check the open file limit");
         tokio::time::sleep(ACCEPT_BACKOFF).await;
     }
 
