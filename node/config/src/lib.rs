@@ -14,11 +14,15 @@ use serde::{Deserialize, Serialize};
 mod addresses;
 mod capture;
 mod lease;
+mod listen;
+mod paths;
 mod traces;
 
 pub use addresses::{GatewayAddresses, NodeAddresses, Publish, ServiceType};
 pub use capture::Capture;
 pub use lease::Lease;
+pub use listen::Listen;
+pub use paths::AccessLogOutput;
 pub use traces::Traces;
 
 /// A role of a peer. One process can have one role or both.
@@ -52,8 +56,8 @@ pub struct Config {
     /// Roles of this process: `gateway`, `reconciler` or both.
     #[serde(default = "both_roles")]
     pub roles: Vec<Role>,
-    /// Number of the node, from 1 to 254 and different on each node. Required in directory mode, and not allowed on a
-    /// cluster. Node n has the base address 127.n.0.1, and its Gateway g listens on 127.n.g.1.
+    /// Number of the node, from 1 to 254 and different on each node. Required in directory mode, except for a single
+    /// peer with `listen`, and not allowed on a cluster. Node n has the base address 127.n.0.1, and its Gateway g listens on 127.n.g.1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u8>,
     /// Base address on a cluster, at which other peers reach this one: the node's address for a gateway, the pod's for
@@ -75,6 +79,9 @@ pub struct Config {
     /// Directory of Kubernetes manifests to serve. Selects directory mode. Only reconcilers read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<PathBuf>,
+    /// In directory mode, where Gateways listen if not on their loopback addresses and declared ports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listen: Option<Listen>,
     /// Settings for running on a cluster. Set either this or `source`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Kubernetes>,
@@ -115,7 +122,7 @@ pub struct Config {
     /// enables it with the defaults. If unset, Service routes have no effect on this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capture: Option<Capture>,
-    /// Destination of the access log: `off`, `stderr` or the path of a file to append to.
+    /// Destination of the access log: `off`, `stdout`, `stderr` or the path of a file to append to.
     #[serde(default = "access_log_off")]
     pub access_log: String,
     /// Exports request spans to an OpenTelemetry collector. If unset, no spans are exported.
@@ -281,11 +288,15 @@ impl Config {
     /// # Errors
     /// The file is unreadable or invalid. The message names the file and the key.
     pub fn load(path: &Path, overrides: Overrides) -> anyhow::Result<Self> {
+        let bytes = std::fs::read(path).with_context(|| format!("cannot read configuration {}", path.display()))?;
         let text =
-            std::fs::read_to_string(path).with_context(|| format!("cannot read configuration {}", path.display()))?;
+            meshgate_core::text::decode(&bytes).map_err(|why| anyhow!("configuration {} {why}", path.display()))?;
         let mut config: Config =
             serde_saphyr::from_str(&text).with_context(|| format!("configuration {}", path.display()))?;
         config.node = overrides.node.unwrap_or(config.node);
+        if config.listen.is_some() && config.source.is_some() && config.seeds.is_empty() {
+            config.number.get_or_insert(1);
+        }
         if let [first, more @ ..] = overrides.addresses.as_slice() {
             (config.address, config.more_addresses) = (Some(*first), more.to_vec());
         }
@@ -315,11 +326,13 @@ impl Config {
                 let number =
                     self.number.context("number: required with `source`; use 1 to 254, different on each node")?;
                 ensure!((1..=254).contains(&number), "number: must be 1 to 254, is {number}");
-                ensure!(self.address.is_none(), "address: not allowed with `source`; set `number` instead");
+                ensure!(self.address.is_none(), "address: not allowed with `source`; set `number` or `listen.address`");
                 ensure!(self.extra_addresses.is_empty(), "extraAddresses: not allowed with `source`");
+                self.listen.as_ref().map_or(Ok(()), Listen::check)?;
             }
             (None, Some(kubernetes)) => {
                 ensure!(self.number.is_none(), "number: not allowed with `kubernetes`; set `address` instead");
+                ensure!(self.listen.is_none(), "listen: not allowed with `kubernetes`; see `gatewayAddresses`");
                 let address = self.address.context("address: required with `kubernetes`; use the node's address")?;
                 ensure!(!address.is_unspecified(), "address: other peers cannot reach {address}");
                 for (i, more) in self.more_addresses.iter().enumerate() {
@@ -338,6 +351,7 @@ impl Config {
         // The largest head must fit into one frame of the tunnel.
         let bytes = self.max_header_bytes;
         ensure!((1024..=131_072).contains(&bytes), "maxHeaderBytes: must be from 1024 to 131072, is {bytes}");
+        self.check_paths()?;
         self.trusted_proxies()?;
         self.proxy_protocol_from()?;
         if let Some(capture) = &self.capture {
@@ -347,6 +361,15 @@ impl Config {
         self.traces.as_ref().map_or(Ok(()), Traces::check)?;
         ensure!(!self.roles.is_empty(), "roles: must contain gateway, reconciler or both");
         Ok(())
+    }
+
+    fn check_paths(&self) -> anyhow::Result<()> {
+        AccessLogOutput::parse(&self.access_log)?;
+        let kubeconfig = self.kubernetes.as_ref().and_then(|kubernetes| kubernetes.kubeconfig.as_ref());
+        let optional = [("source", self.source.as_ref()), ("kubernetes.kubeconfig", kubeconfig)];
+        let optional = optional.into_iter().filter_map(|(key, path)| Some((key, path?)));
+        let mut all = [("run", &self.run), ("state", &self.state)].into_iter().chain(optional);
+        all.try_for_each(|(key, path)| paths::check(key, path))
     }
 
     /// The ranges of `trustedProxies`.
@@ -444,6 +467,35 @@ mod tests {
         assert_eq!(config.zone, None);
     }
 
+    #[test]
+    fn a_file_means_the_same_however_it_was_saved() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, windows) = (folder.path().join("config.yaml"), format!("\u{feff}{}", GOOD.replace('\n', "\r\n")));
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| windows.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+        for bytes in [windows.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            std::fs::write(&path, bytes).unwrap();
+            assert_eq!(Config::load(&path, Overrides::default()).unwrap(), parse(GOOD).unwrap());
+        }
+    }
+
+    #[test]
+    fn only_a_path_makes_the_access_log_a_file() {
+        for (value, expected) in [
+            ("off", AccessLogOutput::Off),
+            ("STDOUT", AccessLogOutput::Stdout),
+            ("stderr", AccessLogOutput::Stderr),
+            ("./stdout", AccessLogOutput::File(Path::new("./stdout"))),
+            ("requests", AccessLogOutput::File(Path::new("requests"))),
+        ] {
+            let config = parse(&format!("{GOOD}accessLog: {value}\n")).unwrap();
+            assert_eq!(AccessLogOutput::parse(&config.access_log).unwrap(), expected);
+        }
+        for value in ["true", "False", "on", "''", "'-'", "json", "syslog:server=a", "~/log", "tcp://a:514", "~", ""] {
+            let message = format!("{:#}", parse(&format!("{GOOD}accessLog: {value}\n")).unwrap_err());
+            assert!(message.contains("accessLog"), "{value}: {message}");
+        }
+    }
+
     const ON_A_CLUSTER: &str = "node: node-a\naddress: 10.88.0.11\nkubernetes: {}\nrun: /r\nstate: /t\n";
 
     fn config_of(addresses: &str) -> GatewayAddresses {
@@ -507,6 +559,11 @@ mod tests {
         for (text, field) in [
             (GOOD.replace("node: node-a", "node: Node_A"), "node"),
             (GOOD.replace("number: 1", "number: 0"), "number"),
+            (GOOD.replace("/t", "~/state"), "state: "),
+            (GOOD.replace("/r", "/run/user/$UID"), "run: "),
+            (GOOD.replace("/s\n", "https://example.com/a.yaml\n"), "source: "),
+            (format!("{GOOD}listen: {{ports: {{80: 8080, 81: 8080}}}}\n"), "listen.ports.81"),
+            (format!("{ON_A_CLUSTER}listen: {{}}\n"), "listen"),
             (format!("{GOOD}roles: []\n"), "roles"),
             (format!("{GOOD}trustedProxies: [10.0.0.0/8, 10.0.0.0/40]\n"), "trustedProxies[1]"),
             (format!("{GOOD}proxyProtocolFrom: [everybody]\n"), "proxyProtocolFrom[0]"),

@@ -104,6 +104,7 @@ impl Layout {
             address: None,
             zone: None,
             source: Some(self.source.clone()),
+            listen: None,
             kubernetes: None,
             run: self.root.path().join("run"),
             state: self.root.path().join("state"),

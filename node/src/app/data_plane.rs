@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use anyhow::Context;
+use meshgate_config::AccessLogOutput;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::capture::{Capture, CaptureDeps, CaptureStatusHandle};
 use meshgate_dataplane::edge::{CaptureSockets, Edge, EdgeConfig, EdgeDeps, LiveReport, SocketStore};
+use meshgate_dataplane::proxy::access_log::AccessLogWriter;
 use meshgate_dataplane::proxy::{
     AccessLog, AccessLogTarget, ClientLimiter, Clock, ExpectedPeers, PodHost, ProxyContext, ProxyMetrics, Spans,
     UpstreamTls,
@@ -106,6 +108,19 @@ impl InboundConnector for NoPods {
     }
 }
 
+fn open_access_log(configured: &str) -> anyhow::Result<(AccessLog, Option<AccessLogWriter>)> {
+    let target = match AccessLogOutput::parse(configured)? {
+        AccessLogOutput::Off => AccessLogTarget::Off,
+        AccessLogOutput::Stderr => AccessLogTarget::Stderr,
+        AccessLogOutput::File(path) => AccessLogTarget::File(path.to_owned()),
+        AccessLogOutput::Stdout => {
+            let (log, writer) = AccessLog::to(Box::new(std::io::stdout()));
+            return Ok((log, Some(writer)));
+        }
+    };
+    AccessLog::open(&target).with_context(|| format!("accessLog: cannot open {configured}"))
+}
+
 impl Base<'_> {
     fn proxy(
         &self,
@@ -114,13 +129,7 @@ impl Base<'_> {
         expected: ExpectedPeers,
         handles: &mut Vec<JoinHandle<()>>,
     ) -> anyhow::Result<Arc<ProxyContext>> {
-        let target = match self.config.access_log.as_str() {
-            "off" => AccessLogTarget::Off,
-            "stderr" => AccessLogTarget::Stderr,
-            path => AccessLogTarget::File(path.into()),
-        };
-        let (access_log, writer) =
-            AccessLog::open(&target).with_context(|| format!("accessLog: cannot open {}", self.config.access_log))?;
+        let (access_log, writer) = open_access_log(&self.config.access_log)?;
         self.telemetry.register(|registry| access_log.register(registry));
         if let Some(writer) = writer {
             handles.push(wiring::thread("access-log", move || writer.run())?);
@@ -160,7 +169,10 @@ impl Base<'_> {
         entrance: CaptureSockets,
         watchdog: Watchdog,
     ) -> anyhow::Result<Edge> {
+        let listen = self.config.listen.clone().unwrap_or_default();
         let config = EdgeConfig {
+            listen_address: listen.address,
+            listen_ports: listen.ports,
             node_number: self.config.number,
             node_addresses: self.config.node_addresses(),
             extra_addresses: self.config.extra_addresses.clone(),

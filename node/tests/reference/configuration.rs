@@ -18,7 +18,7 @@ fn minimal_file(mode: &str) -> Value {
         addresses["ranges"] = json!([]);
     }
     json!({
-        "run": "", "state": "", "ports": {}, "capture": {}, "traces": {"endpoint": ""},
+        "run": "", "state": "", "ports": {}, "listen": {}, "capture": {}, "traces": {"endpoint": ""},
         "kubernetes": {"gatewayAddresses": addresses, "publish": {}, "lease": {}},
     })
 }
@@ -43,6 +43,7 @@ fn default(file: &Value, pointer: &str, key: &str) -> String {
         Value::Null => "unset".to_owned(),
         Value::String(text) if text.is_empty() => "unset".to_owned(),
         Value::String(text) => format!("`{text}`"),
+        Value::Object(keys) if keys.is_empty() => "unset".to_owned(),
         Value::Object(keys) => {
             keys.get("mode").map_or("see below".to_owned(), |mode| format!("`mode: {}`", mode.as_str().unwrap()))
         }
@@ -53,6 +54,7 @@ fn default(file: &Value, pointer: &str, key: &str) -> String {
 fn type_name(rust_type: &str) -> String {
     let name = match rust_type.trim_end_matches('>').split_once('<') {
         Some(("Option", inner)) => return type_name(inner),
+        Some(("BTreeMap", "u16, u16")) => "map of ports",
         Some(("Vec", "IpAddr")) => "list of IP addresses",
         Some(("Vec", inner)) => return format!("list of {}s", type_name(inner)),
         _ => match rust_type {
@@ -63,7 +65,9 @@ fn type_name(rust_type: &str) -> String {
             "PathBuf" => "path",
             "IpAddr" => "IP address",
             "SocketAddr" => "IP address and port",
-            "Kubernetes" | "Ports" | "Capture" | "Traces" | "GatewayAddresses" | "Publish" | "Lease" => "section",
+            "Kubernetes" | "Ports" | "Listen" | "Capture" | "Traces" | "GatewayAddresses" | "Publish" | "Lease" => {
+                "section"
+            }
             other => panic!("name the type {other} here; if it is a section, add its table to the page too"),
         },
     };
@@ -102,6 +106,7 @@ fn the_page_matches_the_keys_flags_and_variables() {
     for (name, opening, pointer) in [
         ("top level", "struct Config {", ""),
         ("ports", "struct Ports {", "/ports"),
+        ("listen", "struct Listen {", "/listen"),
         ("kubernetes", "struct Kubernetes {", "/kubernetes"),
         ("publish", "struct Publish {", "/kubernetes/publish"),
         ("lease", "struct Lease {", "/kubernetes/lease"),

@@ -1,5 +1,6 @@
 //! The edge's limits, timeouts and listening options.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,10 @@ use super::bound::BoundSocket;
 pub struct EdgeConfig {
     /// The node's number n in loopback mode, where Gateway g listens on 127.n.g.1. `None` disables loopback Gateways.
     pub node_number: Option<u8>,
+    /// Replaces the address of every loopback Gateway.
+    pub listen_address: Option<IpAddr>,
+    /// The ports to bind in place of those that listeners declare.
+    pub listen_ports: BTreeMap<u16, u16>,
     /// The node's own addresses, for Gateways that listen on node ports.
     pub node_addresses: Vec<IpAddr>,
     /// Further addresses for those Gateways, which are bound even while the node does not have them.
@@ -59,8 +64,9 @@ impl EdgeConfig {
         if !self.http3 || bound.protocol != Protocol::Https {
             return None;
         }
-        // If a privileged port was bound at an offset, clients connect to the offset port.
-        let moved = bound.port.checked_add(self.port_offset_below_1024) == Some(bound.address.port());
+        // If the port was replaced, or bound at an offset, clients connect to the port that is bound.
+        let moved = self.listen_ports.contains_key(&bound.port)
+            || bound.port.checked_add(self.port_offset_below_1024) == Some(bound.address.port());
         let port = if moved { bound.address.port() } else { bound.port };
         HeaderValue::try_from(format!("h3=\":{port}\"; ma=86400")).ok()
     }
@@ -70,6 +76,8 @@ impl Default for EdgeConfig {
     fn default() -> Self {
         EdgeConfig {
             node_number: None,
+            listen_address: None,
+            listen_ports: BTreeMap::new(),
             node_addresses: Vec::new(),
             extra_addresses: Vec::new(),
             threads: 0,

@@ -181,10 +181,11 @@ impl Listeners {
         let config = &self.shared.config;
         let Some(address) = table.gateway_address(&bind.gateway) else { return Vec::new() };
         let Some(port) = address.target(bind.port, transport) else { return Vec::new() };
+        let port = config.listen_ports.get(&port).copied().unwrap_or(port);
         let ips = match address {
             GatewayAddress::Loopback(gateway) => {
                 let ip = |node| IpAddr::V4(Ipv4Addr::new(127, node, *gateway, 1));
-                config.node_number.map(ip).into_iter().collect()
+                config.listen_address.or(config.node_number.map(ip)).into_iter().collect()
             }
             GatewayAddress::Fixed(addresses) => addresses.clone(),
             GatewayAddress::Node(_) => [&config.node_addresses[..], &config.extra_addresses].concat(),

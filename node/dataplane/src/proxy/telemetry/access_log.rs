@@ -223,9 +223,14 @@ impl AccessLog {
             AccessLogTarget::Stderr => Box::new(io::stderr()),
             AccessLogTarget::File(path) => Box::new(std::fs::OpenOptions::new().create(true).append(true).open(path)?),
         };
+        let (log, writer) = AccessLog::to(output);
+        Ok((log, Some(writer)))
+    }
+
+    /// Creates a log that goes to `output`.
+    pub fn to(output: Box<dyn Write + Send>) -> (AccessLog, AccessLogWriter) {
         let (sender, queue) = sync_channel(QUEUE);
-        let log = AccessLog { queue: Some(sender), dropped: Arc::default() };
-        Ok((log, Some(AccessLogWriter { queue, output })))
+        (AccessLog { queue: Some(sender), dropped: Arc::default() }, AccessLogWriter { queue, output })
     }
 
     /// Whether the log is enabled.
