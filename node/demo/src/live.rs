@@ -1,4 +1,4 @@
-//! The interactive demo: prints the overview once, then updates the live status until Ctrl-C.
+//! The interactive demo: prints the overview, then updates it and the live status until Ctrl-C.
 
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
@@ -8,8 +8,9 @@ use anyhow::Context;
 use super::fleet::{Fleet, NODES};
 use super::layout::Layout;
 use super::screen::{Overview, Screen};
-use super::view::poll_status;
+use super::view::{View, poll_status};
 use crate::environment::{Access, Environment};
+use crate::listeners::Listeners;
 use crate::suggestions;
 
 /// How often the peers are polled.
@@ -26,22 +27,50 @@ pub async fn run<W: Write>(
     screen: &mut Screen<W>,
 ) -> anyhow::Result<()> {
     let fleet = stage.fleet.as_ref().context("no peers are running")?;
+    let mut current = overview(layout, stage, access, access.listeners.clone()).await?;
+    let mut starts = [1; NODES.len()];
+    let mut shown = screen.print(&current.lines());
+    while shown.is_ok() {
+        let view = poll_status(&access.admins, fleet, stage.echoes.as_ref()).await;
+        let mut lines = restarts(fleet, &mut starts);
+        if let Some(listeners) = agreed_listeners(&view)
+            && let Ok(now) = overview(layout, stage, access, listeners).await
+            && now.served_lines() != current.served_lines()
+        {
+            lines.extend([String::new(), "The manifests have changed.".to_owned()]);
+            lines.extend(now.served_lines().into_iter().chain([String::new()]));
+            current = now;
+        }
+        shown = screen.print(&lines).and_then(|()| screen.draw(&view));
+        tokio::time::sleep(REFRESH).await;
+    }
+    ignore_closed(shown)
+}
+
+async fn overview(
+    layout: &Layout,
+    stage: &Environment,
+    access: &Access,
+    listeners: Listeners,
+) -> anyhow::Result<Overview> {
     let (mut tries, mut routes) = (Vec::new(), Vec::new());
     if layout.own_source() {
-        tries = suggestions::all(&access.listeners, &layout.certificate());
+        tries = suggestions::all(&listeners, &layout.certificate());
     } else if let Some(first) = access.admins.first() {
         routes = first.routes().await?;
     }
     let backends = stage.echoes.as_ref().map(|echoes| echoes.backends().to_vec()).unwrap_or_default();
-    let scene = Overview::new(layout, access.listeners.clone(), backends, tries, routes);
-    let mut starts = [1; NODES.len()];
-    let mut shown = screen.print(&scene.lines());
-    while shown.is_ok() {
-        let view = poll_status(&access.admins, fleet, stage.echoes.as_ref()).await;
-        shown = screen.print(&restarts(fleet, &mut starts)).and_then(|()| screen.draw(&view));
-        tokio::time::sleep(REFRESH).await;
-    }
-    ignore_closed(shown)
+    Ok(Overview::new(layout, listeners, backends, tries, routes))
+}
+
+/// The peers' listeners, if all peers are ready and serve the same revision. A restart must not look like an edit.
+fn agreed_listeners(view: &View) -> Option<Listeners> {
+    let head = view.rows.first()?.status.as_ref()?.head;
+    let bound = view.rows.iter().map(|row| {
+        let status = row.status.as_ref().filter(|status| status.ready && status.head == head)?;
+        Some((row.node, status.bound.clone()))
+    });
+    bound.collect::<Option<_>>().map(Listeners::new)
 }
 
 /// One line for each peer that was restarted since the last poll.

@@ -156,7 +156,7 @@ pub fn with_certificate(text: &str, fresh: &SelfSigned) -> anyhow::Result<String
 /// report them.
 ///
 /// # Errors
-/// The directory or a file cannot be read.
+/// The directory cannot be read.
 pub fn of_folder(folder: &Path) -> anyhow::Result<Vec<Document>> {
     let mut paths: Vec<_> = std::fs::read_dir(folder)
         .with_context(|| format!("cannot read the directory {}", folder.display()))?
@@ -166,7 +166,8 @@ pub fn of_folder(folder: &Path) -> anyhow::Result<Vec<Document>> {
     paths.sort();
     let mut all = Vec::new();
     for path in paths {
-        let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let bytes = std::fs::read(&path).unwrap_or_default();
+        let text = meshgate_core::text::decode(&bytes).unwrap_or_default();
         all.extend(documents(&text).unwrap_or_default());
     }
     Ok(all)

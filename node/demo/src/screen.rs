@@ -1,5 +1,5 @@
-//! The demo's output: an overview that is printed once, and a live status below it. On a terminal the status is redrawn
-//! in place; otherwise one line is printed for each change.
+//! The demo's output: an overview, and a live status below it. On a terminal the status is redrawn in place; otherwise
+//! one line is printed for each change.
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ pub const WIDTH: usize = 100;
 /// The most routes of a user's directory that are listed. `meshctl routes` shows all of them.
 const MAX_ROUTES: usize = 20;
 
-/// The overview: everything that does not change while the demo runs.
+/// The overview: the nodes, the Gateways and what to try.
 #[derive(Clone, Debug)]
 pub struct Overview {
     /// Where the manifests are.
@@ -57,13 +57,28 @@ impl Overview {
         }
     }
 
-    /// The part that is printed once.
+    /// The whole overview.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = vec![
             "meshgate demo: three peers on this machine, each a gateway and a reconciler. Ctrl-C to stop.".to_owned(),
         ];
         lines.extend([String::new(), "NODES".to_owned()]);
         self.node_lines(&mut lines);
+        lines.extend(self.served_lines());
+        lines.extend([String::new(), "INSPECT AND EDIT".to_owned()]);
+        lines.push("  meshctl routes     (or: peers, verify, leader, analyze)".to_owned());
+        lines.push("  in a checkout, meshctl is: cargo run --release -p meshctl --".to_owned());
+        let copied = if self.own_source { " (a copy; edit it and watch the revision)" } else { "" };
+        lines.push(format!("  manifests  {}{copied}", self.source.display()));
+        lines.push(format!("  logs       {}", self.logs.display()));
+        lines.push("  kill -9 the leader's PID to see a failover; the demo restarts a peer that exits".to_owned());
+        lines.push(String::new());
+        lines
+    }
+
+    /// The part that depends on the manifests.
+    pub fn served_lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
         lines.extend([String::new(), "GATEWAYS (n is 1, 2 or 3 for node-a, node-b or node-c)".to_owned()]);
         let summaries = self.listeners.summaries();
         if summaries.is_empty() {
@@ -82,14 +97,6 @@ impl Overview {
         } else {
             self.try_lines(&mut lines)
         }
-        lines.extend([String::new(), "INSPECT AND EDIT".to_owned()]);
-        lines.push("  meshctl routes     (or: peers, verify, leader, analyze)".to_owned());
-        lines.push("  in a checkout, meshctl is: cargo run --release -p meshctl --".to_owned());
-        let copied = if self.own_source { " (a copy; edit it and watch the revision)" } else { "" };
-        lines.push(format!("  manifests  {}{copied}", self.source.display()));
-        lines.push(format!("  logs       {}", self.logs.display()));
-        lines.push("  kill -9 the leader's PID to see a failover; the demo restarts a peer that exits".to_owned());
-        lines.push(String::new());
         lines
     }
 

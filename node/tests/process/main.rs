@@ -8,11 +8,13 @@ mod admin;
 #[path = "../../control/tests/kube/server.rs"]
 mod api_server;
 mod conditions;
+mod demo;
 mod explain;
 mod namespace;
 mod open_files;
 mod peer;
 mod ports;
+mod standalone;
 #[path = "../support/mod.rs"]
 mod support;
 mod traces;
