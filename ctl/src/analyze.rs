@@ -37,6 +37,9 @@ pub struct Args {
     fail_on: FailOn,
 }
 
+/// How long `explain` waits for the leader's findings, after it has printed its answer.
+const CAVEATS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum FailOn {
     Warning,
@@ -67,7 +70,8 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     }
     sort(&mut findings);
     let fails = findings.iter().any(|finding| match args.fail_on {
-        FailOn::Warning => true,
+        // On a cluster, Kubernetes creates the endpoints that the files lack.
+        FailOn::Warning => finding.code != code::NO_ENDPOINTS,
         FailOn::Error => finding.severity == "error",
         FailOn::Never => false,
     });
@@ -75,13 +79,17 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     Ok(Outcome::finding_if(fails))
 }
 
-/// Whether a finding may be about a namespace. One without an object, or with misspelt metadata, may be about any.
+/// Whether a finding may be about a namespace. An error without an object, or in a misspelt field near the top, may be
+/// about any.
 fn concerns(finding: &Finding, namespace: &str) -> bool {
     let (object, field) = (&finding.object, finding.field.as_deref().unwrap_or_default());
     object.namespace == namespace
-        || object.kind.is_empty()
+        || (object.kind.is_empty() && finding.severity == "error")
         || (object.kind == "Namespace" && object.name == namespace)
-        || (finding.code == code::UNKNOWN_FIELD && !field.starts_with("spec.") && finding.severity == "error")
+        || (finding.code == code::UNKNOWN_FIELD
+            && !field.starts_with("spec.")
+            && !field.contains('[')
+            && finding.severity == "error")
         || finding.code == code::OTHER_CONTROLLER
 }
 
@@ -116,7 +124,8 @@ pub async fn print_live_caveats(mesh: &Mesh) {
         let in_file = finding.origin.is_some() && finding.code.as_str() < code::CERTIFICATE;
         finding.severity == "error" && (in_file || finding.object.kind.is_empty())
     };
-    live(mesh).await.unwrap_or_default().iter().filter(is_unread).for_each(print_to_stderr);
+    let findings = tokio::time::timeout(CAVEATS_TIMEOUT, live(mesh)).await.ok().and_then(Result::ok);
+    findings.unwrap_or_default().iter().filter(is_unread).for_each(print_to_stderr);
 }
 
 fn print_to_stderr(finding: &Finding) {

@@ -197,11 +197,34 @@ fn a_field_that_could_widen_a_route_refuses_it() {
     Folder::new()
         .with("gateway.yaml", GATEWAY.replace("hostname", "hostnmae"))
         .reports("MG0017", &["Error", "yaml:15"]);
-    for (right, wrong) in
-        [("annotations", "annotation"), ("    nginx", "  nginx"), ("range", "ranges"), ("annotations", "labels")]
-    {
+    for (right, wrong) in [("annotations", "annotation"), ("    nginx", "  nginx"), ("annotations", "labels")] {
         Folder::new().with("i.yaml", INGRESS.replace(right, wrong)).reports("MG0017", &["Error", "office", "left out"]);
     }
+}
+
+#[test]
+fn a_mistake_does_not_take_away_other_protection() {
+    let folder = Folder::new().with("i.yaml", INGRESS.replace("range", "ranges"));
+    folder.reports("MG0017", &["Error", "office", "responds with 500"]);
+    assert!(folder.run("explain -f in office.example/", "").1.contains("500"));
+
+    let pod = "apiVersion: v1\nkind: Pod\nmetadata:\n  name: cart\n  example.com/scrape: 'true'\n";
+    let found = Folder::new().with("pod.yaml", pod).findings("MG0017");
+    assert!(found.len() == 1 && !found[0].contains("left out"), "{found:?}");
+}
+
+#[test]
+fn a_policy_with_a_misspelt_namespace_denies_nothing_elsewhere() {
+    let policy = "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: p, namspace: shop}\n\
+                  spec: {podSelector: {}}\n";
+    let folder = Folder::new().with("p.yaml", policy);
+    folder.reports("MG", &["MG0017", "`namespace`", "left out"]);
+}
+
+#[test]
+fn files_without_endpoints_pass_because_a_cluster_adds_them() {
+    let (code, output, _) = Folder::new().with("slice.yaml", "").run("analyze -f in", "");
+    assert!(code == 0 && output.contains("MG0032"), "{code}: {output}");
 }
 
 #[test]

@@ -160,7 +160,9 @@ pub(super) struct Content {
 
 /// Reads a regular file.
 pub(super) fn read(path: &Path) -> Result<Content, ReadError> {
-    let file = File::open(path)?;
+    // Opening a named pipe would otherwise wait for a writer.
+    let flags = rustix::fs::OFlags::RDONLY | rustix::fs::OFlags::NONBLOCK | rustix::fs::OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, rustix::fs::Mode::empty()).map_err(std::io::Error::from)?);
     let meta = file.metadata()?;
     if !meta.is_file() {
         return Err(ReadError::Unusable("is not a file".to_owned()));

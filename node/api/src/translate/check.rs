@@ -12,13 +12,22 @@ pub(super) struct Checker {
     pub(super) refused: bool,
     /// The object is from a file, so no API server has checked its field names.
     pub(super) from_file: bool,
+    /// An unknown field looks like `metadata.namespace`.
+    pub(super) misspelt_namespace: bool,
     origin: String,
     findings: Vec<Finding>,
 }
 
 impl Checker {
     pub(super) fn new(origin: &str) -> Self {
-        Checker { object: None, refused: false, from_file: false, origin: origin.to_owned(), findings: Vec::new() }
+        Checker {
+            object: None,
+            refused: false,
+            from_file: false,
+            misspelt_namespace: false,
+            origin: origin.to_owned(),
+            findings: Vec::new(),
+        }
     }
 
     pub(super) fn kind(&self) -> Option<ObjectKind> {

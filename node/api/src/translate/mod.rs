@@ -176,6 +176,14 @@ fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Tra
         unknown_fields::quote_labels(&mut value, &mut check);
         unknown_fields::check_metadata(&value, &mut check);
         head.labels = meta::labels(&value, &name);
+        if check.misspelt_namespace && value["metadata"].get("namespace").is_none() {
+            // Even a policy is left out, because it would otherwise deny traffic in a namespace that it is not meant for.
+            let findings = check.into_findings();
+            let refusal = Some(refusal(head.generation, None, &findings));
+            return Translated { name: Some(name), findings, refusal, ..Translated::default() };
+        }
+        // No policy would apply to a Pod that is left out.
+        check.refused &= kind != ObjectKind::Pod;
     }
     let mut key = None;
     let spec = spec(kind, value, &mut check, is_certificate.then_some(&mut key));

@@ -160,6 +160,7 @@ fn judge(field: &UnknownField<'_>, check: &mut Checker) {
     let emptied = known.iter().find(|known| narrows(known) && siblings.get(**known).is_some_and(Value::is_null));
     let nested = || narrowing.clone().find(|(field, _)| !COMMON.contains(field) && has_key(&siblings[*name], field));
     let (widens, hint) = if let Some(meant) = spelling::nearest(name, known.iter().copied()) {
+        check.misspelt_namespace |= narrows(meant) && (parent.as_str(), meant) == ("metadata", "namespace");
         (narrows(meant), format!("did you mean `{meant}`?"))
     } else if let Some((meant, place)) = synonym.or_else(similar).or_else(nested) {
         (true, format!("`{meant}` belongs in {place}"))

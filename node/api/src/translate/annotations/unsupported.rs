@@ -154,9 +154,14 @@ pub(super) fn report_remaining(annotations: Annotations, check: &mut Checker) ->
             );
             check.error(code::UNSUPPORTED, &field, message);
         } else if let Some(meant) = misspelt_guard(name, ours).filter(|_| check.from_file) {
-            let message =
-                format!("is not known, and ignoring it could admit more traffic (did you mean `{NGINX}{meant}`?)");
-            check.refuse(code::UNKNOWN_FIELD, &field, message);
+            // Leaving the Ingress out would hand its paths to other Ingresses of the host.
+            broken = true;
+            closes_hosts |= is_for_hosts(meant);
+            let message = format!(
+                "is not known, and ignoring it could admit more traffic: the Ingress responds with 500 (did you mean \
+                 `{NGINX}{meant}`?)"
+            );
+            check.error(code::UNKNOWN_FIELD, &field, message);
         } else {
             let action =
                 of(&IGNORED, name).filter(|_| !ours).unwrap_or("this version of meshgate does not recognize it");
