@@ -67,6 +67,8 @@ async fn target_host_and_reason_phrase_arrive_as_sent() {
             assert!(answer.contains("\\nhost: App.Test.:080\\r"), "{}: {answer}", way.name);
         }
         let answer = get(way.address, b"/a/../%62?\"", "").await;
+        let trailing = get(way.address, b"/admin\xa0", "").await;
+        assert!(trailing.contains("GET /admin%A0 HTTP/1.1"), "a Latin-1 space is escaped at the end: {trailing}");
         assert!(answer.contains("GET /b?\\\" HTTP/1.1"), "dot segments are removed: {answer}");
         way.end().await;
     }
@@ -229,6 +231,36 @@ async fn an_upgrade_request_may_have_a_body() {
         stream.write_all(post("/plain", "Content-Length: 2").as_bytes()).await.unwrap();
         let head = read_head(&mut stream).await;
         assert!(head.starts_with("HTTP/1.1 200 "), "a pod may decline before the body arrives: {head}");
+        drop(stream);
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_declined_upgrade_with_a_body_ends_the_pods_connection() {
+    // This pod ignores `close`, and responds with the number of requests that the connection has carried.
+    let pod = serving(|mut stream| async move {
+        for count in 1.. {
+            let mut head = Vec::new();
+            while !head.ends_with(b"\r\n\r\n") {
+                let Ok(byte) = stream.read_u8().await else { return };
+                head.push(byte);
+            }
+            if head.starts_with(b"POST") {
+                assert!(String::from_utf8(head).unwrap().contains("connection: upgrade, close"));
+                stream.read_u16().await.unwrap();
+            }
+            stream.write_all(format!("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n{count}").as_bytes()).await.unwrap();
+        }
+    })
+    .await;
+    for way in Way::all(pod.address, AppProtocol::Http1).await {
+        let mut stream = TcpStream::connect(way.address).await.unwrap();
+        let request =
+            "POST / HTTP/1.1\r\nHost: s\r\nConnection: upgrade\r\nUpgrade: tcp\r\nContent-Length: 2\r\n\r\n{}";
+        stream.write_all(request.as_bytes()).await.unwrap();
+        assert!(read_head(&mut stream).await.starts_with("HTTP/1.1 200 "), "{}", way.name);
+        assert!(get(way.address, b"/", "").await.ends_with("\r\n\r\n1"), "{}", way.name);
         drop(stream);
         way.end().await;
     }

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
+use http::header::CONNECTION;
 use http::{Response, StatusCode, request, response};
 use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -275,8 +276,14 @@ where
         let timeout = said.idle_timeout().or(self.hint.map(|hint| hint.timeout));
         let framing = said.of_response(&self.head.method, parts.status, parts.version);
         let known = !matches!(framing, Framing::Unknown | Framing::UntilClose);
+        let closes = self.head.headers.get(CONNECTION).is_some_and(|value| value == super::UPGRADE_OR_CLOSE);
         let body = Incoming {
-            keep: known && plain && !self.repaired && self.broken.is_none() && said.keeps_alive(parts.version),
+            keep: known
+                && plain
+                && !closes
+                && !self.repaired
+                && self.broken.is_none()
+                && said.keeps_alive(parts.version),
             hint: timeout.map(|timeout| KeepAlive { timeout, since: Instant::now() }),
             connection: Some((self.stream, self.input)),
             upload: (self.broken.is_none() && !self.upload.is_done()).then(|| Box::new(self.upload)),

@@ -20,7 +20,15 @@ const DECODED_PARAMETERS: Liberties = 32;
 const ALL: Liberties = 63;
 
 /// The readings that are tried for a path without hidden dot segments.
-const USUAL: [Liberties; 4] = [SLASH | MERGE, SLASH | MERGE | BACKSLASH, SLASH | MERGE | BACKSLASH | LAX, ALL];
+const USUAL: [Liberties; 7] = [
+    SLASH | MERGE,
+    SLASH | MERGE | BACKSLASH,
+    SLASH | MERGE | BACKSLASH | LAX,
+    SLASH | MERGE | PARAMETERS,
+    SLASH | MERGE | DECODED_PARAMETERS,
+    ALL & !PARAMETERS,
+    ALL,
+];
 
 /// A normalised path as seen by a backend that decodes escapes and merges empty segments, as nginx and many
 /// applications do. The result has the form of [`super::pattern`]. Returns `None` if that changes nothing, which is the
@@ -174,6 +182,7 @@ mod tests {
             ("/admin%0A", "/admin"),
             ("/%C1%A1dmin", "/admin"),
             ("/admin;a=b/x", "/admin/x"),
+            ("/;%2Fadmin", "/admin"),
             ("/p/..;/admin", "/admin"),
             ("/p/..%2F..%2F..%2Fadmin", "/admin"),
             // Only for a backend that decodes slashes and gives backslashes no meaning.

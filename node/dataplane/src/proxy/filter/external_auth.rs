@@ -81,7 +81,10 @@ async fn check(
         StatusCode::UNAUTHORIZED => Err(match &auth.sign_in {
             Some(template) => {
                 let scheme = routed.connection.scheme(&parts.headers);
-                LocalReply::redirect(302, &sign_in(template, scheme, host(parts), &target(routed.canonical)))
+                LocalReply::redirect(
+                    302,
+                    &sign_in(template, scheme, &host(routed.canonical), &target(routed.canonical)),
+                )
             }
             None => LocalReply::unauthenticated(response.headers.get(header::WWW_AUTHENTICATE)),
         }),
@@ -94,8 +97,9 @@ fn target(Canonical { path, query, .. }: &Canonical) -> String {
     query.as_ref().map_or_else(|| path.clone(), |query| format!("{path}?{query}"))
 }
 
-fn host(parts: &request::Parts) -> &str {
-    parts.headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
+/// The host as it was matched. In the client's spelling it could miss the rules of the authentication service.
+fn host(Canonical { host, port, .. }: &Canonical) -> String {
+    port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"))
 }
 
 /// The client's head without a body, plus the headers that ingress-nginx adds. `None` if the filter's method or path is
@@ -110,7 +114,8 @@ fn subrequest_head(auth: &ExternalAuth, routed: Routed<'_>, parts: &request::Par
     head.uri = auth.path.parse().ok()?;
     let headers = &mut head.headers;
     BODY_HEADERS.iter().for_each(|name| drop(headers.remove(name)));
-    let (host, target) = (host(parts), target(routed.canonical));
+    let (host, target) = (host(routed.canonical), target(routed.canonical));
+    let is_own_forwarded_host = parts.headers.get("x-forwarded-host") == parts.headers.get(header::HOST);
     let mut set = |name, value: &str| -> Option<()> {
         headers.insert(HeaderName::from_static(name), HeaderValue::from_str(value).ok()?);
         Some(())
@@ -118,8 +123,9 @@ fn subrequest_head(auth: &ExternalAuth, routed: Routed<'_>, parts: &request::Par
     set("x-original-url", &format!("{}://{host}{target}", routed.connection.scheme(&parts.headers)))?;
     set("x-original-method", parts.method.as_str())?;
     set("x-auth-request-redirect", &target)?;
-    if !auth.host.is_empty() {
-        set("host", &auth.host)?;
+    set("host", if auth.host.is_empty() { &host } else { &auth.host })?;
+    if is_own_forwarded_host {
+        set("x-forwarded-host", &host)?;
     }
     Some(head)
 }

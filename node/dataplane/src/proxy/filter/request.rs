@@ -113,7 +113,8 @@ impl<'a> FilteredRequest<'a> {
 /// Replaces the client's path if it is not a spelling of `path`, as after a rewrite or the removal of dot segments.
 fn with_path(raw: RawTarget, path: &str) -> Option<RawTarget> {
     match raw.split() {
-        (sent, _) if is_spelling_of(sent, path) => Some(raw),
+        // Servers that split the request line as Latin-1 text take these two bytes for spaces, and would drop them.
+        (sent, _) if is_spelling_of(sent, path) && !matches!(sent.last(), Some(0x85 | 0xa0)) => Some(raw),
         (_, query) => RawTarget::new([path.as_bytes(), query].concat().into()),
     }
 }

@@ -12,7 +12,7 @@ use http::header::{TRANSFER_ENCODING, UPGRADE};
 use http::{Method, Request, Response, Uri, Version, request};
 use http_body::Body as _;
 use http_body_util::{BodyExt, Full};
-use meshgate_core::sanitize::path::normalise_with;
+use meshgate_core::sanitize::path::{is_spelling_of, normalise_with};
 use meshgate_core::snapshot::{AppProtocol, SnapshotId, Transport};
 use meshgate_core::table::{Denial, LocalEndpointState as Known, PolicyVerdict};
 use meshgate_http::h1::Interim;
@@ -416,18 +416,20 @@ fn denied_response(reason: &'static str) -> Response<Body> {
 }
 
 /// Checks a request against the verdict. The sending peer may be compromised. So if rules inspect requests, the path
-/// must be normalized, and an `h2c` upgrade is denied because the requests after it would not be inspected.
+/// may differ from its normal form only in escapes, and an `h2c` upgrade is denied because the requests after it would not be inspected.
 fn authorize_request(verdict: &PolicyVerdict, parts: &request::Parts) -> Result<(), Denial> {
-    let path = parts.uri.path();
-    let is_inspectable = || {
-        let mut protocols =
-            parts.headers.get_all(UPGRADE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b','));
-        normalise_with(path, true).is_ok_and(|normal| normal == path)
-            && !protocols.any(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"h2c"))
-    };
-    match verdict {
-        PolicyVerdict::Requests(_) if !is_inspectable() => Err(Denial::Authorization),
-        _ => verdict.of_request(parts.method.as_str(), path),
+    let (method, path) = (parts.method.as_str(), parts.uri.path());
+    if !matches!(verdict, PolicyVerdict::Requests(_)) {
+        return verdict.of_request(method, path);
+    }
+    // Peers of the first release leave some characters unescaped, such as braces.
+    let normal = normalise_with(path, true).ok().filter(|normal| is_spelling_of(path.as_bytes(), normal));
+    let mut protocols = parts.headers.get_all(UPGRADE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b','));
+    match normal {
+        Some(normal) if !protocols.any(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"h2c")) => {
+            verdict.of_request(method, &normal)
+        }
+        _ => Err(Denial::Authorization),
     }
 }
 
