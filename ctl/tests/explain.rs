@@ -9,6 +9,12 @@ const MANIFESTS: &str = "
 {apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: web},
  spec: {gatewayClassName: ours, listeners: [{name: http, port: 8080, protocol: HTTP}]}}
 ---
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: lax},
+ spec: {gatewayClassName: ours, listeners: [{name: http, port: 8081, protocol: HTTP}],
+  infrastructure: {parametersRef: {group: meshgate.dev, kind: GatewayParameters, name: lax}}}}
+---
+{apiVersion: meshgate.dev/v1alpha1, kind: GatewayParameters, metadata: {name: lax}, spec: {allowHiddenDotSegments: true}}
+---
 {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: shop},
  spec: {parentRefs: [{name: web}, {group: '', kind: Service, name: cart}], rules: [
   {backendRefs: [{name: cart, port: 80}]},
@@ -45,6 +51,9 @@ fn the_status_depends_on_policies_backends_and_the_client() {
     std::fs::write(folder.path().join("all.yaml"), format!("---{MANIFESTS}")).unwrap();
     for (question, code, text) in [
         ("a.test:8080/", 0, "Gateway default/web, port 8080: HTTPRoute default/shop#0\n"),
+        ("a.test:8080/<a>?\"b\"", 0, "8080: HTTPRoute default/shop#0\n"),
+        ("a.test:8080/a/..%2Fb", 1, "is rejected: 400"),
+        ("a.test:8081/a/..%2Fb", 1, "Gateway default/lax, port 8081: 404 no_route"),
         ("a.test:8080/ -X POST", 1, "8080: 403 denied_authorization (HTTPRoute default/shop#0)\n"),
         ("a.test:8080/empty", 1, "8080: 503 no_endpoints (HTTPRoute default/shop#1)\n"),
         ("a.test:8080/split", 1, "or 500 backend_invalid if the backend (BackendNotFound) is chosen (25% of requests)"),

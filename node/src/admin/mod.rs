@@ -83,7 +83,8 @@ impl AdminContext {
 /// The settings of a peer that `Explain` needs.
 pub(crate) fn sender(config: &meshgate_config::Config) -> anyhow::Result<Sender> {
     let trusted_proxies = config.trusted_proxies()?.into();
-    Ok(Sender { address: None, trusted_proxies, keep_underscores: config.underscores_in_headers })
+    let max_header_bytes = Some(config.max_header_bytes as usize);
+    Ok(Sender { address: None, trusted_proxies, keep_underscores: config.underscores_in_headers, max_header_bytes })
 }
 
 /// Converts a head ID to its protobuf message.

@@ -137,7 +137,8 @@ fn fixed_objects() -> Vec<String> {
 }
 
 fn requests() -> impl Strategy<Value = ExplainRequest> {
-    let paths = select(&["/r0", "/r1/x", "/r2?q=1", "/r3", "/r0/../r3", "/none", "/../r0"][..]);
+    let paths =
+        select(&["/r0", "/r1/x", "/r2?q=1", "/r3", "/r0/../r3", "/r1/<a>?\"b\"", "/r0/..%2Fr3", "/none", "/../r0"][..]);
     let methods = select(&["GET", "POST", "OPTIONS"][..]);
     (any::<bool>(), methods, paths, subsequence(HEADERS, 0..4), select(SOURCES)).prop_map(
         |(ingress, method, path, headers, source)| {
@@ -155,19 +156,15 @@ fn requests() -> impl Strategy<Value = ExplainRequest> {
 
 /// Sends the request to the socket of its port. Returns the status and the reason in the body, if there is one.
 async fn send(peer: &Administered, request: &ExplainRequest) -> (u32, String) {
-    let url: http::Uri = request.url.parse().unwrap();
+    let (port, target) = request.url.strip_prefix("http://gateway.test:").unwrap().split_once('/').unwrap();
     let bound = peer.client.clone().get_status(GetStatusRequest {}).await.unwrap().into_inner().bound;
-    let to = bound.iter().find(|bound| Some(bound.port) == url.port_u16().map(u32::from)).unwrap();
+    let to = bound.iter().find(|bound| bound.port.to_string() == port).unwrap();
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(SocketAddr::new(request.source.parse().unwrap(), 0)).unwrap();
     let mut stream = socket.connect(to.address.parse().unwrap()).await.unwrap();
     let headers: String = request.headers.iter().map(|Header { name, value }| format!("{name}: {value}\r\n")).collect();
     let body = if headers.contains("content-length") { "body\n" } else { "" };
-    let text = format!(
-        "{} {} HTTP/1.1\r\n{headers}connection: close\r\n\r\n{body}",
-        request.method,
-        url.path_and_query().unwrap()
-    );
+    let text = format!("{} /{target} HTTP/1.1\r\n{headers}connection: close\r\n\r\n{body}", request.method);
     stream.write_all(text.as_bytes()).await.unwrap();
     let mut response = String::new();
     tokio::time::timeout(TIMEOUT, stream.read_to_string(&mut response)).await.unwrap().unwrap();
@@ -230,7 +227,7 @@ fn explain_gives_the_status_that_the_client_gets() {
         },
     );
     result.unwrap_or_else(|error| panic!("{error}"));
-    let all = "200, 204, 301, 308, 400 path_above_root, 401 unauthorized, 403 client_denied, 403 denied_authorization, \
+    let all = "200, 204, 301, 308, 400 path_above_root, 400 path_hidden_dots, 401 unauthorized, 403 client_denied, 403 denied_authorization, \
                404 no_route, 413 body_too_large, 500 auth_failed, 500 backend_invalid, 500 backend_untrusted, \
                500 no_backend, 500 rule_broken, 503 no_endpoints";
     assert_eq!(Vec::from_iter(certain.into_inner()).join(", "), all, "every kind of reply is predicted exactly");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use http::{Request, request};
+use meshgate_core::sanitize::path::escaped;
 use meshgate_core::snapshot::{Frontend, Key};
 use meshgate_core::table::{MatchOutcome, RouteExplanation, RouteLine, Sender, Table};
 use meshgate_proto::admin as pb;
@@ -134,7 +135,9 @@ impl Client {
 }
 
 fn parts(request: &pb::ExplainRequest) -> Result<request::Parts, http::Error> {
-    let mut builder = Request::builder().method(request.method.as_str()).uri(&request.url);
+    // A peer accepts these characters unescaped, but a `Uri` does not.
+    let url = escaped(request.url.as_bytes(), |byte| matches!(byte, b'"' | b'<' | b'>' | b'`'));
+    let mut builder = Request::builder().method(request.method.as_str()).uri(url);
     for header in &request.headers {
         builder = builder.header(&header.name, &header.value);
     }

@@ -26,6 +26,8 @@ pub struct Sender {
     pub trusted_proxies: Arc<[Cidr]>,
     /// The peer's `underscoresInHeaders`.
     pub keep_underscores: bool,
+    /// The peer's `maxHeaderBytes`; `None` is the default.
+    pub max_header_bytes: Option<usize>,
 }
 
 /// The outcome of evaluating one match against a request.
@@ -168,12 +170,14 @@ impl Table {
 
     /// Sanitizes the request with the parameters of a Gateway, or with the defaults.
     fn receive(&self, sent: &Sent<'_>, gateway: Option<&Key>, port: u16) -> Result<Received, Refused> {
-        let Sender { address, trusted_proxies, keep_underscores } = sent.sender;
+        let Sender { address, trusted_proxies, keep_underscores, max_header_bytes } = sent.sender;
         let parameters = gateway.and_then(|gateway| self.parameters(gateway));
         let own = parameters.and_then(|parameters| parameters.trusted_proxies.as_ref());
         let trusted = address.and_then(|address| trusted_ranges(own, trusted_proxies, address));
         let mut connection = Connection::new(address.unwrap_or([0, 0, 0, 0].into()), port);
         (connection.tls, connection.trusted, connection.underscores) = (sent.tls, trusted.is_some(), *keep_underscores);
+        connection.hidden_dots = parameters.is_some_and(|it| it.allow_hidden_dot_segments == Some(true));
+        connection.max_head = max_header_bytes.unwrap_or(connection.max_head);
         let mut parts = sent.parts.clone();
         let canonical = sanitize::request(&mut parts, &connection)?;
         Ok(Received { parts, canonical, trusted })
