@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
-use http::header::CONNECTION;
+use http::header::UPGRADE;
 use http::{Response, StatusCode, request, response};
 use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -68,8 +68,8 @@ struct Exchange<'a, S, B> {
     head: &'a request::Parts,
     input: BytesMut,
     scan: LenientScan,
-    /// A head needed repair, so the connection is not reused.
-    repaired: bool,
+    /// The connection is not reused: a head needed repair, or the request is an upgrade with a body.
+    single_use: bool,
     hint: Option<KeepAlive>,
     max_head: usize,
     received_any: bool,
@@ -165,6 +165,7 @@ where
     fn new(Connection { stream, hint, max_head }: Connection<S>, head: &'a request::Parts, body: B) -> Self {
         let mut out = WriteBuffer::default();
         let encoder = encode::request(head, body.is_end_stream(), body.size_hint().exact(), &mut out);
+        let single_use = !encoder.is_full() && head.headers.contains_key(UPGRADE);
         let upload = Upload { ended: false, body, encoder, out };
         let (input, scan) = (BytesMut::new(), LenientScan::default());
         Exchange {
@@ -173,7 +174,7 @@ where
             head,
             input,
             scan,
-            repaired: false,
+            single_use,
             hint,
             max_head,
             received_any: false,
@@ -236,7 +237,7 @@ where
         // The previous response may have left an empty line behind.
         while let [b'\n', rest @ ..] | [b'\r', b'\n', rest @ ..] = &self.input[..] {
             self.input.advance(self.input.len() - rest.len());
-            (self.scan, self.repaired) = (LenientScan::default(), true);
+            (self.scan, self.single_use) = (LenientScan::default(), true);
             self.skip("too many empty lines")?;
         }
         if !repair::may_be_response(&self.input) {
@@ -247,10 +248,10 @@ where
             return Err(invalid("the head is too large"));
         }
         let Some(end) = end else { return Ok(None) };
-        self.repaired |= std::mem::take(&mut self.scan).bare_lf;
+        self.single_use |= std::mem::take(&mut self.scan).bare_lf;
         let bytes = self.input.split_to(end).freeze();
         let parts = head::response(bytes.clone()).or_else(|| {
-            self.repaired = true;
+            self.single_use = true;
             head::response(repair::head(&bytes)?)
         });
         let mut parts =
@@ -276,14 +277,8 @@ where
         let timeout = said.idle_timeout().or(self.hint.map(|hint| hint.timeout));
         let framing = said.of_response(&self.head.method, parts.status, parts.version);
         let known = !matches!(framing, Framing::Unknown | Framing::UntilClose);
-        let closes = self.head.headers.get(CONNECTION).is_some_and(|value| value == super::UPGRADE_OR_CLOSE);
         let body = Incoming {
-            keep: known
-                && plain
-                && !closes
-                && !self.repaired
-                && self.broken.is_none()
-                && said.keeps_alive(parts.version),
+            keep: known && plain && !self.single_use && self.broken.is_none() && said.keeps_alive(parts.version),
             hint: timeout.map(|timeout| KeepAlive { timeout, since: Instant::now() }),
             connection: Some((self.stream, self.input)),
             upload: (self.broken.is_none() && !self.upload.is_done()).then(|| Box::new(self.upload)),

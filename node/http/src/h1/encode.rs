@@ -106,11 +106,13 @@ pub(super) fn request(head: &request::Parts, empty: bool, exact: Option<u64>, ou
         (.., Some(exact)) => length(exact, buffer),
         (.., None) => chunked(buffer),
     };
+    let encoder = Encoder(framing);
     if said.upgrade {
-        buffer.extend_from_slice(UPGRADES);
+        // Some servers that decline an upgrade read its body as a further request, unless they are told to close.
+        buffer.extend_from_slice(if encoder.is_full() { UPGRADES } else { b"connection: upgrade, close\r\n" });
     }
     end_head(&head.extensions, start, buffer);
-    Encoder(framing)
+    encoder
 }
 
 /// Ends the head that begins at `start`, and restores the case of its header names if that was recorded.

@@ -41,10 +41,6 @@ pub use socket::Socket;
 pub use crate::BodyError;
 pub use crate::relay::{Interim, Upgraded};
 
-/// The `Connection` header of an upgrade request with a body. Some servers that decline the upgrade read that body as
-/// a further request, so the connection must end with their response.
-pub const UPGRADE_OR_CLOSE: &str = "upgrade, close";
-
 /// Maximum bytes in a request target, however large a head may be: the most that a URI holds. A longer one gets 414.
 pub const MAX_TARGET: usize = 65_534;
 

@@ -416,7 +416,8 @@ fn denied_response(reason: &'static str) -> Response<Body> {
 }
 
 /// Checks a request against the verdict. The sending peer may be compromised. So if rules inspect requests, the path
-/// may differ from its normal form only in escapes, and an `h2c` upgrade is denied because the requests after it would not be inspected.
+/// may differ from its normal form only in escapes, and an `h2c` upgrade is denied because the requests after it
+/// would not be inspected.
 fn authorize_request(verdict: &PolicyVerdict, parts: &request::Parts) -> Result<(), Denial> {
     let (method, path) = (parts.method.as_str(), parts.uri.path());
     if !matches!(verdict, PolicyVerdict::Requests(_)) {

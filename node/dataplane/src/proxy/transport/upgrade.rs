@@ -10,8 +10,6 @@ use h2::ext::Protocol;
 use http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, request, response};
 use meshgate_core::sanitize::Canonical;
-use meshgate_core::snapshot::AppProtocol;
-use meshgate_http::h1::UPGRADE_OR_CLOSE;
 use meshgate_http::relay::Upgraded;
 
 use crate::proxy::local_reply::{self, LocalReply};
@@ -24,9 +22,7 @@ const ACCEPT_SALT: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// Adds the upgrade headers to `parts` if the client made a valid upgrade request. Otherwise the request is forwarded
 /// as a plain one, because a server may ignore `Upgrade` (RFC 9110 7.8).
-pub(crate) fn prepare_request(canonical: &Canonical, parts: &mut request::Parts, app: AppProtocol, has_body: bool) {
-    // Extended CONNECT, which carries an upgrade to an HTTP/2 pod, has no place for a body.
-    let can_upgrade = app == AppProtocol::Http1 || !has_body;
+pub(crate) fn prepare_request(canonical: &Canonical, parts: &mut request::Parts, can_upgrade: bool) {
     let extended_connect = !parts.extensions.is_empty() && is_extended_connect(parts);
     if extended_connect {
         let key = STANDARD.encode(rand::random::<[u8; 16]>());
@@ -38,7 +34,7 @@ pub(crate) fn prepare_request(canonical: &Canonical, parts: &mut request::Parts,
     let Some(protocol) = protocol.filter(|protocol| can_upgrade && is_valid_request(protocol, parts)) else { return };
     if let Ok(protocol) = HeaderValue::from_str(protocol) {
         parts.headers.insert(UPGRADE, protocol);
-        parts.headers.insert(CONNECTION, HeaderValue::from_static(if has_body { UPGRADE_OR_CLOSE } else { "upgrade" }));
+        parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }
 }
 
@@ -119,7 +115,7 @@ mod tests {
         let upgrade = upgrade.map(str::to_owned);
         let canonical =
             Canonical { host: "s".into(), port: None, path: "/".into(), query: None, upgrade, waits: false };
-        prepare_request(&canonical, &mut parts, AppProtocol::Http1, false);
+        prepare_request(&canonical, &mut parts, true);
         parts.headers.contains_key(UPGRADE)
     }
 
