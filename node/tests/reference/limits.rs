@@ -64,6 +64,8 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Cost of a bcrypt password", count, "core/src/htpasswd.rs", "MAX_COST"),
     ("Manifest file", size, "api/src/source/mod.rs", "MAX_FILE"),
     ("Manifest files", count, "api/src/source/mod.rs", "MAX_FILES"),
+    ("Objects up to which every edit updates MG0030 to MG0033", count, "api/src/source/directory.rs", "MAX_REVIEWED_ON_EDIT"),
+    ("Skipped files that are listed by name", count, "api/src/source/summary.rs", "NAMED"),
     ("Object in a manifest", size, "api/src/source/mod.rs", "MAX_OBJECT"),
     ("Objects in the directory", count, "api/src/source/mod.rs", "MAX_OBJECTS"),
     ("Gossip members", count, "replica/src/gossip/members.rs", "MAX_MEMBERS"),
