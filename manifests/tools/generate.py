@@ -87,8 +87,8 @@ NARROWER: dict[str, Schema] = {
 
 # Keys that the chart sets, that its objects depend on, or that only directory mode has.
 RESERVED = {
-    "node", "roles", "number", "address", "moreAddresses", "source", "run", "state", "seeds", "ports", "drainLeadSeconds",
-    "drainSeconds", "kubernetes.namespace", "kubernetes.kubeconfig", "kubernetes.trust", "kubernetes.token",
+    "node", "roles", "number", "address", "moreAddresses", "source", "listen", "run", "state", "seeds", "ports",
+    "drainLeadSeconds", "drainSeconds", "kubernetes.namespace", "kubernetes.kubeconfig", "kubernetes.trust", "kubernetes.token",
     "kubernetes.gatewayAddresses",
 }
 
