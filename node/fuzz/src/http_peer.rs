@@ -131,7 +131,7 @@ pub(crate) fn assert_same_body(parsed: &Content, sent: &Content) {
     assert_eq!(without_framing(&parsed.trailers), without_framing(&sent.trailers));
 }
 
-fn block_on<F: Future>(future: F) -> F::Output {
+pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     let (mut future, mut cx) = (pin!(future), Context::from_waker(Waker::noop()));
     let poll = |_| match future.as_mut().poll(&mut cx) {
         Poll::Ready(output) => Some(output),
@@ -208,13 +208,13 @@ impl ServerBody for Frames {
 }
 
 /// Returns the given reads one by one, then end of file. Accepts every write.
-struct MemorySocket {
+pub(crate) struct MemorySocket {
     reads: VecDeque<Bytes>,
     written: Arc<Mutex<BytesMut>>,
 }
 
 impl MemorySocket {
-    fn new(reads: Vec<Bytes>) -> (Self, Arc<Mutex<BytesMut>>) {
+    pub(crate) fn new(reads: Vec<Bytes>) -> (Self, Arc<Mutex<BytesMut>>) {
         let reads = reads.into_iter().filter(|read| !read.is_empty()).collect();
         let written = Arc::default();
         (MemorySocket { reads, written: Arc::clone(&written) }, written)

@@ -7,6 +7,7 @@
 pub mod chunked_body;
 pub mod client_hello;
 pub mod gossip;
+pub mod http2_paths;
 pub mod http_request;
 pub mod http_response;
 pub mod path;

@@ -15,4 +15,14 @@ macro_rules! replay {
     )*};
 }
 
-replay!(chunked_body, client_hello, gossip, http_request, http_response, path, stored_state, tunnel_frames);
+replay!(
+    chunked_body,
+    client_hello,
+    gossip,
+    http2_paths,
+    http_request,
+    http_response,
+    path,
+    stored_state,
+    tunnel_frames
+);
