@@ -28,18 +28,24 @@ pub async fn run<W: Write>(
 ) -> anyhow::Result<()> {
     let fleet = stage.fleet.as_ref().context("no peers are running")?;
     let mut current = overview(layout, stage, access, access.listeners.clone()).await?;
+    let mut shown_for = None;
     let mut starts = [1; NODES.len()];
     let mut shown = screen.print(&current.lines());
     while shown.is_ok() {
         let view = poll_status(&access.admins, fleet, stage.echoes.as_ref()).await;
         let mut lines = restarts(fleet, &mut starts);
-        if let Some(listeners) = agreed_listeners(&view)
+        // A port can be bound later than its revision is applied.
+        let state: Vec<_> =
+            view.rows.iter().flat_map(|row| &row.status).map(|it| (it.head, it.bound.clone())).collect();
+        if shown_for.as_ref() != Some(&state)
+            && let Some(listeners) = agreed_listeners(&view)
             && let Ok(now) = overview(layout, stage, access, listeners).await
-            && now.served_lines() != current.served_lines()
         {
-            lines.extend([String::new(), "The manifests have changed.".to_owned()]);
-            lines.extend(now.served_lines().into_iter().chain([String::new()]));
-            current = now;
+            if now.served_lines() != current.served_lines() {
+                lines.extend([String::new(), "The manifests have changed.".to_owned()]);
+                lines.extend(now.served_lines().into_iter().chain([String::new()]));
+            }
+            (current, shown_for) = (now, Some(state));
         }
         shown = screen.print(&lines).and_then(|()| screen.draw(&view));
         tokio::time::sleep(REFRESH).await;
