@@ -141,6 +141,20 @@ pub enum Spec {
     AuthorizationPolicy(AuthorizationPolicy),
 }
 
+impl Spec {
+    /// The spec of a route of any kind.
+    pub fn as_route(&self) -> Option<&HttpRoute> {
+        match self {
+            Spec::HttpRoute(route)
+            | Spec::GrpcRoute(route)
+            | Spec::TlsRoute(route)
+            | Spec::TcpRoute(route)
+            | Spec::UdpRoute(route) => Some(route),
+            _ => None,
+        }
+    }
+}
+
 /// A GatewayClass as declared.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GatewayClass {

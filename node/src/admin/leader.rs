@@ -233,7 +233,7 @@ impl LeaderService {
 struct WaitTarget {
     changed: ChangeStamp,
     key: Option<Key>,
-    /// The sockets that serve the target, if it is a route.
+    /// The sockets that serve the target, if it is a route or a ListenerSet.
     sockets: Vec<RouteSocket>,
 }
 
@@ -306,10 +306,8 @@ impl WaitTarget {
     fn bind_errors<'e>(&self, errors: &'e [BindError]) -> Vec<&'e BindError> {
         let breaks = |error: &BindError, socket: &RouteSocket| match socket.gateway.kind {
             Kind::Frontend => error.gateway == Frontend::all(),
-            _ => {
-                let is_port = |port| error.address.is_empty() || error.address.ends_with(&format!(":{port}"));
-                error.gateway == socket.gateway && socket.port.is_none_or(is_port)
-            }
+            // An older peer does not say which port failed, so it may be any.
+            _ => error.gateway == socket.gateway && socket.port.zip(error.port).is_none_or(|(ours, its)| ours == its),
         };
         let all_broken = self.sockets.iter().all(|socket| errors.iter().any(|error| breaks(error, socket)));
         let of_route = |error: &BindError| all_broken && self.sockets.iter().any(|socket| breaks(error, socket));

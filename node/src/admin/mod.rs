@@ -65,7 +65,7 @@ pub struct AdminContext {
     pub readiness: Arc<dyn Readiness>,
     /// The data plane's state.
     pub surroundings: Arc<dyn DataPlaneInfo>,
-    /// This peer's settings that decide what it believes of a client's request.
+    /// This peer's settings that decide what it trusts in a client's request.
     pub sender: Sender,
 }
 

@@ -147,6 +147,7 @@ pub(super) fn follow_live(
                 let error = |error: &edge::BindError| replicate::BindError {
                     gateway: error.gateway.clone(),
                     listener: String::new(),
+                    port: Some(error.port),
                     address: error.address.map(|address| address.to_string()).unwrap_or_default(),
                     message: error.message.clone(),
                 };
@@ -179,7 +180,7 @@ pub(super) fn follow_live(
 
 /// A problem that concerns no particular listener.
 fn node_problem(gateway: Key, message: String) -> replicate::BindError {
-    replicate::BindError { gateway, listener: String::new(), address: String::new(), message }
+    replicate::BindError { gateway, listener: String::new(), port: None, address: String::new(), message }
 }
 
 /// Certificates whose private key is missing, and the Gateways that use them.

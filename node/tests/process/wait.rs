@@ -109,6 +109,34 @@ fn only_what_is_served_is_live() {
 }
 
 #[test]
+fn a_failed_bind_is_seen_behind_a_replaced_port() {
+    let folder = tempfile::tempdir().unwrap();
+    declare(folder.path(), "", &[]);
+    // The two ports are swapped, so the address in the error has the port of the other listener.
+    let peer = Administered::start(folder.path(), 173, "listen: {ports: {18081: 18082, 18082: 18081}}\n");
+    let _taken = TcpListener::bind(peer.peer.at(18_082)).unwrap();
+    let listeners = "{name: taken, port: 18081, protocol: HTTP}, {name: free, port: 18082, protocol: HTTP}";
+    let objects = [
+        manifest("Service", "app", "spec: {ports: [{port: 80}]}"),
+        route("unbound", "name: web, sectionName: taken"),
+        route("bound", "name: web, sectionName: free"),
+    ];
+    declare(folder.path(), listeners, &objects);
+    let response = peer.wait("HTTPRoute/unbound");
+    let why = "can't listen on 127.173.1.1:18082";
+    assert!(response.result == "rejected" && response.reasons.concat().contains(why), "{response:?}");
+    assert_eq!(peer.wait("HTTPRoute/bound").result, "live");
+
+    let gateway = "spec: {gatewayClassName: meshgate, allowedListeners: {namespaces: {from: Same}}, \
+                   listeners: [{name: http, port: 18090, protocol: HTTP}]}";
+    let set = "spec: {parentRef: {name: more}, listeners: [{name: a, port: 18081, protocol: HTTP}]}";
+    let _taken = TcpListener::bind(peer.peer.at(18_082).replace(".1.1:", ".2.1:")).unwrap();
+    declare(folder.path(), "", &[manifest("Gateway", "more", gateway), manifest("ListenerSet", "set", set)]);
+    let response = peer.wait("ListenerSet/set");
+    assert!(response.result == "rejected" && response.reasons.concat().contains("can't listen"), "{response:?}");
+}
+
+#[test]
 fn a_fault_of_many_objects_is_summarized_in_the_log() {
     let folder = tempfile::tempdir().unwrap();
     declare(folder.path(), "", &Vec::from_iter((0..200).map(|number| route(&format!("r{number}"), "name: none"))));

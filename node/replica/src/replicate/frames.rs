@@ -66,6 +66,7 @@ pub(super) fn ack(ack: &Ack) -> pb::SyncRequest {
     let bind_error = |error: &BindError| pb::BindError {
         gateway: Some(key_to_proto(&error.gateway)),
         listener: error.listener.clone(),
+        port: error.port.map_or(0, u32::from),
         address: error.address.clone(),
         message: short(&error.message),
     };
@@ -93,6 +94,7 @@ pub(super) fn read_ack(message: pb::Ack) -> Ack {
         Some(BindError {
             gateway: key_from_proto(error.gateway?)?,
             listener: short(&error.listener),
+            port: u16::try_from(error.port).ok().filter(|port| *port > 0),
             address: short(&error.address),
             message: short(&error.message),
         })
@@ -161,7 +163,7 @@ mod tests {
             took: Duration::from_micros(1234),
             held: vec![HeldResource { key: key("old"), reason: "newer".to_owned() }],
             held_total: 7,
-            bind_errors: vec![BindError { gateway: key("web"), listener, address, message }],
+            bind_errors: vec![BindError { gateway: key("web"), listener, port: Some(8080), address, message }],
             table_ok: true,
         }
     }

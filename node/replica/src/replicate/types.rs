@@ -111,6 +111,8 @@ pub struct BindError {
     pub gateway: Key,
     /// The listener's name. Empty if the error affects all listeners on the address.
     pub listener: String,
+    /// The port that the listener declares, if known. The address may have another.
+    pub port: Option<u16>,
     /// The address, as far as known.
     pub address: String,
     /// The reason.

@@ -190,7 +190,7 @@ async fn acknowledgements_tell_what_is_held_and_what_is_live() {
     // Live, with a listener that can't be bound; then that is cured without a new head.
     let gateway = Key::new(Kind::Gateway, "shop", "web");
     let (listener, address, message) = ("http".to_owned(), "127.0.0.1:80".to_owned(), "in use".to_owned());
-    let error = BindError { gateway: gateway.clone(), listener, address, message };
+    let error = BindError { gateway: gateway.clone(), listener, port: Some(80), address, message };
     follower.live.send_replace(LiveReport { head: id, bind_errors: vec![error.clone()], ..LiveReport::default() });
     leader.acknowledged(id, &["b"]).await;
     assert_eq!(leader.handles.followers.snapshot()["b"].ack.bind_errors, [error]);

@@ -58,8 +58,26 @@ impl Compiler {
         }
     }
 
-    /// Returns the sockets through which a route or Ingress is served. Other objects have none.
+    /// Returns the sockets through which a route, Ingress or ListenerSet is served. Other objects have none.
     pub fn sockets_of(&self, name: &ObjectRef) -> Vec<RouteSocket> {
+        let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
+        if let Some(Spec::ListenerSet(set)) = object.map(|object| &object.spec) {
+            let namespace = set.parent.namespace.as_deref().unwrap_or(&name.namespace);
+            let gateway = Key::new(Kind::Gateway, namespace, &set.parent.name);
+            return set
+                .listeners
+                .iter()
+                .map(|it| RouteSocket { gateway: gateway.clone(), port: Some(it.port) })
+                .collect();
+        }
+        if let Some(Object { meta, spec: Spec::Ingress(ingress) }) = object
+            && ingress.options.canary.is_some()
+            && let Ok(class) = class_of(&self.world.objects, (meta, ingress))
+        {
+            // A canary has no resource of its own.
+            let listeners = self.world.classes.get(&gateway_key(class)).into_iter().flat_map(|it| &it.listeners);
+            return listeners.map(|it| RouteSocket { gateway: gateway_key(class), port: Some(it.port) }).collect();
+        }
         let is_route = name.kind.is_route() || name.kind == ObjectKind::Ingress;
         let compiled = self.resources.get(&routes::key(name)).and_then(route).filter(|_| is_route);
         let sockets = compiled.into_iter().flat_map(|route| &route.attachments).map(|attachment| {
@@ -130,7 +148,7 @@ impl Compiler {
             })
             .collect();
         if reasons.is_empty() {
-            let parents = routes::of(object)?.parents.iter().filter_map(|parent| {
+            let parents = object.spec.as_route()?.parents.iter().filter_map(|parent| {
                 let kind =
                     ObjectKind::ALL.iter().find(|kind| kind.group() == parent.group && kind.name() == parent.kind);
                 let namespace = parent.namespace.as_deref().unwrap_or(&name.namespace);
