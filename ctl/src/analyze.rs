@@ -32,7 +32,7 @@ pub struct Args {
     /// With -f: check the Ingresses of this class as if meshgate served it
     #[arg(long, value_name = "CLASS", requires = "file")]
     ingress_class: Option<String>,
-    /// The lowest severity that results in exit code 1
+    /// The lowest severity that results in exit code 1; MG0032 (no endpoints in the files) never does
     #[arg(long, value_name = "SEVERITY", value_enum, default_value_t = FailOn::Warning)]
     fail_on: FailOn,
 }

@@ -29,8 +29,7 @@ impl Manifests {
         let mut read = Offline::read(paths, ingress_class.clone()).map_err(Failure::Local)?;
         eprintln!("{}", read.summary);
         let mut objects = std::mem::take(&mut read.objects);
-        let valid: BTreeSet<&ObjectRef> = objects.iter().map(|(name, _)| name).collect();
-        let left_out = read.findings.iter().filter(|it| it.object.as_ref().is_none_or(|name| !valid.contains(name)));
+        let left_out = read.findings.iter().filter(|it| it.object.as_ref().is_none_or(|name| !read.is_valid(name)));
         let unread: Vec<Finding> = left_out.map(Finding::from).filter(|finding| finding.severity == "error").collect();
         if read.summary.objects == 0 && read.findings.is_empty() {
             return Err(Failure::Usage("-f names no Kubernetes objects".to_owned()));

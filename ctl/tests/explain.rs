@@ -85,3 +85,14 @@ fn a_peer_that_ignores_the_client_is_not_believed() {
     let run = fake::mesh::fake().serve().run("explain shop.example --source 10.0.0.1");
     assert!(run.code == 2 && run.stderr.contains("too old"), "{}{}", run.stdout, run.stderr);
 }
+
+#[test]
+fn a_leader_that_hangs_does_not_hold_up_the_answer() {
+    let expected = fake::mesh::fake().serve().run("explain shop.example");
+    let peer = fake::Fake { silent_leader: true, ..fake::mesh::fake() };
+    let asked = peer.asked.clone();
+    // Without a limit of its own, the request for findings would last for this hour.
+    let run = peer.serve().run("explain shop.example --timeout 3600s");
+    assert_eq!((run.code, run.stdout), (expected.code, expected.stdout));
+    assert!(asked.lock().unwrap().iter().any(|request| request.starts_with("ListFindingsRequest")));
+}

@@ -177,6 +177,16 @@ fn no_mode_hides_a_file_that_cannot_be_read() {
 }
 
 #[test]
+fn a_named_pipe_or_binary_file_is_reported_in_every_namespace() {
+    let folder = Folder::new().with("binary.yaml", [0, 1, 0, 0, 0, 0xff, 0]);
+    assert!(Command::new("mkfifo").arg(folder.0.path().join("in/pipe.yaml")).status().unwrap().success());
+    let (code, stdout, _) = folder.run("analyze -f in -n other", "");
+    assert!(code == 1 && stdout.contains("binary.yaml"), "{code}: {stdout}");
+    assert!(stdout.contains("neither a file nor a directory (pipe.yaml"), "{stdout}");
+    assert!(folder.serves());
+}
+
+#[test]
 fn a_field_that_could_widen_a_route_refuses_it() {
     let mistakes = [
         ("matches:", "match:", "did you mean `matches`?", 11),
@@ -198,7 +208,7 @@ fn a_field_that_could_widen_a_route_refuses_it() {
         .with("gateway.yaml", GATEWAY.replace("hostname", "hostnmae"))
         .reports("MG0017", &["Error", "yaml:15"]);
     for (right, wrong) in [("annotations", "annotation"), ("    nginx", "  nginx"), ("annotations", "labels")] {
-        Folder::new().with("i.yaml", INGRESS.replace(right, wrong)).reports("MG0017", &["Error", "office", "left out"]);
+        Folder::new().with("i.yaml", INGRESS.replace(right, wrong)).reports("MG0017", &["Error", "office", "with 500"]);
     }
 }
 
@@ -211,6 +221,61 @@ fn a_mistake_does_not_take_away_other_protection() {
     let pod = "apiVersion: v1\nkind: Pod\nmetadata:\n  name: cart\n  example.com/scrape: 'true'\n";
     let found = Folder::new().with("pod.yaml", pod).findings("MG0017");
     assert!(found.len() == 1 && !found[0].contains("left out"), "{found:?}");
+}
+
+#[test]
+fn the_paths_of_a_rejected_ingress_do_not_fall_to_another() {
+    let ingress = |name: &str, host: &str, path: &str| {
+        format!(
+            "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {{name: {name}, namespace: default, \
+             annotations: {{}}}}\nspec: {{ingressClassName: edge, rules: [{{host: {host}, http: {{paths: [\
+             {{path: {path}, pathType: Prefix, backend: {{service: {{name: cart, port: {{number: 80}}}}}}}}]}}}}]}}\n"
+        )
+    };
+    let class = INGRESS.split_once("---\n").unwrap().1;
+    let with = |admin: String| {
+        Folder::new().with("c.yaml", class).with("open.yaml", ingress("open", "a.test", "/")).with("admin.yaml", admin)
+    };
+    let explain = |folder: &Folder, url: &str| folder.run(&format!("explain -f in {url}"), "");
+    for (right, wrong) in [
+        ("annotations:", "anotations:"),
+        ("namespace:", "namspace:"),
+        ("spec:", "spek:"),
+        ("ingressClassName:", "ingressClass:"),
+        ("rules:", "rule:"),
+        ("host:", "hosts:"),
+        ("paths:", "path:"),
+        ("pathType:", "type:"),
+        ("backend:", "backnd:"),
+    ] {
+        let folder = with(ingress("admin", "a.test", "/admin").replace(right, wrong));
+        let (_, stdout, stderr) = explain(&folder, "a.test/admin/users");
+        assert!(stdout.contains(": 500 ") && stderr.contains("respond with 500"), "{wrong}: {stdout}{stderr}");
+        let (code, stdout, _) = explain(&folder, "a.test/other");
+        assert!(code == 1 && stdout.contains("80: Ingress default/open#0"), "{wrong}: {stdout}");
+    }
+    // It takes neither a path that is served, nor the hosts of others.
+    let same = with(ingress("admin", "a.test", "/").replace("annotations:", "anotations:"));
+    assert!(explain(&same, "a.test/").1.contains("80: Ingress default/open#0"));
+    let hostless = with(ingress("admin", "a.test", "/").replace("host:", "domain:"));
+    assert!(!explain(&hostless, "b.test/").1.contains("500"));
+}
+
+#[test]
+fn a_rejected_namespace_is_not_selected_for_lacking_a_label() {
+    for (requirement, labels, serves) in [
+        ("{key: zone, operator: NotIn, values: [guest]}", "labels: {other: guest}", true),
+        ("{key: zone, operator: NotIn, values: [guest]}", "lables: {zone: guest}", false),
+        ("{key: zone, operator: DoesNotExist}", "lables: {zone: guest}", false),
+        ("{key: zone, operator: DoesNotExist}", "labels: {a: b}, label: {zone: guest}", false),
+        ("{key: kubernetes.io/metadata.name, operator: NotIn, values: [guest]}", "lables: {zone: guest}", true),
+    ] {
+        let selector = format!("{{from: Selector, selector: {{matchExpressions: [{requirement}]}}}}");
+        let folder = Folder::new()
+            .with("gateway.yaml", format!("{GATEWAY}    allowedRoutes: {{namespaces: {selector}}}\n"))
+            .with("n.yaml", format!("apiVersion: v1\nkind: Namespace\nmetadata: {{name: default, {labels}}}\n"));
+        assert_eq!(folder.serves(), serves, "{requirement} {labels}");
+    }
 }
 
 #[test]

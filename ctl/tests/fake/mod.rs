@@ -34,6 +34,8 @@ pub struct Fake {
     pub error: Option<Status>,
     /// Accepts requests and never responds.
     pub silent: bool,
+    /// Never responds to `ListFindings`, like a peer whose leader hangs.
+    pub silent_leader: bool,
     pub asked: Arc<Mutex<Vec<String>>>,
 }
 
@@ -158,7 +160,11 @@ impl Admin for Fake {
     }
 
     async fn list_findings(&self, q: Request<ListFindingsRequest>) -> Result<Response<ListFindingsResponse>, Status> {
-        self.answer(q, self.findings.clone()).await
+        let answer = self.answer(q, self.findings.clone()).await;
+        if self.silent_leader {
+            std::future::pending::<()>().await;
+        }
+        answer
     }
 
     async fn get_status(&self, q: Request<GetStatusRequest>) -> Result<Response<GetStatusResponse>, Status> {

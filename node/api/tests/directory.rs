@@ -373,3 +373,28 @@ fn a_review_follows_edits_and_only_files_are_checked_for_unknown_fields() {
     let from_api_server = meshgate_api::translate(newer, "");
     assert!(from_api_server.object.is_some() && from_api_server.findings.is_empty());
 }
+
+#[test]
+fn a_stand_in_is_in_force_only_without_a_previous_version() {
+    let dir = TempDir::new().unwrap();
+    write(dir.path(), "a.yaml", &service("a", 1));
+    let mut directory = open(&dir);
+    directory.read().unwrap();
+    let mut declare = |labels: &str| {
+        write(
+            dir.path(),
+            "ns.yaml",
+            &format!("apiVersion: v1\nkind: Namespace\nmetadata: {{name: default, {labels}}}\n"),
+        );
+        directory.read().unwrap()
+    };
+    let is_stand_in = |batch: &Batch| {
+        batch.changes[0].1.as_ref().unwrap().meta.labels.contains_key(meshgate_core::snapshot::Labels::INCOMPLETE)
+    };
+    // The Namespace that was made up for the Service is no previous version.
+    let batch = declare("lables: {a: b}");
+    assert!(is_stand_in(&batch) && one(&batch).message.ends_with("for lacking a label"));
+    assert!(!is_stand_in(&declare("labels: {a: bb}")));
+    let batch = declare("lables: {a: b}");
+    assert!(batch.changes.is_empty() && one(&batch).message.ends_with("the previous version stays in use"));
+}

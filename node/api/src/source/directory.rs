@@ -85,6 +85,11 @@ impl Directory {
         }
     }
 
+    /// Whether a valid version of an object is in use.
+    pub(super) fn has_valid(&self, name: &ObjectRef) -> bool {
+        self.index.has_valid(name)
+    }
+
     /// Restores the last known good manifests from `folder`, and stores them there from now on.
     ///
     /// A file that is broken at the first read then keeps its last good objects, and a directory that was replaced by

@@ -20,9 +20,20 @@ pub(super) struct Entry {
     /// Its findings, each with its 0-based line within the document. Their origin is filled in later.
     pub(super) findings: Vec<(usize, Finding)>,
     pub(super) facts: Facts,
+    /// What is in force if the object is rejected and has no previous version.
+    pub(super) stand_in: Option<Arc<Entry>>,
+    /// No file declares the object in this form, so it never counts as a previous version.
+    pub(super) is_synthetic: bool,
 }
 
 impl Entry {
+    /// A stand-in, or a Namespace that no file declares.
+    pub(super) fn synthetic(mut object: Object) -> Arc<Self> {
+        object.meta.generation = 0;
+        let (name, findings, facts) = (object.meta.object.clone(), Vec::new(), Facts::default());
+        Arc::new(Entry { name, object: Some(object), findings, facts, stand_in: None, is_synthetic: true })
+    }
+
     /// The hash that identifies a Secret's private key. The key itself is not stored here.
     pub(super) fn key_hash(&self) -> Option<[u8; 32]> {
         match &self.object.as_ref()?.spec {
@@ -76,9 +87,9 @@ impl Document {
         for (at, value) in objects {
             document.objects += usize::from(value.get("kind").is_some());
             match read(value, &mut shown) {
-                Manifest::Ours(translated, facts) => {
+                Manifest::Ours(translated, facts, stand_in) => {
                     fields.extend(translated.findings.iter().map(|finding| format!("{at}.{}", finding.field)));
-                    ours.push((translated, facts));
+                    ours.push((translated, facts, stand_in));
                 }
                 Manifest::Foreign(foreign) => {
                     document.unrelated += 1;
@@ -88,7 +99,7 @@ impl Document {
             }
         }
         let mut lines = lines::of_fields(text, &fields).into_iter();
-        for (translated, facts) in ours {
+        for (translated, facts, stand_in) in ours {
             let Translated { name, mut object, key, findings, .. } = *translated;
             let findings = findings.into_iter().map(|finding| (lines.next().unwrap_or(0), finding));
             let Some(name) = name else {
@@ -100,7 +111,8 @@ impl Document {
                 object.meta.generation = 0;
             }
             keys.extend(key);
-            document.entries.push(Arc::new(Entry { name, object, findings: findings.collect(), facts }));
+            let (findings, stand_in) = (findings.collect(), stand_in.map(|object| Entry::synthetic(*object)));
+            document.entries.push(Arc::new(Entry { name, object, findings, facts, stand_in, is_synthetic: false }));
         }
         document.text = shown.text.into();
         document
@@ -151,7 +163,7 @@ fn read(value: Value, shown: &mut Redactor) -> Manifest {
     // A CRD can be larger than the limit, and is of no interest.
     if size > MAX_OBJECT && value["kind"] != "CustomResourceDefinition" {
         let message = format!("is {size} bytes; an object may be at most {MAX_OBJECT} bytes");
-        return Manifest::Ours(Box::new(refuse(&value, code::LIMIT, message)), Facts::default());
+        return Manifest::Ours(Box::new(refuse(&value, code::LIMIT, message)), Facts::default(), None);
     }
     translate_manifest(value)
 }

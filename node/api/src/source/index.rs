@@ -10,8 +10,7 @@ use super::document::Entry;
 use super::file::FileState;
 use super::review::Objects;
 use super::{Batch, PrivateKeyChange};
-use crate::translate::code;
-use crate::translate::foreign::Facts;
+use crate::translate::{code, stand_in};
 
 /// The files of a directory, by path.
 pub(super) type Files = HashMap<Arc<str>, FileState>;
@@ -55,9 +54,9 @@ impl ObjectIndex {
         self.published.iter().filter_map(|(name, entry)| Some((name, (entry.object.as_ref()?, &entry.facts)))).collect()
     }
 
-    /// Whether a version of the object is published.
-    pub(super) fn has(&self, name: &ObjectRef) -> bool {
-        self.published.contains_key(name)
+    /// Whether a valid version that a file declared is published.
+    pub(super) fn has_valid(&self, name: &ObjectRef) -> bool {
+        self.published.get(name).is_some_and(|entry| !entry.is_synthetic)
     }
 
     /// Updates the index for a file that was added, changed or removed.
@@ -155,13 +154,13 @@ impl ObjectIndex {
         batch.moved.append(&mut self.moved);
     }
 
-    /// The effective entry for a name. If its declaration is rejected, this is the previously published version.
+    /// The effective entry for a name. If its declaration is rejected, this is the previous version, or else its stand-in.
     fn declared(&self, files: &Files, name: &ObjectRef) -> Option<Arc<Entry>> {
         let path = self.declared_in.get(name)?.first()?;
         let (_, entry) = files.get(path)?.names.get(name)?;
         match entry.object {
             Some(_) => Some(Arc::clone(entry)),
-            None => self.published.get(name).cloned(),
+            None => self.published.get(name).filter(|was| !was.is_synthetic).or(entry.stand_in.as_ref()).cloned(),
         }
     }
 
@@ -170,8 +169,7 @@ impl ObjectIndex {
         self.namespaces.get(&name.name).filter(|count| **count > 0)?;
         let labels = [("kubernetes.io/metadata.name".to_owned(), name.name.to_string())].into();
         let meta = Meta { object: name.clone(), generation: 0, created: None, labels };
-        let object = Some(Object { meta, spec: Spec::Namespace });
-        Some(Arc::new(Entry { name: name.clone(), object, findings: Vec::new(), facts: Facts::default() }))
+        Some(Entry::synthetic(Object { meta, spec: Spec::Namespace }))
     }
 
     /// Publishes `next` and adds any difference to `batch`. Returns whether the object was added or removed.
@@ -192,11 +190,12 @@ impl ObjectIndex {
         if key(&before) != key(&next) {
             batch.keys.push(PrivateKeyChange { object: name.clone(), key: None });
         }
+        // A finding about a refused object says whether another version of it is in use.
+        let is_synthetic = |entry: &Option<Arc<Entry>>| entry.as_ref().map(|entry| entry.is_synthetic);
+        self.stale |= is_synthetic(&before) != is_synthetic(&next) && !self.files_with_findings.is_empty();
         if before.is_some() == next.is_some() {
             return false;
         }
-        // A finding about a refused object says whether another version of it is in use.
-        self.stale |= !self.files_with_findings.is_empty();
         if !name.namespace.is_empty() {
             let count = self.namespaces.entry(Arc::clone(&name.namespace)).or_default();
             *count = if next.is_some() { *count + 1 } else { count.saturating_sub(1) };
@@ -216,10 +215,11 @@ impl ObjectIndex {
         paths: impl IntoIterator<Item = &'a Arc<str>, IntoIter: Clone>,
     ) -> Vec<Finding> {
         let mut out = Vec::new();
-        let note = |entry: &Entry| match (&entry.object, self.has(&entry.name)) {
-            (Some(_), _) => "",
-            (None, true) => "; the previous version stays in use",
-            (None, false) => "; the object is left out",
+        let note = |entry: &Entry| match (&entry.object, self.has_valid(&entry.name), &entry.stand_in) {
+            (Some(_), ..) => "",
+            (None, true, _) => "; the previous version stays in use",
+            (None, false, Some(_)) => stand_in::effect(entry.name.kind),
+            (None, false, None) => "; the object is left out",
         };
         let at_fault = paths.into_iter().filter_map(|path| Some((path, files.get(path)?)));
         for (path, file) in at_fault.clone() {

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use meshgate_core::compile::ObjectChange;
-use meshgate_core::intent::Finding;
+use meshgate_core::intent::{Finding, ObjectRef};
 
 use super::review::Review;
 use super::{Directory, Summary, listing};
@@ -16,7 +16,7 @@ const STDIN: &str = "-";
 
 /// The manifests that `meshctl -f` was given.
 pub struct Offline {
-    /// The valid objects.
+    /// The valid objects, and the stand-ins for rejected ones.
     pub objects: Vec<ObjectChange>,
     /// The findings that need no compilation.
     pub findings: Vec<Finding>,
@@ -69,6 +69,11 @@ impl Offline {
         let batch = directory.finish(true);
         let summary = directory.summary();
         Ok(Offline { objects: batch.changes, findings: batch.findings.to_vec(), summary, directory })
+    }
+
+    /// Whether an object was read and not rejected.
+    pub fn is_valid(&self, name: &ObjectRef) -> bool {
+        self.directory.has_valid(name)
     }
 
     /// Sets the origin of findings that have none to the `file:line` of their object.

@@ -4,10 +4,10 @@
 mod endpoints;
 mod protection;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use meshgate_core::compile::{GATEWAY_CONTROLLER, INGRESS_CONTROLLER};
-use meshgate_core::intent::{Finding, HttpRoute, Ingress, Object, ObjectKind, ObjectRef, Severity, Spec};
+use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Severity, Spec};
 
 use crate::translate::code;
 use crate::translate::foreign::{Facts, ForeignObject};
@@ -25,92 +25,65 @@ pub(super) type Objects<'a> = BTreeMap<&'a ObjectRef, (&'a Object, &'a Facts)>;
 impl Review {
     /// Returns the findings. Each of `foreign` comes with its `file:line`.
     pub(super) fn findings(&self, objects: &Objects<'_>, foreign: &[(String, &ForeignObject)]) -> Vec<Finding> {
-        let others = self.classes_of_others(objects);
         let is_served = |object: &&Object| match &object.spec {
-            Spec::Ingress(ingress) => class_of(objects, ingress).is_none_or(|class| !others.contains_key(&class)),
-            _ => object.meta.object.kind.is_route(),
+            Spec::Ingress(_) => class_of_other(objects, object)
+                .is_none_or(|(class, _)| self.ingress_class.as_deref() == Some(&*class.name)),
+            spec => spec.as_route().is_some(),
         };
         let routes: Vec<&Object> = objects.values().map(|(object, _)| *object).filter(is_served).collect();
         let mut findings = protection::findings(objects, &routes, foreign);
         if self.ingress_class.is_none() {
-            findings.extend(unserved(objects, &others));
+            findings.extend(unserved(objects));
             findings.extend(endpoints::findings(objects, &routes));
         }
         findings
     }
-
-    /// The classes that meshgate does not serve, each with its controller.
-    fn classes_of_others<'a>(&self, objects: &Objects<'a>) -> BTreeMap<ObjectRef, &'a str> {
-        let mut also: BTreeSet<&str> = self.ingress_class.as_deref().into_iter().collect();
-        let mut others = BTreeMap::new();
-        for (&name, &(object, _)) in objects {
-            match &object.spec {
-                Spec::IngressClass(class) if class.controller == INGRESS_CONTROLLER => {
-                    also.extend(class.also.iter().map(String::as_str));
-                }
-                Spec::IngressClass(class) => others.extend([(name.clone(), class.controller.as_str())]),
-                Spec::GatewayClass(class) if class.controller_name != GATEWAY_CONTROLLER => {
-                    others.insert(name.clone(), class.controller_name.as_str());
-                }
-                _ => {}
-            }
-        }
-        others.retain(|class, _| class.kind == ObjectKind::GatewayClass || !also.contains(&*class.name));
-        others
-    }
 }
 
-/// The class that an Ingress names, or else a default class.
-fn class_of(objects: &Objects<'_>, ingress: &Ingress) -> Option<ObjectRef> {
-    let named = |name: &str| ObjectRef::new(ObjectKind::IngressClass, "", name);
-    ingress.class.as_deref().map(named).or_else(|| {
-        let first = named("");
-        let mut classes =
-            objects.range::<&ObjectRef, _>(&first..).map_while(|(name, (object, _))| match &object.spec {
-                Spec::IngressClass(class) => Some((*name, class.is_default)),
-                _ => None,
-            });
-        classes.find(|(_, is_default)| *is_default).map(|(name, _)| name.clone())
-    })
+/// The class that serves a Gateway or an Ingress, with its controller, if that is not meshgate.
+fn class_of_other<'a>(objects: &Objects<'a>, object: &Object) -> Option<(&'a ObjectRef, &'a str)> {
+    match &object.spec {
+        Spec::Gateway(gateway) => {
+            let &(found, _) = objects.get(&ObjectRef::new(ObjectKind::GatewayClass, "", &gateway.class))?;
+            let Spec::GatewayClass(class) = &found.spec else { return None };
+            (class.controller_name != GATEWAY_CONTROLLER)
+                .then_some((&found.meta.object, class.controller_name.as_str()))
+        }
+        Spec::Ingress(ingress) => {
+            let first = ObjectRef::new(ObjectKind::IngressClass, "", "");
+            let classes = || {
+                objects.range::<ObjectRef, _>(&first..).map_while(|(_, &(object, _))| match &object.spec {
+                    Spec::IngressClass(class) => Some((&object.meta, class)),
+                    _ => None,
+                })
+            };
+            let (meta, class) = ingress.serving_class(classes)?;
+            (class.controller != INGRESS_CONTROLLER).then_some((&meta.object, class.controller.as_str()))
+        }
+        _ => None,
+    }
 }
 
 /// A warning for each class of another controller that a Gateway or an Ingress uses.
-fn unserved(objects: &Objects<'_>, others: &BTreeMap<ObjectRef, &str>) -> Vec<Finding> {
+fn unserved(objects: &Objects<'_>) -> Vec<Finding> {
     let mut users = BTreeMap::new();
-    for (name, (object, _)) in objects.iter().filter(|_| !others.is_empty()) {
-        let class = match &object.spec {
-            Spec::Gateway(gateway) => Some(ObjectRef::new(ObjectKind::GatewayClass, "", &gateway.class)),
-            Spec::Ingress(ingress) => class_of(objects, ingress),
-            _ => None,
-        };
-        if let Some(class) = class {
-            users.entry(class).or_insert(*name);
+    for (&name, (object, _)) in objects {
+        if let Some(class) = class_of_other(objects, object) {
+            users.entry(class).or_insert(name);
         }
     }
-    let finding = |(class, controller): (&ObjectRef, &&str)| {
-        let user = users.get(class)?;
+    let finding = |((class, controller), user): ((&ObjectRef, &str), &ObjectRef)| {
         let (field, ours) = match class.kind {
             ObjectKind::GatewayClass => ("spec.controllerName", GATEWAY_CONTROLLER),
             _ => ("spec.controller", INGRESS_CONTROLLER),
         };
         let message = format!("{controller:?} is another controller, so meshgate does not serve {user}; use {ours}");
-        Some(warning(code::OTHER_CONTROLLER, class, field, message))
+        warning(code::OTHER_CONTROLLER, class, field, message)
     };
-    others.iter().filter_map(finding).collect()
+    users.into_iter().map(finding).collect()
 }
 
 fn warning(code: &'static str, object: &ObjectRef, field: &str, message: String) -> Finding {
     let (object, field) = (Some(object.clone()), field.to_owned());
     Finding { code, severity: Severity::Warning, object, field, message, origin: String::new() }
-}
-
-fn as_route(spec: &Spec) -> Option<&HttpRoute> {
-    match spec {
-        Spec::HttpRoute(route)
-        | Spec::GrpcRoute(route)
-        | Spec::TlsRoute(route)
-        | Spec::TcpRoute(route)
-        | Spec::UdpRoute(route) => Some(route),
-        _ => None,
-    }
 }

@@ -30,6 +30,16 @@ impl Checker {
         }
     }
 
+    /// A checker for the same object, whose findings count only if they are passed to [`Self::adopt`].
+    pub(super) fn trial(&self) -> Self {
+        Checker { object: self.object.clone(), from_file: self.from_file, ..Checker::new(&self.origin) }
+    }
+
+    pub(super) fn adopt(&mut self, trial: Checker) {
+        self.refused |= trial.refused;
+        self.findings.extend(trial.findings);
+    }
+
     pub(super) fn kind(&self) -> Option<ObjectKind> {
         self.object.as_ref().map(|object| object.kind)
     }

@@ -34,6 +34,7 @@ mod route;
 mod secret;
 mod session;
 mod spelling;
+pub(crate) mod stand_in;
 mod stream;
 mod unknown_fields;
 
@@ -123,8 +124,8 @@ pub fn translate(value: Value, origin: &str) -> Translated {
 
 /// An object in a file.
 pub(crate) enum Manifest {
-    /// An object that is meant for meshgate.
-    Ours(Box<Translated>, Facts),
+    /// An object that is meant for meshgate, and its [`stand_in`] if it is rejected.
+    Ours(Box<Translated>, Facts, Option<Box<Object>>),
     /// A policy or plugin of another implementation.
     Foreign(ForeignObject),
     /// An object that has nothing to do with routing.
@@ -138,12 +139,15 @@ pub(crate) fn translate_manifest(value: Value) -> Manifest {
             let mut check = Checker::new("");
             check.from_file = true;
             let facts = Facts::of(kind, &value);
-            Manifest::Ours(Box::new(translate_kind(kind, value, check)), facts)
+            let source = (kind == ObjectKind::Ingress).then(|| value.clone());
+            let translated = translate_kind(kind, value, check);
+            let stand_in = stand_in::of(&translated, source).map(Box::new);
+            Manifest::Ours(Box::new(translated), facts, stand_in)
         }
         Err(error) => match ForeignObject::of(&value) {
             Some(foreign) => Manifest::Foreign(foreign),
             None if matches!(error, KindError::Unknown) && !meta::concerns_routing(&value) => Manifest::Unrelated,
-            None => Manifest::Ours(Box::new(translate(value, "")), Facts::default()),
+            None => Manifest::Ours(Box::new(translate(value, "")), Facts::default(), None),
         },
     }
 }
@@ -176,20 +180,12 @@ fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Tra
         unknown_fields::quote_labels(&mut value, &mut check);
         unknown_fields::check_metadata(&value, &mut check);
         head.labels = meta::labels(&value, &name);
-        if check.misspelt_namespace && value["metadata"].get("namespace").is_none() {
-            // Even a policy is left out, because it would otherwise deny traffic in a namespace that it is not meant for.
-            let findings = check.into_findings();
-            let refusal = Some(refusal(head.generation, None, &findings));
-            return Translated { name: Some(name), findings, refusal, ..Translated::default() };
-        }
-        // No policy would apply to a Pod that is left out.
-        check.refused &= kind != ObjectKind::Pod;
     }
+    // Nothing is known about an object whose namespace is unknown. Even a policy must not apply to a wrong one.
+    let is_astray = kind.is_namespaced() && check.misspelt_namespace && value["metadata"].get("namespace").is_none();
     let mut key = None;
-    let spec = spec(kind, value, &mut check, is_certificate.then_some(&mut key));
-    // Leaving a Namespace out would drop the labels that it does have, and a selector could then admit more.
-    let has_labels = kind == ObjectKind::Namespace && head.labels.len() > 1;
-    let refused = (check.refused && !has_labels) || spec.is_none();
+    let spec = if is_astray { None } else { spec(kind, value, &mut check, is_certificate.then_some(&mut key)) };
+    let refused = check.refused || spec.is_none();
     let findings = check.into_findings();
     let generation = head.generation;
     let object = spec.map(|spec| Object { meta: head, spec });
@@ -237,9 +233,8 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
             false => Spec::Passwords(secret::passwords(decode(value, check)?)),
         },
         ObjectKind::Secret => {
-            let (certificate, private) = secret::certificate(decode(value, check)?, check)?;
-            *key? = Some(private);
-            Spec::Certificate(certificate)
+            let has_fallback = secret::has_bundle(&value) && !secret::has_tls_type(&value);
+            secret::tls(decode(value, check)?, has_fallback, key?, check)?
         }
         ObjectKind::ConfigMap => Spec::TrustBundle(secret::config_map(decode(value, check)?, check)?),
         ObjectKind::Namespace => {

@@ -5,9 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use meshgate_core::intent::{Certificate, Passwords, TrustBundle};
+use meshgate_core::intent::{Certificate, Passwords, Spec, TrustBundle};
 use rustls_pki_types::PrivateKeyDer;
-use serde::Deserialize as _;
 use serde_json::Value;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
@@ -53,7 +52,7 @@ impl fmt::Debug for PrivateKey {
 /// Whether a Secret is read as a certificate: it has the type `kubernetes.io/tls`, or both `tls.crt` and `tls.key`.
 /// Warns about a certificate that is ignored.
 pub(super) fn is_tls(value: &Value, check: &mut Checker) -> bool {
-    if value.get("type").and_then(Value::as_str) == Some("kubernetes.io/tls") {
+    if has_tls_type(value) {
         return true;
     }
     if !has(value, "tls.crt") || !has(value, "tls.key") {
@@ -67,18 +66,37 @@ pub(super) fn is_tls(value: &Value, check: &mut Checker) -> bool {
         check.warn(code::CERTIFICATE, CHAIN, message);
         return false;
     }
-    // A certificate that meshgate cannot use may be meant for another program, and must not cost the CA bundle beside it.
-    let mut trial = Checker::new("");
-    if has_bundle(value) && Secret::deserialize(value).ok().and_then(|secret| certificate(secret, &mut trial)).is_none()
-    {
-        check.warn(code::CERTIFICATE, CHAIN, format!("is ignored, and only {CA} is used: {}", trial.errors()));
-        return false;
-    }
     true
 }
 
+/// Whether a Secret has the type `kubernetes.io/tls`.
+pub(super) fn has_tls_type(value: &Value) -> bool {
+    value.get("type").and_then(Value::as_str) == Some("kubernetes.io/tls")
+}
+
+/// Reads a Secret for which [`is_tls`] holds, and puts its private key into `key`. With `has_fallback`, a certificate
+/// that meshgate cannot use may be meant for another program, and must not cost the CA bundle beside it.
+pub(super) fn tls(
+    secret: Secret,
+    has_fallback: bool,
+    key: &mut Option<PrivateKey>,
+    check: &mut Checker,
+) -> Option<Spec> {
+    let fallback = has_fallback.then(|| secret.clone());
+    let mut trial = check.trial();
+    let read = certificate(secret, &mut trial);
+    if let (None, Some(secret)) = (&read, fallback) {
+        check.warn(code::CERTIFICATE, CHAIN, format!("is ignored, and only {CA} is used: {}", trial.errors()));
+        return trust_bundle(secret, check).map(Spec::TrustBundle);
+    }
+    check.adopt(trial);
+    let (certificate, private) = read?;
+    *key = Some(private);
+    Some(Spec::Certificate(certificate))
+}
+
 /// Reads the certificate and key of a TLS Secret. Returns `None` if they cannot be used.
-pub(super) fn certificate(secret: Secret, check: &mut Checker) -> Option<(Certificate, PrivateKey)> {
+fn certificate(secret: Secret, check: &mut Checker) -> Option<(Certificate, PrivateKey)> {
     let mut data = secret.data.unwrap_or_default();
     // Merge `stringData` into `data`, as the API server does.
     for (name, text) in secret.string_data.unwrap_or_default() {

@@ -7,6 +7,9 @@ use std::fmt;
 pub struct Labels(Box<str>);
 
 impl Labels {
+    /// Marks a namespace whose labels could not all be read. Kubernetes allows no label of this name.
+    pub const INCOMPLETE: &str = "meshgate.dev/incomplete labels";
+
     /// The value of a label.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.iter().find(|(known, _)| *known == name).map(|(_, value)| value)
@@ -63,6 +66,16 @@ impl LabelSelector {
     /// Whether the selector matches these labels.
     pub fn selects(&self, labels: &Labels) -> bool {
         self.selects_by(|name| labels.get(name))
+    }
+
+    /// Whether the selector matches a namespace. If its labels are [incomplete](Labels::INCOMPLETE), a missing label
+    /// meets no requirement.
+    pub(crate) fn selects_namespace<'l>(&self, value: impl Fn(&str) -> Option<&'l str>) -> bool {
+        let is_known = |requirement: &LabelRequirement| match requirement {
+            LabelRequirement::NotIn(name, _) | LabelRequirement::DoesNotExist(name) => value(name).is_some(),
+            LabelRequirement::In(..) | LabelRequirement::Exists(_) => true,
+        };
+        self.selects_by(&value) && (value(Labels::INCOMPLETE).is_none() || self.requirements.iter().all(is_known))
     }
 
     /// Like [`LabelSelector::selects`], with a function that looks up labels by name.

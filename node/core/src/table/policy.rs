@@ -213,7 +213,7 @@ impl Policies {
 
     fn selects_namespace(&self, selector: &crate::snapshot::LabelSelector, namespace: &str) -> bool {
         match self.namespaces.get(namespace).map(|resource| &**resource) {
-            Some(Resource::Namespace(labels)) => selector.selects(labels),
+            Some(Resource::Namespace(labels)) => selector.selects_namespace(|name| labels.get(name)),
             _ => selector.selects(&Labels::default()),
         }
     }

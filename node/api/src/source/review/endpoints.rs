@@ -49,7 +49,7 @@ fn backends(route: &Object) -> Vec<&BackendRef> {
         Spec::Ingress(ingress) => {
             ingress.paths.iter().map(|path| &path.backend).chain(&ingress.default_backend).collect()
         }
-        spec => super::as_route(spec).iter().flat_map(|route| &route.rules).flat_map(|rule| &rule.backends).collect(),
+        spec => spec.as_route().iter().flat_map(|route| &route.rules).flat_map(|rule| &rule.backends).collect(),
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use meshgate_core::intent::{DEFAULT_GATEWAYS, Finding, Object, ObjectKind, ObjectRef, Severity, Spec};
 
-use super::{Objects, as_route};
+use super::Objects;
 use crate::translate::foreign::{Annotation, Facts, ForeignObject, Labels, Target};
 use crate::translate::{code, unnamed};
 
@@ -85,7 +85,7 @@ fn hops<'a>(objects: &Objects<'a>, route: &'a Object) -> Vec<Hop<'a>> {
                 &[]
             }
             Spec::ListenerSet(set) => std::slice::from_ref(&set.parent),
-            spec => as_route(spec).map(|route| route.parents.as_slice()).unwrap_or_default(),
+            spec => spec.as_route().map(|route| route.parents.as_slice()).unwrap_or_default(),
         };
         for parent in parents {
             let kind = match parent.kind.as_str() {

@@ -393,7 +393,7 @@ impl Compiler {
 }
 
 fn make(world: &World, regexes: &mut RegexValidator, object: &Object) -> CompiledUnit {
-    match (&object.spec, routes::of(object)) {
+    match (&object.spec, object.spec.as_route()) {
         (Spec::Ingress(declared), _) => rules::compile(world, regexes, &object.meta, declared),
         (_, Some(route)) => routes::compile(world, regexes, &object.meta, route),
         _ => Default::default(),

@@ -11,9 +11,9 @@ pub(crate) fn permitted(objects: &Objects, from: (ObjectKind, &str), to: (Object
     from.1 == namespace || objects.grants(namespace).any(|grant| grant.allows(from, (kind, name)))
 }
 
-/// Returns whether labels match a selector. `None` is treated as no labels.
+/// Returns whether a namespace's labels match a selector. `None` is treated as no labels.
 pub(crate) fn selected(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
-    selector.selects_by(|name| labels.and_then(|labels| labels.get(name)).map(String::as_str))
+    selector.selects_namespace(|name| labels.and_then(|labels| labels.get(name)).map(String::as_str))
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! GRPCRoute), or to the Service's only port. Traffic to other ports passes through unchanged.
 
 use super::parents::AttachResult;
-use super::routes;
 use crate::compile::codes::{self, Code};
 use crate::compile::objects::convert::{app_protocol, is_plaintext_http, is_tls};
 use crate::compile::objects::store::Objects;
@@ -130,7 +129,7 @@ fn grpc_route<'o>(
 ) -> Option<&'o ObjectRef> {
     let of_kind = |other: &&Object| other.meta.object.namespace == route.namespace;
     let found = objects.of(ObjectKind::GrpcRoute).filter(of_kind).find(|object| {
-        let parents = routes::of(object).map(|route| (&object.meta, &route.parents));
+        let parents = object.spec.as_route().map(|route| (&object.meta, &route.parents));
         parents.is_some_and(|(meta, parents)| {
             let here = parents.iter().filter(|parent| parent.is_service() && self::service(meta, parent) == *service);
             here.filter_map(|parent| ports(declared, ObjectKind::GrpcRoute, parent).ok())

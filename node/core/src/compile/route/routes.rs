@@ -14,7 +14,7 @@ use crate::compile::matching::regexes::{NEVER, RegexValidator};
 use crate::compile::world::World;
 use crate::compile::{Condition, Finding, ObjectStatus, ParentStatus, codes};
 use crate::intent::{
-    BackendRef, DEFAULT_GATEWAYS, Filter, HttpRoute, HttpRule, Meta, Object, ObjectKind, ObjectRef, ParentRef, Spec,
+    BackendRef, DEFAULT_GATEWAYS, Filter, HttpRoute, HttpRule, Meta, ObjectKind, ObjectRef, ParentRef,
 };
 use crate::route_regex::RegexContext;
 use crate::session::default_name;
@@ -46,18 +46,6 @@ pub(crate) type RouteProblem = Option<(&'static str, String)>;
 /// The kinds of routes.
 pub(crate) const KINDS: [ObjectKind; 5] =
     [ObjectKind::HttpRoute, ObjectKind::GrpcRoute, ObjectKind::TlsRoute, ObjectKind::TcpRoute, ObjectKind::UdpRoute];
-
-/// Returns the spec of a route of any kind.
-pub(crate) fn of(object: &Object) -> Option<&HttpRoute> {
-    match &object.spec {
-        Spec::HttpRoute(route)
-        | Spec::GrpcRoute(route)
-        | Spec::TlsRoute(route)
-        | Spec::TcpRoute(route)
-        | Spec::UdpRoute(route) => Some(route),
-        _ => None,
-    }
-}
 
 /// The key of the resource of a route or an Ingress.
 pub(crate) fn key(object: &ObjectRef) -> Key {
