@@ -6,6 +6,7 @@
 
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -17,11 +18,17 @@ use quinn::{AsyncUdpSocket, ConnectionId, ConnectionIdGenerator, UdpPoller};
 use super::TunnelConfig;
 use super::endpoint::MAX_PACKET;
 use super::shared_socket::retain_packets;
+use super::window::Window;
 
 /// Length of the connection IDs that this node issues: a generation byte, random bytes and a MAC.
 const LOCAL_CID_LEN: usize = 8;
 /// Length of the initial destination connection ID, which the dialling side chooses: random bytes and a MAC.
 const INITIAL_CID_LEN: usize = 16;
+/// An initial connection ID with these bytes at [`MARK_AT`] asks for large windows. The accepting side must choose its
+/// windows before it has read any of the handshake. A peer that does not know the mark takes it for random bytes.
+const LARGE_WINDOW_MARK: &[u8] = b"win";
+/// The end of the half that the MAC covers.
+const MARK_AT: Range<usize> = 5..8;
 /// The only supported QUIC version.
 const VERSION: &[u8] = &1u32.to_be_bytes();
 
@@ -52,8 +59,12 @@ impl ConnectionIds {
     }
 
     /// Generates the initial destination connection ID of an outgoing connection.
-    pub(super) fn initial_cid(&self) -> ConnectionId {
-        signed_cid::<INITIAL_CID_LEN>(&self.mesh_key, rand::random())
+    pub(super) fn initial_cid(&self, window: Window) -> ConnectionId {
+        let mut name: [u8; INITIAL_CID_LEN] = rand::random();
+        if window == Window::Large {
+            name[MARK_AT].copy_from_slice(LARGE_WINDOW_MARK);
+        }
+        signed_cid(&self.mesh_key, name)
     }
 
     /// Whether a packet may reach QUIC. Short-header packets always pass: QUIC looks up their connection ID itself, and
@@ -75,6 +86,11 @@ impl ConnectionIds {
     fn filter_batch(&self, buffer: &mut [u8], datagram: usize) -> usize {
         retain_packets(buffer, datagram, |packet| self.admits(packet))
     }
+}
+
+/// The window that the dialling side asks for with its initial connection ID.
+pub(super) fn requested_window(initial: &ConnectionId) -> Window {
+    if initial.get(MARK_AT) == Some(LARGE_WINDOW_MARK) { Window::Large } else { Window::Small }
 }
 
 /// Makes a connection ID: the first half is taken from `name`, and the second half is its MAC.

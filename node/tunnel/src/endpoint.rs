@@ -20,6 +20,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::{TunnelConfig, TunnelError};
 use crate::cid_filter::{ConnectionIds, FilteredSocket};
 use crate::shared_socket::shared_quic_socket;
+use crate::window::{CONNECTION_WINDOW, MAX_STREAMS, Window};
 
 /// ALPN protocol of gossip connections.
 pub(super) const CONTROL_ALPN: &[u8] = b"meshgate-control/1";
@@ -35,13 +36,6 @@ pub(super) const SERVER_NAME: &str = "meshgate";
 /// Application error code of a normal close.
 pub(super) const CLOSE_NORMAL: VarInt = VarInt::from_u32(0);
 
-/// Maximum concurrent streams on a connection. quinn allocates them all up front, so more would slow the handshake.
-pub(super) const MAX_STREAMS: u32 = 256;
-/// Receive window of a connection.
-const CONNECTION_WINDOW: u32 = 64 * 1024 * 1024;
-/// Receive window of a stream. Stalled readers cannot exhaust the connection's window even together, so they never
-/// block another stream.
-const STREAM_WINDOW: u32 = CONNECTION_WINDOW / MAX_STREAMS;
 /// Upper bound of MTU discovery. quinn sends up to ten packets in one GSO batch, which must stay below 64 KiB.
 const MAX_MTU: u16 = 6500;
 const INITIAL_MTU: u16 = 1200;
@@ -110,13 +104,17 @@ pub(super) fn endpoint_on(
     Ok((endpoint, gso))
 }
 
-pub(super) fn server_config(identity: &NodeIdentity, below: Underlay) -> Result<ServerConfig, TunnelError> {
+pub(super) fn server_config(
+    identity: &NodeIdentity,
+    below: Underlay,
+    window: Window,
+) -> Result<ServerConfig, TunnelError> {
     let tls = identity.server_config(&[HTTP_ALPN, CONTROL_ALPN]).map_err(identity_error)?;
     let crypto = QuicServerConfig::try_from(tls).map_err(|error| TunnelError::Config(error.to_string()))?;
     let mut config = ServerConfig::with_crypto(Arc::new(crypto));
     // Only the dialling side sends keep-alives. If both did, a node would keep receiving packets even when all of its
     // own are lost.
-    let mut transport = transport(below);
+    let mut transport = transport(below, window);
     transport.keep_alive_interval(None);
     config.transport_config(Arc::new(transport));
     config.migration(false);
@@ -129,13 +127,14 @@ pub(super) fn client_config(
     expected: Option<&NodeName>,
     alpn: &[u8],
     below: Underlay,
+    window: Window,
 ) -> Result<ClientConfig, TunnelError> {
     let tls = config.identity.client_config(expected, alpn).map_err(identity_error)?;
     let crypto = QuicClientConfig::try_from(tls).map_err(|error| TunnelError::Config(error.to_string()))?;
     let names = ConnectionIds::new(config);
     let mut config = ClientConfig::new(Arc::new(crypto));
-    config.initial_dst_cid_provider(Arc::new(move || names.initial_cid()));
-    config.transport_config(Arc::new(transport(below)));
+    config.initial_dst_cid_provider(Arc::new(move || names.initial_cid(window)));
+    config.transport_config(Arc::new(transport(below, window)));
     Ok(config)
 }
 
@@ -151,7 +150,7 @@ pub(super) enum Underlay {
     Tcp,
 }
 
-fn transport(below: Underlay) -> TransportConfig {
+fn transport(below: Underlay, window: Window) -> TransportConfig {
     let (first, mtu) = match below {
         Underlay::Udp => {
             let mut mtu = MtuDiscoveryConfig::default();
@@ -166,7 +165,7 @@ fn transport(below: Underlay) -> TransportConfig {
     transport
         .max_concurrent_bidi_streams(MAX_STREAMS.into())
         .max_concurrent_uni_streams(MAX_STREAMS.into())
-        .stream_receive_window(STREAM_WINDOW.into())
+        .stream_receive_window(window.bytes().into())
         .receive_window(CONNECTION_WINDOW.into())
         .initial_mtu(first)
         .mtu_discovery_config(mtu)

@@ -19,6 +19,7 @@ use super::dialler::Dialler;
 use super::endpoint::{CONTROL_ALPN, Underlay};
 use super::metrics::TunnelMetrics;
 use super::tcp::Carrier;
+use super::window::Window;
 use crate::liveness::{LivenessMonitor, SILENT_TICKS, TICK};
 
 /// Maximum length of a gossip message, in bytes.
@@ -170,10 +171,10 @@ async fn send_all(connection: &Connection, me: SocketAddr, mut messages: Receive
 
 /// Connects over UDP, or over TCP if UDP is slow or fails.
 async fn connect(dialler: &Dialler, to: SocketAddr) -> Option<(Connection, Option<Carrier>)> {
-    let udp = async { dialler.dial(None, to, CONTROL_ALPN, Underlay::Udp).await.ok() };
+    let udp = async { dialler.dial(None, to, CONTROL_ALPN, Underlay::Udp, Window::Small).await.ok() };
     let tcp = async {
         tokio::time::sleep(UDP_FIRST).await;
-        dialler.dial(None, to, CONTROL_ALPN, Underlay::Tcp).await.ok()
+        dialler.dial(None, to, CONTROL_ALPN, Underlay::Tcp, Window::Small).await.ok()
     };
     let (mut udp, mut tcp) = (pin!(udp), pin!(tcp));
     tokio::select! {

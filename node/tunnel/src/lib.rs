@@ -11,7 +11,7 @@
 //!
 //! - Sending: `handle`, `client` (HTTP), `stream` (TCP and UDP) and `prove` (workload identity).
 //! - Receiving: `inbound`, which calls the proxy through the traits in `host`, and `principals`.
-//! - Connections: `runner`, `shared`, `peers`, `class`, `dialler`, `liveness`, `retire` and `gossip`.
+//! - Connections: `runner`, `shared`, `peers`, `class`, `window`, `dialler`, `liveness`, `retire` and `gossip`.
 //! - Wire format: `header`, `frame`, `codec`, `raw` and `flow`.
 //! - Sockets: `endpoint`, `cid_filter`, `shared_socket` and `tcp` (the fallback).
 
@@ -46,6 +46,7 @@ mod stream_id;
 mod tcp;
 mod types;
 mod upgrade_body;
+mod window;
 
 pub use gossip::{GossipChannel, MAX_GOSSIP_MESSAGE, Received};
 pub use handle::Tunnel;

@@ -2,6 +2,8 @@
 //!
 //! Only the runner changes the pool. Handles on any thread read it and ask the runner to dial.
 
+mod distant;
+
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,9 +17,10 @@ use quinn::Connection;
 use tokio::sync::watch;
 
 use super::class::{Class, Demand, IDLE_TICKS};
-use super::endpoint::{CLOSE_NORMAL, MAX_STREAMS, Underlay};
+use super::endpoint::{CLOSE_NORMAL, Underlay};
 use super::flow::Flows;
 use super::metrics::{PeerLabel, TunnelMetrics};
+use super::window::{MAX_STREAMS, Window};
 use super::{ConnectionName, Transport, TunnelStats};
 use crate::liveness::{LivenessMonitor, SILENT_TICKS, SUSPECT_TICKS, TICK};
 use crate::principals::ProvenAccounts;
@@ -49,6 +52,8 @@ pub(super) struct Peer {
     tcp: Dialling,
     /// Whether new streams use the TCP fallback.
     on_tcp: AtomicBool,
+    /// Whether the round-trip time calls for large windows.
+    distant: AtomicBool,
 }
 
 /// The state of dialling a peer over one transport.
@@ -76,6 +81,7 @@ pub(super) struct Link {
     /// The service accounts that this node has proven on it.
     pub proven: ProvenAccounts,
     class: Class,
+    window: Window,
     underlay: Underlay,
     streams: AtomicUsize,
     liveness: Mutex<LivenessMonitor>,
@@ -151,16 +157,19 @@ impl Peer {
             udp: Dialling::default(),
             tcp: Dialling::default(),
             on_tcp: AtomicBool::new(false),
+            distant: AtomicBool::new(false),
         }
     }
 
-    /// Takes a slot on the least loaded live connection of the class, preferring UDP. Also records the demand, so that
-    /// the runner keeps a connection of this class open.
+    /// Takes a slot on the least loaded live connection of the class, preferring UDP and then the best window. Also
+    /// records the demand, so that the runner keeps a connection of this class open.
     pub(super) fn slot(&self, class: Class) -> Option<Slot> {
         self.demand.record(class);
         let links = self.links.load();
         let usable = links.iter().filter(|link| link.takes(class));
-        let link = usable.min_by_key(|link| (link.rank(), link.streams.load(Ordering::Relaxed)))?;
+        let best = self.best_window(class);
+        let link =
+            usable.min_by_key(|link| (link.rank(), link.window != best, link.streams.load(Ordering::Relaxed)))?;
         link.streams.fetch_add(1, Ordering::Relaxed);
         // A short stream may start and end between two ticks.
         link.idle_ticks.store(0, Ordering::Relaxed);
@@ -196,7 +205,8 @@ impl Peer {
 
     fn lacks(&self, class: Class, below: Underlay) -> bool {
         let links = self.links.load();
-        let usable = || links.iter().filter(|link| link.underlay == below && link.takes(class) && !link.is_retired());
+        let small = || links.iter().filter(|link| (link.underlay, link.window) == (below, Window::Small));
+        let usable = || small().filter(|link| link.takes(class) && !link.is_retired());
         usable().count() < MAX_LINKS && usable().all(|link| link.streams.load(Ordering::Relaxed) >= GROW_AT)
     }
 
@@ -224,30 +234,32 @@ impl Peer {
         failed.then(|| format!("{}; {}", self.udp.backoff.load().error, self.tcp.backoff.load().error))
     }
 
-    /// Returns the class that the runner should dial now, if any, and marks the dial as started.
-    pub(super) fn begin_dial(&self, below: Underlay) -> Option<Class> {
-        let wanted =
-            |class: &Class| self.lacks(*class, below) && (below == Underlay::Udp || self.udp_seems_blocked(*class));
-        let class = self.demand.classes().find(wanted)?;
+    /// Returns the class and window that the runner should dial now, if any, and marks the dial as started.
+    pub(super) fn begin_dial(&self, below: Underlay) -> Option<(Class, Window)> {
+        let window = |class| match below {
+            Underlay::Udp => self.window_to_dial(class),
+            Underlay::Tcp => (self.lacks(class, below) && self.udp_seems_blocked(class)).then_some(Window::Small),
+        };
+        let kind = self.demand.classes().find_map(|class| Some((class, window(class)?)))?;
         let dialling = self.dialling(below);
         let begins = !dialling.backing_off() && !dialling.in_progress.swap(true, Ordering::Relaxed);
         if begins {
             dialling.ticks.store(0, Ordering::Relaxed);
         }
-        begins.then_some(class)
+        begins.then_some(kind)
     }
 
     /// Records the result of a dial. Returns the flag that retires the new connection.
     pub(super) fn end_dial(
         &self,
-        class: Class,
+        kind: (Class, Window),
         below: Underlay,
         result: Result<(Connection, Flows), String>,
     ) -> Arc<AtomicBool> {
         let (dialling, retired) = (self.dialling(below), Arc::default());
         match result {
             Ok(connection) => {
-                let link = Arc::new(Link::new(connection, class, below, Arc::clone(&retired)));
+                let link = Arc::new(Link::new(connection, kind, below, Arc::clone(&retired)));
                 let mut links = Vec::clone(&self.links.load());
                 links.push(link);
                 self.links.store(Arc::new(links));
@@ -289,8 +301,10 @@ impl Peer {
         let silent_before = silent(&links);
         let mut keep: Vec<Arc<Link>> = links.iter().filter(|link| link.tick(&self.node, metrics)).cloned().collect();
         let silent_now = silent(&keep);
-        let best = |class| keep.iter().filter(|link| link.class == class).min_by_key(|link| link.rank()).cloned();
-        let best: Vec<Arc<Link>> = self.demand.classes().filter_map(best).collect();
+        self.measure_distance(&keep);
+        let best = |kind| keep.iter().filter(|link| (link.class, link.window) == kind).min_by_key(|link| link.rank());
+        let kinds = self.demand.classes().flat_map(|class| [(class, Window::Small), (class, self.best_window(class))]);
+        let best: Vec<Arc<Link>> = kinds.filter_map(best).cloned().collect();
         for spare in keep.extract_if(.., |link| link.is_idle() && !best.iter().any(|best| Arc::ptr_eq(best, link))) {
             // Dropping it would not close it, because the datagram reader holds a reference too.
             spare.connection.close(CLOSE_NORMAL, b"spare");
@@ -366,13 +380,19 @@ impl Dialling {
 impl Link {
     const TCP_RANK: u8 = 1;
 
-    fn new((connection, flows): (Connection, Flows), class: Class, below: Underlay, retired: Arc<AtomicBool>) -> Self {
+    fn new(
+        (connection, flows): (Connection, Flows),
+        (class, window): (Class, Window),
+        below: Underlay,
+        retired: Arc<AtomicBool>,
+    ) -> Self {
         Link {
             name: ConnectionName::of(&connection),
             connection,
             flows,
             proven: ProvenAccounts::default(),
             class,
+            window,
             underlay: below,
             streams: AtomicUsize::new(0),
             liveness: Mutex::default(),
@@ -403,7 +423,7 @@ impl Link {
     }
 
     fn takes(&self, class: Class) -> bool {
-        self.class == class && self.usable()
+        self.class == class && self.usable() && self.has_room()
     }
 
     fn usable(&self) -> bool {

@@ -9,13 +9,14 @@ use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
 use meshgate_runtime::timer;
 use quinn::crypto::rustls::HandshakeData;
-use quinn::{Connection, Incoming, VarInt};
+use quinn::{Connection, Incoming, ServerConfig, VarInt};
 use rustls_pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::cid_filter::requested_window;
 use super::dialler::Dialler;
 use super::endpoint::{CLOSE_NORMAL, CONNECT_TIMEOUT, Underlay};
 use super::flow::Flows;
@@ -23,6 +24,7 @@ use super::gossip::{self, GossipChannel, GossipEnds};
 use super::peers::Peer;
 use super::shared::{DialRequest, Shared};
 use super::tcp::{self, Carrier};
+use super::window::{MAX_STREAMS, Window};
 use super::{ConnectionName, InboundConnector, Tunnel, TunnelConfig, TunnelError, endpoint, retire};
 use crate::inbound::{InboundConnection, StreamServer};
 use crate::liveness::TICK;
@@ -31,7 +33,7 @@ use crate::principals::VerifiedPrincipals;
 /// Capacity of the queue of dial requests.
 const DIAL_QUEUE: usize = 64;
 /// Maximum concurrent tasks of one inbound connection: QUIC's stream limit, plus as many for gossip.
-const MAX_CONNECTION_TASKS: usize = 2 * endpoint::MAX_STREAMS as usize;
+const MAX_CONNECTION_TASKS: usize = 2 * MAX_STREAMS as usize;
 /// Maximum inbound connections over each transport.
 const MAX_CONNECTIONS: usize = 4096;
 /// Maximum TCP connections that have not finished their handshake.
@@ -129,7 +131,8 @@ impl TunnelRunner {
     pub async fn run(self, host: Arc<dyn InboundConnector>, drain: Drain) -> Result<(), TunnelError> {
         let TunnelRunner { shared, config, listening, listening_tcp, dialling, mut dials, gossip, handover } = self;
         let identity = config.identity.clone();
-        let serving_udp = endpoint::server_config(&identity, Underlay::Udp)?;
+        let serving_udp = endpoint::server_config(&identity, Underlay::Udp, Window::Small)?;
+        let large = Arc::new(endpoint::server_config(&identity, Underlay::Udp, Window::Large)?);
         let (server, gso) = endpoint::endpoint(listening, &config, Some(serving_udp), &handover)?;
         let (endpoint, _) = endpoint::endpoint(dialling, &config, None, &Handover::default())?;
         let tls = MeshTls::speaking(identity.clone(), tcp::TCP_ALPN);
@@ -171,7 +174,7 @@ impl TunnelRunner {
                     tasks.spawn(async move { shared.renew_proofs().await });
                 }
                 Some(DialRequest(peer)) = dials.recv() => dial(&shared, &dialler, &peer, &mut tasks),
-                Some(incoming) = server.accept() => accept(incoming, &serving, &mut tasks),
+                Some(incoming) = server.accept() => accept(incoming, &large, &serving, &mut tasks),
                 Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
                 () = &mut sending, if gossiping => gossiping = false,
                 () = &mut accepting_tcp => {}
@@ -200,11 +203,11 @@ fn dial_all(shared: &Shared, dialler: &Dialler, tasks: &mut JoinSet<()>) {
 /// Starts the dials that a peer needs: over UDP, and over TCP if UDP seems blocked.
 fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSet<()>) {
     for below in [Underlay::Udp, Underlay::Tcp] {
-        if let Some(class) = peer.begin_dial(below) {
+        if let Some((class, window)) = peer.begin_dial(below) {
             let (dialler, peer, metrics) = (dialler.clone(), Arc::clone(peer), shared.metrics.clone());
             tasks.spawn(async move {
                 let (connection, carrier) =
-                    match dialler.dial(Some(&peer.node), peer.address, endpoint::HTTP_ALPN, below).await {
+                    match dialler.dial(Some(&peer.node), peer.address, endpoint::HTTP_ALPN, below, window).await {
                         Ok((connection, carrier)) => (Ok(connection), carrier),
                         Err(error) => (Err(error), None),
                     };
@@ -218,7 +221,8 @@ fn dial(shared: &Shared, dialler: &Dialler, peer: &Arc<Peer>, tasks: &mut JoinSe
                     tracing::debug!(peer = %peer.node, address = %peer.address, %error, "tunnel dial failed");
                 }
                 let (flows, dialled) = (Flows::default(), connection.as_ref().ok().cloned());
-                let retired = peer.end_dial(class, below, connection.map(|connection| (connection, flows.clone())));
+                let retired =
+                    peer.end_dial((class, window), below, connection.map(|connection| (connection, flows.clone())));
                 drop(peer);
                 let received = async {
                     if let Some(connection) = dialled {
@@ -272,7 +276,7 @@ async fn accept_over_tcp(
 ) -> Result<(Connection, Carrier), TunnelError> {
     let refused = |error: String| TunnelError::Config(error);
     let (stream, _) = dialler.tls.accept(stream).await.map_err(|error| refused(error.to_string()))?;
-    let server = endpoint::server_config(&dialler.config.identity, Underlay::Tcp)?;
+    let server = endpoint::server_config(&dialler.config.identity, Underlay::Tcp, Window::Small)?;
     let mut carrier = Carrier::over(stream, from, &dialler.config, Some(server))?;
     let endpoint = carrier.endpoint();
     let accepted = async {
@@ -284,12 +288,17 @@ async fn accept_over_tcp(
     Ok((connection, carrier))
 }
 
-fn accept(incoming: Incoming, serving: &ConnectionServer, tasks: &mut JoinSet<()>) {
+/// Accepts a connection over UDP. `large` is the configuration for one that asks for large windows.
+fn accept(incoming: Incoming, large: &Arc<ServerConfig>, serving: &ConnectionServer, tasks: &mut JoinSet<()>) {
     if tasks.len() >= MAX_CONNECTIONS {
         incoming.ignore();
         return;
     }
-    let Ok(connecting) = incoming.accept() else {
+    let accepted = match requested_window(&incoming.orig_dst_cid()) {
+        Window::Small => incoming.accept(),
+        Window::Large => incoming.accept_with(Arc::clone(large)),
+    };
+    let Ok(connecting) = accepted else {
         return;
     };
     let serving = serving.clone();

@@ -26,6 +26,7 @@ use tokio_util::sync::PollSender;
 
 use super::cid_filter::ConnectionIds;
 use super::endpoint::{self, CONNECT_TIMEOUT, MAX_PACKET, SERVER_NAME, Underlay};
+use super::window::Window;
 use super::{TunnelConfig, TunnelError};
 
 /// ALPN protocol of the outer TLS connection.
@@ -62,7 +63,8 @@ pub(super) async fn dial(
     address: SocketAddr,
     alpn: &[u8],
 ) -> Result<(Connection, Carrier), String> {
-    let client = endpoint::client_config(config, node, alpn, Underlay::Tcp).map_err(|error| error.to_string())?;
+    let client =
+        endpoint::client_config(config, node, alpn, Underlay::Tcp, Window::Small).map_err(|error| error.to_string())?;
     let dialling = async {
         let dialled = tls.dial(node, address, Some(config.dial_from)).await;
         let (stream, _) = dialled.map_err(|error| error.to_string())?;

@@ -1,6 +1,8 @@
 //! Test support: nodes with real tunnels, whose inbound streams reach an echo pod.
 #![allow(dead_code)] // Each test binary uses its part.
 
+pub mod delay;
+
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -1,7 +1,9 @@
 //! Tunnels between nodes on loopback, over real sockets.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+#[path = "../tunnel_nodes/mod.rs"]
 mod tunnel_nodes;
+mod windows;
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
