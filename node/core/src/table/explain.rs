@@ -191,15 +191,8 @@ impl Table {
         Received { parts, canonical, trusted }: &Received,
     ) -> Option<RouteExplanation<'t>> {
         let (entry, _) = self.select_listener(gateway, port, &canonical.host)?;
-        let head = RequestHead {
-            host: &canonical.host,
-            path: &canonical.path,
-            query: canonical.query.as_deref(),
-            method: &parts.method,
-            headers: &parts.headers,
-            sni: sent.tls.then_some(&sent.server),
-            verified: entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice()),
-        };
+        let verified = entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice());
+        let head = RequestHead::new(canonical, parts, sent.tls.then_some(&sent.server), verified);
         let tried = tried(gateway, entry, &head);
         let matched = match self.decide(gateway, port, &head) {
             Decision::Reject(status, why) => return Some(rejection((gateway, port), (status.as_u16(), why), tried)),

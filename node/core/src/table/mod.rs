@@ -31,11 +31,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode, request};
 use smol_str::SmolStr;
 
 use crate::balance::{EndpointState, RetryBudget};
 use crate::route_regex::RegexCache;
+use crate::sanitize::Canonical;
 use crate::sanitize::path::readings;
 use crate::snapshot::{
     AppProtocol, BackendTls, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, Resource,
@@ -131,6 +132,19 @@ pub struct RequestHead<'a> {
     /// The trust bundles against which the client's certificate was verified in the handshake; `None` if the client
     /// presented no valid certificate or none was requested.
     pub verified: Option<&'a [Key]>,
+}
+
+impl<'a> RequestHead<'a> {
+    /// The head of a sanitized request, on a connection with this SNI and these verified trust bundles.
+    pub fn new(
+        canonical: &'a Canonical,
+        parts: &'a request::Parts,
+        sni: Option<&'a str>,
+        verified: Option<&'a [Key]>,
+    ) -> Self {
+        let (host, path, query) = (&canonical.host, &canonical.path, canonical.query.as_deref());
+        RequestHead { host, path, query, method: &parts.method, headers: &parts.headers, sni, verified }
+    }
 }
 
 /// The routing decision for a request.

@@ -180,15 +180,8 @@ impl LocalState {
 impl ConnectionInfo {
     /// Finds the rule for a sanitized request on this connection.
     pub(crate) fn route<'t>(&self, table: &'t Table, canonical: &Canonical, parts: &request::Parts) -> Decision<'t> {
-        let head = RequestHead {
-            host: &canonical.host,
-            path: &canonical.path,
-            query: canonical.query.as_deref(),
-            method: &parts.method,
-            headers: &parts.headers,
-            sni: self.sni.as_deref(),
-            verified: self.certificate.as_ref().map(|certificate| &*certificate.trust),
-        };
+        let verified = self.certificate.as_ref().map(|certificate| &*certificate.trust);
+        let head = RequestHead::new(canonical, parts, self.sni.as_deref(), verified);
         table.decide(&self.gateway, self.port, &head)
     }
 
