@@ -45,6 +45,7 @@ mod serving;
 mod sessions;
 mod spelling;
 mod stream;
+mod subrequests;
 mod timeouts;
 mod tls;
 mod tls_clients;

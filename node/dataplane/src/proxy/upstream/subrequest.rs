@@ -9,12 +9,13 @@ use meshgate_core::snapshot::Key;
 use meshgate_core::table::{Endpoint, ServicePort};
 use meshgate_http::replay::Replay;
 
-use super::attempt::{AttemptError, Sender, ServiceTls};
+use super::attempt::{AttemptError, Sender, ServiceTls, choose_via};
 use super::retry::{RetryPolicy, RetryState};
 use crate::proxy::exchange::InFlight;
 use crate::proxy::exchange::response_body::BodySource;
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::view::View;
+use crate::proxy::telemetry::metrics::Via;
 
 /// The most response bytes that are read and discarded in order to reuse the connection.
 const MAX_DISCARD: usize = 1024 * 1024;
@@ -68,11 +69,9 @@ impl Subrequest {
         };
         let clock = &self.local.context().clock;
         let mut tried = RetryState::default();
-        while !tried.is_exhausted(RetryPolicy::new(None), false) {
-            let Some(endpoint) = self.pick(port, &tried) else { break };
+        while let Some((endpoint, via)) = self.next_endpoint(port, &mut tried) {
             let body = self.body.attempt().ok_or("failed")?;
             let in_flight = InFlight::new(&endpoint.state);
-            let via = sender.via(endpoint);
             let sent = clock.now();
             match sender.send((endpoint, via), (tried.dial, None), &self.parts, body).await {
                 Ok((parts, inner)) => {
@@ -106,13 +105,27 @@ impl Subrequest {
         RetryPolicy::new(None).may_resend(&self.parts.method, !self.body.is_empty())
     }
 
-    fn pick<'p>(&self, port: &'p ServicePort, tried: &RetryState<'_>) -> Option<&'p Endpoint> {
+    /// Picks the next endpoint. One whose peer is unavailable is dialled directly: at once if it has the client's
+    /// login, and otherwise as a last resort.
+    fn next_endpoint<'p>(&self, port: &'p ServicePort, tried: &mut RetryState<'p>) -> Option<(&'p Endpoint, Via)> {
+        let of_login = self.connection.logins.endpoint(port).map(|endpoint| endpoint.id);
+        let is_pinned = tried.fallback.is_some_and(|endpoint| Some(endpoint.id) == of_login);
+        if !is_pinned
+            && !tried.is_exhausted(RetryPolicy::new(None), false)
+            && let Some(endpoint) = self.pick(port, tried, of_login)
+        {
+            return Some((endpoint, choose_via(self.local.context(), endpoint)));
+        }
+        Some((tried.fallback.take()?, Via::Fallback))
+    }
+
+    fn pick<'p>(&self, port: &'p ServicePort, tried: &RetryState<'_>, wanted: Option<u64>) -> Option<&'p Endpoint> {
         let context = self.local.context();
         let pick_request = PickRequest {
             now: context.clock.now(),
             entropy: rand::random(),
             exclude: &tried.refused,
-            wanted: None,
+            wanted,
             client: self.connection.client_address(&self.parts.headers),
             limit: context.max_requests_per_endpoint,
             // A subrequest does not report endpoint health, so it must not be the probe of an ejected endpoint.
