@@ -2,16 +2,23 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
 use h3::client::{RequestStream, SendRequest};
 use h3::error::StreamError;
-use http::{HeaderMap, Method, Request};
+use http::{HeaderMap, Method, Request, Response, request};
+use http_body_util::BodyExt as _;
 use meshgate_core::snapshot::{AppProtocol, ClientValidationMode};
 use meshgate_dataplane::edge::EdgeConfig;
+use meshgate_dataplane::proxy::{Remote, RemoteError};
+use meshgate_http::Body;
+use meshgate_http::replay::{AttemptBody, empty};
+use meshgate_identity::NodeName;
 use meshgate_runtime::drain::Phase;
+use meshgate_tunnel::StreamHeader;
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls_pki_types::CertificateDer;
 
@@ -21,6 +28,7 @@ use crate::flaky_backend::{Act, Shaky};
 use crate::interim::Hinting;
 use crate::log::{Log, lines};
 use crate::mesh::Options;
+use crate::stream::settled;
 use crate::tls::{client, connect as over_tcp, two_hosts};
 use crate::tls_clients::{Authority, start, trust};
 
@@ -252,4 +260,64 @@ async fn hints_come_before_the_answer() {
     assert_eq!(stream.recv_response().await.unwrap().status(), 103);
     assert_eq!(read(&mut stream).await.unwrap().text(), "ok");
     mesh.stop().await;
+}
+
+/// A peer that reads the body of `/read`, and leaves every other request waiting with its body unread.
+struct Stalling;
+
+impl Remote for Stalling {
+    fn send<'a>(
+        &'a self,
+        _: &'a NodeName,
+        _: StreamHeader,
+        head: &'a request::Parts,
+        body: AttemptBody,
+    ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
+        Box::pin(async move {
+            if head.uri.path() != "/read" {
+                std::future::pending::<()>().await;
+            }
+            body.collect().await.unwrap();
+            Ok(Response::new(empty()))
+        })
+    }
+}
+
+/// Starts endless uploads that nobody reads. Returns how much they could send, once that is `least` and stays the same.
+async fn outstanding(client: &mut H3, uploads: usize, least: usize) -> usize {
+    let sent = Arc::new(AtomicUsize::new(0));
+    let mut streams = Vec::new();
+    for _ in 0..uploads {
+        streams.push(client.begin(Method::PUT, "https://a.example/stall").await);
+    }
+    for mut stream in streams {
+        let sent = Arc::clone(&sent);
+        tokio::spawn(async move {
+            while stream.send_data(vec![0; 4096].into()).await.is_ok() {
+                sent.fetch_add(4096, Ordering::SeqCst);
+            }
+        });
+    }
+    until("the window is used", || sent.load(Ordering::SeqCst) >= least).await;
+    settled(|| sent.load(Ordering::SeqCst)).await
+}
+
+#[tokio::test]
+async fn the_connection_window_grows_after_a_large_upload() {
+    const KIB: usize = 1024;
+    let a = Backend::start("a").await;
+    let stalling = Options { remote: Arc::new(Stalling), expected: vec!["n2"], ..options(EdgeConfig::default()) };
+    let (mut mesh, address, _) = two_hosts(stalling, &a).await;
+    mesh.resources.endpoints("a", &[(a.address, Some("n2"))]);
+    mesh.apply().await;
+    // The size of a first upload, the number of stalled ones after it, and the window that stops those.
+    for (first, uploads, window) in [(KIB, 12, 1024 * KIB), (64 * KIB, 12, 8192 * KIB), (64 * KIB, 1, 896 * KIB)] {
+        let mut client = H3::connect(address, "a.example").await.unwrap();
+        assert_eq!(client.send(Method::PUT, "https://a.example/read", vec![0; first].into()).await.status, 200);
+        let sent = outstanding(&mut client, uploads, window - 192 * KIB).await;
+        assert!(sent < window + 192 * KIB, "{sent} bytes of {uploads} uploads, after one of {first}");
+        client.connection.close(0u32.into(), b"");
+    }
+    mesh.drain.advance(Phase::Cut);
+    mesh.ended().await;
 }

@@ -157,3 +157,38 @@ async fn failures_name_their_cause() {
         path.stop().await;
     }
 }
+
+/// Sends requests that fail in each way, and logs warnings to stderr.
+async fn fail_and_log(tunnel: bool) {
+    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_ansi(false).with_writer(std::io::stderr).init();
+    let misnamed = self_signed("other.test", 4000);
+    let untrusted = tls_pod(presenting(&misnamed, &TLS13), Duration::ZERO, UNTIL_CLOSE).await;
+    let (banner, _) = scripted(|_, _, _| "220 mail.test ready\r\n".into()).await;
+    println!("\npods: {} {}", untrusted.address, banner.address);
+    assert_eq!(outcome(over_tls(tunnel, &untrusted, bundle(&misnamed)).await).await.0, 503);
+    assert_eq!(outcome(Path::plain(tunnel, &[banner.address]).await).await.0, 502);
+}
+
+/// The log and its throttles belong to the process, so this test runs itself in a new one.
+#[tokio::test]
+async fn failures_are_logged_with_their_pod_and_cause() {
+    const WAY: &str = "MESHGATE_TEST_WAY";
+    if let Ok(way) = std::env::var(WAY) {
+        return fail_and_log(way == "tunnel").await;
+    }
+    for way in ["direct", "tunnel"] {
+        let mut this_test = std::process::Command::new(std::env::current_exe().unwrap());
+        this_test.args(["--exact", "pod_faults::failures_are_logged_with_their_pod_and_cause", "--nocapture"]);
+        let output = this_test.env(WAY, way).output().unwrap();
+        let (printed, log) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success(), "{way}: {log}");
+        let pods = printed.lines().find_map(|line| line.strip_prefix("pods: ")?.split_once(' ')).unwrap();
+        for (message, pod, cause) in
+            [("TLS to a pod failed", pods.0, "certificate"), ("a pod sent a malformed response", pods.1, "response")]
+        {
+            let line = log.lines().find(|line| line.contains(" WARN ") && line.contains(message));
+            let error = line.and_then(|line| line.split_once(&format!(" endpoint={pod} error=")));
+            assert!(error.is_some_and(|(_, error)| error.contains(cause)), "{way}: {log}");
+        }
+    }
+}

@@ -10,9 +10,10 @@ use http::{HeaderValue, Method, Request};
 use http_body_util::BodyExt as _;
 use meshgate_core::snapshot::{
     AppProtocol, AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HostPattern,
-    HttpAttributes, Key, Kind, LabelSelector, NetworkPolicy, PathRange, Resource, Rule, Timeouts, Workload,
+    HttpAttributes, Key, Kind, LabelSelector, NetworkPolicy, PathRange, Resource, Rule, SnapshotId, Timeouts, Workload,
 };
-use meshgate_http::replay::empty;
+use meshgate_dataplane::proxy::PodHost;
+use meshgate_http::replay::{Replay, empty};
 use meshgate_identity::NodeName;
 use meshgate_tunnel::{
     InboundConnector, Revoked, StreamHeader, StreamPrincipal, StreamRefusal, TunnelFailure, TunnelFailureKind,
@@ -27,7 +28,7 @@ use crate::http::one_with;
 use crate::identity::{Far, echoes, header};
 use crate::layer4::{self, Echo};
 use crate::log::{Log, lines};
-use crate::mesh::{Direct, Mesh, Options};
+use crate::mesh::{Direct, Mesh, Options, context};
 use crate::paths::Way;
 use crate::resources::{Resources, prefix};
 use crate::tunnel::Wire;
@@ -464,4 +465,28 @@ async fn hosts_end_upgraded_streams_that_are_forbidden() {
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
     mesh.stop().await;
     maintained.abort();
+}
+
+#[tokio::test]
+async fn raw_braces_from_a_peer_of_the_first_release_pass_a_path_rule() {
+    let pod = Backend::start("a").await;
+    let mut far = Resources::at("n2");
+    far.service("a", AppProtocol::Http1, &[(pod.address, Some("n2"))]);
+    far.pod("a", "127.0.0.1", "n2", "a");
+    lead(&mut far);
+    let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/public")] };
+    far.put(Key::new(Kind::AuthorizationPolicy, "default", "get"), Resource::AuthorizationPolicy(policy));
+    let context = context("n2", far.table(9), &Options::default(), &mut Default::default());
+    let host = PodHost::new(context, tokio::sync::watch::channel(SnapshotId { epoch: 1, rev: 9 }).1);
+    let wire = Wire::between(host.clone(), host).await;
+    for (path, status) in [("/public/{id}", 200), ("/admin/{id}", 403), ("/public/{id}/../../admin", 403)] {
+        // Such a peer sends only the URI, without a raw target.
+        let (head, ()) = Request::get(path).header("host", "s").body(()).unwrap().into_parts();
+        let body = Replay::new(empty(), &Arc::default()).attempt().unwrap();
+        let response = wire.near.http(&"n2".into(), header(pod.address, "192.0.2.1:1"), &head, body).await.unwrap();
+        assert_eq!(response.status(), status, "{path}");
+        let text = response.into_body().collect().await.unwrap().to_bytes();
+        assert_eq!(text.starts_with(format!("a GET {path}\n").as_bytes()), status == 200, "{text:?}");
+    }
+    wire.cut().await;
 }

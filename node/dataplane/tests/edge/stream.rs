@@ -150,7 +150,7 @@ fn resident() -> usize {
 }
 
 /// Waits until a counter has begun to count and stands still.
-async fn settled(counter: impl Fn() -> usize) -> usize {
+pub async fn settled(counter: impl Fn() -> usize) -> usize {
     let started = Instant::now();
     let mut last = counter();
     let mut since = Instant::now();
