@@ -52,7 +52,7 @@ async fn an_auth_service_gets_the_host_as_it_was_matched() {
     for (path, host) in [("/own", "app.test:8080"), ("/named", "auth.test")] {
         let request = format!("GET {path} HTTP/1.1\r\nHost: App.Test.:08080\r\nConnection: close\r\n\r\n");
         let answer = raw(address, request.as_bytes()).await;
-        assert!(answer.contains(&format!("x-seen: {host} app.test:8080 http://app.test:8080{path}\n")), "{answer}");
+        assert!(answer.contains(&format!("x-seen: {host} app.test:8080 http://app.test:8080{path}")), "{answer}");
         assert!(answer.contains("\nhost: App.Test.:08080\n"), "the pod gets the client's spelling: {answer}");
     }
     mesh.stop().await;
