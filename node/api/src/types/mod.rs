@@ -40,12 +40,7 @@ pub use parameters::{
     ClientTimeouts, GatewayParameters, GatewayParametersSpec, GatewayServiceType, HeaderRegexMatch, ProxyProtocol,
     ProxyProtocolMode, ServiceParameters, TrafficPolicy,
 };
-pub use route::{
-    BackendReference, CorsFilter, FilterType, Fraction, HeaderFilter, HttpHeader, HttpPathMatch, HttpRoute,
-    HttpRouteFilter, HttpRouteMatch, HttpRouteRule, HttpRouteSpec, HttpTimeouts, MatchType, MirrorFilter,
-    ParentReference, PathMatchType, PathModifier, PathModifierType, RedirectFilter, RetryPolicy, RewriteFilter,
-    ValueMatcher,
-};
+pub use route::*;
 pub use session::{CookieLifetimeType, SessionCookie, SessionHeader, SessionPersistence, SessionPersistenceType};
 pub use stream::{StreamRouteSpec, StreamRule, TcpRoute, TlsRoute, UdpRoute};
 
