@@ -12,11 +12,11 @@ use anyhow::Context;
 use meshgate_core::replica::{DIRECTORY_TIMES, Election as Rules, LeaseAction, LeaseRecord, LeaseTimes, next_epoch};
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::throttle::LogThrottle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::lease_file::LeaseFile;
-use crate::fault_log::FaultLog;
 
 /// One period of leadership, from acquiring the lease to losing it.
 #[derive(Clone, Debug)]
@@ -119,7 +119,7 @@ pub async fn run(candidate: FileCandidate, terms: watch::Sender<Option<Term>>, d
             DIRECTORY_TIMES,
             candidate.epochs,
         ),
-        failures: FaultLog::new(),
+        failures: LogThrottle::new(),
     };
     loop {
         // File operations block (the lock, the epoch's fsync), so they leave the runtime.
@@ -205,7 +205,7 @@ impl ElectionState {
 struct FileElection {
     file: LeaseFile,
     tenure: ElectionState,
-    failures: FaultLog,
+    failures: LogThrottle,
 }
 
 impl FileElection {

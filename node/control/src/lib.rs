@@ -26,6 +26,7 @@ use meshgate_core::intent::ObjectRef;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::throttle::LogThrottle;
 use meshgate_wire::{Commit, HeaderSigner, Snapshot};
 use parking_lot::Mutex;
 use status_store::{StatusReader, StatusStore};
@@ -33,7 +34,6 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::warn;
 
 use self::elect::Term;
-use self::fault_log::FaultLog;
 use self::source::{Nodes, SourceConfig, Wake};
 
 /// Timeout for a requested read of the source.
@@ -179,7 +179,7 @@ struct LeaderState {
     store: StatusStore,
     waiting: mpsc::Receiver<ReadNow>,
     waker: SharedWaker,
-    failures: FaultLog,
+    failures: LogThrottle,
 }
 
 /// Creates a reconciler. Returns its handle and the future that runs it.
@@ -201,7 +201,12 @@ pub fn start(
     };
     (
         handle,
-        run(config, LeaderState { last_rev: 0, store: book, waiting, waker, failures: FaultLog::new() }, terms, drain),
+        run(
+            config,
+            LeaderState { last_rev: 0, store: book, waiting, waker, failures: LogThrottle::new() },
+            terms,
+            drain,
+        ),
     )
 }
 

@@ -11,6 +11,7 @@ use meshgate_core::replica::first_rev;
 use meshgate_core::snapshot::{Gateway, GatewayAddress, Key, Kind, Resource, SnapshotId};
 use meshgate_identity::{PASSWORDS, Seal};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::throttle::LogThrottle;
 use meshgate_wire::{Snapshot, decode};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
@@ -20,7 +21,7 @@ use super::private_keys::PrivateKeys;
 use super::publish::{Publisher, Resources};
 use super::source::Source;
 use super::{LeaderState, ReadNow, Reading, ReconcileConfig, passwords};
-use crate::fault_log::{FaultLog, log_findings};
+use crate::fault_log::log_findings;
 use crate::last_good::LastGood;
 use crate::status_store::{PassRecord, StatusStore};
 
@@ -103,7 +104,7 @@ fn first(
 
 /// The last error in reading the source; empty after a successful read.
 #[derive(Default)]
-struct LastReadError(String, FaultLog);
+struct LastReadError(String, LogThrottle);
 
 impl LastReadError {
     /// Reports a read error, then pauses, because the cause may persist.

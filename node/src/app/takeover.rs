@@ -126,7 +126,7 @@ async fn ready(readiness: Arc<Ready>, handover: Handover) {
     };
     while let Some(reason) = behind().or_else(|| readiness.not_ready()) {
         // An active process gives its reason on /readyz.
-        if !handover.is_active() && since.elapsed() >= LOG_AFTER && throttle.allow() {
+        if !handover.is_active() && since.elapsed() >= LOG_AFTER && throttle.allow().is_some() {
             warn!("not taking over yet: {reason}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;

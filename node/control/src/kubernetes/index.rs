@@ -8,12 +8,12 @@ use backon::BackoffBuilder as _;
 use futures_util::StreamExt as _;
 use kube::runtime::watcher::{Config, Event, watcher};
 use kube::{Api, Resource, ResourceExt as _};
+use meshgate_runtime::throttle::LogThrottle;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 use tracing::{debug, warn};
 
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
-use crate::fault_log::FaultLog;
 
 /// Failures in a row after which a warning is logged, once.
 const WARN_AFTER: u32 = 6;
@@ -32,7 +32,7 @@ pub(super) async fn follow<K, T>(
     let mut events = pin!(watcher(api, config.timeout(WATCH_SECONDS)));
     let mut backoff = READ_BACKOFF.build();
     let (mut values, mut complete, mut failures) = (BTreeMap::new(), false, 0_u32);
-    let log = FaultLog::new();
+    let log = LogThrottle::new();
     while let Some(event) = events.next().await {
         let differs = match event {
             Ok(Event::Init) => {

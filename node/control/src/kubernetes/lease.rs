@@ -17,13 +17,13 @@ use kube::{Api, Client};
 use meshgate_core::replica::{KUBERNETES_TIMES, LeaseAction, LeaseRecord, LeaseTimes};
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::throttle::LogThrottle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::encoding::{lease, meta, record, stated_duration};
 use super::source::KubeSource;
 use crate::elect::{ElectionState, KnownEpochs, Term, publish};
-use crate::fault_log::FaultLog;
 
 /// Names of the Lease and of the ConfigMap with the epoch, in meshgate's own namespace.
 pub const LEASE: &str = "meshgate-leader";
@@ -92,7 +92,7 @@ pub async fn run_with(times: LeaseTimes, candidate: LeaseCandidate, terms: watch
         own: format!("{node}/{instance}"),
         known: None,
         unread: 0,
-        failures: FaultLog::new(),
+        failures: LogThrottle::new(),
         troubled_since: None,
         source,
         is_next,
@@ -169,7 +169,7 @@ struct LeaseElection {
     known: Option<Versioned<Option<LeaseRecord>>>,
     /// Renewals since the Lease was last read.
     unread: u32,
-    failures: FaultLog,
+    failures: LogThrottle,
     /// When requests to the API server began to fail.
     troubled_since: Option<Instant>,
     source: KubeSource,
@@ -194,7 +194,7 @@ impl LeaseElection {
         match attempt {
             Ok(term) => {
                 if self.troubled_since.take().is_some() {
-                    self.failures = FaultLog::new();
+                    self.failures = LogThrottle::new();
                     info!("access to the lease has recovered");
                     self.source.notify_recovered();
                 }

@@ -15,6 +15,7 @@ use meshgate_config::{GatewayAddresses, NodeAddresses, ServiceType};
 use meshgate_core::compile::{ServiceRequirements, codes};
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::throttle::LogThrottle;
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
@@ -27,7 +28,6 @@ use super::resolve::{Address, AddressError, Addresses, not_assigned, of_nodes, r
 use super::{AddressOptions, PublishedState, names, ownership, present};
 use crate::LeaderHandle;
 use crate::elect::Term;
-use crate::fault_log::FaultLog;
 use crate::kubernetes::client::write_delay;
 use crate::kubernetes::view::ObjectsView;
 
@@ -101,7 +101,7 @@ struct ServiceTerm<'a> {
     /// The Services whose names were refused to a Gateway, so that each is logged once.
     contested: BTreeSet<ObjectRef>,
     first: bool,
-    failures: FaultLog,
+    failures: LogThrottle,
 }
 
 impl ServiceWriter {
@@ -134,7 +134,7 @@ impl ServiceWriter {
             facts: facts.clone(),
             contested: BTreeSet::new(),
             first: true,
-            failures: FaultLog::new(),
+            failures: LogThrottle::new(),
         };
         let mut looked: Option<Instant> = None;
         while leads() {

@@ -10,17 +10,17 @@ use kube::Api;
 use kube::core::ApiResource;
 use meshgate_api::Translated;
 use meshgate_core::intent::{ObjectRef, ObjectRejection};
+use meshgate_runtime::throttle::LogThrottle;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{Reader, explain};
-use crate::fault_log::FaultLog;
 use crate::kubernetes::client::READ_BACKOFF;
 use crate::kubernetes::kinds::{KINDS, WatchedKind, is_name};
 use crate::kubernetes::raw::Raw;
 
 /// One missing permission can deny thousands of objects.
-static DENIALS: FaultLog = FaultLog::new();
+static DENIALS: LogThrottle = LogThrottle::new();
 
 /// Timeout for fetching one object.
 const GET_WITHIN: Duration = Duration::from_secs(10);

@@ -15,6 +15,7 @@ use meshgate_core::compile::ObjectStatus;
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::Key;
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::throttle::LogThrottle;
 use serde_json::Value;
 use tokio::sync::watch;
 use tracing::{debug, warn};
@@ -24,7 +25,6 @@ use super::programmed::{PeerAcks, Peers, Programmed, StatusVerdict, brief, degra
 use super::queue::Queue;
 use super::request::{StatusUpdate, StatusWriteError, bundle, write};
 use crate::elect::Term;
-use crate::fault_log::FaultLog;
 use crate::kubernetes::addresses::Addresses;
 use crate::kubernetes::client::write_delay;
 use crate::kubernetes::view::{ObjectsView, ObservedObject};
@@ -103,7 +103,7 @@ struct StatusTerm<'a> {
     /// The problems of peers that still serve.
     degraded: Option<String>,
     flights: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
-    failures: FaultLog,
+    failures: LogThrottle,
 }
 
 impl StatusWriter {
@@ -160,7 +160,7 @@ impl<'a> StatusTerm<'a> {
             term,
             bundle,
             began: Instant::now(),
-            failures: FaultLog::new(),
+            failures: LogThrottle::new(),
             queue,
             records,
             waiting,

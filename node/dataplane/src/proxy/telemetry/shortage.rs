@@ -39,8 +39,8 @@ impl Shortage {
             }
         };
         FAILURES.get_or_create(&[("reason", reason)]).inc();
-        if THROTTLES[self as usize].allow() {
-            tracing::warn!(%destination, "cannot open an upstream socket: {remedy}");
+        if let Some(suppressed) = THROTTLES[self as usize].allow() {
+            tracing::warn!(%destination, suppressed, "cannot open an upstream socket: {remedy}");
         }
     }
 }

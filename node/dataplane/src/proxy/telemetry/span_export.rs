@@ -63,7 +63,7 @@ impl SpanExporter for Exporter {
         let spans = batch.len();
         self.otlp.export(batch).await.inspect_err(|error| {
             self.failures.inc();
-            if self.throttle.allow() {
+            if self.throttle.allow().is_some() {
                 let error = match error {
                     OTelSdkError::InternalFailure(reason) => reason.clone(),
                     other => other.to_string(),

@@ -58,8 +58,8 @@ impl Fault {
             Fault::InvalidResponse => (Some(&INVALID_RESPONSE_LOG), "a pod sent a malformed response"),
         };
         // The error may quote the pod's certificate, so it is logged as an escaped string.
-        if throttle.is_some_and(LogThrottle::allow) {
-            tracing::warn!(%endpoint, error = ?error.to_string(), "{what}");
+        if let Some(suppressed) = throttle.and_then(LogThrottle::allow) {
+            tracing::warn!(%endpoint, suppressed, error = ?error.to_string(), "{what}");
         } else {
             tracing::debug!(%endpoint, error = ?error.to_string(), "{what}");
         }
