@@ -45,6 +45,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Waiting for a password check", time, "dataplane/src/proxy/state/credentials.rs", "QUEUE_TIMEOUT"),
     ("Idle WebSocket, TCP or TLS stream", time, "http/src/relay/upgrade.rs", "IDLE"),
     ("UDP flows", count, "runtime/src/limits.rs", "MAX_FLOWS"),
+    ("Receive buffer of a UDP port", size, "dataplane/src/edge/sockets.rs", "UDP_RECEIVE_BUFFER"),
     ("Queued datagrams of a UDP flow", count, "dataplane/src/edge/udp.rs", "QUEUE"),
     ("Queued datagrams of all flows", size, "dataplane/src/edge/udp.rs", "MAX_WAITING"),
     ("Idle UDP flow", time, "dataplane/src/edge/flows.rs", "IDLE"),

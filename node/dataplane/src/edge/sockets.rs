@@ -12,6 +12,10 @@ use socket2::{Domain, Socket, Type};
 /// Length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;
 
+/// All clients of a UDP port share one buffer. The default of 208 KiB overflows in one burst of an HTTP/3 upload, and
+/// the client takes the loss for congestion.
+const UDP_RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
+
 /// Listening sockets by address. Clones share one store.
 #[derive(Clone, Debug, Default)]
 pub struct SocketStore {
@@ -70,6 +74,8 @@ fn bind(address: SocketAddr, freebind: bool) -> io::Result<TcpListener> {
 /// Binds a UDP socket. With `freebind`, the node need not have the address.
 pub(super) fn bind_udp(address: SocketAddr, freebind: bool) -> io::Result<UdpSocket> {
     let socket = open(address, Type::DGRAM, freebind)?;
+    // The kernel caps the size at `net.core.rmem_max`.
+    let _ = socket.set_recv_buffer_size(UDP_RECEIVE_BUFFER);
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
