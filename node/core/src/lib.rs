@@ -26,6 +26,7 @@ pub mod sanitize;
 pub mod session;
 pub mod snapshot;
 pub mod table;
+pub mod template;
 pub mod text;
 
 #[doc(hidden)]

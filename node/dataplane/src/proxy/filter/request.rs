@@ -9,6 +9,7 @@ use meshgate_core::sanitize::path::is_spelling_of;
 use meshgate_core::sanitize::{Canonical, TARGET_TOO_LONG};
 use meshgate_core::snapshot::Filter;
 use meshgate_core::table::Matched;
+use meshgate_core::template::{RequestVariables, Variable};
 use meshgate_http::RawTarget;
 
 use super::hooks::Hooks;
@@ -55,14 +56,34 @@ pub(crate) struct FilteredRequest<'a> {
     pub permit: Option<ConcurrencyPermit>,
     /// The path, if a filter has rewritten it.
     pub(super) rewritten_path: Option<String>,
+    /// The variables that filters have set, for the templates of later filters.
+    pub(super) set_variables: Vec<(Variable, Vec<u8>)>,
     consumed: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl<'a> FilteredRequest<'a> {
     /// A request that no filter has seen yet.
     pub(crate) fn new(routed: Routed<'a>, parts: &'a mut request::Parts) -> Self {
-        let hooks = Hooks::default();
-        FilteredRequest { routed, parts, hooks, permit: None, rewritten_path: None, consumed: Vec::new() }
+        let (hooks, set_variables, consumed) = Default::default();
+        FilteredRequest { routed, parts, hooks, permit: None, rewritten_path: None, set_variables, consumed }
+    }
+
+    /// The values for a filter's templates.
+    pub(super) fn variables(&self) -> RequestVariables<'_> {
+        let (Routed { connection, canonical, matched, .. }, headers) = (self.routed, &self.parts.headers);
+        let in_uri = || self.parts.uri.path_and_query().map_or(&b"/"[..], |target| target.as_str().as_bytes());
+        RequestVariables {
+            secure: connection.is_secure(headers),
+            port: connection.public_port(headers),
+            client: connection.client_address(headers),
+            method: &self.parts.method,
+            canonical,
+            target: self.parts.extensions.get().map_or_else(in_uri, RawTarget::as_bytes),
+            headers,
+            route: matched.route,
+            response: None,
+            set: &self.set_variables,
+        }
     }
 
     /// Marks a header as a credential for the gateway. Later access filters still see it, but the pod does not.
