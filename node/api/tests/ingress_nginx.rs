@@ -17,7 +17,7 @@ fn examples(cell: &str) -> Map<String, Value> {
 
 #[test]
 fn every_row_of_the_table_is_true() {
-    let file = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../../docs/guides/ingress-nginx.md");
+    let file = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../../docs/reference/ingress-nginx.md");
     let text = std::fs::read_to_string(file).unwrap();
     let rows: Vec<Vec<&str>> =
         text.lines().filter(|line| line.starts_with("| `")).map(|line| line.split(" | ").collect()).collect();

@@ -1,5 +1,5 @@
 //! Translates the annotations of an Ingress. Supported ingress-nginx annotations become options, and the others are
-//! reported as findings. `docs/guides/ingress-nginx.md` lists them all.
+//! reported as findings. `docs/reference/ingress-nginx.md` lists them all.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
