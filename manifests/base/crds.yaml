@@ -134,6 +134,106 @@ spec:
                   forwarded unless it could lead around an access rule or out of a rewritten prefix. The backend must then
                   guard against path traversal itself. A change applies to new connections.
                 type: boolean
+              ingress:
+                description: >-
+                  Settings for all Ingresses of the IngressClass that names this object. They replace the flags of an
+                  ingress-nginx controller. The objects may be in any namespace and need no ReferenceGrant.
+                type: object
+                properties:
+                  authServices:
+                    description: >-
+                      The Services that the auth-url annotation may name from any namespace.
+                    type: array
+                    maxItems: 64
+                    items:
+                      type: object
+                      required: [name]
+                      properties:
+                        name:
+                          description: Its name.
+                          type: string
+                          minLength: 1
+                          maxLength: 253
+                        namespace:
+                          description: Its namespace. The default is that of this object.
+                          type: string
+                          maxLength: 63
+                  configMap:
+                    description: >-
+                      The ConfigMap of an ingress-nginx controller (--configmap). Its keys apply as they did there.
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Its name.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      namespace:
+                        description: Its namespace. The default is that of this object.
+                        type: string
+                        maxLength: 63
+                  defaultBackend:
+                    description: >-
+                      The Service for requests that match no path, and for error pages (--default-backend-service).
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Its name.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      namespace:
+                        description: Its namespace. The default is that of this object.
+                        type: string
+                        maxLength: 63
+                  defaultCertificate:
+                    description: >-
+                      The TLS Secret for hosts that have no certificate, and for clients that send no server name
+                      (--default-ssl-certificate).
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Its name.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      namespace:
+                        description: Its namespace. The default is that of this object.
+                        type: string
+                        maxLength: 63
+                  tcpServices:
+                    description: >-
+                      The ConfigMap that maps TCP ports to Services (--tcp-services-configmap).
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Its name.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      namespace:
+                        description: Its namespace. The default is that of this object.
+                        type: string
+                        maxLength: 63
+                  udpServices:
+                    description: >-
+                      The ConfigMap that maps UDP ports to Services (--udp-services-configmap).
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Its name.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      namespace:
+                        description: Its namespace. The default is that of this object.
+                        type: string
+                        maxLength: 63
               preserveHeaderCase:
                 description: >-
                   Whether header names keep their case between HTTP/1.1 clients and HTTP/1.1 backends. By default they are

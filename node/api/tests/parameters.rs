@@ -60,6 +60,7 @@ fn every_field_arrives_and_what_is_missing_is_left_open() {
             preserve_header_case: Some(false),
         },
         full_header_match: Some(true),
+        ingress: Default::default(),
     };
     assert_eq!(all, expected);
     assert_eq!(good(json!({})), GatewayParameters::default());

@@ -18,6 +18,8 @@ pub(super) struct References {
     /// All references, permitted or not, of the objects that have a cross-namespace reference.
     cross_namespace: HashMap<ObjectRef, Vec<ObjectRef>>,
     grants: HashMap<ObjectRef, ReferenceGrant>,
+    /// The parameters that each IngressClass names. Only an operator can write a class, so they need no grant.
+    class_parameters: HashMap<ObjectRef, ObjectRef>,
     /// The reference count of each target.
     to: HashMap<ObjectRef, usize>,
     /// Targets to fetch.
@@ -38,6 +40,9 @@ impl References {
     pub(super) fn refer(&mut self, object: &ObjectRef, now: Option<&Object>) {
         if object.kind == ObjectKind::ReferenceGrant {
             return self.grant(object, now);
+        }
+        if object.kind == ObjectKind::IngressClass {
+            return self.class(object, now);
         }
         let by_name = |target: &ObjectRef| TARGETS.contains(&target.kind);
         let now: Vec<ObjectRef> = now.into_iter().flat_map(Object::refers_to).filter(by_name).collect();
@@ -60,7 +65,30 @@ impl References {
         concerned.into_iter().for_each(|(object, targets)| self.count(&object, targets));
     }
 
+    /// Updates or removes an IngressClass, and re-evaluates the references of its old and new parameters.
+    fn class(&mut self, class: &ObjectRef, now: Option<&Object>) {
+        let new = match now.map(|object| &object.spec) {
+            Some(Spec::IngressClass(spec)) => spec.parameters.as_ref(),
+            _ => None,
+        };
+        let kind = ObjectKind::GatewayParameters;
+        let new = new.filter(|to| to.kind == kind.name());
+        let new = new.and_then(|to| Some(ObjectRef::new(kind, to.namespace.as_deref()?, &to.name)));
+        let old = match new.clone() {
+            Some(new) => self.class_parameters.insert(class.clone(), new),
+            None => self.class_parameters.remove(class),
+        };
+        for parameters in old.into_iter().chain(new) {
+            if let Some(targets) = self.cross_namespace.get(&parameters).cloned() {
+                self.count(&parameters, targets);
+            }
+        }
+    }
+
     fn permitted(&self, object: &ObjectRef, target: &ObjectRef) -> bool {
+        if object.kind == ObjectKind::GatewayParameters {
+            return object.namespace == target.namespace || self.class_parameters.values().any(|named| named == object);
+        }
         let from = (object.kind, &*object.namespace);
         let mut there = self.grants.iter().filter(|(grant, _)| grant.namespace == target.namespace);
         object.namespace == target.namespace || there.any(|(_, grant)| grant.allows(from, (target.kind, &target.name)))
@@ -207,6 +235,26 @@ mod tests {
         references.refer(&allowed, Some(&grant));
         references.refer(&web, Some(&gateway));
         assert!(references.has(&shown));
+    }
+
+    #[test]
+    fn parameters_reach_other_namespaces_only_while_an_ingress_class_names_them() {
+        let read = |value| translate(value, "").object.unwrap();
+        let certificate = json!({"namespace": "vault", "name": "default"});
+        let parameters = read(json!({"apiVersion": "meshgate.dev/v1alpha1", "kind": "GatewayParameters",
+            "metadata": {"namespace": "edge", "name": "nginx"}, "spec": {"ingress": {"defaultCertificate": certificate}}}));
+        let to = json!({"apiGroup": "meshgate.dev", "kind": "GatewayParameters", "scope": "Namespace",
+            "namespace": "edge", "name": "nginx"});
+        let class =
+            read(json!({"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "c"},
+            "spec": {"controller": "meshgate.dev/ingress-controller", "parameters": to}}));
+        let (mut references, secret) = (References::default(), ObjectRef::new(ObjectKind::Secret, "vault", "default"));
+        references.refer(&parameters.meta.object, Some(&parameters));
+        assert!(!references.has(&secret));
+        references.refer(&class.meta.object, Some(&class));
+        assert!(references.has(&secret));
+        references.refer(&class.meta.object, None);
+        assert!(!references.has(&secret));
     }
 
     #[test]

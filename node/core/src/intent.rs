@@ -12,6 +12,7 @@ use crate::snapshot::{
     self, HttpMatch, Retry, SessionAffinity, SessionPersistence, Timeouts, TlsVersions, TrafficDistribution,
 };
 
+mod config_map;
 mod finding;
 mod gateway;
 mod grant;
@@ -25,6 +26,7 @@ mod secret;
 
 #[doc(hidden)]
 pub use crate::compat::intent::*;
+pub use config_map::ConfigMap;
 pub use finding::{Finding, ObjectRejection, Severity};
 pub use gateway::{ClientValidation, Frontend, Infrastructure, ListenerSet, RequestedAddress};
 pub use grant::{GrantFrom, GrantTo, ReferenceGrant};
@@ -34,7 +36,7 @@ pub use ingress::{
 };
 pub use kind::ObjectKind;
 pub use mesh::Pod;
-pub use parameters::{GatewayParameters, ServiceParameters, ServiceType};
+pub use parameters::{GatewayParameters, IngressParameters, ServiceParameters, ServiceType};
 pub use policy::{AuthorizationPolicy, BackendTlsPolicy, PolicyTarget};
 pub use secret::{Certificate, TrustBundle};
 
@@ -125,6 +127,8 @@ pub enum Spec {
     Certificate(Certificate),
     /// A ConfigMap with CA certificates, or a Secret that holds only those.
     TrustBundle(TrustBundle),
+    /// Any other ConfigMap.
+    ConfigMap(ConfigMap),
     /// A Secret with an htpasswd file.
     Passwords(Passwords),
     /// A Namespace. Only its labels are used.

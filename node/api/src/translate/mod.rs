@@ -9,6 +9,7 @@ mod backend;
 mod backend_ref;
 mod backend_tls;
 mod check;
+mod config_map;
 mod cors;
 mod duration;
 mod filters;
@@ -163,7 +164,7 @@ fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Tra
         ObjectKind::Secret => is_certificate || secret::has_bundle(&value) || secret::has_passwords(&value),
         ObjectKind::ConfigMap => {
             nginx_config_map::check(&value, &mut check);
-            secret::has_bundle(&value)
+            true
         }
         ObjectKind::ExperimentalListenerSet => {
             let message =
@@ -236,6 +237,7 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
             let has_fallback = secret::has_bundle(&value) && !secret::has_tls_type(&value);
             secret::tls(decode(value, check)?, has_fallback, key?, check)?
         }
+        ObjectKind::ConfigMap if !secret::has_bundle(&value) => Spec::ConfigMap(config_map::config_map(&value)),
         ObjectKind::ConfigMap => Spec::TrustBundle(secret::config_map(decode(value, check)?, check)?),
         ObjectKind::Namespace => {
             if check.from_file {

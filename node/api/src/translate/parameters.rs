@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meshgate_core::intent::{GatewayParameters, ServiceParameters, ServiceType};
+use meshgate_core::intent::{
+    GatewayParameters, IngressParameters, ObjectKind, ObjectRef, ServiceParameters, ServiceType,
+};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{Parameters, ProxyProtocol};
 
@@ -38,6 +40,28 @@ pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) ->
             preserve_header_case: spec.preserve_header_case,
         },
         full_header_match,
+        ingress: ingress(&spec.ingress, check),
+    }
+}
+
+fn ingress(spec: &types::IngressParameters, check: &mut Checker) -> IngressParameters {
+    let own = check.object.as_ref().map(|object| object.namespace.to_string()).unwrap_or_default();
+    check.count("spec.ingress.authServices", spec.auth_services.len(), 0, 64);
+    let mut named = |kind, field: &str, to: &types::NamespacedName| {
+        check.optional(&format!("spec.ingress.{field}.namespace"), to.namespace.as_deref(), &pattern::LABEL);
+        check.text(&format!("spec.ingress.{field}.name"), &to.name, &pattern::OBJECT_NAME);
+        ObjectRef::new(kind, to.namespace.as_deref().unwrap_or(&own), &to.name)
+    };
+    let services = spec.auth_services.iter().enumerate();
+    let auth_services = services.map(|(i, to)| named(ObjectKind::Service, &format!("authServices[{i}]"), to)).collect();
+    let mut optional = |kind, field, to: &Option<_>| to.as_ref().map(|to| named(kind, field, to));
+    IngressParameters {
+        config_map: optional(ObjectKind::ConfigMap, "configMap", &spec.config_map),
+        tcp_services: optional(ObjectKind::ConfigMap, "tcpServices", &spec.tcp_services),
+        udp_services: optional(ObjectKind::ConfigMap, "udpServices", &spec.udp_services),
+        default_certificate: optional(ObjectKind::Secret, "defaultCertificate", &spec.default_certificate),
+        default_backend: optional(ObjectKind::Service, "defaultBackend", &spec.default_backend),
+        auth_services,
     }
 }
 

@@ -31,6 +31,40 @@ pub struct GatewayParametersSpec {
     pub allow_hidden_dot_segments: Option<bool>,
     /// Whether header names keep their case over HTTP/1.1.
     pub preserve_header_case: Option<bool>,
+    /// Settings for all Ingresses of an IngressClass.
+    #[serde(deserialize_with = "or_default")]
+    pub ingress: IngressParameters,
+}
+
+/// `spec.ingress`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct IngressParameters {
+    /// The ConfigMap of an ingress-nginx controller.
+    pub config_map: Option<NamespacedName>,
+    /// The ConfigMap that maps TCP ports to Services.
+    pub tcp_services: Option<NamespacedName>,
+    /// The ConfigMap that maps UDP ports to Services.
+    pub udp_services: Option<NamespacedName>,
+    /// The Secret for hosts that have no certificate.
+    pub default_certificate: Option<NamespacedName>,
+    /// The Service for requests that match no path, and for error pages.
+    pub default_backend: Option<NamespacedName>,
+    /// The Services that `auth-url` may name from any namespace.
+    #[serde(deserialize_with = "or_default")]
+    pub auth_services: Vec<NamespacedName>,
+}
+
+/// An object whose kind follows from the field that names it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct NamespacedName {
+    /// Its namespace; `None` is that of the parameters.
+    #[serde(deserialize_with = "text")]
+    pub namespace: Option<String>,
+    /// Its name.
+    #[serde(deserialize_with = "or_default")]
+    pub name: String,
 }
 
 /// `spec.proxyProtocol`.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::ObjectRef;
 use crate::sanitize::Cidr;
 use crate::snapshot::Parameters;
 
@@ -17,6 +18,36 @@ pub struct GatewayParameters {
     pub parameters: Parameters,
     /// `headerRegexMatch` is `Full`, not `Partial`.
     pub full_header_match: Option<bool>,
+    /// `spec.ingress`, which only an IngressClass uses.
+    pub ingress: IngressParameters,
+}
+
+/// What the flags of an ingress-nginx controller set for all of its Ingresses. An operator chooses these objects by
+/// naming the parameters in an IngressClass, so they need no ReferenceGrant.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IngressParameters {
+    /// `configMap`: the controller's ConfigMap.
+    pub config_map: Option<ObjectRef>,
+    /// `tcpServices`: the ConfigMap that maps TCP ports to Services.
+    pub tcp_services: Option<ObjectRef>,
+    /// `udpServices`: the same for UDP.
+    pub udp_services: Option<ObjectRef>,
+    /// `defaultCertificate`: the Secret for hosts that have no certificate, and for clients without SNI.
+    pub default_certificate: Option<ObjectRef>,
+    /// `defaultBackend`: the Service for requests that match no path, and for error pages.
+    pub default_backend: Option<ObjectRef>,
+    /// `authServices`: the Services that `auth-url` may name from any namespace.
+    pub auth_services: Vec<ObjectRef>,
+}
+
+impl IngressParameters {
+    /// All objects that are named.
+    pub fn references(&self) -> impl Iterator<Item = &ObjectRef> {
+        [&self.config_map, &self.tcp_services, &self.udp_services, &self.default_certificate, &self.default_backend]
+            .into_iter()
+            .flatten()
+            .chain(&self.auth_services)
+    }
 }
 
 /// Settings for the Service that is created for a Gateway. `None` keeps the operator's configuration.
@@ -86,6 +117,7 @@ impl GatewayParameters {
                 preserve_header_case: self.parameters.preserve_header_case.or(parameters.preserve_header_case),
             },
             full_header_match: self.full_header_match.or(others.full_header_match),
+            ingress: self.ingress,
         }
     }
 }

@@ -50,6 +50,7 @@ impl Object {
                 let parents = parents.filter_map(|to| target(&to.group, &to.kind, to.namespace.as_deref(), &to.name));
                 backends(route).into_iter().filter_map(backend).chain(parents).collect()
             }
+            Spec::GatewayParameters(parameters) => parameters.ingress.references().cloned().collect(),
             Spec::GatewayClass(_)
             | Spec::ReferenceGrant(_)
             | Spec::IngressClass(_)
@@ -59,7 +60,7 @@ impl Object {
             | Spec::TrustBundle(_)
             | Spec::Passwords(_)
             | Spec::Namespace
-            | Spec::GatewayParameters(_)
+            | Spec::ConfigMap(_)
             | Spec::Pod(_)
             | Spec::Mesh(_)
             | Spec::NetworkPolicy(_)

@@ -13,7 +13,7 @@ const G: ObjectKind = ObjectKind::Gateway;
 const CLASS: ObjectKind = ObjectKind::GatewayClass;
 
 fn parameters(name: &str, service: ServiceParameters, parameters: Parameters) -> Object {
-    let spec = Spec::GatewayParameters(GatewayParameters { service, parameters, full_header_match: None });
+    let spec = Spec::GatewayParameters(GatewayParameters { service, parameters, ..Default::default() });
     object(ObjectKind::GatewayParameters, name, spec)
 }
 

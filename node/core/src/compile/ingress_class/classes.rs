@@ -11,7 +11,7 @@ use crate::compile::gateway::addresses::{Allocation, AllocationRequest, listener
 use crate::compile::gateway::{parameters, unavailable};
 use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::objects::store::Objects;
-use crate::intent::{Finding, Ingress, Meta};
+use crate::intent::{Finding, Ingress, IngressParameters, Meta};
 use crate::snapshot::{Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, PathMatch, Protocol, TlsHost};
 
 /// Classes by the key of their implicit Gateway.
@@ -22,6 +22,8 @@ pub(crate) type Classes = BTreeMap<Key, ClassState>;
 pub(crate) struct ClassState {
     /// The IngressClass's metadata.
     pub(crate) meta: Meta,
+    /// `spec.ingress` of its parameters.
+    pub(crate) parameters: IngressParameters,
     pub(crate) tls: TlsHosts,
     /// The listeners whose ports were allocated. Empty if the class has no address.
     pub(crate) listeners: Vec<Listener>,
@@ -170,7 +172,17 @@ impl ClassState {
         let parameters = parameters::of_class(objects, meta.object.kind, &meta.object.name).ok().flatten();
         let kept = parameters.is_some_and(|parameters| parameters.service.keep_without_ingresses);
         let (tls, listeners, hosts) = Default::default();
-        ClassState { meta: meta.clone(), tls, listeners, per_host_listeners: false, hosts, members: 0, kept }
+        let parameters = parameters.map(|parameters| parameters.ingress.clone()).unwrap_or_default();
+        ClassState {
+            meta: meta.clone(),
+            parameters,
+            tls,
+            listeners,
+            per_host_listeners: false,
+            hosts,
+            members: 0,
+            kept,
+        }
     }
 
     /// Returns whether the class needs its HTTPS port and got it.

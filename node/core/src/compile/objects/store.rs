@@ -137,6 +137,14 @@ impl Objects {
         }
     }
 
+    /// A ConfigMap that is not a CA bundle.
+    pub(crate) fn config_map(&self, namespace: &str, name: &str) -> Option<&crate::intent::ConfigMap> {
+        match &self.get(ObjectKind::ConfigMap, namespace, name)?.spec {
+            Spec::ConfigMap(map) => Some(map),
+            _ => None,
+        }
+    }
+
     /// The htpasswd file of a Secret.
     pub(crate) fn passwords(&self, namespace: &str, name: &str) -> Option<&Passwords> {
         match &self.get(ObjectKind::Secret, namespace, name)?.spec {
