@@ -25,6 +25,7 @@ pub mod route_regex;
 pub mod sanitize;
 pub mod session;
 pub mod snapshot;
+pub mod snippet;
 pub mod table;
 pub mod template;
 pub mod text;
