@@ -187,7 +187,7 @@ async fn failures_are_logged_with_their_pod_and_cause() {
             [("TLS to a pod failed", pods.0, "certificate"), ("a pod sent a malformed response", pods.1, "response")]
         {
             let line = log.lines().find(|line| line.contains(" WARN ") && line.contains(message));
-            let error = line.and_then(|line| line.split_once(&format!(" endpoint={pod} error=")));
+            let error = line.and_then(|line| line.split_once(&format!(" endpoint={pod} suppressed=0 error=")));
             assert!(error.is_some_and(|(_, error)| error.contains(cause)), "{way}: {log}");
         }
     }
