@@ -2,10 +2,13 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may end at once")]
 
+#[path = "ingress_nginx/config_map.rs"]
+mod config_map;
+
 use std::path::Path;
 
 use meshgate_api::translate::translate;
-use meshgate_core::intent::{Severity, Spec};
+use meshgate_core::intent::Spec;
 use serde_json::{Map, Value, json};
 
 /// The annotations of a row's first cell, `name: value` each.
@@ -41,19 +44,4 @@ fn every_row_of_the_table_is_true() {
         };
         assert_eq!((found, broken), expected, "{row:?}: {:?}", translated.findings);
     }
-}
-
-#[test]
-fn what_its_config_map_restricts_is_an_error() {
-    let data = json!({
-        "global-auth-url": "http://auth.shop.svc/", "block-cidrs": "10.0.0.0/8", "enable-modsecurity": "false",
-        "force-ssl-redirect": "true", "use-gzip": "true",
-    });
-    let metadata = json!({"name": "ingress-nginx-controller", "namespace": "ingress-nginx"});
-    let translated =
-        translate(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data}), "");
-    let found: Vec<_> = translated.findings.iter().map(|finding| (finding.severity, finding.field.as_str())).collect();
-    let expected = ["data[\"block-cidrs\"]", "data[\"force-ssl-redirect\"]", "data[\"global-auth-url\"]"];
-    assert_eq!(found, expected.map(|field| (Severity::Error, field)));
-    assert!(translated.findings.iter().all(|finding| finding.object.is_some()) && translated.name.is_none());
 }

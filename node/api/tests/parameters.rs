@@ -58,6 +58,7 @@ fn every_field_arrives_and_what_is_missing_is_left_open() {
             http3: Some(false),
             allow_hidden_dot_segments: Some(true),
             preserve_header_case: Some(false),
+            traffic: None,
         },
         full_header_match: Some(true),
         ingress: Default::default(),

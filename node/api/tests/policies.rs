@@ -435,10 +435,10 @@ fn certificates_of_authorities() {
         translate(object, "")
     };
     let other = map(json!({"app.conf": "x"}));
-    assert!(other.name.is_none() && other.findings.is_empty(), "of no interest");
+    assert!(other.findings.is_empty());
     // An emptied bundle trusts no CA, so the earlier version must not stay in use.
     let emptied = map(json!({"ca.crt": ""}));
-    assert!(emptied.name.is_none() && emptied.object.is_none(), "as good as none");
+    assert!(matches!(emptied.object.unwrap().spec, Spec::ConfigMap(_)), "it is no bundle any more");
     for bad in [pem, "nonsense"] {
         let translated = map(json!({"ca.crt": bad}));
         assert!(translated.name.is_some() && translated.object.is_none(), "{bad:?}");

@@ -86,6 +86,10 @@ impl References {
     }
 
     fn permitted(&self, object: &ObjectRef, target: &ObjectRef) -> bool {
+        // It names only maps of headers, and they are used only if a class names it.
+        if object.kind == ObjectKind::ConfigMap {
+            return target.kind == ObjectKind::ConfigMap;
+        }
         if object.kind == ObjectKind::GatewayParameters {
             return object.namespace == target.namespace || self.class_parameters.values().any(|named| named == object);
         }

@@ -26,7 +26,7 @@ mod secret;
 
 #[doc(hidden)]
 pub use crate::compat::intent::*;
-pub use config_map::ConfigMap;
+pub use config_map::{ConfigMap, ControllerSettings, StreamTarget};
 pub use finding::{Finding, ObjectRejection, Severity};
 pub use gateway::{ClientValidation, Frontend, Infrastructure, ListenerSet, RequestedAddress};
 pub use grant::{GrantFrom, GrantTo, ReferenceGrant};

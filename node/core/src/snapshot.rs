@@ -11,6 +11,8 @@ use std::time::Duration;
 use crate::sanitize::Cidr;
 
 mod access;
+mod blocklist;
+mod compression;
 mod filter;
 mod host;
 mod key;
@@ -20,10 +22,13 @@ mod policy;
 mod route;
 mod tls;
 mod tls_host;
+mod traffic;
 
 #[doc(hidden)]
 pub use crate::compat::snapshot::*;
 pub use access::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords};
+pub use blocklist::{Blocklist, ValuePatterns};
+pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};
 pub use key::{Key, Kind, Root};
@@ -42,6 +47,7 @@ pub use tls::{
     Authorities, BackendTls, ClientValidation, ClientValidationMode, SubjectName, TlsVersion, TlsVersions, TrustBundle,
 };
 pub use tls_host::TlsHost;
+pub use traffic::{Forwarding, PortSettings, ResponseDefaults, TrafficSettings};
 
 /// Numbers of the features that an older peer must not silently ignore (see [`Route::needs`]). Numbers are never
 /// reused.
@@ -52,6 +58,8 @@ pub mod feature {
     pub const SESSION_PERSISTENCE: u32 = 17;
     /// PROXY protocol headers to the pods behind a Service's port.
     pub const PROXY_PROTOCOL: u32 = 18;
+    /// The traffic settings of the route's Gateway.
+    pub const TRAFFIC_SETTINGS: u32 = 50;
 }
 
 /// A BLAKE3 digest.
@@ -177,6 +185,8 @@ pub struct Parameters {
     pub allow_hidden_dot_segments: Option<bool>,
     /// Whether header names keep their case over HTTP/1.1.
     pub preserve_header_case: Option<bool>,
+    /// The settings from the ConfigMaps of an IngressClass.
+    pub traffic: Option<Arc<TrafficSettings>>,
 }
 
 /// The clients of a Gateway that send a PROXY protocol header.

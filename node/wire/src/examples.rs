@@ -95,6 +95,38 @@ pub fn tuned() -> Resource {
     Resource::Gateway(Gateway { parameters, ..gateway })
 }
 
+/// A Gateway with traffic settings. Like [`tuned`], it is not in [`resources`].
+pub fn configured() -> Resource {
+    use meshgate_core::snapshot as it;
+    let Resource::Gateway(mut gateway) = streams() else { return Resource::Unknown };
+    let user_agents = it::ValuePatterns::new(vec!["Crawler".into()], vec!["(?i)bot".into()]).unwrap();
+    let blocklist = it::Blocklist { clients: vec!["192.0.2.0/24".parse().unwrap()], user_agents, ..Default::default() };
+    let coding = it::CodingSettings { coding: it::Coding::Brotli, level: 4, min_length: 20, types: vec!["*".into()] };
+    let set = vec![("x-host".to_owned(), meshgate_core::template::Template::parse("at $host").unwrap())];
+    let defaults =
+        it::ResponseDefaults { hide: vec!["server".into()], hsts: Some("max-age=1".into()), set: set.clone() };
+    let traffic = it::TrafficSettings {
+        filters: vec![
+            it::Filter::Block(Box::new(blocklist)),
+            it::Filter::Compress(it::Compression { codings: vec![coding] }),
+            it::Filter::ResponseDefaults(Box::new(defaults)),
+            it::Filter::RequestDefaults(set),
+        ],
+        forwarding: Some(it::Forwarding {
+            client_header: "x-client".parse().ok(),
+            address_only: true,
+            hide_chain: true,
+        }),
+        keep_underscores: true,
+        omit_request_id: true,
+        rate_limit_status: Some(429),
+        concurrency_limit_status: Some(420),
+        ports: vec![it::PortSettings { port: 22, reads_proxy_header: true, sends_proxy_header: false }],
+    };
+    gateway.parameters.traffic = Some(traffic.into());
+    Resource::Gateway(gateway)
+}
+
 /// A Gateway whose listeners older peers don't know.
 fn streams() -> Resource {
     let listener = |name: &str, protocol| Listener {

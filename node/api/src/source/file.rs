@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meshgate_core::collections::{HashMap, HashSet};
-use meshgate_core::intent::{Finding, ObjectRef, Severity};
+use meshgate_core::intent::{Finding, ObjectRef, Severity, Spec};
 
 use super::document::{Document, Entry};
 use super::listing::Stamp;
@@ -23,6 +23,13 @@ pub(super) struct Duplicate {
     pub(super) name: ObjectRef,
     /// The 1-based lines of the effective and the ignored declaration.
     pub(super) lines: (usize, usize),
+    /// Whether it gets a finding.
+    pub(super) matters: bool,
+}
+
+/// Whether an entry is an application's ConfigMap. Folders often have several versions of one, as in Kustomize overlays.
+pub(super) fn is_plain_data(entry: &Entry) -> bool {
+    entry.object.as_ref().is_some_and(|object| matches!(&object.spec, Spec::ConfigMap(map) if map.is_plain_data()))
 }
 
 /// The state of one file.
@@ -145,8 +152,9 @@ impl FileState {
             for entry in &placed.document.entries {
                 let line = placed.line + 1;
                 match self.names.get(&entry.name) {
-                    Some((first, _)) => {
-                        self.duplicates.push(Duplicate { name: entry.name.clone(), lines: (*first, line) });
+                    Some((first, used)) => {
+                        let matters = !is_plain_data(used) || !is_plain_data(entry);
+                        self.duplicates.push(Duplicate { name: entry.name.clone(), lines: (*first, line), matters });
                     }
                     None => {
                         self.names.insert(entry.name.clone(), (line, Arc::clone(entry)));

@@ -7,7 +7,7 @@ use meshgate_core::collections::HashMap;
 use meshgate_core::intent::{Finding, Meta, Object, ObjectKind, ObjectRef, Severity, Spec};
 
 use super::document::Entry;
-use super::file::FileState;
+use super::file::{FileState, is_plain_data};
 use super::review::Objects;
 use super::{Batch, PrivateKeyChange};
 use crate::translate::{code, stand_in};
@@ -87,6 +87,7 @@ impl ObjectIndex {
             match declared(before, name) {
                 Some(old) if Arc::ptr_eq(&old, entry) => {}
                 Some(_) => {
+                    self.stale |= self.duplicates.contains(name);
                     self.affected.insert(name.clone());
                 }
                 None => {
@@ -237,14 +238,20 @@ impl ObjectIndex {
             let line = files.get(path).and_then(|file| file.names.get(name)).map_or(0, |(line, _)| *line);
             format!("{path}:{line}")
         };
+        let matters = |path: &Arc<str>, name: &ObjectRef| {
+            files.get(path).and_then(|file| file.names.get(name)).is_none_or(|(_, entry)| !is_plain_data(entry))
+        };
         for name in &self.duplicates {
+            if !self.declared_in.get(name).into_iter().flatten().any(|path| matters(path, name)) {
+                continue;
+            }
             let mut holders = self.declared_in.get(name).into_iter().flatten();
             let Some(first) = holders.next() else { continue };
             out.extend(holders.map(|other| twice(name, place(first, name), place(other, name))));
         }
         for (path, file) in at_fault {
             out.extend(
-                file.duplicates.iter().map(|item| {
+                file.duplicates.iter().filter(|item| item.matters).map(|item| {
                     twice(&item.name, format!("{path}:{}", item.lines.0), format!("{path}:{}", item.lines.1))
                 }),
             );

@@ -16,6 +16,7 @@ mod affinity;
 mod backends;
 mod basic_auth;
 mod canary;
+pub(super) mod declared;
 mod external_auth;
 mod unsupported;
 
@@ -74,7 +75,7 @@ impl Annotations {
 }
 
 /// Parses a boolean as ingress-nginx does (Go's `strconv.ParseBool`).
-fn boolean(text: &str) -> Option<bool> {
+pub(super) fn boolean(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
@@ -118,6 +119,7 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     let broken = closed || unreadable;
     unsupported::report_remaining(ours, check);
     IngressOptions {
+        declared: Default::default(),
         recalled: None,
         https,
         regex,

@@ -48,6 +48,17 @@ impl Checker {
         self.findings
     }
 
+    /// Whether the value of an annotation was reported as ignored.
+    pub(super) fn has_ignored(&self, annotation: &str) -> bool {
+        let is_about = |finding: &&Finding| finding.field.split('"').nth(1) == Some(annotation);
+        self.findings.iter().filter(is_about).any(Self::is_ignored_value)
+    }
+
+    /// Whether a finding says that an invalid value is ignored.
+    pub(super) fn is_ignored_value(finding: &Finding) -> bool {
+        finding.message.contains("so it is ignored")
+    }
+
     /// The errors so far, as one message.
     pub(super) fn errors(&self) -> String {
         errors(&self.findings)

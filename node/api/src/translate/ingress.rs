@@ -71,6 +71,7 @@ pub(super) fn ingress(ingress: kube::Ingress, check: &mut Checker) -> Ingress {
         return Ingress { class, default_backend: None, paths, tls: Vec::new(), options };
     }
     options.aliases = aliases;
+    options.declared = annotations::declared::names(&annotations, check);
     Ingress { class, default_backend, paths, tls, options }
 }
 

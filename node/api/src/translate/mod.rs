@@ -25,7 +25,6 @@ mod meta;
 mod mirror;
 mod network;
 mod network_policy;
-mod nginx_config_map;
 mod parameters;
 mod pattern;
 mod pem;
@@ -162,10 +161,7 @@ fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Tra
     let is_certificate = kind == ObjectKind::Secret && secret::is_tls(&value, &mut check);
     let of_interest = match kind {
         ObjectKind::Secret => is_certificate || secret::has_bundle(&value) || secret::has_passwords(&value),
-        ObjectKind::ConfigMap => {
-            nginx_config_map::check(&value, &mut check);
-            true
-        }
+        ObjectKind::ConfigMap => secret::has_bundle(&value) || config_map::is_of_interest(&value),
         ObjectKind::ExperimentalListenerSet => {
             let message =
                 "is ignored, and so are the routes attached to it; use a ListenerSet (Gateway API v1.5 or later)";
@@ -177,7 +173,8 @@ fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Tra
     if !of_interest {
         return Translated { findings: check.into_findings(), ..Translated::default() };
     }
-    if check.from_file {
+    // A mistake in an application's ConfigMap is not meshgate's business.
+    if check.from_file && (kind != ObjectKind::ConfigMap || secret::has_bundle(&value)) {
         unknown_fields::quote_labels(&mut value, &mut check);
         unknown_fields::check_metadata(&value, &mut check);
         head.labels = meta::labels(&value, &name);
@@ -237,7 +234,7 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
             let has_fallback = secret::has_bundle(&value) && !secret::has_tls_type(&value);
             secret::tls(decode(value, check)?, has_fallback, key?, check)?
         }
-        ObjectKind::ConfigMap if !secret::has_bundle(&value) => Spec::ConfigMap(config_map::config_map(&value)),
+        ObjectKind::ConfigMap if !secret::has_bundle(&value) => Spec::ConfigMap(config_map::config_map(&value, check)),
         ObjectKind::ConfigMap => Spec::TrustBundle(secret::config_map(decode(value, check)?, check)?),
         ObjectKind::Namespace => {
             if check.from_file {

@@ -38,6 +38,7 @@ pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) ->
             http3: spec.http3,
             allow_hidden_dot_segments: spec.allow_hidden_dot_segments,
             preserve_header_case: spec.preserve_header_case,
+            traffic: None,
         },
         full_header_match,
         ingress: ingress(&spec.ingress, check),

@@ -49,6 +49,8 @@ impl Ingress {
 /// Ingress. Only `closes_hosts` and `aliases` also apply to the paths of other Ingresses.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct IngressOptions {
+    /// The annotations that it has, of those that its class's ConfigMap can supply or forbid.
+    pub declared: BTreeSet<&'static str>,
     /// When requests without TLS are redirected to HTTPS.
     pub https: HttpsRedirect,
     /// `use-regex`, or implied by `rewrite-target`: paths are regular expressions.

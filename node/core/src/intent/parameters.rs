@@ -115,6 +115,7 @@ impl GatewayParameters {
                     .allow_hidden_dot_segments
                     .or(parameters.allow_hidden_dot_segments),
                 preserve_header_case: self.parameters.preserve_header_case.or(parameters.preserve_header_case),
+                traffic: self.parameters.traffic,
             },
             full_header_match: self.full_header_match.or(others.full_header_match),
             ingress: self.ingress,

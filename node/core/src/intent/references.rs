@@ -51,6 +51,7 @@ impl Object {
                 backends(route).into_iter().filter_map(backend).chain(parents).collect()
             }
             Spec::GatewayParameters(parameters) => parameters.ingress.references().cloned().collect(),
+            Spec::ConfigMap(map) => map.references(&self.meta.object),
             Spec::GatewayClass(_)
             | Spec::ReferenceGrant(_)
             | Spec::IngressClass(_)
@@ -60,7 +61,6 @@ impl Object {
             | Spec::TrustBundle(_)
             | Spec::Passwords(_)
             | Spec::Namespace
-            | Spec::ConfigMap(_)
             | Spec::Pod(_)
             | Spec::Mesh(_)
             | Spec::NetworkPolicy(_)

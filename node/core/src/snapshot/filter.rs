@@ -1,10 +1,19 @@
 //! The filters of a rule or backend. The proxy's filter pipeline enforces them.
 
 use super::{BackendTarget, BasicAuth, ClientLimits, ClientRanges, ExternalAuth};
+use super::{Blocklist, Compression, ResponseDefaults};
 
 /// A processing step for a request or its response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Filter {
+    /// Blocked addresses, user agents and referers. They get 403.
+    Block(Box<Blocklist>),
+    /// Response compression.
+    Compress(Compression),
+    /// HSTS, and hidden and added headers, for all responses.
+    ResponseDefaults(Box<ResponseDefaults>),
+    /// Headers that are set on all requests. An empty value removes the header.
+    RequestDefaults(Vec<(String, crate::template::Template)>),
     /// `RequestHeaderModifier`.
     RequestHeaders(HeaderModifier),
     /// `ResponseHeaderModifier`.
@@ -34,6 +43,8 @@ impl Filter {
     /// Whether this is an access filter: one that may reject a request before it is forwarded.
     pub fn is_guard(&self) -> bool {
         match self {
+            Filter::Block(_) => true,
+            Filter::Compress(_) | Filter::ResponseDefaults(_) | Filter::RequestDefaults(_) => false,
             Filter::Clients(_) | Filter::Limits(_) | Filter::BodySize(_) => true,
             Filter::BasicAuth(_) | Filter::ExternalAuth(_) => true,
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => false,
@@ -44,6 +55,7 @@ impl Filter {
     /// The backend to which the filter sends requests of its own.
     pub(crate) fn target(&self) -> Option<&BackendTarget> {
         match self {
+            Filter::Block(_) | Filter::Compress(_) | Filter::ResponseDefaults(_) | Filter::RequestDefaults(_) => None,
             Filter::Mirror(mirror) => Some(&mirror.target),
             Filter::ExternalAuth(auth) => auth.target.as_ref(),
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) | Filter::Rewrite(_) => None,
@@ -55,6 +67,10 @@ impl Filter {
     /// The filter as `meshctl routes` shows it.
     pub(crate) fn summary(&self) -> String {
         match self {
+            Filter::Block(_) => "blocklist".to_owned(),
+            Filter::Compress(_) => "compression".to_owned(),
+            Filter::ResponseDefaults(_) => "default response headers".to_owned(),
+            Filter::RequestDefaults(_) => "default request headers".to_owned(),
             Filter::RequestHeaders(_) => "request headers".to_owned(),
             Filter::ResponseHeaders(_) => "response headers".to_owned(),
             Filter::Redirect(redirect) if redirect.unless_tls => format!("redirect {} unless TLS", redirect.status),

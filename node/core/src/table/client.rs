@@ -8,7 +8,7 @@ use http::HeaderMap;
 
 use super::Table;
 use crate::sanitize::Cidr;
-use crate::snapshot::{Key, Kind, Resource, Workload};
+use crate::snapshot::{Key, Kind, Resource, TrafficSettings, Workload};
 
 /// The address of a pod that does not exist. It is reserved for documentation (RFC 5737).
 const ASSUMED_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
@@ -27,6 +27,11 @@ pub fn forwarded_tls(headers: &HeaderMap) -> Option<bool> {
 }
 
 impl Table {
+    /// The traffic settings for a route's requests. Only an IngressClass has any, so other routes need no lookup.
+    pub fn traffic(&self, gateway: &Key, route: &Key) -> Option<&TrafficSettings> {
+        if route.kind == Kind::Ingress { self.parameters(gateway)?.traffic.as_deref() } else { None }
+    }
+
     /// The first pod by name that runs as a service account and has an address of its own, with that address.
     pub fn pod_of_account(&self, namespace: &str, account: &str) -> Option<(Key, IpAddr)> {
         let pods = self.population();

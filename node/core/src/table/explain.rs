@@ -179,6 +179,12 @@ impl Table {
         connection.hidden_dots = parameters.is_some_and(|it| it.allow_hidden_dot_segments == Some(true));
         connection.max_head = max_header_bytes.unwrap_or(connection.max_head);
         let mut parts = sent.parts.clone();
+        if let Some(traffic) = parameters.and_then(|parameters| parameters.traffic.as_deref()) {
+            connection.underscores |= traffic.keep_underscores;
+            if let Some(forwarding) = traffic.forwarding.as_ref().filter(|_| trusted.is_some()) {
+                forwarding.normalize(&mut parts.headers);
+            }
+        }
         let canonical = sanitize::request(&mut parts, &connection)?;
         Ok(Received { parts, canonical, trusted })
     }

@@ -16,6 +16,7 @@ use crate::snapshot::{Authorities, Backend, BackendTarget, ExternalAuth, Filter,
 pub type Reply = (u16, &'static str);
 
 const RULE_BROKEN: Reply = (500, "rule_broken");
+const CLIENT_BLOCKED: Reply = (403, "client_blocked");
 const CLIENT_DENIED: Reply = (403, "client_denied");
 const UNAUTHORIZED: Reply = (401, "unauthorized");
 
@@ -79,6 +80,8 @@ impl RoutedRequest<'_> {
     /// Everything that comes before the choice of a backend.
     fn admit(&self, forecast: &mut Forecast) -> Result<(), Reply> {
         let filters = &self.matched.action.filters;
+        let all = self.traffic().into_iter().flat_map(|traffic| &traffic.filters).chain(filters);
+        all.filter(|filter| matches!(filter, Filter::Block(_))).try_for_each(|filter| self.access(filter, forecast))?;
         self.preflight(filters)?;
         if !self.is_captured() {
             let verdict = self.table.judge_entering(self.gateway, self.port);
@@ -86,6 +89,7 @@ impl RoutedRequest<'_> {
         }
         self.redirect(filters)?;
         let mut access: Vec<&Filter> = filters.iter().filter(|filter| filter.is_guard()).collect();
+        access.retain(|filter| !matches!(filter, Filter::Block(_)));
         access.sort_by_key(|filter| match filter {
             Filter::Limits(_) => 0,
             Filter::Clients(_) => 1,
@@ -94,6 +98,10 @@ impl RoutedRequest<'_> {
             _ => 4,
         });
         access.into_iter().try_for_each(|filter| self.access(filter, forecast))
+    }
+
+    fn traffic(&self) -> Option<&crate::snapshot::TrafficSettings> {
+        self.table.traffic(self.gateway, self.matched.route)
     }
 
     fn preflight(&self, filters: &[Filter]) -> Result<(), Reply> {
@@ -116,7 +124,19 @@ impl RoutedRequest<'_> {
     fn access(&self, filter: &Filter, forecast: &mut Forecast) -> Result<(), Reply> {
         let headers = &self.parts.headers;
         match filter {
-            Filter::Limits(_) => forecast.may_get((503, "client_limited"), "if the client exceeds the route's limits"),
+            Filter::Block(list) if list.blocks_headers(headers) => return Err(CLIENT_BLOCKED),
+            Filter::Block(list) => match self.client {
+                Some(client) if list.blocks_client(client) => return Err(CLIENT_BLOCKED),
+                None if !list.clients.is_empty() => {
+                    forecast.may_get(CLIENT_BLOCKED, "if the source address is blocked")
+                }
+                _ => {}
+            },
+            Filter::Compress(_) | Filter::ResponseDefaults(_) | Filter::RequestDefaults(_) => {}
+            Filter::Limits(limits) => {
+                let status = self.traffic().and_then(|traffic| traffic.limit_status(limits)).unwrap_or(503);
+                forecast.may_get((status, "client_limited"), "if the client exceeds the route's limits");
+            }
             Filter::Clients(ranges) => match self.client {
                 Some(client) if ranges.admits(client) => {}
                 Some(_) => return Err(CLIENT_DENIED),

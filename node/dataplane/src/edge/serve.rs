@@ -65,8 +65,9 @@ async fn addresses(
         let parameters = table.parameters(&bound.gateway);
         let own = parameters.and_then(|parameters| parameters.proxy_protocol.as_ref());
         let from = own.map_or(&worker.config.proxy_protocol_from, |own| &own.from);
+        let of_port = parameters.and_then(|parameters| parameters.traffic.as_ref()?.port(bound.port));
         (
-            from.iter().any(|range| range.contains(client.ip())),
+            of_port.map_or_else(|| from.iter().any(|range| range.contains(client.ip())), |it| it.reads_proxy_header),
             // A client of a TCP listener may wait for the server to speak, so the header's absence cannot be seen.
             own.is_some_and(|own| own.optional) && bound.protocol != Protocol::Tcp,
             parameters.and_then(|parameters| parameters.header_timeout).unwrap_or(worker.config.header_timeout),
@@ -111,10 +112,11 @@ pub(super) fn connection_info(
     let none = Parameters::default();
     let parameters = table.parameters(&bound.gateway).unwrap_or(&none);
     let trusted = worker.config.trusts(parameters.trusted_proxies.as_ref(), client.ip());
+    let traffic = parameters.traffic.as_deref();
     let mut canonical = sanitize::Connection::new(client.ip(), bound.port);
     canonical.tls = bound.protocol.is_tls();
     canonical.trusted = trusted.is_some();
-    canonical.underscores = worker.local.context().keep_underscores;
+    canonical.underscores = worker.local.context().keep_underscores || traffic.is_some_and(|it| it.keep_underscores);
     canonical.hidden_dots = parameters.allow_hidden_dot_segments == Some(true);
     canonical.max_head = worker.local.context().max_header_bytes;
     ConnectionInfo {
@@ -132,6 +134,7 @@ pub(super) fn connection_info(
         sni: None,
         certificate: None,
         canonical,
+        forwarding: trusted.as_ref().and_then(|_| traffic?.forwarding.clone()),
         trusted,
         header_timeout: parameters.header_timeout.unwrap_or(worker.config.header_timeout),
         idle_timeout: parameters.idle_timeout.unwrap_or(worker.config.idle_timeout),

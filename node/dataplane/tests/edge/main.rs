@@ -54,6 +54,7 @@ mod tls_routes;
 mod tls_sessions;
 mod tls_wire;
 mod traces;
+mod traffic;
 mod trusted_proxies;
 mod tunnel;
 mod udp;

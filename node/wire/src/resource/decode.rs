@@ -173,6 +173,22 @@ fn parameters(message: pb::Parameters) -> Decoded<Parameters> {
         http3: message.http3,
         allow_hidden_dot_segments: message.allow_hidden_dot_segments,
         preserve_header_case: message.preserve_header_case,
+        traffic: message.traffic.map(traffic).transpose()?.map(Arc::new),
+    })
+}
+
+/// Unknown filters are dropped. If one must not be, the Gateway's routes need a feature that this version lacks.
+fn traffic(message: pb::TrafficSettings) -> Decoded<meshgate_core::snapshot::TrafficSettings> {
+    use super::filter::decode::{filters, status};
+    use super::traffic::decode::{forwarding, port_settings};
+    Ok(meshgate_core::snapshot::TrafficSettings {
+        filters: filters(message.filters)?.0,
+        forwarding: message.forwarding.map(forwarding).transpose().map_err(malformed)?,
+        keep_underscores: message.keep_underscores,
+        omit_request_id: message.omit_request_id,
+        rate_limit_status: message.rate_limit_status.map(status).transpose()?,
+        concurrency_limit_status: message.concurrency_limit_status.map(status).transpose()?,
+        ports: all(message.ports, |port| port_settings(port).map_err(malformed))?,
     })
 }
 

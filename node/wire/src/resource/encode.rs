@@ -78,6 +78,20 @@ fn parameters(parameters: &Parameters) -> pb::Parameters {
         http3: parameters.http3,
         allow_hidden_dot_segments: parameters.allow_hidden_dot_segments,
         preserve_header_case: parameters.preserve_header_case,
+        traffic: parameters.traffic.as_deref().map(traffic),
+    }
+}
+
+fn traffic(settings: &meshgate_core::snapshot::TrafficSettings) -> pb::TrafficSettings {
+    use super::traffic::encode::{forwarding, port_settings};
+    pb::TrafficSettings {
+        filters: settings.filters.iter().map(super::filter::encode::filter).collect(),
+        forwarding: settings.forwarding.as_ref().map(forwarding),
+        keep_underscores: settings.keep_underscores,
+        omit_request_id: settings.omit_request_id,
+        rate_limit_status: settings.rate_limit_status.map(u32::from),
+        concurrency_limit_status: settings.concurrency_limit_status.map(u32::from),
+        ports: settings.ports.iter().map(port_settings).collect(),
     }
 }
 

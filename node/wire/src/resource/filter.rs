@@ -11,10 +11,15 @@ use meshgate_proto::snapshot as pb;
 pub(super) mod encode {
     use super::*;
     use crate::commit::key_to_proto;
+    use crate::resource::traffic::encode as traffic;
 
     pub(in crate::resource) fn filter(filter: &Filter) -> pb::Filter {
         use pb::filter::Filter as Kind;
         let filter = match filter {
+            Filter::Block(list) => Kind::Block(traffic::blocklist(list)),
+            Filter::Compress(compression) => Kind::Compress(traffic::compression(compression)),
+            Filter::ResponseDefaults(defaults) => Kind::ResponseDefaults(traffic::response_defaults(defaults)),
+            Filter::RequestDefaults(set) => Kind::RequestDefaults(pb::RequestDefaults { set: traffic::headers(set) }),
             Filter::RequestHeaders(modifier) => Kind::RequestHeaders(header_modifier(modifier)),
             Filter::ResponseHeaders(modifier) => Kind::ResponseHeaders(header_modifier(modifier)),
             Filter::Redirect(to) => Kind::Redirect(redirect(to)),
@@ -132,6 +137,7 @@ pub(super) mod encode {
 pub(super) mod decode {
     use super::*;
     use crate::resource::decode::{Decoded, key, malformed, port};
+    use crate::resource::traffic::decode as traffic;
 
     /// The known filters, and whether any filter is unknown.
     pub(in crate::resource) fn filters(messages: Vec<pb::Filter>) -> Decoded<(Vec<Filter>, bool)> {
@@ -140,6 +146,16 @@ pub(super) mod decode {
         let mut unknown = false;
         for message in messages {
             match message.filter {
+                Some(Kind::Block(list)) => {
+                    known.push(Filter::Block(Box::new(traffic::blocklist(list).map_err(malformed)?)))
+                }
+                Some(Kind::Compress(codings)) => known.push(Filter::Compress(traffic::compression(codings))),
+                Some(Kind::ResponseDefaults(it)) => {
+                    known.push(Filter::ResponseDefaults(traffic::response_defaults(it).map_err(malformed)?.into()))
+                }
+                Some(Kind::RequestDefaults(it)) => {
+                    known.push(Filter::RequestDefaults(traffic::headers(it.set).map_err(malformed)?))
+                }
                 Some(Kind::RequestHeaders(modifier)) => known.push(Filter::RequestHeaders(header_modifier(modifier))),
                 Some(Kind::ResponseHeaders(modifier)) => known.push(Filter::ResponseHeaders(header_modifier(modifier))),
                 Some(Kind::Redirect(to)) => known.push(Filter::Redirect(redirect(to, &mut unknown)?)),

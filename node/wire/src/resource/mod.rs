@@ -6,6 +6,7 @@ mod encode;
 mod encode_route;
 mod filter;
 mod policy;
+mod traffic;
 
 pub use decode::{DecodeError, decode, generation};
 pub use encode::encode;

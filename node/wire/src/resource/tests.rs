@@ -65,6 +65,12 @@ fn a_gateway_s_proxy_protocol_arrives_and_an_older_peer_holds_it_back() {
 }
 
 #[test]
+fn a_gateway_s_traffic_settings_arrive() {
+    let resource = examples::configured();
+    assert_eq!(decode(Kind::Gateway, &encode(&resource)).unwrap(), resource);
+}
+
+#[test]
 fn unknown_fields_are_ignored() {
     for (key, resource) in examples::resources() {
         // Field 1000, length-delimited, of two bytes.

@@ -217,6 +217,26 @@ codes! {
     /// The `server-alias` annotations of other Ingresses would add more than 4,096 paths to an Ingress, so it is not
     /// served under those aliases. Split the Ingress or use fewer aliases.
     TOO_MANY_ALIASES = "MG0414", Error;
+    /// A key in a controller's ConfigMap has no effect, or not the same as in ingress-nginx. The message says what
+    /// happens instead.
+    SETTING_IGNORED = "MG0460", Warning;
+    /// A key in a controller's ConfigMap only tunes nginx, or turns off something that meshgate lacks. Nothing needs to
+    /// be done; remove the key to silence this finding.
+    SETTING_NOT_NEEDED = "MG0461", Warning;
+    /// A value in a ConfigMap of an IngressClass is invalid, so it is not applied. Correct it.
+    SETTING_INVALID = "MG0462", Error;
+    /// A key in a controller's ConfigMap may restrict access and cannot be enforced, so all Ingresses of the class
+    /// respond with 500. Correct the value, or enforce the restriction elsewhere and remove the key.
+    SETTING_DENIES = "MG0463", Error;
+    /// A ConfigMap of ingress-nginx restricts access, but no IngressClass names it, so the restriction would be lost.
+    /// Name it in `spec.ingress.configMap` of the class's GatewayParameters.
+    CONFIG_MAP_UNNAMED = "MG0464", Error;
+    /// A ConfigMap that the parameters of an IngressClass name does not exist, or has more than 256 KiB of data. If it
+    /// is the controller's ConfigMap, all Ingresses of the class respond with 500. Create it or correct the name.
+    CONFIG_MAP_NOT_FOUND = "MG0465", Error;
+    /// An Ingress responds with 500 because of its class's ConfigMap, which is missing, has a restriction that cannot
+    /// be enforced, or forbids one of its annotations. Correct the ConfigMap, or remove the annotation.
+    CLASS_CLOSED = "MG0466", Error;
 }
 
 #[cfg(test)]

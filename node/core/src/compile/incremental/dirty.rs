@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use crate::compile::ingress_class::classes::Classes;
+use crate::compile::ingress_class::controller;
 use crate::compile::ingress_class::members::{self, IngressEntry, as_member, gateway_key};
 use crate::compile::objects::convert;
 use crate::compile::objects::store::Objects;
@@ -47,6 +48,8 @@ impl Dirty {
                 self.standalone.insert(name);
             }
             ObjectKind::Secret | ObjectKind::ConfigMap => {
+                // It gets findings even if nothing refers to it.
+                self.all |= old.into_iter().chain(new).any(|map| controller::restricting(map).is_some());
                 if !same_use(old, new) {
                     self.mark(objects.referrers.of(&name));
                 }

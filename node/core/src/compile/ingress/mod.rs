@@ -2,4 +2,6 @@
 
 pub(crate) mod canaries;
 pub(crate) mod host_wide;
+pub(crate) mod inherit;
 pub(crate) mod rules;
+pub(crate) mod stream_routes;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::canaries;
 use super::host_wide::HostWideEffects;
+use super::inherit;
 use crate::compile::diagnostics::status::{
     ACCEPTED, PROGRAMMED, RESOLVED_REFS, condition_false, condition_true, status,
 };
@@ -47,7 +48,13 @@ pub(crate) fn compile(
     let Some(class) = class else { return Default::default() };
     let (resource, mut unit) = match ingress.options.canary {
         Some(_) => (None, canaries::validate(world, class, gateway_key(&class.meta), regexes, meta, ingress)),
-        None => route(world, class, regexes, (meta, ingress)),
+        None => {
+            let (served, findings) = inherit::with_defaults(&class.controller, meta, ingress);
+            let (mut resource, mut unit) = route(world, class, regexes, (meta, &served));
+            inherit::finish(&class.controller, resource.as_mut());
+            unit.findings.extend(findings);
+            (resource, unit)
+        }
     };
     unit.findings.extend(class.tls.findings(&world.objects, (meta, ingress)));
     unit.findings.extend(backend_tls::trusted_by(&world.objects, (meta, ingress)).1);

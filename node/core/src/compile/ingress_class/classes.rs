@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::controller::Controller;
 use super::members::{self, IngressEntry, gateway_key, key};
 use super::paths::{host, other_way, path_match};
 use super::tls_hosts::{TlsHosts, claims};
@@ -22,6 +23,8 @@ pub(crate) type Classes = BTreeMap<Key, ClassState>;
 pub(crate) struct ClassState {
     /// The IngressClass's metadata.
     pub(crate) meta: Meta,
+    /// The settings from its ConfigMaps.
+    pub(crate) controller: Controller,
     /// `spec.ingress` of its parameters.
     pub(crate) parameters: IngressParameters,
     pub(crate) tls: TlsHosts,
@@ -174,6 +177,7 @@ impl ClassState {
         let (tls, listeners, hosts) = Default::default();
         let parameters = parameters.map(|parameters| parameters.ingress.clone()).unwrap_or_default();
         ClassState {
+            controller: Controller::read(objects, meta, &parameters),
             meta: meta.clone(),
             parameters,
             tls,
@@ -267,7 +271,7 @@ impl ClassState {
 
     /// Returns whether the class has no Ingresses, and is not to be kept without them.
     pub(crate) fn is_unused(&self) -> bool {
-        self.members == 0 && !self.kept
+        self.members == 0 && !self.kept && !self.controller.streams.is_wanted
     }
 
     /// Returns whether another Ingress has a catch-all rule on this host.
@@ -287,7 +291,7 @@ impl ClassState {
             let port = one.port;
             listener_transports(one.protocol, http3).iter().map(move |transport| (port, *transport))
         };
-        let ports = self.wanted_listeners().flat_map(carried).collect();
+        let ports = self.wanted_listeners().flat_map(carried).chain(self.controller.streams.wanted()).collect();
         AllocationRequest { key: gateway_key(&self.meta), created: self.meta.created, requested: &[], ports }
     }
 
@@ -299,6 +303,8 @@ impl ClassState {
         };
         self.listeners = self.wanted_listeners().filter(got).collect();
         let mut findings = unavailable::findings(&self.meta, allotment);
+        self.controller.streams.keep_allocated(allotment);
+        findings.append(&mut self.controller.findings);
         let lost = allotment.unavailable_ports.values();
         findings.extend(lost.map(|message| codes::PORT_UNAVAILABLE.at(&self.meta.object, "", message.clone())));
         findings

@@ -2,6 +2,7 @@
 //! recorded on drop, so they also cover requests that are cancelled.
 
 pub(crate) mod client_body;
+pub(crate) mod compressor;
 pub(crate) mod grpc;
 pub(crate) mod reply;
 pub mod response_body;

@@ -15,6 +15,7 @@ use meshgate_http::relay::Copied;
 use meshgate_runtime::timer::Deadline;
 use meshgate_tunnel::Revoked;
 
+use super::compressor::Compressor;
 use super::grpc::Encoder;
 use super::{Exchange, InFlight};
 use crate::proxy::policy::revocation::RevocationWatch;
@@ -46,6 +47,14 @@ pub enum BodySource {
     Remote(meshgate_http::Body),
     /// No body: the connection was upgraded to another protocol, whose bytes are counted here.
     Switched(Arc<Copied>),
+    /// Another body, compressed.
+    Compressed(Box<CompressedBody>),
+}
+
+/// A body that is being compressed. It keeps its exchange and its limits.
+pub struct CompressedBody {
+    compressor: Compressor,
+    source: ResponseBody,
 }
 
 /// The state that a response body releases when it ends.
@@ -111,6 +120,12 @@ impl ResponseBody {
         self
     }
 
+    /// Compresses the body.
+    pub(crate) fn compress(&mut self, compressor: Compressor) {
+        let source = std::mem::replace(self, ResponseBody::none());
+        self.inner = BodySource::Compressed(Box::new(CompressedBody { compressor, source }));
+    }
+
     /// An empty body that belongs to no exchange.
     pub fn none() -> Self {
         ResponseBody {
@@ -155,6 +170,13 @@ impl Body for BodySource {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self {
             BodySource::Switched(_) => Poll::Ready(None),
+            BodySource::Compressed(body) => {
+                let CompressedBody { compressor, source } = &mut **body;
+                compressor.poll_frame(cx, |cx| match source.is_end_stream() {
+                    true => Poll::Ready(None),
+                    false => Pin::new(&mut *source).poll_frame(cx),
+                })
+            }
             BodySource::Own(bytes) if bytes.is_empty() => Poll::Ready(None),
             BodySource::Own(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
             BodySource::Pooled(body) => Pin::new(body).poll_frame(cx),
@@ -227,6 +249,7 @@ impl Body for ResponseBody {
         match &self.inner {
             BodySource::Own(bytes) => SizeHint::with_exact(bytes.len() as u64),
             BodySource::Switched(_) => SizeHint::with_exact(0),
+            BodySource::Compressed(_) => SizeHint::default(),
             BodySource::Pooled(body) => body.size_hint(),
             BodySource::Remote(body) => body.size_hint(),
         }
@@ -235,6 +258,9 @@ impl Body for ResponseBody {
 
 impl ServerBody for ResponseBody {
     fn poll_upload(&mut self, cx: &mut Context<'_>) {
+        if let BodySource::Compressed(body) = &mut self.inner {
+            return body.source.poll_upload(cx);
+        }
         // Other kinds of body have their own task that sends the request.
         if let BodySource::Pooled(body) = &mut self.inner {
             body.poll_upload(cx);
@@ -259,6 +285,7 @@ impl ResponseBody {
         match &self.inner {
             BodySource::Own(bytes) => bytes.is_empty(),
             BodySource::Switched(_) => true,
+            BodySource::Compressed(body) => body.compressor.has_ended(),
             BodySource::Pooled(body) => body.is_end_stream(),
             BodySource::Remote(body) => body.is_end_stream(),
         }
@@ -269,7 +296,7 @@ impl Drop for ResponseBody {
     fn drop(&mut self) {
         let Some(exchange) = &mut self.exchange else { return };
         match &self.inner {
-            BodySource::Own(_) => {}
+            BodySource::Own(_) | BodySource::Compressed(_) => {}
             BodySource::Switched(copied) => {
                 exchange.add_sent_bytes(copied.received.load(Ordering::Relaxed));
                 if let Some(count) = exchange.count_body() {

@@ -6,9 +6,14 @@ use super::request::{FilteredRequest, Routed};
 use crate::proxy::local_reply::{self, LocalReply};
 
 pub(super) async fn apply(limits: &ClientLimits, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    let Routed { local, connection, matched, .. } = request.routed;
+    let Routed { local, connection, matched, traffic, .. } = request.routed;
     let (context, client) = (local.context(), connection.client_address(&request.parts.headers));
     let taken = context.used.take(limits, matched.route, client, context.clock.now());
-    request.permit = taken.map_err(|_| local_reply::CLIENT_LIMITED)?;
+    request.permit = taken.map_err(|_| {
+        let (mut reply, status) =
+            (local_reply::CLIENT_LIMITED, traffic.and_then(|traffic| traffic.limit_status(limits)));
+        reply.status = status.and_then(|status| status.try_into().ok()).unwrap_or(reply.status);
+        reply
+    })?;
     Ok(())
 }

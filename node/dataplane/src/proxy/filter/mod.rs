@@ -8,9 +8,12 @@
 
 mod backend;
 mod basic_auth;
+mod block;
 mod body_size;
 mod client_ranges;
+mod compress;
 mod cors;
+mod default_headers;
 mod external_auth;
 mod headers;
 mod hooks;
@@ -21,7 +24,7 @@ mod request;
 mod rewrite;
 
 use meshgate_core::session::SessionToken;
-use meshgate_core::snapshot::Filter;
+use meshgate_core::snapshot::{Filter, Kind};
 
 use super::local_reply::{self, LocalReply};
 
@@ -59,6 +62,12 @@ macro_rules! pipeline {
 }
 
 pipeline! {
+    /// Runs first, so that its response hooks run last and see every response.
+    Entry as run_entry {
+        Compress => compress::apply,
+        ResponseDefaults => default_headers::on_response,
+        Block => block::apply,
+    }
     /// Replies to CORS preflights, which carry no credentials and so must come before every access check.
     Preflight as run_preflight {
         Cors => cors::apply,
@@ -77,6 +86,7 @@ pipeline! {
     }
     /// Changes the request and its response, once a backend is chosen.
     Transform as run_transform {
+        RequestDefaults => default_headers::on_request,
         RequestHeaders => headers::on_request,
         Rewrite => rewrite::apply,
         Mirror => mirror::apply,
@@ -86,6 +96,13 @@ pipeline! {
 
 /// Runs the filters that come before AuthorizationPolicies.
 pub(super) async fn before_authorization(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    let Routed { matched, traffic, .. } = request.routed;
+    if matched.route.kind == Kind::Ingress && !traffic.is_some_and(|traffic| traffic.omit_request_id) {
+        default_headers::add_request_id(&mut request.parts.headers);
+    }
+    for filters in [request.routed.gateway_filters(), request.routed.filters()] {
+        run_entry(filters, request).await?;
+    }
     run_preflight(request.routed.filters(), request).await
 }
 
@@ -108,11 +125,12 @@ pub(super) async fn prepare<'a>(
     // A backend's own filters apply to the requests that would go to it (HTTPBackendRef.filters).
     let of_backend = &choice.backend.filters;
     // Access filters are not run for a backend, and a restriction that is not enforced denies.
-    if of_backend.iter().any(|filter| stage_of(filter) == Stage::Access) {
+    if of_backend.iter().any(|filter| filter.is_guard() || stage_of(filter) == Stage::Access) {
         return Err(local_reply::RULE_BROKEN);
     }
     run_redirect(of_backend, request).await?;
     run_preflight(of_backend, request).await?;
+    run_transform(request.routed.gateway_filters(), request).await?;
     run_transform(request.routed.filters(), request).await?;
     run_transform(of_backend, request).await?;
     request.finish_head()?;

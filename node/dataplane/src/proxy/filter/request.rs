@@ -31,6 +31,8 @@ pub(crate) struct Routed<'a> {
     pub matched: &'a Matched<'a>,
     /// The normalized host, path and query, before any rewrite.
     pub canonical: &'a Canonical,
+    /// The settings for all traffic of the Gateway.
+    pub traffic: Option<&'a meshgate_core::snapshot::TrafficSettings>,
     /// The pods speak HTTP/2, whatever their Service's port says.
     pub rpc: bool,
     /// The length that the client declared for its body, or 0.
@@ -38,6 +40,11 @@ pub(crate) struct Routed<'a> {
 }
 
 impl<'a> Routed<'a> {
+    /// The filters of the Gateway.
+    pub(super) fn gateway_filters(&self) -> &'a [Filter] {
+        self.traffic.map(|traffic| traffic.filters.as_slice()).unwrap_or_default()
+    }
+
     /// The filters of the rule.
     pub(super) fn filters(&self) -> &'a [Filter] {
         &self.matched.action.filters

@@ -208,7 +208,10 @@ impl Layer4Session {
         };
         self.record_attempt(&endpoint, via);
         let SessionInfo { client, dialled, .. } = self.info;
-        let proxied = (routed && port.proxy_protocol).then_some(ProxiedAddresses { client, dialled });
+        let traffic = view.table.parameters(&self.info.gateway).and_then(|parameters| parameters.traffic.as_deref());
+        let of_port = traffic.filter(|_| self.info.protocol == Protocol::Tcp).and_then(|it| it.port(self.info.port));
+        let sends_header = port.proxy_protocol || of_port.is_some_and(|it| it.sends_proxy_header);
+        let proxied = (routed && sends_header).then_some(ProxiedAddresses { client, dialled });
         Ok(Candidate { endpoint, via, tls, proxied, head: view.table.head() })
     }
 

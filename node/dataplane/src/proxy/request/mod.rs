@@ -56,6 +56,9 @@ async fn serve(
     let view = local.view();
     let (connection, passing) = captured::refresh(&view.table, connection);
     let span = context.spans.as_ref().and_then(|spans| spans.begin(&mut parts));
+    if let Some(forwarding) = &connection.forwarding {
+        forwarding.normalize(&mut parts.headers);
+    }
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
     if parts.version == Version::HTTP_10 {
         supply_host(&connection, &mut parts);
@@ -84,19 +87,23 @@ async fn serve(
         view: &view,
         matched: &matched,
         canonical: &canonical,
+        traffic: view.table.traffic(&connection.gateway, matched.route),
         // Without a route, a pod is assumed to speak HTTP/2 if its client does.
         rpc: matched.route.kind == Kind::GrpcRoute || passing.is_some() && parts.version == Version::HTTP_2,
         declared_length: body.size_hint().lower(),
     };
     let mut request = FilteredRequest::new(routed, &mut parts);
     if let Err(reply) = filter::before_authorization(&mut request).await {
-        return send_local_reply(context, exchange, &reply);
+        let mut response = send_local_reply(context, exchange, &reply);
+        request.hooks.response(&mut response);
+        return response;
     }
     if let Err(denial) = connection.authorize_gateway(&view.table, &request.parts.method, &canonical.path) {
         return send_local_reply(context, exchange, &local_reply::denied(denial.name()));
     }
     if matched.route.kind == Kind::Ingress {
         connection.set_real_ip(&mut request.parts.headers);
+        connection.hide_chain(&mut request.parts.headers);
     }
     let mut response = match filter::admit(&mut request).await {
         Ok(()) => dispatch::to_backend(&mut request, body, interim, exchange).await,

@@ -117,6 +117,8 @@ pub struct ConnectionInfo {
     pub canonical: sanitize::Connection,
     /// The address ranges of trusted proxies, if the client is one of them.
     pub trusted: Option<Arc<[Cidr]>>,
+    /// How this trusted proxy reports its clients, if not in the usual way.
+    pub forwarding: Option<meshgate_core::snapshot::Forwarding>,
     /// The time allowed from the first to the last byte of a request head.
     pub header_timeout: Duration,
     /// How long the connection may be idle between requests.
@@ -198,6 +200,15 @@ impl ConnectionInfo {
         let forwarded = self.trusted.as_ref().map(|_| self.client_address(headers).to_string());
         let forwarded = forwarded.and_then(|address| HeaderValue::try_from(address).ok());
         headers.insert("x-real-ip", forwarded.unwrap_or_else(|| self.canonical.address().clone()));
+    }
+
+    /// Leaves only the client's address in `X-Forwarded-For`, if the Gateway asks for that.
+    pub(crate) fn hide_chain(&self, headers: &mut HeaderMap) {
+        if self.forwarding.as_ref().is_some_and(|forwarding| forwarding.hide_chain)
+            && let Ok(client) = HeaderValue::try_from(self.client_address(headers).to_string())
+        {
+            headers.insert("x-forwarded-for", client);
+        }
     }
 
     /// The identity to claim towards other peers. If a captured client's pod was unknown when it connected, none is

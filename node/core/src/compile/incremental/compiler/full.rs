@@ -7,7 +7,8 @@ use super::{Compiler, Delta, Finding, Key, Kind, ObjectKind, ObjectRef, Resource
 use crate::compile::diagnostics::status::status;
 use crate::compile::gateway::addresses::{self, Allocation};
 use crate::compile::gateway::{gateways, parameters};
-use crate::compile::ingress_class::{classes, older_peers};
+use crate::compile::ingress::stream_routes;
+use crate::compile::ingress_class::{classes, controller, older_peers};
 use crate::compile::matching::conflicts::HostConflicts;
 use crate::compile::matching::hosts::HostSets;
 use crate::compile::objects::certificates;
@@ -30,6 +31,7 @@ impl Compiler {
         self.compile_policies(delta);
         let mut next = CompiledResources::new();
         let mut statuses = self.compile_gateways(&mut next);
+        self.compile_config_maps(&mut next);
         self.compile_units(&mut next);
         self.attached.clear();
         self.units.values().for_each(|unit| self.attached.change(&[], &unit.attached));
@@ -57,6 +59,15 @@ impl Compiler {
         statuses.extend(self.report_policies());
         self.report_all(statuses);
         self.regexes.end_full_compile();
+    }
+
+    /// Compiles the TCP and UDP ports of the classes, and reports the controllers' ConfigMaps that no class names.
+    fn compile_config_maps(&mut self, next: &mut CompiledResources) {
+        let (routes, findings) = stream_routes::compile(&self.world);
+        next.extend(routes);
+        let controllers = self.world.classes.values().map(|class| &class.controller);
+        let unnamed = controller::unnamed(&self.world.objects, controllers);
+        self.add_findings(findings.into_iter().chain(unnamed));
     }
 
     /// Records the findings of all AuthorizationPolicies and returns their statuses. Nothing else depends on them.
@@ -155,6 +166,7 @@ impl Compiler {
                 if gateway.tls_hosts {
                     next.extend(tls_hosts.into_iter().filter_map(|(key, resource)| Some((key, resource?))));
                 }
+                class.controller.configure(&mut gateway);
                 next.insert(key.clone(), Resource::Gateway(gateway));
             }
             self.world.classes.insert(key, class);

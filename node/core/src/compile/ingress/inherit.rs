@@ -1,0 +1,95 @@
+//! Gives an Ingress the defaults from its class's ConfigMap, for the annotations that it does not have itself.
+
+use std::borrow::Cow;
+
+use crate::compile::ingress_class::controller::Controller;
+use crate::compile::{Finding, codes};
+use crate::intent::{ControllerSettings, HttpsRedirect, Ingress, IngressOptions, Meta};
+use crate::snapshot::{Filter, Resource, feature};
+
+/// Returns the Ingress as it is served, and the findings that say why it is not.
+pub(crate) fn with_defaults<'a>(
+    controller: &Controller,
+    meta: &Meta,
+    ingress: &'a Ingress,
+) -> (Cow<'a, Ingress>, Vec<Finding>) {
+    let (mut served, mut findings) = (Cow::Borrowed(ingress), Vec::new());
+    if let Some(why) = &controller.closed {
+        findings.push(codes::CLASS_CLOSED.at(&meta.object, "", format!("{why}: the Ingress responds with 500")));
+    }
+    if let Some((name, settings)) = &controller.config {
+        for (annotation, key) in settings.forbidden.iter().filter(|(name, _)| ingress.options.declared.contains(*name))
+        {
+            let field = format!("metadata.annotations[\"nginx.ingress.kubernetes.io/{annotation}\"]");
+            let message = format!("is forbidden by {key} in {name}: the Ingress responds with 500");
+            findings.push(codes::CLASS_CLOSED.at(&meta.object, field, message));
+        }
+        inherit(&mut served.to_mut().options, settings);
+    }
+    if !findings.is_empty() {
+        served.to_mut().options.broken = true;
+    }
+    (served, findings)
+}
+
+fn inherit(options: &mut IngressOptions, settings: &ControllerSettings) {
+    let (defaults, declared) = (&settings.defaults, options.declared.clone());
+    let lacks = |name: &str| !declared.contains(name);
+    options.https = https(options, settings);
+    if lacks("proxy-body-size") {
+        options.filters.extend(defaults.filters.iter().filter(|filter| matches!(filter, Filter::BodySize(_))).cloned());
+    }
+    if lacks("proxy-read-timeout") && lacks("proxy-send-timeout") {
+        options.timeouts = defaults.timeouts;
+    }
+    let lacks_allow = lacks("allowlist-source-range") && lacks("whitelist-source-range");
+    source_ranges(&mut options.filters, &defaults.filters, lacks_allow, lacks("denylist-source-range"));
+}
+
+/// Inherits the allowlist and the denylist, each on its own.
+fn source_ranges(filters: &mut Vec<Filter>, defaults: &[Filter], lacks_allow: bool, lacks_deny: bool) {
+    let Some(Filter::Clients(default)) = defaults.iter().find(|filter| matches!(filter, Filter::Clients(_))) else {
+        return;
+    };
+    let Some(Filter::Clients(own)) = filters.iter_mut().find(|filter| matches!(filter, Filter::Clients(_))) else {
+        return filters.push(Filter::Clients(default.clone()));
+    };
+    if lacks_allow {
+        own.allow.clone_from(&default.allow);
+    }
+    if lacks_deny {
+        own.deny.clone_from(&default.deny);
+    }
+}
+
+/// As in ingress-nginx, `force-ssl-redirect` is inherited on its own, and overrides an Ingress's `ssl-redirect`.
+fn https(options: &IngressOptions, settings: &ControllerSettings) -> HttpsRedirect {
+    let has = |name: &str| options.declared.contains(name);
+    match options.https {
+        own if has("meshgate.dev/ssl-redirect") && own == HttpsRedirect::Never => own,
+        _ if !has("force-ssl-redirect") && settings.defaults.https == HttpsRedirect::Always => HttpsRedirect::Always,
+        HttpsRedirect::WithTls
+            if settings.no_ssl_redirect && !has("ssl-redirect") && !has("meshgate.dev/ssl-redirect") =>
+        {
+            HttpsRedirect::Never
+        }
+        own => own,
+    }
+}
+
+/// Applies the settings that concern an Ingress's compiled route.
+pub(crate) fn finish(controller: &Controller, resource: Option<&mut Resource>) {
+    let (Some(Resource::Route(route)), Some((_, settings))) = (resource, &controller.config) else { return };
+    route.needs.extend(controller.needs_traffic_settings().then_some(feature::TRAFFIC_SETTINGS));
+    let Some(status) = settings.redirect_status else { return };
+    for rule in &mut route.rules {
+        for filter in &mut rule.filters {
+            // The redirects to HTTPS, and between a host and its `www.` form.
+            if let Filter::Redirect(to) = filter
+                && (to.unless_tls || rule.backends.is_empty() && to.hostname.is_some() && to.status == 308)
+            {
+                to.status = status;
+            }
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Compresses responses with gzip or Brotli.
+
+use std::cmp::Reverse;
+
+use http::header::{ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, ETAG, VARY};
+use http::{HeaderMap, HeaderValue, Method, Response};
+use http_body::Body as _;
+use meshgate_core::snapshot::Compression;
+
+use super::request::FilteredRequest;
+use crate::proxy::exchange::compressor::Compressor;
+use crate::proxy::exchange::response_body::ResponseBody;
+use crate::proxy::local_reply::LocalReply;
+
+pub(super) async fn apply<'a>(config: &'a Compression, request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
+    // Read now: a later filter may remove `Accept-Encoding`, so that the pod's response can be edited.
+    let has_body = request.parts.method != Method::HEAD;
+    let quality = config.codings.iter().map(|settings| settings.coding.quality(&request.parts.headers));
+    let qualities: Vec<u16> = if has_body { quality.collect() } else { Vec::new() };
+    request.hooks.on_response(move |response| compress(config, &qualities, response));
+    Ok(())
+}
+
+/// `qualities` says how much the client wants each coding.
+fn compress(config: &Compression, qualities: &[u16], response: &mut Response<ResponseBody>) {
+    if response.body_mut().local_text().is_some() {
+        return;
+    }
+    let declared = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let length = declared.or(response.body().size_hint().exact());
+    let suitable = config.suitable(response.status(), response.headers(), length);
+    let ranked = suitable.map(|(index, it)| (qualities.get(index).copied().unwrap_or(0), it.coding, it.level));
+    let Some((quality, coding, level)) = ranked.min_by_key(|(quality, ..)| Reverse(*quality)) else { return };
+    add_vary(response.headers_mut());
+    if quality == 0 || response.body().is_end_stream() {
+        return;
+    }
+    let Some(compressor) = Compressor::new(coding, level, length) else { return };
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
+    headers.remove(CONTENT_LENGTH);
+    headers.remove(ACCEPT_RANGES);
+    // A strong validator promises the same bytes (RFC 9110 8.8.1).
+    if let Some(tag) = headers.get_mut(ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
+        && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
+    {
+        *tag = weak;
+    }
+    response.body_mut().compress(compressor);
+}
+
+fn add_vary(headers: &mut HeaderMap) {
+    let covers = |name: &[u8]| name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding");
+    let names = headers.get_all(VARY).into_iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    if !names.map(<[u8]>::trim_ascii).any(covers) {
+        headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
+    }
+}

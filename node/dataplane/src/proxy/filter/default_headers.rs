@@ -1,0 +1,83 @@
+//! Headers for all requests and responses of a Gateway: request IDs, HSTS, and hidden and added headers.
+
+use http::header::STRICT_TRANSPORT_SECURITY;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use meshgate_core::filter::modifiable;
+use meshgate_core::snapshot::ResponseDefaults;
+use meshgate_core::template::Template;
+
+use super::request::FilteredRequest;
+use crate::proxy::local_reply::LocalReply;
+
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// Gives a request an `X-Request-ID` of 32 hexadecimal digits, unless it has one.
+pub(super) fn add_request_id(headers: &mut HeaderMap) {
+    if headers.get(REQUEST_ID).is_none_or(HeaderValue::is_empty) {
+        let id: u128 = rand::random();
+        let digits: [u8; 32] = std::array::from_fn(|index| match (id >> (4 * index)) as u8 & 15 {
+            digit @ ..10 => b'0' + digit,
+            digit => b'a' + digit - 10,
+        });
+        if let Ok(id) = HeaderValue::from_bytes(&digits) {
+            headers.insert(REQUEST_ID, id);
+        }
+    }
+}
+
+pub(super) async fn on_request(
+    headers: &[(String, Template)],
+    request: &mut FilteredRequest<'_>,
+) -> Result<(), LocalReply> {
+    let headers = expand(headers, request);
+    set(&headers, &mut request.parts.headers);
+    Ok(())
+}
+
+pub(super) async fn on_response<'a>(
+    defaults: &'a ResponseDefaults,
+    request: &mut FilteredRequest<'a>,
+) -> Result<(), LocalReply> {
+    let mut headers = expand(&defaults.set, request);
+    let hsts = defaults.hsts.as_deref().filter(|_| request.routed.connection.tls);
+    if let Some(value) = hsts.and_then(|value| HeaderValue::from_str(value).ok()) {
+        headers.insert(0, (STRICT_TRANSPORT_SECURITY, Some(value)));
+    }
+    if !headers.is_empty() {
+        let headers = headers.clone();
+        // The hook below does not see local replies. This one runs after the rule's, and must not undo them.
+        request.hooks.on_response(move |response| {
+            if response.body_mut().local_text().is_some() {
+                let is_missing = |(name, _): &(HeaderName, _)| !response.headers().contains_key(name);
+                let missing: Vec<_> = headers.into_iter().filter(is_missing).collect();
+                set(&missing, response.headers_mut());
+            }
+        });
+    }
+    request.hooks.on_upstream_response(move |response| {
+        for name in &defaults.hide {
+            response.remove(name.as_str());
+        }
+        set(&headers, response);
+    });
+    Ok(())
+}
+
+/// A header without a value is to be removed.
+fn expand(headers: &[(String, Template)], request: &FilteredRequest<'_>) -> Vec<(HeaderName, Option<HeaderValue>)> {
+    if headers.is_empty() {
+        return Vec::new();
+    }
+    let variables = request.variables();
+    let value = |template: &Template| template.header_value(&variables).filter(|value| !value.is_empty());
+    headers.iter().filter_map(|(name, template)| Some((modifiable(name)?, value(template)))).collect()
+}
+
+fn set(changes: &[(HeaderName, Option<HeaderValue>)], headers: &mut HeaderMap) {
+    for (name, value) in changes {
+        match value {
+            Some(value) => headers.insert(name, value.clone()),
+            None => headers.remove(name),
+        };
+    }
+}

@@ -1,0 +1,104 @@
+//! A Gateway's traffic settings and their filters, to messages and back.
+
+use meshgate_core::filter::modifiable;
+use meshgate_core::snapshot::{
+    Blocklist, Coding, CodingSettings, Compression, Forwarding, PortSettings, ResponseDefaults, ValuePatterns,
+};
+use meshgate_core::template::Template;
+use meshgate_proto::snapshot as pb;
+
+pub(super) mod encode {
+    use super::*;
+
+    pub(in crate::resource) fn forwarding(forwarding: &Forwarding) -> pb::Forwarding {
+        let client_header = forwarding.client_header.as_ref().map(|name| name.as_str().to_owned());
+        pb::Forwarding { client_header, address_only: forwarding.address_only, hide_chain: forwarding.hide_chain }
+    }
+
+    pub(in crate::resource) fn port_settings(settings: &PortSettings) -> pb::PortSettings {
+        let PortSettings { port, reads_proxy_header, sends_proxy_header } = *settings;
+        pb::PortSettings { port: port.into(), reads_proxy_header, sends_proxy_header }
+    }
+
+    pub(in crate::resource) fn blocklist(list: &Blocklist) -> pb::Blocklist {
+        let patterns = |patterns: &ValuePatterns| {
+            let (values, regexes) = patterns.sources();
+            Some(pb::ValuePatterns { values: values.to_vec(), regexes: regexes.to_vec() })
+        };
+        let clients = list.clients.iter().map(ToString::to_string).collect();
+        pb::Blocklist { clients, user_agents: patterns(&list.user_agents), referers: patterns(&list.referers) }
+    }
+
+    pub(in crate::resource) fn compression(compression: &Compression) -> pb::Compression {
+        let coding = |settings: &CodingSettings| pb::CodingSettings {
+            name: settings.coding.name().to_owned(),
+            level: settings.level,
+            min_length: settings.min_length,
+            types: settings.types.clone(),
+        };
+        pb::Compression { codings: compression.codings.iter().map(coding).collect() }
+    }
+
+    pub(in crate::resource) fn response_defaults(defaults: &ResponseDefaults) -> pb::ResponseDefaults {
+        pb::ResponseDefaults { hide: defaults.hide.clone(), hsts: defaults.hsts.clone(), set: headers(&defaults.set) }
+    }
+
+    pub(in crate::resource) fn headers(headers: &[(String, Template)]) -> Vec<pb::Header> {
+        headers.iter().map(|(name, value)| pb::Header { name: name.clone(), value: value.to_string() }).collect()
+    }
+}
+
+pub(super) mod decode {
+    use super::*;
+
+    /// The error says what is malformed.
+    type Decoded<T> = Result<T, &'static str>;
+
+    fn all<T, U>(list: Vec<T>, one: impl Fn(T) -> Decoded<U>) -> Decoded<Vec<U>> {
+        list.into_iter().map(one).collect()
+    }
+
+    pub(in crate::resource) fn forwarding(message: pb::Forwarding) -> Decoded<Forwarding> {
+        let name = |name: String| modifiable(&name).ok_or("a header name is invalid");
+        let client_header = message.client_header.map(name).transpose()?;
+        Ok(Forwarding { client_header, address_only: message.address_only, hide_chain: message.hide_chain })
+    }
+
+    pub(in crate::resource) fn port_settings(message: pb::PortSettings) -> Decoded<PortSettings> {
+        let pb::PortSettings { port: number, reads_proxy_header, sends_proxy_header } = message;
+        Ok(PortSettings {
+            port: u16::try_from(number).map_err(|_| "a port is out of range")?,
+            reads_proxy_header,
+            sends_proxy_header,
+        })
+    }
+
+    pub(in crate::resource) fn blocklist(message: pb::Blocklist) -> Decoded<Blocklist> {
+        let patterns = |message: Option<pb::ValuePatterns>| {
+            let pb::ValuePatterns { values, regexes } = message.unwrap_or_default();
+            ValuePatterns::new(values, regexes).map_err(|_| "a regex of a blocklist is invalid")
+        };
+        let range = |text: String| text.parse().map_err(|_| "a CIDR range is invalid");
+        let (user_agents, referers) = (patterns(message.user_agents)?, patterns(message.referers)?);
+        Ok(Blocklist { clients: all(message.clients, range)?, user_agents, referers })
+    }
+
+    /// An unknown coding is left out: its clients get another one, or none.
+    pub(in crate::resource) fn compression(message: pb::Compression) -> Compression {
+        let known = |pb::CodingSettings { name, level, min_length, types }| {
+            let coding = [Coding::Gzip, Coding::Brotli].into_iter().find(|coding| coding.name() == name)?;
+            Some(CodingSettings { coding, level, min_length, types })
+        };
+        Compression { codings: message.codings.into_iter().filter_map(known).collect() }
+    }
+
+    pub(in crate::resource) fn response_defaults(message: pb::ResponseDefaults) -> Decoded<ResponseDefaults> {
+        Ok(ResponseDefaults { hide: message.hide, hsts: message.hsts, set: headers(message.set)? })
+    }
+
+    pub(in crate::resource) fn headers(messages: Vec<pb::Header>) -> Decoded<Vec<(String, Template)>> {
+        all(messages, |pb::Header { name, value }| {
+            Ok((name, Template::parse(&value).map_err(|_| "a template is invalid")?))
+        })
+    }
+}
