@@ -329,9 +329,8 @@ fn no_annotation_is_ignored_silently() {
         (("auth-type", "digest"), Severity::Error, true),
         (("configuration-snippet", "deny all;"), Severity::Error, true),
         (("server-snippet", "deny all;"), Severity::Error, true),
-        (("auth-snippet", "x"), Severity::Error, true),
         (("modsecurity-snippet", "x"), Severity::Error, true),
-        (("auth-url", "http://auth.example.com/x"), Severity::Error, true),
+        (("auth-url", "ftp://auth.example.com/x"), Severity::Error, true),
         (("whitelist-source-range", "10.0.0.0/8, 10.0.0.0/33"), Severity::Error, true),
         (("proxy-body-size", "1 kilo"), Severity::Error, false),
         (("ssl-redirect", "maybe"), Severity::Error, false),
@@ -358,7 +357,7 @@ fn no_annotation_is_ignored_silently() {
 #[test]
 fn a_canary_is_no_ingress_of_its_own() {
     let (made, findings) = ingress(&[("canary", "true"), ("auth-url", "http://auth"), ("canary-weight", "30")]);
-    assert_eq!(findings, [(Severity::Warning, "spec.defaultBackend".to_owned())]);
+    assert_eq!(findings, ["auth-url", "spec.defaultBackend"].map(|field| (Severity::Warning, field.to_owned())));
     assert!(made.default_backend.is_none() && made.tls.is_empty() && !made.options.broken);
     assert_eq!(made.options.canary, Some(Canary { weight: 30, total: 100, ..Canary::default() }));
     let (made, findings) = ingress(&[("canary", "false")]);

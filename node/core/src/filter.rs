@@ -8,12 +8,15 @@ use crate::sanitize::Refused;
 use crate::sanitize::path::{assembled, hides_dots, rewritten};
 use crate::snapshot::{HeaderModifier, PathRewrite, Redirect, Rewrite};
 
+mod auth;
 mod cors;
 mod sign_in;
 
 #[doc(hidden)]
 pub use crate::compat::filter::*;
+pub use auth::{auth_header, auth_template, remove_lookalikes};
 pub use cors::{allow_origin, preflight};
+#[doc(hidden)]
 pub use sign_in::{VARIABLES, sign_in};
 
 /// The rejection for a path whose captured groups would escape the rewrite template.

@@ -3,6 +3,9 @@
 /// The highest bcrypt cost accepted. Each step doubles the hashing time; at this cost a hash takes about a second.
 const MAX_COST: u32 = 14;
 
+/// The first line of a file that was put together from a Secret with one key for each user.
+pub const FROM_MAP: &[u8] = b"# one key for each user\n";
+
 /// A password hashing scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {

@@ -12,6 +12,7 @@ use crate::snapshot::{
     self, HttpMatch, Retry, SessionAffinity, SessionPersistence, Timeouts, TlsVersions, TrafficDistribution,
 };
 
+mod access;
 mod config_map;
 mod finding;
 mod gateway;
@@ -26,13 +27,14 @@ mod secret;
 
 #[doc(hidden)]
 pub use crate::compat::intent::*;
+pub use access::{AccessOptions, AuthHost, BasicAuthOptions, ExternalAuthOptions, GlobalAuth};
 pub use config_map::{ConfigMap, ControllerSettings, StreamTarget};
 pub use finding::{Finding, ObjectRejection, Severity};
 pub use gateway::{ClientValidation, Frontend, Infrastructure, ListenerSet, RequestedAddress};
 pub use grant::{GrantFrom, GrantTo, ReferenceGrant};
 pub use ingress::{
-    BasicAuthOptions, Canary, ExternalAuthOptions, HttpsRedirect, Ingress, IngressOptions, IngressPath,
-    IngressPathType, IngressTls, RestoredEffects, UpstreamTlsOptions,
+    Canary, HttpsRedirect, Ingress, IngressOptions, IngressPath, IngressPathType, IngressTls, RestoredEffects,
+    UpstreamTlsOptions,
 };
 pub use kind::ObjectKind;
 pub use mesh::Pod;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::sanitize::Cidr;
 
 mod access;
+mod auth;
 mod blocklist;
 mod compression;
 mod filter;
@@ -27,6 +28,7 @@ mod traffic;
 #[doc(hidden)]
 pub use crate::compat::snapshot::*;
 pub use access::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords};
+pub use auth::{AuthCache, AuthOptions, LocalHost};
 pub use blocklist::{Blocklist, ValuePatterns};
 pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
 pub use filter::*;

@@ -204,7 +204,7 @@ pub fn guarded() -> Resource {
     let range = |text: &str| text.parse().unwrap();
     let clients =
         ClientRanges { allow: vec![range("10.0.0.0/8"), range("fd00::/8")], deny: vec![range("10.1.0.0/16")] };
-    let auth = BasicAuth { realm: "shop".to_owned(), users: Passwords::Sealed(vec![1, 2, 3]) };
+    let auth = BasicAuth { realm: "shop".to_owned(), users: Passwords::Sealed(vec![1, 2, 3]), any_of: None };
     let external = |target| {
         Filter::ExternalAuth(ExternalAuth {
             target,
@@ -213,6 +213,7 @@ pub fn guarded() -> Resource {
             method: Some("HEAD".to_owned()),
             headers: vec!["x-user".to_owned()],
             sign_in: Some("https://auth.example/?rd=$request_uri".to_owned()),
+            options: Box::default(),
         })
     };
     let auth_service = BackendTarget::Service { service: Key::new(Kind::Service, "auth", "proxy"), port: 4180 };
@@ -308,6 +309,7 @@ fn filters() -> Vec<Filter> {
             allow_headers: vec!["x-a".to_owned()],
             expose_headers: vec!["x-b".to_owned()],
             max_age: 5,
+            narrow_wildcards: false,
         }),
     ]
 }

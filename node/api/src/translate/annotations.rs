@@ -6,28 +6,33 @@ use std::time::Duration;
 
 use meshgate_core::intent::{HttpsRedirect, IngressOptions};
 use meshgate_core::sanitize::path::assembled;
-use meshgate_core::snapshot::{Cors, Filter, HeaderModifier, PathRewrite, Redirect, Rewrite, Timeouts};
+use meshgate_core::snapshot::{Filter, HeaderModifier, PathRewrite, Redirect, Rewrite, Timeouts};
 
 use super::check::{Checker, quote};
 use super::{code, pattern};
 
 mod access;
 mod affinity;
+mod auth_snippet;
+mod auth_url;
 mod backends;
 mod basic_auth;
 mod canary;
+mod cors;
 pub(super) mod declared;
 mod external_auth;
 mod unsupported;
 
+#[allow(unused_imports)]
+pub(super) use external_auth::global_auth;
+
+pub(super) use access::OLD_PREFIX;
+
 pub(super) const NGINX: &str = "nginx.ingress.kubernetes.io/";
 const OURS: &str = "meshgate.dev/";
 
-/// The ingress-nginx defaults of `cors-allow-methods` and `cors-allow-headers`.
-const CORS_METHODS: &str = "GET, PUT, POST, DELETE, PATCH, OPTIONS";
-const CORS_HEADERS: &str =
-    "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization";
-const CORS_MAX_AGE: u32 = 1_728_000;
+/// The prefix of the ConfigMap keys that mirror the `auth-*` annotations.
+const GLOBAL: &str = "global-";
 
 const ALIAS: &str = "server-alias";
 
@@ -44,7 +49,8 @@ impl Annotations {
     }
 
     fn field(&self, name: &str) -> String {
-        format!("metadata.annotations[\"{}{name}\"]", self.prefix)
+        let map = if self.prefix == GLOBAL { "data" } else { "metadata.annotations" };
+        format!("{map}[\"{}{name}\"]", self.prefix)
     }
 
     fn text(&mut self, name: &str) -> Option<String> {
@@ -89,27 +95,30 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     let mut nginx = Annotations::new(NGINX, all);
     // Read by `aliases`.
     nginx.text(ALIAS);
+    access::report_other_prefix(all, check);
     let canary = canary::canary(&mut nginx, check);
     if canary.is_some() {
         // A canary inherits all other annotations from its main Ingress.
         return IngressOptions { canary, ..IngressOptions::default() };
     }
+    let declared = auth_snippet::Declared::of(&nginx.left);
     let https = https(&mut ours, &mut nginx, check);
     let (regex, mut filters) = changes(&mut nginx, check);
     // Fast path: few Ingresses have any further annotations.
-    if nginx.left.is_empty() && ours.left.is_empty() {
+    if nginx.left.is_empty() && ours.left.is_empty() && declared.is_empty() {
         return IngressOptions { https, regex, filters, ..IngressOptions::default() };
     }
     let app_root = nginx.parsed("app-root", "a path that starts with '/'", check, |text| {
         (text.starts_with('/') && !text.contains('$')).then(|| text.to_owned())
     });
-    let cors = cors(&mut nginx, check);
+    let cors = cors::cors(&mut nginx, check);
     let (app, pods) = backends::upstream_protocol(&mut nginx, check);
+    let access = access::options(&mut nginx, &declared, check);
     let guards = access::access_filters(&mut nginx, check);
     let unreadable = guards.is_none();
     filters.extend(guards.into_iter().flatten());
     let passwords = basic_auth::passwords(&mut nginx, check);
-    let auth = external_auth::external(&mut nginx, check);
+    let auth = external_auth::external(&mut nginx, &declared, check);
     let unreadable = unreadable || passwords.is_none() || auth.is_none();
     let (passwords, auth) = (passwords.flatten(), auth.flatten());
     let timeouts = Timeouts { idle: idle(&mut nginx, check), ..Timeouts::default() };
@@ -126,6 +135,7 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
         filters,
         passwords,
         auth,
+        access,
         cors,
         app_root,
         app,
@@ -235,46 +245,6 @@ fn location(text: &str) -> Option<Redirect> {
     let starts = ["http://", "https://", "/"].iter().any(|start| text.starts_with(start));
     let visible = text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'$');
     (starts && visible).then(|| Redirect { location: Some(text.to_owned()), ..Redirect::default() })
-}
-
-/// Reads the `cors-*` annotations, which have no effect without `enable-cors`.
-fn cors(nginx: &mut Annotations, check: &mut Checker) -> Option<Cors> {
-    let enabled = nginx.flag("enable-cors", check).unwrap_or(false);
-    let words =
-        |text: &str| text.split(',').map(|word| word.trim().to_owned()).filter(|word| !word.is_empty()).collect();
-    let origins: Vec<String> = words(&nginx.text("cors-allow-origin").unwrap_or_else(|| "*".to_owned()));
-    let methods = words(&nginx.text("cors-allow-methods").unwrap_or_else(|| CORS_METHODS.to_owned()));
-    let headers = words(&nginx.text("cors-allow-headers").unwrap_or_else(|| CORS_HEADERS.to_owned()));
-    let expose = words(&nginx.text("cors-expose-headers").unwrap_or_default());
-    let credentials = nginx.flag("cors-allow-credentials", check);
-    let max_age = nginx.parsed("cors-max-age", "seconds", check, |text| text.parse().ok());
-    if !enabled {
-        return None;
-    }
-    let field = nginx.field("cors-allow-origin");
-    let (allowed, refused): (Vec<_>, Vec<_>) = origins.into_iter().partition(|origin| (pattern::ORIGIN.test)(origin));
-    for origin in refused {
-        let message = format!("{} is not allowed, so it is ignored: {}", quote(&origin), pattern::ORIGIN.allowed);
-        check.error(code::VALUE, &field, message);
-    }
-    // ingress-nginx responds with the origin `*` here, for which browsers do not allow credentials.
-    let any = allowed.iter().any(|origin| origin == "*");
-    if any && credentials == Some(true) {
-        let message = "is ignored: credentials require explicit origins in cors-allow-origin";
-        check.warn(code::CONFLICT, &nginx.field("cors-allow-credentials"), message);
-    }
-    Some(Cors {
-        allow_origins: if any {
-            vec!["*".to_owned()]
-        } else {
-            allowed.iter().map(|o| o.to_ascii_lowercase()).collect()
-        },
-        allow_credentials: credentials.unwrap_or(true) && !any,
-        allow_methods: methods,
-        allow_headers: headers,
-        expose_headers: expose,
-        max_age: max_age.unwrap_or(CORS_MAX_AGE),
-    })
 }
 
 /// The longer of the read and send timeouts, because meshgate has one idle timeout for both directions.

@@ -47,6 +47,7 @@ pub(super) fn cors(at: &str, filter: CorsFilter, check: &mut Checker) -> Cors {
         allow_headers: filter.allow_headers,
         expose_headers: filter.expose_headers,
         max_age: u32::try_from(max_age).unwrap_or(5),
+        narrow_wildcards: false,
     }
 }
 

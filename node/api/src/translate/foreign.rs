@@ -8,7 +8,7 @@ use std::fmt;
 use meshgate_core::intent::ObjectKind;
 use serde_json::Value;
 
-use super::annotations::NGINX;
+use super::annotations::{NGINX, OLD_PREFIX};
 use super::check::quote;
 
 /// Parts of names that stand for access control, in lower case and without punctuation.
@@ -78,7 +78,10 @@ impl Facts {
         let metadata = &value["metadata"];
         let all = metadata["annotations"].as_object().into_iter().flatten();
         // Translation deals with those of ingress-nginx on an Ingress.
-        let ignored = all.filter(|(key, _)| kind != Ingress || !key.starts_with(NGINX));
+        // One with its old prefix is often kept beside the same one with the new prefix.
+        let has_twin = |name: &str| metadata["annotations"].get(format!("{NGINX}{name}")).is_some();
+        let is_read = |key: &str| key.starts_with(NGINX) || key.strip_prefix(OLD_PREFIX).is_some_and(has_twin);
+        let ignored = all.filter(|(key, _)| kind != Ingress || !is_read(key));
         let annotations = ignored.filter_map(|(key, value)| annotation(key, value.as_str()?.trim())).collect();
         Facts { labels: labels(&metadata["labels"]), selector: labels(&value["spec"]["selector"]), annotations }
     }

@@ -160,7 +160,12 @@ fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Tra
     let name = head.object.clone();
     let is_certificate = kind == ObjectKind::Secret && secret::is_tls(&value, &mut check);
     let of_interest = match kind {
-        ObjectKind::Secret => is_certificate || secret::has_bundle(&value) || secret::has_passwords(&value),
+        ObjectKind::Secret => {
+            is_certificate
+                || secret::has_bundle(&value)
+                || secret::has_passwords(&value)
+                || secret::has_user_map(&value)
+        }
         ObjectKind::ConfigMap => secret::has_bundle(&value) || config_map::is_of_interest(&value),
         ObjectKind::ExperimentalListenerSet => {
             let message =

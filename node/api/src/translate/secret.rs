@@ -4,7 +4,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use meshgate_core::htpasswd;
 use meshgate_core::intent::{Certificate, Passwords, Spec, TrustBundle};
 use rustls_pki_types::PrivateKeyDer;
 use serde_json::Value;
@@ -100,7 +102,7 @@ fn certificate(secret: Secret, check: &mut Checker) -> Option<(Certificate, Priv
     let mut data = secret.data.unwrap_or_default();
     // Merge `stringData` into `data`, as the API server does.
     for (name, text) in secret.string_data.unwrap_or_default() {
-        data.insert(name, k8s_openapi::ByteString(text.into_bytes()));
+        data.insert(name, ByteString(text.into_bytes()));
     }
     let chain = chain(data.get("tls.crt").map(|bytes| bytes.0.as_slice()), check);
     let key = key(data.get("tls.key").map(|bytes| bytes.0.as_slice()), check);
@@ -168,11 +170,33 @@ pub(super) fn has_passwords(value: &Value) -> bool {
     ["data", "stringData"].iter().any(|data| value.get(data).is_some_and(|data| data.get(AUTH).is_some()))
 }
 
-/// The htpasswd file of a Secret.
+/// Whether a Secret has users as its keys and their password hashes as values (`auth-secret-type: auth-map`).
+pub(super) fn has_user_map(value: &Value) -> bool {
+    let values = |data: &str| value.get(data).and_then(Value::as_object).into_iter().flat_map(|data| data.values());
+    let is_short = |value: &&Value| value.as_str().is_some_and(|text| text.len() < 256);
+    let decoded = |value: &Value| serde_json::from_value::<ByteString>(value.clone()).ok();
+    values("stringData").filter_map(Value::as_str).any(|text| hash(text.as_bytes()).is_some())
+        || values("data").filter(is_short).filter_map(decoded).any(|bytes| hash(&bytes.0).is_some())
+}
+
+/// A value that is one password hash in the notation of `crypt` or LDAP.
+fn hash(value: &[u8]) -> Option<&str> {
+    let text = std::str::from_utf8(value).ok()?.trim();
+    let starts = ["$1$", "$2", "$5$", "$6$", "$apr1$", "{SHA}", "{SSHA}"].iter().any(|start| text.starts_with(start));
+    (starts && !text.contains(['\n', ':'])).then_some(text)
+}
+
+/// The htpasswd file of a Secret, or one that is put together from its keys.
 pub(super) fn passwords(secret: Secret) -> Passwords {
-    let text = secret.string_data.unwrap_or_default().remove(AUTH).map(String::into_bytes);
-    let bytes = text.or_else(|| secret.data.unwrap_or_default().remove(AUTH).map(|bytes| bytes.0));
-    Passwords::Plain(bytes.unwrap_or_default())
+    let mut data = secret.data.unwrap_or_default();
+    data.extend(secret.string_data.into_iter().flatten().map(|(key, text)| (key, ByteString(text.into_bytes()))));
+    // `auth` can also be the name of a user.
+    if let Some(file) = data.get(AUTH).filter(|file| hash(&file.0).is_none()) {
+        return Passwords::Plain(file.0.clone());
+    }
+    // Other values may be secrets of any kind, so they are left out. Their users get a finding.
+    let lines = data.iter().map(|(user, value)| format!("{user}:{}\n", hash(&value.0).unwrap_or_default()));
+    Passwords::Plain([htpasswd::FROM_MAP, lines.collect::<String>().as_bytes()].concat())
 }
 
 /// Parses a PEM bundle, in which every certificate must be valid DER.

@@ -77,7 +77,7 @@ fn credentials(cors: &Cors, headers: &mut HeaderMap) {
 
 /// The list may have other names besides `*`, which does not cover `Authorization`.
 fn exposes_any(cors: &Cors) -> bool {
-    cors.expose_headers.iter().any(|name| name == "*")
+    !cors.narrow_wildcards && cors.expose_headers.iter().any(|name| name == "*")
 }
 
 fn is_any(list: &[String]) -> bool {
@@ -102,8 +102,11 @@ fn allowed(cors: &Cors, origin: &HeaderValue) -> Option<HeaderValue> {
         return Some(origin.clone());
     }
     let text = origin.to_str().ok()?.to_ascii_lowercase();
-    let parts = WebOrigin::parse(&text)?;
-    let matches = |declared: &String| WebOrigin::parse(declared).is_some_and(|declared| declared.covers(&parts));
+    let parts = WebOrigin::parse(&text);
+    let matches = |declared: &String| match (WebOrigin::parse(declared), &parts) {
+        (Some(declared), Some(parts)) => declared.covers(parts, cors.narrow_wildcards),
+        _ => declared == "null" && text == "null",
+    };
     cors.allow_origins.iter().any(matches).then(|| origin.clone())
 }
 
@@ -131,10 +134,12 @@ impl<'a> WebOrigin<'a> {
         (!host.is_empty()).then_some(WebOrigin { scheme, host, port })
     }
 
-    /// `*` stands for one or more labels on the left, or for every host.
-    fn covers(&self, origin: &WebOrigin<'_>) -> bool {
+    /// `*` stands for one or more labels on the left, or for every host. If `narrow`, it stands for exactly one.
+    fn covers(&self, origin: &WebOrigin<'_>, narrow: bool) -> bool {
+        let is_label = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+        let fits = |labels: &str| !labels.is_empty() && (!narrow || is_label(labels));
         let host = match self.host.strip_prefix('*') {
-            Some(suffix) => origin.host.strip_suffix(suffix).is_some_and(|labels| !labels.is_empty()),
+            Some(suffix) => origin.host.strip_suffix(suffix).is_some_and(fits),
             None => self.host == origin.host,
         };
         host && self.scheme == origin.scheme && self.port == origin.port
@@ -154,7 +159,15 @@ mod tests {
     /// Origins, methods, headers, exposed headers; credentials.
     fn policy(lists: [&str; 4], allow_credentials: bool) -> Cors {
         let [allow_origins, allow_methods, allow_headers, expose_headers] = lists.map(list);
-        Cors { allow_origins, allow_credentials, allow_methods, allow_headers, expose_headers, max_age: 5 }
+        Cors {
+            allow_origins,
+            allow_credentials,
+            allow_methods,
+            allow_headers,
+            expose_headers,
+            max_age: 5,
+            ..Cors::default()
+        }
     }
 
     /// Headers as `name: value` lines.

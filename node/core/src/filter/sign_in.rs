@@ -1,4 +1,4 @@
-//! Builds the sign-in URL for external authorization, expanding nginx variables that describe the original request.
+//! The sign-in URL of the first release, kept for its public API. The proxy expands a [`crate::template::Template`].
 
 use std::fmt::Write as _;
 

@@ -3,10 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::{BackendRef, IngressClass, Meta, ObjectReference};
-use crate::snapshot::{
-    AppProtocol, Cors, ExternalAuth, Filter, HostPattern, SessionPersistence, StringMatch, Timeouts,
-};
+use super::{AccessOptions, BackendRef, BasicAuthOptions, ExternalAuthOptions, IngressClass, Meta, ObjectReference};
+use crate::snapshot::{AppProtocol, Cors, Filter, HostPattern, SessionPersistence, StringMatch, Timeouts};
 
 /// An Ingress as declared.
 #[derive(Clone, Debug, PartialEq)]
@@ -62,6 +60,8 @@ pub struct IngressOptions {
     pub passwords: Option<BasicAuthOptions>,
     /// `auth-url` and its related annotations.
     pub auth: Option<Box<ExternalAuthOptions>>,
+    /// How the access checks combine, and where they apply.
+    pub access: AccessOptions,
     /// `enable-cors` and `cors-*`.
     pub cors: Option<Cors>,
     /// `app-root`: where the exact path `/` is redirected to.
@@ -94,24 +94,6 @@ pub struct RestoredEffects {
     /// The hosts on which it and every other Ingress of its namespace responded with 500. It is assumed to have
     /// [restricted](IngressOptions::closes_hosts) them.
     pub closed: BTreeSet<HostPattern>,
-}
-
-/// External authorization settings (`auth-url`).
-#[derive(Clone, Debug, PartialEq)]
-pub struct ExternalAuthOptions {
-    /// The Service that `auth-url` names. If `None`, the URL's path is routed on the request's own host.
-    pub service: Option<BackendRef>,
-    /// The other settings. The filter's target is not resolved yet.
-    pub filter: ExternalAuth,
-}
-
-/// Basic authentication settings.
-#[derive(Clone, Debug, PartialEq)]
-pub struct BasicAuthOptions {
-    /// `auth-secret`.
-    pub secret: ObjectReference,
-    /// `auth-realm`.
-    pub realm: String,
 }
 
 /// Upstream TLS settings (`proxy-ssl-*`).

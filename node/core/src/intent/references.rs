@@ -35,7 +35,8 @@ impl Object {
                 let secrets = secrets.map(|secret| ObjectRef::new(ObjectKind::Secret, own, secret));
                 let of_pods = ingress.options.pods.iter().filter_map(|tls| reference(tls.authorities.as_ref()?));
                 let passwords = ingress.options.passwords.iter().filter_map(|from| reference(&from.secret));
-                let secrets = secrets.chain(of_pods).chain(passwords);
+                let headers = ingress.options.auth.iter().filter_map(|auth| reference(auth.header_map.as_ref()?));
+                let secrets = secrets.chain(of_pods).chain(passwords.chain(headers));
                 let backends = ingress.paths.iter().map(|path| &path.backend).chain(&ingress.default_backend);
                 let auth = ingress.options.auth.iter().filter_map(|auth| auth.service.as_ref());
                 let backends = backends.chain(auth);

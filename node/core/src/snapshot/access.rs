@@ -4,7 +4,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use super::BackendTarget;
+use super::{AuthOptions, BackendTarget};
 use crate::sanitize::Cidr;
 
 /// A client IP allowlist and denylist (an Ingress's `allowlist-source-range` and `denylist-source-range`).
@@ -31,6 +31,8 @@ pub struct BasicAuth {
     pub realm: String,
     /// The accepted users and their password hashes.
     pub users: Passwords,
+    /// If set, a password is only one of several ways in: see [`AuthOptions::any_of`].
+    pub any_of: Option<Vec<Cidr>>,
 }
 
 /// An htpasswd file: one `NAME:HASH` per line.
@@ -67,7 +69,7 @@ pub struct ClientLimits {
 /// External authorization: another service decides whether a request may proceed (an Ingress's `auth-url`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ExternalAuth {
-    /// The authorization service; `None` routes `path` on the request's own host.
+    /// The authorization service; `None` routes `path` on the request's own host. [`AuthOptions::local`] comes first.
     pub target: Option<BackendTarget>,
     /// The `Host` of the subrequest; empty uses the request's host.
     pub host: String,
@@ -77,8 +79,10 @@ pub struct ExternalAuth {
     pub method: Option<String>,
     /// Headers copied from the authorization response to the request, replacing the client's.
     pub headers: Vec<String>,
-    /// The URL template to which unauthenticated clients are redirected ([`crate::filter::sign_in`]).
+    /// The URL template to which unauthenticated clients are redirected: the text of a [`crate::template::Template`].
     pub sign_in: Option<String>,
+    /// The less common settings.
+    pub options: Box<AuthOptions>,
 }
 
 #[cfg(test)]

@@ -130,6 +130,8 @@ pub struct Cors {
     pub expose_headers: Vec<String>,
     /// The time for which a preflight response may be cached, in seconds; 5 by default.
     pub max_age: u32,
+    /// A `*` stands for one label in an origin, and is sent as it is in `expose_headers`.
+    pub narrow_wildcards: bool,
 }
 
 /// Changes to headers, applied in the order set, add, remove.

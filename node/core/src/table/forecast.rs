@@ -10,7 +10,8 @@ use http::request;
 
 use super::{Denial, Endpoint, Flow, Matched, Origin, ServicePort, Table};
 use crate::filter::{apply_rewrite, preflight};
-use crate::snapshot::{Authorities, Backend, BackendTarget, ExternalAuth, Filter, Key, Kind, Transport};
+use crate::sanitize::Cidr;
+use crate::snapshot::{Authorities, Backend, BackendTarget, BasicAuth, ExternalAuth, Filter, Key, Kind, Transport};
 
 /// The status and reason of a local reply.
 pub type Reply = (u16, &'static str);
@@ -97,7 +98,32 @@ impl RoutedRequest<'_> {
             Filter::BasicAuth(_) => 3,
             _ => 4,
         });
-        access.into_iter().try_for_each(|filter| self.access(filter, forecast))
+        access.into_iter().try_for_each(|filter| match filter {
+            Filter::BasicAuth(BasicAuth { any_of: Some(ranges), .. }) => self.one_of_several(filter, ranges, forecast),
+            Filter::ExternalAuth(auth) => match &auth.options.any_of {
+                Some(ranges) => self.one_of_several(filter, ranges, forecast),
+                None => self.access(filter, forecast),
+            },
+            _ => self.access(filter, forecast),
+        })
+    }
+
+    /// An authentication filter that decides only if no other way in admits the client.
+    fn one_of_several(&self, filter: &Filter, ranges: &[Cidr], forecast: &mut Forecast) -> Result<(), Reply> {
+        let filters = &self.matched.action.filters;
+        let is_basic = |filter: &Filter| matches!(filter, Filter::BasicAuth(_));
+        let is_last = !is_basic(filter) || !filters.iter().any(|other| matches!(other, Filter::ExternalAuth(_)));
+        if !is_last || self.client.is_some_and(|client| ranges.iter().any(|range| range.contains(client))) {
+            return Ok(());
+        }
+        let has_password = filters.iter().any(is_basic) && self.parts.headers.contains_key(AUTHORIZATION);
+        match self.access(filter, forecast) {
+            Err(reply) if has_password || self.client.is_none() && !ranges.is_empty() => {
+                forecast.may_get(reply, "if neither its address nor a password admits the client");
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     fn traffic(&self) -> Option<&crate::snapshot::TrafficSettings> {
@@ -165,7 +191,7 @@ impl RoutedRequest<'_> {
             }
             BackendTarget::Invalid { .. } => false,
         };
-        if !auth.target.as_ref().is_none_or(is_reachable) {
+        if auth.options.local.is_none() && !auth.target.as_ref().is_none_or(is_reachable) {
             return Err(FAILED);
         }
         let anonymous = if auth.sign_in.is_some() { (302, "redirect") } else { UNAUTHORIZED };

@@ -3,7 +3,7 @@
 use super::action::Action;
 use super::path::Candidate;
 use crate::filter::MatchedPath;
-use crate::snapshot::Key;
+use crate::snapshot::{HostPattern, Key};
 
 /// The rule that matched.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +35,11 @@ impl<'t> Matched<'t> {
     /// Returns a copy that can outlive the table.
     pub fn owned(&self) -> OwnedMatch {
         OwnedMatch(self.by.clone())
+    }
+
+    /// Whether the route names the request's host exactly, and not by a wildcard.
+    pub fn names_host(&self) -> bool {
+        self.by.declared == HostPattern::Exact(String::new()).specificity()
     }
 
     /// Whether `other`, a rule for the same host, is trusted to act for this one. That is so if both are in the same

@@ -141,7 +141,7 @@ async fn clients_say_who_they_are() {
     let file =
         "ann:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\nbob:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n";
     let users = Passwords::Sealed(seal.seal("", file.into()).unwrap());
-    let auth = Filter::BasicAuth(BasicAuth { realm: "shop".into(), users });
+    let auth = Filter::BasicAuth(BasicAuth { realm: "shop".into(), users, any_of: None });
     let (mut mesh, address) = one(&[("a", &backend)], vec![filtered("/", "a", auth)]).await;
     assert_eq!(get(address, "http://s/x").await.status, 500, "nobody is let in without the key");
     let key_hash = mesh.keys.keep(&key).unwrap();
@@ -202,6 +202,7 @@ async fn somebody_else_says_who_is_let_in() {
             method: None,
             headers: vec!["x-user".into(), "x-group".into()],
             sign_in: sign_in.map(str::to_owned),
+            options: Box::default(),
         })
     };
     let service = |name| Some(BackendTarget::Service { service: service_key(name), port: 80 });
@@ -259,6 +260,7 @@ async fn nobody_else_answers_for_the_authority_of_a_host() {
         method: None,
         headers: Vec::new(),
         sign_in: None,
+        options: Box::default(),
     });
     let (mut mesh, address) = one(&[("a", &backend)], Vec::new()).await;
     mesh.resources.service("auth", AppProtocol::Http1, &[(authority, None)]);
@@ -290,6 +292,7 @@ fn asks_auth() -> Filter {
         method: None,
         headers: Vec::new(),
         sign_in: None,
+        options: Box::default(),
     })
 }
 

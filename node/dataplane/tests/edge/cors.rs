@@ -17,6 +17,7 @@ fn cors() -> Filter {
         allow_headers: vec!["x-cart".into()],
         expose_headers: vec!["x-backend".into()],
         max_age: 60,
+        narrow_wildcards: false,
     })
 }
 

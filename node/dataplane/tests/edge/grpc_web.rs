@@ -152,6 +152,7 @@ async fn pages_of_other_origins_call_through_an_http_route_with_cors() {
         allow_headers: vec!["content-type".into(), "x-grpc-web".into()],
         expose_headers: vec![],
         max_age: 60,
+        narrow_wildcards: false,
     });
     let rules = vec![filtered("/a.B", "a", cors.clone()), filtered("/gone", "gone", cors)];
     way.mesh.resources.route("shop", &[("http", meshgate_core::snapshot::HostPattern::Any)], rules);

@@ -32,6 +32,7 @@ fn auth(host: &str) -> Filter {
         method: None,
         headers: vec!["x-seen".into()],
         sign_in: None,
+        options: Box::default(),
     })
 }
 

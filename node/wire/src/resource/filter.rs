@@ -8,6 +8,8 @@ use meshgate_core::snapshot::{
 };
 use meshgate_proto::snapshot as pb;
 
+use super::auth as auth_options;
+
 pub(super) mod encode {
     use super::*;
     use crate::commit::key_to_proto;
@@ -31,6 +33,9 @@ pub(super) mod encode {
             Filter::Clients(clients) => Kind::Clients(client_ranges(clients)),
             Filter::BasicAuth(auth) => Kind::BasicAuth(basic_auth(auth)),
             Filter::Limits(limits) => Kind::Limits(client_limits(limits)),
+            Filter::ExternalAuth(auth) if auth.options.are_binding() => {
+                Kind::ExternalAuthWithOptions(external_auth(auth))
+            }
             Filter::ExternalAuth(auth) => Kind::ExternalAuth(external_auth(auth)),
             Filter::BodySize(most) => Kind::BodySize(*most),
         };
@@ -54,6 +59,7 @@ pub(super) mod encode {
             allow_headers: cors.allow_headers.clone(),
             expose_headers: cors.expose_headers.clone(),
             max_age: cors.max_age,
+            narrow_wildcards: cors.narrow_wildcards,
         }
     }
 
@@ -74,6 +80,7 @@ pub(super) mod encode {
             method: auth.method.clone(),
             headers: auth.headers.clone(),
             sign_in: auth.sign_in.clone(),
+            options: auth_options::encode(&auth.options),
         }
     }
 
@@ -97,7 +104,11 @@ pub(super) mod encode {
             // Unsealed password files are never replicated.
             Passwords::Plain(_) => Bytes::new(),
         };
-        pb::BasicAuth { realm: auth.realm.clone(), users }
+        pb::BasicAuth {
+            realm: auth.realm.clone(),
+            users,
+            any_of: auth.any_of.as_deref().map(auth_options::encode_any_of),
+        }
     }
 
     fn header_modifier(modifier: &HeaderModifier) -> pb::HeaderModifier {
@@ -168,10 +179,13 @@ pub(super) mod decode {
                 Some(Kind::Clients(clients)) => known.push(Filter::Clients(client_ranges(&clients)?)),
                 Some(Kind::BasicAuth(auth)) => {
                     let users = Passwords::Sealed(auth.users.to_vec());
-                    known.push(Filter::BasicAuth(BasicAuth { realm: auth.realm, users }));
+                    let any_of = auth.any_of.as_ref().map(auth_options::decode_any_of).transpose()?;
+                    known.push(Filter::BasicAuth(BasicAuth { realm: auth.realm, users, any_of }));
                 }
                 Some(Kind::Limits(limits)) => known.push(Filter::Limits(client_limits(&limits)?)),
-                Some(Kind::ExternalAuth(auth)) => known.push(Filter::ExternalAuth(external_auth(auth)?)),
+                Some(Kind::ExternalAuth(auth) | Kind::ExternalAuthWithOptions(auth)) => {
+                    known.push(Filter::ExternalAuth(external_auth(auth)?))
+                }
                 Some(Kind::BodySize(most)) => known.push(Filter::BodySize(most)),
                 None => unknown = true,
             }
@@ -197,6 +211,7 @@ pub(super) mod decode {
             method: message.method,
             headers: message.headers,
             sign_in: message.sign_in,
+            options: Box::new(auth_options::decode(message.options.unwrap_or_default())?),
         })
     }
 
@@ -237,6 +252,7 @@ pub(super) mod decode {
             allow_headers: message.allow_headers,
             expose_headers: message.expose_headers,
             max_age: message.max_age,
+            narrow_wildcards: message.narrow_wildcards,
         }
     }
 

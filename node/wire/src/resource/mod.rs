@@ -1,5 +1,6 @@
 //! Encoding and decoding of resources.
 
+mod auth;
 mod decode;
 mod decode_route;
 mod encode;

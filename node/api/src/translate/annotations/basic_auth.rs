@@ -10,7 +10,8 @@ use crate::translate::{code, pattern};
 /// Reads the basic authentication settings. The outer `None` means that they are unsupported and the Ingress must fail
 /// closed.
 pub(super) fn passwords(nginx: &mut Annotations, check: &mut Checker) -> Option<Option<BasicAuthOptions>> {
-    let kind = nginx.text("auth-type");
+    // ingress-nginx ignores an empty value, but rejects a blank one.
+    let kind = nginx.left.remove("auth-type").filter(|kind| !kind.is_empty()).map(|kind| kind.trim().to_owned());
     let (secret, form) = (nginx.text("auth-secret"), nginx.text("auth-secret-type"));
     let realm = nginx.parsed("auth-realm", "visible characters without quotes", check, |text| {
         ((pattern::HEADER_VALUE.test)(text) && !text.contains(['"', '\\'])).then(|| text.to_owned())
@@ -29,13 +30,14 @@ pub(super) fn passwords(nginx: &mut Annotations, check: &mut Checker) -> Option<
     if kind != "basic" {
         return refuse("auth-type", format!("{} is not supported; only basic is", quote(&kind)));
     }
-    if form.as_deref().is_some_and(|form| form != "auth-file") {
-        let message = "only auth-file is supported; put the users into one htpasswd file under the key auth";
-        return refuse("auth-secret-type", message.to_owned());
-    }
+    let is_map = match form.as_deref() {
+        None | Some("auth-file") => false,
+        Some("auth-map") => true,
+        Some(form) => return refuse("auth-secret-type", format!("{} is neither auth-file nor auth-map", quote(form))),
+    };
     let Some(secret) = secret else {
         return refuse("auth-type", "needs auth-secret, which names the Secret with the passwords".to_owned());
     };
     let realm = realm.unwrap_or_else(|| "Authentication Required".to_owned());
-    Some(Some(BasicAuthOptions { secret: secret_reference(&secret), realm }))
+    Some(Some(BasicAuthOptions { secret: secret_reference(&secret), is_map, realm }))
 }

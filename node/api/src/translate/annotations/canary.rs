@@ -4,8 +4,9 @@ use meshgate_core::intent::Canary;
 use meshgate_core::snapshot::StringMatch;
 
 use super::Annotations;
+use super::access::RESTRICTING;
 use crate::translate::check::Checker;
-use crate::translate::pattern;
+use crate::translate::{code, pattern};
 
 /// Reads which requests of the main Ingress go to this one. Returns `None` if this is not a canary.
 pub(super) fn canary(nginx: &mut Annotations, check: &mut Checker) -> Option<Canary> {
@@ -22,5 +23,23 @@ pub(super) fn canary(nginx: &mut Annotations, check: &mut Checker) -> Option<Can
     // ingress-nginx raises a total below 100 to 100.
     let total = total.unwrap_or(100).max(100);
     let header = header.map(|name| (name.to_ascii_lowercase(), value));
+    if on {
+        report_own_settings(nginx, check);
+    }
     on.then(|| Canary { header, cookie, weight: weight.unwrap_or(0).min(total), total })
+}
+
+/// Reports the annotations of a canary that an author would expect to have an effect.
+fn report_own_settings(nginx: &Annotations, check: &mut Checker) {
+    for (name, value) in nginx.left.iter().filter(|(_, value)| !value.trim().is_empty()) {
+        let is_legacy = name == "affinity-canary-behavior" && value.trim() == "legacy";
+        let message = if is_legacy || name == "load-balance" || name == "upstream-hash-by" {
+            "is ignored on a canary: its pods are balanced with the settings of the main Ingress"
+        } else if RESTRICTING.contains(&name.as_str()) || name.ends_with("-snippet") {
+            "is ignored on a canary, as in ingress-nginx: only the main Ingress restricts access; set it there"
+        } else {
+            continue;
+        };
+        check.warn(code::UNSUPPORTED, &nginx.field(name), message);
+    }
 }

@@ -1,104 +1,171 @@
-//! External authorization: `auth-url` and its related annotations.
+//! External authorization: `auth-url` and its related annotations, and the same keys of a controller's ConfigMap.
 
-use meshgate_core::filter::{VARIABLES, modifiable};
-use meshgate_core::intent::{BackendRef, ExternalAuthOptions, PortRef};
-use meshgate_core::snapshot::ExternalAuth;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
-use super::Annotations;
+use meshgate_core::filter::{auth_template, modifiable};
+use meshgate_core::intent::{ExternalAuthOptions, GlobalAuth, ObjectReference};
+use meshgate_core::snapshot::{AuthCache, AuthOptions, ExternalAuth};
+
+use super::auth_snippet::{self, Declared};
+use super::backends::secret_reference;
+use super::{Annotations, GLOBAL, auth_url};
 use crate::translate::check::{Checker, quote};
-use crate::translate::{code, pattern};
+use crate::translate::code;
+
+/// The settings that have no effect without `auth-url`.
+const SETTINGS: [&str; 10] = [
+    "auth-always-set-cookie",
+    "auth-cache-duration",
+    "auth-cache-key",
+    "auth-method",
+    "auth-proxy-set-headers",
+    "auth-request-redirect",
+    "auth-response-headers",
+    "auth-signin",
+    "auth-signin-redirect-param",
+    "auth-snippet",
+];
+
+/// The default of `auth-cache-duration`.
+const CACHE_DURATION: &str = "200 202 401 5m";
+
+/// A setting that cannot be enforced, and why.
+type Refusal = (&'static str, String);
+
+/// Reads the `global-auth-*` and `no-auth-locations` keys of a controller's ConfigMap.
+#[allow(dead_code)]
+pub(in crate::translate) fn global_auth(data: &BTreeMap<String, String>, check: &mut Checker) -> GlobalAuth {
+    let mut keys = Annotations::new(GLOBAL, data);
+    // ingress-nginx has no such key.
+    keys.left.remove("auth-proxy-set-headers");
+    let auth = external(&mut keys, &Declared::of(data), check);
+    let exempt = data.get("no-auth-locations").map(|list| items(list).map(str::to_owned).collect());
+    GlobalAuth { broken: auth.is_none(), auth: auth.flatten(), exempt }
+}
 
 /// Reads the external authorization settings. The outer `None` means that they are unsupported and the Ingress must
 /// fail closed.
-pub(super) fn external(nginx: &mut Annotations, check: &mut Checker) -> Option<Option<Box<ExternalAuthOptions>>> {
-    let url = nginx.text("auth-url");
-    let method = nginx.parsed("auth-method", "a method in upper case", check, |text| {
-        text.bytes().all(|byte| byte.is_ascii_uppercase()).then(|| text.to_owned())
-    });
-    let headers = nginx.text("auth-response-headers").unwrap_or_default();
-    let parameter = nginx.text("auth-signin-redirect-param").unwrap_or_else(|| "rd".to_owned());
-    let allowed = "a URL that starts with http:// or https://, with variables like $host and $escaped_request_uri";
-    let sign_in = nginx.parsed("auth-signin", allowed, check, |text| sign_in(text, &parameter));
-    let Some(url) = url else { return Some(None) };
-    if nginx.text("auth-proxy-set-headers").is_some() {
-        let message = "is not supported, and without these headers the auth-url service might admit everyone, or clients \
-                       could forge them: the Ingress responds with 500; pass the information in the path or host of auth-url";
-        check.error(code::UNSUPPORTED, &nginx.field("auth-proxy-set-headers"), message);
-        return None;
+pub(super) fn external(
+    nginx: &mut Annotations,
+    declared: &Declared,
+    check: &mut Checker,
+) -> Option<Option<Box<ExternalAuthOptions>>> {
+    let read = nginx.text("auth-url").map(|url| read(&url, nginx, &declared.names, check)).transpose();
+    SETTINGS.iter().for_each(|name| drop(nginx.left.remove(*name)));
+    match read {
+        Ok(auth) => Some(auth.map(Box::new)),
+        Err((name, why)) => {
+            let message = format!("{why}; ignoring it could admit the wrong clients, so requests get 500");
+            check.error(code::UNSUPPORTED, &nginx.field(name), message);
+            None
+        }
     }
-    let Some((service, host, path)) = parse_auth_url(&url) else {
-        let message = format!(
-            "{} is not supported: use http://SERVICE.NAMESPACE.svc.cluster.local:PORT/PATH or https://$host/PATH; ignoring \
-             it would admit any client, so the Ingress responds with 500",
-            quote(&url)
-        );
-        check.error(code::UNSUPPORTED, &nginx.field("auth-url"), message);
-        return None;
-    };
-    let names = headers.split(',').map(str::trim).filter(|name| !name.is_empty());
-    let names = names.map(|name| modifiable(name).map(|name| name.as_str().to_owned()));
-    let Some(headers) = names.collect::<Option<Vec<_>>>() else {
-        let message = format!(
-            "{} is not a list of headers that a route may set, and ignoring it would let clients forge what \
-             only the auth-url service may set: the Ingress responds with 500",
-            quote(&headers)
-        );
-        check.error(code::VALUE, &nginx.field("auth-response-headers"), message);
-        return None;
-    };
-    let filter = ExternalAuth { target: None, host, path, method, headers, sign_in };
-    Some(Some(Box::new(ExternalAuthOptions { service, filter })))
 }
 
-/// Splits `auth-url` into Service, host, and path with query. A missing Service stands for the request's own host.
-fn parse_auth_url(url: &str) -> Option<(Option<BackendRef>, String, String)> {
-    let (scheme, rest) = url.split_once("://")?;
-    let default = match scheme {
-        "http" => 80,
-        "https" => 443,
+fn read(
+    url: &str,
+    nginx: &mut Annotations,
+    known: &[String],
+    check: &mut Checker,
+) -> Result<ExternalAuthOptions, Refusal> {
+    let namespace = check.object.as_ref().map(|object| object.namespace.to_string()).unwrap_or_default();
+    let parsed = auth_url::parse(url, &namespace, known).map_err(|why| unusable("auth-url", url, &why))?;
+    let method = nginx.text("auth-method");
+    if let Some(method) = method.as_deref().filter(|method| !auth_snippet::is_method(method)) {
+        return Err(unusable("auth-method", method, "expected a method in upper case"));
+    }
+    let names = nginx.text("auth-response-headers").unwrap_or_default();
+    let headers: Option<Vec<String>> = items(&names).map(|name| Some(modifiable(name)?.as_str().to_owned())).collect();
+    let headers =
+        headers.ok_or_else(|| unusable("auth-response-headers", &names, "expected headers that a route may set"))?;
+    let parameter = nginx.text("auth-signin-redirect-param").unwrap_or_else(|| "rd".to_owned());
+    let sign_in = optional(nginx, "auth-signin", check, |text| auth_url::sign_in(text, &parameter, known));
+    let durations = nginx.text("auth-cache-duration").unwrap_or_else(|| CACHE_DURATION.to_owned());
+    let expected = "expected statuses and times, such as \"200 202 10m, 401 5m\"";
+    let lifetimes = lifetimes(&durations).ok_or_else(|| unusable("auth-cache-duration", &durations, expected))?;
+    let key = optional(nginx, "auth-cache-key", check, |text| auth_template(text, known));
+    let path = parsed.path.as_literal().unwrap_or(parsed.path.as_str()).to_owned();
+    let options = Box::new(AuthOptions {
+        path: Some(parsed.path).filter(|path| path.as_literal().is_none()),
+        tls: parsed.tls,
+        redirect: optional(nginx, "auth-request-redirect", check, |text| auth_template(text, known)),
+        always_set_cookie: nginx.flag("auth-always-set-cookie", check).unwrap_or(false),
+        cache: key.map(|key| AuthCache { key, lifetimes }),
+        ..AuthOptions::default()
+    });
+    let mut filter = ExternalAuth { target: None, host: parsed.host_header, path, method, headers, sign_in, options };
+    let snippet = nginx.left.remove("auth-snippet").unwrap_or_default();
+    auth_snippet::apply(&snippet, known, &mut filter).map_err(|why| ("auth-snippet", why))?;
+    let config_map = |name: String| ObjectReference { kind: "ConfigMap".to_owned(), ..secret_reference(&name) };
+    Ok(ExternalAuthOptions {
+        service: parsed.service,
+        host: parsed.host,
+        header_map: nginx.text("auth-proxy-set-headers").map(config_map),
+        known_variables: known.to_vec(),
+        is_global: nginx.prefix == GLOBAL,
+        filter,
+    })
+}
+
+fn unusable(name: &'static str, value: &str, why: &str) -> Refusal {
+    (name, format!("{} is not supported: {why}", quote(value)))
+}
+
+/// Takes a setting that admits nobody if it is left out. An invalid value is reported and ignored.
+fn optional<T>(
+    nginx: &mut Annotations,
+    name: &str,
+    check: &mut Checker,
+    parse: impl Fn(&str) -> Result<T, String>,
+) -> Option<T> {
+    let text = nginx.text(name)?;
+    let report = |why: String| {
+        check.error(
+            code::VALUE,
+            &nginx.field(name),
+            format!("{} is not allowed, so it is ignored: {why}", quote(&text)),
+        );
+    };
+    parse(&text).map_err(report).ok()
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+/// Parses entries in the form of nginx's `proxy_cache_valid`.
+fn lifetimes(list: &str) -> Option<Vec<(u16, Duration)>> {
+    let mut lifetimes = Vec::new();
+    for entry in items(list) {
+        let words: Vec<&str> = entry.split_whitespace().collect();
+        let (time, statuses) = words.split_last()?;
+        let time = duration(time)?;
+        for status in if statuses.is_empty() { &["200", "301", "302"][..] } else { statuses } {
+            let status =
+                if *status == "any" { 0 } else { status.parse().ok().filter(|code| (100..600).contains(code))? };
+            if lifetimes.iter().all(|(known, _)| *known != status) {
+                lifetimes.push((status, time));
+            }
+        }
+    }
+    Some(lifetimes)
+}
+
+/// A number with one of nginx's units of time.
+fn duration(text: &str) -> Option<Duration> {
+    const DAY: u64 = 86_400_000;
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
+    let milliseconds = match unit {
+        "ms" => 1,
+        "s" => 1_000,
+        "m" => 60_000,
+        "h" => 3_600_000,
+        "d" => DAY,
+        "w" => 7 * DAY,
+        "M" => 30 * DAY,
+        "y" => 365 * DAY,
         _ => return None,
     };
-    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let path = if path.is_empty() { "/" } else { path };
-    if !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'$' && byte != b'#') {
-        return None;
-    }
-    if ["$host", "$http_host"].contains(&authority) {
-        return Some((None, String::new(), path.to_owned()));
-    }
-    let (host, port) = authority.split_once(':').unwrap_or((authority, ""));
-    let port = if port.is_empty() { default } else { port.parse().ok()? };
-    let host = host.to_ascii_lowercase();
-    let mut labels = host.split('.');
-    let (name, namespace, svc) = (labels.next()?, labels.next()?, labels.next()?);
-    if svc != "svc" || !pattern::subdomain(&host) {
-        return None;
-    }
-    let service = BackendRef {
-        group: String::new(),
-        kind: "Service".to_owned(),
-        namespace: Some(namespace.to_owned()),
-        name: name.to_owned(),
-        port: Some(PortRef::Number(port)),
-        weight: 1,
-        filters: Vec::new(),
-    };
-    Some((Some(service), authority.to_ascii_lowercase(), path.to_owned()))
-}
-
-/// Builds the sign-in URL. As in ingress-nginx, the original URL is added as a query parameter.
-fn sign_in(text: &str, parameter: &str) -> Option<String> {
-    let starts = ["http://", "https://"].iter().any(|start| text.starts_with(start));
-    let known = |after: &str| VARIABLES.iter().any(|name| name.get(1..).is_some_and(|name| after.starts_with(name)));
-    let visible = text.bytes().all(|byte| byte.is_ascii_graphic());
-    if !(starts && visible && text.split('$').skip(1).all(known)) {
-        return None;
-    }
-    let back = format!("{parameter}=$scheme://$http_host$escaped_request_uri");
-    let query = text.split_once('?').map(|(_, query)| query).filter(|query| !query.is_empty());
-    Some(match query {
-        None => format!("{}?{back}", text.trim_end_matches('?')),
-        Some(query) if query.split('&').any(|part| part.split('=').next() == Some(parameter)) => text.to_owned(),
-        Some(_) => format!("{text}&{back}"),
-    })
+    Some(Duration::from_millis(number.parse::<u64>().ok()?.checked_mul(milliseconds)?))
 }

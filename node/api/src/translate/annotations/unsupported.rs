@@ -58,12 +58,7 @@ const OF_RETRIES: &str =
     "a request that no pod accepted is always retried on another; for more, use the retry of an HTTPRoute";
 
 /// Annotations that are ignored with a warning, each with what happens instead or what replaces it.
-const IGNORED: [(&str, &str); 44] = [
-    ("auth-always-set-cookie", "cookies set by the auth-url service are added to backend responses"),
-    ("auth-cache-duration", "authorization results are not cached"),
-    ("auth-cache-key", "authorization results are not cached"),
-    ("auth-proxy-set-headers", "it belongs to auth-url, which is not set"),
-    ("auth-request-redirect", "X-Auth-Request-Redirect is always the path and query of the request"),
+const IGNORED: &[(&str, &str)] = &[
     ("auth-tls-error-page", OF_CLIENT_CERTIFICATES),
     ("auth-tls-pass-certificate-to-upstream", OF_CLIENT_CERTIFICATES),
     ("auth-tls-verify-depth", OF_CLIENT_CERTIFICATES),
@@ -71,7 +66,6 @@ const IGNORED: [(&str, &str); 44] = [
     ("custom-http-errors", "backend errors are passed through unchanged; serve error pages from the application"),
     ("default-backend", "without a ready pod the response is 503; backend errors are passed through unchanged"),
     ("enable-access-log", "use GatewayParameters to turn the access log on or off for a Gateway"),
-    ("enable-global-auth", "there is no global auth-url; set one on each Ingress"),
     ("enable-opentelemetry", "tracing is configured per peer, under traces in its configuration"),
     ("enable-owasp-core-rules", "it belongs to enable-modsecurity, which is not supported"),
     ("global-rate-limit", "use limit-rps and limit-rpm, which each peer enforces separately"),
@@ -95,7 +89,6 @@ const IGNORED: [(&str, &str); 44] = [
     ("proxy-next-upstream-tries", OF_RETRIES),
     ("proxy-redirect-from", OF_PODS),
     ("proxy-redirect-to", OF_PODS),
-    ("satisfy", "a request must meet all restrictions, not any of them"),
     (
         "session-cookie-conditional-samesite-none",
         "the cookie is the same for all browsers; set SameSite with session-cookie-samesite",
@@ -111,9 +104,9 @@ const IGNORED: [(&str, &str); 44] = [
     ("x-forwarded-port", "X-Forwarded-Port is the listener's port"),
 ];
 
-/// Whether a value is equivalent to omitting the annotation. `all` is the default of `satisfy`.
+/// Whether a value is equivalent to omitting the annotation.
 fn is_off(value: &str) -> bool {
-    matches!(value.trim(), "" | "off" | "all") || boolean(value.trim()) == Some(false)
+    matches!(value.trim(), "" | "off") || boolean(value.trim()) == Some(false)
 }
 
 /// Whether an annotation restricts a whole host, across all of its Ingresses.
@@ -164,7 +157,7 @@ pub(super) fn report_remaining(annotations: Annotations, check: &mut Checker) ->
             check.error(code::UNKNOWN_FIELD, &field, message);
         } else {
             let action =
-                of(&IGNORED, name).filter(|_| !ours).unwrap_or("this version of meshgate does not recognize it");
+                of(IGNORED, name).filter(|_| !ours).unwrap_or("this version of meshgate does not recognize it");
             check.warn(code::UNSUPPORTED, &field, format!("is ignored: {action}"));
         }
     }

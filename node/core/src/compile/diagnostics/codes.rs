@@ -217,6 +217,12 @@ codes! {
     /// The `server-alias` annotations of other Ingresses would add more than 4,096 paths to an Ingress, so it is not
     /// served under those aliases. Split the Ingress or use fewer aliases.
     TOO_MANY_ALIASES = "MG0414", Error;
+    /// The ConfigMap in an Ingress's `auth-proxy-set-headers` annotation is missing or has an invalid header, so its
+    /// requests get 500. Create or correct it. A ConfigMap in another namespace needs a ReferenceGrant.
+    AUTH_HEADERS = "MG0430", Error;
+    /// The address in `auth-url` is one that peers may not connect to, so requests get 500. Name the Service behind
+    /// it, or allow the address under `spec.externalBackends` in the class's GatewayParameters.
+    AUTH_HOST = "MG0431", Error;
     /// A key in a controller's ConfigMap has no effect, or not the same as in ingress-nginx. The message says what
     /// happens instead.
     SETTING_IGNORED = "MG0460", Warning;

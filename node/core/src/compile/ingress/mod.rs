@@ -1,6 +1,8 @@
 //! Compiles Ingresses into routes, including their ingress-nginx annotations.
 
+mod access;
 pub(crate) mod canaries;
+mod external_auth;
 pub(crate) mod host_wide;
 pub(crate) mod inherit;
 pub(crate) mod rules;

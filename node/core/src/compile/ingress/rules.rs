@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::access;
 use super::canaries;
 use super::host_wide::HostWideEffects;
 use super::inherit;
@@ -15,22 +16,18 @@ use crate::compile::ingress_class::paths::{
     common_start, host, is_challenge, on_path, other_way, path_match, prefix, stand_in,
 };
 use crate::compile::matching::regexes::{NEVER, RegexValidator};
-use crate::compile::objects::grants::permitted;
 use crate::compile::policy::backend_tls;
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::{self, RouteOutput};
 use crate::compile::world::World;
-use crate::compile::{Condition, Finding, ObjectStatus, codes};
-use crate::htpasswd::{self, Scheme};
+use crate::compile::{Condition, ObjectStatus, codes};
 use crate::intent::{
-    BackendRef, BasicAuthOptions, Canary, ExternalAuthOptions, HttpsRedirect, Ingress, IngressPath, IngressPathType,
-    IngressTls, Meta, ObjectKind,
+    BackendRef, Canary, HttpsRedirect, Ingress, IngressPath, IngressPathType, IngressTls, Meta, ObjectKind,
 };
 use crate::route_regex::RegexContext;
 use crate::snapshot::{
-    AppProtocol, Attachment, Backend, BackendTarget, BasicAuth, ExternalAuth, Filter, HostPattern, HttpMatch, Key,
-    Listener, Passwords, PathMatch, PathRewrite, Protocol, Redirect, Resource, Route, RouteHost, Rule,
-    SessionPersistence, feature,
+    AppProtocol, Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, Listener, PathMatch,
+    PathRewrite, Protocol, Redirect, Resource, Route, RouteHost, Rule, SessionPersistence, feature,
 };
 
 /// Compiles an Ingress. It serves nothing if its class got no address, and is ignored if its class belongs to another
@@ -71,9 +68,7 @@ fn route(
     let mut unit = RouteOutput::default();
     let whole = HostWideEffects::read(world, class, (meta, ingress), &mut unit.findings);
     let (declared, ingress) = (ingress, &*whole.ingress);
-    let passwords = passwords(world, meta, ingress, &mut unit.findings);
-    let auth = auth(world, meta, ingress, &mut unit.findings);
-    let locks = passwords.map(|passwords| passwords.into_iter().chain(auth).collect());
+    let locks = access::authentication(world, class, (meta, ingress), &mut unit.findings);
     let mut body = IngressRuleCompiler {
         world,
         meta,
@@ -146,49 +141,6 @@ fn conditions(unresolved: routes::RouteProblem, is_served: bool) -> Vec<Conditio
         ));
     }
     conditions
-}
-
-/// Builds the external authorization filter (`auth-url`). If its Service does not resolve, requests get 500.
-fn auth(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<Finding>) -> Option<Filter> {
-    let ExternalAuthOptions { service, filter } = ingress.options.auth.as_deref()?;
-    let from = (ObjectKind::Ingress, &*meta.object.namespace);
-    let resolved = service.as_ref().map(|service| backends::resolve(world, from, service, ReferenceStyle::Route));
-    let target = resolved.map(|resolved| {
-        resolved.unwrap_or_else(|problem| {
-            let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-url\"]";
-            findings.push(problem.code.at(&meta.object, field, problem.message));
-            BackendTarget::Invalid { reason: problem.reason.to_owned() }
-        })
-    });
-    Some(Filter::ExternalAuth(ExternalAuth { target, ..filter.clone() }))
-}
-
-/// Builds the basic authentication filter. Returns `Err` if its Secret is missing or not permitted.
-fn passwords(world: &World, meta: &Meta, ingress: &Ingress, findings: &mut Vec<Finding>) -> Result<Option<Filter>, ()> {
-    let Some(BasicAuthOptions { secret, realm }) = &ingress.options.passwords else { return Ok(None) };
-    let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-secret\"]";
-    let own = &*meta.object.namespace;
-    let (namespace, name) = (secret.namespace.as_deref().unwrap_or(own), secret.name.as_str());
-    let may = permitted(&world.objects, (ObjectKind::Ingress, own), (ObjectKind::Secret, namespace, name));
-    let Some(users) = world.objects.passwords(namespace, name).filter(|_| may) else {
-        let why = match may {
-            true => "does not exist, or has no htpasswd file under the key auth",
-            false => "is in another namespace, and no ReferenceGrant there allows this Ingress to use it",
-        };
-        let message = format!("Secret {namespace}/{name} {why}; requests to this Ingress get 500");
-        findings.push(codes::PASSWORDS_NOT_FOUND.at(&meta.object, field, message));
-        return Err(());
-    };
-    if let Passwords::Plain(file) = users {
-        for (user, _) in htpasswd::users(file).filter(|(_, hash)| Scheme::of(hash).is_none()) {
-            let message = format!(
-                "the password of user {user:?} in Secret {namespace}/{name} has an unsupported hash or a cost above \
-                 14, so the user is denied; set it again with htpasswd -B"
-            );
-            findings.push(codes::PASSWORD_UNKNOWN.at(&meta.object, field, message));
-        }
-    }
-    Ok(Some(Filter::BasicAuth(BasicAuth { realm: realm.clone(), users: users.clone() })))
 }
 
 /// Attaches the hosts to each listener that can serve them. They are not narrowed to the TLS hosts, because a rule's
@@ -401,6 +353,7 @@ impl<'a> IngressRuleCompiler<'a> {
         let locks = self.auth_filters.iter().flatten().cloned();
         let filters = options.filters.iter().filter_map(|filter| on_path(filter, &path));
         let filters = redirect.into_iter().chain(filters).chain(locks).chain(cors).collect();
+        let filters = access::on_path(options, &path, filters);
         self.unit.fields.push(field.to_owned());
         self.push(host, path, filters, vec![Backend { target, weight: backend.weight, filters: Vec::new() }]);
     }

@@ -65,6 +65,8 @@ pub(crate) struct FilteredRequest<'a> {
     pub(super) rewritten_path: Option<String>,
     /// The variables that filters have set, for the templates of later filters.
     pub(super) set_variables: Vec<(Variable, Vec<u8>)>,
+    /// Whether the password was right, if it is only one of several ways in.
+    pub(super) password_accepted: Option<bool>,
     consumed: Vec<(HeaderName, HeaderValue)>,
 }
 
@@ -72,7 +74,16 @@ impl<'a> FilteredRequest<'a> {
     /// A request that no filter has seen yet.
     pub(crate) fn new(routed: Routed<'a>, parts: &'a mut request::Parts) -> Self {
         let (hooks, set_variables, consumed) = Default::default();
-        FilteredRequest { routed, parts, hooks, permit: None, rewritten_path: None, set_variables, consumed }
+        FilteredRequest {
+            routed,
+            parts,
+            hooks,
+            permit: None,
+            rewritten_path: None,
+            set_variables,
+            password_accepted: None,
+            consumed,
+        }
     }
 
     /// The values for a filter's templates.

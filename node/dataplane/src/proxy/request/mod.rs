@@ -2,6 +2,7 @@
 
 mod captured;
 mod dispatch;
+mod ingress_headers;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -102,7 +103,7 @@ async fn serve(
         return send_local_reply(context, exchange, &local_reply::denied(denial.name()));
     }
     if matched.route.kind == Kind::Ingress {
-        connection.set_real_ip(&mut request.parts.headers);
+        ingress_headers::set(&connection, &mut request.parts.headers);
         connection.hide_chain(&mut request.parts.headers);
     }
     let mut response = match filter::admit(&mut request).await {

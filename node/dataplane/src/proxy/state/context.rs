@@ -195,13 +195,6 @@ impl ConnectionInfo {
         }
     }
 
-    /// Sets `X-Real-IP`, which applications behind ingress-nginx expect.
-    pub(crate) fn set_real_ip(&self, headers: &mut HeaderMap) {
-        let forwarded = self.trusted.as_ref().map(|_| self.client_address(headers).to_string());
-        let forwarded = forwarded.and_then(|address| HeaderValue::try_from(address).ok());
-        headers.insert("x-real-ip", forwarded.unwrap_or_else(|| self.canonical.address().clone()));
-    }
-
     /// Leaves only the client's address in `X-Forwarded-For`, if the Gateway asks for that.
     pub(crate) fn hide_chain(&self, headers: &mut HeaderMap) {
         if self.forwarding.as_ref().is_some_and(|forwarding| forwarding.hide_chain)

@@ -99,7 +99,7 @@ impl CredentialCache {
 }
 
 /// Parses the user name and password (RFC 7617).
-fn credentials(value: &HeaderValue) -> Option<(String, Vec<u8>)> {
+pub(crate) fn credentials(value: &HeaderValue) -> Option<(String, Vec<u8>)> {
     let (scheme, encoded) = value.to_str().ok()?.split_once(' ')?;
     let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let colon = decoded.iter().position(|byte| *byte == b':')?;

@@ -1,5 +1,6 @@
 //! State that outlives a request. It belongs to the process, to one thread, or to one client connection.
 
+pub(crate) mod auth_cache;
 pub(crate) mod caller;
 pub(crate) mod clock;
 pub(crate) mod context;

@@ -1,11 +1,11 @@
 //! Requests that a filter sends on its own account: a mirrored copy, or a check with an authentication service.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use http::{request, response};
 use http_body_util::BodyExt;
 use meshgate_core::balance::{PickRequest, Picked, pick};
-use meshgate_core::snapshot::Key;
+use meshgate_core::snapshot::{Authorities, BackendTls, Key};
 use meshgate_core::table::{Endpoint, ServicePort};
 use meshgate_http::replay::Replay;
 
@@ -19,6 +19,11 @@ use crate::proxy::telemetry::metrics::Via;
 
 /// The most response bytes that are read and discarded in order to reuse the connection.
 const MAX_DISCARD: usize = 1024 * 1024;
+
+/// TLS without a server name or verification, as nginx uses by default.
+static UNVERIFIED: LazyLock<Arc<BackendTls>> = LazyLock::new(|| {
+    Arc::new(BackendTls { hostname: String::new(), names: Vec::new(), authorities: Authorities::Anybody })
+});
 
 /// A request that a filter sends in addition to the client's.
 pub(crate) struct Subrequest {
@@ -44,9 +49,15 @@ impl Subrequest {
     /// Sends the request, and retries where the default retry policy allows. Returns the response and its in-flight
     /// guard, or the `outcome` label of the failure.
     pub async fn run(&self) -> Result<(response::Parts, BodySource, InFlight), &'static str> {
+        self.run_with(false).await
+    }
+
+    /// The same. With `needs_tls`, a Service that has no TLS settings is asked over TLS without verification.
+    pub async fn run_with(&self, needs_tls: bool) -> Result<(response::Parts, BodySource, InFlight), &'static str> {
         let port = self.view.table.service(&self.service, self.port).ok_or("invalid")?;
         let (local, connection) = (&self.local, &self.connection);
-        let secure = match &port.tls {
+        let unverified = (needs_tls && port.tls.is_none()).then(|| &*UNVERIFIED);
+        let secure = match port.tls.as_ref().or(unverified) {
             Some(tls) => {
                 let cache = &local.context().upstream_tls;
                 let tls = self.view.tls_config(cache, &connection.gateway, tls).ok_or("invalid")?;
@@ -70,6 +81,8 @@ impl Subrequest {
         let clock = &self.local.context().clock;
         let mut tried = RetryState::default();
         while let Some((endpoint, via)) = self.next_endpoint(port, &mut tried) {
+            // The pod's own peer would follow the Service's settings, and use no TLS.
+            let via = if unverified.is_some() && via == Via::Tunnel { Via::Direct } else { via };
             let body = self.body.attempt().ok_or("failed")?;
             let in_flight = InFlight::new(&endpoint.state);
             let sent = clock.now();

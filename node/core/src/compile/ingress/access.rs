@@ -1,0 +1,118 @@
+//! Builds the authentication filters of an Ingress, and decides how its access checks combine on each path.
+
+use super::external_auth;
+use crate::compile::ingress_class::classes::ClassState;
+use crate::compile::ingress_class::members::IngressEntry;
+use crate::compile::objects::grants::permitted;
+use crate::compile::world::World;
+use crate::compile::{Finding, codes};
+use crate::htpasswd::{self, Scheme};
+use crate::intent::{BasicAuthOptions, IngressOptions, ObjectKind};
+use crate::snapshot::{BasicAuth, ClientRanges, Filter, Passwords, PathMatch, Rewrite};
+
+/// The default of `no-auth-locations`.
+const ACME_CHALLENGE: &str = "/.well-known/acme-challenge";
+
+/// The default of nginx's `client_max_body_size`.
+const NGINX_BODY_SIZE: u64 = 1 << 20;
+
+/// Builds the authentication filters. `Err` means that no client can authenticate.
+pub(super) fn authentication(
+    world: &World,
+    class: &ClassState,
+    entry: IngressEntry<'_>,
+    findings: &mut Vec<Finding>,
+) -> Result<Vec<Filter>, ()> {
+    let passwords = passwords(world, entry, findings);
+    let external = external_auth::filter(world, class, entry, findings);
+    Ok(passwords?.into_iter().chain(external?).collect())
+}
+
+/// Builds the basic authentication filter. Returns `Err` if its Secret is missing or not permitted.
+fn passwords(
+    world: &World,
+    (meta, ingress): IngressEntry<'_>,
+    findings: &mut Vec<Finding>,
+) -> Result<Option<Filter>, ()> {
+    let Some(BasicAuthOptions { secret, is_map, realm }) = &ingress.options.passwords else { return Ok(None) };
+    let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-secret\"]";
+    let own = &*meta.object.namespace;
+    let (namespace, name) = (secret.namespace.as_deref().unwrap_or(own), secret.name.as_str());
+    let may = permitted(&world.objects, (ObjectKind::Ingress, own), (ObjectKind::Secret, namespace, name));
+    let has_form = |users: &&Passwords| match users {
+        Passwords::Plain(file) => file.starts_with(htpasswd::FROM_MAP) == *is_map,
+        Passwords::Sealed(_) => true,
+    };
+    let Some(users) = world.objects.passwords(namespace, name).filter(has_form).filter(|_| may) else {
+        let why = match (may, is_map) {
+            (true, false) => "does not exist, or has no htpasswd file under the key auth",
+            (true, true) => "does not exist, or has no keys that are users with a password hash as their value",
+            (false, _) => "is in another namespace, and no ReferenceGrant there allows this Ingress to use it",
+        };
+        let message = format!("Secret {namespace}/{name} {why}; requests to this Ingress get 500");
+        findings.push(codes::PASSWORDS_NOT_FOUND.at(&meta.object, field, message));
+        return Err(());
+    };
+    if let Passwords::Plain(file) = users {
+        for (user, _) in htpasswd::users(file).filter(|(_, hash)| Scheme::of(hash).is_none()) {
+            let message = format!(
+                "the password of user {user:?} in Secret {namespace}/{name} has an unsupported hash or a cost above \
+                 14, so the user is denied; set it again with htpasswd -B"
+            );
+            findings.push(codes::PASSWORD_UNKNOWN.at(&meta.object, field, message));
+        }
+    }
+    Ok(Some(Filter::BasicAuth(BasicAuth { realm: realm.clone(), users: users.clone(), any_of: None })))
+}
+
+/// Adapts the access filters among a rule's filters to its path and to `satisfy`.
+pub(super) fn on_path(options: &IngressOptions, path: &PathMatch, mut filters: Vec<Filter>) -> Vec<Filter> {
+    if options.access.has_invalid_body_size && !filters.iter().any(|filter| matches!(filter, Filter::BodySize(_))) {
+        filters.push(Filter::BodySize(NGINX_BODY_SIZE));
+    }
+    let authenticates = |filter: &Filter| matches!(filter, Filter::BasicAuth(_) | Filter::ExternalAuth(_));
+    if !filters.iter().any(authenticates) {
+        return filters;
+    }
+    // A rewrite could lead from an exempt path to any other path of the backend.
+    let rewrites = filters.iter().any(|filter| matches!(filter, Filter::Rewrite(Rewrite { path: Some(_), .. })));
+    let is_exempt = match &options.access.exempt {
+        Some(starts) => starts.iter().any(|start| stays_below(path, start)),
+        None => stays_below(path, ACME_CHALLENGE),
+    };
+    if is_exempt && !rewrites {
+        filters.retain(|filter| !authenticates(filter));
+    } else if options.access.satisfy_any {
+        satisfy_any(&mut filters);
+    }
+    filters
+}
+
+/// Whether a path is declared with this beginning, and matches nothing else.
+fn stays_below(path: &PathMatch, start: &str) -> bool {
+    match path {
+        PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::TextPrefix(text) => text.starts_with(start),
+        PathMatch::RegexPrefix(text) => {
+            text.strip_prefix(start).is_some_and(|rest| !rest.contains('|') && !rest.starts_with(['?', '*', '{']))
+        }
+        PathMatch::Regex(_) | PathMatch::Rpc(_) => false,
+    }
+}
+
+/// Moves the allow list into the authentication filters. A peer that does not know `any_of` then requires
+/// authentication from everyone, which admits no more clients.
+fn satisfy_any(filters: &mut Vec<Filter>) {
+    let allowed = filters.iter_mut().find_map(|filter| match filter {
+        Filter::Clients(ranges) if !ranges.allow.is_empty() => Some(std::mem::take(&mut ranges.allow)),
+        _ => None,
+    });
+    let allowed = allowed.unwrap_or_default();
+    filters.retain(|filter| *filter != Filter::Clients(ClientRanges::default()));
+    for filter in filters {
+        match filter {
+            Filter::BasicAuth(auth) => auth.any_of = Some(allowed.clone()),
+            Filter::ExternalAuth(auth) => auth.options.any_of = Some(allowed.clone()),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Finds the backend that answers an authentication subrequest: the filter's target, or that of a route on this Gateway.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use http::{StatusCode, request};
+use meshgate_core::sanitize::Canonical;
+use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter, Key, LocalHost};
+use meshgate_core::table::{Decision, Matched};
+
+use crate::proxy::filter::{self, FilteredRequest, Routed};
+use crate::proxy::local_reply::LocalReply;
+use crate::proxy::state::context::ConnectionInfo;
+
+/// Where a subrequest goes.
+pub(super) enum Destination {
+    /// To the filter's target.
+    Named((Key, u16)),
+    /// To the backend of a route.
+    Routed((Key, u16)),
+    /// Nowhere: a filter of that route has replied.
+    Replied(LocalReply),
+}
+
+/// Finds the destination, and applies its route's changes to `head`. Returns `None` if there is none.
+pub(super) async fn find(auth: &ExternalAuth, routed: Routed<'_>, head: &mut request::Parts) -> Option<Destination> {
+    let (table, client_host) = (&routed.view.table, routed.canonical.host.as_str());
+    let is_own_host = auth.options.local.is_none();
+    if auth.target.is_none() || !is_own_host {
+        let canonical = Canonical {
+            host: if is_own_host { routed.canonical.host.clone() } else { auth.host.clone() },
+            port: routed.canonical.port.filter(|_| is_own_host),
+            path: head.uri.path().to_owned(),
+            query: head.uri.query().map(str::to_owned),
+            upgrade: None,
+            waits: false,
+        };
+        let mut connection = as_if_dialled(auth, routed, head);
+        let mut decision = connection.route(table, &canonical, head);
+        // The host has no TLS here if a load balancer in front terminates it.
+        if !is_own_host && connection.sni.is_some() && matches!(decision, Decision::Reject(StatusCode::NOT_FOUND, _)) {
+            (connection.port, connection.sni) = (80, None);
+            decision = connection.route(table, &canonical, head);
+        }
+        if let Decision::Rule(matched) = decision
+            && auth.options.local.as_ref().map_or(routed.matched.trusts(&matched), |local| is_trusted(local, &matched))
+        {
+            let connection = Arc::new(connection);
+            let routed = Routed {
+                connection: &connection,
+                matched: &matched,
+                canonical: &canonical,
+                declared_length: 0,
+                ..routed
+            };
+            return follow(routed, head, !is_own_host && auth.host != client_host).await;
+        }
+    }
+    match auth.target.as_ref()? {
+        BackendTarget::Service { service, port } => Some(Destination::Named((service.clone(), *port))),
+        BackendTarget::Invalid { .. } => None,
+    }
+}
+
+/// The connection on which the subrequest would arrive if the client sent it.
+fn as_if_dialled(auth: &ExternalAuth, routed: Routed<'_>, head: &request::Parts) -> ConnectionInfo {
+    let (own, tls) = (&**routed.connection, auth.options.tls);
+    let mut connection = ConnectionInfo {
+        client: SocketAddr::new(own.client_address(&head.headers), own.client.port()),
+        tls: tls || own.is_secure(&head.headers),
+        trusted: None,
+        ..own.clone()
+    };
+    if auth.options.local.is_some() && auth.host != routed.canonical.host {
+        (connection.port, connection.sni) = if tls { (443, Some(auth.host.clone())) } else { (80, None) };
+        connection.certificate = None;
+    }
+    connection
+}
+
+/// An untrusted route could let every client in.
+fn is_trusted(LocalHost { namespaces }: &LocalHost, matched: &Matched<'_>) -> bool {
+    let is_listed = namespaces.iter().any(|namespace| **namespace == *matched.route.namespace);
+    matched.names_host() && (is_listed || namespaces.is_empty())
+}
+
+/// Runs the filters of the rule. On another host than the client's, those include its access filters.
+async fn follow(routed: Routed<'_>, head: &mut request::Parts, is_other_host: bool) -> Option<Destination> {
+    // A rule that uses external authentication itself could loop.
+    if routed.filters().iter().any(|filter| matches!(filter, Filter::ExternalAuth(_))) {
+        return None;
+    }
+    let mut subrequest = FilteredRequest::new(routed, head);
+    if !is_other_host {
+        filter::run_redirect(routed.filters(), &mut subrequest).await.ok()?;
+    } else if let Err(reply) = admit(&mut subrequest).await {
+        return Some(Destination::Replied(reply));
+    }
+    let choice = filter::prepare(&mut subrequest, None).await.ok()?;
+    Some(Destination::Routed((choice.service.clone(), choice.number)))
+}
+
+/// Boxed, because the pipeline contains this filter.
+fn admit<'r>(request: &'r mut FilteredRequest<'_>) -> BoxFuture<'r, Result<(), LocalReply>> {
+    Box::pin(filter::admit(request))
+}

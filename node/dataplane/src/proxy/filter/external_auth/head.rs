@@ -1,0 +1,89 @@
+//! Builds the head of the request to an authentication service.
+
+use http::{HeaderName, HeaderValue, Method, Request, Uri, header, request};
+use meshgate_core::filter::remove_lookalikes;
+use meshgate_core::sanitize::path::normalise;
+use meshgate_core::snapshot::ExternalAuth;
+use meshgate_core::template::{Template, Variable, Variables};
+
+use super::variables::AuthVariables;
+use crate::proxy::filter::FilteredRequest;
+
+/// Headers that describe the client's body, which the service does not get.
+const BODY_HEADERS: [HeaderName; 6] = [
+    header::CONTENT_ENCODING,
+    header::CONTENT_LENGTH,
+    header::CONTENT_TYPE,
+    header::EXPECT,
+    header::TRAILER,
+    header::TRANSFER_ENCODING,
+];
+
+/// Headers in which other proxies describe the request. A service that supports those proxies too may prefer them.
+const OTHER_DESCRIPTIONS: [&str; 3] = ["x-original-uri", "x-forwarded-uri", "x-forwarded-method"];
+
+/// The client's head without a body, plus the headers that ingress-nginx adds. `None` if the method, the path or a
+/// header is invalid.
+pub(super) fn build(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Option<request::Parts> {
+    let (variables, options, sent) = (AuthVariables::new(request, None), &auth.options, &request.parts.headers);
+    let (mut head, ()) = Request::new(()).into_parts();
+    head.headers = sent.clone();
+    head.method = auth.method.as_ref().map_or(Ok(Method::GET), |name| Method::from_bytes(name.as_bytes())).ok()?;
+    head.uri = options.path.as_ref().map_or_else(|| auth.path.parse().ok(), |path| expand_path(path, &variables))?;
+    let headers = &mut head.headers;
+    BODY_HEADERS.iter().for_each(|name| drop(headers.remove(name)));
+    OTHER_DESCRIPTIONS.iter().for_each(|name| drop(headers.remove(*name)));
+    remove_lookalikes(headers, |name| {
+        ["x-original-", "x-forwarded-", "x-auth-request-", "x-sent-from"].iter().any(|start| name.starts_with(start))
+            || options.set_headers.iter().any(|(ours, _)| is_read_as(ours, name))
+    });
+    // The host is as it was matched. In the client's spelling it could miss the rules of the service.
+    let [scheme, host, client] = [Variable::Scheme, Variable::Authority, Variable::Client]
+        .map(|variable| String::from_utf8_lossy(&variables.value(&variable)).into_owned());
+    let mut set = |name, value: &str| -> Option<()> {
+        headers.insert(HeaderName::from_static(name), HeaderValue::from_str(value).ok()?);
+        Some(())
+    };
+    set("host", if auth.host.is_empty() { &host } else { &auth.host })?;
+    set("x-original-url", &format!("{scheme}://{host}{}", variables.target))?;
+    set("x-original-method", request.parts.method.as_str())?;
+    set("x-auth-request-redirect", &variables.target)?;
+    set("x-sent-from", "nginx-ingress-controller")?;
+    set("x-scheme", &scheme)?;
+    set("x-real-ip", &client)?;
+    // A chain would begin with whatever the client claimed.
+    set("x-forwarded-for", &client)?;
+    if auth.method.is_some() {
+        set("x-original-uri", &variables.target)?;
+    }
+    if sent.get("x-forwarded-host") == sent.get(header::HOST) {
+        set("x-forwarded-host", &host)?;
+    }
+    let redirect = options.redirect.iter().map(|value| ("x-auth-request-redirect", value));
+    for (name, value) in redirect.chain(options.set_headers.iter().map(|(name, value)| (name.as_str(), value))) {
+        let (name, value) = (HeaderName::try_from(name).ok()?, value.header_value(&variables)?);
+        if !value.is_empty() {
+            headers.insert(name, value);
+        } else if name != header::HOST {
+            headers.remove(name);
+        }
+    }
+    Some(head)
+}
+
+/// Whether a backend could read the header `ours` under this name, which has only letters, digits and hyphens.
+pub(super) fn is_read_as(ours: &str, name: &str) -> bool {
+    let read = ours.bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'-' });
+    read.eq(name.bytes())
+}
+
+/// Expands the path. A value must not lead to another path of the service, such as one that always responds with 200.
+fn expand_path(path: &Template, variables: &dyn Variables) -> Option<Uri> {
+    let target = path.location(variables)?.replace('#', "%23");
+    let path = target.split('?').next()?;
+    let is_parent = |segment: &str| segment.to_ascii_lowercase().replace("%2e", ".") == "..";
+    if !path.starts_with('/') || path.split('/').any(is_parent) || normalise(path).is_err() {
+        return None;
+    }
+    target.parse().ok()
+}

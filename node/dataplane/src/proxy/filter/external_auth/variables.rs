@@ -1,0 +1,59 @@
+//! The values of variables in the templates of external authorization.
+
+use std::borrow::Cow;
+
+use http::header::{AUTHORIZATION, SET_COOKIE};
+use meshgate_core::snapshot::{Backend, BackendTarget};
+use meshgate_core::template::{RequestVariables, Variable, Variables};
+
+use crate::proxy::filter::FilteredRequest;
+use crate::proxy::state::auth_cache::AuthResponse;
+use crate::proxy::state::credentials::credentials;
+
+/// The variables of a request, and those of the service's response once there is one.
+pub(super) struct AuthVariables<'a> {
+    request: RequestVariables<'a>,
+    /// The path and query as they were matched. In the client's spelling they could miss the service's rules.
+    pub(super) target: String,
+    backend: Option<&'a Backend>,
+    response: Option<&'a AuthResponse>,
+}
+
+impl<'a> AuthVariables<'a> {
+    pub(super) fn new(request: &'a FilteredRequest<'_>, response: Option<&'a AuthResponse>) -> Self {
+        let (path, query) = (&request.routed.canonical.path, &request.routed.canonical.query);
+        AuthVariables {
+            request: RequestVariables { response: response.map(|response| &response.headers), ..request.variables() },
+            target: query.as_ref().map_or_else(|| path.clone(), |query| format!("{path}?{query}")),
+            backend: request.routed.matched.action.backends.first(),
+            response,
+        }
+    }
+
+    /// The variables that only this filter provides.
+    fn provided(&self, name: &str) -> Option<String> {
+        match (name, self.backend.map(|backend| &backend.target)) {
+            ("remote_user", _) => Some(credentials(self.request.headers.get(AUTHORIZATION)?)?.0),
+            ("service_name", Some(BackendTarget::Service { service, .. })) => Some(service.name.to_string()),
+            ("service_port", Some(BackendTarget::Service { port, .. })) => Some(port.to_string()),
+            ("upstream_status", _) => Some(self.response?.status.as_str().to_owned()),
+            _ => {
+                let wanted = name.strip_prefix("upstream_cookie_")?;
+                let lines = self.response?.headers.get_all(SET_COOKIE).iter();
+                let mut cookies = lines.filter_map(|line| line.to_str().ok()?.split(';').next()?.split_once('='));
+                cookies.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.to_owned())
+            }
+        }
+    }
+}
+
+impl Variables for AuthVariables<'_> {
+    fn value(&self, variable: &Variable) -> Cow<'_, [u8]> {
+        if let Variable::Custom(name) = variable
+            && let Some(value) = self.provided(name)
+        {
+            return Cow::Owned(value.into_bytes());
+        }
+        Cow::Owned(RequestVariables { target: self.target.as_bytes(), ..self.request }.value(variable).into_owned())
+    }
+}

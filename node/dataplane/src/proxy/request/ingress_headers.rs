@@ -1,0 +1,36 @@
+//! The request headers that ingress-nginx always overwrites, and that applications behind it therefore trust.
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use meshgate_core::filter::remove_lookalikes;
+
+use crate::proxy::state::context::ConnectionInfo;
+
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+const SCHEME: HeaderName = HeaderName::from_static("x-scheme");
+const FORWARDED_SCHEME: HeaderName = HeaderName::from_static("x-forwarded-scheme");
+const ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-for");
+const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-original-forwarded-host");
+
+/// Sets them in the sanitized headers of a request to an Ingress.
+pub(super) fn set(connection: &ConnectionInfo, headers: &mut HeaderMap) {
+    remove_lookalikes(headers, |name| {
+        ["x-forwarded-", "x-original-", "ssl-client-"].iter().any(|start| name.starts_with(start))
+            || matches!(name, "x-real-ip" | "x-scheme" | "x-request-id")
+    });
+    let scheme = HeaderValue::from_static(connection.scheme(headers));
+    headers.insert(SCHEME, scheme.clone());
+    headers.insert(FORWARDED_SCHEME, scheme);
+    headers.remove(ORIGINAL_FOR);
+    headers.remove(ORIGINAL_HOST);
+    let mut address = connection.canonical.address().clone();
+    if connection.trusted.is_some() {
+        address = HeaderValue::try_from(connection.client_address(headers).to_string()).unwrap_or(address);
+        // The last entry is the proxy's own address, which this peer has added.
+        let received = headers.get("x-forwarded-for").and_then(|chain| chain.to_str().ok()?.rsplit_once(", "));
+        let received = received.and_then(|(received, _)| HeaderValue::try_from(received).ok());
+        let host = headers.get("x-forwarded-host").cloned();
+        headers.extend(received.map(|chain| (ORIGINAL_FOR, chain)));
+        headers.extend(host.map(|host| (ORIGINAL_HOST, host)));
+    }
+    headers.insert(REAL_IP, address);
+}

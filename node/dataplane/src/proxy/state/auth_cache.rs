@@ -1,0 +1,165 @@
+//! Keeps the responses of authorization services, for filters that ask for it.
+
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::header::{CACHE_CONTROL, EXPIRES, SET_COOKIE, VARY};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use parking_lot::Mutex;
+
+/// The most memory that the cache takes.
+const MAX_BYTES: usize = 32 * 1024 * 1024;
+
+/// The size of the largest response that is kept.
+const MAX_ENTRY: usize = 32 * 1024;
+
+/// An estimate of the memory that an entry or a header takes besides its text.
+const OVERHEAD: usize = 160;
+
+/// The cache that all threads share, so that a client's next request finds the response on any of them.
+pub(crate) static AUTH_CACHE: AuthCache = AuthCache::new(MAX_BYTES);
+
+/// The head of an authorization service's response.
+pub(crate) struct AuthResponse {
+    pub status: StatusCode,
+    pub headers: HeaderMap,
+}
+
+/// A cryptographic digest, so that no credentials are kept and no client can produce another's key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CacheKey([u8; 32]);
+
+impl CacheKey {
+    pub(crate) fn of(value: impl Hash) -> Self {
+        struct Digest(blake3::Hasher);
+        impl Hasher for Digest {
+            fn write(&mut self, bytes: &[u8]) {
+                self.0.update(bytes);
+            }
+
+            fn finish(&self) -> u64 {
+                self.0.finalize().as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
+            }
+        }
+        let mut digest = Digest(blake3::Hasher::new());
+        value.hash(&mut digest);
+        CacheKey(digest.0.finalize().into())
+    }
+}
+
+type Entries = BTreeMap<CacheKey, (Instant, Arc<AuthResponse>)>;
+
+/// Two generations of entries. When the new one has half of the memory, the old one is dropped.
+pub(crate) struct AuthCache {
+    budget: usize,
+    generations: Mutex<Generations>,
+}
+
+struct Generations {
+    new: Entries,
+    new_bytes: usize,
+    old: Entries,
+}
+
+impl AuthCache {
+    const fn new(budget: usize) -> Self {
+        AuthCache {
+            budget,
+            generations: Mutex::new(Generations { new: Entries::new(), new_bytes: 0, old: Entries::new() }),
+        }
+    }
+
+    pub(crate) fn get(&self, key: CacheKey, now: Instant) -> Option<Arc<AuthResponse>> {
+        let all = self.generations.lock();
+        let (expires, response) = all.new.get(&key).or_else(|| all.old.get(&key))?;
+        (now < *expires).then(|| Arc::clone(response))
+    }
+
+    /// Keeps a response for the lifetime of its status, unless its headers forbid that.
+    pub(crate) fn put(&self, key: CacheKey, response: &AuthResponse, lifetimes: &[(u16, Duration)], now: Instant) {
+        let AuthResponse { status, headers } = response;
+        let configured = lifetimes.iter().find(|(of, _)| *of == 0 || *of == status.as_u16());
+        let expires = configured.and_then(|(_, lifetime)| now.checked_add(allowed(headers, *lifetime)?));
+        let sizes = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + OVERHEAD);
+        let bytes = OVERHEAD + sizes.sum::<usize>();
+        let Some(expires) = expires.filter(|expires| *expires > now && bytes <= MAX_ENTRY) else { return };
+        // Copied, because the values share the connection's much larger read buffer.
+        let copies = headers
+            .iter()
+            .filter_map(|(name, value)| Some((name.clone(), HeaderValue::from_bytes(value.as_bytes()).ok()?)));
+        let response = Arc::new(AuthResponse { status: *status, headers: copies.collect() });
+        let mut all = self.generations.lock();
+        let mut dropped = Entries::new();
+        if all.new_bytes + bytes > self.budget / 2 {
+            let full = std::mem::take(&mut all.new);
+            (dropped, all.new_bytes) = (std::mem::replace(&mut all.old, full), 0);
+        }
+        all.new_bytes += bytes;
+        all.new.insert(key, (expires, response));
+        // Other threads do not wait while a generation is freed.
+        drop(all);
+        drop(dropped);
+    }
+}
+
+/// The part of `lifetime` that a response's headers allow. `None` if it must not be shared or reused.
+fn allowed(headers: &HeaderMap, lifetime: Duration) -> Option<Duration> {
+    let mut max_age = None;
+    for line in headers.get_all(CACHE_CONTROL) {
+        for directive in line.to_str().ok()?.to_ascii_lowercase().split(',').map(str::trim) {
+            match directive.split_once('=').unwrap_or((directive, "")) {
+                ("no-cache" | "no-store" | "private", _) => return None,
+                ("max-age" | "s-maxage", seconds) => {
+                    max_age = Some(Duration::from_secs(seconds.parse().ok()?).min(max_age.unwrap_or(lifetime)));
+                }
+                _ => {}
+            }
+        }
+    }
+    let is_personal = headers.contains_key(SET_COOKIE) || headers.contains_key(VARY);
+    max_age.or((!headers.contains_key(EXPIRES)).then_some(lifetime)).filter(|_| !is_personal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: [(u16, Duration); 1] = [(200, Duration::from_secs(60))];
+
+    fn response(status: u16, header: &str) -> AuthResponse {
+        let header = header
+            .split_once(": ")
+            .map(|(name, value)| (name.parse::<http::HeaderName>().unwrap(), value.parse().unwrap()));
+        AuthResponse { status: StatusCode::from_u16(status).unwrap(), headers: header.into_iter().collect() }
+    }
+
+    #[test]
+    fn a_response_is_kept_as_long_as_its_status_and_headers_allow() {
+        let cases = [
+            (200, "", 60),
+            (403, "", 0),
+            (200, "set-cookie: a=b", 0),
+            (200, "vary: cookie", 0),
+            (200, "expires: 0", 0),
+            (200, "cache-control: public, No-Store", 0),
+            (200, "cache-control: max-age=5", 5),
+            (200, "cache-control: max-age=500", 60),
+        ];
+        for (status, header, seconds) in cases {
+            let (cache, key, now) = (AuthCache::new(MAX_BYTES), CacheKey::of(1), Instant::now());
+            cache.put(key, &response(status, header), &MINUTE, now);
+            let kept = (0..100).filter(|after| cache.get(key, now + Duration::from_secs(*after)).is_some()).count();
+            assert_eq!(kept, seconds, "{status} {header}");
+        }
+    }
+
+    #[test]
+    fn the_oldest_responses_give_way() {
+        let (cache, now) = (AuthCache::new(20 * OVERHEAD), Instant::now());
+        (0..100).for_each(|client| cache.put(CacheKey::of(client), &response(200, ""), &MINUTE, now));
+        let kept: Vec<i32> = (0..100).filter(|client| cache.get(CacheKey::of(client), now).is_some()).collect();
+        assert_eq!(kept, Vec::from_iter(80..100));
+    }
+}
