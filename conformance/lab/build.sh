@@ -2,7 +2,7 @@
 # Builds programs and images into the cache. A target is a function build_NAME
 # and folders of sources; it is built when either has changed since its stamp.
 
-targets=(tools lab balancer runtime coredns crds echo cert-manager protocols suite-v1.6.3 suite-v1.7.0)
+targets=(tools lab balancer runtime coredns crds echo cert-manager protocols login suite-v1.6.3 suite-v1.7.0)
 bare_targets=(tools lab balancer runtime)
 cluster_targets=("${bare_targets[@]}" coredns crds)
 
@@ -134,6 +134,7 @@ build_protocols() { # without optimization, like cert-manager
   place protocols grpc-interop-client google.golang.org/grpc/interop/client "${flags[@]}"
   place protocols grpc-interop-server google.golang.org/grpc/interop/server "${flags[@]}"
 }
+build_login() { place login oidc-provider .; }
 build_suite-v1.6.3() { test_binary v1.6.3; }
 build_suite-v1.7.0() { # its sources need the language of Go 1.27
   [[ $(go env GOVERSION) > go1.27 ]] || export GOTOOLCHAIN=go1.27.0

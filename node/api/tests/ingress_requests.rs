@@ -2,6 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may end at once")]
 
+#[path = "ingress_requests/access.rs"]
+mod access;
+
 use std::sync::Arc;
 
 use meshgate_api::translate::translate;

@@ -142,7 +142,7 @@ async fn clients_say_who_they_are() {
         "ann:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a\nbob:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n";
     let users = Passwords::Sealed(seal.seal("", file.into()).unwrap());
     let auth = Filter::BasicAuth(BasicAuth { realm: "shop".into(), users, any_of: None });
-    let (mut mesh, address) = one(&[("a", &backend)], vec![filtered("/", "a", auth)]).await;
+    let (mut mesh, address) = one(&[("a", &backend)], vec![filtered("/", "a", auth.clone())]).await;
     assert_eq!(get(address, "http://s/x").await.status, 500, "nobody is let in without the key");
     let key_hash = mesh.keys.keep(&key).unwrap();
     let names = Certificate { chain: Vec::new(), key_hash, dns_names: Vec::new(), not_after: i64::MAX };
@@ -161,6 +161,25 @@ async fn clients_say_who_they_are() {
             assert!(!answer.text().contains("authorization: "), "a pod has no use for it: {}", answer.text());
         }
     }
+    // With `any_of`, either the password or the authority's consent is enough.
+    let (authority, task) = authority().await;
+    let (Filter::BasicAuth(mut basic), Filter::ExternalAuth(mut external)) = (auth, asks_auth()) else { panic!() };
+    (basic.any_of, external.options.any_of) = (Some(Vec::new()), Some(Vec::new()));
+    let either = Rule { filters: vec![Filter::BasicAuth(basic), Filter::ExternalAuth(external)], ..prefix("/", "a") };
+    mesh.resources.route("either", &[("http", HostPattern::Exact("either".into()))], vec![either]);
+    mesh.resources.service("auth", AppProtocol::Http1, &[(authority, None)]);
+    mesh.apply().await;
+    for (who, cookie, status) in
+        [("bob:password", "who=eve", 200), ("bob:x", "who=ann", 200), ("bob:x", "who=eve", 401)]
+    {
+        let value = format!("Basic {}", STANDARD.encode(who));
+        let headers = [("authorization", value.as_str()), ("cookie", cookie)];
+        let answer =
+            Client::h1(address).await.send(Method::GET, "http://either/", &headers, Bytes::new()).await.unwrap();
+        assert_eq!(answer.status, status, "{who} {cookie}");
+        assert_eq!(answer.header("www-authenticate").is_empty(), status == 200);
+    }
+    task.abort();
     mesh.stop().await;
 }
 

@@ -58,7 +58,7 @@ impl Authority {
 
 /// A pod that answers with what it knows of the connection; wants a certificate of `clients`, if that is given. Counts
 /// handshakes.
-async fn start_pod(authority: &Authority, clients: Option<&Authority>) -> (Serving, Arc<AtomicUsize>) {
+pub async fn start_pod(authority: &Authority, clients: Option<&Authority>) -> (Serving, Arc<AtomicUsize>) {
     let acceptor = acceptor(authority, clients);
     let handshakes: Arc<AtomicUsize> = Arc::default();
     let count = Arc::clone(&handshakes);

@@ -11,6 +11,7 @@ mod client;
 mod connect;
 mod cors;
 mod drain;
+mod external_auth;
 mod families;
 mod flaky_backend;
 mod flood;

@@ -125,7 +125,9 @@ fn apply_one(directive: &Directive, known: &[String], filter: &mut ExternalAuth)
         ("proxy_pass_request_body" | "proxy_ssl_verify", ["off"]) | ("proxy_pass_request_headers", ["on"]) => {}
         (name, _) if directive.block.is_none() && TUNING.split(' ').any(|tuning| tuning == name) => {}
         _ => {
-            return Err("only proxy_set_header, auth_request_set, proxy_method and tuning are supported here".to_owned());
+            return Err(
+                "only proxy_set_header, auth_request_set, proxy_method and tuning are supported here".to_owned()
+            );
         }
     }
     Ok(())

@@ -126,7 +126,7 @@ impl Resolver<'_> {
     }
 
     fn outside(&self, host: &AuthHost) -> Result<BackendTarget, Problem> {
-        let message = format!("{} is outside", host.name);
+        let message = format!("{} is no Service, so requests get 500 unless a trusted Ingress serves it", host.name);
         Err(Problem { code: codes::AUTH_HOST, reason: "RefNotPermitted", message })
     }
 

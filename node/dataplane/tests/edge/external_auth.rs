@@ -1,0 +1,180 @@
+//! External authorization: what its service is told, where it is found, caching, and other ways in.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use http::Method;
+use meshgate_core::snapshot::{
+    AppProtocol, AuthCache, AuthOptions, BackendTarget, ClientRanges, ExternalAuth, Filter, HostPattern, Key, Kind,
+    LocalHost, Rule,
+};
+use meshgate_core::template::Template;
+
+use crate::backend::Backend;
+use crate::backend_tls::{Authority, start_pod};
+use crate::client::{Answer, Client};
+use crate::http::one;
+use crate::mesh::Mesh;
+use crate::resources::{filtered, prefix, route_key, service_key};
+use crate::scripted::{response, scripted};
+use crate::serving::Serving;
+
+fn template(text: &str) -> Template {
+    Template::parse(text).unwrap()
+}
+
+/// Asks the Service `gate`, and copies `X-Seen` and `X-User` from its response.
+fn gate(options: AuthOptions) -> ExternalAuth {
+    ExternalAuth {
+        target: Some(BackendTarget::Service { service: service_key("gate"), port: 80 }),
+        host: "login.test".into(),
+        path: "/check".into(),
+        method: None,
+        headers: vec!["x-seen".into(), "x-user".into()],
+        sign_in: None,
+        options: options.into(),
+    }
+}
+
+fn guarded(path: &str, auth: ExternalAuth) -> Rule {
+    filtered(path, "a", Filter::ExternalAuth(auth))
+}
+
+/// Admits `who=ann`, and reports the head that it got.
+fn gatekeeper(head: &str, _: usize, _: &mut String) -> String {
+    match head.contains("who=ann") {
+        true => response(200, &format!("X-Seen: {}|\r\n", head.trim().replace("\r\n", "|")), ""),
+        false => response(401, "X-Why: expired\r\nSet-Cookie: state=1\r\n", ""),
+    }
+}
+
+async fn start(rules: Vec<Rule>) -> (Mesh, SocketAddr, (Backend, Serving)) {
+    let (pod, (service, _)) = (Backend::start("a").await, scripted(gatekeeper).await);
+    let (mut mesh, address) = one(&[("a", &pod)], rules).await;
+    mesh.resources.service("gate", AppProtocol::Http1, &[(service.address, None)]);
+    mesh.apply().await;
+    (mesh, address, (pod, service))
+}
+
+async fn ask(address: SocketAddr, path: &str, headers: &[(&'static str, &'static str)]) -> Answer {
+    let url = format!("http://shop.test{path}");
+    Client::h1(address).await.send(Method::GET, &url, headers, Bytes::new()).await.unwrap()
+}
+
+const ANN: (&str, &str) = ("cookie", "who=ann");
+
+#[tokio::test]
+async fn a_client_forges_nothing_for_the_auth_service_or_the_pod_of_an_ingress() {
+    let set_headers = vec![("x-team".into(), template("red $request_method")), ("x-drop".into(), template(""))];
+    let options = AuthOptions { path: Some(template("/check/$arg_to")), set_headers, ..AuthOptions::default() };
+    let auth = ExternalAuth { method: Some("GET".into()), ..gate(options) };
+    let (mut mesh, address, _pods) = start(Vec::new()).await;
+    mesh.resources.route("app", &[("http", HostPattern::Exact("shop.test".into()))], vec![guarded("/", auth)]);
+    let route = mesh.resources.all.remove(&route_key("app")).unwrap();
+    mesh.resources.put(Key::new(Kind::Ingress, "default", "app"), (*route).clone());
+    mesh.apply().await;
+    let names = "x-original-uri x-original-url x-scheme x-forwarded-scheme x-original-forwarded-for x-sent-from x-real-ip \
+                 x-original-forwarded-host x-team x-drop x_team x.real.ip x_scheme proxy";
+    // Names with underscores pass in a gRPC request.
+    let grpc = ("content-type", "application/grpc");
+    let forged: Vec<_> = names.split(' ').map(|name| (name, "forged")).chain([ANN, grpc]).collect();
+    let text = ask(address, "/a?to=b", &forged).await.text();
+    let seen = text.lines().find(|line| line.starts_with("x-seen: get /check/b ")).unwrap_or_else(|| panic!("{text}"));
+    assert!(!seen.contains("forged"), "{seen}");
+    for line in
+        ["x-original-uri: /a?to=b", "x-scheme: http", "x-team: red get", "x-sent-from: nginx-ingress-controller"]
+    {
+        assert!(seen.contains(&format!("|{line}|")), "{line}: {seen}");
+    }
+    let text =
+        ask(address, "/a", &[ANN, grpc, ("x-user", "forged"), ("x_user", "forged"), ("x.user", "forged")]).await.text();
+    assert!(!text.lines().any(|line| line.ends_with("user: forged")), "{text}");
+    assert!(text.contains("\nx-scheme: http") && text.contains("\nx-forwarded-scheme: http"), "{text}");
+    assert_eq!(ask(address, "/a?to=../health", &[ANN]).await.status, 500, "a value cannot leave the path");
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn the_auth_service_s_variables_and_cookies_reach_the_sign_in_page() {
+    let variables = vec![("why".into(), template("$upstream_http_x_why"))];
+    let sign_in = Some("/in?why=$why&m=$request_method&rd=$best_http_host".to_owned());
+    let rules = vec![
+        guarded("/signs", ExternalAuth { sign_in, ..gate(AuthOptions { variables, ..AuthOptions::default() }) }),
+        guarded("/plain", gate(AuthOptions::default())),
+        guarded("/always", gate(AuthOptions { always_set_cookie: true, ..AuthOptions::default() })),
+    ];
+    let (mesh, address, _pods) = start(rules).await;
+    assert_eq!(ask(address, "/signs", &[]).await.header("location"), "/in?why=expired&m=GET&rd=shop.test");
+    for (path, status, cookie) in [("/signs", 302, "state=1"), ("/plain", 401, ""), ("/always", 401, "state=1")] {
+        let answer = ask(address, path, &[]).await;
+        assert_eq!((answer.status.as_u16(), answer.header("set-cookie")), (status, cookie), "{path}");
+    }
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_cached_auth_response_counts_for_one_key_and_rule() {
+    let cache =
+        AuthCache { key: template("$http_cookie"), lifetimes: vec![(200, std::time::Duration::from_secs(3600))] };
+    let auth = gate(AuthOptions { cache: Some(cache), ..AuthOptions::default() });
+    let (mut mesh, address, _pods) = start(vec![guarded("/a", auth.clone()), guarded("/b", auth)]).await;
+    assert_eq!(ask(address, "/a", &[ANN]).await.status, 200);
+    mesh.resources.service("gate", AppProtocol::Http1, &[]);
+    mesh.apply().await;
+    assert!(ask(address, "/a/x", &[ANN]).await.text().contains("x-seen: get /check"));
+    assert_eq!(ask(address, "/a", &[("cookie", "who=eve")]).await.status, 500);
+    assert_eq!(ask(address, "/b", &[ANN]).await.status, 500);
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn an_allowed_address_stands_in_for_the_auth_service() {
+    let any_of =
+        |range: &str| gate(AuthOptions { any_of: Some(vec![range.parse().unwrap()]), ..AuthOptions::default() });
+    let (mesh, address, _pods) =
+        start(vec![guarded("/near", any_of("127.0.0.0/8")), guarded("/far", any_of("10.0.0.0/8"))]).await;
+    let near = ask(address, "/near", &[("x-user", "forged")]).await;
+    assert!(near.status == 200 && !near.text().contains("forged"), "{}", near.text());
+    assert_eq!(ask(address, "/far", &[]).await.status, 401);
+    assert_eq!(ask(address, "/far", &[ANN]).await.status, 200);
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn only_a_trusted_route_answers_for_the_host_of_an_auth_service() {
+    let auth = |namespace: &str| {
+        let local = Some(LocalHost { namespaces: vec![namespace.into()] });
+        let target = Some(BackendTarget::Invalid { reason: "outside".into() });
+        ExternalAuth { target, ..gate(AuthOptions { local, tls: true, ..AuthOptions::default() }) }
+    };
+    let (mut mesh, address, _pods) =
+        start(vec![guarded("/trusted", auth("default")), guarded("/other", auth("other"))]).await;
+    let office = Filter::Clients(ClientRanges { allow: vec!["10.0.0.0/8".parse().unwrap()], deny: Vec::new() });
+    let exact = HostPattern::Exact("login.test".into());
+    let cases = [
+        (exact.clone(), prefix("/check", "gate"), 200),
+        (exact, filtered("/check", "gate", office), 403),
+        (HostPattern::Any, prefix("/check", "gate"), 500),
+    ];
+    for (host, rule, status) in cases {
+        mesh.resources.route("login", &[("http", host)], vec![rule]);
+        mesh.apply().await;
+        assert_eq!(ask(address, "/trusted", &[ANN]).await.status, status);
+        assert_eq!(ask(address, "/other", &[ANN]).await.status, 500);
+    }
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn an_auth_service_with_an_https_url_is_asked_over_tls() {
+    let rules = vec![
+        guarded("/tls", gate(AuthOptions { tls: true, ..AuthOptions::default() })),
+        guarded("/plain", gate(AuthOptions::default())),
+    ];
+    let ((mut mesh, address, _pods), (service, _)) = (start(rules).await, start_pod(&Authority::new(), None).await);
+    mesh.resources.service("gate", AppProtocol::Http1, &[(service.address, None)]);
+    mesh.apply().await;
+    assert_eq!(ask(address, "/tls", &[]).await.status, 200);
+    assert_eq!(ask(address, "/plain", &[]).await.status, 500);
+    mesh.stop().await;
+}
