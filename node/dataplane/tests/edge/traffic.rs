@@ -159,7 +159,7 @@ async fn responses_are_compressed_as_the_client_prefers() {
             let mut text = String::new();
             match used {
                 "br" => brotli::Decompressor::new(&answer.body[..], 4096).read_to_string(&mut text),
-                "gzip" => flate2::read::GzDecoder::newRead::read_to_string(&mut &answer.body[..], &mut text),
+                "gzip" => flate2::read::GzDecoder::new(&answer.body[..]).read_to_string(&mut text),
                 _ => Read::read_to_string(&mut &answer.body[..], &mut text),
             }
             .unwrap();
