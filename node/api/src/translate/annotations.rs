@@ -23,7 +23,6 @@ pub(super) mod declared;
 mod external_auth;
 mod unsupported;
 
-#[allow(unused_imports)]
 pub(super) use external_auth::global_auth;
 
 pub(super) use access::OLD_PREFIX;

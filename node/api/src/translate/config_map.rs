@@ -59,6 +59,7 @@ fn settings(data: &BTreeMap<String, String>, check: Checker) -> ControllerSettin
     clients::read(&mut reader, &mut settings);
     access::read(&mut reader, &mut settings);
     responses::read(&mut reader, &mut settings);
+    defaults::global_auth(data, &mut reader, &mut settings);
     defaults::read(&mut reader, &mut settings);
     (settings.unenforced, settings.findings) = reader.finish();
     settings

@@ -139,7 +139,8 @@ fn an_empty_map_brings_the_defaults_of_ingress_nginx() {
 
 #[test]
 fn each_address_list_is_a_default_of_its_own() {
-    let mut world = World::new(json!({"whitelist-source-range": "10.0.0.0/8", "denylist-source-range": "10.1.0.0/16"}));
+    let mut world =
+        World::new(json!({"whitelist-source-range": "10.0.0.0/8", "denylist-source-range": "10.1.0.0/16,"}));
     let statuses = |world: &World| ["10.0.0.1", "10.1.0.1", "192.0.2.1"].map(|client| world.status(client, &[]));
     assert_eq!(statuses(&world), [ADMITTED, 403, 403]);
     world.put(ingress(&[("allowlist-source-range", "0.0.0.0/0")]));
@@ -194,6 +195,25 @@ fn proxies_are_trusted_as_the_keys_say() {
     data["use-forwarded-headers"] = json!("true");
     world.put(map("controller", data));
     assert_eq!(world.status("172.16.0.1", &secure), ADMITTED);
+}
+
+#[test]
+fn global_authentication_follows_its_service_and_can_be_turned_off() {
+    let mut world = World::new(json!({"global-auth-url": "http://login.sso.svc.cluster.local:4180/auth"}));
+    let target = |world: &World| {
+        world.route().rules[0].filters.iter().find_map(|filter| match filter {
+            Filter::ExternalAuth(auth) => auth.target.clone(),
+            _ => None,
+        })
+    };
+    assert_eq!(world.status("192.0.2.1", &[]), 500, "the Service is missing");
+    let mut login = service("login", json!([{"port": 4180}]));
+    login["metadata"]["namespace"] = json!("sso");
+    world.put(login);
+    let expected = BackendTarget::Service { service: Key::new(Kind::Service, "sso", "login"), port: 4180 };
+    assert_eq!((target(&world), world.found()), (Some(expected), vec![]));
+    world.put(ingress(&[("enable-global-auth", "false")]));
+    assert_eq!((target(&world), world.status("192.0.2.1", &[])), (None, ADMITTED));
 }
 
 #[test]

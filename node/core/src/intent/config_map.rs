@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Finding, IngressOptions, ObjectKind, ObjectRef, PortRef};
+use super::{Finding, GlobalAuth, IngressOptions, ObjectKind, ObjectRef, PortRef};
 use crate::snapshot::{Parameters, TlsVersions, TrafficSettings};
 
 /// A ConfigMap without CA certificates. What its data means depends on the object that names it.
@@ -30,7 +30,10 @@ impl ConfigMap {
     pub fn references(&self, own: &ObjectRef) -> Vec<ObjectRef> {
         let settings = &*self.settings;
         let maps = [&settings.add_headers, &settings.proxy_set_headers].into_iter().flatten().cloned();
-        maps.chain(self.services()).filter(|target| target != own).collect()
+        let auth = settings.global_auth.service().map(|service| {
+            ObjectRef::new(ObjectKind::Service, service.namespace.as_deref().unwrap_or(&own.namespace), &service.name)
+        });
+        maps.chain(auth).chain(self.services()).filter(|target| target != own).collect()
     }
 }
 
@@ -49,6 +52,8 @@ pub struct ControllerSettings {
     pub defaults: IngressOptions,
     /// Whether `ssl-redirect` is false. It matters for an Ingress that turns `force-ssl-redirect` off.
     pub no_ssl_redirect: bool,
+    /// `global-auth-*`.
+    pub global_auth: GlobalAuth,
     /// `http-redirect-code`.
     pub redirect_status: Option<u16>,
     /// `add-headers`: the ConfigMap with response headers.

@@ -34,7 +34,6 @@ const CACHE_DURATION: &str = "200 202 401 5m";
 type Refusal = (&'static str, String);
 
 /// Reads the `global-auth-*` and `no-auth-locations` keys of a controller's ConfigMap.
-#[allow(dead_code)]
 pub(in crate::translate) fn global_auth(data: &BTreeMap<String, String>, check: &mut Checker) -> GlobalAuth {
     let mut keys = Annotations::new(GLOBAL, data);
     // ingress-nginx has no such key.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use meshgate_core::compile::codes;
-use meshgate_core::intent::{ControllerSettings, IngressOptions, Severity};
+use meshgate_core::intent::{ControllerSettings, Finding, IngressOptions, Severity};
 
 use super::keys;
-use super::reader::{Reader, field};
+use super::reader::{Reader, field, list};
 use crate::translate::annotations::{self, NGINX, boolean};
 use crate::translate::check::Checker;
 
@@ -14,18 +14,14 @@ use crate::translate::check::Checker;
 const ABSENT: [(&str, &str); 3] =
     [("proxy-body-size", "1m"), ("proxy-read-timeout", "60"), ("proxy-send-timeout", "60")];
 
-/// The annotation that a key is the default of.
-fn annotation_of(key: &str) -> &str {
-    match key {
-        "location-snippet" => "configuration-snippet",
-        key => key.strip_prefix("global-").unwrap_or(key),
-    }
-}
-
 pub(super) fn read(reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
+    // Unlike the annotations, these keys may have empty entries.
+    let lists = ["denylist-source-range", "whitelist-source-range"]
+        .map(|key| (key, list(reader.text(key).unwrap_or_default()).collect::<Vec<_>>().join(",")));
     let mut values: BTreeMap<&str, &str> = ABSENT.into();
+    values.extend(lists.iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (*key, text.as_str())));
     values.extend(keys::DEFAULTS.split_whitespace().filter_map(|key| Some((key, reader.text(key)?))));
-    for key in ["global-auth-url", "location-snippet", "server-snippet"] {
+    for key in ["location-snippet", "server-snippet"] {
         if reader.text(key).is_some() {
             reader.deny(key, "is not supported");
         }
@@ -41,8 +37,27 @@ pub(super) fn read(reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
     }
 }
 
+/// Reads the `global-auth-*` keys. If they are unusable, only the Ingresses that depend on them are closed.
+pub(super) fn global_auth(data: &BTreeMap<String, String>, reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
+    for key in keys::GLOBAL_AUTH.split_whitespace() {
+        reader.raw(key);
+    }
+    let mut trial = reader.check.trial();
+    settings.global_auth = annotations::global_auth(data, &mut trial);
+    for finding in trial.into_findings() {
+        let Finding { field, message, .. } = &finding;
+        if finding.severity == Severity::Warning {
+            reader.check.warn(codes::SETTING_IGNORED.id, field, message);
+        } else if settings.global_auth.broken && !Checker::is_ignored_value(&finding) {
+            reader.check.error(codes::SETTING_DENIES.id, field, message);
+        } else {
+            reader.check.error(codes::SETTING_INVALID.id, field, message);
+        }
+    }
+}
+
 fn as_annotations(values: &BTreeMap<&str, &str>) -> BTreeMap<String, String> {
-    values.iter().map(|(key, value)| (format!("{NGINX}{}", annotation_of(key)), (*value).to_owned())).collect()
+    values.iter().map(|(key, value)| (format!("{NGINX}{key}"), (*value).to_owned())).collect()
 }
 
 /// Translates the keys and reports the findings under their names. Also returns the keys that have errors.
@@ -51,7 +66,7 @@ fn translate<'a>(reader: &mut Reader<'_>, values: &BTreeMap<&'a str, &str>) -> (
     let options = annotations::options(&as_annotations(values), &mut trial);
     let (mut invalid, mut is_denied) = (Vec::new(), false);
     for finding in trial.into_findings() {
-        let is_about = |key: &&str| finding.field.contains(&format!("/{}\"]", annotation_of(key)));
+        let is_about = |key: &&str| finding.field.contains(&format!("/{key}\"]"));
         let key = values.keys().copied().find(is_about).unwrap_or_default();
         if finding.severity == Severity::Warning {
             reader.warn(key, finding.message);

@@ -22,6 +22,11 @@ pub(super) const RESTRICTIONS: [&str; 12] = [
 pub(super) const DEFAULTS: &str = "denylist-source-range force-ssl-redirect proxy-body-size proxy-read-timeout \
     proxy-send-timeout ssl-redirect whitelist-source-range";
 
+/// The keys of external authentication.
+pub(super) const GLOBAL_AUTH: &str = "global-auth-always-set-cookie global-auth-cache-duration global-auth-cache-key \
+    global-auth-method global-auth-request-redirect global-auth-response-headers global-auth-signin \
+    global-auth-signin-redirect-param global-auth-snippet global-auth-url no-auth-locations";
+
 /// The other keys that are read.
 const APPLIED: &str = "add-headers allow-backend-server-header allow-snippet-annotations annotations-risk-level \
     brotli-level brotli-min-length brotli-types client-header-timeout compute-full-forwarded-for disable-access-log \
@@ -73,7 +78,7 @@ const IGNORED: &[(&str, &str)] = &[
     ("limit-conn-zone-variable", "limits are always keyed by client address"),
     ("limit-rate limit-rate-after", "response bandwidth is not limited"),
     ("load-balance", "load balancing always prefers pods with few active requests and low latency"),
-    ("no-auth-locations no-tls-redirect-locations", "only /.well-known/acme-challenge is exempt"),
+    ("no-tls-redirect-locations", "only /.well-known/acme-challenge is exempt"),
     ("preserve-trailing-slash", "a trailing slash is never added or removed"),
     ("proxy-add-original-uri-header", "set X-Original-URI to $request_uri with proxy-set-headers"),
     ("proxy-stream-responses proxy-stream-timeout", "TCP connections and UDP flows keep meshgate's idle limits"),
@@ -95,6 +100,7 @@ pub(super) fn is_known(key: &str) -> bool {
         && (RESTRICTIONS.contains(&key)
             || has(DEFAULTS, key)
             || has(APPLIED, key)
+            || has(GLOBAL_AUTH, key)
             || is_tuning(key)
             || ignored(key).is_some())
 }
@@ -115,5 +121,5 @@ pub(super) fn is_off(value: &str) -> bool {
 
 /// Whether turning an ignored key off would have changed something.
 pub(super) fn is_on_by_default(key: &str) -> bool {
-    has("no-auth-locations no-tls-redirect-locations proxy-stream-responses use-http2", key)
+    has("no-tls-redirect-locations proxy-stream-responses use-http2", key)
 }

@@ -231,8 +231,8 @@ codes! {
     SETTING_NOT_NEEDED = "MG0461", Warning;
     /// A value in a ConfigMap of an IngressClass is invalid, so it is not applied. Correct it.
     SETTING_INVALID = "MG0462", Error;
-    /// A key in a controller's ConfigMap may restrict access and cannot be enforced, so all Ingresses of the class
-    /// respond with 500. Correct the value, or enforce the restriction elsewhere and remove the key.
+    /// A key in a controller's ConfigMap may restrict access and cannot be enforced, so the Ingresses that it applies
+    /// to respond with 500. Correct the value, or enforce the restriction elsewhere and remove the key.
     SETTING_DENIES = "MG0463", Error;
     /// A ConfigMap of ingress-nginx restricts access, but no IngressClass names it, so the restriction would be lost.
     /// Name it in `spec.ingress.configMap` of the class's GatewayParameters.

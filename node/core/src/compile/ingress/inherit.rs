@@ -25,6 +25,10 @@ pub(crate) fn with_defaults<'a>(
             findings.push(codes::CLASS_CLOSED.at(&meta.object, field, message));
         }
         inherit(&mut served.to_mut().options, settings);
+        if served.options.broken && !ingress.options.broken {
+            let message = format!("global-auth-url in {name} cannot be enforced: the Ingress responds with 500");
+            findings.push(codes::CLASS_CLOSED.at(&meta.object, "", message));
+        }
     }
     if !findings.is_empty() {
         served.to_mut().options.broken = true;
@@ -36,6 +40,7 @@ fn inherit(options: &mut IngressOptions, settings: &ControllerSettings) {
     let (defaults, declared) = (&settings.defaults, options.declared.clone());
     let lacks = |name: &str| !declared.contains(name);
     options.https = https(options, settings);
+    settings.global_auth.apply(options);
     if lacks("proxy-body-size") {
         options.filters.extend(defaults.filters.iter().filter(|filter| matches!(filter, Filter::BodySize(_))).cloned());
     }
