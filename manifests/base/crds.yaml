@@ -188,6 +188,11 @@ spec:
                         description: Its namespace. The default is that of this object.
                         type: string
                         maxLength: 63
+                  sslPassthrough:
+                    description: >-
+                      Whether the ssl-passthrough annotation applies. The default is true. Set it to false if the
+                      controller ran without --enable-ssl-passthrough.
+                    type: boolean
                   defaultCertificate:
                     description: >-
                       The TLS Secret for hosts that have no certificate, and for clients that send no server name
@@ -234,6 +239,13 @@ spec:
                         description: Its namespace. The default is that of this object.
                         type: string
                         maxLength: 63
+              forwardClientCertificate:
+                description: >-
+                  What backends get of a client certificate that a listener has verified (RFC 9440). Leaf sets the
+                  Client-Cert header, and Chain also sets Client-Cert-Chain. With either, these headers are removed from
+                  every client's requests. The default is Disabled. A change applies to new connections.
+                type: string
+                enum: [Disabled, Leaf, Chain]
               preserveHeaderCase:
                 description: >-
                   Whether header names keep their case between HTTP/1.1 clients and HTTP/1.1 backends. By default they are

@@ -35,7 +35,7 @@ fn every_field_arrives_and_what_is_missing_is_left_open() {
         "service": service, "trustedProxies": ["10.0.0.0/8"], "accessLog": false,
         "timeouts": {"requestHeaders": "5s", "idle": "10m"},
         "proxyProtocol": {"mode": "Optional", "from": ["10.1.0.0/16"]}, "headerRegexMatch": "Full", "http3": false,
-        "allowHiddenDotSegments": true, "preserveHeaderCase": false,
+        "allowHiddenDotSegments": true, "preserveHeaderCase": false, "forwardClientCertificate": "Chain",
     }));
     let expected = GatewayParameters {
         service: ServiceParameters {
@@ -59,6 +59,7 @@ fn every_field_arrives_and_what_is_missing_is_left_open() {
             allow_hidden_dot_segments: Some(true),
             preserve_header_case: Some(false),
             traffic: None,
+            forward_client_certificate: Some(meshgate_core::snapshot::CertificateForwarding::Chain),
         },
         full_header_match: Some(true),
         ingress: Default::default(),

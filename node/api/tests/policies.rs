@@ -325,7 +325,7 @@ fn cors_of_ingress_nginx() {
 fn no_annotation_is_ignored_silently() {
     let cases = [
         (("load-balance", "ewma"), Severity::Warning, false),
-        (("auth-tls-secret", "n/ca"), Severity::Error, true),
+        (("auth-tls-verify-client", "on"), Severity::Warning, false),
         (("auth-type", "digest"), Severity::Error, true),
         (("configuration-snippet", "deny all;"), Severity::Error, true),
         (("server-snippet", "deny all;"), Severity::Error, true),

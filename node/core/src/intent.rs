@@ -18,6 +18,7 @@ mod finding;
 mod gateway;
 mod grant;
 mod ingress;
+mod ingress_tls;
 mod kind;
 mod mesh;
 mod parameters;
@@ -36,6 +37,7 @@ pub use ingress::{
     Canary, HttpsRedirect, Ingress, IngressOptions, IngressPath, IngressPathType, IngressTls, RestoredEffects,
     UpstreamTlsOptions,
 };
+pub use ingress_tls::{ClientCertificateOptions, HostTlsOptions};
 pub use kind::ObjectKind;
 pub use mesh::Pod;
 pub use parameters::{GatewayParameters, IngressParameters, ServiceParameters, ServiceType};

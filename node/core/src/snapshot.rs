@@ -14,6 +14,7 @@ mod access;
 mod auth;
 mod blocklist;
 mod compression;
+mod client_certificate;
 mod filter;
 mod host;
 mod key;
@@ -31,6 +32,9 @@ pub use access::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords}
 pub use auth::{AuthCache, AuthOptions, LocalHost};
 pub use blocklist::{Blocklist, ValuePatterns};
 pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
+pub use client_certificate::{
+    CertificateForwarding, ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules,
+};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};
 pub use key::{Key, Kind, Root};
@@ -189,6 +193,8 @@ pub struct Parameters {
     pub preserve_header_case: Option<bool>,
     /// The settings from the ConfigMaps of an IngressClass.
     pub traffic: Option<Arc<TrafficSettings>>,
+    /// Whether pods get the certificate that a listener verified.
+    pub forward_client_certificate: Option<CertificateForwarding>,
 }
 
 /// The clients of a Gateway that send a PROXY protocol header.

@@ -21,6 +21,7 @@ mod canary;
 mod cors;
 pub(super) mod declared;
 mod external_auth;
+mod host_tls;
 mod unsupported;
 
 pub(super) use external_auth::global_auth;
@@ -123,13 +124,17 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     let timeouts = Timeouts { idle: idle(&mut nginx, check), ..Timeouts::default() };
     let session = affinity::session(&mut nginx, check);
     let www = nginx.flag("from-to-www-redirect", check).unwrap_or(false);
+    let tls = host_tls::options(&mut nginx, check);
     let (closed, closes_hosts) = unsupported::report_remaining(nginx, check);
+    let (closed, closes_hosts) = (closed || tls.is_none(), closes_hosts || tls.is_none());
     let broken = closed || unreadable;
     unsupported::report_remaining(ours, check);
     IngressOptions {
         declared: Default::default(),
         recalled: None,
         https,
+        tls: tls.unwrap_or_default(),
+        pathless_hosts: Vec::new(),
         regex,
         filters,
         passwords,

@@ -46,6 +46,8 @@ pub(super) fn ingress(ingress: kube::Ingress, check: &mut Checker) -> Ingress {
     let default_backend = spec.default_backend.map(|item| backend("spec.defaultBackend", item, check));
     let mut paths = Vec::new();
     for (i, rule) in rules.into_iter().enumerate() {
+        let pathless = rule.host.clone().filter(|host| rule.http.is_none() && !host.is_empty());
+        options.pathless_hosts.extend(pathless.map(|host| (format!("spec.rules[{i}]"), host)));
         self::rule(&format!("spec.rules[{i}]"), rule, &mut paths, check);
     }
     let tls = spec.tls.unwrap_or_default().into_iter().enumerate();

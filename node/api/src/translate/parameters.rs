@@ -7,12 +7,14 @@ use meshgate_core::intent::{
     GatewayParameters, IngressParameters, ObjectKind, ObjectRef, ServiceParameters, ServiceType,
 };
 use meshgate_core::sanitize::Cidr;
-use meshgate_core::snapshot::{Parameters, ProxyProtocol};
+use meshgate_core::snapshot::{CertificateForwarding, Parameters, ProxyProtocol};
 
 use super::check::{Checker, quote};
 use super::duration::timeout;
 use super::{code, pattern};
-use crate::types::{self, GatewayServiceType, HeaderRegexMatch, ProxyProtocolMode, TrafficPolicy};
+use crate::types::{
+    self, ForwardClientCertificate, GatewayServiceType, HeaderRegexMatch, ProxyProtocolMode, TrafficPolicy,
+};
 
 /// The minimum client timeout. A shorter one could close a connection before the client sends anything.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,6 +41,7 @@ pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) ->
             allow_hidden_dot_segments: spec.allow_hidden_dot_segments,
             preserve_header_case: spec.preserve_header_case,
             traffic: None,
+            forward_client_certificate: spec.forward_client_certificate.map(|what| forwarding(what, check)),
         },
         full_header_match,
         ingress: ingress(&spec.ingress, check),
@@ -61,6 +64,7 @@ fn ingress(spec: &types::IngressParameters, check: &mut Checker) -> IngressParam
         tcp_services: optional(ObjectKind::ConfigMap, "tcpServices", &spec.tcp_services),
         udp_services: optional(ObjectKind::ConfigMap, "udpServices", &spec.udp_services),
         default_certificate: optional(ObjectKind::Secret, "defaultCertificate", &spec.default_certificate),
+        terminates_all: spec.ssl_passthrough == Some(false),
         default_backend: optional(ObjectKind::Service, "defaultBackend", &spec.default_backend),
         auth_services,
     }
@@ -131,6 +135,18 @@ fn metadata(field: &str, entries: &BTreeMap<String, String>, values: &pattern::S
             Some(value.as_str()).filter(|value| !value.is_empty()),
             values,
         );
+    }
+}
+
+fn forwarding(declared: ForwardClientCertificate, check: &mut Checker) -> CertificateForwarding {
+    match declared {
+        ForwardClientCertificate::Disabled => CertificateForwarding::Disabled,
+        ForwardClientCertificate::Leaf => CertificateForwarding::Leaf,
+        ForwardClientCertificate::Chain => CertificateForwarding::Chain,
+        ForwardClientCertificate::Unsupported(other) => {
+            check.unknown_value("spec.forwardClientCertificate", &other, ForwardClientCertificate::KNOWN);
+            CertificateForwarding::Leaf
+        }
     }
 }
 

@@ -1,9 +1,9 @@
 //! Reads certificates and private keys in the forms that OpenSSL reads.
 
 use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use x509_parser::asn1_rs::{Any, Class, FromDer as _};
-use x509_parser::prelude::X509Certificate;
+use x509_parser::prelude::{CertificateRevocationList, X509Certificate};
 
 /// A certificate from a file.
 pub(super) struct PemCertificate {
@@ -18,6 +18,17 @@ pub(super) fn certificates(file: &[u8]) -> Option<Vec<PemCertificate>> {
         return Some(vec![PemCertificate { der: file.to_vec(), rejected: false }]);
     }
     CertificateDer::pem_slice_iter(normalize(file).as_bytes()).map(|der| Some(without_trust(&der.ok()?))).collect()
+}
+
+/// The revocation lists of a PEM file, or the only one of a DER file. `None` if there is none, or one is invalid.
+pub(super) fn revocation_lists(file: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let is_list = |der: &[u8]| CertificateRevocationList::from_der(der).is_ok();
+    if is_list(file) {
+        return Some(vec![file.to_vec()]);
+    }
+    let text = normalize(file);
+    let lists = CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).map(|der| Some(der.ok()?.to_vec()));
+    lists.collect::<Option<Vec<_>>>().filter(|all| !all.is_empty() && all.iter().all(|der| is_list(der)))
 }
 
 /// Removes the trust settings that follow a `TRUSTED CERTIFICATE`.

@@ -21,6 +21,9 @@ const KEY: &str = "data[\"tls.key\"]";
 /// The data key of a CA bundle.
 const CA: &str = "ca.crt";
 
+/// The data key of the revocation lists for a CA bundle.
+const CRL: &str = "ca.crl";
+
 /// Maximum number of certificates in a CA bundle.
 const MAX_BUNDLE: usize = 500;
 
@@ -133,21 +136,38 @@ fn certificate(secret: Secret, check: &mut Checker) -> Option<(Certificate, Priv
     let key_hash = public.hash;
     let not_after = leaf.validity().not_after.timestamp();
     let dns_names = dns_names(&leaf);
-    let certificate = Certificate { key_hash, dns_names, not_after, chain, authorities };
+    let revocations = revocations(data.get(CRL).map(|bytes| bytes.0.as_slice()), check);
+    let certificate = Certificate { key_hash, dns_names, not_after, chain, authorities, revocations };
     Some((certificate, PrivateKey { key_hash, der: Arc::new(key) }))
 }
 
 /// Reads the CA bundle of a ConfigMap.
 pub(super) fn config_map(map: ConfigMap, check: &mut Checker) -> Option<TrustBundle> {
     let text = map.data.unwrap_or_default().remove(CA)?;
-    Some(TrustBundle { certificates: bundle(&format!("data[{CA:?}]"), text.as_bytes(), check)? })
+    Some(TrustBundle {
+        certificates: bundle(&format!("data[{CA:?}]"), text.as_bytes(), check)?,
+        revocations: Vec::new(),
+    })
 }
 
 /// Reads the CA bundle of a Secret that is not a TLS Secret.
 pub(super) fn trust_bundle(secret: Secret, check: &mut Checker) -> Option<TrustBundle> {
-    let text = secret.string_data.unwrap_or_default().remove(CA).map(String::into_bytes);
-    let bytes = text.or_else(|| secret.data.unwrap_or_default().remove(CA).map(|bytes| bytes.0))?;
-    Some(TrustBundle { certificates: bundle(&format!("data[{CA:?}]"), &bytes, check)? })
+    let (mut texts, mut data) = (secret.string_data.unwrap_or_default(), secret.data.unwrap_or_default());
+    let mut take =
+        |key: &str| texts.remove(key).map(String::into_bytes).or_else(|| data.remove(key).map(|bytes| bytes.0));
+    let certificates = bundle(&format!("data[{CA:?}]"), &take(CA)?, check)?;
+    Some(TrustBundle { certificates, revocations: revocations(take(CRL).as_deref(), check) })
+}
+
+/// Parses `ca.crl`. An invalid file yields one empty list, which covers no CA, so that every client is rejected.
+fn revocations(file: Option<&[u8]>, check: &mut Checker) -> Vec<Vec<u8>> {
+    let Some(file) = file.filter(|file| !file.is_empty()) else { return Vec::new() };
+    pem::revocation_lists(file).unwrap_or_else(|| {
+        let message = "is not a certificate revocation list, so an Ingress that names this Secret in auth-tls-secret \
+                       rejects every certificate";
+        check.warn(code::CERTIFICATE, &format!("data[{CRL:?}]"), message);
+        vec![Vec::new()]
+    })
 }
 
 /// Whether a Secret or ConfigMap has a CA bundle.

@@ -31,6 +31,8 @@ pub struct GatewayParametersSpec {
     pub allow_hidden_dot_segments: Option<bool>,
     /// Whether header names keep their case over HTTP/1.1.
     pub preserve_header_case: Option<bool>,
+    /// Whether pods get the certificate that a listener verified.
+    pub forward_client_certificate: Option<ForwardClientCertificate>,
     /// Settings for all Ingresses of an IngressClass.
     #[serde(deserialize_with = "or_default")]
     pub ingress: IngressParameters,
@@ -48,6 +50,8 @@ pub struct IngressParameters {
     pub udp_services: Option<NamespacedName>,
     /// The Secret for hosts that have no certificate.
     pub default_certificate: Option<NamespacedName>,
+    /// Whether the `ssl-passthrough` annotation applies; it does by default.
+    pub ssl_passthrough: Option<bool>,
     /// The Service for requests that match no path, and for error pages.
     pub default_backend: Option<NamespacedName>,
     /// The Services that `auth-url` may name from any namespace.
@@ -147,4 +151,9 @@ open_enum! {
 open_enum! {
     /// `spec.headerRegexMatch`.
     HeaderRegexMatch { Partial, Full }
+}
+
+open_enum! {
+    /// `spec.forwardClientCertificate`.
+    ForwardClientCertificate { Disabled, Leaf, Chain }
 }

@@ -97,13 +97,18 @@ pub(super) fn placeholders(batch: &Batch, published: &Snapshot) -> Vec<Object> {
     let recalled = |(name, route): (&ObjectRef, Route)| {
         let own = shown.iter().filter(|shown| is_for(shown, name, &route, &claimed));
         // The snapshot does not record whether this Ingress closed its hosts. Assume that it did where it responded
-        // with 500 and no other Ingress served the host.
-        let broken = route.rules.iter().filter(|rule| rule.broken);
+        // with 500 or checked client certificates, and no other Ingress served the host without that.
+        let broken = route.rules.iter().filter(|rule| may_be_host_wide(rule));
         let sites = broken.filter_map(|rule| site(&name.namespace, &route, rule));
         let closed = sites.filter(|site| !open.contains(site)).map(|(_, _, host)| host).collect();
         placeholder(name, &route, own, RestoredEffects { closed })
     };
     served.into_iter().filter_map(recalled).collect()
+}
+
+/// Whether a rule shows a restriction that its Ingress may have imposed on the whole host.
+fn may_be_host_wide(rule: &Rule) -> bool {
+    rule.broken || rule.filters.iter().any(|filter| filter.client_certificate().is_some())
 }
 
 /// A namespace, the Gateway of a class, and the host of a path.
@@ -120,7 +125,7 @@ fn open_sites<'s>(published: &'s Snapshot, refused: &BTreeSet<ObjectRef>) -> BTr
     let is_root = |path: &PathMatch| matches!(path, PathMatch::Prefix(path) if path == "/");
     let is_default =
         |rule: &Rule| rule.host == Some(HostPattern::Any) && rule.matches.iter().any(|one| is_root(&one.path));
-    let serves = |rule: &&Rule| !rule.broken && !rule.backends.is_empty() && !is_default(rule);
+    let serves = |rule: &&Rule| !may_be_host_wide(rule) && !rule.backends.is_empty() && !is_default(rule);
     let mut open = BTreeSet::new();
     let is_read = |key: &&Key| key.kind == Kind::Ingress && object(key).is_some_and(|name| !refused.contains(&name));
     for key in published.iter().map(|(key, _)| key).filter(is_read) {

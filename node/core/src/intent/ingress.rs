@@ -51,6 +51,10 @@ pub struct IngressOptions {
     pub declared: BTreeSet<&'static str>,
     /// When requests without TLS are redirected to HTTPS.
     pub https: HttpsRedirect,
+    /// `auth-tls-*` and `ssl-passthrough`.
+    pub tls: super::HostTlsOptions,
+    /// The hosts of rules without `http`, each with the rule's field path. Annotations apply to their path `/`.
+    pub pathless_hosts: Vec<(String, String)>,
     /// `use-regex`, or implied by `rewrite-target`: paths are regular expressions.
     pub regex: bool,
     /// Filters of every path: `rewrite-target`, `upstream-vhost`, `x-forwarded-prefix`, redirects, source ranges,

@@ -34,6 +34,8 @@ pub struct IngressParameters {
     pub udp_services: Option<ObjectRef>,
     /// `defaultCertificate`: the Secret for hosts that have no certificate, and for clients without SNI.
     pub default_certificate: Option<ObjectRef>,
+    /// `sslPassthrough` is false, so the `ssl-passthrough` annotation has no effect.
+    pub terminates_all: bool,
     /// `defaultBackend`: the Service for requests that match no path, and for error pages.
     pub default_backend: Option<ObjectRef>,
     /// `authServices`: the Services that `auth-url` may name from any namespace.
@@ -109,6 +111,10 @@ impl GatewayParameters {
                 idle_timeout: self.parameters.idle_timeout.or(parameters.idle_timeout),
                 access_log: self.parameters.access_log.or(parameters.access_log),
                 proxy_protocol: self.parameters.proxy_protocol.or_else(|| parameters.proxy_protocol.clone()),
+                forward_client_certificate: self
+                    .parameters
+                    .forward_client_certificate
+                    .or(parameters.forward_client_certificate),
                 http3: self.parameters.http3.or(parameters.http3),
                 allow_hidden_dot_segments: self
                     .parameters

@@ -33,6 +33,7 @@ impl Object {
             Spec::Ingress(ingress) => {
                 let secrets = ingress.tls.iter().filter_map(|tls| tls.secret.as_deref());
                 let secrets = secrets.map(|secret| ObjectRef::new(ObjectKind::Secret, own, secret));
+                let secrets = secrets.chain(ingress.options.tls.clients.iter().filter_map(|to| reference(&to.secret)));
                 let of_pods = ingress.options.pods.iter().filter_map(|tls| reference(tls.authorities.as_ref()?));
                 let passwords = ingress.options.passwords.iter().filter_map(|from| reference(&from.secret));
                 let headers = ingress.options.auth.iter().filter_map(|auth| reference(auth.header_map.as_ref()?));

@@ -13,6 +13,8 @@ pub struct Certificate {
     pub not_after: i64,
     /// DER CA certificates from the Secret's `ca.crt`; empty without one.
     pub authorities: Vec<Vec<u8>>,
+    /// DER revocation lists from the Secret's `ca.crl`.
+    pub revocations: Vec<Vec<u8>>,
 }
 
 /// CA certificates, each already validated.
@@ -20,4 +22,6 @@ pub struct Certificate {
 pub struct TrustBundle {
     /// DER certificates, in declared order; never empty.
     pub certificates: Vec<Vec<u8>>,
+    /// DER revocation lists from a Secret's `ca.crl`.
+    pub revocations: Vec<Vec<u8>>,
 }

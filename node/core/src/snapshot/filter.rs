@@ -1,5 +1,6 @@
 //! The filters of a rule or backend. The proxy's filter pipeline enforces them.
 
+use super::ClientCertificateCheck;
 use super::{BackendTarget, BasicAuth, ClientLimits, ClientRanges, ExternalAuth};
 use super::{Blocklist, Compression, ResponseDefaults};
 
@@ -26,6 +27,8 @@ pub enum Filter {
     Mirror(Mirror),
     /// `CORS`.
     Cors(Cors),
+    /// A check of the client's TLS certificate. Rejected clients get 400 or 403.
+    ClientCertificate(Box<ClientCertificateCheck>),
     /// An IP allowlist and denylist. Rejected clients get 403.
     Clients(ClientRanges),
     /// Per-client rate and concurrency limits. Excess requests get 503.
@@ -45,6 +48,7 @@ impl Filter {
         match self {
             Filter::Block(_) => true,
             Filter::Compress(_) | Filter::ResponseDefaults(_) | Filter::RequestDefaults(_) => false,
+            Filter::ClientCertificate(_) => true,
             Filter::Clients(_) | Filter::Limits(_) | Filter::BodySize(_) => true,
             Filter::BasicAuth(_) | Filter::ExternalAuth(_) => true,
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => false,
@@ -56,12 +60,24 @@ impl Filter {
     pub(crate) fn target(&self) -> Option<&BackendTarget> {
         match self {
             Filter::Block(_) | Filter::Compress(_) | Filter::ResponseDefaults(_) | Filter::RequestDefaults(_) => None,
+            Filter::ClientCertificate(_) => None,
             Filter::Mirror(mirror) => Some(&mirror.target),
             Filter::ExternalAuth(auth) => auth.target.as_ref(),
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) | Filter::Rewrite(_) => None,
             Filter::Cors(_) | Filter::Clients(_) | Filter::Limits(_) | Filter::BasicAuth(_) => None,
             Filter::BodySize(_) => None,
         }
+    }
+
+    /// The settings of a client certificate filter.
+    pub fn client_certificate(&self) -> Option<&ClientCertificateCheck> {
+        if let Filter::ClientCertificate(check) = self { Some(check) } else { None }
+    }
+
+    /// Whether this is an access filter that cannot be enforced on a connection whose TLS is passed through. A body
+    /// size limit is not one, because it keeps no client out.
+    pub(crate) fn needs_termination(&self) -> bool {
+        self.is_guard() && !matches!(self, Filter::Clients(_) | Filter::BodySize(_))
     }
 
     /// The filter as `meshctl routes` shows it.
@@ -78,6 +94,7 @@ impl Filter {
             Filter::Rewrite(_) => "rewrite".to_owned(),
             Filter::Mirror(mirror) => format!("mirror {}{}", mirror.target.summary(), mirror.share()),
             Filter::Cors(_) => "CORS".to_owned(),
+            Filter::ClientCertificate(_) => "client certificate".to_owned(),
             Filter::Clients(_) => "clients by address".to_owned(),
             Filter::Limits(_) => "limits by client".to_owned(),
             Filter::ExternalAuth(_) => "external auth".to_owned(),

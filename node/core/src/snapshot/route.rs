@@ -47,6 +47,11 @@ impl RouteHost {
     }
 }
 
+impl Rule {
+    /// The name of an Ingress's default backend rule that is limited to one host pattern.
+    pub const DEFAULT_BACKEND: &str = "defaultBackend";
+}
+
 /// A rule of a route.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rule {

@@ -14,6 +14,10 @@ impl TlsHost {
     /// The name of [`TlsHost::listener`].
     pub const LISTENER: &str = "https";
 
+    /// The listener to which an Ingress attaches the hosts whose TLS ends at its pods. No Gateway declares it: a peer
+    /// adds it to the HTTPS port of each class, and an older peer ignores the attachment and terminates TLS.
+    pub const PASSTHROUGH: &str = "ssl_passthrough";
+
     /// The listener of a class's Gateway that has the routes of all its TLS hosts.
     pub fn listener() -> Listener {
         Listener {

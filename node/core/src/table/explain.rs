@@ -11,6 +11,7 @@ use http::{HeaderValue, Uri, Version, request};
 use super::client::{forwarded_tls, trusted_ranges};
 use super::forecast::{Forecast, Reply, RoutedRequest};
 use super::gateway::ListenerEntry;
+use super::ingress_hosts::is_default;
 use super::lines::line;
 use super::mismatch::Mismatch;
 use super::{Decision, Endpoint, Matched, RequestHead, RouteLine, Table};
@@ -196,6 +197,9 @@ impl Table {
         sent: &Sent<'_>,
         Received { parts, canonical, trusted }: &Received,
     ) -> Option<RouteExplanation<'t>> {
+        if let Some(explanation) = self.explain_passthrough((gateway, port), sent) {
+            return Some(explanation);
+        }
         let (entry, _) = self.select_listener(gateway, port, &canonical.host)?;
         let verified = entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice());
         let head = RequestHead::new(canonical, parts, sent.tls.then_some(&sent.server), verified);
@@ -208,9 +212,41 @@ impl Table {
         let proxies = trusted.as_deref().filter(|_| gateway.kind == Kind::Gateway).unwrap_or_default();
         let client = sent.sender.address.map(|address| sanitize::client_address(address, head.headers, proxies));
         let secure = trusted.as_ref().and_then(|_| forwarded_tls(head.headers)).unwrap_or(sent.tls);
-        let routed = RoutedRequest { table: self, gateway, port, matched, parts, path: head.path, client, secure };
+        let routed = RoutedRequest {
+            table: self,
+            gateway,
+            port,
+            matched,
+            parts,
+            path: head.path,
+            client,
+            secure,
+            tls: sent.tls,
+        };
         let (endpoints, forecast) = (self.endpoints_of(&matched), routed.forecast());
         Some(RouteExplanation { gateway, port, rejected: None, tried, endpoints, forecast })
+    }
+
+    /// Explains a request whose TLS a class passes through. A client that is not admitted sees a closed connection,
+    /// which is shown as 403.
+    fn explain_passthrough<'t>(
+        &'t self,
+        (gateway, port): (&'t Key, u16),
+        sent: &Sent<'_>,
+    ) -> Option<RouteExplanation<'t>> {
+        let (entry, found) = self.passthrough(gateway, port, &sent.server)?;
+        let matched = Matched::new(&entry.listener.name, found);
+        let tried = vec![(line(gateway, entry, &HostPattern::Exact(sent.server.clone()), found), MatchOutcome::Taken)];
+        let is_denied = sent.sender.address.is_some_and(|client| !matched.action.admits_connection(client));
+        let forecast = Forecast { reply: is_denied.then_some((403, "client_denied")), possible: Vec::new() };
+        Some(RouteExplanation {
+            gateway,
+            port,
+            rejected: None,
+            tried,
+            endpoints: self.endpoints_of(&matched),
+            forecast,
+        })
     }
 
     fn endpoints_of<'t>(&'t self, matched: &Matched<'t>) -> Vec<(String, &'t Endpoint)> {
@@ -226,8 +262,10 @@ impl Table {
 fn tried<'t>(gateway: &Key, entry: &'t ListenerEntry, head: &RequestHead<'_>) -> Vec<(RouteLine, MatchOutcome<'t>)> {
     let host = HostPattern::Exact(head.host.to_owned());
     let (mut tried, mut taken) = (Vec::new(), false);
-    for (pattern, paths) in entry.hosts.sorted().into_iter().filter(|(pattern, _)| pattern.covers(&host)) {
-        for candidate in paths.sorted() {
+    let covering = entry.hosts.sorted().into_iter().filter(|(pattern, _)| pattern.covers(&host));
+    for (rank, (pattern, paths)) in covering.enumerate() {
+        let all_count = rank == 0 || entry.ingress.is_none();
+        for candidate in paths.sorted().into_iter().filter(|candidate| all_count || is_default(candidate)) {
             let verdict = match candidate.mismatch(head) {
                 Some(lack) => MatchOutcome::Lacks(lack),
                 None if std::mem::replace(&mut taken, true) => MatchOutcome::Later,

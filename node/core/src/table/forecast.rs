@@ -55,6 +55,8 @@ pub(super) struct RoutedRequest<'a> {
     pub(super) client: Option<IpAddr>,
     /// Whether the client uses TLS, which a trusted proxy may have terminated.
     pub(super) secure: bool,
+    /// Whether this peer terminates the client's TLS.
+    pub(super) tls: bool,
 }
 
 impl Table {
@@ -66,7 +68,7 @@ impl Table {
 }
 
 impl Forecast {
-    fn may_get(&mut self, reply: Reply, condition: impl Into<String>) {
+    pub(super) fn may_get(&mut self, reply: Reply, condition: impl Into<String>) {
         self.possible.push(PossibleReply { reply, condition: condition.into(), percent: None });
     }
 }
@@ -83,6 +85,7 @@ impl RoutedRequest<'_> {
         let filters = &self.matched.action.filters;
         let all = self.traffic().into_iter().flat_map(|traffic| &traffic.filters).chain(filters);
         all.filter(|filter| matches!(filter, Filter::Block(_))).try_for_each(|filter| self.access(filter, forecast))?;
+        self.client_certificate(forecast)?;
         self.preflight(filters)?;
         if !self.is_captured() {
             let verdict = self.table.judge_entering(self.gateway, self.port);
@@ -163,6 +166,8 @@ impl RoutedRequest<'_> {
                 let status = self.traffic().and_then(|traffic| traffic.limit_status(limits)).unwrap_or(503);
                 forecast.may_get((status, "client_limited"), "if the client exceeds the route's limits");
             }
+            // Already checked, before every other filter.
+            Filter::ClientCertificate(_) => {}
             Filter::Clients(ranges) => match self.client {
                 Some(client) if ranges.admits(client) => {}
                 Some(_) => return Err(CLIENT_DENIED),
@@ -206,6 +211,9 @@ impl RoutedRequest<'_> {
         let action = self.matched.action;
         if action.broken {
             return Err(RULE_BROKEN);
+        }
+        if action.backends.is_empty() && self.matched.route.kind == Kind::Ingress {
+            return Err((404, "no_route"));
         }
         let weighted = action.backends.iter().filter(|backend| backend.weight > 0);
         let results: Vec<_> = weighted.map(|backend| (backend, self.send(backend, forecast))).collect();

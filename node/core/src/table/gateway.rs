@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::host::HostMap;
+use super::ingress_hosts::{IngressHosts, is_class};
 use super::path::{Candidate, PathIndex};
 use super::route::CompiledRoute;
 use crate::snapshot::{
-    Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, Protocol, Specificity, Transport,
+    Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, Protocol, Specificity, TlsHost, Transport,
 };
 
 /// The routes of a listener. Unchanged hosts are shared between tables.
@@ -33,6 +34,8 @@ pub(super) struct GatewayEntry {
 pub(super) struct ListenerEntry {
     pub(super) listener: Arc<Listener>,
     pub(super) hosts: Hosts,
+    /// Set for the listeners of an IngressClass.
+    pub(super) ingress: Option<Box<IngressHosts>>,
 }
 
 /// Maps ports, hostnames and names to positions in [`GatewayEntry::listeners`]. Route changes do not affect it.
@@ -42,6 +45,8 @@ struct ListenerIndex {
     /// UDP ports are separate from TCP ports.
     udp: Vec<(u16, usize)>,
     names: HashMap<String, Vec<usize>>,
+    /// A class's listener for passthrough, which shares the HTTPS port and is not in `ports`.
+    passthrough: Option<usize>,
 }
 
 /// The listeners of one port by hostname.
@@ -98,12 +103,20 @@ impl GatewayEntry {
         touched: &mut usize,
     ) -> Self {
         let (attached, changed) = (by_listener(key, attached.iter().copied()), RouteChanges::of(key, changed));
-        let listeners = gateway.listeners.iter().map(|listener| {
+        let https = gateway.listeners.iter().find(|listener| is_class(key) && listener.protocol == Protocol::Https);
+        let passthrough = https.map(|https| Listener {
+            name: TlsHost::PASSTHROUGH.to_owned(),
+            port: https.port,
+            protocol: Protocol::TlsPassthrough,
+            ..TlsHost::listener()
+        });
+        let listeners = gateway.listeners.iter().chain(&passthrough).map(|listener| {
             let known = old.and_then(|old| old.at(*old.index.names.get(&listener.name)?.first()?));
-            let mut entry = ListenerEntry { listener: Arc::new(listener.clone()), hosts: Hosts::default() };
+            let ingress = is_class(key).then(Box::default);
+            let mut entry = ListenerEntry { listener: Arc::new(listener.clone()), hosts: Hosts::default(), ingress };
             match known {
                 Some(known) => {
-                    entry.hosts = known.hosts.clone();
+                    (entry.hosts, entry.ingress) = (known.hosts.clone(), known.ingress.clone());
                     *touched += entry.reroute(key, &changed);
                 }
                 None => {
@@ -155,6 +168,11 @@ impl GatewayEntry {
         self.at(position)
     }
 
+    /// The listener for the hosts whose TLS a class passes through.
+    pub(super) fn passthrough(&self) -> Option<&ListenerEntry> {
+        self.at(self.index.passthrough?)
+    }
+
     /// The UDP listener on a port.
     pub(super) fn udp(&self, port: u16) -> Option<&ListenerEntry> {
         let (_, position) = self.index.udp.iter().find(|(number, _)| *number == port)?;
@@ -164,7 +182,8 @@ impl GatewayEntry {
     /// The port and socket protocol of each listener. Listeners that are told apart by SNI share a socket, whose
     /// protocol is TLS unless all of them are HTTPS.
     pub(super) fn binds(&self) -> impl Iterator<Item = (u16, Protocol)> {
-        let all = || self.listeners().map(|entry| (entry.listener.port, entry.listener.protocol));
+        let declared = || self.listeners().filter(|entry| entry.listener.name != TlsHost::PASSTHROUGH);
+        let all = move || declared().map(|entry| (entry.listener.port, entry.listener.protocol));
         let mixed: BTreeSet<u16> =
             all().filter(|(_, of)| of.is_tls() && *of != Protocol::Https).map(|(port, _)| port).collect();
         all().map(move |bind| match bind {
@@ -179,6 +198,10 @@ impl ListenerIndex {
         let mut shape = ListenerIndex::default();
         for (position, entry) in listeners.iter().enumerate() {
             shape.names.entry(entry.listener.name.clone()).or_default().push(position);
+            if entry.listener.name == TlsHost::PASSTHROUGH {
+                shape.passthrough = Some(position);
+                continue;
+            }
             let ports = &mut shape.ports;
             let number = entry.listener.port;
             if entry.listener.protocol.transport() == Transport::Udp {
@@ -213,10 +236,12 @@ impl ListenerEntry {
     fn remove_route(&mut self, gateway: &Key, route: &Arc<CompiledRoute>) -> usize {
         let candidates = self.candidates(gateway, route);
         for (host, candidate) in &candidates {
-            let Some(paths) = self.hosts.get_mut(host) else { continue };
-            paths.remove(candidate);
-            if paths.is_empty() {
-                self.hosts.remove(host);
+            for hosts in self.indexes(candidate) {
+                let Some(paths) = hosts.get_mut(host) else { continue };
+                paths.remove(candidate);
+                if paths.is_empty() {
+                    hosts.remove(host);
+                }
             }
         }
         candidates.len()
@@ -226,12 +251,20 @@ impl ListenerEntry {
         let candidates = self.candidates(gateway, route);
         let touched = candidates.len();
         for (host, candidate) in candidates {
-            match self.hosts.get_mut(host) {
-                Some(paths) => paths.add(candidate),
-                None => self.hosts.insert(host, PathIndex::of(candidate)),
+            for hosts in self.indexes(&candidate) {
+                match hosts.get_mut(host) {
+                    Some(paths) => paths.add(candidate.clone()),
+                    None => hosts.insert(host, PathIndex::of(candidate.clone())),
+                }
             }
         }
         touched
+    }
+
+    /// The indexes that hold a candidate.
+    fn indexes(&mut self, candidate: &Candidate) -> impl Iterator<Item = &mut Hosts> + use<'_> {
+        let subsets = self.ingress.as_mut().map(|ingress| ingress.subsets(candidate));
+        std::iter::once(&mut self.hosts).chain(subsets.into_iter().flatten())
     }
 
     /// The candidates that a route contributes to each host of this listener. If several of its hostnames lead to the

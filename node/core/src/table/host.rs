@@ -148,6 +148,11 @@ impl<T: Clone> HostMap<T> {
         self.any.as_deref().and_then(f)
     }
 
+    /// Whether there are no values.
+    pub(super) fn is_empty(&self) -> bool {
+        self.exact.is_empty() && self.one_label.is_empty() && self.wildcard.is_empty() && self.any.is_none()
+    }
+
     /// All values, in no order.
     pub(super) fn values(&self) -> impl Iterator<Item = &T> {
         let named = [&self.exact, &self.one_label, &self.wildcard].into_iter().flat_map(|map| map.iter());

@@ -23,6 +23,10 @@ impl Table {
     /// sent none). Returns `None` if no listener matches.
     pub fn connection(&self, gateway: &Key, port: u16, sni: Option<&str>) -> Option<Layer4Match<'_>> {
         let name = server_name(sni.unwrap_or_default());
+        if let Some((entry, found)) = self.passthrough(gateway, port, &name) {
+            let route = Some(Matched::new(&entry.listener.name, found));
+            return Some(Layer4Match { listener: &entry.listener, route });
+        }
         let (entry, _) = self.select_listener(gateway, port, &name)?;
         Some(Layer4Match { listener: &entry.listener, route: route(entry, &name) })
     }

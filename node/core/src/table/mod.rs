@@ -5,8 +5,10 @@ mod action;
 mod client;
 mod explain;
 mod forecast;
+mod forecast_tls;
 mod gateway;
 mod host;
+mod ingress_hosts;
 mod layer4;
 mod lines;
 mod listening;
@@ -347,7 +349,7 @@ impl Table {
     /// Only the listener whose hostname matches the host most specifically is considered. The response is 421 if the
     /// connection's SNI selected another listener (GEP-3567), or if the connection predates the listener's requirement
     /// for TLS or for a client certificate. Within the listener, hosts are tried from the most specific, and the
-    /// matches of a host in order of precedence.
+    /// matches of a host in order of precedence. On an IngressClass, wider hosts contribute only default backends.
     pub fn decide(&self, gateway: &Key, port: u16, head: &RequestHead<'_>) -> Decision<'_> {
         const NO_ROUTE: Decision<'_> = Decision::Reject(StatusCode::NOT_FOUND, "no_route");
         let Some((listener, met)) = self.select_listener(gateway, port, head.host) else { return NO_ROUTE };
@@ -362,16 +364,22 @@ impl Table {
             return Decision::Reject(StatusCode::MISDIRECTED_REQUEST, "misdirected");
         }
         if let Some(sni) = head.sni {
-            let connected = || self.listener(gateway, port, Some(sni));
-            let here = sni == head.host || connected().is_some_and(|connected| std::ptr::eq(connected, met));
+            // A class's default certificate serves clients that send no SNI or an unknown one, whatever host they want.
+            let fits = |connected: &Listener| {
+                std::ptr::eq(connected, met)
+                    || ingress_hosts::is_class(gateway) && connected.hostname == HostPattern::Any
+            };
+            let here = sni == head.host
+                || self.listener(gateway, port, Some(sni)).is_some_and(fits)
+                    && self.passthrough(gateway, port, head.host).is_none();
             if !here || !tls::is_client_accepted(&listener.listener, head.verified) {
                 return Decision::Reject(StatusCode::MISDIRECTED_REQUEST, "misdirected");
             }
         }
-        let Some(found) = listener.hosts.find(head.host, |paths| paths.find(head)) else { return NO_ROUTE };
+        let Some(found) = listener.find(head) else { return NO_ROUTE };
         // The backend may decode the path into one that another rule protects with access filters.
         let is_guarded = |path: &String| {
-            let other = listener.hosts.find(head.host, |paths| paths.find(&RequestHead { path, ..*head }));
+            let other = listener.find(&RequestHead { path, ..*head });
             other.is_some_and(|other| other.rule.action.is_stricter_than(&found.rule.action))
         };
         if readings(head.path).iter().any(is_guarded) {

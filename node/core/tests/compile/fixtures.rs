@@ -93,14 +93,24 @@ pub fn tls(text: &str, secrets: &[&str]) -> Listener {
 }
 
 pub fn secret(name: &str) -> Object {
-    let certificate =
-        Certificate { chain: vec![vec![1]], key_hash: [7; 32], dns_names: vec![], not_after: 0, authorities: vec![] };
+    let certificate = Certificate {
+        chain: vec![vec![1]],
+        key_hash: [7; 32],
+        dns_names: vec![],
+        not_after: 0,
+        authorities: vec![],
+        revocations: vec![],
+    };
     object(ObjectKind::Secret, name, Spec::Certificate(certificate))
 }
 
 /// A ConfigMap with a certificate of an authority.
 pub fn bundle(name: &str) -> Object {
-    object(ObjectKind::ConfigMap, name, Spec::TrustBundle(TrustBundle { certificates: vec![vec![1, 2]] }))
+    object(
+        ObjectKind::ConfigMap,
+        name,
+        Spec::TrustBundle(TrustBundle { certificates: vec![vec![1, 2]], revocations: Vec::new() }),
+    )
 }
 
 /// A reference to an object of the core group in the same namespace.

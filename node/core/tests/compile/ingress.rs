@@ -310,8 +310,11 @@ fn nobody_turns_off_that_certificates_of_pods_are_checked() {
         });
         born(object, created)
     };
-    let authorities =
-        object(ObjectKind::Secret, "ns/ca", Spec::TrustBundle(TrustBundle { certificates: vec![vec![1]] }));
+    let authorities = object(
+        ObjectKind::Secret,
+        "ns/ca",
+        Spec::TrustBundle(TrustBundle { certificates: vec![vec![1]], revocations: Vec::new() }),
+    );
     let (old, young) = (speaks("ns/old", 1, None), speaks("ns/young", 2, Some(reference("Secret", "ca"))));
     let mut world = world([old, young.clone(), authorities]);
     let verified = |world: &World| match world.get(Kind::Service, "ns/web") {
@@ -355,7 +358,7 @@ fn an_ingress_says_what_pods_speak_where_their_service_does_not() {
     assert_eq!(port(&world).1, Some(trusted(&[])), "nobody");
     let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/proxy-ssl-secret\"]";
     assert_eq!(world.findings(), [format!("MG0208 Ingress ns/i {field}")]);
-    let authorities = Spec::TrustBundle(TrustBundle { certificates: vec![vec![1]] });
+    let authorities = Spec::TrustBundle(TrustBundle { certificates: vec![vec![1]], revocations: Vec::new() });
     world.apply(vec![put(object(ObjectKind::Secret, "ns/ca", authorities))]);
     assert_eq!((port(&world).1, world.findings()), (Some(trusted(&["secret/ca"])), vec![]));
     assert!(world.get(Kind::TrustBundle, "ns/secret/ca").is_some());

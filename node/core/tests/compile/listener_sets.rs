@@ -163,8 +163,11 @@ fn what_a_gateway_asks_of_clients_holds_on_every_listener() {
         spec.frontend.default = Some(validation);
         spec.frontend.ports.insert(8443, None);
     }
-    let bundle =
-        object(ObjectKind::ConfigMap, "gw/clients", Spec::TrustBundle(TrustBundle { certificates: vec![vec![1]] }));
+    let bundle = object(
+        ObjectKind::ConfigMap,
+        "gw/clients",
+        Spec::TrustBundle(TrustBundle { certificates: vec![vec![1]], revocations: Vec::new() }),
+    );
     let listeners = vec![tls("asks HTTPS 443", &["secret"]), tls("free HTTPS 8443", &["secret"])];
     let world = world(AllowedNamespaces::All, [gateway, bundle, secret("ns/secret"), set("ns/s", listeners)]);
     let asks: Vec<bool> = world.gateway("gw/g").listeners.iter().map(|listener| listener.clients.is_some()).collect();

@@ -45,7 +45,11 @@ fn a_mirror_resolves_like_a_backend_or_copies_nothing() {
 }
 
 fn authorities(name: &str) -> Object {
-    object(ObjectKind::ConfigMap, name, Spec::TrustBundle(TrustBundle { certificates: vec![vec![9]] }))
+    object(
+        ObjectKind::ConfigMap,
+        name,
+        Spec::TrustBundle(TrustBundle { certificates: vec![vec![9]], revocations: Vec::new() }),
+    )
 }
 
 /// A listener that trusts what `kind namespace/name` hold.

@@ -5,15 +5,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls_pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::edge::stats::count;
-use crate::edge::tls::HelloRejection;
+use crate::edge::tls::{HandshakeConfig, HelloRejection};
 use crate::edge::worker::Worker;
-use crate::proxy::ConnectionInfo;
+use crate::proxy::{ConnectionInfo, PresentedChain};
 
 /// The first byte of every TLS connection: the record type `handshake` (RFC 8446 5.1).
 const HANDSHAKE: u8 = 22;
@@ -145,8 +146,7 @@ where
             }
             let session = stream.get_ref().1;
             info.tls_version = session.protocol_version().map(version_name);
-            let chain = session.peer_certificates();
-            info.certificate = made.clients.as_ref().and_then(|clients| clients.verified(chain)).map(Arc::new);
+            record_certificate(info, &made, session.peer_certificates());
             Ok(stream)
         }
         Err(refusal) => {
@@ -155,6 +155,22 @@ where
             start.io.shutdown().await?;
             Err(HandshakeFailure { reason, error: io::Error::other(words) })
         }
+    }
+}
+
+/// Records what the client presented, for policies, filters and pods.
+fn record_certificate(info: &mut ConnectionInfo, made: &HandshakeConfig, chain: Option<&[CertificateDer<'static>]>) {
+    if made.collects_chain {
+        let sni = info.sni.clone().unwrap_or_default();
+        info.presented = Some(Arc::new(PresentedChain::new(sni, chain.unwrap_or_default().to_vec())));
+    }
+    let Some(clients) = &made.clients else { return };
+    info.certificate = clients.verified(chain).map(Arc::new);
+    if let (Some(_), Some(forwarded), Some([leaf, others @ ..])) =
+        (&info.certificate, &mut info.forwarded_certificate, chain)
+    {
+        let intermediates = if forwarded.with_chain { clients.intermediates(leaf, others) } else { Vec::new() };
+        forwarded.set(leaf, &intermediates);
     }
 }
 

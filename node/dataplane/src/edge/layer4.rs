@@ -69,7 +69,9 @@ pub async fn tls(
     };
     let table = worker.local.table();
     let met = table.connection(&bound.gateway, bound.port, Some(&name));
-    let Some(protocol) = met.map(|met| met.listener.protocol) else {
+    // On a class's HTTPS port, the handshake rejects an unknown name with an alert.
+    let of_socket = (bound.protocol == Protocol::Https).then_some(Protocol::Https);
+    let Some(protocol) = met.map(|met| met.listener.protocol).or(of_socket) else {
         drop(table);
         return unknown(worker, &name);
     };

@@ -34,6 +34,9 @@ pub async fn serve(worker: Arc<Worker>, accepted: Accepted) {
     let ended = match bound.protocol {
         // Each branch is boxed, so that a connection holds only the memory that its protocol needs.
         Protocol::Http => Box::pin(plain(&worker, &bound.closing, info, stream)).await,
+        Protocol::Https if worker.local.table().has_passthrough(&bound.gateway) => {
+            Box::pin(layer4::tls(&worker, &bound, info, stream)).await
+        }
         Protocol::Https => match Box::pin(accept_tls(&worker, &mut info, stream)).await {
             Ok(stream) => Box::pin(tls(&worker, &bound.closing, info, stream)).await,
             Err(error) => Err(error),
@@ -133,6 +136,8 @@ pub(super) fn connection_info(
         ),
         sni: None,
         certificate: None,
+        presented: None,
+        forwarded_certificate: crate::proxy::ForwardedCertificate::new(parameters.forward_client_certificate),
         canonical,
         forwarding: trusted.as_ref().and_then(|_| traffic?.forwarding.clone()),
         trusted,

@@ -4,6 +4,7 @@
 //! certificates have names that rustls' resolver would reject. Each listener has one configuration ([`listener`]),
 //! which is rebuilt when a certificate, a key or a CA bundle changes. Open connections keep the one they began with.
 
+mod chain_collector;
 mod client_auth;
 mod listener;
 
@@ -17,7 +18,9 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
-use listener::{CertifiedPair, Fingerprint, HandshakeConfig, ListenerTlsState};
+use chain_collector::ChainCollector;
+pub use listener::HandshakeConfig;
+use listener::{CertifiedPair, Fingerprint, ListenerTlsState};
 
 /// The TLS configurations of all listeners.
 pub struct Certificates {
@@ -140,8 +143,29 @@ impl Certificates {
     /// Returns the TLS configuration for a client that sends `sni`.
     ///
     /// # Errors
-    /// No listener matches, or the listener has no usable configuration.
+    /// No listener terminates TLS for the name, or the listener has no usable configuration.
     pub fn select(
+        &self,
+        table: &Table,
+        gateway: &Key,
+        port: u16,
+        sni: Option<&str>,
+    ) -> Result<Arc<HandshakeConfig>, HelloRejection> {
+        let name = sni.unwrap_or_default();
+        if table.is_passed_through(gateway, port, name) {
+            return Err(HelloRejection::UnknownName);
+        }
+        let config = self.of_listener(table, gateway, port, sni)?;
+        let trust = table.requested_trust(gateway, port, name);
+        if trust.is_empty() {
+            return Ok(config);
+        }
+        let bundles = trust.into_iter().filter_map(|key| table.trust_bundle(key));
+        let collector = ChainCollector::new(bundles, self.provider.signature_verification_algorithms);
+        config.collecting(collector).map(Arc::new).ok_or(HelloRejection::NoCertificate)
+    }
+
+    fn of_listener(
         &self,
         table: &Table,
         gateway: &Key,

@@ -16,8 +16,10 @@
 //! | [`policy`] | authorization, and revocation of long-lived streams |
 //! | [`state`] | what lives for a process, a thread or a connection |
 //! | [`transport`] | connections to pods and to other peers |
+//! | [`client_chain`] | verifies and describes a client's certificate |
 //! | [`telemetry`] | access log, metrics and traces |
 
+mod client_chain;
 mod exchange;
 mod filter;
 mod inbound;
@@ -40,6 +42,7 @@ pub use layer4::{Layer4Session, SessionInfo};
 pub use policy::authorization::UNKNOWN_POD_GRACE;
 pub use request::{handle, refuse};
 pub use state::caller::Caller;
+pub use state::client_certificate::{ForwardedCertificate, PresentedChain};
 pub use state::clock::Clock;
 pub use state::context::{ConnectionInfo, ExpectedPeers, LocalState, ProxyContext};
 pub use state::limits::ClientLimiter;
@@ -51,3 +54,4 @@ pub use transport::pool;
 pub use transport::tls::UpstreamTls;
 pub use transport::tunnel::{Remote, RemoteError};
 pub use transport::upgrade::WEBSOCKET;
+pub(crate) use transport::verifier::verify_tls12_with_key;

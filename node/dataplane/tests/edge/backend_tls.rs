@@ -52,7 +52,7 @@ impl Authority {
     }
 
     pub fn bundle(&self) -> Resource {
-        Resource::TrustBundle(TrustBundle { certificates: vec![self.0.der().to_vec()] })
+        Resource::TrustBundle(TrustBundle { certificates: vec![self.0.der().to_vec()], revocations: Vec::new() })
     }
 }
 

@@ -65,7 +65,7 @@ async fn tls_pod(acceptor: TlsAcceptor, delay: Duration, says: &'static str) -> 
 }
 
 fn bundle(pair: &Pair) -> Option<Resource> {
-    Some(Resource::TrustBundle(TrustBundle { certificates: vec![pair.0.to_vec()] }))
+    Some(Resource::TrustBundle(TrustBundle { certificates: vec![pair.0.to_vec()], revocations: Vec::new() }))
 }
 
 /// Reaches a pod by TLS. Without a bundle, its certificate is not verified.

@@ -53,7 +53,7 @@ fn bundle_key() -> Key {
 
 pub fn trust(mesh: &mut Mesh, authorities: &[&Authority]) {
     let certificates = authorities.iter().map(|authority| authority.0.der().to_vec()).collect();
-    mesh.resources.put(bundle_key(), Resource::TrustBundle(TrustBundle { certificates }));
+    mesh.resources.put(bundle_key(), Resource::TrustBundle(TrustBundle { certificates, revocations: Vec::new() }));
 }
 
 fn asking(port: u16, mode: Option<ClientValidationMode>) -> Vec<Listener> {

@@ -61,7 +61,8 @@ async fn sessions_are_resumed_within_a_listeners_policy_only() {
     // And where certificates are asked for there are no sessions, old or new.
     let bundle = Key::new(Kind::TrustBundle, "default", "configmap/clients");
     let authority = certificate("authority.example").0.chain;
-    mesh.resources.put(bundle.clone(), Resource::TrustBundle(TrustBundle { certificates: authority }));
+    mesh.resources
+        .put(bundle.clone(), Resource::TrustBundle(TrustBundle { certificates: authority, revocations: Vec::new() }));
     let mode = meshgate_core::snapshot::ClientValidationMode::AllowInsecureFallback;
     relisten(&mut mesh, address, TlsVersions::default(), Some(ClientValidation { trust: vec![bundle], mode }));
     mesh.apply().await;

@@ -16,6 +16,7 @@ use meshgate_core::snapshot::{
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
+use super::client_certificate;
 use super::decode_route::route;
 use super::policy;
 use crate::MAX_VALUE_BYTES;
@@ -29,7 +30,14 @@ pub(super) const TLS_HOSTS: u32 = 21;
 pub(super) const CLIENT_PROXY_PROTOCOL: u32 = 22;
 
 /// The features that this version supports for all kinds except routes, whose `needs` the table checks.
-const FEATURES: &[u32] = &[feature::BACKEND_TLS, feature::PROXY_PROTOCOL, LAYER4, TLS_HOSTS, CLIENT_PROXY_PROTOCOL];
+const FEATURES: &[u32] = &[
+    feature::BACKEND_TLS,
+    feature::PROXY_PROTOCOL,
+    LAYER4,
+    TLS_HOSTS,
+    CLIENT_PROXY_PROTOCOL,
+    client_certificate::FORWARDING,
+];
 
 /// The reason that a resource cannot be decoded. Only that resource is held back, and its previous version keeps
 /// serving.
@@ -173,6 +181,7 @@ fn parameters(message: pb::Parameters) -> Decoded<Parameters> {
         http3: message.http3,
         allow_hidden_dot_segments: message.allow_hidden_dot_segments,
         preserve_header_case: message.preserve_header_case,
+        forward_client_certificate: message.forward_client_certificate.map(client_certificate::forwarding_from_proto),
         traffic: message.traffic.map(traffic).transpose()?.map(Arc::new),
     })
 }
@@ -302,7 +311,8 @@ fn certificate(message: pb::Certificate) -> Decoded<Certificate> {
 
 fn trust_bundle(message: pb::TrustBundle) -> Decoded<TrustBundle> {
     check_needs(&message.needs)?;
-    Ok(TrustBundle { certificates: message.certificates.iter().map(|der| der.to_vec()).collect() })
+    let ders = |all: &[Bytes]| all.iter().map(|der| der.to_vec()).collect();
+    Ok(TrustBundle { certificates: ders(&message.certificates), revocations: ders(&message.revocations) })
 }
 
 fn workload(message: pb::Workload) -> Decoded<Workload> {

@@ -13,6 +13,7 @@ use meshgate_core::snapshot::{
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
+use super::client_certificate;
 use super::decode::{CLIENT_PROXY_PROTOCOL, LAYER4, TLS_HOSTS};
 use super::encode_route::{nanos, route_message};
 use super::policy;
@@ -78,6 +79,7 @@ fn parameters(parameters: &Parameters) -> pb::Parameters {
         http3: parameters.http3,
         allow_hidden_dot_segments: parameters.allow_hidden_dot_segments,
         preserve_header_case: parameters.preserve_header_case,
+        forward_client_certificate: parameters.forward_client_certificate.map(client_certificate::forwarding_to_proto),
         traffic: parameters.traffic.as_deref().map(traffic),
     }
 }
@@ -105,6 +107,7 @@ fn needs(gateway: &Gateway) -> Vec<u32> {
         .then_some(LAYER4)
         .into_iter()
         .chain(gateway.tls_hosts.then_some(TLS_HOSTS))
+        .chain(client_certificate::needs(gateway.parameters.forward_client_certificate))
         .chain(gateway.parameters.proxy_protocol.is_some().then_some(CLIENT_PROXY_PROTOCOL))
         .collect()
 }
@@ -237,7 +240,11 @@ fn certificate_message(certificate: &Certificate) -> pb::Certificate {
 }
 
 fn trust_bundle_message(bundle: &TrustBundle) -> pb::TrustBundle {
-    pb::TrustBundle { needs: Vec::new(), certificates: ders(&bundle.certificates) }
+    pb::TrustBundle {
+        needs: Vec::new(),
+        certificates: ders(&bundle.certificates),
+        revocations: ders(&bundle.revocations),
+    }
 }
 
 fn ders(certificates: &[Vec<u8>]) -> Vec<Bytes> {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use meshgate_core::sanitize::Cidr;
+use meshgate_core::snapshot::ClientCertificateCheck;
 use meshgate_core::snapshot::{
     BackendTarget, BasicAuth, ClientLimits, ClientRanges, Cors, ExternalAuth, Filter, HeaderModifier, Key, Mirror,
     Passwords, PathRewrite, Redirect, Rewrite,
@@ -9,6 +10,7 @@ use meshgate_core::snapshot::{
 use meshgate_proto::snapshot as pb;
 
 use super::auth as auth_options;
+use super::client_certificate;
 
 pub(super) mod encode {
     use super::*;
@@ -30,6 +32,7 @@ pub(super) mod encode {
             }
             Filter::Mirror(to) => Kind::Mirror(mirror(to)),
             Filter::Cors(policy) => Kind::Cors(cors(policy)),
+            Filter::ClientCertificate(check) => Kind::ClientCertificate(client_certificate::check_to_proto(check)),
             Filter::Clients(clients) => Kind::Clients(client_ranges(clients)),
             Filter::BasicAuth(auth) => Kind::BasicAuth(basic_auth(auth)),
             Filter::Limits(limits) => Kind::Limits(client_limits(limits)),
@@ -176,6 +179,7 @@ pub(super) mod decode {
                 }
                 Some(Kind::Mirror(to)) => known.push(Filter::Mirror(mirror(to)?)),
                 Some(Kind::Cors(policy)) => known.push(Filter::Cors(cors(policy))),
+                Some(Kind::ClientCertificate(check)) => known.push(certificate_check(check)?),
                 Some(Kind::Clients(clients)) => known.push(Filter::Clients(client_ranges(&clients)?)),
                 Some(Kind::BasicAuth(auth)) => {
                     let users = Passwords::Sealed(auth.users.to_vec());
@@ -191,6 +195,15 @@ pub(super) mod decode {
             }
         }
         Ok((known, unknown))
+    }
+
+    fn certificate_check(message: pb::ClientCertificateCheck) -> Decoded<Filter> {
+        let (rules, allow_plain) = (client_certificate::rules_from_proto(&message), message.allow_plain);
+        Ok(Filter::ClientCertificate(Box::new(ClientCertificateCheck {
+            trust: key(message.trust)?,
+            rules,
+            allow_plain,
+        })))
     }
 
     fn client_ranges(message: &pb::ClientRanges) -> Decoded<ClientRanges> {

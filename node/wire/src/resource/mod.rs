@@ -1,6 +1,7 @@
 //! Encoding and decoding of resources.
 
 mod auth;
+mod client_certificate;
 mod decode;
 mod decode_route;
 mod encode;

@@ -190,3 +190,22 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn client_certificate_settings_survive_and_older_peers_cannot_ignore_them() {
+    let Resource::Gateway(mut gateway) = crate::examples::tuned() else { panic!("no Gateway") };
+    for (forwarding, needed) in [
+        (meshgate_core::snapshot::CertificateForwarding::Disabled, false),
+        (meshgate_core::snapshot::CertificateForwarding::Leaf, true),
+        (meshgate_core::snapshot::CertificateForwarding::Chain, true),
+    ] {
+        gateway.parameters.forward_client_certificate = Some(forwarding);
+        let resource = Resource::Gateway(gateway.clone());
+        assert_eq!(decode(Kind::Gateway, &encode(&resource)).unwrap(), resource);
+        let needs = pb::Gateway::decode(encode(&resource)).unwrap().needs;
+        assert_eq!(needs.contains(&super::client_certificate::FORWARDING), needed);
+    }
+    let filter = crate::examples::client_certificate_check();
+    let message = super::filter::encode::filter(&filter);
+    assert_eq!(super::filter::decode::filters(vec![message]).unwrap(), (vec![filter], false));
+}

@@ -33,35 +33,24 @@ const TUNING: [&str; 23] = [
 ];
 
 /// Annotations that restrict access. The Ingress responds with 500, because ignoring them would admit any client.
-const RESTRICTIONS: [(&str, &str); 4] = [
-    ("auth-tls-match-cn", CLIENT_CERTIFICATES),
-    ("auth-tls-secret", CLIENT_CERTIFICATES),
-    ("auth-tls-verify-client", CLIENT_CERTIFICATES),
-    (
-        "enable-modsecurity",
-        "run a web application firewall in front of the gateway or in the application, and remove the annotation",
-    ),
-];
+const RESTRICTIONS: [(&str, &str); 1] = [(
+    "enable-modsecurity",
+    "run a web application firewall in front of the gateway or in the application, and remove the annotation",
+)];
 
 /// Supported annotations that restrict access. A misspelling of one would leave the Ingress open.
 const GUARDS: &str = "allowlist-source-range whitelist-source-range denylist-source-range auth-type auth-secret \
-                      auth-url limit-rps limit-rpm limit-connections force-ssl-redirect";
-
-const CLIENT_CERTIFICATES: &str =
-    "to verify client certificates, move the host to a Gateway with spec.tls.frontend and remove the annotation";
+                      auth-url limit-rps limit-rpm limit-connections force-ssl-redirect \
+                      auth-tls-secret auth-tls-verify-client auth-tls-match-cn";
 
 const OF_HTTP_ROUTES: &str = "use an HTTPRoute filter for the same host and path";
 const OF_PODS: &str =
     "response headers are not rewritten; pods get the public address in X-Forwarded-Host, -Proto and -Prefix";
-const OF_CLIENT_CERTIFICATES: &str = "it belongs to auth-tls-secret, which is not supported";
 const OF_RETRIES: &str =
     "a request that no pod accepted is always retried on another; for more, use the retry of an HTTPRoute";
 
 /// Annotations that are ignored with a warning, each with what happens instead or what replaces it.
 const IGNORED: &[(&str, &str)] = &[
-    ("auth-tls-error-page", OF_CLIENT_CERTIFICATES),
-    ("auth-tls-pass-certificate-to-upstream", OF_CLIENT_CERTIFICATES),
-    ("auth-tls-verify-depth", OF_CLIENT_CERTIFICATES),
     ("custom-headers", OF_HTTP_ROUTES),
     ("custom-http-errors", "backend errors are passed through unchanged; serve error pages from the application"),
     ("default-backend", "without a ready pod the response is 503; backend errors are passed through unchanged"),
@@ -94,10 +83,6 @@ const IGNORED: &[(&str, &str)] = &[
         "the cookie is the same for all browsers; set SameSite with session-cookie-samesite",
     ),
     ("ssl-ciphers", "TLS 1.2 and 1.3 use a fixed set of modern cipher suites"),
-    (
-        "ssl-passthrough",
-        "TLS is terminated at the gateway; to pass it through, use a TLSRoute on a listener with mode Passthrough",
-    ),
     ("upstream-hash-by", "for sticky sessions, use affinity: cookie, or sessionAffinity: ClientIP on the Service"),
     ("upstream-hash-by-subset", "it belongs to upstream-hash-by, which is not supported"),
     ("upstream-hash-by-subset-size", "it belongs to upstream-hash-by, which is not supported"),

@@ -183,8 +183,8 @@ codes! {
     /// Ingresses name different Secrets for one TLS host. The oldest Ingress owns the host, and only its namespace can
     /// add certificates. Name the same Secret in all of them, or keep only one TLS entry.
     TLS_HOST_TAKEN = "MG0403", Warning;
-    /// A TLS entry of an Ingress names no Secret, so it provides no certificate. Set `secretName` to a Secret of type
-    /// `kubernetes.io/tls`.
+    /// A TLS entry of an Ingress names no Secret, and neither a default certificate nor another entry serves all of its
+    /// hosts. Set `secretName`, or `spec.ingress.defaultCertificate` in the GatewayParameters of the class.
     TLS_WITHOUT_SECRET = "MG0404", Warning;
     /// The `backend-protocol` annotation of an Ingress is overridden by the Service port's `appProtocol` or by another
     /// Ingress. Make them agree.
@@ -223,6 +223,24 @@ codes! {
     /// The address in `auth-url` is one that peers may not connect to, so requests get 500. Name the Service behind
     /// it, or allow the address under `spec.externalBackends` in the class's GatewayParameters.
     AUTH_HOST = "MG0431", Error;
+    /// A host is redirected to HTTPS but has no certificate, so clients cannot follow the redirect. Add the host to
+    /// `spec.tls`, or give the class a default certificate. Behind a proxy that terminates TLS, set `trustedProxies`.
+    REDIRECT_WITHOUT_CERTIFICATE = "MG0440", Warning;
+    /// The Secret in `spec.ingress.defaultCertificate` does not exist or has no valid certificate, so hosts without a
+    /// certificate of their own are not served over TLS. Create the Secret.
+    DEFAULT_CERTIFICATE_NOT_FOUND = "MG0441", Error;
+    /// Ingresses of one namespace have different `auth-tls-*` annotations for a host. Those of the oldest apply to all
+    /// of them. Give them the same annotations, or keep the annotations on only one.
+    CLIENT_CERTIFICATES_DIFFER = "MG0442", Warning;
+    /// An Ingress in another namespace asks for client certificates on a host. ingress-nginx would apply that to every
+    /// path of the host, but meshgate does not let one namespace restrict another. Add `auth-tls-secret` to this Ingress.
+    CLIENT_CERTIFICATES_NOT_SHARED = "MG0443", Error;
+    /// The `ssl-passthrough` annotation is not applied to a host, and TLS is terminated there. Passthrough needs an exact
+    /// host with the path `/`, whose oldest Ingress is in the same namespace, and no restriction except source ranges.
+    PASSTHROUGH_UNUSED = "MG0444", Warning;
+    /// Another Ingress asks to pass TLS through for a host. Its pods then get all HTTPS requests, and the paths and
+    /// restrictions of this Ingress apply only to plain HTTP. Use separate hosts.
+    HOST_PASSED_THROUGH = "MG0445", Warning;
     /// A key in a controller's ConfigMap has no effect, or not the same as in ingress-nginx. The message says what
     /// happens instead.
     SETTING_IGNORED = "MG0460", Warning;

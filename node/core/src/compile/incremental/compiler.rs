@@ -32,7 +32,7 @@ pub struct Compiler {
     allocations: Allocations,
     world: World,
     resources: HashMap<Key, Resource>,
-    /// Reference counts of the certificates and CA bundles that Gateways and TLS hosts use.
+    /// Reference counts of the certificates and CA bundles that Gateways, TLS hosts and routes use.
     referred: Counts<Key>,
     /// The side results of compiling each route and Ingress.
     units: HashMap<Key, RouteOutput>,
@@ -308,7 +308,10 @@ impl Compiler {
             None => self.units.remove(key),
         };
         delta.affected.insert(key.clone());
+        let both = self.resources.get(key).into_iter().chain(&resource);
+        let bundles = both.flat_map(certificates::referred_by).cloned().collect();
         self.put(delta, key.clone(), resource);
+        self.publish_secrets(bundles, delta);
     }
 
     /// Records an object's status. If the object's current version is rejected, the status reports that.

@@ -76,13 +76,15 @@ impl Dirty {
         }
     }
 
-    /// Adds the canaries of dirty Ingresses, and the main Ingresses of dirty canaries.
+    /// Adds the canaries of dirty Ingresses, the main Ingresses of dirty canaries, and those that share a dirty
+    /// Ingress's client certificate settings.
     pub(crate) fn spread(&mut self, World { objects, classes, .. }: &World) {
         let ingresses = self.units.iter().filter(|name| name.kind == ObjectKind::Ingress);
         let company = ingresses.filter_map(|name| {
             let (meta, ingress) = as_member(objects.get(name.kind, &name.namespace, &name.name)?)?;
             let class = members::class_of(objects, (meta, ingress)).ok()?;
-            Some(classes.get(&gateway_key(class))?.canary_group(ingress))
+            let class = classes.get(&gateway_key(class))?;
+            Some(class.canary_group(ingress).into_iter().chain(class.sharing_client_certificates(ingress)))
         });
         let company: Vec<Key> = company.flatten().collect();
         self.units.extend(company.into_iter().map(ingress_name));
@@ -135,10 +137,12 @@ impl Dirty {
         new: Option<IngressEntry<'_>>,
     ) {
         let Some(class) = class.and_then(|key| classes.get_mut(&key)) else { return };
-        let unused = class.is_unused();
+        let (unused, passes) = (class.is_unused(), class.has_passthrough());
         self.units.extend(class.replace(old, new).into_iter().map(ingress_name));
         // In modes `service` and `host`, a class without Ingresses has no address.
         self.all |= class.is_unused() != unused;
+        // The class may gain or lose its HTTPS port.
+        self.all |= class.has_passthrough() != passes;
     }
 }
 
@@ -164,7 +168,8 @@ fn same_shape(old: Option<&Object>, new: Option<&Object>) -> bool {
 fn same_use(old: Option<&Object>, new: Option<&Object>) -> bool {
     match (old.map(|object| &object.spec), new.map(|object| &object.spec)) {
         (Some(Spec::Certificate(old)), Some(Spec::Certificate(new))) => {
-            old.authorities.is_empty() == new.authorities.is_empty()
+            // The names decide which of an Ingress's unlisted hosts the certificate serves.
+            old.authorities.is_empty() == new.authorities.is_empty() && old.dns_names == new.dns_names
         }
         (Some(Spec::TrustBundle(_)), Some(Spec::TrustBundle(_))) => true,
         _ => false,

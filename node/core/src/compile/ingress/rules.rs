@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use super::access;
 use super::canaries;
+use super::client_certificates::ClientChecks;
+use super::host_tls;
 use super::host_wide::HostWideEffects;
 use super::inherit;
 use crate::compile::diagnostics::status::{
@@ -68,6 +70,7 @@ fn route(
     let mut unit = RouteOutput::default();
     let whole = HostWideEffects::read(world, class, (meta, ingress), &mut unit.findings);
     let (declared, ingress) = (ingress, &*whole.ingress);
+    let clients = ClientChecks::read(world, class, (meta, ingress), &mut unit.findings);
     let locks = access::authentication(world, class, (meta, ingress), &mut unit.findings);
     let mut body = IngressRuleCompiler {
         world,
@@ -81,6 +84,7 @@ fn route(
     };
     let paths = body.paths(declared);
     let mut hosts: BTreeSet<HostPattern> = paths.iter().map(|path| host(path)).collect();
+    body.pathless_hosts(&mut hosts);
     hosts.extend(ingress.default_backend.is_some().then_some(HostPattern::Any));
     body.app_root(&hosts);
     let others = body.other_hosts(&hosts);
@@ -95,7 +99,7 @@ fn route(
     }
     if let Some(backend) = &ingress.default_backend {
         let first = body.rules.len();
-        body.default_backend(&hosts, backend);
+        body.default_backend(&hosts, backend, clients.is_empty());
         body.rules[first..].iter_mut().for_each(|rule| rule.broken |= whole.is_any_closed());
     }
     hosts.extend(others);
@@ -104,8 +108,10 @@ fn route(
     if class.per_host_listeners {
         older_peers::expand_attachments(&mut attachments, &class.tls);
     }
-    let IngressRuleCompiler { mut unit, rules, unresolved, .. } = body;
+    let IngressRuleCompiler { mut unit, mut rules, unresolved, .. } = body;
     unit.hosts.extend(hosts);
+    clients.apply(&mut rules);
+    attachments.extend(host_tls::finish(world, class, (meta, ingress), &rules, &mut unit));
     let resource = (!attachments.is_empty() && !rules.is_empty()).then(|| {
         Resource::Route(Route {
             generation: meta.generation,
@@ -169,15 +175,36 @@ struct IngressRuleCompiler<'a> {
 impl<'a> IngressRuleCompiler<'a> {
     /// Adds the default backend for the Ingress's hosts and for all hosts that no Ingress names. It skips hosts where
     /// another Ingress has a catch-all rule, so that an older default backend cannot win against that rule.
-    fn default_backend(&mut self, hosts: &BTreeSet<HostPattern>, backend: &BackendRef) {
+    fn default_backend(&mut self, hosts: &BTreeSet<HostPattern>, backend: &BackendRef, may_share: bool) {
         let field = "spec.defaultBackend";
         let taken = |host: &&HostPattern| self.class.taken_from(self.meta, host);
         // One rule for all hosts works only if no host is taken or needs an HTTPS redirect.
-        if !hosts.iter().any(|host| taken(&host) || self.to_https(host).is_some()) {
+        if may_share && !hosts.iter().any(|host| taken(&host) || self.to_https(host).is_some()) {
             return self.rule(field, field, None, prefix("/"), backend);
         }
         for host in hosts.iter().filter(|host| !taken(host)).collect::<Vec<_>>() {
             self.rule(field, field, Some(host.clone()), prefix("/"), backend);
+            if let Some(rule) = self.rules.last_mut() {
+                rule.name = Some(Rule::DEFAULT_BACKEND.to_owned());
+            }
+        }
+    }
+
+    /// Adds the hosts of rules without paths to `hosts`. Without a default backend, their requests pass the Ingress's
+    /// filters and then get 404.
+    fn pathless_hosts(&mut self, hosts: &mut BTreeSet<HostPattern>) {
+        let ingress = self.ingress;
+        for (field, name) in &ingress.options.pathless_hosts {
+            let host = HostPattern::of_ingress(name);
+            let is_new = hosts.insert(host.clone());
+            if !is_new || ingress.default_backend.is_some() || self.class.taken_from(self.meta, &host) {
+                continue;
+            }
+            self.rule_to(field, Some(host), prefix("/"), Vec::new());
+            // With nothing to apply, the rule only keeps wildcards off the host, and default backends still serve it.
+            if let Some(rule) = self.rules.last_mut().filter(|rule| rule.filters.is_empty() && !rule.broken) {
+                rule.matches.iter_mut().for_each(|one| one.path = PathMatch::Regex(NEVER.to_owned()));
+            }
         }
     }
 
@@ -297,7 +324,9 @@ impl<'a> IngressRuleCompiler<'a> {
                     let mut names = tls.hosts.iter().chain(&tls.aliases);
                     tls.hosts.is_empty() || names.any(|name| HostPattern::of_ingress(name).covers(host))
                 };
-                let own = self.ingress.tls.iter().any(named);
+                let own = self.ingress.tls.iter().any(named)
+                    || self.class.tls.has_default() && !self.ingress.tls.is_empty() && *host != HostPattern::Any
+                    || self.class.expects_default_certificate(&self.meta.object.namespace, host);
                 let is_ours = |key: &Key| key.namespace == self.meta.object.namespace;
                 let counts = |(host, certificates): (&HostPattern, &[Key])| {
                     own || (*host != HostPattern::Any && certificates.iter().any(is_ours))
@@ -347,6 +376,11 @@ impl<'a> IngressRuleCompiler<'a> {
             BackendTarget::Invalid { reason: problem.reason.to_owned() }
         });
         self.check_protocol(below, &target);
+        self.rule_to(field, host, path, vec![Backend { target, weight: backend.weight, filters: Vec::new() }]);
+    }
+
+    /// Adds a rule with the Ingress's filters.
+    fn rule_to(&mut self, field: &str, host: Option<HostPattern>, path: PathMatch, backends: Vec<Backend>) {
         let options = &self.ingress.options;
         let redirect = self.to_https(host.as_ref().unwrap_or(&HostPattern::Any)).filter(|_| !is_challenge(&path));
         let cors = options.cors.clone().map(Filter::Cors);
@@ -355,7 +389,7 @@ impl<'a> IngressRuleCompiler<'a> {
         let filters = redirect.into_iter().chain(filters).chain(locks).chain(cors).collect();
         let filters = access::on_path(options, &path, filters);
         self.unit.fields.push(field.to_owned());
-        self.push(host, path, filters, vec![Backend { target, weight: backend.weight, filters: Vec::new() }]);
+        self.push(host, path, filters, backends);
     }
 
     /// Splits the last rule's requests with a canary.

@@ -1,6 +1,7 @@
 //! The state of each IngressClass: its implicit Gateway, and an index of how its Ingresses use each host.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::controller::Controller;
 use super::members::{self, IngressEntry, gateway_key, key};
@@ -11,6 +12,7 @@ use crate::compile::codes;
 use crate::compile::gateway::addresses::{Allocation, AllocationRequest, listener_transports};
 use crate::compile::gateway::{parameters, unavailable};
 use crate::compile::matching::candidate::RouteCandidate;
+use crate::compile::objects::certificates::{certificate_key, no_certificate};
 use crate::compile::objects::store::Objects;
 use crate::intent::{Finding, Ingress, IngressParameters, Meta};
 use crate::snapshot::{Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, PathMatch, Protocol, TlsHost};
@@ -32,6 +34,10 @@ pub(crate) struct ClassState {
     pub(crate) listeners: Vec<Listener>,
     /// Whether its TLS hosts are published as separate listeners, for [`super::older_peers`].
     pub(crate) per_host_listeners: bool,
+    /// Whether it has trusted proxies, which may terminate TLS in front of it.
+    pub(crate) trusts_proxies: bool,
+    /// How often its Ingresses ask to pass a host's TLS through.
+    passthroughs: usize,
     hosts: HashMap<HostPattern, HostUsers>,
     members: usize,
     /// Whether it keeps its address and both ports without Ingresses (`keepWithoutIngresses`).
@@ -56,6 +62,8 @@ struct HostUsers {
     canaries: BTreeSet<RouteCandidate>,
     /// Ingresses with host-wide annotations.
     host_wide: BTreeSet<RouteCandidate>,
+    /// The number of Ingresses with a `spec.tls`, by namespace. Counted only if the class has a default certificate.
+    with_tls: BTreeMap<Arc<str>, usize>,
 }
 
 /// How an Ingress uses a host.
@@ -72,11 +80,18 @@ struct Roles {
     names: Vec<String>,
     /// Whether it restricts the host for other Ingresses too.
     closes: bool,
+    /// Whether it asks for client certificates.
+    verifies: bool,
+    passthrough: bool,
+    /// Whether it has the path `/`, whose backend gets the connections that are passed through.
+    passthrough_target: bool,
+    /// Whether it has a `spec.tls`, so that the default certificate is meant for the host.
+    tls: bool,
 }
 
 impl Roles {
     fn is_host_wide(&self) -> bool {
-        self.closes || !self.names.is_empty()
+        self.verifies || self.passthrough || self.closes || !self.names.is_empty()
     }
 }
 
@@ -96,7 +111,15 @@ fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
             roles.alias = true;
             continue;
         }
+        roles.passthrough_target |= ingress.options.tls.passthrough && path.path == "/";
         (roles.root, roles.plain, roles.expression) = (roles.root || root, !expression, expression);
+    }
+    for (name, roles) in all.iter_mut().filter(|(_, roles)| roles.plain || roles.expression) {
+        (roles.verifies, roles.tls) = (ingress.options.tls.clients.is_some(), !ingress.tls.is_empty());
+        roles.passthrough = ingress.options.tls.passthrough && matches!(name, HostPattern::Exact(_));
+    }
+    for (_, name) in &ingress.options.pathless_hosts {
+        all.entry(HostPattern::of_ingress(name)).or_default().default = true;
     }
     if default {
         all.entry(HostPattern::Any).or_default().default = true;
@@ -123,6 +146,7 @@ impl HostUsers {
     /// Adds (`comes`) or removes an Ingress, and collects the affected Ingresses in `concerned`.
     fn update(&mut self, who: &RouteCandidate, roles: &Roles, comes: bool, concerned: &mut BTreeSet<Key>) {
         let first = self.plain.first().cloned();
+        let oldest = self.oldest().cloned();
         let sets = [
             (&mut self.roots, roles.root),
             (&mut self.defaults, roles.default),
@@ -152,10 +176,29 @@ impl HostUsers {
         if self.plain.first() != first.as_ref() {
             concerned.extend(self.expressions.iter().map(RouteCandidate::key));
         }
+        let redirect_differs = roles.tls && self.count_tls(who.key().namespace, comes);
+        // The oldest Ingress's namespace decides about passthrough.
+        let owner_differs = !self.host_wide.is_empty() && self.oldest() != oldest.as_ref();
+        if redirect_differs || owner_differs || roles.verifies {
+            concerned.extend(self.mains().chain(self.defaults.iter().map(RouteCandidate::key)));
+        }
         if roles.is_host_wide() {
             concerned.extend(self.mains());
         }
         concerned.extend(self.canary_group(roles.canary));
+    }
+
+    /// Counts an Ingress with a `spec.tls`. Returns whether it is the first or was the last of its namespace.
+    fn count_tls(&mut self, namespace: Arc<str>, comes: bool) -> bool {
+        let before = self.with_tls.remove(&namespace).unwrap_or(0);
+        let now = if comes { before + 1 } else { before.saturating_sub(1) };
+        self.with_tls.extend((now > 0).then_some((namespace, now)));
+        before == 0 || now == 0
+    }
+
+    /// Returns the oldest Ingress that has this host in its rules.
+    fn oldest(&self) -> Option<&RouteCandidate> {
+        self.plain.first().into_iter().chain(self.expressions.first()).min()
     }
 
     /// Returns the non-canary Ingresses with paths on this host.
@@ -174,8 +217,11 @@ impl ClassState {
     fn new(objects: &Objects, meta: &Meta) -> Self {
         let parameters = parameters::of_class(objects, meta.object.kind, &meta.object.name).ok().flatten();
         let kept = parameters.is_some_and(|parameters| parameters.service.keep_without_ingresses);
-        let (tls, listeners, hosts) = Default::default();
+        let (listeners, hosts) = Default::default();
         let parameters = parameters.map(|parameters| parameters.ingress.clone()).unwrap_or_default();
+        let default = parameters.default_certificate.as_ref();
+        let default = default.and_then(|secret| objects.certificate(&secret.namespace, &secret.name));
+        let tls = TlsHosts::new(default.map(|(secret, _)| certificate_key(secret)));
         ClassState {
             controller: Controller::read(objects, meta, &parameters),
             meta: meta.clone(),
@@ -183,6 +229,8 @@ impl ClassState {
             tls,
             listeners,
             per_host_listeners: false,
+            trusts_proxies: false,
+            passthroughs: 0,
             hosts,
             members: 0,
             kept,
@@ -194,6 +242,35 @@ impl ClassState {
         self.listeners.iter().any(|listener| listener.protocol == Protocol::Https)
     }
 
+    /// Returns a finding if the class names a default certificate that does not exist.
+    pub(crate) fn check_default_certificate(&self) -> Option<Finding> {
+        let secret = self.parameters.default_certificate.as_ref().filter(|_| !self.tls.has_default())?;
+        let message = format!("spec.ingress.defaultCertificate: {}", no_certificate(&secret.namespace, &secret.name));
+        Some(codes::DEFAULT_CERTIFICATE_NOT_FOUND.at(&self.meta.object, "spec.parameters", message))
+    }
+
+    /// Returns whether an Ingress asks to pass TLS through, and the class allows that.
+    pub(crate) fn has_passthrough(&self) -> bool {
+        self.passthroughs > 0
+    }
+
+    /// Returns whether an Ingress of this namespace has the host in its rules and expects the default certificate.
+    pub(crate) fn expects_default_certificate(&self, namespace: &str, host: &HostPattern) -> bool {
+        *host != HostPattern::Any && self.hosts.get(host).is_some_and(|uses| uses.with_tls.contains_key(namespace))
+    }
+
+    /// Returns the oldest Ingress that has a host in its rules.
+    pub(crate) fn oldest(&self, host: &HostPattern) -> Option<Key> {
+        self.hosts.get(host)?.oldest().map(RouteCandidate::key)
+    }
+
+    /// Returns the Ingresses that an Ingress's client certificate settings may apply to.
+    pub(crate) fn sharing_client_certificates(&self, ingress: &Ingress) -> BTreeSet<Key> {
+        let hosts: BTreeSet<_> = ingress.options.tls.clients.iter().flat_map(|_| &ingress.paths).map(host).collect();
+        let uses = hosts.iter().filter_map(|host| self.hosts.get(host));
+        uses.flat_map(|uses| uses.mains().chain(uses.defaults.iter().map(RouteCandidate::key))).collect()
+    }
+
     /// Builds the implicit Gateway.
     pub(crate) fn gateway(&self, address: GatewayAddress, parameters: Parameters) -> Gateway {
         let (generation, listeners, tls_hosts) = (self.meta.generation, self.listeners.clone(), self.serves_tls());
@@ -203,7 +280,7 @@ impl ClassState {
     /// Returns the listeners that the class needs. Each matches every host.
     fn wanted_listeners(&self) -> impl Iterator<Item = Listener> {
         let http = Listener { name: "http".to_owned(), port: 80, protocol: Protocol::Http, ..TlsHost::listener() };
-        [http].into_iter().chain((self.kept || !self.tls.is_empty()).then(TlsHost::listener))
+        [http].into_iter().chain((self.kept || self.has_passthrough() || !self.tls.is_empty()).then(TlsHost::listener))
     }
 
     /// Records that an Ingress of the class changed from `old` to `new`. Returns the Ingresses that this affects.
@@ -216,7 +293,11 @@ impl ClassState {
         }
         self.members = (self.members + usize::from(new.is_some())).saturating_sub(usize::from(old.is_some()));
         for ((who, hosts), comes) in old.into_iter().map(|old| (old, false)).chain(new.map(|new| (new, true))) {
-            for (host, roles) in hosts {
+            for (host, mut roles) in hosts {
+                roles.tls &= self.tls.has_default();
+                roles.passthrough &= !self.parameters.terminates_all;
+                let by = isize::from(roles.passthrough);
+                self.passthroughs = self.passthroughs.saturating_add_signed(if comes { by } else { -by });
                 let uses = self.hosts.entry(host.clone()).or_default();
                 uses.update(&who, &roles, comes, &mut concerned);
                 if roles.plain || roles.expression {

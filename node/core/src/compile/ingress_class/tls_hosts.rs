@@ -2,17 +2,20 @@
 //! every name.
 //!
 //! The oldest Ingress that names a host chooses its certificate. Other Ingresses in its namespace may add theirs.
+//! The class's default certificate, if it has one, is the only one for all other names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::members::{IngressEntry, key};
+use super::paths::host;
 use crate::collections::{HashMap, HashSet};
 use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::objects::certificates::{certificate_key, no_certificate};
 use crate::compile::objects::store::Objects;
 use crate::compile::{Finding, codes};
-use crate::intent::{IngressTls, Meta};
+use crate::intent::{Ingress, IngressTls, Meta};
 use crate::snapshot::{HostPattern, Key, Resource, TlsHost};
+use crate::table::covers_name;
 
 /// An Ingress's request to serve a certificate for a host.
 #[derive(Debug, PartialEq)]
@@ -25,7 +28,7 @@ pub(crate) struct TlsClaim {
 /// The order of claims to a host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct ClaimRank {
-    /// An alias counts only if no Ingress names the host directly.
+    /// An alias or an unlisted host counts only if no Ingress names the host directly.
     is_alias: bool,
     by: RouteCandidate,
     /// The index in `spec.tls`, and the index in that entry's `hosts`.
@@ -43,7 +46,7 @@ impl ClaimRank {
 
 /// Returns the claims of those TLS entries of an Ingress that have a certificate.
 pub(crate) fn claims(objects: &Objects, (meta, ingress): IngressEntry<'_>) -> Vec<TlsClaim> {
-    let mut claims = Vec::new();
+    let (mut claims, mut unlisted) = (Vec::new(), unlisted_hosts(ingress));
     for (entry, tls) in ingress.tls.iter().enumerate() {
         let Ok(certificate) = certificate(objects, meta, tls, entry) else { continue };
         let mut claim = |host, is_alias, index| {
@@ -59,14 +62,45 @@ pub(crate) fn claims(objects: &Objects, (meta, ingress): IngressEntry<'_>) -> Ve
                 .enumerate()
                 .for_each(|(index, name)| claim(HostPattern::of_ingress(name), is_alias, Some(index)));
         }
+        // As in ingress-nginx, the first certificate that covers an unlisted host serves it.
+        let Some((_, secret)) = objects.certificate(&certificate.namespace, &certificate.name) else { continue };
+        for covered in unlisted.extract_if(.., |host| covers_name(&secret.dns_names, &host.to_string())) {
+            claim(covered, true, None);
+        }
     }
     claims
+}
+
+/// Returns the hosts in an Ingress's rules that none of its TLS entries names. Empty if it has no TLS entry.
+fn unlisted_hosts(ingress: &Ingress) -> Vec<HostPattern> {
+    if ingress.tls.is_empty() {
+        return Vec::new();
+    }
+    let names = ingress.tls.iter().flat_map(|tls| tls.hosts.iter().chain(&tls.aliases));
+    let listed: BTreeSet<HostPattern> = names.map(|name| HostPattern::of_ingress(name)).collect();
+    let is_listed =
+        |host: &HostPattern| listed.contains(host) || wildcard_of(host).is_some_and(|it| listed.contains(&it));
+    rule_hosts(ingress).into_iter().filter(|host| *host != HostPattern::Any && !is_listed(host)).collect()
+}
+
+fn rule_hosts(ingress: &Ingress) -> BTreeSet<HostPattern> {
+    let pathless = ingress.options.pathless_hosts.iter().map(|(_, name)| HostPattern::of_ingress(name));
+    ingress.paths.iter().map(host).chain(pathless).collect()
+}
+
+/// Returns the hosts that a TLS entry is meant for: those that it lists, or else those in the Ingress's rules.
+pub(crate) fn meant_hosts(ingress: &Ingress, tls: &IngressTls) -> BTreeSet<HostPattern> {
+    match tls.hosts.is_empty() {
+        true => rule_hosts(ingress),
+        false => tls.hosts.iter().map(|name| HostPattern::of_ingress(name)).collect(),
+    }
 }
 
 fn certificate(objects: &Objects, meta: &Meta, tls: &IngressTls, entry: usize) -> Result<Key, Box<Finding>> {
     let field = || format!("spec.tls[{entry}].secretName");
     let Some(name) = &tls.secret else {
-        let message = "no Secret is named, so this entry provides no certificate; name one of type kubernetes.io/tls";
+        let message = "no Secret is named, and the class has no default certificate, so not all hosts of this entry \
+                       have one; name a Secret, or set spec.ingress.defaultCertificate in the class's GatewayParameters";
         return Err(Box::new(codes::TLS_WITHOUT_SECRET.at(&meta.object, field(), message)));
     };
     let namespace = &meta.object.namespace;
@@ -79,6 +113,8 @@ fn certificate(objects: &Objects, meta: &Meta, tls: &IngressTls, entry: usize) -
 /// The claims of a class's Ingresses, and the resulting TLS hosts.
 #[derive(Debug, Default)]
 pub(crate) struct TlsHosts {
+    /// The class's default certificate.
+    default: Option<Key>,
     by_ingress: HashMap<Key, Vec<TlsClaim>>,
     /// The same claims by host and certificate, because thousands of Ingresses may name one wildcard.
     by_host: HashMap<HostPattern, BTreeMap<Key, BTreeSet<ClaimRank>>>,
@@ -109,6 +145,17 @@ pub(crate) struct TlsHostChanges {
 }
 
 impl TlsHosts {
+    /// Creates the state of a class without Ingresses. The default certificate takes effect at the first
+    /// [`TlsHosts::resolve`].
+    pub(crate) fn new(default: Option<Key>) -> Self {
+        TlsHosts { pending: default.iter().map(|_| HostPattern::Any).collect(), default, ..TlsHosts::default() }
+    }
+
+    /// Returns whether the class has a default certificate.
+    pub(crate) fn has_default(&self) -> bool {
+        self.default.is_some()
+    }
+
     /// Replaces an Ingress's claims. They take effect at the next [`TlsHosts::resolve`].
     pub(crate) fn set(&mut self, ingress: &Key, claims: Vec<TlsClaim>) {
         if self.of(ingress) == claims {
@@ -135,7 +182,11 @@ impl TlsHosts {
         for host in std::mem::take(&mut self.pending) {
             let mut claims = self.by_host.remove(&host).unwrap_or_default();
             claims.retain(|_, ranks| !ranks.is_empty());
-            let (before, now) = (self.resolved.remove(&host), ResolvedHost::of(&host, &claims));
+            let now = match self.default.clone().filter(|_| host == HostPattern::Any) {
+                Some(default) => Some(ResolvedHost { certificates: vec![default], firsts: Vec::new() }),
+                None => ResolvedHost::of(&host, &claims),
+            };
+            let before = self.resolved.remove(&host);
             let both = [before.as_ref(), now.as_ref()];
             let namespaces = both.map(|one| Some(one?.firsts.first()?.by.key().namespace));
             let shown = both.map(|one| one.map_or(&[][..], |one| &one.certificates));
@@ -203,7 +254,13 @@ impl TlsHosts {
 
     /// Returns the findings about an Ingress's `spec.tls`. Its claims must already be resolved.
     pub(crate) fn findings(&self, objects: &Objects, (meta, ingress): IngressEntry<'_>) -> Vec<Finding> {
-        let entries = ingress.tls.iter().enumerate();
+        // Another Ingress's entry without hosts does not count, because its certificate is for other names.
+        let is_served = |host: &HostPattern| self.covering(host).any(|(by, _)| *by != HostPattern::Any);
+        let needs_no_secret = |tls: &IngressTls| {
+            let hosts = meant_hosts(ingress, tls);
+            self.has_default() || !hosts.is_empty() && hosts.iter().all(is_served)
+        };
+        let entries = ingress.tls.iter().enumerate().filter(|(_, tls)| tls.secret.is_some() || !needs_no_secret(tls));
         let missing = entries.filter_map(|(entry, tls)| Some(*certificate(objects, meta, tls, entry).err()?));
         let judged = |claim| self.taken(meta, claim).or_else(|| self.under_wildcard(meta, claim));
         missing.chain(self.of(&key(meta)).iter().filter_map(judged)).collect()

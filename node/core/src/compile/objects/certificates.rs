@@ -110,11 +110,15 @@ fn trust_key(kind: ObjectKind, namespace: &str, name: &str) -> Key {
     Key::new(Kind::TrustBundle, namespace, &format!("{}/{name}", kind.name().to_ascii_lowercase()))
 }
 
-/// The certificates and bundles that a Gateway or a TLS host refers to.
+/// The certificates and bundles that a Gateway, a TLS host or the filters of a route refer to.
 pub(crate) fn referred_by(resource: &Resource) -> Vec<&Key> {
     match resource {
         Resource::Gateway(gateway) => gateway.references().collect(),
         Resource::TlsHost(host) => host.certificates.iter().collect(),
+        Resource::Route(route) => {
+            let filters = route.rules.iter().flat_map(|rule| &rule.filters);
+            filters.filter_map(|filter| Some(&filter.client_certificate()?.trust)).collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -123,17 +127,17 @@ pub(crate) fn referred_by(resource: &Resource) -> Vec<&Key> {
 /// has never read a valid version. Passwords are not restored.
 pub fn restore_certificates(object: &ObjectRef, published: impl Fn(&Key) -> Option<Resource>) -> Option<Object> {
     let [certificate, bundle] = keys(object);
-    let authorities = match published(&bundle) {
-        Some(Resource::TrustBundle(bundle)) => bundle.certificates,
-        _ => Vec::new(),
+    let (authorities, revocations) = match published(&bundle) {
+        Some(Resource::TrustBundle(bundle)) => (bundle.certificates, bundle.revocations),
+        _ => Default::default(),
     };
     let certificate = published(&certificate).filter(|_| object.kind == ObjectKind::Secret);
     let spec = match certificate {
         Some(Resource::Certificate(snapshot::Certificate { chain, key_hash, dns_names, not_after })) => {
-            Spec::Certificate(Certificate { chain, key_hash, dns_names, not_after, authorities })
+            Spec::Certificate(Certificate { chain, key_hash, dns_names, not_after, authorities, revocations })
         }
         _ if authorities.is_empty() => return None,
-        _ => Spec::TrustBundle(TrustBundle { certificates: authorities }),
+        _ => Spec::TrustBundle(TrustBundle { certificates: authorities, revocations }),
     };
     let meta = Meta { object: object.clone(), generation: 0, created: None, labels: BTreeMap::new() };
     Some(Object { meta, spec })
@@ -153,7 +157,13 @@ pub(crate) fn resource(objects: &Objects, key: &Key) -> Option<Resource> {
     }
     let (kind, name) = key.name.split_once('/')?;
     let kind = if kind == "secret" { ObjectKind::Secret } else { ObjectKind::ConfigMap };
-    Some(convert::trust_bundle(objects.authorities(kind, &key.namespace, name)?))
+    let revocations = match &objects.get(kind, &key.namespace, name)?.spec {
+        Spec::TrustBundle(TrustBundle { revocations, .. }) | Spec::Certificate(Certificate { revocations, .. }) => {
+            revocations
+        }
+        _ => return None,
+    };
+    Some(convert::trust_bundle(objects.authorities(kind, &key.namespace, name)?, revocations))
 }
 
 /// The key of a Secret's resource.

@@ -105,8 +105,11 @@ pub(crate) fn slice(meta: &Meta, declared: &EndpointSlice) -> Option<Resource> {
 }
 
 /// Converts CA certificates.
-pub(crate) fn trust_bundle(certificates: &[Vec<u8>]) -> Resource {
-    Resource::TrustBundle(snapshot::TrustBundle { certificates: certificates.to_vec() })
+pub(crate) fn trust_bundle(certificates: &[Vec<u8>], revocations: &[Vec<u8>]) -> Resource {
+    Resource::TrustBundle(snapshot::TrustBundle {
+        certificates: certificates.to_vec(),
+        revocations: revocations.to_vec(),
+    })
 }
 
 /// Converts the public half of a TLS Secret.

@@ -6,7 +6,7 @@ use meshgate_core::snapshot::{ClientValidation, ClientValidationMode, Key};
 use meshgate_core::table::Table;
 use meshgate_identity::ClientCertificate;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
@@ -14,13 +14,15 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 
 /// Maximum number of CA names sent to a client. With more CAs none are sent, which lets the client try any certificate
 /// (RFC 8446 4.2.4).
-const MAX_HINTS: usize = 64;
+pub(super) const MAX_HINTS: usize = 64;
 
 /// How a listener checks its clients' certificates.
 pub struct ClientVerifier {
     checks: Arc<dyn ClientCertVerifier>,
     mode: ClientValidationMode,
     trust: Arc<[Key]>,
+    roots: Arc<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ClientVerifier {
@@ -38,14 +40,25 @@ impl ClientVerifier {
                 }
             }
         }
-        let hints = roots.len();
-        let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
+        let (hints, roots) = (roots.len(), Arc::new(roots));
+        let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider));
         if hints > MAX_HINTS {
             builder = builder.clear_root_hint_subjects();
         }
         let checks = builder.build();
         let checks = checks.inspect_err(|error| tracing::warn!(%error, "cannot verify client certificates")).ok()?;
-        Some(ClientVerifier { checks, mode: validation.mode, trust: validation.trust.as_slice().into() })
+        let (trust, algorithms) = (validation.trust.as_slice().into(), provider.signature_verification_algorithms);
+        Some(ClientVerifier { checks, mode: validation.mode, trust, roots, algorithms })
+    }
+
+    /// Returns the certificates among `others` that link a verified `leaf` to a trusted CA, its issuer first.
+    pub fn intermediates(&self, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Vec<Vec<u8>> {
+        let Ok(leaf) = webpki::EndEntityCert::try_from(leaf) else { return Vec::new() };
+        let (now, usage) = (UnixTime::now(), webpki::KeyUsage::client_auth());
+        match leaf.verify_for_usage(self.algorithms.all, &self.roots.roots, others, now, usage, None, None) {
+            Ok(path) => path.intermediate_certificates().map(|one| one.der().to_vec()).collect(),
+            Err(_) => Vec::new(),
+        }
     }
 
     /// Returns the verifier for the handshake.

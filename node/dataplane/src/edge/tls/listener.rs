@@ -13,6 +13,7 @@ use rustls::server::{ClientHello, NoServerSessionStorage, ProducesTickets, Resol
 use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, SignatureAlgorithm, SupportedProtocolVersion, version};
 
+use super::chain_collector::ChainCollector;
 use super::client_auth::ClientVerifier;
 
 /// A content hash, used to detect changes.
@@ -64,11 +65,29 @@ pub struct HandshakeConfig {
     pub config: Arc<ServerConfig>,
     /// The verifier of client certificates, if the listener requests them.
     pub clients: Option<ClientVerifier>,
+    /// Whether it requests a certificate that a filter will verify.
+    pub collects_chain: bool,
+    versions: Vec<&'static SupportedProtocolVersion>,
     tickets: Option<Arc<dyn ProducesTickets>>,
     http3: bool,
 }
 
 impl HandshakeConfig {
+    /// Returns this configuration with a request for a client certificate. It resumes no session, because a resumed
+    /// handshake presents no certificate.
+    pub fn collecting(&self, collector: ChainCollector) -> Option<HandshakeConfig> {
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(self.config.crypto_provider()))
+            .with_protocol_versions(&self.versions)
+            .ok()?
+            .with_client_cert_verifier(Arc::new(collector))
+            .with_cert_resolver(Arc::clone(&self.config.cert_resolver));
+        config.alpn_protocols.clone_from(&self.config.alpn_protocols);
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        let (config, versions) = (Arc::new(config), self.versions.clone());
+        Some(HandshakeConfig { config, clients: None, collects_chain: true, versions, tickets: None, http3: false })
+    }
+
     /// Returns whether clients may use HTTP/3. It requires TLS 1.3, and is served without client certificates.
     pub fn http3(&self) -> bool {
         self.http3
@@ -90,7 +109,7 @@ impl ResumptionPolicy {
     fn of(table: &Table, listener: &Listener) -> Self {
         let clients = listener.clients.as_ref().map(|clients| {
             let bundles = clients.trust.iter().filter_map(|key| table.trust_bundle(key));
-            let certificates = bundles.flat_map(|TrustBundle { certificates }| certificates);
+            let certificates = bundles.flat_map(|TrustBundle { certificates, .. }| certificates);
             (clients.clone(), Fingerprint::of(certificates.map(Vec::as_slice)))
         });
         ResumptionPolicy {
@@ -170,7 +189,14 @@ fn make(
     }
     let newest = versions(listener.versions).contains(&&version::TLS13);
     let http3 = listener.protocol == Protocol::Https && clients.is_none() && newest;
-    Some(HandshakeConfig { config: Arc::new(config), clients, tickets, http3 })
+    Some(HandshakeConfig {
+        config: Arc::new(config),
+        clients,
+        collects_chain: false,
+        versions: versions(listener.versions),
+        tickets,
+        http3,
+    })
 }
 
 /// Creates session ticket keys for one listener, so that another listener's tickets are not valid on it.

@@ -10,6 +10,7 @@ mod backend;
 mod basic_auth;
 mod block;
 mod body_size;
+mod client_certificate;
 mod client_ranges;
 mod compress;
 mod cors;
@@ -78,6 +79,7 @@ pipeline! {
     }
     /// Decides whether the client may send the request. The cheap checks come first.
     Access as run_access {
+        ClientCertificate => client_certificate::apply,
         Limits => limits::apply,
         Clients => client_ranges::apply,
         BodySize => body_size::apply,
@@ -103,6 +105,9 @@ pub(super) async fn before_authorization(request: &mut FilteredRequest<'_>) -> R
     for filters in [request.routed.gateway_filters(), request.routed.filters()] {
         run_entry(filters, request).await?;
     }
+    if request.routed.matched.action.guarded {
+        client_certificate::before_all(request).await?;
+    }
     run_preflight(request.routed.filters(), request).await
 }
 
@@ -120,6 +125,11 @@ pub(super) async fn prepare<'a>(
     request: &mut FilteredRequest<'a>,
     session: Option<&SessionToken>,
 ) -> Result<Choice<'a>, LocalReply> {
+    let matched = request.routed.matched;
+    // An Ingress's rule without paths has filters, but nothing to serve.
+    if matched.action.backends.is_empty() && !matched.action.broken && matched.route.kind == Kind::Ingress {
+        return Err(LocalReply::rejected(http::StatusCode::NOT_FOUND, "no_route"));
+    }
     let logins = &request.routed.connection.logins;
     let choice = backend::choose(&request.routed.view.table, request.routed.matched.action, (session, logins))?;
     // A backend's own filters apply to the requests that would go to it (HTTPBackendRef.filters).

@@ -79,7 +79,7 @@ struct SessionStats {
 const CUT: &str = "cut";
 
 /// Reasons that are not a failure of the mesh or of a backend.
-const BENIGN_REASONS: [&str; 6] = [OK, CUT, "client_gone", "idle", "no_route", "unanswered"];
+const BENIGN_REASONS: [&str; 7] = [OK, CUT, "client_denied", "client_gone", "idle", "no_route", "unanswered"];
 
 impl Layer4Session {
     /// Finds the route and chooses a backend. If there is none, records that and returns `None`.
@@ -96,6 +96,8 @@ impl Layer4Session {
         let chosen = decision.and_then(|decision| decision.route).and_then(|matched| {
             stats.route = format!("{}/{}", matched.route.namespace, matched.route.name);
             stats.rule = Some(matched.rule());
+            stats.reason = "client_denied";
+            matched.action.admits_connection(info.client.ip()).then_some(())?;
             stats.reason = "no_backend";
             let backends = &matched.action.backends;
             let backend = backends.get(choose_backend(backends, rand::random())?)?;

@@ -69,6 +69,9 @@ async fn serve(
         Err(refused) => return send_local_reply(context, exchange, &local_reply::refused(refused)),
     };
     exchange.record_target(&canonical.host, &canonical.path, &view.table);
+    if let Some(forwarded) = &connection.forwarded_certificate {
+        forwarded.apply(&mut parts.headers, context.keep_underscores);
+    }
     let decision = match &passing {
         Some(passing) => Decision::Rule(passing.matched()),
         None => connection.route(&view.table, &canonical, &parts),

@@ -18,6 +18,7 @@ use meshgate_tunnel::StreamPrincipal;
 use parking_lot::Mutex;
 
 use super::caller::Caller;
+use super::client_certificate::{ForwardedCertificate, PresentedChain};
 use super::clock::Clock;
 use super::credentials::CredentialCache;
 use super::limits::ClientLimiter;
@@ -111,6 +112,10 @@ pub struct ConnectionInfo {
     pub sni: Option<String>,
     /// The client's certificate, if the listener verified one.
     pub certificate: Option<Arc<ClientCertificate>>,
+    /// What the client presented, if the handshake requested a certificate for a filter to check.
+    pub presented: Option<Arc<PresentedChain>>,
+    /// The `Client-Cert` headers, if the Gateway sets them.
+    pub forwarded_certificate: Option<Box<ForwardedCertificate>>,
     /// The TLS version, as logs show it.
     pub tls_version: Option<&'static str>,
     /// The connection details that `sanitize` needs.

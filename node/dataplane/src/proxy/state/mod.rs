@@ -2,6 +2,7 @@
 
 pub(crate) mod auth_cache;
 pub(crate) mod caller;
+pub(crate) mod client_certificate;
 pub(crate) mod clock;
 pub(crate) mod context;
 pub(crate) mod credentials;

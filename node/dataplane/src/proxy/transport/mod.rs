@@ -7,7 +7,7 @@ pub(crate) mod socket;
 pub(crate) mod tls;
 pub(crate) mod tunnel;
 pub(crate) mod upgrade;
-mod verifier;
+pub(crate) mod verifier;
 
 use std::task::Poll;
 

@@ -50,20 +50,20 @@ impl Verifier {
             && matches!(certificate.subject_alternative_name(), Ok(None))
             && common.any(|name| name.eq_ignore_ascii_case(&server.to_str()))
     }
+}
 
-    /// Verifies a TLS 1.2 signature with a bare public key.
-    fn verify_tls12_with_key(
-        &self,
-        message: &[u8],
-        key: &SubjectPublicKeyInfoDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let key = RawPublicKeyEntity::try_from(key).map_err(|_| CertificateError::BadEncoding)?;
-        let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        let mut algorithms = of_scheme.flat_map(|(_, algorithms)| *algorithms);
-        let valid = algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok());
-        valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
-    }
+/// Verifies a TLS 1.2 signature with a bare public key.
+pub(crate) fn verify_tls12_with_key(
+    message: &[u8],
+    key: &SubjectPublicKeyInfoDer<'_>,
+    signed: &DigitallySignedStruct,
+    algorithms: &WebPkiSupportedAlgorithms,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = RawPublicKeyEntity::try_from(key).map_err(|_| CertificateError::BadEncoding)?;
+    let of_scheme = algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+    let mut algorithms = of_scheme.flat_map(|(_, algorithms)| *algorithms);
+    let valid = algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok());
+    valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
 }
 
 /// Checks that a certificate is valid now, and for a server.
@@ -114,7 +114,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         match self.as_named(certificate) {
             _ if self.skip_verification => Ok(HandshakeSignatureValid::assertion()),
-            Some(named) => self.verify_tls12_with_key(message, &named.public_key().raw.into(), signed),
+            Some(named) => verify_tls12_with_key(message, &named.public_key().raw.into(), signed, &self.algorithms),
             None => verify_tls12_signature(message, certificate, signed, &self.algorithms),
         }
     }

@@ -148,6 +148,7 @@ impl Compiler {
         for ((key, mut class), tls_hosts) in classes.into_iter().zip(tls_hosts) {
             let allotment = allotments.remove(&key).unwrap_or_default();
             findings.extend(class.serve(&allotment));
+            findings.extend(class.check_default_certificate());
             let meta = &class.meta;
             let of_class = parameters::of_class(objects, meta.object.kind, &meta.object.name);
             let unsettled = of_class.is_err();
@@ -159,6 +160,7 @@ impl Compiler {
             statuses.push(ObjectStatus { asks, ..status(meta, None, Vec::new()) });
             if let Some(address) = allotment.address {
                 let mut gateway = class.gateway(address, parameters);
+                class.trusts_proxies = gateway.parameters.trusted_proxies.as_ref().is_some_and(|all| !all.is_empty());
                 class.per_host_listeners = self.world.older_peers && older_peers::fit(&class.tls);
                 if class.per_host_listeners {
                     older_peers::expand_listeners(&mut gateway, &class.tls);

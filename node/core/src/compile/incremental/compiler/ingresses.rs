@@ -72,7 +72,7 @@ impl Compiler {
     }
 
     /// Publishes those of the given certificates and CA bundles that are referenced, and removes the others.
-    fn publish_secrets(&mut self, keys: BTreeSet<Key>, delta: &mut Delta) {
+    pub(super) fn publish_secrets(&mut self, keys: BTreeSet<Key>, delta: &mut Delta) {
         for key in keys {
             let used = self.referred.has(&key) || self.world.policies.bundles.has(&key);
             // One that stays published is refreshed when its Secret changes.

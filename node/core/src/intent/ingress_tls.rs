@@ -1,0 +1,24 @@
+//! The annotations of an Ingress that change how TLS is handled for its hosts.
+
+use super::ObjectReference;
+use crate::snapshot::ClientCertificateRules;
+
+/// The host-wide TLS settings of an Ingress.
+#[derive(Clone, Debug, PartialEq, Default)]
+pub struct HostTlsOptions {
+    /// `auth-tls-secret` and its related annotations.
+    pub clients: Option<Box<ClientCertificateOptions>>,
+    /// `auth-tls-verify-client: off`: pods are told that the client has no certificate.
+    pub clients_off: bool,
+    /// `ssl-passthrough`.
+    pub passthrough: bool,
+}
+
+/// Client certificate settings (`auth-tls-*`).
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClientCertificateOptions {
+    /// `auth-tls-secret`.
+    pub secret: ObjectReference,
+    /// The other annotations.
+    pub rules: ClientCertificateRules,
+}

@@ -1,0 +1,102 @@
+//! Verifies a client's certificate chain by the rules that nginx has from OpenSSL: the chain must end at a self-signed
+//! CA of the bundle, and if the bundle has revocation lists, every issuer in the chain needs a current one.
+
+mod name;
+
+use meshgate_core::snapshot::TrustBundle;
+use rustls::crypto::aws_lc_rs;
+use rustls_pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
+use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity, VerifiedPath};
+use x509_parser::prelude::{ASN1Time, CertificateRevocationList, FromDer as _, X509Certificate, X509Version};
+
+pub(crate) use name::rfc2253;
+
+/// The most certificates besides its own that are taken from a client.
+const MAX_INTERMEDIATES: usize = 8;
+
+/// Why a chain is not accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ChainError {
+    /// No trusted CA has issued the certificate.
+    UnknownIssuer,
+    /// It is malformed, expired, revoked or not meant for a client, or its chain is too long.
+    Invalid,
+}
+
+type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
+
+/// Verifies a chain, leaf first, with at most `depth` intermediate CAs.
+pub(crate) fn verify(chain: &[CertificateDer<'_>], bundle: &TrustBundle, depth: u32) -> Result<(), ChainError> {
+    let (der, presented) = chain.split_first().ok_or(ChainError::Invalid)?;
+    let leaf = parse(der).filter(is_usable_by_client).ok_or(ChainError::Invalid)?;
+    let authorities = bundle.certificates.iter().filter_map(|der| Some((CertificateDer::from(&der[..]), parse(der)?)));
+    let (roots, others): (Vec<_>, Vec<_>) = authorities
+        .filter(|(_, authority)| authority.validity().is_valid())
+        .partition(|(_, authority)| authority.subject().as_raw() == authority.issuer().as_raw());
+    let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms.all;
+    let check_revocation = |certificate: &X509Certificate<'_>| check_revocation(certificate, &bundle.revocations);
+    // webpki rejects these two kinds, which `openssl x509 -req` and `openssl req -x509` make by default.
+    if leaf.version() == X509Version::V1 || leaf.is_ca() {
+        let is_issued = roots.iter().any(|(_, root)| is_signed_by(&leaf, root, algorithms));
+        return if is_issued { check_revocation(&leaf) } else { Err(ChainError::UnknownIssuer) };
+    }
+    let anchors: Vec<_> = roots.iter().filter_map(|(der, _)| webpki::anchor_from_trusted_cert(der).ok()).collect();
+    let presented = presented.iter().take(MAX_INTERMEDIATES).map(|der| CertificateDer::from(&der[..]));
+    let intermediates: Vec<CertificateDer<'_>> = others.iter().map(|(der, _)| der.clone()).chain(presented).collect();
+    let check_path = |path: &VerifiedPath<'_>| {
+        if path.intermediate_certificates().count() > depth as usize {
+            return Err(webpki::Error::PathLenConstraintViolated);
+        }
+        let is_good = |der: CertificateDer<'_>| parse(&der).is_some_and(|one| check_revocation(&one).is_ok());
+        let all_good =
+            check_revocation(&leaf).is_ok() && path.intermediate_certificates().all(|one| is_good(one.der()));
+        if all_good { Ok(()) } else { Err(webpki::Error::CertRevoked) }
+    };
+    let entity = EndEntityCert::try_from(der).map_err(|_| ChainError::Invalid)?;
+    let (now, usage) = (UnixTime::now(), KeyUsage::client_auth());
+    match entity.verify_for_usage(algorithms, &anchors, &intermediates, now, usage, None, Some(&check_path)) {
+        Ok(_) => Ok(()),
+        Err(webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey) => {
+            Err(ChainError::UnknownIssuer)
+        }
+        Err(_) => Err(ChainError::Invalid),
+    }
+}
+
+/// Parses a DER certificate.
+pub(crate) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
+}
+
+fn is_usable_by_client(certificate: &X509Certificate<'_>) -> bool {
+    let usage = certificate.extended_key_usage();
+    certificate.validity().is_valid() && usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.client_auth))
+}
+
+fn is_signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>, algorithms: Algorithms) -> bool {
+    let may_issue = issuer.is_ca() || issuer.version() == X509Version::V1;
+    // Name constraints are not evaluated here, so a CA that has them cannot vouch for such a certificate.
+    let may_issue = may_issue && matches!(issuer.name_constraints(), Ok(None));
+    if !may_issue || certificate.issuer().as_raw() != issuer.subject().as_raw() {
+        return false;
+    }
+    let key = issuer.public_key().raw.into();
+    let Ok(key) = RawPublicKeyEntity::try_from(&key) else { return false };
+    let (signed, signature) = (certificate.tbs_certificate.as_ref(), &certificate.signature_value.data);
+    algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, signed, signature).is_ok())
+}
+
+/// The lists come from the same Secret as the CAs, so their signatures need no check.
+fn check_revocation(certificate: &X509Certificate<'_>, lists: &[Vec<u8>]) -> Result<(), ChainError> {
+    let mut is_covered = lists.is_empty();
+    for (_, list) in lists.iter().filter_map(|der| CertificateRevocationList::from_der(der).ok()) {
+        if list.issuer().as_raw() != certificate.issuer().as_raw() {
+            continue;
+        }
+        if list.iter_revoked_certificates().any(|revoked| *revoked.serial() == certificate.serial) {
+            return Err(ChainError::Invalid);
+        }
+        is_covered |= list.next_update().is_none_or(|next| next >= ASN1Time::now());
+    }
+    if is_covered { Ok(()) } else { Err(ChainError::Invalid) }
+}
