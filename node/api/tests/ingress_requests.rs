@@ -5,6 +5,9 @@
 #[path = "ingress_requests/access.rs"]
 mod access;
 
+#[path = "ingress_requests/hosts.rs"]
+mod hosts;
+
 use std::sync::Arc;
 
 use meshgate_api::translate::translate;

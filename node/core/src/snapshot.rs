@@ -13,8 +13,8 @@ use crate::sanitize::Cidr;
 mod access;
 mod auth;
 mod blocklist;
-mod compression;
 mod client_certificate;
+mod compression;
 mod filter;
 mod host;
 mod key;
@@ -31,10 +31,10 @@ pub use crate::compat::snapshot::*;
 pub use access::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords};
 pub use auth::{AuthCache, AuthOptions, LocalHost};
 pub use blocklist::{Blocklist, ValuePatterns};
-pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
 pub use client_certificate::{
     CertificateForwarding, ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules,
 };
+pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};
 pub use key::{Key, Kind, Root};

@@ -24,6 +24,7 @@ mod hostile;
 mod http;
 mod http3;
 mod identity;
+mod ingress_tls;
 mod interim;
 mod keep_alive;
 mod layer4;

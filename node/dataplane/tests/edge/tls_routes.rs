@@ -20,7 +20,7 @@ use crate::resources::{listener, prefix};
 use crate::tls::{certificate, client, connect, failed, keep};
 
 /// A pod where TLS ends: says what it hears, and the server name.
-async fn tls_pod() -> (SocketAddr, Vec<u8>) {
+pub async fn tls_pod() -> (SocketAddr, Vec<u8>) {
     let (certificate, key): (_, KeyPair) = certificate("through.example");
     let chain = vec![CertificateDer::from(certificate.chain[0].clone())];
     let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));

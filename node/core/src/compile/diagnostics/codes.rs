@@ -210,7 +210,7 @@ codes! {
     /// Ingresses declare different upstream TLS settings for one Service port. One that verifies certificates wins,
     /// otherwise the oldest. Give all of them the same `backend-protocol` and `proxy-ssl-*` annotations.
     BACKEND_TLS_DIFFERS = "MG0412", Warning;
-    /// Another Ingress restricts a whole host with `auth-tls-*` or `server-snippet`, which are not supported. Ingresses
+    /// Another Ingress restricts a whole host with an `auth-tls-*` or `server-snippet` that is unusable. Ingresses
     /// in its namespace respond with 500 on that host, and those in other namespaces stay unrestricted. Replace the
     /// annotation with a supported restriction.
     HOST_CLOSED = "MG0413", Error;

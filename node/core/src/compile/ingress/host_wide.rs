@@ -53,7 +53,7 @@ impl<'a> HostWideEffects<'a> {
                         false => "it is in another namespace, so this Ingress's paths stay unrestricted",
                     };
                     let message = format!(
-                        "{} {does} the whole host {at} with auth-tls-* or server-snippet, which is unsupported; {then}",
+                        "{} {does} the whole host {at} with an auth-tls-* or server-snippet that cannot be enforced; {then}",
                         other.object
                     );
                     findings.push(codes::HOST_CLOSED.at(&meta.object, "spec.rules", message));

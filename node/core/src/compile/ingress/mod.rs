@@ -2,8 +2,8 @@
 
 mod access;
 pub(crate) mod canaries;
-mod external_auth;
 mod client_certificates;
+mod external_auth;
 mod host_tls;
 pub(crate) mod host_wide;
 pub(crate) mod inherit;
