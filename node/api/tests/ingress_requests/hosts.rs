@@ -209,6 +209,8 @@ fn passthrough_neither_opens_a_host_nor_takes_it_from_an_older_namespace() {
     }
     assert_eq!(result(json!({"ingress": {"sslPassthrough": false}}), vec![passing(OFFICE)]), (false, String::new()));
     assert_eq!(result(json!({}), vec![passing(OFFICE), ingress("team/b", "/b", &[])]), (true, "MG0445 b".to_owned()));
+    let beside = vec![ingress("shop/a", "/", &[PASSTHROUGH]), ingress("shop/b", "/admin", &[OFFICE])];
+    assert_eq!(result(json!({}), beside), (false, "MG0444 a".to_owned()));
     let younger = vec![ingress("shop/a", "/a", &[]), ingress("team/b", "/", &[PASSTHROUGH])];
     assert_eq!(result(json!({}), younger), (false, "MG0444 b".to_owned()));
 }

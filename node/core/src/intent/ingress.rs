@@ -110,6 +110,12 @@ pub struct UpstreamTlsOptions {
 }
 
 impl IngressOptions {
+    /// Returns whether the annotations keep some clients from the Ingress's paths.
+    pub(crate) fn restricts_access(&self) -> bool {
+        let restricts = |filter: &Filter| filter.is_guard() && !matches!(filter, Filter::BodySize(_));
+        self.broken || self.passwords.is_some() || self.auth.is_some() || self.filters.iter().any(restricts)
+    }
+
     /// Returns whether the annotations select upstream TLS or h2c, which the Service itself may not declare.
     pub(crate) fn sets_backend_protocol(&self) -> bool {
         self.pods.is_some() || self.app == Some(AppProtocol::H2c)

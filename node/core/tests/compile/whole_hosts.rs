@@ -60,6 +60,7 @@ fn with_some_tls(ingress: &mut Ingress, what: u32) {
         4 => ingress.tls.push(entry(Some("ca"))),
         5 => ingress.options.pathless_hosts.push(("spec.rules[1]".into(), "b.com".into())),
         6 => ingress.options.https = HttpsRedirect::Always,
+        7 => ingress.options.broken = true,
         _ => {}
     }
 }

@@ -11,7 +11,7 @@ use crate::intent::{BasicAuthOptions, IngressOptions, ObjectKind};
 use crate::snapshot::{BasicAuth, ClientRanges, Filter, Passwords, PathMatch, Rewrite};
 
 /// The default of `no-auth-locations`.
-const ACME_CHALLENGE: &str = "/.well-known/acme-challenge";
+pub(super) const ACME_CHALLENGE: &str = "/.well-known/acme-challenge";
 
 /// The default of nginx's `client_max_body_size`.
 const NGINX_BODY_SIZE: u64 = 1 << 20;
@@ -89,7 +89,7 @@ pub(super) fn on_path(options: &IngressOptions, path: &PathMatch, mut filters: V
 }
 
 /// Whether a path is declared with this beginning, and matches nothing else.
-fn stays_below(path: &PathMatch, start: &str) -> bool {
+pub(super) fn stays_below(path: &PathMatch, start: &str) -> bool {
     match path {
         PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::TextPrefix(text) => text.starts_with(start),
         PathMatch::RegexPrefix(text) => {

@@ -5,14 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::access::{ACME_CHALLENGE, stays_below};
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::{IngressEntry, member};
-use crate::compile::ingress_class::paths::{host, is_challenge};
+use crate::compile::ingress_class::paths::host;
 use crate::compile::objects::certificates;
 use crate::compile::world::World;
 use crate::compile::{Finding, codes};
 use crate::intent::{ClientCertificateOptions, Ingress, IngressPath, Meta};
-use crate::snapshot::{ClientCertificateCheck, Filter, HeaderModifier, HostPattern, Rule};
+use crate::snapshot::{ClientCertificateCheck, Filter, HeaderModifier, HostPattern, Rewrite, Rule};
 
 const FIELD: &str = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-tls-secret\"]";
 
@@ -71,7 +72,10 @@ impl ClientChecks {
         for rule in rules {
             match rule.host.as_ref().and_then(|host| self.by_host.get(host)) {
                 Some(Some(check)) => {
-                    let allow_plain = rule.matches.iter().all(|one| is_challenge(&one.path));
+                    // A rewrite could lead from a challenge path to any other path of the backend.
+                    let rewrites = |filter: &Filter| matches!(filter, Filter::Rewrite(Rewrite { path: Some(_), .. }));
+                    let is_challenge = rule.matches.iter().all(|one| stays_below(&one.path, ACME_CHALLENGE));
+                    let allow_plain = is_challenge && !rule.filters.iter().any(rewrites);
                     let check = ClientCertificateCheck { allow_plain, ..check.clone() };
                     rule.filters.push(Filter::ClientCertificate(Box::new(check)));
                 }

@@ -86,6 +86,8 @@ fn obstacle(class: &ClassState, (meta, ingress): IngressEntry<'_>, rules: &[Rule
         Some("connections go to the backend of the path /, which this Ingress does not have".to_owned())
     } else if let Some(owner) = class.oldest(at).filter(|owner| owner.namespace != meta.object.namespace) {
         Some(format!("{owner} in another namespace is older and would lose its HTTPS requests"))
+    } else if let Some(other) = class.restricting_neighbor(meta, at) {
+        Some(format!("that would bypass the restrictions of {other}"))
     } else if here.any(|rule| rule.broken || rule.filters.iter().any(Filter::needs_termination)) {
         Some("the host has restrictions that need the request; remove them, or keep only source ranges".to_owned())
     } else {
@@ -104,7 +106,7 @@ fn passed_by_another(
     let keys = class.host_wide_ingresses(at).filter(|key| key.namespace == owner.namespace);
     let mut entitled = keys.filter_map(|key| member(&world.objects, &key));
     let (by, _) = entitled.find(|(_, by)| by.options.tls.passthrough && has_root(by, at))?;
-    (by.object != meta.object).then(|| {
+    (by.object != meta.object && class.restricting_neighbor(by, at).is_none()).then(|| {
         let message = format!(
             "{} asks to pass TLS through for host {at}; its pods then get all HTTPS requests, whatever this Ingress says",
             by.object

@@ -62,6 +62,8 @@ struct HostUsers {
     canaries: BTreeSet<RouteCandidate>,
     /// Ingresses with host-wide annotations.
     host_wide: BTreeSet<RouteCandidate>,
+    /// Ingresses that restrict access to their paths.
+    restricting: BTreeSet<RouteCandidate>,
     /// The number of Ingresses with a `spec.tls`, by namespace. Counted only if the class has a default certificate.
     with_tls: BTreeMap<Arc<str>, usize>,
 }
@@ -82,6 +84,8 @@ struct Roles {
     closes: bool,
     /// Whether it asks for client certificates.
     verifies: bool,
+    /// Whether it restricts access to its paths.
+    restricts: bool,
     passthrough: bool,
     /// Whether it has the path `/`, whose backend gets the connections that are passed through.
     passthrough_target: bool,
@@ -116,6 +120,7 @@ fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
     }
     for (name, roles) in all.iter_mut().filter(|(_, roles)| roles.plain || roles.expression) {
         (roles.verifies, roles.tls) = (ingress.options.tls.clients.is_some(), !ingress.tls.is_empty());
+        roles.restricts = ingress.options.restricts_access();
         roles.passthrough = ingress.options.tls.passthrough && matches!(name, HostPattern::Exact(_));
     }
     for (_, name) in &ingress.options.pathless_hosts {
@@ -155,6 +160,7 @@ impl HostUsers {
             (&mut self.plain, roles.plain),
             (&mut self.expressions, roles.expression),
             (&mut self.canaries, roles.canary),
+            (&mut self.restricting, roles.restricts),
             (&mut self.host_wide, roles.is_host_wide()),
         ];
         for (set, _) in sets.into_iter().filter(|(_, has)| *has) {
@@ -177,9 +183,9 @@ impl HostUsers {
             concerned.extend(self.expressions.iter().map(RouteCandidate::key));
         }
         let redirect_differs = roles.tls && self.count_tls(who.key().namespace, comes);
-        // The oldest Ingress's namespace decides about passthrough.
-        let owner_differs = !self.host_wide.is_empty() && self.oldest() != oldest.as_ref();
-        if redirect_differs || owner_differs || roles.verifies {
+        // The oldest Ingress's namespace decides about passthrough, unless that would bypass its restrictions.
+        let passthrough_differs = !self.host_wide.is_empty() && (roles.restricts || self.oldest() != oldest.as_ref());
+        if redirect_differs || passthrough_differs || roles.verifies {
             concerned.extend(self.mains().chain(self.defaults.iter().map(RouteCandidate::key)));
         }
         if roles.is_host_wide() {
@@ -262,6 +268,12 @@ impl ClassState {
     /// Returns the oldest Ingress that has a host in its rules.
     pub(crate) fn oldest(&self, host: &HostPattern) -> Option<Key> {
         self.hosts.get(host)?.oldest().map(RouteCandidate::key)
+    }
+
+    /// Returns another Ingress of the same namespace that restricts access to its paths on a host.
+    pub(crate) fn restricting_neighbor(&self, meta: &Meta, host: &HostPattern) -> Option<Key> {
+        let (mut all, own) = (self.hosts.get(host)?.restricting.iter().map(RouteCandidate::key), key(meta));
+        all.find(|other| other.namespace == own.namespace && *other != own)
     }
 
     /// Returns the Ingresses that an Ingress's client certificate settings may apply to.

@@ -47,12 +47,12 @@ pub(super) async fn before_all(request: &mut FilteredRequest<'_>) -> Result<(), 
 }
 
 pub(super) async fn apply(check: &ClientCertificateCheck, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    let Routed { local, connection, view, canonical, .. } = request.routed;
+    let Routed { connection, view, canonical, .. } = request.routed;
     let rules = &check.rules;
     let refuse = |reply| rules.error_page.as_ref().map_or(reply, |page| LocalReply::redirect(302, page));
     let sni = connection.sni.as_deref().unwrap_or_default();
     // A subrequest to another host has that host's name, and must not borrow the client's identity.
-    let presented = connection.presented.as_ref().filter(|presented| presented.sni == sni);
+    let presented = connection.presented.as_ref().filter(|presented| connection.sni.as_ref() == Some(&presented.sni));
     // The connection is for another host, or older than the check. A new one will be asked for a certificate.
     if !sni.is_empty() && (presented.is_none() || sni.trim_end_matches('.') != canonical.host) {
         return Err(LocalReply::rejected(StatusCode::MISDIRECTED_REQUEST, "misdirected"));
@@ -75,7 +75,7 @@ pub(super) async fn apply(check: &ClientCertificateCheck, request: &mut Filtered
             _ => &verdict.headers,
         },
     };
-    let underscores = local.context().keep_underscores;
+    let underscores = connection.canonical.underscores;
     replace_headers(&mut request.parts.headers, &ClientCertificateCheck::HEADERS, values, underscores);
     Ok(())
 }

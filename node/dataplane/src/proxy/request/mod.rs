@@ -70,7 +70,7 @@ async fn serve(
     };
     exchange.record_target(&canonical.host, &canonical.path, &view.table);
     if let Some(forwarded) = &connection.forwarded_certificate {
-        forwarded.apply(&mut parts.headers, context.keep_underscores);
+        forwarded.apply(&mut parts.headers, connection.canonical.underscores);
     }
     let decision = match &passing {
         Some(passing) => Decision::Rule(passing.matched()),
