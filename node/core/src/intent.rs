@@ -33,6 +33,7 @@ pub use config_map::{ConfigMap, ControllerSettings, StreamTarget};
 pub use finding::{Finding, ObjectRejection, Severity};
 pub use gateway::{ClientValidation, Frontend, Infrastructure, ListenerSet, RequestedAddress};
 pub use grant::{GrantFrom, GrantTo, ReferenceGrant};
+pub use ingress::VariableRules;
 pub use ingress::{
     Canary, HttpsRedirect, Ingress, IngressOptions, IngressPath, IngressPathType, IngressTls, RestoredEffects,
     UpstreamTlsOptions,

@@ -16,6 +16,7 @@ pub mod collections;
 #[doc(hidden)]
 mod compat;
 pub mod compile;
+pub mod evaluate;
 pub mod filter;
 pub mod htpasswd;
 pub mod intent;

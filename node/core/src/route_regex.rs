@@ -34,6 +34,14 @@ pub enum RegexContext {
     PathPrefix,
     /// Matches anywhere in a value.
     Value,
+    /// Matches anywhere in a value, and has capture groups.
+    Search,
+}
+
+impl RegexContext {
+    fn is_anywhere(self) -> bool {
+        matches!(self, RegexContext::Value | RegexContext::Search)
+    }
 }
 
 /// A regex in the syntax of the `regex` crate. Matching takes time linear in the input.
@@ -88,7 +96,7 @@ impl RouteRegex {
         let begins = match self.context {
             RegexContext::Path => start == self.prefix,
             RegexContext::PathPrefix => start.eq_ignore_ascii_case(&self.prefix),
-            RegexContext::Value => return Some(Input::new(text)),
+            RegexContext::Value | RegexContext::Search => return Some(Input::new(text)),
         };
         begins.then(|| Input::new(text).range(start.len()..).anchored(Anchored::Yes))
     }
@@ -140,14 +148,19 @@ impl<'t> Groups<'t> {
     pub fn get(&self, number: usize) -> Option<&'t str> {
         self.text.get(self.captures.get_group(number)?.range())
     }
+
+    /// The named groups and their texts.
+    pub(crate) fn named(&self) -> impl Iterator<Item = (&str, &'t str)> {
+        let names = self.captures.group_info().all_names();
+        names.filter_map(|(_, number, name)| Some((name?, self.get(number).unwrap_or_default())))
+    }
 }
 
 /// Splits a pattern into its literal prefix and suffix. The suffix alone determines whether the pattern compiles.
 pub(crate) fn split(pattern: &str, place: RegexContext) -> (&str, &str) {
     // Only the parser knows where classes and comments end, and so whether a later `|` is at the top level.
     let is_doubtful = pattern.rsplit_once('|').is_some_and(|(before, _)| before.contains(['[', '#']));
-    let start =
-        Some(literal_prefix(pattern)).filter(|start| place != RegexContext::Value && !is_doubtful && start.is_ascii());
+    let start = Some(literal_prefix(pattern)).filter(|start| !place.is_anywhere() && !is_doubtful && start.is_ascii());
     let length = start.map_or(0, str::len);
     // A repeated character belongs to the suffix.
     pattern.split_at(length.saturating_sub(usize::from(pattern[length..].starts_with('+'))))
@@ -194,13 +207,13 @@ fn parse(rest: &str, place: RegexContext) -> Result<Hir, String> {
         return Ok(parsed);
     }
     let parsed = read(true)?;
-    Ok(if place == RegexContext::Value { parsed } else { map_leaves(parsed, &within_ascii).unwrap_or_else(Hir::fail) })
+    Ok(if place.is_anywhere() { parsed } else { map_leaves(parsed, &within_ascii).unwrap_or_else(Hir::fail) })
 }
 
 fn build(parsed: Hir, place: RegexContext) -> Result<Regex, String> {
     let (hir, captures) = match place {
         RegexContext::Path => (Hir::concat(vec![parsed, Hir::look(Look::End)]), WhichCaptures::All),
-        RegexContext::PathPrefix => (parsed, WhichCaptures::All),
+        RegexContext::PathPrefix | RegexContext::Search => (parsed, WhichCaptures::All),
         RegexContext::Value => (parsed, WhichCaptures::Implicit),
     };
     let config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT)).which_captures(captures).utf8_empty(false);
@@ -256,7 +269,7 @@ fn within_ascii(leaf: HirKind) -> Option<Hir> {
 fn any_beyond_ascii(mut class: ClassBytes, place: RegexContext) -> Option<Hir> {
     let bytes = |first, last| ClassBytes::new([ClassBytesRange::new(first, last)]);
     class.ranges().last().filter(|range| range.start() <= 0x80 && range.end() == 0xff)?;
-    if place != RegexContext::Value {
+    if !place.is_anywhere() {
         class.intersect(&bytes(0, 0x7f));
         return Some(Hir::class(Class::Bytes(class)));
     }

@@ -22,6 +22,7 @@ mod labels;
 mod mesh;
 mod policy;
 mod route;
+pub mod rules;
 mod tls;
 mod tls_host;
 mod traffic;

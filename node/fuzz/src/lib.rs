@@ -11,6 +11,7 @@ pub mod http2_paths;
 pub mod http_request;
 pub mod http_response;
 pub mod path;
+pub mod snippet;
 pub mod stored_state;
 pub mod tunnel_frames;
 

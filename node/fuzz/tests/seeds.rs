@@ -23,6 +23,7 @@ replay!(
     http_request,
     http_response,
     path,
+    snippet,
     stored_state,
     tunnel_frames
 );

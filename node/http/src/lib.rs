@@ -20,6 +20,10 @@ pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 /// A type-erased request or response body.
 pub type Body = UnsyncBoxBody<Bytes, BodyError>;
 
+/// An extension of a response that must not be sent. The server ends the connection, or resets the stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Abort;
+
 /// The pod's response is not valid HTTP.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid response: {0}")]

@@ -213,6 +213,21 @@ pub fn sticky() -> Resource {
     Resource::Route(Route { rules, needs: vec![17], ..route() })
 }
 
+/// A route with request rules of every kind. It is not in [`resources`], so that the golden root digests do not change.
+pub fn with_rules() -> Resource {
+    use meshgate_core::snippet::{Scope, Variables, read};
+    let text = "set $a 1; if ($a) { break; } if ($a != b) { return 200 'a\\nb'; } if ($a ~* c) { return 301 /$1; } \
+        location = /a { expires off; } location /b { expires max; } location ^~ /c { expires epoch; } location ~ d { expires -1; } \
+        rewrite a /b?c last; rewrite a /b? break; rewrite a /b; rewrite a /b permanent; allow 10.0.0.0/8; deny all; \
+        add_header A b; more_set_headers -t c/d A:b; more_set_input_headers A:b; proxy_set_header A b; proxy_hide_header A; \
+        default_type a/b; absolute_redirect off;";
+    let path = read(text, Scope::Location, &Variables::of(&[text])).statements;
+    assert_eq!(path.len(), 21);
+    let rules = meshgate_core::snapshot::rules::RequestRules { host: path.clone(), path, is_optional: false };
+    let rule = Rule { filters: vec![Filter::Rules(rules.into())], ..rule(PathMatch::Prefix("/".to_owned())) };
+    Resource::Route(Route { rules: vec![rule], ..route() })
+}
+
 /// A route with access filters. It is not in [`resources`], so that the golden root digests do not change.
 pub fn guarded() -> Resource {
     let range = |text: &str| text.parse().unwrap();

@@ -22,6 +22,7 @@ mod cors;
 pub(super) mod declared;
 mod external_auth;
 mod host_tls;
+mod snippets;
 mod unsupported;
 
 pub(super) use external_auth::global_auth;
@@ -103,14 +104,14 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     }
     let declared = auth_snippet::Declared::of(&nginx.left);
     let https = https(&mut ours, &mut nginx, check);
-    let (regex, mut filters) = changes(&mut nginx, check);
-    // Fast path: few Ingresses have any further annotations.
-    if nginx.left.is_empty() && ours.left.is_empty() && declared.is_empty() {
-        return IngressOptions { https, regex, filters, ..IngressOptions::default() };
+    // In ingress-nginx, `rewrite-target` turns paths into regexes, even if its value is invalid.
+    let rewrites = nginx.left.get("rewrite-target").is_some_and(|text| !text.trim().is_empty());
+    // Fast path: many Ingresses have no further annotations.
+    if nginx.left.is_empty() && ours.left.is_empty() {
+        return IngressOptions { https, ..IngressOptions::default() };
     }
-    let app_root = nginx.parsed("app-root", "a path that starts with '/'", check, |text| {
-        (text.starts_with('/') && !text.contains('$')).then(|| text.to_owned())
-    });
+    let snippets = snippets::read(&mut nginx, check);
+    let (regex, mut filters) = changes(&mut nginx, check);
     let cors = cors::cors(&mut nginx, check);
     let (app, pods) = backends::upstream_protocol(&mut nginx, check);
     let access = access::options(&mut nginx, &declared, check);
@@ -125,9 +126,10 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     let session = affinity::session(&mut nginx, check);
     let www = nginx.flag("from-to-www-redirect", check).unwrap_or(false);
     let tls = host_tls::options(&mut nginx, check);
+    snippets::forget(&mut nginx);
     let (closed, closes_hosts) = unsupported::report_remaining(nginx, check);
     let (closed, closes_hosts) = (closed || tls.is_none(), closes_hosts || tls.is_none());
-    let broken = closed || unreadable;
+    let broken = closed || snippets.closes || unreadable;
     unsupported::report_remaining(ours, check);
     IngressOptions {
         declared: Default::default(),
@@ -135,20 +137,23 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
         https,
         tls: tls.unwrap_or_default(),
         pathless_hosts: Vec::new(),
-        regex,
+        regex: regex || rewrites,
         filters,
         passwords,
         auth,
         access,
         cors,
-        app_root,
+        app_root: snippets.app_root,
+        location_snippet: snippets.location,
+        server_snippet: snippets.server,
+        variable_rules: snippets.rules,
         app,
         pods,
         www,
         session,
         timeouts,
         broken,
-        closes_hosts,
+        closes_hosts: closes_hosts || snippets.closes_hosts,
         aliases: Vec::new(),
         canary,
     }
@@ -156,18 +161,16 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
 
 /// Returns whether paths are regexes, and the redirect, rewrite and header filters.
 fn changes(nginx: &mut Annotations, check: &mut Checker) -> (bool, Vec<Filter>) {
-    // In ingress-nginx, `rewrite-target` turns paths into regexes, even if its value is invalid.
-    let rewrites = nginx.left.get("rewrite-target").is_some_and(|text| !text.trim().is_empty());
     let rewrite_target = nginx.parsed("rewrite-target", "a path", check, rewrite_target);
-    let regex = nginx.flag("use-regex", check).unwrap_or(false) || rewrites;
+    let regex = nginx.flag("use-regex", check).unwrap_or(false);
     let mut filters: Vec<Filter> = redirect(nginx, check).map(Filter::Redirect).into_iter().collect();
-    let host = "a host, without variables";
+    let host = "a host";
     let hostname = nginx.parsed("upstream-vhost", host, check, |text| is_host(text).then(|| text.to_owned()));
     if rewrite_target.is_some() || hostname.is_some() {
         filters.push(Filter::Rewrite(Rewrite { hostname, path: rewrite_target.map(PathRewrite::Template) }));
     }
-    let prefix = nginx.parsed("x-forwarded-prefix", "a path, without variables", check, |text| {
-        (pattern::HEADER_VALUE.test)(text).then(|| text.to_owned()).filter(|text| !text.contains('$'))
+    let prefix = nginx.parsed("x-forwarded-prefix", "a path", check, |text| {
+        (pattern::HEADER_VALUE.test)(text).then(|| text.to_owned())
     });
     filters.extend(prefix.map(|prefix| {
         let set = vec![("X-Forwarded-Prefix".to_owned(), prefix)];
@@ -218,16 +221,19 @@ fn is_host(text: &str) -> bool {
 fn redirect(nginx: &mut Annotations, check: &mut Checker) -> Option<Redirect> {
     let mut found = None;
     for (name, default) in [("temporal-redirect", 302), ("permanent-redirect", 301)] {
-        let allowed = "301, 302, 303, 307 or 308";
-        let status = nginx.parsed(&format!("{name}-code"), allowed, check, |text| {
-            text.parse().ok().filter(|status| [301, 302, 303, 307, 308].contains(status))
-        });
-        let allowed = "a URL that starts with http://, https:// or '/', with no variable except $request_uri after \
-                       the host";
+        let status = redirect_status(nginx, name, check);
+        let allowed = "a URL that starts with http://, https:// or '/'";
         let to = nginx.parsed(name, allowed, check, location);
         found = found.or(to.map(|to| Redirect { status: status.unwrap_or(default), ..to }));
     }
     found
+}
+
+/// The status that `NAME-code` gives a redirect.
+fn redirect_status(nginx: &mut Annotations, name: &str, check: &mut Checker) -> Option<u16> {
+    nginx.parsed(&format!("{name}-code"), "301, 302, 303, 307 or 308", check, |text| {
+        text.parse().ok().filter(|status| [301, 302, 303, 307, 308].contains(status))
+    })
 }
 
 /// Parses a redirect target: a fixed URL or path, or an origin followed by `$request_uri`.

@@ -64,6 +64,8 @@ fn closed(mut value: Value) -> Option<Object> {
     }
     ingress.paths.retain(is_valid);
     let IngressOptions { regex, closes_hosts, ref canary, .. } = *ingress.options;
+    // Its `server-snippet` is left out, which must not open the other Ingresses of its hosts.
+    let closes_hosts = closes_hosts || ingress.options.server_snippet.iter().any(|statement| statement.restricts());
     if canary.is_some() || (ingress.paths.is_empty() && ingress.default_backend.is_none()) {
         return None;
     }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::{AccessOptions, BackendRef, BasicAuthOptions, ExternalAuthOptions, IngressClass, Meta, ObjectReference};
+use crate::snapshot::rules::{Replacement, Statement};
 use crate::snapshot::{AppProtocol, Cors, Filter, HostPattern, SessionPersistence, StringMatch, Timeouts};
 
 /// An Ingress as declared.
@@ -44,7 +45,7 @@ impl Ingress {
 }
 
 /// The settings from an Ingress's annotations, most of which come from ingress-nginx. They apply to all paths of the
-/// Ingress. Only `closes_hosts` and `aliases` also apply to the paths of other Ingresses.
+/// Ingress. Only `closes_hosts`, `server_snippet` and `aliases` also apply to the paths of other Ingresses.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct IngressOptions {
     /// The annotations that it has, of those that its class's ConfigMap can supply or forbid.
@@ -70,6 +71,12 @@ pub struct IngressOptions {
     pub cors: Option<Cors>,
     /// `app-root`: where the exact path `/` is redirected to.
     pub app_root: Option<String>,
+    /// `configuration-snippet`.
+    pub location_snippet: Vec<Statement>,
+    /// `server-snippet`.
+    pub server_snippet: Vec<Statement>,
+    /// The other annotations that become request rules.
+    pub variable_rules: VariableRules,
     /// `backend-protocol`: the HTTP version of the backends.
     pub app: Option<AppProtocol>,
     /// `backend-protocol: HTTPS` or `GRPCS`: the upstream TLS settings.
@@ -90,6 +97,17 @@ pub struct IngressOptions {
     pub canary: Option<Canary>,
     /// Set if the Ingress is rejected and its last known good version was restored from the published snapshot.
     pub recalled: Option<RestoredEffects>,
+}
+
+/// The annotations that no plain filter can express, mostly because they have variables.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct VariableRules {
+    /// `upstream-vhost`, `x-forwarded-prefix` and the redirects.
+    pub statements: Vec<Statement>,
+    /// `rewrite-target`.
+    pub rewrite_target: Option<Replacement>,
+    /// `custom-headers`: a ConfigMap of response headers.
+    pub custom_headers: Option<ObjectReference>,
 }
 
 /// The effects that an Ingress restored from the snapshot may have had on other Ingresses, besides its TLS hosts.
@@ -113,7 +131,16 @@ impl IngressOptions {
     /// Returns whether the annotations keep some clients from the Ingress's paths.
     pub(crate) fn restricts_access(&self) -> bool {
         let restricts = |filter: &Filter| filter.is_guard() && !matches!(filter, Filter::BodySize(_));
-        self.broken || self.passwords.is_some() || self.auth.is_some() || self.filters.iter().any(restricts)
+        self.broken
+            || self.passwords.is_some()
+            || self.auth.is_some()
+            || self.filters.iter().any(restricts)
+            || self.restricts_by_snippet()
+    }
+
+    /// Returns whether a snippet can keep a request from the backend.
+    pub(crate) fn restricts_by_snippet(&self) -> bool {
+        self.location_snippet.iter().chain(&self.server_snippet).any(Statement::restricts)
     }
 
     /// Returns whether the annotations select upstream TLS or h2c, which the Service itself may not declare.

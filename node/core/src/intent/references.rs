@@ -38,6 +38,7 @@ impl Object {
                 let passwords = ingress.options.passwords.iter().filter_map(|from| reference(&from.secret));
                 let headers = ingress.options.auth.iter().filter_map(|auth| reference(auth.header_map.as_ref()?));
                 let secrets = secrets.chain(of_pods).chain(passwords.chain(headers));
+                let secrets = secrets.chain(ingress.options.variable_rules.custom_headers.iter().filter_map(reference));
                 let backends = ingress.paths.iter().map(|path| &path.backend).chain(&ingress.default_backend);
                 let auth = ingress.options.auth.iter().filter_map(|auth| auth.service.as_ref());
                 let backends = backends.chain(auth);

@@ -23,6 +23,8 @@ pub enum Filter {
     Redirect(Redirect),
     /// `URLRewrite`.
     Rewrite(Rewrite),
+    /// Conditions, replies, rewrites and header changes (an Ingress's snippets).
+    Rules(std::sync::Arc<super::rules::RequestRules>),
     /// `RequestMirror`; may occur more than once.
     Mirror(Mirror),
     /// `CORS`.
@@ -53,6 +55,7 @@ impl Filter {
             Filter::BasicAuth(_) | Filter::ExternalAuth(_) => true,
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => false,
             Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) => false,
+            Filter::Rules(rules) => rules.restricts(),
         }
     }
 
@@ -65,7 +68,7 @@ impl Filter {
             Filter::ExternalAuth(auth) => auth.target.as_ref(),
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) | Filter::Rewrite(_) => None,
             Filter::Cors(_) | Filter::Clients(_) | Filter::Limits(_) | Filter::BasicAuth(_) => None,
-            Filter::BodySize(_) => None,
+            Filter::BodySize(_) | Filter::Rules(_) => None,
         }
     }
 
@@ -93,6 +96,7 @@ impl Filter {
             Filter::Redirect(redirect) => format!("redirect {}", redirect.status),
             Filter::Rewrite(_) => "rewrite".to_owned(),
             Filter::Mirror(mirror) => format!("mirror {}{}", mirror.target.summary(), mirror.share()),
+            Filter::Rules(_) => "request rules".to_owned(),
             Filter::Cors(_) => "CORS".to_owned(),
             Filter::ClientCertificate(_) => "client certificate".to_owned(),
             Filter::Clients(_) => "clients by address".to_owned(),

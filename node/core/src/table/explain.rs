@@ -17,6 +17,7 @@ use super::mismatch::Mismatch;
 use super::{Decision, Endpoint, Matched, RequestHead, RouteLine, Table};
 use crate::sanitize::{self, Canonical, Cidr, Connection, Refused};
 use crate::snapshot::{HostPattern, Key, Kind, Protocol};
+use crate::template::RequestVariables;
 
 /// The client of an explained request, and the settings of the peer that it connects to.
 #[derive(Clone, Debug, Default)]
@@ -204,15 +205,36 @@ impl Table {
         let verified = entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice());
         let head = RequestHead::new(canonical, parts, sent.tls.then_some(&sent.server), verified);
         let tried = tried(gateway, entry, &head);
-        let matched = match self.decide(gateway, port, &head) {
-            Decision::Reject(status, why) => return Some(rejection((gateway, port), (status.as_u16(), why), tried)),
-            Decision::Rule(matched) => matched,
-        };
         // Policies know a pod by the address of its connection, whatever its headers say.
         let proxies = trusted.as_deref().filter(|_| gateway.kind == Kind::Gateway).unwrap_or_default();
         let client = sent.sender.address.map(|address| sanitize::client_address(address, head.headers, proxies));
         let secure = trusted.as_ref().and_then(|_| forwarded_tls(head.headers)).unwrap_or(sent.tls);
+        let mut decision = self.decide(gateway, port, &head);
+        let steered = self.request_rules_of((gateway, port), &head, &decision).and_then(|holder| {
+            let variables = RequestVariables {
+                secure,
+                port,
+                client: client.unwrap_or([0, 0, 0, 0].into()),
+                method: head.method,
+                canonical,
+                target: parts.uri.path_and_query().map_or("/", |target| target.as_str()).as_bytes(),
+                headers: head.headers,
+                route: holder.route,
+                response: None,
+                set: &[],
+            };
+            self.steer((gateway, port), &head, holder, variables)
+        });
+        let plan = steered.map(|(matched, plan)| {
+            decision = Decision::Rule(matched);
+            plan
+        });
+        let matched = match decision {
+            Decision::Reject(status, why) => return Some(rejection((gateway, port), (status.as_u16(), why), tried)),
+            Decision::Rule(matched) => matched,
+        };
         let routed = RoutedRequest {
+            plan,
             table: self,
             gateway,
             port,

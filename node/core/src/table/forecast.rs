@@ -9,6 +9,7 @@ use http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use http::request;
 
 use super::{Denial, Endpoint, Flow, Matched, Origin, ServicePort, Table};
+use crate::evaluate::Plan;
 use crate::filter::{apply_rewrite, preflight};
 use crate::sanitize::Cidr;
 use crate::snapshot::{Authorities, Backend, BackendTarget, BasicAuth, ExternalAuth, Filter, Key, Kind, Transport};
@@ -57,6 +58,8 @@ pub(super) struct RoutedRequest<'a> {
     pub(super) secure: bool,
     /// Whether this peer terminates the client's TLS.
     pub(super) tls: bool,
+    /// The result of its request rules.
+    pub(super) plan: Option<Plan<'a>>,
 }
 
 impl Table {
@@ -91,7 +94,20 @@ impl RoutedRequest<'_> {
             let verdict = self.table.judge_entering(self.gateway, self.port);
             verdict.of_request(self.parts.method.as_str(), self.path).map_err(denied)?;
         }
+        if let Some(reply) = self.plan.as_ref().and_then(|plan| plan.reply.as_ref()) {
+            return Err((reply.status, reply.reason));
+        }
+        if self.matched.action.broken && self.matched.request_rules().is_some() {
+            return Err(RULE_BROKEN);
+        }
         self.redirect(filters)?;
+        match &self.plan {
+            Some(plan) if self.client.is_none() && plan.depends_on_client() => {
+                forecast.may_get(CLIENT_DENIED, "if a rule of the route denies the source address");
+            }
+            Some(plan) if plan.is_denied => return Err(CLIENT_DENIED),
+            _ => {}
+        }
         let mut access: Vec<&Filter> = filters.iter().filter(|filter| filter.is_guard()).collect();
         access.retain(|filter| !matches!(filter, Filter::Block(_)));
         access.sort_by_key(|filter| match filter {
@@ -183,7 +199,7 @@ impl RoutedRequest<'_> {
             Filter::BasicAuth(_) => forecast.may_get(UNAUTHORIZED, "if the credentials are wrong"),
             Filter::ExternalAuth(auth) => self.external_auth(auth, forecast)?,
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => {}
-            Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) => {}
+            Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) | Filter::Rules(_) => {}
         }
         Ok(())
     }
@@ -262,7 +278,8 @@ impl RoutedRequest<'_> {
 
     /// The path that the pod gets.
     fn rewritten_path(&self, backend: &Backend) -> Result<String, Reply> {
-        let (mut path, mut headers) = (self.path.to_owned(), self.parts.headers.clone());
+        let planned = self.plan.as_ref().and_then(|plan| plan.path.as_deref());
+        let (mut path, mut headers) = (planned.unwrap_or(self.path).to_owned(), self.parts.headers.clone());
         for filter in self.matched.action.filters.iter().chain(&backend.filters) {
             let Filter::Rewrite(rewrite) = filter else { continue };
             let rewritten = apply_rewrite(rewrite, &path, self.matched.path(), &mut headers);

@@ -24,6 +24,7 @@ mod rpc;
 mod service;
 mod service_gateways;
 mod shared;
+mod steer;
 mod tls;
 mod topology;
 mod update;

@@ -241,6 +241,10 @@ impl CompiledRule {
             }
             backend
         };
+        let filter = |filter: &Filter| match filter {
+            Filter::Rules(rules) => rules.compiled(known.expressions).map(|rules| Filter::Rules(Arc::new(rules))),
+            _ => Ok(filter.clone()),
+        };
         Ok(CompiledRule {
             route: key.clone(),
             generation: route.generation,
@@ -251,7 +255,7 @@ impl CompiledRule {
                 .map(|(index, m)| CompiledMatch::compile(m, route.created, key, (number, index), known.expressions))
                 .collect::<Result<_, _>>()?,
             action: Action {
-                filters: rule.filters.as_slice().into(),
+                filters: rule.filters.iter().map(filter).collect::<Result<_, _>>()?,
                 backends: rule.backends.iter().map(backend).collect(),
                 timeouts: (rule.timeouts != Timeouts::default()).then(|| Box::new(rule.timeouts)),
                 retry: rule.retry.clone().map(Box::new),

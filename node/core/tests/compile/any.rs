@@ -164,6 +164,9 @@ fn some_ingress(bits: &mut Bits) -> Object {
         let further = ingress.paths.iter().filter(|path| path.alias);
         ingress.options.aliases = further.filter_map(|path| path.host.clone()).collect();
         ingress.options.closes_hosts = bits.below(4) == 0;
+        let snippet = bits.one(&["", "", "deny all;", "expires 1d;"]);
+        let read = meshgate_core::snippet::read(snippet, meshgate_core::snippet::Scope::Server, &Default::default());
+        ingress.options.server_snippet = read.statements;
         ingress.options.app = [None, Some(AppProtocol::H2c)][bits.below(2)];
         let authorities = bits.maybe().then(|| reference("ConfigMap", "ca"));
         ingress.options.pods =

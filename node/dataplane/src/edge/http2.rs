@@ -171,6 +171,10 @@ async fn exchange(
         }
     };
     let busy = busy.answered();
+    if head.extensions.get::<meshgate_http::Abort>().is_some() {
+        respond.send_reset(h2::Reason::CANCEL);
+        return Ok(());
+    }
     let timer = &busy.worker.local.timer;
     if let Some((received, upgraded)) = websocket.zip(head.extensions.remove::<Upgraded>()) {
         head.status = StatusCode::OK;

@@ -247,5 +247,9 @@ async fn exchange(
         }
     };
     let _busy = busy.answered();
+    if response.extensions().get::<meshgate_http::Abort>().is_some() {
+        // Dropping the writer resets the stream.
+        return Ok(());
+    }
     answer.write(response).await
 }

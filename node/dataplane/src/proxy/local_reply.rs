@@ -22,13 +22,15 @@ pub struct LocalReply {
     pub close: bool,
     /// Additional response headers.
     pub headers: Option<Box<HeaderMap>>,
+    /// A body in place of the text.
+    pub(crate) body: Option<Box<Bytes>>,
     text: &'static str,
 }
 
 impl LocalReply {
     /// An error reply with a plain text body.
     pub const fn error(status: StatusCode, reason: &'static str, text: &'static str) -> Self {
-        LocalReply { status, reason, location: None, close: false, headers: None, text }
+        LocalReply { status, reason, location: None, close: false, headers: None, body: None, text }
     }
 
     /// The reply to a request that the routing table rejected.
@@ -89,13 +91,13 @@ impl LocalReply {
         *response.status_mut() = self.status;
         let headers = response.headers_mut();
         let body = if self.text.is_empty() {
-            Bytes::new()
+            self.body.as_deref().cloned().unwrap_or_default()
         } else {
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
             Bytes::from(format!("{}: {}\n", self.reason, self.text))
         };
-        // RFC 9110 8.6: a 204 must not have a Content-Length.
-        if self.status != StatusCode::NO_CONTENT {
+        // RFC 9110 8.6: a 204 must not have a Content-Length, and that of a 304 would describe another body.
+        if !matches!(self.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(body.len()));
         }
         if self.status == StatusCode::SERVICE_UNAVAILABLE && self.reason == OVERLOADED.reason {
@@ -269,6 +271,7 @@ pub const CLIENT_BROKEN: LocalReply = LocalReply {
     location: None,
     close: true,
     headers: None,
+    body: None,
     text: "the request body was aborted or is not valid HTTP; the backend may have received part of it",
 };
 
@@ -279,6 +282,7 @@ pub const CLIENT_SLOW: LocalReply = LocalReply {
     location: None,
     close: true,
     headers: None,
+    body: None,
     text: "timed out waiting for the request body; the backend may have received part of it",
 };
 

@@ -110,6 +110,9 @@ where
         let keep = framing != Framing::Unknown && said.keeps_alive(parts.version);
         let wire = ResponseContext { method: parts.method.clone(), version: parts.version, keep };
         let Some(response) = server.call_service(parts, framing).await? else { return Ok(()) };
+        if response.extensions().get::<crate::Abort>().is_some() {
+            return server.end(false).await;
+        }
         if let Some(upgraded) = response::upgraded(&response) {
             return server.upgrade(response, wire, upgraded).await;
         }

@@ -31,6 +31,7 @@ pub(super) mod encode {
                 Kind::Rewrite(pb::Rewrite { hostname: hostname.clone(), path: path.as_ref().map(path_rewrite) })
             }
             Filter::Mirror(to) => Kind::Mirror(mirror(to)),
+            Filter::Rules(rules) => Kind::Rules(crate::resource::rules::encode(rules)),
             Filter::Cors(policy) => Kind::Cors(cors(policy)),
             Filter::ClientCertificate(check) => Kind::ClientCertificate(client_certificate::check_to_proto(check)),
             Filter::Clients(clients) => Kind::Clients(client_ranges(clients)),
@@ -178,6 +179,10 @@ pub(super) mod decode {
                     known.push(Filter::Rewrite(Rewrite { hostname: to.hostname, path }));
                 }
                 Some(Kind::Mirror(to)) => known.push(Filter::Mirror(mirror(to)?)),
+                Some(Kind::Rules(rules)) => match crate::resource::rules::decode(rules) {
+                    Some(rules) => known.push(Filter::Rules(rules.into())),
+                    None => unknown = true,
+                },
                 Some(Kind::Cors(policy)) => known.push(Filter::Cors(cors(policy))),
                 Some(Kind::ClientCertificate(check)) => known.push(certificate_check(check)?),
                 Some(Kind::Clients(clients)) => known.push(Filter::Clients(client_ranges(&clients)?)),

@@ -8,6 +8,7 @@ mod encode;
 mod encode_route;
 mod filter;
 mod policy;
+mod rules;
 mod traffic;
 
 pub use decode::{DecodeError, decode, generation};

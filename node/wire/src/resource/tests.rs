@@ -91,6 +91,12 @@ fn only_rule(value: Vec<u8>) -> Rule {
 }
 
 #[test]
+fn request_rules_survive_the_wire() {
+    let route = examples::with_rules();
+    assert_eq!(decode(Kind::Ingress, &encode(&route)).unwrap(), route);
+}
+
+#[test]
 fn a_prefix_within_a_segment_is_a_prefix_to_older_peers() {
     let Resource::Route(mut route) = examples::guarded() else { panic!("a route") };
     route.rules[0].matches[0].path = PathMatch::TextPrefix("/wp-login".into());

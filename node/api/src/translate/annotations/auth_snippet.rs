@@ -56,10 +56,6 @@ impl Declared {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.names.is_empty()
-    }
-
     /// The variables that `configuration-snippet` sets from the service's response.
     pub(super) fn response_variables(&self, nginx: &Annotations, check: &mut Checker) -> Vec<(String, Template)> {
         let mut variables = Vec::new();

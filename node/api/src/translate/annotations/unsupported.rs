@@ -51,12 +51,10 @@ const OF_RETRIES: &str =
 
 /// Annotations that are ignored with a warning, each with what happens instead or what replaces it.
 const IGNORED: &[(&str, &str)] = &[
-    ("custom-headers", OF_HTTP_ROUTES),
     ("custom-http-errors", "backend errors are passed through unchanged; serve error pages from the application"),
     ("default-backend", "without a ready pod the response is 503; backend errors are passed through unchanged"),
     ("enable-access-log", "use GatewayParameters to turn the access log on or off for a Gateway"),
     ("enable-opentelemetry", "tracing is configured per peer, under traces in its configuration"),
-    ("enable-owasp-core-rules", "it belongs to enable-modsecurity, which is not supported"),
     ("global-rate-limit", "use limit-rps and limit-rpm, which each peer enforces separately"),
     ("global-rate-limit-ignored-cidrs", "limit-whitelist does the same for limit-rps and limit-rpm"),
     ("global-rate-limit-key", "limits are always keyed by client address"),
@@ -67,10 +65,8 @@ const IGNORED: &[(&str, &str)] = &[
     ("mirror-host", OF_HTTP_ROUTES),
     ("mirror-request-body", OF_HTTP_ROUTES),
     ("mirror-target", OF_HTTP_ROUTES),
-    ("modsecurity-transaction-id", "it belongs to enable-modsecurity, which is not supported"),
     ("opentelemetry-operation-name", "tracing is configured per peer, under traces in its configuration"),
     ("opentelemetry-trust-incoming-span", "incoming trace context is always continued"),
-    ("preserve-trailing-slash", "a trailing slash is never added or removed"),
     ("proxy-cookie-domain", OF_PODS),
     ("proxy-cookie-path", OF_PODS),
     ("proxy-next-upstream", OF_RETRIES),
@@ -121,8 +117,8 @@ pub(super) fn report_remaining(annotations: Annotations, check: &mut Checker) ->
         if !ours && name.ends_with("-snippet") {
             broken = true;
             closes_hosts |= is_for_hosts(name);
-            let message = "is not supported: snippets are never run, and ignoring this one could remove an access \
-                           restriction: the Ingress responds with 500; remove it, or use HTTPRoute filters";
+            let message = "is not supported: this kind of snippet is unknown, and ignoring it could remove an access \
+                           restriction: the Ingress responds with 500; remove it";
             check.error(code::UNSUPPORTED, &field, message);
         } else if let Some(action) = of(&RESTRICTIONS, name).filter(|_| !ours) {
             broken = true;

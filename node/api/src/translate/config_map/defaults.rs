@@ -21,11 +21,7 @@ pub(super) fn read(reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
     let mut values: BTreeMap<&str, &str> = ABSENT.into();
     values.extend(lists.iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (*key, text.as_str())));
     values.extend(keys::DEFAULTS.split_whitespace().filter_map(|key| Some((key, reader.text(key)?))));
-    for key in ["location-snippet", "server-snippet"] {
-        if reader.text(key).is_some() {
-            reader.deny(key, "is not supported");
-        }
-    }
+    values.extend(["location-snippet", "server-snippet"].into_iter().filter_map(|key| Some((key, reader.text(key)?))));
     settings.no_ssl_redirect = values.get("ssl-redirect").and_then(|text| boolean(text)) == Some(false);
     let (options, invalid) = translate(reader, &values);
     // An invalid value leaves the default in place.

@@ -210,13 +210,21 @@ codes! {
     /// Ingresses declare different upstream TLS settings for one Service port. One that verifies certificates wins,
     /// otherwise the oldest. Give all of them the same `backend-protocol` and `proxy-ssl-*` annotations.
     BACKEND_TLS_DIFFERS = "MG0412", Warning;
-    /// Another Ingress restricts a whole host with an `auth-tls-*` or `server-snippet` that is unusable. Ingresses
-    /// in its namespace respond with 500 on that host, and those in other namespaces stay unrestricted. Replace the
-    /// annotation with a supported restriction.
+    /// Another Ingress restricts a whole host. That never applies to Ingresses in other namespaces, so repeat the
+    /// restriction there. If it cannot be enforced, the Ingresses in its own namespace respond with 500 on that host.
     HOST_CLOSED = "MG0413", Error;
     /// The `server-alias` annotations of other Ingresses would add more than 4,096 paths to an Ingress, so it is not
     /// served under those aliases. Split the Ingress or use fewer aliases.
     TOO_MANY_ALIASES = "MG0414", Error;
+    /// A `server-snippet` does not apply to an Ingress as it would in ingress-nginx, or is not used. A host has one for
+    /// each namespace: that of the oldest Ingress. Put the directives for the host into that one.
+    SERVER_SNIPPET_UNUSED = "MG0420", Warning;
+    /// The ConfigMap in an Ingress's `custom-headers` annotation is missing or has invalid headers. The Ingress is
+    /// served without them. A ConfigMap in another namespace needs a ReferenceGrant.
+    HEADERS_UNUSABLE = "MG0421", Error;
+    /// The snippets and headers of an Ingress, repeated for each of its paths and hosts, are too large, so its requests
+    /// get 500. Split the Ingress.
+    RULES_TOO_LARGE = "MG0422", Error;
     /// The ConfigMap in an Ingress's `auth-proxy-set-headers` annotation is missing or has an invalid header, so its
     /// requests get 500. Create or correct it. A ConfigMap in another namespace needs a ReferenceGrant.
     AUTH_HEADERS = "MG0430", Error;

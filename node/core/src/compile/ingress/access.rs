@@ -8,6 +8,7 @@ use crate::compile::world::World;
 use crate::compile::{Finding, codes};
 use crate::htpasswd::{self, Scheme};
 use crate::intent::{BasicAuthOptions, IngressOptions, ObjectKind};
+use crate::snapshot::rules::Statement;
 use crate::snapshot::{BasicAuth, ClientRanges, Filter, Passwords, PathMatch, Rewrite};
 
 /// The default of `no-auth-locations`.
@@ -76,6 +77,8 @@ pub(super) fn on_path(options: &IngressOptions, path: &PathMatch, mut filters: V
     }
     // A rewrite could lead from an exempt path to any other path of the backend.
     let rewrites = filters.iter().any(|filter| matches!(filter, Filter::Rewrite(Rewrite { path: Some(_), .. })));
+    let by_snippet = options.location_snippet.iter().any(Statement::rewrites);
+    let rewrites = rewrites || by_snippet || options.variable_rules.rewrite_target.is_some();
     let is_exempt = match &options.access.exempt {
         Some(starts) => starts.iter().any(|start| stays_below(path, start)),
         None => stays_below(path, ACME_CHALLENGE),

@@ -73,7 +73,10 @@ impl ClientChecks {
             match rule.host.as_ref().and_then(|host| self.by_host.get(host)) {
                 Some(Some(check)) => {
                     // A rewrite could lead from a challenge path to any other path of the backend.
-                    let rewrites = |filter: &Filter| matches!(filter, Filter::Rewrite(Rewrite { path: Some(_), .. }));
+                    let rewrites = |filter: &Filter| match filter {
+                        Filter::Rules(rules) => rules.path.iter().any(|statement| statement.rewrites()),
+                        _ => matches!(filter, Filter::Rewrite(Rewrite { path: Some(_), .. })),
+                    };
                     let is_challenge = rule.matches.iter().all(|one| stays_below(&one.path, ACME_CHALLENGE));
                     let allow_plain = is_challenge && !rule.filters.iter().any(rewrites);
                     let check = ClientCertificateCheck { allow_plain, ..check.clone() };

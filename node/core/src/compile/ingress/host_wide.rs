@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::snippets::HostSnippet;
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::member;
 use crate::compile::ingress_class::paths::host;
@@ -11,6 +12,7 @@ use crate::compile::world::World;
 use crate::compile::{Finding, codes};
 use crate::intent::{Ingress, IngressPath, Meta};
 use crate::snapshot::HostPattern;
+use crate::snapshot::rules::Statement;
 
 /// The effects of other Ingresses' host-wide annotations on one Ingress.
 pub(crate) struct HostWideEffects<'a> {
@@ -19,18 +21,40 @@ pub(crate) struct HostWideEffects<'a> {
     /// The paths on hosts where another Ingress has an unsupported restriction. They are identified by field path,
     /// which is the same under every alias.
     closed: BTreeSet<String>,
+    /// The `server-snippet` of each of its hosts and aliases that has one.
+    pub(crate) snippets: BTreeMap<HostPattern, HostSnippet<'a>>,
 }
 
 impl<'a> HostWideEffects<'a> {
     /// Collects the effects. Ingresses in other namespaces have none; their restrictions, which ingress-nginx would
     /// apply, are reported as findings.
     pub(crate) fn read(
+        world: &'a World,
+        class: &ClassState,
+        (meta, ingress): (&Meta, &'a Ingress),
+        findings: &mut Vec<Finding>,
+    ) -> Self {
+        let mut said = Self::closures_and_aliases(world, class, (meta, ingress), findings);
+        let mut by_field = BTreeMap::new();
+        let mut by_host = BTreeMap::new();
+        for path in ingress.paths.iter().filter(|path| !path.alias) {
+            let find = |at: &HostPattern| server_snippet(world, class, meta, at, findings);
+            by_field.insert(&path.field, *by_host.entry(host(path)).or_insert_with_key(find));
+        }
+        // An alias has the snippet of the host that it stands for.
+        let snippets = said.ingress.paths.iter().filter_map(|path| Some((host(path), (*by_field.get(&path.field)?)?)));
+        said.snippets = snippets.collect();
+        said
+    }
+
+    fn closures_and_aliases(
         world: &World,
         class: &ClassState,
         (meta, ingress): (&Meta, &'a Ingress),
         findings: &mut Vec<Finding>,
     ) -> Self {
-        let mut said = HostWideEffects { ingress: Cow::Borrowed(ingress), closed: BTreeSet::new() };
+        let mut said =
+            HostWideEffects { ingress: Cow::Borrowed(ingress), closed: BTreeSet::new(), snippets: BTreeMap::new() };
         let hosts: BTreeSet<HostPattern> = ingress.paths.iter().filter(|path| !path.alias).map(host).collect();
         let mut names: BTreeMap<HostPattern, Vec<String>> = BTreeMap::new();
         for at in hosts {
@@ -52,10 +76,8 @@ impl<'a> HostWideEffects<'a> {
                         true => "requests to this Ingress get 500 there, so that its paths are not left open",
                         false => "it is in another namespace, so this Ingress's paths stay unrestricted",
                     };
-                    let message = format!(
-                        "{} {does} the whole host {at} with an auth-tls-* or server-snippet that cannot be enforced; {then}",
-                        other.object
-                    );
+                    let message =
+                        format!("{} {does} the whole host {at} in a way that cannot be enforced; {then}", other.object);
                     findings.push(codes::HOST_CLOSED.at(&meta.object, "spec.rules", message));
                 }
                 if is_ours && closes {
@@ -94,4 +116,37 @@ impl<'a> HostWideEffects<'a> {
     pub(crate) fn is_closed(&self, path: &IngressPath) -> bool {
         self.closed.contains(&path.field)
     }
+}
+
+/// The `server-snippet` of a host for an Ingress: that of the oldest Ingress in the same namespace that has one.
+fn server_snippet<'a>(
+    world: &'a World,
+    class: &ClassState,
+    meta: &Meta,
+    at: &HostPattern,
+    findings: &mut Vec<Finding>,
+) -> Option<HostSnippet<'a>> {
+    let entries = class.host_wide_ingresses(at).filter_map(|key| member(&world.objects, &key));
+    let here = entries.filter(|(_, by)| by.paths.iter().any(|path| !path.alias && host(path) == *at));
+    let snippets = here.map(|(other, by)| (&other.object, by.options.server_snippet.as_slice()));
+    let all: Vec<_> = snippets.filter(|(_, statements)| !statements.is_empty()).collect();
+    let ours = all.iter().find(|(other, _)| other.namespace == meta.object.namespace);
+    let differs = |statements: &[Statement]| ours.is_none_or(|(_, used)| *used != statements);
+    if let Some((other, statements)) = all.first().filter(|(_, statements)| differs(statements)) {
+        let code =
+            if statements.iter().any(Statement::restricts) { codes::HOST_CLOSED } else { codes::SERVER_SNIPPET_UNUSED };
+        let message = format!(
+            "{other} has a server-snippet for the whole host {at}; it is in another namespace, so it does not apply to \
+             this Ingress's paths; copy what they need into this Ingress"
+        );
+        findings.push(code.at(&meta.object, "spec.rules", message));
+    }
+    let &(owner, statements) = ours?;
+    if all.iter().any(|(other, own)| **other == meta.object && differs(own)) {
+        let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/server-snippet\"]";
+        let message =
+            format!("is not used for {at}, because the older {owner} has one; ingress-nginx also uses only one");
+        findings.push(codes::SERVER_SNIPPET_UNUSED.at(&meta.object, field, message));
+    }
+    Some(HostSnippet { statements, is_own: *owner == meta.object })
 }

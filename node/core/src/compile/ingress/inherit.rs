@@ -40,6 +40,7 @@ fn inherit(options: &mut IngressOptions, settings: &ControllerSettings) {
     let (defaults, declared) = (&settings.defaults, options.declared.clone());
     let lacks = |name: &str| !declared.contains(name);
     options.https = https(options, settings);
+    options.location_snippet.extend_from_slice(&defaults.location_snippet);
     settings.global_auth.apply(options);
     if lacks("proxy-body-size") {
         options.filters.extend(defaults.filters.iter().filter(|filter| matches!(filter, Filter::BodySize(_))).cloned());

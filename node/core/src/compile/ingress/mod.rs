@@ -8,4 +8,5 @@ mod host_tls;
 pub(crate) mod host_wide;
 pub(crate) mod inherit;
 pub(crate) mod rules;
+pub(crate) mod snippets;
 pub(crate) mod stream_routes;

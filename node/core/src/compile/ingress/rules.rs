@@ -8,6 +8,7 @@ use super::client_certificates::ClientChecks;
 use super::host_tls;
 use super::host_wide::HostWideEffects;
 use super::inherit;
+use super::snippets;
 use crate::compile::diagnostics::status::{
     ACCEPTED, PROGRAMMED, RESOLVED_REFS, condition_false, condition_true, status,
 };
@@ -99,9 +100,10 @@ fn route(
     }
     if let Some(backend) = &ingress.default_backend {
         let first = body.rules.len();
-        body.default_backend(&hosts, backend, clients.is_empty());
+        body.default_backend(&hosts, backend, clients.is_empty() && whole.snippets.is_empty());
         body.rules[first..].iter_mut().for_each(|rule| rule.broken |= whole.is_any_closed());
     }
+    snippets::attach(world, (meta, ingress), (&whole.snippets, class), &mut body.rules, &mut body.unit);
     hosts.extend(others);
     let gateway = &gateway_key(&class.meta);
     let mut attachments = attachments(gateway, class, &hosts);
@@ -278,7 +280,7 @@ impl<'a> IngressRuleCompiler<'a> {
     fn restricts_access(&self) -> bool {
         let is_open = self.auth_filters.as_ref().is_ok_and(Vec::is_empty);
         let by_address = self.ingress.options.filters.iter().any(|filter| matches!(filter, Filter::Clients(_)));
-        self.ingress.options.broken || !is_open || by_address
+        self.ingress.options.broken || self.ingress.options.restricts_by_snippet() || !is_open || by_address
     }
 
     /// `app-root`: the exact path `/` of each host is redirected, before any other rule.

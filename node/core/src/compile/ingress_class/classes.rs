@@ -91,11 +91,13 @@ struct Roles {
     passthrough_target: bool,
     /// Whether it has a `spec.tls`, so that the default certificate is meant for the host.
     tls: bool,
+    /// Its `server-snippet`.
+    snippet: Vec<crate::snapshot::rules::Statement>,
 }
 
 impl Roles {
     fn is_host_wide(&self) -> bool {
-        self.verifies || self.passthrough || self.closes || !self.names.is_empty()
+        self.verifies || self.passthrough || self.closes || !self.names.is_empty() || !self.snippet.is_empty()
     }
 }
 
@@ -131,6 +133,7 @@ fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
     }
     for roles in all.values_mut() {
         (roles.names, roles.closes) = (ingress.options.aliases.clone(), ingress.options.closes_hosts);
+        roles.snippet.clone_from(&ingress.options.server_snippet);
     }
     for host in ingress.options.recalled.iter().flat_map(|recalled| &recalled.closed) {
         all.entry(host.clone()).or_default().closes = true;

@@ -23,6 +23,7 @@ mod mirror;
 mod redirect;
 mod request;
 mod rewrite;
+pub(super) mod rules;
 
 use meshgate_core::session::SessionToken;
 use meshgate_core::snapshot::{Filter, Kind};
@@ -75,6 +76,7 @@ pipeline! {
     }
     /// Redirects. They come before the access filters, as in ingress-nginx, so no password is asked for without TLS.
     Redirect as run_redirect {
+        Rules => rules::apply,
         Redirect => redirect::apply,
     }
     /// Decides whether the client may send the request. The cheap checks come first.
@@ -115,6 +117,7 @@ pub(super) async fn before_authorization(request: &mut FilteredRequest<'_>) -> R
 pub(super) async fn admit(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let filters = request.routed.filters();
     run_redirect(filters, request).await?;
+    rules::check_client(request)?;
     run_access(filters, request).await?;
     request.remove_consumed_headers();
     Ok(())
@@ -142,6 +145,7 @@ pub(super) async fn prepare<'a>(
     run_preflight(of_backend, request).await?;
     run_transform(request.routed.gateway_filters(), request).await?;
     run_transform(request.routed.filters(), request).await?;
+    rules::transform(request)?;
     run_transform(of_backend, request).await?;
     request.finish_head()?;
     Ok(choice)

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, Uri, Version, request};
-use meshgate_core::sanitize::path::is_spelling_of;
+use meshgate_core::sanitize::path::{escaped, is_spelling_of};
 use meshgate_core::sanitize::{Canonical, TARGET_TOO_LONG};
-use meshgate_core::snapshot::Filter;
+use meshgate_core::snapshot::{Filter, Key};
 use meshgate_core::table::Matched;
 use meshgate_core::template::{RequestVariables, Variable};
 use meshgate_http::RawTarget;
 
 use super::hooks::Hooks;
+use super::rules::Planned;
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::limits::ConcurrencyPermit;
@@ -63,6 +64,10 @@ pub(crate) struct FilteredRequest<'a> {
     pub permit: Option<ConcurrencyPermit>,
     /// The path, if a filter has rewritten it.
     pub(super) rewritten_path: Option<String>,
+    /// The query, if a filter has replaced it. Empty is none.
+    pub(super) rewritten_query: Option<String>,
+    /// The result of its request rules.
+    pub(super) planned: Option<Box<Planned<'a>>>,
     /// The variables that filters have set, for the templates of later filters.
     pub(super) set_variables: Vec<(Variable, Vec<u8>)>,
     /// Whether the password was right, if it is only one of several ways in.
@@ -80,6 +85,8 @@ impl<'a> FilteredRequest<'a> {
             hooks,
             permit: None,
             rewritten_path: None,
+            rewritten_query: None,
+            planned: None,
             set_variables,
             password_accepted: None,
             consumed,
@@ -88,20 +95,8 @@ impl<'a> FilteredRequest<'a> {
 
     /// The values for a filter's templates.
     pub(super) fn variables(&self) -> RequestVariables<'_> {
-        let (Routed { connection, canonical, matched, .. }, headers) = (self.routed, &self.parts.headers);
-        let in_uri = || self.parts.uri.path_and_query().map_or(&b"/"[..], |target| target.as_str().as_bytes());
-        RequestVariables {
-            secure: connection.is_secure(headers),
-            port: connection.public_port(headers),
-            client: connection.client_address(headers),
-            method: &self.parts.method,
-            canonical,
-            target: self.parts.extensions.get().map_or_else(in_uri, RawTarget::as_bytes),
-            headers,
-            route: matched.route,
-            response: None,
-            set: &self.set_variables,
-        }
+        let Routed { connection, canonical, matched, .. } = self.routed;
+        RequestVariables { set: &self.set_variables, ..variables_of(connection, canonical, self.parts, matched.route) }
     }
 
     /// Marks a header as a credential for the gateway. Later access filters still see it, but the pod does not.
@@ -127,6 +122,14 @@ impl<'a> FilteredRequest<'a> {
         let path = rewritten.as_deref().unwrap_or(&canonical.path);
         let sent = std::mem::take(&mut self.parts.uri).into_parts().path_and_query;
         let raw = self.parts.extensions.remove::<RawTarget>();
+        if let Some(query) = self.rewritten_query.take() {
+            let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
+            self.parts.uri = PathAndQuery::try_from(escaped(target.as_bytes(), |byte| b"\"<>".contains(&byte)))
+                .map_err(|_| local_reply::refused(TARGET_TOO_LONG))?
+                .into();
+            self.parts.version = Version::HTTP_11;
+            return Ok(());
+        }
         // An absolute form without a path (`http://a?x`) has the path `/`, which was not written.
         let is_normal = |sent: &PathAndQuery| {
             sent.as_str().starts_with(path) && sent.path() == path && sent.query() == canonical.query.as_deref()
@@ -146,6 +149,28 @@ impl<'a> FilteredRequest<'a> {
         self.parts.uri = Uri::from(target);
         self.parts.version = Version::HTTP_11;
         Ok(())
+    }
+}
+
+/// The values of variables before any filter has set one.
+pub(super) fn variables_of<'r>(
+    connection: &ConnectionInfo,
+    canonical: &'r Canonical,
+    parts: &'r request::Parts,
+    route: &'r Key,
+) -> RequestVariables<'r> {
+    let in_uri = || parts.uri.path_and_query().map_or(&b"/"[..], |target| target.as_str().as_bytes());
+    RequestVariables {
+        secure: connection.is_secure(&parts.headers),
+        port: connection.public_port(&parts.headers),
+        client: connection.client_address(&parts.headers),
+        method: &parts.method,
+        canonical,
+        target: parts.extensions.get().map_or_else(in_uri, RawTarget::as_bytes),
+        headers: &parts.headers,
+        route,
+        response: None,
+        set: &[],
     }
 }
 

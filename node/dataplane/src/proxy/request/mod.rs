@@ -72,10 +72,11 @@ async fn serve(
     if let Some(forwarded) = &connection.forwarded_certificate {
         forwarded.apply(&mut parts.headers, connection.canonical.underscores);
     }
-    let decision = match &passing {
+    let mut decision = match &passing {
         Some(passing) => Decision::Rule(passing.matched()),
         None => connection.route(&view.table, &canonical, &parts),
     };
+    let planned = filter::rules::steer(&view.table, &connection, (&canonical, &parts), &mut decision);
     let matched = match decision {
         Decision::Rule(matched) => matched,
         Decision::Reject(status, reason) => {
@@ -97,9 +98,11 @@ async fn serve(
         declared_length: body.size_hint().lower(),
     };
     let mut request = FilteredRequest::new(routed, &mut parts);
+    request.follow(planned);
     if let Err(reply) = filter::before_authorization(&mut request).await {
         let mut response = send_local_reply(context, exchange, &reply);
         request.hooks.response(&mut response);
+        filter::rules::finish(&request, &mut response);
         return response;
     }
     if let Err(denial) = connection.authorize_gateway(&view.table, &request.parts.method, &canonical.path) {
@@ -114,6 +117,7 @@ async fn serve(
         Err(reply) => send_local_reply(context, exchange, &reply),
     };
     request.hooks.response(&mut response);
+    filter::rules::finish(&request, &mut response);
     if context.debug_headers {
         add_route_to_debug_header(context, &matched, view.table.head(), &mut response);
     }

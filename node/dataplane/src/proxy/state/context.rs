@@ -187,9 +187,13 @@ impl LocalState {
 impl ConnectionInfo {
     /// Finds the rule for a sanitized request on this connection.
     pub(crate) fn route<'t>(&self, table: &'t Table, canonical: &Canonical, parts: &request::Parts) -> Decision<'t> {
+        table.decide(&self.gateway, self.port, &self.head(canonical, parts))
+    }
+
+    /// A request on this connection, as the table sees it.
+    pub(crate) fn head<'a>(&'a self, canonical: &'a Canonical, parts: &'a request::Parts) -> RequestHead<'a> {
         let verified = self.certificate.as_ref().map(|certificate| &*certificate.trust);
-        let head = RequestHead::new(canonical, parts, self.sni.as_deref(), verified);
-        table.decide(&self.gateway, self.port, &head)
+        RequestHead::new(canonical, parts, self.sni.as_deref(), verified)
     }
 
     /// The client's address, as reported by trusted proxies if there are any.

@@ -1,0 +1,88 @@
+//! Runs the request rules of a routed request. They may give it another path, and so another route rule.
+
+use http::StatusCode;
+
+use super::{Decision, Matched, RequestHead, Table};
+use crate::evaluate::{self, Plan, RuleReply, Site};
+use crate::snapshot::rules::{RequestRules, UNMATCHED};
+use crate::snapshot::{Filter, Key, Kind, PathMatch};
+use crate::template::RequestVariables;
+
+impl<'t> Matched<'t> {
+    /// The request rules of the route rule.
+    pub fn request_rules(&self) -> Option<&'t RequestRules> {
+        self.action.filters.iter().find_map(|filter| match filter {
+            Filter::Rules(rules) => Some(&**rules),
+            _ => None,
+        })
+    }
+
+    /// The route rule as request rules see it.
+    pub fn site(&self) -> Site<'t> {
+        let statements = self.request_rules().map_or(&[][..], |rules| rules.path.as_slice());
+        let path = Some(&self.by.compiled().path).filter(|_| !self.is_for_unmatched());
+        Site { statements, path, matched: self.path() }
+    }
+
+    fn is_for_unmatched(&self) -> bool {
+        matches!(&self.by.compiled().path, PathMatch::Exact(path) if path == UNMATCHED)
+    }
+
+    /// Whether it is the default backend of the class, or one for all hosts.
+    fn is_last_resort(&self) -> bool {
+        let is_shared = || self.route.namespace.is_empty() || self.by.rule.host.is_none();
+        self.route.kind == Kind::Ingress && is_shared() && self.request_rules().is_none()
+    }
+}
+
+impl Table {
+    /// Returns the route rule whose request rules apply, given what [`Table::decide`] returned. For a request that
+    /// matches no path, those are the rules of its host.
+    pub fn request_rules_of<'t>(
+        &'t self,
+        (gateway, port): (&Key, u16),
+        head: &RequestHead<'_>,
+        decision: &Decision<'t>,
+    ) -> Option<Matched<'t>> {
+        let holder = match decision {
+            Decision::Rule(matched) if !matched.is_last_resort() => *matched,
+            Decision::Reject(status, _) if *status != StatusCode::NOT_FOUND => return None,
+            _ => match self.decide(gateway, port, &RequestHead { path: UNMATCHED, ..*head }) {
+                Decision::Rule(matched) if matched.is_for_unmatched() => matched,
+                _ => return None,
+            },
+        };
+        holder.request_rules().filter(|_| !holder.action.broken).map(|_| holder)
+    }
+
+    /// Runs the request rules of `holder`. Returns the route rule that then serves the request, or `None` if the first
+    /// decision stands without them.
+    ///
+    /// A new path is routed like a client's, so it meets the Gateway's policies and the access filters of its rule. It
+    /// never leads to a route of another namespace.
+    pub fn steer<'t>(
+        &'t self,
+        (gateway, port): (&Key, u16),
+        head: &RequestHead<'_>,
+        holder: Matched<'t>,
+        request: RequestVariables<'_>,
+    ) -> Option<(Matched<'t>, Plan<'t>)> {
+        let mut serving = holder;
+        let mut route = |path: &str| {
+            let verdict = self.judge_entering(gateway, port);
+            verdict.of_request(head.method.as_str(), path).map_err(|denial| RuleReply::new(403, denial.name()))?;
+            match self.decide(gateway, port, &RequestHead { path, ..*head }) {
+                Decision::Rule(matched) if matched.route.namespace != holder.route.namespace => Ok(Site::NONE),
+                Decision::Rule(matched) if matched.action.broken => Err(RuleReply::BROKEN),
+                Decision::Rule(matched) => {
+                    serving = matched;
+                    Ok(matched.site())
+                }
+                Decision::Reject(StatusCode::NOT_FOUND, _) => Ok(Site::NONE),
+                Decision::Reject(status, reason) => Err(RuleReply::new(status.as_u16(), reason)),
+            }
+        };
+        let plan = evaluate::run(&holder.request_rules()?.host, holder.site(), request, &mut route);
+        (!plan.is_unmatched || plan.path.is_some()).then_some((serving, plan))
+    }
+}
