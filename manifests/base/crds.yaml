@@ -117,6 +117,24 @@ spec:
                     minItems: 1
                     maxItems: 64
                     items: {type: string, maxLength: 49}
+              externalBackends:
+                description: >-
+                  Allows backends outside the cluster. It applies only in the parameters of a GatewayClass or an
+                  IngressClass.
+                type: object
+                properties:
+                  allowedRanges:
+                    description: >-
+                      Address ranges that are allowed although they are loopback, link-local, metadata, multicast or node
+                      addresses. The addresses of pods and Services are never allowed.
+                    type: array
+                    maxItems: 64
+                    items: {type: string, maxLength: 49}
+                  enabled:
+                    description: >-
+                      Whether ExternalName Services and mirror targets outside the cluster are allowed, and whether an
+                      auth-url may have a private address.
+                    type: boolean
               headerRegexMatch:
                 description: >-
                   How the regular expressions in header matches of HTTPRoutes and GRPCRoutes apply. Partial, the default,

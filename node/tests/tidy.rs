@@ -72,6 +72,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("opentelemetry", &["node/dataplane/src/proxy/telemetry"]),
     ("opentelemetry_sdk", &["node/dataplane/src/proxy/telemetry"]),
     ("opentelemetry_otlp", &["node/dataplane/src/proxy/telemetry"]),
+    ("hickory_resolver", &["node/dataplane/src/proxy/transport/dns.rs"]),
     ("rcgen", &["node/identity", "node/demo"]),
 ];
 
@@ -85,6 +86,7 @@ const SPAWNS: &[(&str, &str)] = &[
     ("node/dataplane/src/edge/http2.rs", "a stream of an HTTP/2 connection: ends with it"),
     ("node/dataplane/src/edge/worker_thread.rs", "a worker thread: joined by the edge's future"),
     ("node/dataplane/src/proxy/filter/mirror.rs", "sends one mirrored request: bounded in number and time"),
+    ("node/dataplane/src/proxy/state/external_hosts.rs", "looks up one host: bounded in number and time"),
     ("node/dataplane/src/proxy/transport/pool/connect.rs", "drives one upstream connection: ends with it"),
     ("node/http/src/http2/client.rs", "uploads one request's body: ends with its stream"),
     ("node/http/src/http2/duplex.rs", "delays a reset: bounded in time"),

@@ -7,6 +7,8 @@ mod access;
 
 #[path = "ingress_requests/hosts.rs"]
 mod hosts;
+#[path = "ingress_requests/upstream.rs"]
+mod upstream;
 
 use std::sync::Arc;
 

@@ -38,6 +38,7 @@ fn every_field_arrives_and_what_is_missing_is_left_open() {
         "allowHiddenDotSegments": true, "preserveHeaderCase": false, "forwardClientCertificate": "Chain",
     }));
     let expected = GatewayParameters {
+        external: Default::default(),
         service: ServiceParameters {
             service_type: Some(ServiceType::LoadBalancer),
             load_balancer_class: Some("example.com/internal".into()),

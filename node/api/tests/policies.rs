@@ -205,7 +205,8 @@ fn annotations_of_ingress_nginx() {
     assert_eq!(options.filters, [Filter::Rewrite(rewrite), Filter::RequestHeaders(prefix)]);
     assert!(options.regex, "rewrite-target implies it");
     assert_eq!((options.app_root.as_deref(), options.app), (Some("/home"), Some(AppProtocol::H2c)));
-    assert_eq!((options.timeouts.idle, options.https), (Some(Duration::from_secs(90)), HttpsRedirect::Always));
+    assert_eq!((options.timeouts.idle, options.https), (Some(Duration::from_secs(30)), HttpsRedirect::Always));
+    assert_eq!(options.timeouts.send, Some(Duration::from_secs(90)));
 }
 
 #[test]
@@ -324,7 +325,7 @@ fn cors_of_ingress_nginx() {
 #[test]
 fn no_annotation_is_ignored_silently() {
     let cases = [
-        (("load-balance", "ewma"), Severity::Warning, false),
+        (("x-forwarded-port", "8443"), Severity::Warning, false),
         (("auth-tls-verify-client", "on"), Severity::Warning, false),
         (("auth-type", "digest"), Severity::Error, true),
         (("configuration-snippet", "auth_jwt on;"), Severity::Error, true),

@@ -10,12 +10,14 @@ use crate::snapshot::{HeaderModifier, PathRewrite, Redirect, Rewrite};
 
 mod auth;
 mod cors;
+mod response_rewrite;
 mod sign_in;
 
 #[doc(hidden)]
 pub use crate::compat::filter::*;
 pub use auth::{auth_header, auth_template, remove_lookalikes};
 pub use cors::{allow_origin, preflight};
+pub use response_rewrite::{rewrite_cookies, rewrite_redirects};
 #[doc(hidden)]
 pub use sign_in::{VARIABLES, sign_in};
 
@@ -321,7 +323,7 @@ mod tests {
     fn a_mirror_gets_its_fraction() {
         let mirror = |numerator, denominator| {
             let target = BackendTarget::Invalid { reason: format!("{numerator}/{denominator}") };
-            Filter::Mirror(crate::snapshot::Mirror { target, numerator, denominator })
+            Filter::Mirror(crate::snapshot::Mirror { target, numerator, denominator, request: None })
         };
         let filters = [mirror(0, 100), mirror(35, 100), mirror(1, 3), mirror(1, 1)];
         let copies = |random: u32| mirrors(&filters, || random).count();

@@ -25,6 +25,7 @@ mod parameters;
 mod policy;
 mod references;
 mod secret;
+mod upstream;
 
 #[doc(hidden)]
 pub use crate::compat::intent::*;
@@ -44,6 +45,7 @@ pub use mesh::Pod;
 pub use parameters::{GatewayParameters, IngressParameters, ServiceParameters, ServiceType};
 pub use policy::{AuthorizationPolicy, BackendTlsPolicy, PolicyTarget};
 pub use secret::{Certificate, TrustBundle};
+pub use upstream::{MirrorOptions, UpstreamOptions, cluster_service};
 
 pub use crate::snapshot::{LabelRequirement, LabelSelector, Passwords};
 
@@ -368,8 +370,10 @@ pub enum PortRef {
 pub struct Service {
     /// `spec.ports`.
     pub ports: Vec<ServicePort>,
-    /// The name of an `ExternalName` Service. It has no endpoints, so the compiler rejects it as a backend.
+    /// The name of an `ExternalName` Service, in lower case.
     pub external_name: Option<String>,
+    /// For an `ExternalName` Service: each TCP `port` that has a numeric `targetPort`, with that.
+    pub external_ports: Vec<(u16, u16)>,
     /// `sessionAffinity`.
     pub affinity: SessionAffinity,
     /// `trafficDistribution`.

@@ -62,7 +62,10 @@ impl SessionToken {
     /// ignored. Once it is gone, the backend is used only if its weight is above zero.
     pub fn backend(&self, backends: &[Backend], table: &Table) -> Option<usize> {
         backends.iter().position(|backend| {
-            let BackendTarget::Service { service, port } = &backend.target else { return false };
+            let BackendTarget::Service { service, port } = &backend.target else {
+                let is_external = matches!(backend.target, BackendTarget::External(_));
+                return is_external && backend.weight > 0 && backend_id(&backend.target) == self.backend;
+            };
             let endpoints = || table.service(service, *port).into_iter().flat_map(|port| &port.endpoints);
             backend_id(&backend.target) == self.backend
                 && (backend.weight > 0 || endpoints().any(|endpoint| endpoint.id == self.endpoint))
@@ -146,6 +149,7 @@ pub fn endpoint_id(pod: Option<&str>, address: SocketAddr) -> u64 {
 fn backend_id(backend: &BackendTarget) -> u64 {
     match backend {
         BackendTarget::Service { service, port } => digest(&[&service.namespace, &service.name, &port.to_string()]),
+        BackendTarget::External(target) => digest(&[&target.to_string()]),
         BackendTarget::Invalid { .. } => 0,
     }
 }

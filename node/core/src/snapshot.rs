@@ -15,6 +15,7 @@ mod auth;
 mod blocklist;
 mod client_certificate;
 mod compression;
+mod external;
 mod filter;
 mod host;
 mod key;
@@ -26,6 +27,7 @@ pub mod rules;
 mod tls;
 mod tls_host;
 mod traffic;
+mod upstream;
 
 #[doc(hidden)]
 pub use crate::compat::snapshot::*;
@@ -36,6 +38,7 @@ pub use client_certificate::{
     CertificateForwarding, ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules,
 };
 pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
+pub use external::{AddressScope, ExternalAccess, ExternalTarget};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};
 pub use key::{Key, Kind, Root};
@@ -55,6 +58,7 @@ pub use tls::{
 };
 pub use tls_host::TlsHost;
 pub use traffic::{Forwarding, PortSettings, ResponseDefaults, TrafficSettings};
+pub use upstream::{Balancing, ErrorBackend, ErrorPages, Failover, FailoverConditions, MirrorRequest, ResponseRewrite};
 
 /// Numbers of the features that an older peer must not silently ignore (see [`Route::needs`]). Numbers are never
 /// reused.

@@ -220,6 +220,7 @@ fn met_shown(met: Option<Layer4Match<'_>>) -> String {
 fn shown_target(target: &BackendTarget) -> String {
     match target {
         BackendTarget::Service { service, port } => format!("{}:{port}", service.name),
+        BackendTarget::External(target) => target.to_string(),
         BackendTarget::Invalid { reason } => format!("({reason})"),
     }
 }

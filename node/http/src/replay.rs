@@ -145,6 +145,14 @@ impl Replay {
         self.0.as_ref().map_or(0, |shared| shared.lock().read)
     }
 
+    /// Returns whether all of the body has been read from the client.
+    pub fn is_complete(&self) -> bool {
+        self.0.as_ref().is_none_or(|shared| {
+            let state = shared.lock();
+            state.ended || state.body.is_end_stream()
+        })
+    }
+
     /// Returns whether the request has no body.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()

@@ -10,13 +10,15 @@ use meshgate_dataplane::capture::{Capture, CaptureDeps, CaptureStatusHandle};
 use meshgate_dataplane::edge::{CaptureSockets, Edge, EdgeConfig, EdgeDeps, LiveReport, SocketStore};
 use meshgate_dataplane::proxy::access_log::AccessLogWriter;
 use meshgate_dataplane::proxy::{
-    AccessLog, AccessLogTarget, ClientLimiter, Clock, ExpectedPeers, PodHost, ProxyContext, ProxyMetrics, Spans,
-    UpstreamTls,
+    AccessLog, AccessLogTarget, ClientLimiter, Clock, ExpectedPeers, ExternalHosts, NameServers, PodHost, ProxyContext,
+    ProxyMetrics, Spans, UpstreamTls,
 };
 use meshgate_identity::NodeName;
 use meshgate_replica::replicate::Handles;
 use meshgate_runtime::watchdog::Watchdog;
-use meshgate_tunnel::{Connected, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelRunner};
+use meshgate_tunnel::{
+    Connected, InboundConnector, PeerDirectory, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelRunner,
+};
 use tokio::sync::watch;
 
 use super::build::Base;
@@ -39,13 +41,13 @@ pub(super) struct DataPlane {
 pub(super) fn start(
     base: &Base<'_>,
     replica: &Handles,
-    expected: ExpectedPeers,
+    peers: (ExpectedPeers, PeerDirectory),
     (tunnel, runner): (Tunnel, TunnelRunner),
     head: watch::Receiver<SnapshotId>,
     tasks: &mut Tasks,
     handles: &mut Vec<JoinHandle<()>>,
 ) -> anyhow::Result<DataPlane> {
-    let proxy = base.proxy(replica, &tunnel, expected, handles)?;
+    let proxy = base.proxy(replica, &tunnel, peers, handles)?;
     let host = PodHost::new(Arc::clone(&proxy), head.clone());
     base.telemetry.register(|registry| host.register(registry));
     let maintenance = host.maintain();
@@ -126,7 +128,7 @@ impl Base<'_> {
         &self,
         replica: &Handles,
         tunnel: &Tunnel,
-        expected: ExpectedPeers,
+        (expected, directory): (ExpectedPeers, PeerDirectory),
         handles: &mut Vec<JoinHandle<()>>,
     ) -> anyhow::Result<Arc<ProxyContext>> {
         let (access_log, writer) = open_access_log(&self.config.access_log)?;
@@ -158,6 +160,7 @@ impl Base<'_> {
             retained: Arc::default(),
             used: ClientLimiter::default(),
             upstream_tls: UpstreamTls::new(Some(Arc::clone(&self.keys))),
+            external: ExternalHosts::new(NameServers::of_system(), directory),
             keys: Some(Arc::clone(&self.keys)),
         }))
     }

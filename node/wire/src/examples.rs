@@ -299,6 +299,7 @@ fn rule(path: PathMatch) -> Rule {
             request: Some(Duration::ZERO),
             backend_request: Some(Duration::from_millis(1500)),
             idle: Some(Duration::from_secs(60)),
+            send: None,
         },
         retry: Some(Retry { codes: vec![500, 503], attempts: 2, backoff: Some(Duration::from_millis(100)) }),
         session: None,
@@ -330,6 +331,7 @@ fn filters() -> Vec<Filter> {
             target: BackendTarget::Service { service: Key::new(Kind::Service, "shop", "copy"), port: 80 },
             denominator: 100,
             numerator: 35,
+            request: None,
         }),
         Filter::Cors(Cors {
             allow_origins: vec!["https://*.example".to_owned()],
@@ -466,4 +468,43 @@ fn endpoints() -> Resource {
 
 fn trust_bundle() -> Resource {
     Resource::TrustBundle(TrustBundle { certificates: vec![vec![1, 2, 3], vec![4]], revocations: Vec::new() })
+}
+
+/// An Ingress with a backend outside the cluster, and the filters that an older peer skips.
+pub fn upstream() -> Resource {
+    use meshgate_core::snapshot::{
+        Balancing, ErrorBackend, ErrorPages, ExternalAccess, Failover, FailoverConditions, MirrorRequest,
+        ResponseRewrite,
+    };
+    let access = ExternalAccess { enabled: true, allowed_ranges: "127.0.0.0/8".parse().into_iter().collect() };
+    let outside = BackendTarget::external("api.example", 443, true, &access);
+    let errors = BackendTarget::Service { service: Key::new(Kind::Service, "shop", "errors"), port: 80 };
+    let backend = |target| ErrorBackend { target, service_name: "cart".to_owned(), service_port: "80".to_owned() };
+    let text = meshgate_core::template::Template::literal;
+    let on = FailoverConditions { codes: vec![503], ..FailoverConditions::default() };
+    let request = Some(Box::new(MirrorRequest { host: text("copy.example"), target: text("/copy"), body: true }));
+    let filters = vec![
+        Filter::BodySize(1),
+        Filter::Fallback(Box::new(backend(errors))),
+        Filter::ErrorPages(Box::new(ErrorPages {
+            codes: vec![404],
+            intercept: true,
+            pages: backend(ErrorBackend::no_target()),
+        })),
+        Filter::Mirror(Mirror { target: outside.clone(), denominator: 1, numerator: 1, request }),
+        Filter::Balancing(Balancing::Hash { key: text("key"), subset: 3 }),
+        Filter::Failover(Failover { on, tries: 2, within: Duration::from_secs(9) }),
+        Filter::ResponseRewrite(Box::new(ResponseRewrite {
+            redirect: Some((text("/a"), text("/b"))),
+            cookie_domain: Some(pair("a.example", "b.example")),
+            cookie_path: Some(pair("/c", "/d")),
+        })),
+    ];
+    let mut route = route();
+    route.rules.truncate(1);
+    for rule in &mut route.rules {
+        rule.backends = vec![Backend { target: outside.clone(), weight: 1, filters: Vec::new() }];
+        (rule.filters, rule.timeouts.send) = (filters.clone(), Some(Duration::from_secs(5)));
+    }
+    Resource::Route(route)
 }

@@ -2,11 +2,10 @@
 //! reported as findings. `docs/reference/ingress-nginx.md` lists them all.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use meshgate_core::intent::{HttpsRedirect, IngressOptions};
 use meshgate_core::sanitize::path::assembled;
-use meshgate_core::snapshot::{Filter, HeaderModifier, PathRewrite, Redirect, Rewrite, Timeouts};
+use meshgate_core::snapshot::{Filter, HeaderModifier, PathRewrite, Redirect, Rewrite};
 
 use super::check::{Checker, quote};
 use super::{code, pattern};
@@ -24,6 +23,7 @@ mod external_auth;
 mod host_tls;
 mod snippets;
 mod unsupported;
+mod upstream;
 
 pub(super) use external_auth::global_auth;
 
@@ -122,7 +122,7 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     let auth = external_auth::external(&mut nginx, &declared, check);
     let unreadable = unreadable || passwords.is_none() || auth.is_none();
     let (passwords, auth) = (passwords.flatten(), auth.flatten());
-    let timeouts = Timeouts { idle: idle(&mut nginx, check), ..Timeouts::default() };
+    let (timeouts, upstream) = (upstream::timeouts(&mut nginx, check), upstream::options(&mut nginx, check));
     let session = affinity::session(&mut nginx, check);
     let www = nginx.flag("from-to-www-redirect", check).unwrap_or(false);
     let tls = host_tls::options(&mut nginx, check);
@@ -152,6 +152,7 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
         www,
         session,
         timeouts,
+        upstream,
         broken,
         closes_hosts: closes_hosts || snippets.closes_hosts,
         aliases: Vec::new(),
@@ -255,15 +256,4 @@ fn location(text: &str) -> Option<Redirect> {
     let starts = ["http://", "https://", "/"].iter().any(|start| text.starts_with(start));
     let visible = text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'$');
     (starts && visible).then(|| Redirect { location: Some(text.to_owned()), ..Redirect::default() })
-}
-
-/// The longer of the read and send timeouts, because meshgate has one idle timeout for both directions.
-fn idle(nginx: &mut Annotations, check: &mut Checker) -> Option<Duration> {
-    let mut seconds = |name| {
-        nginx.parsed(name, "a whole number of seconds, at least 1", check, |text| {
-            text.parse::<u32>().ok().filter(|&s| s > 0)
-        })
-    };
-    let longest = seconds("proxy-read-timeout").max(seconds("proxy-send-timeout"));
-    longest.map(|seconds| Duration::from_secs(seconds.into()))
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::api::discovery::v1 as discovery;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use meshgate_core::intent::{EndpointSlice, Service, ServicePort};
 use meshgate_core::snapshot::{Endpoint, SessionAffinity, TrafficDistribution};
 
@@ -25,7 +26,7 @@ pub(super) fn service(service: core::Service, check: &mut Checker) -> Service {
     let declared = spec.ports.unwrap_or_default();
     let several = declared.len() > 1;
     let mut names = HashSet::new();
-    let mut ports = Vec::with_capacity(declared.len());
+    let (mut ports, mut external_ports) = (Vec::with_capacity(declared.len()), Vec::new());
     for (i, item) in declared.into_iter().enumerate() {
         let at = format!("spec.ports[{i}]");
         let name = item.name.unwrap_or_default();
@@ -36,10 +37,15 @@ pub(super) fn service(service: core::Service, check: &mut Checker) -> Service {
         }
         let protocol = protocol(&format!("{at}.protocol"), item.protocol, check);
         let port = check.required_port(&format!("{at}.port"), item.port.into());
+        if let (Some("ExternalName"), "TCP", Some(IntOrString::Int(target))) =
+            (spec.type_.as_deref(), protocol.as_str(), item.target_port)
+        {
+            external_ports.extend(u16::try_from(target).ok().filter(|target| *target > 0).map(|target| (port, target)));
+        }
         ports.push(ServicePort { name, port, protocol, app_protocol: item.app_protocol });
     }
     let external_name = match spec.type_.as_deref() {
-        Some("ExternalName") => Some(spec.external_name.unwrap_or_default()),
+        Some("ExternalName") => Some(spec.external_name.unwrap_or_default().to_ascii_lowercase()),
         None | Some("" | "ClusterIP" | "NodePort" | "LoadBalancer") => None,
         Some(other) => {
             check.unknown_value("spec.type", other, &["ClusterIP", "NodePort", "LoadBalancer", "ExternalName"]);
@@ -62,18 +68,7 @@ pub(super) fn service(service: core::Service, check: &mut Checker) -> Service {
             SessionAffinity::None
         }
     };
-    let distribution = match spec.traffic_distribution.as_deref() {
-        None | Some("") => TrafficDistribution::Any,
-        Some("PreferSameZone" | "PreferClose") => TrafficDistribution::PreferSameZone,
-        Some("PreferSameNode") => TrafficDistribution::PreferSameNode,
-        Some(other) => {
-            // A newer API server may accept this value, and the field is only a preference.
-            let message =
-                format!("{} is ignored: the supported values are PreferSameZone and PreferSameNode", quote(other));
-            check.warn(code::UNSUPPORTED, "spec.trafficDistribution", message);
-            TrafficDistribution::Any
-        }
-    };
+    let distribution = distribution(spec.traffic_distribution.as_deref(), check);
     let internal_local = match spec.internal_traffic_policy.as_deref() {
         None | Some("" | "Cluster") => false,
         Some("Local") => true,
@@ -88,7 +83,32 @@ pub(super) fn service(service: core::Service, check: &mut Checker) -> Service {
         false => addresses(["spec.clusterIP", "spec.clusterIPs"], spec.cluster_ip, spec.cluster_ips, check),
     };
     let proxy_protocol = proxy_protocol(service.metadata.annotations, check);
-    Service { ports, external_name, affinity, distribution, internal_local, cluster_ips, headless, proxy_protocol }
+    Service {
+        ports,
+        external_name,
+        external_ports,
+        affinity,
+        distribution,
+        internal_local,
+        cluster_ips,
+        headless,
+        proxy_protocol,
+    }
+}
+
+fn distribution(text: Option<&str>, check: &mut Checker) -> TrafficDistribution {
+    match text {
+        None | Some("") => TrafficDistribution::Any,
+        Some("PreferSameZone" | "PreferClose") => TrafficDistribution::PreferSameZone,
+        Some("PreferSameNode") => TrafficDistribution::PreferSameNode,
+        Some(other) => {
+            // A newer API server may accept this value, and the field is only a preference.
+            let message =
+                format!("{} is ignored: the supported values are PreferSameZone and PreferSameNode", quote(other));
+            check.warn(code::UNSUPPORTED, "spec.trafficDistribution", message);
+            TrafficDistribution::Any
+        }
+    }
 }
 
 /// Whether the pods expect a PROXY protocol header.

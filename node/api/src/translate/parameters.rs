@@ -7,7 +7,7 @@ use meshgate_core::intent::{
     GatewayParameters, IngressParameters, ObjectKind, ObjectRef, ServiceParameters, ServiceType,
 };
 use meshgate_core::sanitize::Cidr;
-use meshgate_core::snapshot::{CertificateForwarding, Parameters, ProxyProtocol};
+use meshgate_core::snapshot::{CertificateForwarding, ExternalAccess, Parameters, ProxyProtocol};
 
 use super::check::{Checker, quote};
 use super::duration::timeout;
@@ -44,8 +44,17 @@ pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) ->
             forward_client_certificate: spec.forward_client_certificate.map(|what| forwarding(what, check)),
         },
         full_header_match,
+        external: external(&spec.external_backends, check),
         ingress: ingress(&spec.ingress, check),
     }
+}
+
+fn external(spec: &types::ExternalBackends, check: &mut Checker) -> ExternalAccess {
+    const RANGES: &str = "spec.externalBackends.allowedRanges";
+    if !spec.enabled && !spec.allowed_ranges.is_empty() {
+        check.warn(code::CONFLICT, RANGES, "is ignored: it needs spec.externalBackends.enabled");
+    }
+    ExternalAccess { enabled: spec.enabled, allowed_ranges: ranges(RANGES, &spec.allowed_ranges, 0, check) }
 }
 
 fn ingress(spec: &types::IngressParameters, check: &mut Checker) -> IngressParameters {

@@ -162,7 +162,7 @@ fn timeouts(at: &str, timeouts: &HttpTimeouts, check: &mut Checker) -> Timeouts 
         let message = "must not be longer than timeouts.request";
         check.refuse(code::CONFLICT, &format!("{at}.backendRequest"), message);
     }
-    Timeouts { request, backend_request, idle: None }
+    Timeouts { request, backend_request, idle: None, send: None }
 }
 
 fn retry(at: &str, policy: RetryPolicy, check: &mut Checker) -> Retry {

@@ -37,9 +37,9 @@ pub use grpc::{GrpcMethodMatch, GrpcRoute, GrpcRouteMatch, GrpcRouteRule, GrpcRo
 pub use lenient::Present;
 pub use listener_set::{ListenerSet, ListenerSetSpec};
 pub use parameters::{
-    ClientTimeouts, ForwardClientCertificate, GatewayParameters, GatewayParametersSpec, GatewayServiceType,
-    HeaderRegexMatch, IngressParameters, NamespacedName, ProxyProtocol, ProxyProtocolMode, ServiceParameters,
-    TrafficPolicy,
+    ClientTimeouts, ExternalBackends, ForwardClientCertificate, GatewayParameters, GatewayParametersSpec,
+    GatewayServiceType, HeaderRegexMatch, IngressParameters, NamespacedName, ProxyProtocol, ProxyProtocolMode,
+    ServiceParameters, TrafficPolicy,
 };
 pub use route::*;
 pub use session::{CookieLifetimeType, SessionCookie, SessionHeader, SessionPersistence, SessionPersistenceType};

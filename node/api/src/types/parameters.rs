@@ -33,9 +33,24 @@ pub struct GatewayParametersSpec {
     pub preserve_header_case: Option<bool>,
     /// Whether pods get the certificate that a listener verified.
     pub forward_client_certificate: Option<ForwardClientCertificate>,
+    /// Which backends outside the cluster are allowed. It counts only in the parameters of a class.
+    #[serde(deserialize_with = "or_default")]
+    pub external_backends: ExternalBackends,
     /// Settings for all Ingresses of an IngressClass.
     #[serde(deserialize_with = "or_default")]
     pub ingress: IngressParameters,
+}
+
+/// `spec.externalBackends`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ExternalBackends {
+    /// Whether ExternalName Services, outside mirrors and private addresses are allowed.
+    #[serde(deserialize_with = "or_default")]
+    pub enabled: bool,
+    /// CIDR ranges that are allowed although they are loopback, link-local or node addresses.
+    #[serde(deserialize_with = "or_default")]
+    pub allowed_ranges: Vec<String>,
 }
 
 /// `spec.ingress`.

@@ -7,6 +7,7 @@
 mod budget;
 mod pick;
 mod state;
+mod strategy;
 #[cfg(test)]
 mod testing;
 
@@ -15,6 +16,7 @@ pub use crate::compat::balance::*;
 pub use budget::RetryBudget;
 pub use pick::{PickRequest, Picked, failed, pick};
 pub use state::{EJECTION, EJECTION_MAX, EndpointState, FAILURES, TAU};
+pub use strategy::Strategy;
 
 use crate::snapshot::Backend;
 

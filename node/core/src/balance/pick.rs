@@ -105,6 +105,11 @@ impl PickRequest<'_> {
         self.exclude.contains(&endpoint.address)
     }
 
+    /// Whether the endpoint is healthy or due for a probe, has room, and has not failed this request.
+    pub(super) fn may_use(&self, endpoint: &Endpoint) -> bool {
+        !self.excludes(endpoint) && matches!(self.availability(endpoint), Availability::Good | Availability::HalfOpen)
+    }
+
     /// Whether the endpoint can be used now. If it is half-open, this request claims the probe.
     fn try_use(&self, endpoint: &Endpoint) -> bool {
         match self.availability(endpoint) {

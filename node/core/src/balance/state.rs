@@ -50,6 +50,8 @@ pub struct EndpointState {
     since: AtomicU64,
     /// The number of recent ejections, which scales the next one's duration.
     ejections: AtomicU32,
+    /// The number of its last turn in round robin.
+    pub(super) turn: AtomicU64,
 }
 
 /// Whether an endpoint may be picked.

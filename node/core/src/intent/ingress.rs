@@ -87,6 +87,8 @@ pub struct IngressOptions {
     pub session: Option<SessionPersistence>,
     /// `proxy-read-timeout` and `proxy-send-timeout`.
     pub timeouts: Timeouts,
+    /// Error pages, load balancing, retries, mirrors and response rewriting.
+    pub upstream: super::UpstreamOptions,
     /// The Ingress has an unsupported access restriction, so every request gets 500.
     pub broken: bool,
     /// That restriction is host-wide, so it also affects other Ingresses on its hosts (`auth-tls-*`, `server-snippet`).

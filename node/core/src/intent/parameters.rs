@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ObjectRef;
 use crate::sanitize::Cidr;
-use crate::snapshot::Parameters;
+use crate::snapshot::{ExternalAccess, Parameters};
 
 /// A GatewayParameters object: overrides of the operator's configuration for one Gateway or class.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -18,6 +18,8 @@ pub struct GatewayParameters {
     pub parameters: Parameters,
     /// `headerRegexMatch` is `Full`, not `Partial`.
     pub full_header_match: Option<bool>,
+    /// `spec.externalBackends`. It counts only in the parameters of a class.
+    pub external: ExternalAccess,
     /// `spec.ingress`, which only an IngressClass uses.
     pub ingress: IngressParameters,
 }
@@ -89,7 +91,7 @@ pub enum ServiceType {
 
 impl GatewayParameters {
     /// Returns these parameters, with unset fields taken from `others`. The Service's name and address are never taken,
-    /// because only one Service can have them.
+    /// because only one Service can have them. `external` is always taken.
     #[must_use]
     pub fn over(self, others: &GatewayParameters) -> Self {
         let (service, parameters) = (&others.service, &others.parameters);
@@ -124,6 +126,7 @@ impl GatewayParameters {
                 traffic: self.parameters.traffic,
             },
             full_header_match: self.full_header_match.or(others.full_header_match),
+            external: others.external.clone(),
             ingress: self.ingress,
         }
     }

@@ -42,7 +42,7 @@ impl Object {
                 let backends = ingress.paths.iter().map(|path| &path.backend).chain(&ingress.default_backend);
                 let auth = ingress.options.auth.iter().filter_map(|auth| auth.service.as_ref());
                 let backends = backends.chain(auth);
-                backends.filter_map(backend).chain(secrets).collect()
+                backends.filter_map(backend).chain(secrets).chain(ingress.options.upstream.services(own)).collect()
             }
             Spec::HttpRoute(route)
             | Spec::GrpcRoute(route)
@@ -55,10 +55,13 @@ impl Object {
             }
             Spec::GatewayParameters(parameters) => parameters.ingress.references().cloned().collect(),
             Spec::ConfigMap(map) => map.references(&self.meta.object),
+            Spec::Service(service) => {
+                let named = service.external_name.as_deref().and_then(super::cluster_service);
+                Vec::from_iter(named.map(|(namespace, name)| ObjectRef::new(ObjectKind::Service, namespace, name)))
+            }
             Spec::GatewayClass(_)
             | Spec::ReferenceGrant(_)
             | Spec::IngressClass(_)
-            | Spec::Service(_)
             | Spec::EndpointSlice(_)
             | Spec::Certificate(_)
             | Spec::TrustBundle(_)

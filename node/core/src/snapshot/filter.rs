@@ -2,6 +2,7 @@
 
 use super::ClientCertificateCheck;
 use super::{BackendTarget, BasicAuth, ClientLimits, ClientRanges, ExternalAuth};
+use super::{Balancing, ErrorBackend, ErrorPages, Failover, MirrorRequest, ResponseRewrite};
 use super::{Blocklist, Compression, ResponseDefaults};
 
 /// A processing step for a request or its response.
@@ -27,6 +28,16 @@ pub enum Filter {
     Rules(std::sync::Arc<super::rules::RequestRules>),
     /// `RequestMirror`; may occur more than once.
     Mirror(Mirror),
+    /// Replaces error responses; may occur more than once.
+    ErrorPages(Box<ErrorPages>),
+    /// Serves the requests of a backend that is invalid or has no endpoint.
+    Fallback(Box<ErrorBackend>),
+    /// Chooses the endpoint.
+    Balancing(Balancing),
+    /// Tries other endpoints after a failure.
+    Failover(Failover),
+    /// Rewrites redirects and cookies in a backend's response.
+    ResponseRewrite(Box<ResponseRewrite>),
     /// `CORS`.
     Cors(Cors),
     /// A check of the client's TLS certificate. Rejected clients get 400 or 403.
@@ -43,7 +54,7 @@ pub enum Filter {
     BodySize(u64),
 }
 
-// No match here has a wildcard arm, so that a new filter must be considered in each.
+// A match here has a wildcard arm only if that is safe for any filter, so that a new one must be considered.
 impl Filter {
     /// Whether this is an access filter: one that may reject a request before it is forwarded.
     pub fn is_guard(&self) -> bool {
@@ -51,11 +62,25 @@ impl Filter {
             Filter::Block(_) => true,
             Filter::Compress(_) | Filter::ResponseDefaults(_) | Filter::RequestDefaults(_) => false,
             Filter::ClientCertificate(_) => true,
+            Filter::ErrorPages(_) | Filter::Fallback(_) => false,
+            Filter::Balancing(_) | Filter::Failover(_) | Filter::ResponseRewrite(_) => false,
             Filter::Clients(_) | Filter::Limits(_) | Filter::BodySize(_) => true,
             Filter::BasicAuth(_) | Filter::ExternalAuth(_) => true,
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => false,
             Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) => false,
             Filter::Rules(rules) => rules.restricts(),
+        }
+    }
+
+    /// Whether a peer that does not know this filter may serve the rule without it.
+    pub fn is_optional(&self) -> bool {
+        match self {
+            Filter::ErrorPages(_) | Filter::Fallback(_) => true,
+            Filter::Balancing(_) | Filter::Failover(_) | Filter::ResponseRewrite(_) => true,
+            Filter::Mirror(mirror) => mirror.request.is_some(),
+            Filter::Rules(rules) => rules.is_optional,
+            // Skipping any other filter could open the rule, or send its requests astray.
+            _ => false,
         }
     }
 
@@ -65,6 +90,9 @@ impl Filter {
             Filter::Block(_) | Filter::Compress(_) | Filter::ResponseDefaults(_) | Filter::RequestDefaults(_) => None,
             Filter::ClientCertificate(_) => None,
             Filter::Mirror(mirror) => Some(&mirror.target),
+            Filter::ErrorPages(errors) => Some(&errors.pages.target),
+            Filter::Fallback(fallback) => Some(&fallback.target),
+            Filter::Balancing(_) | Filter::Failover(_) | Filter::ResponseRewrite(_) => None,
             Filter::ExternalAuth(auth) => auth.target.as_ref(),
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) | Filter::Rewrite(_) => None,
             Filter::Cors(_) | Filter::Clients(_) | Filter::Limits(_) | Filter::BasicAuth(_) => None,
@@ -97,6 +125,13 @@ impl Filter {
             Filter::Rewrite(_) => "rewrite".to_owned(),
             Filter::Mirror(mirror) => format!("mirror {}{}", mirror.target.summary(), mirror.share()),
             Filter::Rules(_) => "request rules".to_owned(),
+            Filter::ErrorPages(errors) => format!("error pages {}", errors.pages.target.summary()),
+            Filter::Fallback(fallback) => format!("fallback {}", fallback.target.summary()),
+            Filter::Balancing(Balancing::LeastLoaded) => "least loaded".to_owned(),
+            Filter::Balancing(Balancing::RoundRobin) => "round robin".to_owned(),
+            Filter::Balancing(Balancing::Hash { key, .. }) => format!("hash by {key}"),
+            Filter::Failover(_) => "failover".to_owned(),
+            Filter::ResponseRewrite(_) => "response rewrite".to_owned(),
             Filter::Cors(_) => "CORS".to_owned(),
             Filter::ClientCertificate(_) => "client certificate".to_owned(),
             Filter::Clients(_) => "clients by address".to_owned(),
@@ -117,6 +152,8 @@ pub struct Mirror {
     pub denominator: u32,
     /// The numerator of the mirrored fraction; at most the denominator.
     pub numerator: u32,
+    /// How a copy differs from the request that the backend gets.
+    pub request: Option<Box<MirrorRequest>>,
 }
 
 impl Mirror {

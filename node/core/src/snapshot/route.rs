@@ -1,8 +1,9 @@
 //! Route resources: attachments, matches and backends.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Filter, HostPattern, Key};
+use super::{ExternalTarget, Filter, HostPattern, Key};
 
 /// A route: its attachments to listeners, and its rules.
 #[derive(Clone, Debug, PartialEq)]
@@ -193,9 +194,10 @@ pub struct Timeouts {
     pub request: Option<Duration>,
     /// One attempt at one backend.
     pub backend_request: Option<Duration>,
-    /// The maximum time between two reads from, or writes to, a backend (an Ingress's `proxy-read-timeout` and
-    /// `proxy-send-timeout`).
+    /// The maximum time between two reads from a backend (an Ingress's `proxy-read-timeout`).
     pub idle: Option<Duration>,
+    /// The maximum time between two writes to a backend (an Ingress's `proxy-send-timeout`); `None` is as `idle`.
+    pub send: Option<Duration>,
 }
 
 /// A weighted target.
@@ -219,6 +221,8 @@ pub enum BackendTarget {
         /// Its port.
         port: u16,
     },
+    /// A host outside the cluster.
+    External(Arc<ExternalTarget>),
     /// A reference that does not resolve: its share of the requests gets 500.
     Invalid {
         /// The cause, as a status reason (`BackendNotFound`, `RefNotPermitted`, `InvalidKind`).
@@ -231,6 +235,7 @@ impl BackendTarget {
     pub(crate) fn summary(&self) -> String {
         match self {
             BackendTarget::Service { service, port } => format!("{}:{port}", service.name),
+            BackendTarget::External(target) => target.to_string(),
             BackendTarget::Invalid { reason } => format!("({reason})"),
         }
     }

@@ -3,7 +3,7 @@
 use super::Key;
 
 /// Upstream TLS settings for the pods behind a Service's port (BackendTLSPolicy).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct BackendTls {
     /// The SNI in lower case. If empty, no SNI is sent and certificates are not verified.
     pub hostname: String,
@@ -14,7 +14,7 @@ pub struct BackendTls {
 }
 
 /// The CAs trusted to issue a pod's certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Authorities {
     /// The system trust store of the peer.
     System,

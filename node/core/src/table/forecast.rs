@@ -13,6 +13,7 @@ use crate::evaluate::Plan;
 use crate::filter::{apply_rewrite, preflight};
 use crate::sanitize::Cidr;
 use crate::snapshot::{Authorities, Backend, BackendTarget, BasicAuth, ExternalAuth, Filter, Key, Kind, Transport};
+use crate::snapshot::{ErrorPages, ExternalTarget};
 
 /// The status and reason of a local reply.
 pub type Reply = (u16, &'static str);
@@ -80,7 +81,30 @@ impl RoutedRequest<'_> {
     pub(super) fn forecast(&self) -> Forecast {
         let mut forecast = Forecast::default();
         forecast.reply = self.admit(&mut forecast).and_then(|()| self.dispatch(&mut forecast)).err();
+        self.error_pages(&mut forecast);
         forecast
+    }
+
+    /// Replaces the local replies that the rule has error pages for. A page comes from a pod.
+    fn error_pages(&self, forecast: &mut Forecast) {
+        const NO_PAGE: Reply = (404, "no_error_page");
+        let action = self.matched.action;
+        let Some(errors) = action.error_pages().next().filter(|_| !is_rpc(&self.parts.headers)) else { return };
+        // AuthorizationPolicies of the Gateway deny before error pages apply.
+        let verdict = self.table.judge_entering(self.gateway, self.port);
+        if verdict.of_request(self.parts.method.as_str(), self.path).is_err() {
+            return;
+        }
+        let is_replaced = |(status, reason): Reply| errors.codes.contains(&ErrorPages::code(status, reason));
+        let has_pages = self.table.error_backend(action).is_some();
+        if forecast.reply.is_some_and(is_replaced) {
+            forecast.reply = (!has_pages).then_some(NO_PAGE);
+        }
+        forecast.possible.retain(|possible| !(has_pages && is_replaced(possible.reply)));
+        forecast.possible.iter_mut().filter(|one| is_replaced(one.reply)).for_each(|one| one.reply = NO_PAGE);
+        if forecast.reply.is_none() && errors.intercept && !has_pages {
+            forecast.may_get(NO_PAGE, format!("if the backend responds with one of {:?}", errors.codes));
+        }
     }
 
     /// Everything that comes before the choice of a backend.
@@ -200,6 +224,8 @@ impl RoutedRequest<'_> {
             Filter::ExternalAuth(auth) => self.external_auth(auth, forecast)?,
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => {}
             Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) | Filter::Rules(_) => {}
+            Filter::ErrorPages(_) | Filter::Fallback(_) => {}
+            Filter::Balancing(_) | Filter::Failover(_) | Filter::ResponseRewrite(_) => {}
         }
         Ok(())
     }
@@ -210,6 +236,7 @@ impl RoutedRequest<'_> {
             BackendTarget::Service { service, port } => {
                 self.table.service(service, *port).is_some_and(|port| !port.endpoints.is_empty())
             }
+            BackendTarget::External(target) => target.refusal().is_none(),
             BackendTarget::Invalid { .. } => false,
         };
         if auth.options.local.is_none() && !auth.target.as_ref().is_none_or(is_reachable) {
@@ -246,13 +273,22 @@ impl RoutedRequest<'_> {
     }
 
     fn send(&self, backend: &Backend, forecast: &mut Forecast) -> Result<(), Reply> {
-        let (.., port) = self.table.resolve(backend).ok_or((500, "backend_invalid"))?;
+        let fallback = self.table.fallback(self.matched.action, &backend.target).map(|(_, port)| port);
+        let port = match (fallback.or_else(|| Some(self.table.resolve(backend)?.2)), &backend.target) {
+            (Some(port), _) => Ok(port),
+            (None, BackendTarget::External(target)) => Err(target),
+            (None, _) => return Err((500, "backend_invalid")),
+        };
         if backend.filters.iter().any(Filter::is_guard) {
             return Err(RULE_BROKEN);
         }
         self.redirect(&backend.filters)?;
         self.preflight(&backend.filters)?;
         let path = self.rewritten_path(backend)?;
+        let port = match port {
+            Ok(port) => port,
+            Err(target) => return send_outside(target, forecast),
+        };
         if let Some(Authorities::Bundles(keys)) = port.tls.as_ref().map(|tls| &tls.authorities)
             && keys.iter().all(|key| self.table.trust_bundle(key).is_none())
         {
@@ -304,6 +340,23 @@ impl RoutedRequest<'_> {
     fn is_captured(&self) -> bool {
         self.gateway.kind == Kind::Frontend
     }
+}
+
+/// Only the peer that serves a request knows the addresses of a host outside the cluster.
+fn send_outside(target: &ExternalTarget, forecast: &mut Forecast) -> Result<(), Reply> {
+    const REFUSED: Reply = (503, "address_refused");
+    if target.refusal().is_some() {
+        return Err(REFUSED);
+    }
+    if target.address().is_none() {
+        forecast.may_get((503, "unresolved"), format!("if DNS has no address for {}", target.host));
+    }
+    forecast.may_get(REFUSED, format!("if {} has no address that the class allows", target.host));
+    Ok(())
+}
+
+fn is_rpc(headers: &http::HeaderMap) -> bool {
+    headers.get(http::header::CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
 fn denied(denial: Denial) -> Reply {

@@ -107,8 +107,8 @@ fn policies(rule: &CompiledRule) -> String {
     if action.backends.iter().any(|backend| !backend.filters.is_empty()) {
         parts.push("filters by backend".to_owned());
     }
-    let Timeouts { request, backend_request, idle } = action.timeouts();
-    let timeouts = [("timeout", request), ("try", backend_request), ("idle", idle)];
+    let Timeouts { request, backend_request, idle, send } = action.timeouts();
+    let timeouts = [("timeout", request), ("try", backend_request), ("idle", idle), ("send", send)];
     for (name, timeout) in timeouts {
         parts.extend(timeout.map(|timeout| match timeout {
             Duration::ZERO => format!("{name} none"),

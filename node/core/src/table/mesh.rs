@@ -13,8 +13,8 @@ use super::route::{CompileContext, CompiledRoute};
 use super::shared::SharedMap;
 use super::{Bind, OwnedMatch, Table};
 use crate::snapshot::{
-    Backend, BackendTarget, Frontend, HostPattern, HttpMatch, Key, Kind, PathMatch, Resource, Route, Rule, Timeouts,
-    Workload,
+    AddressScope, Backend, BackendTarget, Frontend, HostPattern, HttpMatch, Key, Kind, PathMatch, Resource, Route,
+    Rule, Timeouts, Workload,
 };
 
 /// The cluster IPs and TCP ports whose connections the mesh serves instead of kube-proxy; sorted, without duplicates.
@@ -145,6 +145,14 @@ fn workload_of(resource: &Resource) -> Option<&Workload> {
 }
 
 impl Table {
+    /// Whether an address is that of a Service or a pod. Tenants can write EndpointSlices, so those do not count for a
+    /// public address, which another tenant may depend on.
+    pub fn is_in_cluster(&self, address: SocketAddr) -> bool {
+        let is_endpoint =
+            || AddressScope::of(address.ip()) != AddressScope::Public && self.services.is_on_a_node(address);
+        self.mesh.services.get(address.ip()).is_some() || self.workload(address.ip()).is_some() || is_endpoint()
+    }
+
     /// The Service ports to capture.
     pub fn captured(&self) -> &CapturedAddresses {
         &self.mesh.captured

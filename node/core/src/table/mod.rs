@@ -24,6 +24,7 @@ mod rpc;
 mod service;
 mod service_gateways;
 mod shared;
+mod spare;
 mod steer;
 mod tls;
 mod topology;
@@ -65,6 +66,7 @@ use route::CompiledRoute;
 use service::Services;
 use service_gateways::GatewaysByService;
 use shared::SharedMap;
+pub use spare::DEFAULT_BACKEND_HOST;
 pub use topology::Locality;
 pub use verdict::{Denial, PolicyVerdict};
 
@@ -377,7 +379,10 @@ impl Table {
                 return Decision::Reject(StatusCode::MISDIRECTED_REQUEST, "misdirected");
             }
         }
-        let Some(found) = listener.find(head) else { return NO_ROUTE };
+        let Some(found) = listener.find(head) else {
+            let found = self.default_backend(gateway, listener, head);
+            return found.map_or(NO_ROUTE, |found| Decision::Rule(Matched::new(&listener.listener.name, found)));
+        };
         // The backend may decode the path into one that another rule protects with access filters.
         let is_guarded = |path: &String| {
             let other = listener.find(&RequestHead { path, ..*head });

@@ -126,6 +126,11 @@ impl Services {
         here.map_or(LocalEndpointState::Terminating, |listed| listed.hosted)
     }
 
+    /// Whether an address is an endpoint on any node. The time grows with the number of nodes.
+    pub(super) fn is_on_a_node(&self, address: SocketAddr) -> bool {
+        self.nodes.iter().any(|(node, addresses)| !node.is_empty() && addresses.get(&at(address)).is_some())
+    }
+
     /// The Services that list an address on a node, sorted.
     pub(super) fn listed_by(&self, node: &str, address: SocketAddr) -> impl Iterator<Item = &Key> {
         let found = self.nodes.get(node).and_then(|addresses| addresses.get(&at(address)));

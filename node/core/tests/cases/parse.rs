@@ -225,7 +225,7 @@ fn rule(head: &Line<'_>, body: &[Line<'_>]) -> Rule {
     let mirrors = of("mirror").map(|line| {
         let (numerator, denominator) = line.word(2).split_once('/').unwrap_or_else(|| panic!("{:?}", line.words));
         let (numerator, denominator) = (number(numerator), number(denominator));
-        Filter::Mirror(Mirror { target: backend(line).target, denominator, numerator })
+        Filter::Mirror(Mirror { target: backend(line).target, denominator, numerator, request: None })
     });
     let cors = of("cors").map(|line| {
         let allow_origins = line.rest(1).iter().map(ToString::to_string).collect();
@@ -249,6 +249,7 @@ fn rule(head: &Line<'_>, body: &[Line<'_>]) -> Rule {
         filters: redirects.chain(rewrites).chain(mirrors).chain(cors).chain(guards).collect(),
         backends: of("to").map(backend).collect(),
         timeouts: Timeouts {
+            send: None,
             request: of("timeout").next().map(|line| Duration::from_millis(number(line.word(1)))),
             ..Timeouts::default()
         },

@@ -18,6 +18,7 @@ fn world(ingresses: impl IntoIterator<Item = Object>) -> World {
 fn rules(world: &World) -> Vec<String> {
     let backend = |backend: &meshgate_core::snapshot::Backend| match &backend.target {
         BackendTarget::Service { service, .. } => format!("{} {}", service.name, backend.weight),
+        BackendTarget::External(target) => target.to_string(),
         BackendTarget::Invalid { reason } => reason.clone(),
     };
     let asked = |one: &HttpMatch| match one.headers.as_slice() {

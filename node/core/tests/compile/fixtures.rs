@@ -177,6 +177,7 @@ pub fn service(name: &str, ports: &[&str]) -> Object {
     let spec = Service {
         ports: ports.collect(),
         external_name: None,
+        external_ports: Vec::new(),
         affinity: SessionAffinity::None,
         distribution: snapshot::TrafficDistribution::Any,
         internal_local: false,

@@ -74,6 +74,14 @@ impl LocalReply {
         }
     }
 
+    /// Stands for a backend's response that an error page will replace. It keeps only the challenge of a 401.
+    pub fn intercepted(status: StatusCode, headers: &HeaderMap) -> Self {
+        let challenges =
+            headers.get_all(header::WWW_AUTHENTICATE).iter().filter(|_| status == StatusCode::UNAUTHORIZED);
+        let kept = challenges.map(|challenge| (header::WWW_AUTHENTICATE, challenge.clone())).collect();
+        LocalReply { headers: Some(Box::new(kept)), ..LocalReply::error(status, "intercepted", "") }
+    }
+
     /// The reply to a CORS preflight.
     pub fn preflight(headers: HeaderMap) -> Self {
         LocalReply { headers: Some(Box::new(headers)), ..LocalReply::error(StatusCode::NO_CONTENT, "preflight", "") }
@@ -220,6 +228,30 @@ pub const NO_ENDPOINTS: LocalReply = LocalReply::error(
     StatusCode::SERVICE_UNAVAILABLE,
     "no_endpoints",
     "the backend Service has no ready endpoint; nothing was sent to the backend, so it is safe to retry",
+);
+
+/// DNS has no address for a backend outside the cluster.
+pub const UNRESOLVED: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "unresolved",
+    "DNS has no address for the backend's host; check the Service's externalName; nothing was sent to the backend, so \
+     it is safe to retry",
+);
+
+/// All addresses of a backend outside the cluster are refused.
+pub const ADDRESS_REFUSED: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "address_refused",
+    "the backend's host has no address that the gateway may use; check the gateway's log and externalBackends in the \
+     parameters of the class; nothing was sent to the backend",
+);
+
+/// The rule replaces this error with a page, but no backend can serve one.
+pub const NO_ERROR_PAGE: LocalReply = LocalReply::error(
+    StatusCode::NOT_FOUND,
+    "no_error_page",
+    "the request failed with a status in the route's custom-http-errors, and no default backend has a ready endpoint \
+     to serve the page; the backend may have received the request",
 );
 
 /// Every endpoint is at its limit of concurrent requests.

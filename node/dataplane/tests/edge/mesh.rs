@@ -13,7 +13,8 @@ use meshgate_core::snapshot::{Key, Resource, SnapshotId};
 use meshgate_core::table::Table;
 use meshgate_dataplane::edge::{CaptureSockets, Edge, EdgeConfig, EdgeDeps, EdgeStats, LiveReport, SocketStore};
 use meshgate_dataplane::proxy::{
-    AccessLog, Clock, PodHost, ProxyContext, ProxyMetrics, Remote, RemoteError, Spans, UpstreamTls,
+    AccessLog, Clock, ExternalHosts, NameServers, PodHost, ProxyContext, ProxyMetrics, Remote, RemoteError, Spans,
+    UpstreamTls,
 };
 use meshgate_http::Body;
 use meshgate_http::replay::AttemptBody;
@@ -55,6 +56,7 @@ pub struct Options {
     pub upstream_idle: std::time::Duration,
     pub keep_underscores: bool,
     pub max_header_bytes: usize,
+    pub name_servers: Vec<SocketAddr>,
     /// Of certificates that are shown to pods.
     pub keys: Option<Arc<KeyStore>>,
 }
@@ -72,6 +74,7 @@ impl Default for Options {
             upstream_idle: std::time::Duration::from_secs(30),
             keep_underscores: false,
             max_header_bytes: 64 * 1024,
+            name_servers: Vec::new(),
             keys: None,
         }
     }
@@ -135,6 +138,7 @@ pub fn context(node: &str, table: Table, options: &Options, registry: &mut Regis
         retained: Arc::default(),
         used: Default::default(),
         upstream_tls: UpstreamTls::new(options.keys.clone()),
+        external: ExternalHosts::new(NameServers::new(options.name_servers.clone()), watch::channel(Arc::default()).1),
         keys: options.keys.clone(),
     })
 }

@@ -17,7 +17,7 @@ use crate::tunnel::host;
 
 fn to(service: &str, numerator: u32, denominator: u32) -> Filter {
     let target = BackendTarget::Service { service: service_key(service), port: 80 };
-    Filter::Mirror(Mirror { target, numerator, denominator })
+    Filter::Mirror(Mirror { target, numerator, denominator, request: None })
 }
 
 fn mirrored(filters: Vec<Filter>) -> Vec<Rule> {
@@ -67,7 +67,7 @@ async fn a_mirror_that_is_slow_broken_or_gone_costs_the_client_nothing() {
     let closing = Shaky::start(&[Act::Close]).await;
     let gone = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let invalid = BackendTarget::Invalid { reason: "BackendNotFound".into() };
-    let invalid = Filter::Mirror(Mirror { target: invalid, numerator: 1, denominator: 1 });
+    let invalid = Filter::Mirror(Mirror { target: invalid, numerator: 1, denominator: 1, request: None });
     let rules = mirrored(vec![to("hanging", 1, 1), to("closing", 1, 1), to("gone", 1, 1), to("none", 1, 1), invalid]);
     let (mut mesh, address) = one(&[("a", &a), ("b", &b)], rules).await;
     mesh.resources.service("hanging", AppProtocol::Http1, &[(hanging.address, None)]);

@@ -77,7 +77,7 @@ impl Remote for OldPeer {
 
 #[tokio::test]
 async fn the_subrequests_of_a_login_keep_to_one_pod_also_beside_an_old_peer() {
-    let mirror = Filter::Mirror(Mirror { target: other_service(), numerator: 1, denominator: 1 });
+    let mirror = Filter::Mirror(Mirror { target: other_service(), numerator: 1, denominator: 1, request: None });
     for (filter, node) in [(auth(""), None), (auth(""), Some("n2")), (mirror.clone(), None), (mirror, Some("n2"))] {
         let (case, is_mirror) = (format!("{filter:?} on {node:?}"), matches!(filter, Filter::Mirror(_)));
         let pod = Backend::start("a").await;

@@ -123,3 +123,35 @@ async fn an_answer_that_never_pauses_is_cut_too() {
     assert!(cut.is_err(), "it ended");
     mesh.stop().await;
 }
+
+#[tokio::test]
+async fn the_read_and_send_timeouts_each_limit_their_own_phase() {
+    let (short, long) = (Some(Duration::from_millis(150)), Some(Duration::from_secs(60)));
+    let (a, deaf) = (Backend::start("a").await, tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let rule =
+        |path, to, idle, send| Rule { timeouts: Timeouts { idle, send, ..Timeouts::default() }, ..prefix(path, to) };
+    let rules =
+        vec![rule("/send", "a", long, short), rule("/read", "a", short, long), rule("/deaf", "deaf", long, short)];
+    let (mut mesh, address) = one(&[("a", &a)], rules).await;
+    mesh.resources.service("deaf", AppProtocol::Http1, &[(deaf.local_addr().unwrap(), None)]);
+    mesh.apply().await;
+    let post = async |url| Client::h1(address).await.send(Method::POST, url, &[], "body".into()).await.unwrap().status;
+    assert_eq!(post("http://s/send/slow?900").await, 200);
+    assert_eq!(post("http://s/read/hang").await, 504);
+    // A pause of the client is longer than the read timeout, and no fault of the backend.
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream
+        .write_all(b"POST /read/x HTTP/1.1\r\nHost: s\r\nConnection: close\r\nContent-Length: 2\r\n\r\na")
+        .await
+        .unwrap();
+    tokio::time::sleep(Duration::from_millis(700)).await;
+    stream.write_all(b"b").await.unwrap();
+    assert!(read_to_end(&mut stream).await.starts_with("HTTP/1.1 200"));
+    // A backend that reads nothing stops an upload once the socket buffers are full.
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(b"POST /deaf HTTP/1.1\r\nHost: s\r\nContent-Length: 9999999999\r\n\r\n").await.unwrap();
+    let upload = tokio::spawn(async move { while stream.write_all(&[0; 16_384]).await.is_ok() {} });
+    until("the upload timed out", || mesh.metrics().contains("reason=\"timeout\"} 2")).await;
+    upload.abort();
+    mesh.stop().await;
+}

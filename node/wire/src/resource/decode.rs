@@ -284,7 +284,7 @@ fn service(message: pb::Service) -> Decoded<Service> {
     Ok(Service { ports, udp, affinity, distribution, internal_local, cluster_ips })
 }
 
-fn backend_tls(message: pb::BackendTls) -> Decoded<BackendTls> {
+pub(super) fn backend_tls(message: pb::BackendTls) -> Decoded<BackendTls> {
     use pb::subject_name::Name;
     let name = |message: pb::SubjectName| match message.name {
         Some(Name::Dns(name)) => Ok(SubjectName::Dns(name)),

@@ -36,7 +36,9 @@ fn route_host(message: pb::RouteHost) -> Decoded<RouteHost> {
 }
 
 fn rule(message: pb::Rule) -> Decoded<Rule> {
-    let (filters, unknown) = filters(message.filters)?;
+    let (optional, _) = filters(message.optional_filters)?;
+    let (mut filters, unknown) = filters(message.filters)?;
+    filters.extend(optional);
     let mut broken = message.broken || unknown;
     let mut backends = Vec::with_capacity(message.backends.len());
     for message in message.backends {
@@ -54,6 +56,7 @@ fn rule(message: pb::Rule) -> Decoded<Rule> {
             request: message.request_timeout_ns.map(Duration::from_nanos),
             backend_request: message.backend_request_timeout_ns.map(Duration::from_nanos),
             idle: message.idle_timeout_ns.map(Duration::from_nanos),
+            send: message.send_timeout_ns.map(Duration::from_nanos),
         },
         retry: message.retry.map(retry).transpose()?,
         session: message.session.map(session),
@@ -134,6 +137,7 @@ fn backend(message: pb::Backend) -> Decoded<(Backend, bool)> {
     use pb::backend::Target;
     let target = match message.target {
         Some(Target::Service(service)) => service_ref(service)?,
+        Some(Target::External(target)) => super::external::decode(target)?,
         Some(Target::Invalid(reason)) => BackendTarget::Invalid { reason },
         None => unknown_target(),
     };

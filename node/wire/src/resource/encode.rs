@@ -207,7 +207,7 @@ fn service_message(service: &Service) -> pb::Service {
     }
 }
 
-fn backend_tls(tls: &BackendTls) -> pb::BackendTls {
+pub(super) fn backend_tls(tls: &BackendTls) -> pb::BackendTls {
     use pb::subject_name::Name;
     let name = |name: &SubjectName| pb::SubjectName {
         name: Some(match name {

@@ -40,12 +40,14 @@ fn rule(rule: &Rule) -> pb::Rule {
         name: rule.name.clone(),
         matches: rule.matches.iter().map(http_match).collect(),
         host: rule.host.as_ref().map(host),
-        filters: rule.filters.iter().map(filter).collect(),
+        filters: rule.filters.iter().filter(|one| !one.is_optional()).map(filter).collect(),
+        optional_filters: rule.filters.iter().filter(|one| one.is_optional()).map(filter).collect(),
         backends: rule.backends.iter().map(backend).collect(),
         request_timeout_ns: rule.timeouts.request.map(nanos),
         backend_request_timeout_ns: rule.timeouts.backend_request.map(nanos),
         broken: rule.broken,
         idle_timeout_ns: rule.timeouts.idle.map(nanos),
+        send_timeout_ns: rule.timeouts.send.map(nanos),
         retry: rule.retry.as_ref().map(retry),
         session: rule.session.as_ref().map(session),
     }
@@ -124,6 +126,7 @@ fn backend(backend: &Backend) -> pb::Backend {
     use pb::backend::Target;
     let target = match &backend.target {
         BackendTarget::Service { service, port } => Target::Service(service_ref(service, *port)),
+        BackendTarget::External(target) => Target::External(super::external::encode(target)),
         BackendTarget::Invalid { reason } => Target::Invalid(reason.clone()),
     };
     pb::Backend { target: Some(target), weight: backend.weight, filters: backend.filters.iter().map(filter).collect() }

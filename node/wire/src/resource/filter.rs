@@ -11,6 +11,7 @@ use meshgate_proto::snapshot as pb;
 
 use super::auth as auth_options;
 use super::client_certificate;
+use super::{external, upstream};
 
 pub(super) mod encode {
     use super::*;
@@ -32,6 +33,11 @@ pub(super) mod encode {
             }
             Filter::Mirror(to) => Kind::Mirror(mirror(to)),
             Filter::Rules(rules) => Kind::Rules(crate::resource::rules::encode(rules)),
+            Filter::ErrorPages(errors) => Kind::ErrorPages(upstream::encode::error_pages(errors)),
+            Filter::Fallback(to) => Kind::Fallback(upstream::encode::error_backend(to)),
+            Filter::Balancing(how) => Kind::Balancing(upstream::encode::balancing(how)),
+            Filter::Failover(when) => Kind::Failover(upstream::encode::failover(when)),
+            Filter::ResponseRewrite(how) => Kind::ResponseRewrite(upstream::encode::response_rewrite(how)),
             Filter::Cors(policy) => Kind::Cors(cors(policy)),
             Filter::ClientCertificate(check) => Kind::ClientCertificate(client_certificate::check_to_proto(check)),
             Filter::Clients(clients) => Kind::Clients(client_ranges(clients)),
@@ -50,9 +56,11 @@ pub(super) mod encode {
         use pb::mirror::Target;
         let target = match &mirror.target {
             BackendTarget::Service { service, port } => Target::Service(service_ref(service, *port)),
+            BackendTarget::External(target) => Target::External(external::encode(target)),
             BackendTarget::Invalid { reason } => Target::Invalid(reason.clone()),
         };
-        pb::Mirror { target: Some(target), denominator: mirror.denominator, numerator: mirror.numerator }
+        let request = mirror.request.as_deref().map(upstream::encode::mirror_request);
+        pb::Mirror { target: Some(target), denominator: mirror.denominator, numerator: mirror.numerator, request }
     }
 
     fn cors(cors: &Cors) -> pb::Cors {
@@ -75,6 +83,7 @@ pub(super) mod encode {
         use pb::auth_target::Target;
         let target = |target: &BackendTarget| match target {
             BackendTarget::Service { service, port } => Target::Service(service_ref(service, *port)),
+            BackendTarget::External(target) => Target::External(external::encode(target)),
             BackendTarget::Invalid { reason } => Target::Invalid(reason.clone()),
         };
         pb::ExternalAuth {
@@ -183,6 +192,13 @@ pub(super) mod decode {
                     Some(rules) => known.push(Filter::Rules(rules.into())),
                     None => unknown = true,
                 },
+                Some(Kind::ErrorPages(to)) => known.push(Filter::ErrorPages(upstream::decode::error_pages(to)?)),
+                Some(Kind::Fallback(to)) => known.push(Filter::Fallback(upstream::decode::error_backend(to)?)),
+                Some(Kind::Balancing(how)) => known.push(Filter::Balancing(upstream::decode::balancing(&how)?)),
+                Some(Kind::Failover(when)) => known.push(Filter::Failover(upstream::decode::failover(when)?)),
+                Some(Kind::ResponseRewrite(how)) => {
+                    known.push(Filter::ResponseRewrite(upstream::decode::response_rewrite(how)?));
+                }
                 Some(Kind::Cors(policy)) => known.push(Filter::Cors(cors(policy))),
                 Some(Kind::ClientCertificate(check)) => known.push(certificate_check(check)?),
                 Some(Kind::Clients(clients)) => known.push(Filter::Clients(client_ranges(&clients)?)),
@@ -219,6 +235,7 @@ pub(super) mod decode {
         use pb::auth_target::Target;
         let target = |message: pb::AuthTarget| match message.target {
             Some(Target::Service(service)) => service_ref(service),
+            Some(Target::External(target)) => external::decode(target),
             Some(Target::Invalid(reason)) => Ok(BackendTarget::Invalid { reason }),
             None => Ok(unknown_target()),
         };
@@ -256,10 +273,12 @@ pub(super) mod decode {
         use pb::mirror::Target;
         let target = match message.target {
             Some(Target::Service(service)) => service_ref(service)?,
+            Some(Target::External(target)) => external::decode(target)?,
             Some(Target::Invalid(reason)) => BackendTarget::Invalid { reason },
             None => unknown_target(),
         };
-        Ok(Mirror { target, denominator: message.denominator, numerator: message.numerator })
+        let request = message.request.map(upstream::decode::mirror_request).transpose()?;
+        Ok(Mirror { target, denominator: message.denominator, numerator: message.numerator, request })
     }
 
     fn cors(message: pb::Cors) -> Cors {

@@ -6,10 +6,12 @@ mod decode;
 mod decode_route;
 mod encode;
 mod encode_route;
+mod external;
 mod filter;
 mod policy;
 mod rules;
 mod traffic;
+mod upstream;
 
 pub use decode::{DecodeError, decode, generation};
 pub use encode::encode;

@@ -215,3 +215,14 @@ fn client_certificate_settings_survive_and_older_peers_cannot_ignore_them() {
     let message = super::filter::encode::filter(&filter);
     assert_eq!(super::filter::decode::filters(vec![message]).unwrap(), (vec![filter], false));
 }
+
+#[test]
+fn optional_filters_arrive_and_one_that_is_unknown_does_not_break_its_rule() {
+    let Resource::Route(mut route) = examples::upstream() else { panic!("no route") };
+    route.rules[0].broken = false;
+    let resource = Resource::Route(route);
+    let mut message = pb::Route::decode(encode(&resource)).unwrap();
+    assert_eq!((message.rules[0].filters.len(), message.rules[0].optional_filters.len()), (1, 6));
+    message.rules[0].optional_filters.push(pb::Filter { filter: None });
+    assert_eq!(decode(Kind::Ingress, &message.encode_to_vec().into()).unwrap(), resource);
+}

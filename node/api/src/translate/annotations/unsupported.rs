@@ -43,16 +43,8 @@ const GUARDS: &str = "allowlist-source-range whitelist-source-range denylist-sou
                       auth-url limit-rps limit-rpm limit-connections force-ssl-redirect \
                       auth-tls-secret auth-tls-verify-client auth-tls-match-cn";
 
-const OF_HTTP_ROUTES: &str = "use an HTTPRoute filter for the same host and path";
-const OF_PODS: &str =
-    "response headers are not rewritten; pods get the public address in X-Forwarded-Host, -Proto and -Prefix";
-const OF_RETRIES: &str =
-    "a request that no pod accepted is always retried on another; for more, use the retry of an HTTPRoute";
-
 /// Annotations that are ignored with a warning, each with what happens instead or what replaces it.
 const IGNORED: &[(&str, &str)] = &[
-    ("custom-http-errors", "backend errors are passed through unchanged; serve error pages from the application"),
-    ("default-backend", "without a ready pod the response is 503; backend errors are passed through unchanged"),
     ("enable-access-log", "use GatewayParameters to turn the access log on or off for a Gateway"),
     ("enable-opentelemetry", "tracing is configured per peer, under traces in its configuration"),
     ("global-rate-limit", "use limit-rps and limit-rpm, which each peer enforces separately"),
@@ -61,27 +53,13 @@ const IGNORED: &[(&str, &str)] = &[
     ("global-rate-limit-window", "use limit-rps and limit-rpm, which each peer enforces separately"),
     ("limit-rate", "response bandwidth is not limited; limit-rps and limit-connections are supported"),
     ("limit-rate-after", "response bandwidth is not limited; limit-rps and limit-connections are supported"),
-    ("load-balance", "load balancing always prefers pods with few active requests and low latency"),
-    ("mirror-host", OF_HTTP_ROUTES),
-    ("mirror-request-body", OF_HTTP_ROUTES),
-    ("mirror-target", OF_HTTP_ROUTES),
     ("opentelemetry-operation-name", "tracing is configured per peer, under traces in its configuration"),
     ("opentelemetry-trust-incoming-span", "incoming trace context is always continued"),
-    ("proxy-cookie-domain", OF_PODS),
-    ("proxy-cookie-path", OF_PODS),
-    ("proxy-next-upstream", OF_RETRIES),
-    ("proxy-next-upstream-timeout", OF_RETRIES),
-    ("proxy-next-upstream-tries", OF_RETRIES),
-    ("proxy-redirect-from", OF_PODS),
-    ("proxy-redirect-to", OF_PODS),
     (
         "session-cookie-conditional-samesite-none",
         "the cookie is the same for all browsers; set SameSite with session-cookie-samesite",
     ),
     ("ssl-ciphers", "TLS 1.2 and 1.3 use a fixed set of modern cipher suites"),
-    ("upstream-hash-by", "for sticky sessions, use affinity: cookie, or sessionAffinity: ClientIP on the Service"),
-    ("upstream-hash-by-subset", "it belongs to upstream-hash-by, which is not supported"),
-    ("upstream-hash-by-subset-size", "it belongs to upstream-hash-by, which is not supported"),
     ("x-forwarded-port", "X-Forwarded-Port is the listener's port"),
 ];
 

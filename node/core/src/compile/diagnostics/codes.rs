@@ -71,8 +71,9 @@ codes! {
     BACKEND_NOT_PERMITTED = "MG0108", Error;
     /// A backend reference names a kind other than Service. Refer to a Service.
     BACKEND_KIND = "MG0109", Error;
-    /// A backend is a Service of type ExternalName, which is not supported because it could point anywhere. Use a
-    /// Service with endpoints.
+    /// A backend is a Service of type ExternalName, and its class does not allow that, or it names an invalid host or a
+    /// refused address. Set `spec.externalBackends` in the GatewayParameters of the class, or use a Service with
+    /// endpoints.
     BACKEND_EXTERNAL_NAME = "MG0110", Error;
     /// The `appProtocol` of a backend's port is unknown or does not suit the route. Use a supported value, such as
     /// `http` or `kubernetes.io/h2c`. For `https` and `kubernetes.io/wss`, add a BackendTLSPolicy.
@@ -249,6 +250,13 @@ codes! {
     /// Another Ingress asks to pass TLS through for a host. Its pods then get all HTTPS requests, and the paths and
     /// restrictions of this Ingress apply only to plain HTTP. Use separate hosts.
     HOST_PASSED_THROUGH = "MG0445", Warning;
+    /// The Service in `default-backend`, or in the `spec.ingress.defaultBackend` of a class, is missing or unusable, so
+    /// it is not used. Name a Service that has a TCP port and is not of type ExternalName.
+    DEFAULT_BACKEND = "MG0450", Warning;
+    /// The URL in `mirror-target` cannot be used, so no request is mirrored. A host outside the cluster needs
+    /// `spec.externalBackends` in the GatewayParameters of the class, and a Service in another namespace needs a
+    /// ReferenceGrant.
+    MIRROR_TARGET = "MG0451", Warning;
     /// A key in a controller's ConfigMap has no effect, or not the same as in ingress-nginx. The message says what
     /// happens instead.
     SETTING_IGNORED = "MG0460", Warning;

@@ -16,7 +16,7 @@ use crate::compile::{
     Condition, Finding, MESH_CONTROLLER, ObjectStatus, Routability, ServiceRequirements, Settings, codes, features,
 };
 use crate::intent::{self, GatewayParameters, Meta, ObjectKind, ObjectRef, ParentRef, ServiceParameters, Spec};
-use crate::snapshot::{self, ClientValidationMode, Gateway, Key, Kind, Resource};
+use crate::snapshot::{self, Attachment, ClientValidationMode, ExternalAccess, Gateway, Key, Kind, Resource};
 
 /// The Gateways and ListenerSets that routes can attach to.
 #[derive(Debug, Default)]
@@ -28,6 +28,8 @@ pub(crate) struct Gateways {
     defaults: Vec<ObjectRef>,
     /// The Gateways on which header regexes must match the whole value.
     full_header_match: BTreeSet<Key>,
+    /// The Gateways whose class allows backends outside the cluster.
+    external: BTreeMap<Key, ExternalAccess>,
 }
 
 /// By namespace and name.
@@ -65,6 +67,12 @@ impl Gateways {
     /// Returns whether a Gateway has the parameter `headerRegexMatch: Full`.
     pub(crate) fn matches_full_headers(&self, gateway: &Key) -> bool {
         self.full_header_match.contains(gateway)
+    }
+
+    /// Returns what all of a route's parents allow outside the cluster. They share the compiled rules.
+    pub(crate) fn external_access(&self, attachments: &[Attachment]) -> ExternalAccess {
+        let each = attachments.iter().map(|to| self.external.get(&to.gateway).cloned().unwrap_or_default());
+        each.reduce(|all, one| all.common(&one)).unwrap_or_default()
     }
 
     /// Returns a ListenerSet, if this controller manages its Gateway.
@@ -227,6 +235,7 @@ impl Output {
         }
         let has_address = address.is_some();
         self.gateways.full_header_match.extend((parameters.full_header_match == Some(true)).then(|| key.clone()));
+        self.gateways.external.extend(parameters.external.enabled.then(|| (key.clone(), parameters.external.clone())));
         match address {
             Some(address) => {
                 let listeners = checked.listeners.into_iter().chain(of_sets).collect();

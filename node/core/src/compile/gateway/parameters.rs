@@ -2,6 +2,7 @@
 
 use crate::compile::objects::store::Objects;
 use crate::intent::{Gateway, GatewayParameters, Meta, ObjectKind, ObjectReference, Spec};
+use crate::snapshot::ExternalAccess;
 
 /// Resolves a reference from the namespace `own`.
 ///
@@ -53,6 +54,7 @@ pub(crate) fn of(objects: &Objects, meta: &Meta, gateway: &Gateway) -> Result<Ga
     let own = own.transpose()?.cloned().unwrap_or_default();
     Ok(match of_class {
         Some(of_class) => own.over(of_class),
-        None => own,
+        // Only an operator can allow backends outside the cluster.
+        None => GatewayParameters { external: ExternalAccess::default(), ..own },
     })
 }

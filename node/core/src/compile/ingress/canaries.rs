@@ -28,7 +28,8 @@ pub(crate) fn of<'a>(
         Some((meta, ingress, own))
     })?;
     let from = (ObjectKind::Ingress, &*meta.object.namespace);
-    let target = backends::resolve(world, from, &own.backend, ReferenceStyle::Ingress).ok()?;
+    let target =
+        backends::resolve_external(world, from, &own.backend, ReferenceStyle::Ingress, &class.external).ok()?;
     Some((ingress.options.canary.as_ref()?, target))
 }
 
@@ -91,7 +92,8 @@ pub(crate) fn validate(
     let mut unresolved = None;
     let from = (ObjectKind::Ingress, &*meta.object.namespace);
     for path in &ingress.paths {
-        if let Err(problem) = backends::resolve(world, from, &path.backend, ReferenceStyle::Ingress) {
+        let resolved = backends::resolve_external(world, from, &path.backend, ReferenceStyle::Ingress, &class.external);
+        if let Err(problem) = resolved {
             let field = format!("{}.backend{}", path.field, problem.field);
             unit.findings.push(problem.code.at(&meta.object, field, problem.message.clone()));
             unresolved.get_or_insert((problem.reason, problem.message));

@@ -10,3 +10,4 @@ pub(crate) mod inherit;
 pub(crate) mod rules;
 pub(crate) mod snippets;
 pub(crate) mod stream_routes;
+mod upstream;

@@ -9,6 +9,7 @@ use super::host_tls;
 use super::host_wide::HostWideEffects;
 use super::inherit;
 use super::snippets;
+use super::upstream::{self, UpstreamFilters};
 use crate::compile::diagnostics::status::{
     ACCEPTED, PROGRAMMED, RESOLVED_REFS, condition_false, condition_true, status,
 };
@@ -79,6 +80,7 @@ fn route(
         ingress,
         class,
         auth_filters: locks,
+        upstream: UpstreamFilters::new(world, class, (meta, &ingress.options), &mut unit.findings),
         unit,
         rules: Vec::new(),
         unresolved: None,
@@ -169,6 +171,7 @@ struct IngressRuleCompiler<'a> {
     class: &'a ClassState,
     /// The authentication filters. `Err` means that no client can authenticate.
     auth_filters: Result<Vec<Filter>, ()>,
+    upstream: UpstreamFilters,
     unit: RouteOutput,
     rules: Vec<Rule>,
     unresolved: routes::RouteProblem,
@@ -371,7 +374,9 @@ impl<'a> IngressRuleCompiler<'a> {
     /// Adds a rule. `below` is the field path of the backend, and `field` that of the rule.
     fn rule(&mut self, below: &str, field: &str, host: Option<HostPattern>, path: PathMatch, backend: &BackendRef) {
         let from = (ObjectKind::Ingress, &*self.meta.object.namespace);
-        let target = backends::resolve(self.world, from, backend, ReferenceStyle::Ingress).unwrap_or_else(|problem| {
+        let target =
+            backends::resolve_external(self.world, from, backend, ReferenceStyle::Ingress, &self.class.external);
+        let target = target.unwrap_or_else(|problem| {
             let field = format!("{below}{}", problem.field);
             self.unit.findings.push(problem.code.at(&self.meta.object, field, problem.message.clone()));
             self.unresolved.get_or_insert((problem.reason, problem.message));
@@ -379,6 +384,9 @@ impl<'a> IngressRuleCompiler<'a> {
         });
         self.check_protocol(below, &target);
         self.rule_to(field, host, path, vec![Backend { target, weight: backend.weight, filters: Vec::new() }]);
+        if let Some(rule) = self.rules.last_mut() {
+            rule.filters.extend(self.upstream.of(backend));
+        }
     }
 
     /// Adds a rule with the Ingress's filters.
@@ -422,7 +430,7 @@ impl<'a> IngressRuleCompiler<'a> {
             host,
             filters,
             backends,
-            timeouts: self.ingress.options.timeouts,
+            timeouts: upstream::timeouts(self.ingress.options.timeouts),
             retry: None,
             session,
             broken: self.ingress.options.broken || self.auth_filters.is_err(),

@@ -15,6 +15,7 @@ use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::objects::certificates::{certificate_key, no_certificate};
 use crate::compile::objects::store::Objects;
 use crate::intent::{Finding, Ingress, IngressParameters, Meta};
+use crate::snapshot::ExternalAccess;
 use crate::snapshot::{Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, PathMatch, Protocol, TlsHost};
 
 /// Classes by the key of their implicit Gateway.
@@ -29,6 +30,8 @@ pub(crate) struct ClassState {
     pub(crate) controller: Controller,
     /// `spec.ingress` of its parameters.
     pub(crate) parameters: IngressParameters,
+    /// `spec.externalBackends` of its parameters.
+    pub(crate) external: ExternalAccess,
     pub(crate) tls: TlsHosts,
     /// The listeners whose ports were allocated. Empty if the class has no address.
     pub(crate) listeners: Vec<Listener>,
@@ -225,6 +228,7 @@ impl HostUsers {
 impl ClassState {
     fn new(objects: &Objects, meta: &Meta) -> Self {
         let parameters = parameters::of_class(objects, meta.object.kind, &meta.object.name).ok().flatten();
+        let external = parameters.map(|parameters| parameters.external.clone()).unwrap_or_default();
         let kept = parameters.is_some_and(|parameters| parameters.service.keep_without_ingresses);
         let (listeners, hosts) = Default::default();
         let parameters = parameters.map(|parameters| parameters.ingress.clone()).unwrap_or_default();
@@ -235,6 +239,7 @@ impl ClassState {
             controller: Controller::read(objects, meta, &parameters),
             meta: meta.clone(),
             parameters,
+            external,
             tls,
             listeners,
             per_host_listeners: false,

@@ -4,6 +4,7 @@
 
 pub(crate) mod classes;
 pub(crate) mod controller;
+pub(crate) mod default_backend;
 pub(crate) mod members;
 pub(crate) mod older_peers;
 pub(crate) mod paths;

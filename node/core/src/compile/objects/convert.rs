@@ -86,7 +86,9 @@ pub(crate) fn app_protocol_error(from: ObjectKind, app: &str, over_tls: bool) ->
 
 /// Returns whether two versions of a Service resolve references in the same way.
 pub(crate) fn same_shape(a: &Service, b: &Service) -> bool {
-    a.external_name.is_some() == b.external_name.is_some() && a.ports == b.ports && a.headless == b.headless
+    let is_same_host = (&a.external_name, &a.external_ports) == (&b.external_name, &b.external_ports)
+        && (a.external_name.is_none() || a.proxy_protocol == b.proxy_protocol);
+    is_same_host && a.ports == b.ports && a.headless == b.headless
 }
 
 /// Converts an EndpointSlice, or returns `None` if it names no Service. The Service need not exist.

@@ -70,6 +70,7 @@ fn services(route: &Route) -> impl Iterator<Item = &Key> {
     });
     targets.filter_map(|target| match target {
         BackendTarget::Service { service, .. } => Some(service),
+        BackendTarget::External(target) => target.service.as_ref(),
         BackendTarget::Invalid { .. } => None,
     })
 }

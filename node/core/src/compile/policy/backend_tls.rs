@@ -242,7 +242,11 @@ impl BackendPolicies {
         let mut services: BTreeMap<Key, _> =
             services.into_iter().map(|service| (service.clone(), self.effective_settings(objects, service))).collect();
         self.replace_ingress(ingress, now);
-        services.retain(|service, held| self.effective_settings(objects, service) != *held);
+        // An ExternalName Service can be used on ports that it does not declare.
+        let is_external = |key: &Key| {
+            objects.service(&key.namespace, &key.name).is_some_and(|(_, service)| service.external_name.is_some())
+        };
+        services.retain(|service, held| is_external(service) || self.effective_settings(objects, service) != *held);
         (services.into_keys().collect(), trusted)
     }
 

@@ -1,11 +1,12 @@
 //! Resolves backend references to Service ports.
 
+use super::external_names::ExternalName;
 use crate::compile::codes::{self, Code};
 use crate::compile::objects::convert;
 use crate::compile::objects::grants::permitted;
 use crate::compile::world::World;
 use crate::intent::{BackendRef, ObjectKind, PortRef, Service, ServicePort};
-use crate::snapshot::{BackendTarget, Key, Kind};
+use crate::snapshot::{BackendTarget, ExternalAccess, Key, Kind};
 
 /// The kind of backend reference, which decides its field paths and cross-namespace rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,12 +33,23 @@ pub(crate) struct BackendError {
     pub(crate) message: String,
 }
 
-/// Resolves a backend reference. `from` is the kind and namespace of the referring object.
+/// Resolves a reference to a Service with endpoints. `from` is the kind and namespace of the referring object.
 pub(crate) fn resolve(
     world: &World,
     from: (ObjectKind, &str),
     reference: &BackendRef,
     style: ReferenceStyle,
+) -> Result<BackendTarget, BackendError> {
+    resolve_external(world, from, reference, style, &ExternalAccess::default())
+}
+
+/// Like [`resolve`], but also follows an ExternalName Service if `access` allows that.
+pub(crate) fn resolve_external(
+    world: &World,
+    from: (ObjectKind, &str),
+    reference: &BackendRef,
+    style: ReferenceStyle,
+    access: &ExternalAccess,
 ) -> Result<BackendTarget, BackendError> {
     let fields = Fields::of(style, reference.port.as_ref());
     let (namespace, name) = (reference.namespace.as_deref().unwrap_or(from.1), reference.name.as_str());
@@ -64,30 +76,51 @@ pub(crate) fn resolve(
         let message = format!("Service {namespace}/{name} does not exist; create it or correct the name");
         return Err(fail(codes::BACKEND_NOT_FOUND, fields.name, "BackendNotFound", message));
     };
-    if service.external_name.is_some() {
-        let message = format!(
-            "Service {namespace}/{name} is of type ExternalName, which could point anywhere; use a Service with \
-             endpoints"
-        );
-        return Err(fail(codes::BACKEND_EXTERNAL_NAME, fields.name, "InvalidKind", message));
+    let key = Key { kind: Kind::Service, namespace: meta.object.namespace.clone(), name: meta.object.name.clone() };
+    if let Some(host) = &service.external_name {
+        return ExternalName { world, from, key, service, fields }.resolve(host, reference.port.as_ref(), access);
     }
     let port = port(service, from.0, reference.port.as_ref()).map_err(|problem| {
         let message = format!("Service {namespace}/{name} {problem}");
         fail(codes::BACKEND_PORT, fields.port, "BackendNotFound", message)
     })?;
-    let service = Key { kind: Kind::Service, namespace: meta.object.namespace.clone(), name: meta.object.name.clone() };
-    let over_tls = world.policies.of(&service, port).is_some();
-    if let Some(app) = port.app_protocol.as_deref()
-        && let Some(problem) = convert::app_protocol_error(from.0, app, over_tls)
-    {
-        let message = format!("port {} of {service} has the appProtocol {app}, {problem}", port.port);
-        return Err(fail(codes::BACKEND_APP_PROTOCOL, fields.port, "UnsupportedProtocol", message));
+    check_app_protocol(world, from.0, (&key, port), &fields)?;
+    Ok(BackendTarget::Service { service: key, port: port.port })
+}
+
+/// Checks that the `appProtocol` of a port suits the kind of the referring object.
+pub(super) fn check_app_protocol(
+    world: &World,
+    from: ObjectKind,
+    (service, port): (&Key, &ServicePort),
+    fields: &Fields,
+) -> Result<(), BackendError> {
+    let Some(app) = port.app_protocol.as_deref() else { return Ok(()) };
+    let over_tls = world.policies.of(service, port).is_some();
+    let Some(problem) = convert::app_protocol_error(from, app, over_tls) else { return Ok(()) };
+    let message = format!("port {} of {service} has the appProtocol {app}, {problem}", port.port);
+    Err(BackendError { code: codes::BACKEND_APP_PROTOCOL, field: fields.port, reason: "UnsupportedProtocol", message })
+}
+
+/// Whether requests to a resolved target use TLS.
+pub(crate) fn uses_tls(world: &World, target: &BackendTarget) -> bool {
+    match target {
+        BackendTarget::Service { service, port } => {
+            let found = world.objects.service(&service.namespace, &service.name);
+            let mut ports = found.into_iter().flat_map(|(_, found)| &found.ports);
+            ports.any(|one| one.port == *port && world.policies.of(service, one).is_some())
+        }
+        BackendTarget::External(target) => target.tls.is_some(),
+        BackendTarget::Invalid { .. } => false,
     }
-    Ok(BackendTarget::Service { service, port: port.port })
 }
 
 /// Finds the referenced port: a UDP port for a UDPRoute, a TCP port otherwise.
-fn port<'a>(service: &'a Service, of: ObjectKind, wanted: Option<&PortRef>) -> Result<&'a ServicePort, String> {
+pub(super) fn port<'a>(
+    service: &'a Service,
+    of: ObjectKind,
+    wanted: Option<&PortRef>,
+) -> Result<&'a ServicePort, String> {
     let protocol = if of == ObjectKind::UdpRoute { "UDP" } else { "TCP" };
     let ports = || service.ports.iter().filter(|port| port.protocol == protocol);
     let found = match wanted {
@@ -115,11 +148,11 @@ fn port<'a>(service: &'a Service, of: ObjectKind, wanted: Option<&PortRef>) -> R
     })
 }
 
-struct Fields {
+pub(super) struct Fields {
     kind: &'static str,
-    name: &'static str,
+    pub(super) name: &'static str,
     namespace: &'static str,
-    port: &'static str,
+    pub(super) port: &'static str,
 }
 
 impl Fields {

@@ -1,6 +1,7 @@
 //! Compiles Gateway API routes, for Gateway and Service parents. Ingresses reuse its backend resolution.
 
 pub(crate) mod backends;
+mod external_names;
 pub(crate) mod frontends;
 pub(crate) mod mesh;
 pub(crate) mod parents;

@@ -19,8 +19,8 @@ use crate::intent::{
 use crate::route_regex::RegexContext;
 use crate::session::default_name;
 use crate::snapshot::{
-    self, Attachment, Backend, BackendTarget, HostPattern, HttpMatch, Key, Kind, Mirror, PathMatch, Resource, Route,
-    Rule, SessionPersistence, StringMatch, feature,
+    self, Attachment, Backend, BackendTarget, ExternalAccess, HostPattern, HttpMatch, Key, Kind, Mirror, PathMatch,
+    Resource, Route, Rule, SessionPersistence, StringMatch, feature,
 };
 
 /// The results of compiling a route or Ingress, other than its resource.
@@ -76,7 +76,9 @@ pub(crate) fn compile(
         if route.parents.iter().all(ParentRef::is_service) { ReferenceStyle::Mesh } else { ReferenceStyle::Route };
     let full_headers = unit.matches_full_headers(world, meta, route, &parents.attachments);
     let (unresolved, broken) = (None, Vec::new());
-    let mut body = RuleCompiler { world, meta, style, full_headers, regexes, unit: &mut unit, unresolved, broken };
+    let external = world.gateways.external_access(&parents.attachments);
+    let mut body =
+        RuleCompiler { world, meta, style, external, full_headers, regexes, unit: &mut unit, unresolved, broken };
     let rules: Vec<Rule> = route.rules.iter().enumerate().map(|(index, rule)| body.rule(index, rule)).collect();
     let (unresolved, broken) = (body.unresolved, body.broken);
 
@@ -278,6 +280,8 @@ struct RuleCompiler<'a> {
     meta: &'a Meta,
     /// How its backends are resolved.
     style: ReferenceStyle,
+    /// What the classes of all its parents allow outside the cluster.
+    external: ExternalAccess,
     /// Whether header regexes must match the whole value.
     full_headers: bool,
     regexes: &'a mut RegexValidator,
@@ -399,7 +403,12 @@ impl RuleCompiler<'_> {
             Filter::Plain(filter) => filter.clone(),
             Filter::Mirror { index, backend, denominator, numerator } => {
                 let target = self.target(&format!("{at}.filters[{index}].requestMirror.backendRef"), backend);
-                snapshot::Filter::Mirror(Mirror { target, denominator: *denominator, numerator: *numerator })
+                snapshot::Filter::Mirror(Mirror {
+                    target,
+                    denominator: *denominator,
+                    numerator: *numerator,
+                    request: None,
+                })
             }
         };
         declared.iter().map(resolve).collect()
@@ -407,7 +416,7 @@ impl RuleCompiler<'_> {
 
     fn target(&mut self, at: &str, reference: &BackendRef) -> BackendTarget {
         let from = (self.meta.object.kind, &*self.meta.object.namespace);
-        backends::resolve(self.world, from, reference, self.style).unwrap_or_else(|problem| {
+        backends::resolve_external(self.world, from, reference, self.style, &self.external).unwrap_or_else(|problem| {
             let field = format!("{at}{}", problem.field);
             self.unit.findings.push(problem.code.at(&self.meta.object, field, problem.message.clone()));
             self.unresolved.get_or_insert((problem.reason, problem.message));

@@ -252,6 +252,11 @@ impl Exchange {
         // If the body is dropped before its end, `Exchange::record_client_gone` changes the reason.
     }
 
+    /// The reason of the response that was recorded last.
+    pub fn reason(&self) -> &'static str {
+        self.reason
+    }
+
     /// Records that the response body was aborted.
     pub fn record_abort(&mut self, reason: &'static str) {
         self.reason = reason;

@@ -114,6 +114,16 @@ impl ResponseBody {
         }
     }
 
+    /// The reason of a local reply, or `None` for a backend's body.
+    pub(crate) fn local_reason(&self) -> Option<&'static str> {
+        self.exchange.as_ref().filter(|_| matches!(self.inner, BodySource::Own(_))).map(|exchange| exchange.reason())
+    }
+
+    /// Takes the exchange away, so that another response can end it.
+    pub(crate) fn take_exchange(&mut self) -> Option<Box<Exchange>> {
+        self.exchange.take()
+    }
+
     /// Translates the body to gRPC-Web with `encoder`.
     pub(crate) fn into_grpc_web(mut self, encoder: Encoder) -> Self {
         self.web = Some(Box::new(encoder));

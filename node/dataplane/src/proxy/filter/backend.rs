@@ -2,7 +2,7 @@
 
 use meshgate_core::balance::choose_backend;
 use meshgate_core::session::SessionToken;
-use meshgate_core::snapshot::{Backend, Key};
+use meshgate_core::snapshot::{Backend, BackendTarget};
 use meshgate_core::table::{Action, ServicePort, Table};
 
 use crate::proxy::local_reply::{self, LocalReply};
@@ -15,12 +15,10 @@ pub(crate) struct Choice<'t> {
     pub backend: &'t Backend,
     /// Its index among the rule's backends.
     pub index: usize,
-    /// Its Service.
-    pub service: &'t Key,
-    /// The number of the Service's port.
-    pub number: u16,
-    /// The port with its endpoints.
-    pub port: &'t ServicePort,
+    /// Where the request goes: to the backend's own target, or to the rule's fallback.
+    pub target: &'t BackendTarget,
+    /// The port with its endpoints; `None` for a host outside the cluster.
+    pub port: Option<&'t ServicePort>,
 }
 
 /// Chooses a backend and resolves its Service.
@@ -33,8 +31,16 @@ pub(super) fn choose<'t>(
         return Err(local_reply::RULE_BROKEN);
     }
     let Some((index, backend)) = pick(table, action, client) else { return Err(local_reply::NO_BACKEND) };
-    let Some((service, number, port)) = table.resolve(backend) else { return Err(local_reply::BACKEND_INVALID) };
-    Ok(Choice { backend, index, service, number, port })
+    let own = table.resolve(backend).map(|(.., port)| port);
+    if own.is_none_or(|port| port.endpoints.is_empty())
+        && let Some((fallback, port)) = table.fallback(action, &backend.target)
+    {
+        return Ok(Choice { backend, index, target: &fallback.target, port: Some(port) });
+    }
+    if own.is_none() && !matches!(backend.target, BackendTarget::External(_)) {
+        return Err(local_reply::BACKEND_INVALID);
+    }
+    Ok(Choice { backend, index, target: &backend.target, port: own })
 }
 
 /// The backend of the client's login or sticky session, or else one by weight.

@@ -76,7 +76,7 @@ fn cache_key(auth: &ExternalAuth, key: &Template, request: &FilteredRequest<'_>)
 
 /// Sends the subrequest. Returns `None` if there is no response.
 async fn ask(auth: &ExternalAuth, routed: Routed<'_>, mut head: request::Parts) -> Option<AuthResponse> {
-    let ((service, port), needs_tls) = match destination::find(auth, routed, &mut head).await? {
+    let (target, needs_tls) = match destination::find(auth, routed, &mut head).await? {
         Destination::Named(target) => (target, auth.options.tls),
         Destination::Routed(target) => (target, false),
         Destination::Replied(reply) => {
@@ -88,8 +88,7 @@ async fn ask(auth: &ExternalAuth, routed: Routed<'_>, mut head: request::Parts) 
         local: Arc::clone(routed.local),
         connection: Arc::clone(routed.connection),
         view: Arc::clone(routed.view),
-        service,
-        port,
+        target,
         rpc: false,
         parts: head,
         body: Replay::new(replay::empty(), &routed.local.context().retained),

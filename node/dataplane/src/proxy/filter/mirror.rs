@@ -1,4 +1,4 @@
-//! The `RequestMirror` filter: sends a copy of the request to another Service and ignores the response.
+//! The `RequestMirror` filter: sends a copy of the request to another backend and ignores the response.
 //!
 //! The copy is sent in the background, so it never delays or fails the client's request. Copies are bounded in number
 //! for each thread, and in time.
@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::request;
-use meshgate_core::snapshot::{BackendTarget, Mirror, Timeouts};
-use meshgate_http::replay::Replay;
+use http::{HeaderValue, Uri, header, request};
+use meshgate_core::snapshot::{BackendTarget, Mirror, MirrorRequest, Timeouts};
+use meshgate_core::template::{Variables, escape};
+use meshgate_http::replay::{self, Replay};
 
 use super::hooks::OutgoingBody;
 use super::request::{FilteredRequest, Routed};
@@ -19,31 +20,74 @@ use crate::proxy::upstream::subrequest::{Subrequest, discard};
 pub(super) async fn apply<'a>(mirror: &'a Mirror, request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
     if mirror.samples(rand::random()) {
         let routed = request.routed;
-        request.hooks.on_request_body(move |parts, body| send_copy(routed, &mirror.target, parts, body));
+        let changes = mirror.request.as_deref().and_then(|wanted| Changes::of(wanted, &request.variables()));
+        if changes.is_none() && mirror.request.is_some() {
+            routed.local.context().metrics.mirrored("skipped");
+            return Ok(());
+        }
+        request.hooks.on_request_body(move |parts, body| send_copy(routed, (&mirror.target, changes), parts, body));
     }
     Ok(())
 }
 
-fn send_copy(routed: Routed<'_>, target: &BackendTarget, parts: &request::Parts, body: &mut OutgoingBody) {
+/// How one copy differs from its request.
+struct Changes {
+    host: HeaderValue,
+    uri: Uri,
+    has_body: bool,
+}
+
+impl Changes {
+    /// Returns `None` if the host or the target is invalid for this request.
+    fn of(request: &MirrorRequest, variables: &dyn Variables) -> Option<Self> {
+        let target = request.target.expand(variables).filter(|target| target.starts_with(b"/"))?;
+        let target = escape(&target, |byte| !byte.is_ascii_graphic() || b"#<>`\"".contains(&byte));
+        let uri = Uri::try_from(&*target).ok()?;
+        Some(Changes { host: request.host.header_value(variables)?, uri, has_body: request.body })
+    }
+
+    fn apply(self, head: &mut request::Parts) {
+        // The client's spelling of the target no longer applies.
+        head.extensions.remove::<meshgate_http::RawTarget>();
+        head.uri = self.uri;
+        head.headers.insert(header::HOST, self.host);
+        if !self.has_body {
+            for name in [header::CONTENT_LENGTH, header::EXPECT, header::TRAILER, header::TRANSFER_ENCODING] {
+                head.headers.remove(name);
+            }
+        }
+    }
+}
+
+fn send_copy(
+    routed: Routed<'_>,
+    (target, changes): (&BackendTarget, Option<Changes>),
+    parts: &request::Parts,
+    body: &mut OutgoingBody,
+) {
     let local = Arc::clone(routed.local);
     let metrics = &local.context().metrics;
-    let BackendTarget::Service { service, port } = target else {
+    if matches!(target, BackendTarget::Invalid { .. }) {
         return metrics.mirrored("invalid");
-    };
+    }
     let Some(slot) = local.mirrors.try_acquire() else {
         return metrics.mirrored("skipped");
     };
-    let body = body.copy();
-    let lagged = body.lagged();
+    let body = changes.as_ref().is_none_or(|changes| changes.has_body).then(|| body.copy());
+    let lagged = body.as_ref().map(|body| body.lagged());
+    let mut parts = clone_head(parts);
+    if let Some(changes) = changes {
+        changes.apply(&mut parts);
+    }
+    let retained = &local.mirrors.retained;
     let subrequest = Subrequest {
         local: Arc::clone(&local),
         connection: Arc::clone(routed.connection),
         view: Arc::clone(routed.view),
-        service: service.clone(),
-        port: *port,
+        target: target.clone(),
         rpc: routed.rpc,
-        parts: clone_head(parts),
-        body: Replay::new(body, &local.mirrors.retained),
+        parts,
+        body: body.map_or_else(|| Replay::new(replay::empty(), retained), |body| Replay::new(body, retained)),
     };
     let timeout = timeout(routed.matched.action.timeouts());
     tokio::spawn(async move {
@@ -57,7 +101,7 @@ fn send_copy(routed: Routed<'_>, target: &BackendTarget, parts: &request::Parts,
             }
         };
         let outcome = tokio::time::timeout(timeout, sent).await.unwrap_or("timeout");
-        local.context().metrics.mirrored(if lagged() { "lagged" } else { outcome });
+        local.context().metrics.mirrored(if lagged.is_some_and(|lagged| lagged()) { "lagged" } else { outcome });
         drop(slot);
     });
 }

@@ -22,16 +22,19 @@ mod limits;
 mod mirror;
 mod redirect;
 mod request;
+mod response_rewrite;
 mod rewrite;
 pub(super) mod rules;
+mod upstream;
 
 use meshgate_core::session::SessionToken;
 use meshgate_core::snapshot::{Filter, Kind};
 
 use super::local_reply::{self, LocalReply};
 
-pub(super) use backend::Choice;
+use backend::Choice;
 pub(super) use request::{FilteredRequest, Routed};
+pub(super) use upstream::describe_error;
 
 /// Generates one function for each stage, which runs that stage's filters in the listed order, and [`stage_of`].
 macro_rules! pipeline {
@@ -72,6 +75,7 @@ pipeline! {
     }
     /// Replies to CORS preflights, which carry no credentials and so must come before every access check.
     Preflight as run_preflight {
+        ErrorPages => upstream::error_pages,
         Cors => cors::apply,
     }
     /// Redirects. They come before the access filters, as in ingress-nginx, so no password is asked for without TLS.
@@ -90,6 +94,10 @@ pipeline! {
     }
     /// Changes the request and its response, once a backend is chosen.
     Transform as run_transform {
+        Balancing => upstream::balancing,
+        Failover => upstream::failover,
+        ResponseRewrite => response_rewrite::apply,
+        Fallback => upstream::fallback,
         RequestDefaults => default_headers::on_request,
         RequestHeaders => headers::on_request,
         Rewrite => rewrite::apply,
@@ -135,6 +143,7 @@ pub(super) async fn prepare<'a>(
     }
     let logins = &request.routed.connection.logins;
     let choice = backend::choose(&request.routed.view.table, request.routed.matched.action, (session, logins))?;
+    request.uses_fallback = !std::ptr::eq(choice.target, &choice.backend.target);
     // A backend's own filters apply to the requests that would go to it (HTTPBackendRef.filters).
     let of_backend = &choice.backend.filters;
     // Access filters are not run for a backend, and a restriction that is not enforced denies.

@@ -14,6 +14,7 @@ use meshgate_http::RawTarget;
 
 use super::hooks::Hooks;
 use super::rules::Planned;
+use super::upstream::UpstreamSettings;
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::limits::ConcurrencyPermit;
@@ -62,6 +63,10 @@ pub(crate) struct FilteredRequest<'a> {
     pub hooks: Hooks<'a>,
     /// Counts the request against its client's concurrency limit until the response ends.
     pub permit: Option<ConcurrencyPermit>,
+    /// The settings for error pages, balancing and failover.
+    pub upstream: UpstreamSettings<'a>,
+    /// The request goes to the rule's fallback instead of the chosen backend.
+    pub(super) uses_fallback: bool,
     /// The path, if a filter has rewritten it.
     pub(super) rewritten_path: Option<String>,
     /// The query, if a filter has replaced it. Empty is none.
@@ -78,12 +83,15 @@ pub(crate) struct FilteredRequest<'a> {
 impl<'a> FilteredRequest<'a> {
     /// A request that no filter has seen yet.
     pub(crate) fn new(routed: Routed<'a>, parts: &'a mut request::Parts) -> Self {
+        let (upstream, uses_fallback) = Default::default();
         let (hooks, set_variables, consumed) = Default::default();
         FilteredRequest {
             routed,
             parts,
             hooks,
             permit: None,
+            upstream,
+            uses_fallback,
             rewritten_path: None,
             rewritten_query: None,
             planned: None,

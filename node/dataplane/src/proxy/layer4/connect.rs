@@ -104,6 +104,11 @@ impl Layer4Session {
     /// # Errors
     /// Returns the `reason` value if no endpoint accepts the connection.
     pub(super) async fn connect(&mut self) -> Result<Established, &'static str> {
+        if let Some(target) = self.chosen.external.clone() {
+            let (local, table) = (Arc::clone(&self.local), self.local.table());
+            let found = Box::pin(local.context().external.port(&target, &table)).await;
+            self.chosen.resolved = Some(found.map_err(|reply| reply.reason)?);
+        }
         let (mut tried, begun) = (FailedEndpoints::default(), Instant::now());
         loop {
             let next = match self.next_candidate(&mut tried) {
@@ -171,7 +176,8 @@ impl Layer4Session {
 
     fn pick(&mut self, tried: &mut FailedEndpoints) -> Result<Candidate, &'static str> {
         let view = self.local.view();
-        let port = self.port(&view.table).ok_or("no_endpoints")?;
+        let resolved = self.chosen.resolved.clone();
+        let port = resolved.as_deref().or_else(|| self.port(&view.table)).ok_or("no_endpoints")?;
         let context = self.local.context();
         // Without a route, the client's bytes pass unchanged: no TLS and no PROXY header are added.
         let routed = self.info.gateway != self.chosen.service;

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use meshgate_core::balance::choose_backend;
-use meshgate_core::snapshot::{BackendTarget, Key, Protocol};
+use meshgate_core::snapshot::{BackendTarget, ExternalTarget, Key, Protocol};
+use meshgate_core::table::ServicePort;
 use meshgate_http::relay::{IDLE, RelayError, RelayedBytes, both_ways};
 use meshgate_tunnel::{StreamIdCell, StreamPrincipal};
 use prometheus_client::metrics::gauge::Gauge;
@@ -44,6 +45,10 @@ pub struct SessionInfo {
 pub(super) struct ChosenBackend {
     pub(super) service: Key,
     pub(super) port: u16,
+    /// The host outside the cluster, if the Service is of type ExternalName.
+    pub(super) external: Option<Arc<ExternalTarget>>,
+    /// Its endpoints, once they are looked up.
+    pub(super) resolved: Option<Arc<ServicePort>>,
 }
 
 /// A connection or flow. Counted and logged when it is dropped.
@@ -103,8 +108,12 @@ impl Layer4Session {
             let backend = backends.get(choose_backend(backends, rand::random())?)?;
             stats.backend = backend_name(backend);
             stats.reason = "backend_invalid";
-            let BackendTarget::Service { service, port } = &backend.target else { return None };
-            (!matched.action.broken).then(|| ChosenBackend { service: service.clone(), port: *port })
+            let (service, port, external) = match &backend.target {
+                BackendTarget::Service { service, port } => (service.clone(), *port, None),
+                BackendTarget::External(to) => (to.service.clone()?, to.port, Some(Arc::clone(to))),
+                BackendTarget::Invalid { .. } => return None,
+            };
+            (!matched.action.broken).then_some(ChosenBackend { service, port, external, resolved: None })
         });
         let Some(chosen) = chosen else {
             stats.end(local, &info);
@@ -123,7 +132,7 @@ impl Layer4Session {
         stats.backend = format!("{}/{}:{port}", service.namespace, service.name);
         stats.reason = CUT;
         let principal = principal(local, &service, info.client.ip());
-        let chosen = ChosenBackend { service, port };
+        let chosen = ChosenBackend { service, port, external: None, resolved: None };
         Layer4Session { local: Arc::clone(local), info, chosen, principal, stats }
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::proxy::origin::is_captured;
 use crate::proxy::state::context::{ConnectionInfo, ProxyContext};
+use crate::proxy::transport::socket::is_local_address;
 
 /// A cache of verdicts. It is cleared when policies change.
 #[derive(Debug)]
@@ -65,16 +66,6 @@ impl<K: Eq + Hash> VerdictCache<K> {
         }
         result
     }
-}
-
-/// Whether `address` belongs to this node. The kernel then picks it as its own source address. No packet is sent.
-fn is_local_address(address: IpAddr) -> bool {
-    let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0_u16; 8].into() };
-    let source = UdpSocket::bind((any, 0)).and_then(|socket| {
-        socket.connect((address, 9))?;
-        socket.local_addr()
-    });
-    source.is_ok_and(|source| source.ip() == address)
 }
 
 /// Describes a connection to an endpoint whose EndpointSlice places it on `node`. The check for a local address costs

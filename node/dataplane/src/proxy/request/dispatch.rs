@@ -3,17 +3,18 @@
 use http::{Response, request};
 use http_body::Body as _;
 use meshgate_core::snapshot::AppProtocol;
+use meshgate_core::table::ServicePort;
 use meshgate_http::relay::Interim;
 
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::exchange::{Exchange, grpc};
-use crate::proxy::filter::{self, Choice, FilteredRequest, Routed};
-use crate::proxy::local_reply;
+use crate::proxy::filter::{self, FilteredRequest, Routed};
 use crate::proxy::state::session::StickySession;
 use crate::proxy::transport::upgrade;
-use crate::proxy::upstream::attempt::{Sender, ServiceTls};
+use crate::proxy::upstream::attempt::Sender;
+use crate::proxy::upstream::destination::{Destination, upstream_tls};
 use crate::proxy::upstream::forward::{self, Forward};
 use crate::proxy::upstream::retry::RetryPolicy;
 
@@ -32,11 +33,19 @@ pub(super) async fn to_backend(
         Ok(choice) => choice,
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
-    let Choice { port, backend, index, .. } = choice;
-    exchange.record_backend(index, backend);
-    let Ok(secure) = upstream_tls(&request.routed, &choice) else {
-        return send_local_reply(context, exchange, &local_reply::BACKEND_UNTRUSTED);
+    exchange.record_backend(choice.index, choice.backend);
+    let destination = match choice.port {
+        Some(port) => Ok(Destination::Service(port)),
+        None => Box::pin(Destination::find(context, &view.table, choice.target)).await,
     };
+    let secure =
+        |port: &ServicePort| upstream_tls(context, (view, &connection.gateway), (choice.target, port.tls.as_ref()));
+    let (secure, destination) = match destination.and_then(|found| Ok((secure(&found)?, found))) {
+        Ok(found) => found,
+        Err(reply) => return send_local_reply(context, exchange, &reply),
+    };
+    let port = &*destination;
+    let errors = request.upstream.errors.as_deref().map(|(errors, _)| *errors).filter(|errors| errors.intercept);
     let parts = &mut *request.parts;
     let app = port.spoken(rpc);
     // A pod that speaks HTTP/1.1 gets gRPC-Web untranslated: it may understand that, but cannot speak gRPC.
@@ -64,12 +73,14 @@ pub(super) async fn to_backend(
             proxy_protocol: port.proxy_protocol,
         },
         port,
-        backend: &backend.target,
+        backend: choice.target,
         sticky,
+        strategy: request.upstream.strategy,
+        intercepted: errors.map_or(&[][..], |errors| errors.codes.as_slice()),
         response_hooks: request.hooks.upstream_response(),
         timeouts,
         has_client_deadline: timeouts.request != action.timeouts().request,
-        policy: RetryPolicy::new(action.retry.as_deref()),
+        policy: RetryPolicy::new(action.retry.as_deref()).or_failover(request.upstream.failover),
         body: body.asked_for(canonical.waits),
         parts,
     };
@@ -86,11 +97,4 @@ fn sticky_session<'a>(routed: &Routed<'a>, parts: &request::Parts) -> Option<Sti
     let rule = routed.matched.action.session.as_deref()?;
     let seal = routed.view.seal(routed.local.context().keys.as_deref())?;
     Some(StickySession::new(rule, seal, &parts.headers, routed.connection.is_secure(&parts.headers)))
-}
-
-/// The TLS configuration for the backend's pods, or `None` for plain text. Fails if TLS is required but unusable.
-fn upstream_tls<'a>(routed: &Routed<'_>, choice: &Choice<'a>) -> Result<Option<ServiceTls<'a>>, ()> {
-    let Some(tls) = &choice.port.tls else { return Ok(None) };
-    let tls = routed.view.tls_config(&routed.local.context().upstream_tls, &routed.connection.gateway, tls).ok_or(())?;
-    Ok(Some(ServiceTls { tls, service: choice.service, port: choice.number }))
 }

@@ -2,6 +2,7 @@
 
 mod captured;
 mod dispatch;
+mod error_page;
 mod ingress_headers;
 
 use std::net::IpAddr;
@@ -116,6 +117,9 @@ async fn serve(
         Ok(()) => dispatch::to_backend(&mut request, body, interim, exchange).await,
         Err(reply) => send_local_reply(context, exchange, &reply),
     };
+    if request.upstream.errors.is_some() && response.status().as_u16() >= 400 {
+        response = Box::pin(error_page::replace(&mut request, response)).await;
+    }
     request.hooks.response(&mut response);
     filter::rules::finish(&request, &mut response);
     if context.debug_headers {

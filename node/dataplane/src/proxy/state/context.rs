@@ -21,6 +21,7 @@ use super::caller::Caller;
 use super::client_certificate::{ForwardedCertificate, PresentedChain};
 use super::clock::Clock;
 use super::credentials::CredentialCache;
+use super::external_hosts::ExternalHosts;
 use super::limits::ClientLimiter;
 use super::logins::Logins;
 use super::mirrors::Mirrors;
@@ -73,6 +74,8 @@ pub struct ProxyContext {
     pub used: ClientLimiter,
     /// TLS configurations for connections to pods.
     pub upstream_tls: UpstreamTls,
+    /// The addresses of backends outside the cluster.
+    pub external: ExternalHosts,
     /// Private keys, including the one that encrypts session tokens.
     pub keys: Option<Arc<KeyStore>>,
 }

@@ -6,6 +6,7 @@ pub(crate) mod client_certificate;
 pub(crate) mod clock;
 pub(crate) mod context;
 pub(crate) mod credentials;
+pub(crate) mod external_hosts;
 pub(crate) mod limits;
 pub(crate) mod logins;
 pub(crate) mod mirrors;

@@ -20,7 +20,7 @@ pub struct View {
     /// Counters of requests that no rule matched.
     unrouted: Mutex<HashMap<Key, Arc<OnceLock<RuleMetrics>>>>,
     /// TLS configurations, by the memory address of the port's `BackendTls` and then by Gateway.
-    tls: Mutex<HashMap<usize, Vec<GatewayTlsConfig>>>,
+    tls: Mutex<HashMap<usize, PortTlsConfigs>>,
     /// Parsed htpasswd files, by the memory address of the encrypted file.
     users: Mutex<HashMap<usize, Arc<Users>>>,
     /// The cipher for session tokens, once its key is available.
@@ -29,6 +29,13 @@ pub struct View {
 
 /// The upstream TLS configuration for one Gateway.
 type GatewayTlsConfig = (Key, Arc<UpstreamTlsConfig>);
+
+/// The configurations for one port. Holding its settings keeps their memory address from being reused: those of a host
+/// outside the cluster do not belong to the table.
+type PortTlsConfigs = (Arc<BackendTls>, Vec<GatewayTlsConfig>);
+
+/// The most ports whose TLS configurations a view remembers.
+const MAX_TLS_PORTS: usize = 65_536;
 
 impl View {
     /// A view with empty caches.
@@ -46,7 +53,10 @@ impl View {
     ) -> Option<Arc<UpstreamTlsConfig>> {
         let address = Arc::as_ptr(tls) as usize;
         let mut all = self.tls.lock();
-        let known = all.entry(address).or_default();
+        if all.len() >= MAX_TLS_PORTS {
+            all.clear();
+        }
+        let (_, known) = all.entry(address).or_insert_with(|| (Arc::clone(tls), Vec::new()));
         if let Some((_, config)) = known.iter().find(|(known, _)| known == gateway) {
             return Some(Arc::clone(config));
         }

@@ -388,6 +388,10 @@ impl ProxyMetrics {
 pub fn backend_name(backend: &Backend) -> String {
     match &backend.target {
         BackendTarget::Service { service, port } => format!("{}/{}:{port}", service.namespace, service.name),
+        BackendTarget::External(target) => match &target.service {
+            Some(service) => format!("{}:{}", short(service), target.port),
+            None => target.to_string(),
+        },
         BackendTarget::Invalid { .. } => "invalid".to_owned(),
     }
 }

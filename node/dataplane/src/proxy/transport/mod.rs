@@ -1,5 +1,6 @@
 //! The connections that carry a request to a pod: pooled ones, with TLS or the PROXY protocol, and the tunnel.
 
+pub(crate) mod dns;
 pub(crate) mod fault;
 pub mod pool;
 pub(crate) mod proxy_protocol;

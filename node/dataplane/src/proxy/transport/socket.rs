@@ -36,6 +36,16 @@ pub(crate) fn is_overload(error: &io::Error) -> bool {
     error.kind() == ErrorKind::QuotaExceeded
 }
 
+/// Whether `address` belongs to this node. The kernel then picks it as its own source address. No packet is sent.
+pub(crate) fn is_local_address(address: IpAddr) -> bool {
+    let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0_u16; 8].into() };
+    let source = std::net::UdpSocket::bind((any, 0)).and_then(|socket| {
+        socket.connect((address, 9))?;
+        socket.local_addr()
+    });
+    source.is_ok_and(|source| source.ip() == address)
+}
+
 /// Opens a TCP connection.
 ///
 /// # Errors

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use http::{request, response};
-use meshgate_core::snapshot::{AppProtocol, Key, Transport};
+use meshgate_core::snapshot::{AppProtocol, BackendTarget, Transport};
 use meshgate_core::table::{Denial, Endpoint, Table};
 use meshgate_http::h1::Interim;
 use meshgate_http::relay::Upgraded;
@@ -30,6 +30,12 @@ use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
+
+/// How long an upload with a send timeout may wait for its client, at least.
+const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often an upload with a send timeout is checked for progress.
+const UPLOAD_CHECK: Duration = Duration::from_secs(1);
 
 /// The result of an attempt.
 pub type AttemptResult = Result<(response::Parts, BodySource), AttemptError>;
@@ -110,10 +116,8 @@ pub struct Sender<'a> {
 pub struct ServiceTls<'a> {
     /// The client configuration.
     pub tls: Arc<UpstreamTlsConfig>,
-    /// The Service.
-    pub service: &'a Key,
-    /// The port.
-    pub port: u16,
+    /// The backend.
+    pub target: &'a BackendTarget,
 }
 
 impl Sender<'_> {
@@ -233,9 +237,11 @@ impl Sender<'_> {
             client: self.connection.client,
             chosen_by: self.table.head(),
             app: Some(self.app),
-            secure: self.tls.as_ref().map(|secured| {
-                let (service, gateway) = (secured.service.clone(), self.connection.gateway.clone());
-                Box::new(UpstreamTlsTarget { service, port: secured.port, gateway })
+            secure: self.tls.as_ref().and_then(|secured| {
+                // Only the endpoints of a Service are on a node.
+                let BackendTarget::Service { service, port } = secured.target else { return None };
+                let (service, gateway) = (service.clone(), self.connection.gateway.clone());
+                Some(Box::new(UpstreamTlsTarget { service, port: *port, gateway }))
             }),
             proxied: self.proxy_protocol.then_some(self.connection.dialled),
             speaker: self.connection.principal(),
@@ -276,6 +282,8 @@ pub struct AttemptTimeouts<'a> {
     pub deadline: Option<Instant>,
     /// The idle timeout. It is checked once per period, so it fires after one to two periods without progress.
     pub idle: Option<Duration>,
+    /// The limit that replaces `idle` while the body is being sent.
+    pub send: Option<Duration>,
     /// The idle timeout applies only while the proxy is waiting for more of the client's body.
     pub client_only: bool,
     /// The request body. Reading more of it counts as progress.
@@ -292,13 +300,32 @@ pub fn choose_via(context: &ProxyContext, endpoint: &Endpoint) -> Via {
 }
 
 impl AttemptTimeouts<'_> {
+    /// How often progress is checked.
+    fn period(&self) -> Option<Duration> {
+        let idle = self.idle?;
+        Some(self.send.filter(|_| !self.body.is_empty()).map_or(idle, |send| idle.min(send).min(UPLOAD_CHECK)))
+    }
+
+    /// How long the attempt may now go without progress.
+    fn patience(&self) -> Duration {
+        let idle = self.idle.unwrap_or_default();
+        match self.send {
+            Some(send) if !self.body.is_complete() => match self.body.awaited() || self.body.read() == 0 {
+                // It waits for the client or for a connection, so neither of the backend's limits shortens this.
+                true => idle.max(CLIENT_BODY_TIMEOUT),
+                false => send,
+            },
+            _ => idle,
+        }
+    }
+
     /// Waits for the attempt within the timeouts. `permit` is called only if the attempt becomes long-lived.
     pub async fn wait<F>(self, mut attempt: Pin<&mut F>, permit: impl FnOnce() -> Permit) -> AttemptResult
     where
         F: Future<Output = AttemptResult>,
     {
         // Nearly every response arrives before the earliest of these, so one timer entry is enough.
-        let silence = self.idle.map(|silence| self.sent + silence);
+        let silence = self.period().map(|period| self.sent + period);
         let first = [self.deadline, silence].into_iter().flatten().fold(self.sent + REGISTRATION_DELAY, Instant::min);
         match before_deadline(self.timer.at(first), attempt.as_mut()).await {
             Some(attempted) => attempted,
@@ -311,11 +338,11 @@ impl AttemptTimeouts<'_> {
     where
         F: Future<Output = AttemptResult>,
     {
-        let AttemptTimeouts { timer, sent, deadline, idle: silence, client_only: of_client, body } = self;
+        let AttemptTimeouts { timer, sent, deadline, client_only: of_client, body, .. } = self;
         let mut deadline = deadline.map(|deadline| timer.at(deadline));
-        let mut silence = silence.map(|silence| (silence, timer.at(sent + silence)));
+        let mut silence = self.period().map(|period| (period, timer.at(sent + period)));
         let mut revoked = pin!(permit.revoked());
-        let mut seen = 0;
+        let (mut seen, mut quiet) = ((0, body.is_empty()), Duration::ZERO);
         std::future::poll_fn(|cx| {
             if let Poll::Ready(attempted) = attempt.as_mut().poll(cx) {
                 return Poll::Ready(attempted);
@@ -330,11 +357,12 @@ impl AttemptTimeouts<'_> {
             if Pin::new(&mut *silent).poll(cx).is_pending() {
                 return Poll::Pending;
             }
-            let read = body.read();
-            if read == seen && (body.awaited() || !of_client) {
+            let progress = (body.read(), body.is_complete());
+            quiet = if progress == seen { quiet + *limit } else { Duration::ZERO };
+            if progress == seen && quiet >= self.patience() && (body.awaited() || !of_client) {
                 return Poll::Ready(Err(AttemptError::TimedOut));
             }
-            seen = read;
+            seen = progress;
             silent.push(*limit);
             Pin::new(silent).poll(cx).map(|()| Err(AttemptError::TimedOut))
         })

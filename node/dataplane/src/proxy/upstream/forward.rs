@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header, request, response};
-use meshgate_core::balance::{self, PickRequest, Picked, pick};
+use meshgate_core::balance::{self, PickRequest, Picked, Strategy, pick};
 use meshgate_core::sanitize;
 use meshgate_core::snapshot::{BackendTarget, Timeouts};
 use meshgate_core::table::{Endpoint, ServicePort};
@@ -52,6 +52,10 @@ pub struct Forward<'a> {
     pub backend: &'a BackendTarget,
     /// The client's session, if the rule has session persistence.
     pub sticky: Option<StickySession<'a>>,
+    /// How an endpoint is chosen without a session; `None` is the least loaded.
+    pub strategy: Option<Strategy>,
+    /// The statuses of responses that are dropped, because an error page replaces them.
+    pub intercepted: &'a [u16],
     /// The filters' changes to the backend's response.
     pub response_hooks: &'a [ResponseHeadHook<'a>],
     /// Timeouts of the rule.
@@ -104,7 +108,7 @@ fn retry_with_newer_table<'f>(
         };
         let port = newer.as_ref().and_then(|view| match forward.backend {
             BackendTarget::Service { service, port } => Some((view, view.table.service(service, *port)?)),
-            BackendTarget::Invalid { .. } => None,
+            BackendTarget::External(_) | BackendTarget::Invalid { .. } => None,
         });
         let Some((view, port)) = port else { return send_local_reply(forward.context, exchange, &reply) };
         let mut newer = forward.clone();
@@ -236,7 +240,8 @@ impl<'a> Forward<'a> {
             limit: self.context.max_requests_per_endpoint,
             may_try: true,
         };
-        pick(self.port, &pick_request)
+        let wanted = pick_request.wanted.or_else(|| self.strategy?.select(self.port, &pick_request));
+        pick(self.port, &PickRequest { wanted, ..pick_request })
     }
 
     /// Updates the endpoint's health from its response status.
@@ -267,6 +272,9 @@ impl<'a> Forward<'a> {
     ) -> Option<NextStep> {
         if !self.policy.covers(status.as_u16()) || tried.attempts + 1 >= self.policy.attempts() || !self.body.returns()
         {
+            return None;
+        }
+        if !self.policy.may_resend_after_status(&self.parts.method) || !self.is_in_failover_time(exchange) {
             return None;
         }
         let pause = self.policy.pause(tried.attempts + 1, rand::random());
@@ -303,6 +311,9 @@ impl<'a> Forward<'a> {
         mut exchange: Box<Exchange>,
     ) -> Response<ResponseBody> {
         self.body.forget();
+        if self.intercepted.contains(&parts.status.as_u16()) {
+            return send_local_reply(self.context, exchange, &LocalReply::intercepted(parts.status, &parts.headers));
+        }
         let upgraded = match upgrade::validate_response(self.parts, &mut parts) {
             Ok(upgraded) => upgraded,
             Err(refused) => return send_local_reply(self.context, exchange, &refused),

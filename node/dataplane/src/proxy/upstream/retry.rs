@@ -6,18 +6,21 @@
 //! With an HTTPRoute `retry` (GEP-1731 as of v1.7), `attempts` bounds all retries. The listed status codes are retried
 //! for every method. Lost connections and per-attempt timeouts are retried if no response arrived and the method is
 //! idempotent (RFC 9110 9.2.2).
+//!
+//! With a failover filter, the rule lists the failures that are retried, as nginx's `proxy_next_upstream` does.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use http::Method;
-use meshgate_core::snapshot::Retry;
+use meshgate_core::snapshot::{Failover, Retry};
 use meshgate_core::table::{Denial, Endpoint, ServicePort};
 
 use super::attempt::NodeFailure;
 use crate::proxy::local_reply::LocalReply;
 use crate::proxy::policy::authorization::UNKNOWN_POD_GRACE;
 use crate::proxy::telemetry::metrics::Via;
+use crate::proxy::transport::fault::Fault;
 
 /// The most attempts for one request if the rule has no `retry`.
 const DEFAULT_ATTEMPTS: u32 = 3;
@@ -44,46 +47,95 @@ const PENALTY: u64 = 1_000_000_000;
 
 /// The retry policy of a rule.
 #[derive(Clone, Copy)]
-pub struct RetryPolicy<'a>(Option<&'a Retry>);
+pub struct RetryPolicy<'a> {
+    retry: Option<&'a Retry>,
+    /// Set only without `retry`.
+    failover: Option<&'a Failover>,
+}
 
 impl<'a> RetryPolicy<'a> {
     /// The rule's policy, or the default one for `None`.
     pub fn new(rule: Option<&'a Retry>) -> Self {
-        RetryPolicy(rule)
+        RetryPolicy { retry: rule, failover: None }
     }
 
-    /// Whether this is the default policy.
+    /// Uses the failover filter, unless the rule has a `retry`.
+    pub fn or_failover(self, failover: Option<&'a Failover>) -> Self {
+        RetryPolicy { failover: failover.filter(|_| self.retry.is_none()), ..self }
+    }
+
+    /// The failover filter, if it applies.
+    pub fn failover(self) -> Option<&'a Failover> {
+        self.failover
+    }
+
+    /// Whether refusals are handled as by default: beyond the limit of attempts while a rollout may be under way.
     pub fn is_default(self) -> bool {
-        self.0.is_none()
+        self.retry.is_none() && self.failover.is_none_or(|failover| failover.on.error && failover.tries != 1)
     }
 
     /// The most attempts, including the first.
     pub fn attempts(self) -> u32 {
-        self.0.map_or(DEFAULT_ATTEMPTS, |retry| retry.attempts.min(MAX_RETRIES) + 1)
+        let retries = match (self.retry, self.failover) {
+            (Some(retry), _) => retry.attempts,
+            (None, Some(failover)) => failover.tries.checked_sub(1).unwrap_or(MAX_RETRIES),
+            (None, None) => return DEFAULT_ATTEMPTS,
+        };
+        retries.min(MAX_RETRIES) + 1
     }
 
     /// Whether the rule asks for retries.
     pub fn has_retries(self) -> bool {
-        self.0.is_some_and(|retry| retry.attempts > 0)
+        (self.retry.is_some() || self.failover.is_some()) && self.attempts() > 1
     }
 
     /// Whether the rule asks for a retry after this status.
     pub fn covers(self, status: u16) -> bool {
-        self.has_retries() && self.0.is_some_and(|retry| retry.codes.contains(&status))
+        let codes = self.retry.map(|retry| &retry.codes).or(self.failover.map(|failover| &failover.on.codes));
+        codes.is_some_and(|codes| codes.contains(&status)) && self.has_retries()
+    }
+
+    /// Whether another endpoint is tried after one has refused.
+    pub fn retries_refusal(self) -> bool {
+        self.failover.is_none_or(|failover| failover.on.error)
+    }
+
+    /// Whether an attempt that timed out is retried.
+    pub fn retries_timeout(self) -> bool {
+        self.has_retries() && self.failover.is_none_or(|failover| failover.on.timeout)
+    }
+
+    /// Whether an attempt that failed after it was sent is retried. `silent` means that no byte of a response arrived.
+    pub fn retries_abort(self, silent: bool, fault: Fault) -> bool {
+        match self.failover {
+            Some(failover) if fault == Fault::InvalidResponse => failover.on.invalid_response,
+            Some(failover) => failover.on.error,
+            None => silent,
+        }
     }
 
     /// Whether a request may be retried even though a pod may have received it.
     pub fn may_resend(self, method: &Method, has_body: bool) -> bool {
-        match self.0 {
-            Some(_) => self.has_retries() && method.is_idempotent(),
-            None => method.is_safe() && !has_body,
+        match (self.retry, self.failover) {
+            (Some(_), _) => self.has_retries() && method.is_idempotent(),
+            (None, Some(_)) => self.may_resend_after_status(method),
+            (None, None) => method.is_safe() && !has_body,
         }
+    }
+
+    /// Whether a request may be retried after a status that the rule [covers](Self::covers).
+    pub fn may_resend_after_status(self, method: &Method) -> bool {
+        self.failover
+            .is_none_or(|failover| failover.on.non_idempotent || !["POST", "PATCH", "LOCK"].contains(&method.as_str()))
     }
 
     /// The pause after `attempts` attempts: exponential backoff plus up to 50 % jitter. `random` must be uniform over
     /// `u32`.
     pub fn pause(self, attempts: u32, random: u32) -> Duration {
-        let base = self.0.and_then(|retry| retry.backoff).unwrap_or(BACKOFF);
+        if self.failover.is_some() {
+            return Duration::ZERO;
+        }
+        let base = self.retry.and_then(|retry| retry.backoff).unwrap_or(BACKOFF);
         let doubled = base.saturating_mul(1u32.checked_shl(attempts.saturating_sub(1)).unwrap_or(u32::MAX));
         let pause = doubled.min(MAX_BACKOFF.max(base));
         pause.saturating_add(pause.mul_f64(f64::from(random) / f64::from(u32::MAX) / 2.0))
@@ -91,7 +143,7 @@ impl<'a> RetryPolicy<'a> {
 
     /// Whether the rule sets a backoff.
     pub fn has_backoff(self) -> bool {
-        self.0.is_some_and(|retry| retry.backoff.is_some())
+        self.retry.is_some_and(|retry| retry.backoff.is_some())
     }
 }
 

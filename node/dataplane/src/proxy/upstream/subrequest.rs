@@ -5,14 +5,16 @@ use std::sync::{Arc, LazyLock};
 use http::{request, response};
 use http_body_util::BodyExt;
 use meshgate_core::balance::{PickRequest, Picked, pick};
-use meshgate_core::snapshot::{Authorities, BackendTls, Key};
+use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls};
 use meshgate_core::table::{Endpoint, ServicePort};
 use meshgate_http::replay::Replay;
 
-use super::attempt::{AttemptError, Sender, ServiceTls, choose_via};
+use super::attempt::{AttemptError, Sender, choose_via};
+use super::destination::{Destination, upstream_tls};
 use super::retry::{RetryPolicy, RetryState};
 use crate::proxy::exchange::InFlight;
 use crate::proxy::exchange::response_body::BodySource;
+use crate::proxy::local_reply::BACKEND_INVALID;
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::view::View;
 use crate::proxy::telemetry::metrics::Via;
@@ -33,10 +35,8 @@ pub(crate) struct Subrequest {
     pub connection: Arc<ConnectionInfo>,
     /// The table that routed the client's request.
     pub view: Arc<View>,
-    /// The destination Service.
-    pub service: Key,
-    /// The Service port.
-    pub port: u16,
+    /// The destination.
+    pub target: BackendTarget,
     /// The pods speak HTTP/2, whatever their Service's port says.
     pub rpc: bool,
     /// The request head, ready to send.
@@ -54,17 +54,14 @@ impl Subrequest {
 
     /// The same. With `needs_tls`, a Service that has no TLS settings is asked over TLS without verification.
     pub async fn run_with(&self, needs_tls: bool) -> Result<(response::Parts, BodySource, InFlight), &'static str> {
-        let port = self.view.table.service(&self.service, self.port).ok_or("invalid")?;
         let (local, connection) = (&self.local, &self.connection);
+        let found = Destination::find(local.context(), &self.view.table, &self.target).await;
+        let found = found.map_err(|reply| if reply == BACKEND_INVALID { "invalid" } else { reply.reason })?;
+        let port = &*found;
         let unverified = (needs_tls && port.tls.is_none()).then(|| &*UNVERIFIED);
-        let secure = match port.tls.as_ref().or(unverified) {
-            Some(tls) => {
-                let cache = &local.context().upstream_tls;
-                let tls = self.view.tls_config(cache, &connection.gateway, tls).ok_or("invalid")?;
-                Some(ServiceTls { tls, service: &self.service, port: self.port })
-            }
-            None => None,
-        };
+        let tls = port.tls.as_ref().or(unverified);
+        let secure = upstream_tls(local.context(), (&self.view, &connection.gateway), (&self.target, tls));
+        let secure = secure.map_err(|_| "invalid")?;
         // Interim responses are dropped.
         let (app, proxied) = (port.spoken(self.rpc), port.proxy_protocol);
         let (table, original_path) = (&self.view.table, self.parts.uri.path());

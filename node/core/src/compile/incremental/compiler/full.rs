@@ -8,7 +8,7 @@ use crate::compile::diagnostics::status::status;
 use crate::compile::gateway::addresses::{self, Allocation};
 use crate::compile::gateway::{gateways, parameters};
 use crate::compile::ingress::stream_routes;
-use crate::compile::ingress_class::{classes, controller, older_peers};
+use crate::compile::ingress_class::{classes, controller, default_backend, older_peers};
 use crate::compile::matching::conflicts::HostConflicts;
 use crate::compile::matching::hosts::HostSets;
 use crate::compile::objects::certificates;
@@ -169,6 +169,8 @@ impl Compiler {
                     next.extend(tls_hosts.into_iter().filter_map(|(key, resource)| Some((key, resource?))));
                 }
                 class.controller.configure(&mut gateway);
+                let named = (&class.meta, class.parameters.default_backend.as_ref());
+                next.extend(default_backend::route(objects, named, (&key, &gateway), &mut findings));
                 next.insert(key.clone(), Resource::Gateway(gateway));
             }
             self.world.classes.insert(key, class);

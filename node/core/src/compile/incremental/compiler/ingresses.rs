@@ -33,6 +33,8 @@ impl Compiler {
             for Key { namespace, name, .. } in services {
                 let service = ObjectRef { kind: ObjectKind::Service, namespace, name };
                 dirty.units.extend(objects.referrers.of(&service).filter(|name| is_unit(name)).cloned());
+                // Routes that reach it through an ExternalName Service are not among its referrers.
+                dirty.all |= objects.referrers.of(&service).any(|name| name.kind == ObjectKind::Service);
                 dirty.standalone.insert(service);
             }
         }

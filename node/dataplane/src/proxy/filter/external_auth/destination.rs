@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use http::{StatusCode, request};
 use meshgate_core::sanitize::Canonical;
-use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter, Key, LocalHost};
+use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter, LocalHost};
 use meshgate_core::table::{Decision, Matched};
 
 use crate::proxy::filter::{self, FilteredRequest, Routed};
@@ -16,9 +16,9 @@ use crate::proxy::state::context::ConnectionInfo;
 /// Where a subrequest goes.
 pub(super) enum Destination {
     /// To the filter's target.
-    Named((Key, u16)),
+    Named(BackendTarget),
     /// To the backend of a route.
-    Routed((Key, u16)),
+    Routed(BackendTarget),
     /// Nowhere: a filter of that route has replied.
     Replied(LocalReply),
 }
@@ -43,7 +43,9 @@ pub(super) async fn find(auth: &ExternalAuth, routed: Routed<'_>, head: &mut req
             (connection.port, connection.sni) = (80, None);
             decision = connection.route(table, &canonical, head);
         }
+        // The default backend of a class has no namespace. It may respond with 200 to everything.
         if let Decision::Rule(matched) = decision
+            && !matched.route.namespace.is_empty()
             && auth.options.local.as_ref().map_or(routed.matched.trusts(&matched), |local| is_trusted(local, &matched))
         {
             let connection = Arc::new(connection);
@@ -57,10 +59,7 @@ pub(super) async fn find(auth: &ExternalAuth, routed: Routed<'_>, head: &mut req
             return follow(routed, head, !is_own_host && auth.host != client_host).await;
         }
     }
-    match auth.target.as_ref()? {
-        BackendTarget::Service { service, port } => Some(Destination::Named((service.clone(), *port))),
-        BackendTarget::Invalid { .. } => None,
-    }
+    auth.target.clone().map(Destination::Named)
 }
 
 /// The connection on which the subrequest would arrive if the client sent it.
@@ -98,7 +97,8 @@ async fn follow(routed: Routed<'_>, head: &mut request::Parts, is_other_host: bo
         return Some(Destination::Replied(reply));
     }
     let choice = filter::prepare(&mut subrequest, None).await.ok()?;
-    Some(Destination::Routed((choice.service.clone(), choice.number)))
+    // A fallback may respond with 200 to everything, which would let every client in.
+    (!subrequest.uses_fallback).then(|| Destination::Routed(choice.target.clone()))
 }
 
 /// Boxed, because the pipeline contains this filter.

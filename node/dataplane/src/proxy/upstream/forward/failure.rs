@@ -35,6 +35,14 @@ impl<'a> Forward<'a> {
                 tried.record_peer_failure(why, endpoint, self.port, exchange.now());
                 exchange.record_retry(why.name());
             }
+            AttemptError::Refused(_) | AttemptError::Handshake
+                if !(self.policy.retries_refusal() && self.is_in_failover_time(exchange)) =>
+            {
+                self.record_failure(endpoint, exchange);
+                tried.record_refusal(endpoint, exchange.now());
+                tried.tls_failed |= matches!(failed, AttemptError::Handshake);
+                return NextStep::Reply(tried.last_reply.take().unwrap_or_else(|| tried.refusal()));
+            }
             AttemptError::Refused(why) => pause = self.on_refusal(why, endpoint, tried, exchange),
             AttemptError::Handshake => {
                 tried.tls_failed = true;
@@ -45,7 +53,7 @@ impl<'a> Forward<'a> {
                 if !(reused && silent) {
                     self.record_failure(endpoint, exchange);
                 }
-                if !(silent && repeats && self.may_retry("broken", tried, exchange)) {
+                if !(self.policy.retries_abort(silent, fault) && repeats && self.may_retry("broken", tried, exchange)) {
                     return NextStep::Reply(fault.reply());
                 }
                 // Once a pod may have received the request, the reply must not say that a retry is safe.
@@ -72,7 +80,7 @@ impl<'a> Forward<'a> {
             AttemptError::TimedOut => {
                 self.record_failure(endpoint, exchange);
                 // Waiting as long again is only worthwhile if the rule asks for retries.
-                if !(repeats && self.policy.has_retries() && self.may_retry("timeout", tried, exchange)) {
+                if !(repeats && self.policy.retries_timeout() && self.may_retry("timeout", tried, exchange)) {
                     return NextStep::Reply(local_reply::TIMEOUT);
                 }
                 tried.refused.push(endpoint.address);
@@ -134,6 +142,7 @@ impl<'a> Forward<'a> {
         tried.attempts += 1;
         let may = tried.attempts < self.policy.attempts()
             && self.body.returns()
+            && self.is_in_failover_time(exchange)
             && self.has_time_for(Duration::ZERO, exchange)
             && self.take_retry_budget(reason, exchange);
         if may {

@@ -19,10 +19,16 @@ impl Forward<'_> {
         self.request_deadline(exchange).is_none_or(|end| then < end)
     }
 
+    /// Whether the rule's failover still allows another attempt to begin.
+    pub(super) fn is_in_failover_time(&self, exchange: &Exchange) -> bool {
+        let within = self.policy.failover().and_then(|failover| positive(failover.within));
+        within.is_none_or(|within| exchange.is_younger_than(within))
+    }
+
     /// The timeouts of the current attempt. If the rule sets none, the default is an idle timeout, so that a long
     /// upload is not cut off.
     pub(super) fn attempt_timeouts(&self, exchange: &Exchange) -> AttemptTimeouts<'_> {
-        let Timeouts { request, backend_request, idle } = self.timeouts;
+        let Timeouts { request, backend_request, idle, send } = self.timeouts;
         let silence = match (request, backend_request, idle) {
             (_, _, Some(idle)) => positive(idle),
             (None, None, None) => Some(DEFAULT_HEAD_TIMEOUT),
@@ -39,6 +45,7 @@ impl Forward<'_> {
             sent,
             deadline,
             idle: silence,
+            send: send.and_then(positive),
             client_only: of_client,
             body: &self.body,
         }

@@ -1,0 +1,61 @@
+//! The backends that respond in place of others: a rule's fallback and error pages, and a class's default backend.
+
+use super::gateway::ListenerEntry;
+use super::path::Candidate;
+use super::{Action, RequestHead, ServicePort, Table};
+use crate::snapshot::{BackendTarget, ErrorBackend, ErrorPages, Filter, Key};
+
+/// The host of the route that holds a class's default backend. No Ingress can have it, because it is no DNS name.
+pub const DEFAULT_BACKEND_HOST: &str = "_";
+
+impl Action {
+    /// The error pages, in order of preference.
+    pub fn error_pages(&self) -> impl Iterator<Item = &ErrorPages> {
+        self.filters.iter().filter_map(|filter| match filter {
+            Filter::ErrorPages(errors) if !self.broken => Some(&**errors),
+            _ => None,
+        })
+    }
+}
+
+impl Table {
+    /// The port of a Service, if it has an endpoint.
+    fn available(&self, target: &BackendTarget) -> Option<&ServicePort> {
+        let BackendTarget::Service { service, port } = target else { return None };
+        self.service(service, *port).filter(|port| !port.endpoints.is_empty())
+    }
+
+    /// The rule's fallback, if it has an endpoint and `chosen` is invalid or has none.
+    pub fn fallback<'t>(
+        &'t self,
+        action: &'t Action,
+        chosen: &BackendTarget,
+    ) -> Option<(&'t ErrorBackend, &'t ServicePort)> {
+        let fallback: &ErrorBackend = action.filters.iter().find_map(|filter| match filter {
+            Filter::Fallback(fallback) => Some(&**fallback),
+            _ => None,
+        })?;
+        let is_needed = !matches!(chosen, BackendTarget::External(_)) && self.available(chosen).is_none();
+        is_needed.then_some(fallback).zip(self.available(&fallback.target))
+    }
+
+    /// The first of a rule's error backends that has an endpoint.
+    pub fn error_backend<'t>(&'t self, action: &'t Action) -> Option<(&'t ErrorBackend, &'t ServicePort)> {
+        action.error_pages().find_map(|errors| Some((&errors.pages, self.available(&errors.pages.target)?)))
+    }
+
+    /// The rule of a class's default backend, if that has an endpoint.
+    pub(super) fn default_backend<'t>(
+        &self,
+        gateway: &Key,
+        listener: &'t ListenerEntry,
+        head: &RequestHead<'_>,
+    ) -> Option<&'t Candidate> {
+        if !gateway.namespace.is_empty() {
+            return None;
+        }
+        let found = listener.hosts.find(DEFAULT_BACKEND_HOST, |paths| paths.find(head))?;
+        let is_available = found.rule.action.backends.iter().any(|backend| self.available(&backend.target).is_some());
+        (found.rule.route.namespace.is_empty() && is_available).then_some(found)
+    }
+}

@@ -1,0 +1,120 @@
+//! Replaces an error response with a page from the rule's error backend, as nginx's `error_page` does.
+//!
+//! A backend's response that is to be replaced has become a local reply by now. The page is fetched within the same
+//! exchange, so the access log and the metrics show the response that the client gets.
+
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Uri, header, request};
+use meshgate_core::snapshot::{ErrorBackend, ErrorPages, Timeouts};
+use meshgate_http::replay::{self, Replay};
+
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::reply::send_local_reply;
+use crate::proxy::exchange::response_body::ResponseBody;
+use crate::proxy::filter::{FilteredRequest, Routed, describe_error};
+use crate::proxy::local_reply;
+use crate::proxy::upstream::attempt::Sender;
+use crate::proxy::upstream::destination::upstream_tls;
+use crate::proxy::upstream::forward::{self, Forward};
+use crate::proxy::upstream::retry::RetryPolicy;
+
+/// Headers about the client's body or an upgrade, neither of which the error backend gets.
+const OMITTED: [HeaderName; 9] = [
+    header::CONNECTION,
+    header::CONTENT_ENCODING,
+    header::CONTENT_LENGTH,
+    header::CONTENT_TYPE,
+    header::EXPECT,
+    header::TE,
+    header::TRAILER,
+    header::TRANSFER_ENCODING,
+    header::UPGRADE,
+];
+
+/// Headers of the error that the client needs with the page too.
+const KEPT: [HeaderName; 3] = [header::CONNECTION, header::SET_COOKIE, header::WWW_AUTHENTICATE];
+
+/// Returns the page for `response`, or else `response` itself.
+pub(super) async fn replace(
+    request: &mut FilteredRequest<'_>,
+    mut response: Response<ResponseBody>,
+) -> Response<ResponseBody> {
+    let Some((errors, target)) = request.upstream.errors.take().map(|errors| *errors) else { return response };
+    let Some(reason) = response.body().local_reason() else { return response };
+    let code = ErrorPages::code(response.status().as_u16(), reason);
+    if !errors.codes.contains(&code) {
+        return response;
+    }
+    let Some(exchange) = response.body_mut().take_exchange() else { return response };
+    let mut page = fetch(request.routed, request.parts, (code, &target), exchange).await;
+    for name in KEPT {
+        for value in response.headers().get_all(&name) {
+            page.headers_mut().append(&name, value.clone());
+        }
+    }
+    page
+}
+
+async fn fetch(
+    routed: Routed<'_>,
+    original: &request::Parts,
+    (code, target): (u16, &[u8]),
+    exchange: Box<Exchange>,
+) -> Response<ResponseBody> {
+    let Routed { local, connection, view, matched, canonical, .. } = routed;
+    let context = local.context();
+    let Some((backend, port)) = view.table.error_backend(matched.action) else {
+        return send_local_reply(context, exchange, &local_reply::NO_ERROR_PAGE);
+    };
+    let tls = match upstream_tls(context, (view, &connection.gateway), (&backend.target, port.tls.as_ref())) {
+        Ok(tls) => tls,
+        Err(reply) => return send_local_reply(context, exchange, &reply),
+    };
+    let (mut parts, ()) = Request::new(()).into_parts();
+    parts.method = original.method.clone();
+    let with_query = canonical.query.as_ref().and_then(|query| Uri::try_from(format!("/?{query}")).ok());
+    parts.uri = with_query.unwrap_or_default();
+    parts.headers = headers(routed, &original.headers, (code, target), backend);
+    let forward = Forward {
+        context,
+        sender: Sender {
+            local,
+            connection,
+            interim: None,
+            table: &view.table,
+            original_path: &canonical.path,
+            app: port.app,
+            tls,
+            proxy_protocol: port.proxy_protocol,
+        },
+        port,
+        backend: &backend.target,
+        sticky: None,
+        strategy: None,
+        response_hooks: &[],
+        intercepted: &[],
+        timeouts: Timeouts::default(),
+        has_client_deadline: false,
+        policy: RetryPolicy::new(None),
+        parts: &parts,
+        body: Replay::new(replay::empty(), &context.retained),
+    };
+    forward::forward(&forward, exchange).await
+}
+
+/// The request's headers, and those that describe the error.
+fn headers(
+    routed: Routed<'_>,
+    original: &HeaderMap,
+    (code, target): (u16, &[u8]),
+    backend: &ErrorBackend,
+) -> HeaderMap {
+    let mut headers = original.clone();
+    OMITTED.iter().for_each(|name| drop(headers.remove(name)));
+    describe_error(code, backend, routed.matched.route, &mut headers);
+    let host = &routed.canonical.host;
+    let host = routed.canonical.port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
+    for (name, value) in [("x-original-uri", target), ("host", host.as_bytes())] {
+        headers.insert(name, HeaderValue::from_bytes(value).unwrap_or_else(|_| HeaderValue::from_static("")));
+    }
+    headers
+}
