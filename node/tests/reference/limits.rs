@@ -39,6 +39,8 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("PROXY protocol header", size, "dataplane/src/edge/proxy_protocol.rs", "MAX_HEADER"),
     ("Concurrent TLS handshakes", count, "dataplane/src/edge/worker_thread.rs", "HANDSHAKES"),
     ("CA names sent to a client", count, "dataplane/src/edge/tls/client_auth.rs", "MAX_HINTS"),
+    ("Size of those names for an Ingress", size, "dataplane/src/edge/tls/chain_collector.rs", "MAX_HINT_BYTES"),
+    ("Intermediate CAs from an Ingress's client", count, "dataplane/src/proxy/client_chain/mod.rs", "MAX_INTERMEDIATES"),
     ("Clients that rate limits track", count, "dataplane/src/proxy/state/limits.rs", "SHARDS * MAX_CLIENTS"),
     ("Requests waiting for a password check", count, "dataplane/src/proxy/state/credentials.rs", "MAX_WAITING"),
     ("Such requests for one password file", count, "dataplane/src/proxy/state/credentials.rs", "MAX_WAITING_PER_FILE"),

@@ -15,7 +15,6 @@ use crate::compile::objects::store::Objects;
 use crate::compile::{Finding, codes};
 use crate::intent::{Ingress, IngressTls, Meta};
 use crate::snapshot::{HostPattern, Key, Resource, TlsHost};
-use crate::table::covers_name;
 
 /// An Ingress's request to serve a certificate for a host.
 #[derive(Debug, PartialEq)]
@@ -64,7 +63,7 @@ pub(crate) fn claims(objects: &Objects, (meta, ingress): IngressEntry<'_>) -> Ve
         }
         // As in ingress-nginx, the first certificate that covers an unlisted host serves it.
         let Some((_, secret)) = objects.certificate(&certificate.namespace, &certificate.name) else { continue };
-        for covered in unlisted.extract_if(.., |host| covers_name(&secret.dns_names, &host.to_string())) {
+        for covered in unlisted.extract_if(.., |host| secret.dns_names.iter().any(|name| is_valid_for(name, host))) {
             claim(covered, true, None);
         }
     }
@@ -81,6 +80,12 @@ fn unlisted_hosts(ingress: &Ingress) -> Vec<HostPattern> {
     let is_listed =
         |host: &HostPattern| listed.contains(host) || wildcard_of(host).is_some_and(|it| listed.contains(&it));
     rule_hosts(ingress).into_iter().filter(|host| *host != HostPattern::Any && !is_listed(host)).collect()
+}
+
+/// Returns whether a DNS name in a certificate covers a host.
+fn is_valid_for(name: &str, host: &HostPattern) -> bool {
+    let name = HostPattern::of_ingress(&name.to_ascii_lowercase());
+    name != HostPattern::Any && name.covers(host)
 }
 
 fn rule_hosts(ingress: &Ingress) -> BTreeSet<HostPattern> {

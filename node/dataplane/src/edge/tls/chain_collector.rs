@@ -11,6 +11,9 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::client_auth::MAX_HINTS;
 use crate::proxy::verify_tls12_with_key;
 
+/// The most bytes of CA names. Several namespaces can contribute to them, and none may make the request too large.
+const MAX_HINT_BYTES: usize = 16 * 1024;
+
 /// Admits a client with any certificate or none, but makes it prove that it holds the certificate's key.
 #[derive(Debug)]
 pub struct ChainCollector {
@@ -23,7 +26,11 @@ impl ChainCollector {
     pub fn new<'t>(bundles: impl Iterator<Item = &'t TrustBundle>, algorithms: WebPkiSupportedAlgorithms) -> Self {
         let all: Vec<&Vec<u8>> = bundles.flat_map(|bundle| &bundle.certificates).take(MAX_HINTS + 1).collect();
         let named = all.iter().filter(|_| all.len() <= MAX_HINTS).filter_map(|der| X509Certificate::from_der(der).ok());
-        let hints = named.map(|(_, authority)| authority.subject().as_raw().to_vec().into()).collect();
+        let mut hints: Vec<DistinguishedName> =
+            named.map(|(_, authority)| authority.subject().as_raw().to_vec().into()).collect();
+        if hints.iter().map(|name| name.as_ref().len()).sum::<usize>() > MAX_HINT_BYTES {
+            hints.clear();
+        }
         ChainCollector { hints, algorithms }
     }
 }

@@ -17,9 +17,9 @@ const MAX_INTERMEDIATES: usize = 8;
 /// Why a chain is not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChainError {
-    /// No trusted CA has issued the certificate.
+    /// No trusted CA has issued the certificate, or its chain is too long.
     UnknownIssuer,
-    /// It is malformed, expired, revoked or not meant for a client, or its chain is too long.
+    /// It is malformed, expired, revoked or not meant for a client.
     Invalid,
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn verify(chain: &[CertificateDer<'_>], bundle: &TrustBundle, depth: 
     let intermediates: Vec<CertificateDer<'_>> = others.iter().map(|(der, _)| der.clone()).chain(presented).collect();
     let check_path = |path: &VerifiedPath<'_>| {
         if path.intermediate_certificates().count() > depth as usize {
-            return Err(webpki::Error::PathLenConstraintViolated);
+            return Err(webpki::Error::UnknownIssuer);
         }
         let is_good = |der: CertificateDer<'_>| parse(&der).is_some_and(|one| check_revocation(&one).is_ok());
         let all_good =
@@ -69,8 +69,10 @@ pub(crate) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
 }
 
 fn is_usable_by_client(certificate: &X509Certificate<'_>) -> bool {
-    let usage = certificate.extended_key_usage();
-    certificate.validity().is_valid() && usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.client_auth))
+    let signs = |usage: &x509_parser::extensions::KeyUsage| usage.digital_signature() || usage.key_agreement();
+    certificate.validity().is_valid()
+        && certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| signs(usage.value)))
+        && certificate.extended_key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.client_auth))
 }
 
 fn is_signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>, algorithms: Algorithms) -> bool {
