@@ -130,6 +130,9 @@ fn an_empty_map_brings_the_defaults_of_ingress_nginx() {
         world.put(ingress(&[("proxy-body-size", own)]));
         assert_eq!(upload(&world), status, "{own}");
     }
+    world.put(map("controller", json!({"proxy-body-size": "0"})));
+    assert_eq!(upload(&world), ADMITTED);
+    world.put(ingress(&[]));
     world.put(map("controller", json!({"proxy-body-size": "lots"})));
     assert_eq!((upload(&world), world.found()), (413, vec!["MG0462 proxy-body-size".to_owned()]));
     world.put(parameters(json!({})));

@@ -196,11 +196,20 @@ fn some_policy(bits: &mut Bits) -> Object {
     born(policy(&name, &[target], &[bits.one(&["ConfigMap/ca", "Secret/cert"])]), bits.below(2) as i64)
 }
 
+/// A controller's ConfigMap that is also a map of TCP ports.
+fn some_config_map(bits: &mut Bits) -> Object {
+    let restrictions = vec!["block-cidrs"; bits.below(2)];
+    let settings =
+        ControllerSettings { restrictions, unenforced: vec!["plugins".into(); bits.below(2)], ..Default::default() };
+    let data = [("22".to_owned(), bits.one(&["a/web:80", "b/web:http", "web"]).to_owned())].into();
+    object(ObjectKind::ConfigMap, "a/nginx", Spec::ConfigMap(ConfigMap { data, settings: settings.into() }))
+}
+
 /// How many kinds [`some_object`] knows; some of them stand for several.
-pub const KINDS: u8 = 18;
+pub const KINDS: u8 = 21;
 
 /// Mostly Ingresses, what they refer to, and routes to the same Services.
-pub const OF_INGRESSES: &[u8] = &[1, 4, 4, 4, 4, 4, 4, 5, 7, 7, 13];
+pub const OF_INGRESSES: &[u8] = &[1, 4, 4, 4, 4, 4, 4, 5, 7, 7, 13, 18, 19, 20];
 
 /// Some object of a kind.
 pub fn some_object(kind: u8, bits: u64) -> Object {
@@ -232,6 +241,22 @@ pub fn some_object(kind: u8, bits: u64) -> Object {
         16 => {
             let broken = bits.maybe().then(|| "spec.x: is not allowed".to_owned());
             authorization(&name(bits, &["a", "b"]), if bits.maybe() { &["g"] } else { &[] }, broken)
+        }
+        18 => some_config_map(bits),
+        19 => {
+            let mut named = || bits.maybe().then(|| ObjectRef::new(ObjectKind::ConfigMap, "a", "nginx"));
+            let ingress = IngressParameters { config_map: named(), tcp_services: named(), ..Default::default() };
+            let parameters = GatewayParameters { ingress, ..GatewayParameters::default() };
+            object(ObjectKind::GatewayParameters, "a/class", Spec::GatewayParameters(parameters))
+        }
+        20 => {
+            let mut class = ingress_class("meshgate", bits.maybe());
+            if let Spec::IngressClass(spec) = &mut class.spec {
+                let (group, kind) = (ObjectKind::GatewayParameters.group().into(), "GatewayParameters".into());
+                spec.parameters =
+                    Some(ObjectReference { group, kind, namespace: Some("a".into()), name: "class".into() });
+            }
+            class
         }
         _ => gateway_class(bits.one(&CLASSES)),
     }

@@ -43,6 +43,7 @@ fn inherit(options: &mut IngressOptions, settings: &ControllerSettings) {
     options.location_snippet.extend_from_slice(&defaults.location_snippet);
     settings.global_auth.apply(options);
     if lacks("proxy-body-size") {
+        options.access.has_invalid_body_size = false;
         options.filters.extend(defaults.filters.iter().filter(|filter| matches!(filter, Filter::BodySize(_))).cloned());
     }
     if lacks("proxy-read-timeout") && lacks("proxy-send-timeout") {
