@@ -220,6 +220,39 @@ fn global_authentication_follows_its_service_and_can_be_turned_off() {
 }
 
 #[test]
+fn the_class_s_snippets_apply_besides_those_of_an_ingress() {
+    let mut world = World::new(json!({
+        "server-snippet": "if ($http_x_server) { return 410; }", "location-snippet": "if ($http_x_location) { return 418; }",
+    }));
+    let statuses =
+        |world: &World| ["x-server", "x-location", "x-own"].map(|name| world.status("192.0.2.1", &[(name, "1")]));
+    assert_eq!((statuses(&world), world.found()), ([410, 418, ADMITTED], vec![]));
+    world.put(ingress(&[("configuration-snippet", "if ($http_x_own) { return 402; }")]));
+    assert_eq!(statuses(&world), [410, 418, 402]);
+}
+
+#[test]
+fn upstream_settings_are_inherited_one_by_one() {
+    let mut world = World::new(json!({
+        "proxy-read-timeout": "300", "proxy-send-timeout": "200", "custom-http-errors": "404, 503",
+        "proxy-next-upstream": "error http_502", "proxy-next-upstream-tries": "5", "retry-non-idempotent": "true",
+        "proxy-cookie-path": "/a /b",
+    }));
+    world.put(ingress(&[
+        ("proxy-send-timeout", "7"),
+        ("proxy-next-upstream-tries", "2"),
+        ("proxy-cookie-path", "off"),
+    ]));
+    let rule = &world.route().rules[0];
+    assert_eq!([rule.timeouts.idle, rule.timeouts.send], [300, 7].map(|it| Some(Duration::from_secs(it))));
+    let on = meshgate_core::snapshot::FailoverConditions::parse("error http_502 non_idempotent").unwrap();
+    let has = |test: &dyn Fn(&Filter) -> bool| rule.filters.iter().any(test);
+    assert!(has(&|filter| matches!(filter, Filter::Failover(it) if it.on == on && it.tries == 2)), "{rule:?}");
+    assert!(has(&|filter| matches!(filter, Filter::ErrorPages(it) if it.codes == [404, 503])), "{rule:?}");
+    assert!(!has(&|filter| matches!(filter, Filter::ResponseRewrite(_))), "{rule:?}");
+}
+
+#[test]
 fn explicit_parameters_win() {
     let mut world = World::new(json!({"keep-alive": "120", "client-header-timeout": 30, "ssl-protocols": "TLSv1.3"}));
     world.put(parameters(json!({

@@ -52,6 +52,8 @@ pub struct ControllerSettings {
     pub defaults: IngressOptions,
     /// Whether `ssl-redirect` is false. It matters for an Ingress that turns `force-ssl-redirect` off.
     pub no_ssl_redirect: bool,
+    /// `retry-non-idempotent`, which also adds to the conditions of an Ingress.
+    pub retry_non_idempotent: bool,
     /// `global-auth-*`.
     pub global_auth: GlobalAuth,
     /// `http-redirect-code`.

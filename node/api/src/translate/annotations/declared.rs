@@ -24,9 +24,8 @@ pub(in crate::translate) const MEDIUM: &str = "affinity-mode allowlist-source-ra
     session-cookie-domain session-cookie-expires session-cookie-max-age session-cookie-name session-cookie-path \
     whitelist-source-range x-forwarded-prefix";
 
-/// The remaining annotations that have a default in the ConfigMap.
-const LOW: &str = "custom-http-errors disable-proxy-intercept-errors proxy-next-upstream-timeout \
-    proxy-next-upstream-tries proxy-read-timeout proxy-send-timeout ssl-redirect";
+/// The only other annotation whose absence its option does not show.
+const LOW: &str = "ssl-redirect";
 
 const OUR_REDIRECT: &str = "meshgate.dev/ssl-redirect";
 

@@ -22,6 +22,7 @@ pub(super) fn read(reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
     values.extend(lists.iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (*key, text.as_str())));
     values.extend(keys::DEFAULTS.split_whitespace().filter_map(|key| Some((key, reader.text(key)?))));
     values.extend(["location-snippet", "server-snippet"].into_iter().filter_map(|key| Some((key, reader.text(key)?))));
+    settings.retry_non_idempotent = reader.flag("retry-non-idempotent") == Some(true);
     settings.no_ssl_redirect = values.get("ssl-redirect").and_then(|text| boolean(text)) == Some(false);
     let (options, invalid) = translate(reader, &values);
     // An invalid value leaves the default in place.
@@ -52,8 +53,13 @@ pub(super) fn global_auth(data: &BTreeMap<String, String>, reader: &mut Reader<'
     }
 }
 
+/// The annotation whose parser reads a key.
+fn annotation_of(key: &str) -> &str {
+    if key == "location-snippet" { "configuration-snippet" } else { key }
+}
+
 fn as_annotations(values: &BTreeMap<&str, &str>) -> BTreeMap<String, String> {
-    values.iter().map(|(key, value)| (format!("{NGINX}{key}"), (*value).to_owned())).collect()
+    values.iter().map(|(key, value)| (format!("{NGINX}{}", annotation_of(key)), (*value).to_owned())).collect()
 }
 
 /// Translates the keys and reports the findings under their names. Also returns the keys that have errors.
@@ -62,7 +68,7 @@ fn translate<'a>(reader: &mut Reader<'_>, values: &BTreeMap<&'a str, &str>) -> (
     let options = annotations::options(&as_annotations(values), &mut trial);
     let (mut invalid, mut is_denied) = (Vec::new(), false);
     for finding in trial.into_findings() {
-        let is_about = |key: &&str| finding.field.contains(&format!("/{key}\"]"));
+        let is_about = |key: &&str| finding.field.contains(&format!("/{}\"]", annotation_of(key)));
         let key = values.keys().copied().find(is_about).unwrap_or_default();
         if finding.severity == Severity::Warning {
             reader.warn(key, finding.message);

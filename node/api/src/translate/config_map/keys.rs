@@ -19,7 +19,9 @@ pub(super) const RESTRICTIONS: [&str; 12] = [
 ];
 
 /// The keys that are defaults of annotations.
-pub(super) const DEFAULTS: &str = "denylist-source-range force-ssl-redirect proxy-body-size proxy-read-timeout \
+pub(super) const DEFAULTS: &str = "custom-http-errors denylist-source-range disable-proxy-intercept-errors \
+    force-ssl-redirect load-balance proxy-body-size proxy-cookie-domain proxy-cookie-path proxy-next-upstream \
+    proxy-next-upstream-timeout proxy-next-upstream-tries proxy-read-timeout proxy-redirect-from proxy-redirect-to \
     proxy-send-timeout ssl-redirect whitelist-source-range";
 
 /// The keys of external authentication.
@@ -33,7 +35,7 @@ const APPLIED: &str = "add-headers allow-backend-server-header allow-snippet-ann
     disable-http-access-log enable-brotli enable-real-ip enable-underscores-in-headers forwarded-for-header \
     generate-request-id gzip-level gzip-min-length gzip-types hide-headers hsts hsts-include-subdomains hsts-max-age \
     hsts-preload http-redirect-code keep-alive limit-conn-status-code limit-req-status-code main-snippet plugins \
-    proxy-real-ip-cidr proxy-set-headers ssl-protocols use-forwarded-headers use-gzip use-proxy-protocol";
+    proxy-real-ip-cidr proxy-set-headers retry-non-idempotent ssl-protocols use-forwarded-headers use-gzip use-proxy-protocol";
 
 /// The keys that only tune nginx.
 const TUNING: &str = "client-body-buffer-size client-header-buffer-size debug-connections default-type disable-ipv6-dns \
@@ -77,7 +79,10 @@ const IGNORED: &[(&str, &str)] = &[
     ("large-client-header-buffers", "maxHeaderBytes in each peer's configuration limits the size of a request head"),
     ("limit-conn-zone-variable", "limits are always keyed by client address"),
     ("limit-rate limit-rate-after", "response bandwidth is not limited"),
-    ("load-balance", "load balancing always prefers pods with few active requests and low latency"),
+    (
+        "app-root upstream-hash-by upstream-hash-by-subset upstream-hash-by-subset-size",
+        "as in ingress-nginx, only the annotation of this name has an effect",
+    ),
     ("no-tls-redirect-locations", "only /.well-known/acme-challenge is exempt"),
     ("preserve-trailing-slash", "a trailing slash is never added or removed"),
     ("proxy-add-original-uri-header", "set X-Original-URI to $request_uri with proxy-set-headers"),

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::compile::ingress_class::controller::Controller;
 use crate::compile::{Finding, codes};
-use crate::intent::{ControllerSettings, HttpsRedirect, Ingress, IngressOptions, Meta};
+use crate::intent::{ControllerSettings, HttpsRedirect, Ingress, IngressOptions, Meta, UpstreamOptions};
 use crate::snapshot::{Filter, Resource, feature};
 
 /// Returns the Ingress as it is served, and the findings that say why it is not.
@@ -42,15 +42,40 @@ fn inherit(options: &mut IngressOptions, settings: &ControllerSettings) {
     options.https = https(options, settings);
     options.location_snippet.extend_from_slice(&defaults.location_snippet);
     settings.global_auth.apply(options);
+    options.access.variables.extend_from_slice(&defaults.access.variables);
     if lacks("proxy-body-size") {
         options.access.has_invalid_body_size = false;
         options.filters.extend(defaults.filters.iter().filter(|filter| matches!(filter, Filter::BodySize(_))).cloned());
     }
-    if lacks("proxy-read-timeout") && lacks("proxy-send-timeout") {
-        options.timeouts = defaults.timeouts;
-    }
+    options.timeouts.idle = options.timeouts.idle.or(defaults.timeouts.idle);
+    options.timeouts.send = options.timeouts.send.or(defaults.timeouts.send);
+    upstream(&mut options.upstream, settings, lacks);
     let lacks_allow = lacks("allowlist-source-range") && lacks("whitelist-source-range");
     source_ranges(&mut options.filters, &defaults.filters, lacks_allow, lacks("denylist-source-range"));
+}
+
+/// Inherits error pages, load balancing, retries and response rewriting.
+fn upstream(own: &mut UpstreamOptions, settings: &ControllerSettings, lacks: impl Fn(&str) -> bool) {
+    let defaults = &settings.defaults.upstream;
+    own.class_error_codes = defaults.error_codes.clone().unwrap_or_default();
+    own.intercept_errors = own.intercept_errors.or(defaults.intercept_errors);
+    own.balancing = own.balancing.take().or_else(|| defaults.balancing.clone());
+    own.next_upstream = own.next_upstream.take().or_else(|| defaults.next_upstream.clone());
+    own.next_upstream_tries = own.next_upstream_tries.or(defaults.next_upstream_tries);
+    own.next_upstream_timeout = own.next_upstream_timeout.or(defaults.next_upstream_timeout);
+    if settings.retry_non_idempotent {
+        own.next_upstream.get_or_insert_default().non_idempotent = true;
+    }
+    // The value `off` leaves no trace in the options.
+    if lacks("proxy-redirect-from") && lacks("proxy-redirect-to") {
+        own.response.redirect.clone_from(&defaults.response.redirect);
+    }
+    if lacks("proxy-cookie-domain") {
+        own.response.cookie_domain.clone_from(&defaults.response.cookie_domain);
+    }
+    if lacks("proxy-cookie-path") {
+        own.response.cookie_path.clone_from(&defaults.response.cookie_path);
+    }
 }
 
 /// Inherits the allowlist and the denylist, each on its own.
