@@ -78,6 +78,23 @@ fn every_spelling_of_a_service_leads_to_it() {
 }
 
 #[test]
+fn any_other_host_is_outside_the_cluster() {
+    let squatter = [object("Service", "com/example", "spec", json!({"ports": [{"port": 443}]}))];
+    let target = |url| auth(&[("auth-url", url)], &squatter).target.unwrap();
+    assert_eq!(
+        target("https://example.com/check"),
+        BackendTarget::external("example.com", 443, true, &Default::default())
+    );
+    assert_eq!(
+        target("http://a.b.example.:81"),
+        BackendTarget::external("a.b.example", 81, false, &Default::default())
+    );
+    for url in ["http://localhost/", "http://127.0.0.1/", "http://[::1]:81/", "http://10.0.0.1/"] {
+        assert!(matches!(target(url), BackendTarget::Invalid { .. }), "{url}");
+    }
+}
+
+#[test]
 fn an_operator_allows_a_service_for_all_namespaces() {
     let service = object("Service", "auth/gate", "spec", json!({"ports": [{"port": 80}]}));
     let parameters = json!({

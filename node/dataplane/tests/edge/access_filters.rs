@@ -161,6 +161,13 @@ async fn clients_say_who_they_are() {
             assert!(!answer.text().contains("authorization: "), "a pod has no use for it: {}", answer.text());
         }
     }
+    // The password also guards a path that another rule of the host asks for its consent.
+    let Filter::ExternalAuth(external) = asks_auth() else { panic!() };
+    let asks_root = filtered("/x", "a", Filter::ExternalAuth(ExternalAuth { target: None, ..external }));
+    let rules = vec![asks_root, filtered("/", "a", auth.clone())];
+    mesh.resources.route("own", &[("http", HostPattern::Exact("own".into()))], rules);
+    mesh.apply().await;
+    assert_eq!(get(address, "http://own/x").await.header("www-authenticate"), "Basic realm=\"shop\"");
     // With `any_of`, either the password or the authority's consent is enough.
     let (authority, task) = authority().await;
     let (Filter::BasicAuth(mut basic), Filter::ExternalAuth(mut external)) = (auth, asks_auth()) else { panic!() };

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use http::Method;
 use meshgate_core::snapshot::{
-    AppProtocol, AuthCache, AuthOptions, BackendTarget, ClientRanges, ExternalAuth, Filter, HostPattern, Key, Kind,
-    LocalHost, Rule,
+    AppProtocol, AuthCache, AuthOptions, BackendTarget, ClientRanges, ExternalAccess, ExternalAuth, Filter,
+    HostPattern, Key, Kind, LocalHost, Rule,
 };
 use meshgate_core::template::Template;
 
@@ -176,5 +176,25 @@ async fn an_auth_service_with_an_https_url_is_asked_over_tls() {
     mesh.apply().await;
     assert_eq!(ask(address, "/tls", &[]).await.status, 200);
     assert_eq!(ask(address, "/plain", &[]).await.status, 500);
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn an_auth_service_may_be_outside_the_cluster() {
+    let (service, _) = scripted(gatekeeper).await;
+    let outside = |allowed_ranges| {
+        let (host, access) = (service.address.ip().to_string(), ExternalAccess { enabled: true, allowed_ranges });
+        let target = Some(BackendTarget::external(&host, service.address.port(), false, &access));
+        // No route serves the host.
+        ExternalAuth { target, ..gate(AuthOptions { local: Some(LocalHost::default()), ..AuthOptions::default() }) }
+    };
+    let rules = vec![
+        guarded("/allowed", outside(vec!["127.0.0.0/8".parse().unwrap()])),
+        guarded("/refused", outside(Vec::new())),
+    ];
+    let (mesh, address, _pods) = start(rules).await;
+    assert!(ask(address, "/allowed", &[ANN]).await.text().contains("|host: login.test|"));
+    assert_eq!(ask(address, "/allowed", &[]).await.status, 401);
+    assert_eq!(ask(address, "/refused", &[ANN]).await.status, 500);
     mesh.stop().await;
 }

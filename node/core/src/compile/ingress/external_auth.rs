@@ -1,5 +1,7 @@
 //! Resolves what `auth-url` and `auth-proxy-set-headers` name, and builds the external authorization filter.
 
+use std::net::Ipv4Addr;
+
 use crate::compile::Finding;
 use crate::compile::codes::{self, Code};
 use crate::compile::ingress_class::classes::ClassState;
@@ -125,9 +127,17 @@ impl Resolver<'_> {
         (!namespaces.is_empty()).then_some(LocalHost { namespaces })
     }
 
-    fn outside(&self, host: &AuthHost) -> Result<BackendTarget, Problem> {
-        let message = format!("{} is no Service, so requests get 500 unless a trusted Ingress serves it", host.name);
-        Err(Problem { code: codes::AUTH_HOST, reason: "RefNotPermitted", message })
+    /// A host outside the cluster. Peers check the addresses of a DNS name when they resolve it.
+    fn outside(&self, AuthHost { name, port }: &AuthHost) -> Result<BackendTarget, Problem> {
+        let access = &self.class.external;
+        let address = if name == "localhost" { Some(Ipv4Addr::LOCALHOST.into()) } else { name.parse().ok() };
+        match address.and_then(|address| access.refusal(address)) {
+            Some(why) => {
+                let message = format!("{name} {why}; requests get 500");
+                Err(Problem { code: codes::AUTH_HOST, reason: "RefNotPermitted", message })
+            }
+            None => Ok(BackendTarget::external(name, *port, self.auth.filter.options.tls, access)),
+        }
     }
 
     /// The headers in the ConfigMap of `auth-proxy-set-headers`.

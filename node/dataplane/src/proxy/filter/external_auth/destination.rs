@@ -9,7 +9,7 @@ use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter, LocalHost};
 use meshgate_core::table::{Decision, Matched};
 
-use crate::proxy::filter::{self, FilteredRequest, Routed};
+use crate::proxy::filter::{self, FilteredRequest, Routed, basic_auth};
 use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::context::ConnectionInfo;
 
@@ -38,9 +38,13 @@ pub(super) async fn find(auth: &ExternalAuth, routed: Routed<'_>, head: &mut req
         };
         let mut connection = as_if_dialled(auth, routed, head);
         let mut decision = connection.route(table, &canonical, head);
-        // The host has no TLS here if a load balancer in front terminates it.
-        if !is_own_host && connection.sni.is_some() && matches!(decision, Decision::Reject(StatusCode::NOT_FOUND, _)) {
-            (connection.port, connection.sni) = (80, None);
+        // The host has no TLS here if a load balancer in front terminates it, and a Gateway may have other ports.
+        let like_client = (routed.connection.port, routed.connection.sni.as_ref().map(|_| canonical.host.clone()));
+        for listener in [(80, None), like_client] {
+            if is_own_host || !matches!(decision, Decision::Reject(StatusCode::NOT_FOUND, _)) {
+                break;
+            }
+            (connection.port, connection.sni) = listener;
             decision = connection.route(table, &canonical, head);
         }
         // The default backend of a class has no namespace. It may respond with 200 to everything.
@@ -84,21 +88,34 @@ fn is_trusted(LocalHost { namespaces }: &LocalHost, matched: &Matched<'_>) -> bo
     matched.names_host() && (is_listed || namespaces.is_empty())
 }
 
-/// Runs the filters of the rule. On another host than the client's, those include its access filters.
+/// Runs the filters of the rule.
 async fn follow(routed: Routed<'_>, head: &mut request::Parts, is_other_host: bool) -> Option<Destination> {
     // A rule that uses external authentication itself could loop.
     if routed.filters().iter().any(|filter| matches!(filter, Filter::ExternalAuth(_))) {
         return None;
     }
     let mut subrequest = FilteredRequest::new(routed, head);
-    if !is_other_host {
-        filter::run_redirect(routed.filters(), &mut subrequest).await.ok()?;
-    } else if let Err(reply) = admit(&mut subrequest).await {
+    let admitted = if is_other_host { admit(&mut subrequest).await } else { admit_known(&mut subrequest).await };
+    if let Err(reply) = admitted {
         return Some(Destination::Replied(reply));
     }
     let choice = filter::prepare(&mut subrequest, None).await.ok()?;
     // A fallback may respond with 200 to everything, which would let every client in.
     (!subrequest.uses_fallback).then(|| Destination::Routed(choice.target.clone()))
+}
+
+/// The checks on the client's own host. Address lists and limits are left out: such a path is often open only to the
+/// proxy itself.
+async fn admit_known(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    let filters = request.routed.filters();
+    filter::run_redirect(filters, request).await?;
+    for filter in filters {
+        if let Filter::BasicAuth(auth) = filter {
+            basic_auth::apply(auth, request).await?;
+        }
+    }
+    request.remove_consumed_headers();
+    Ok(())
 }
 
 /// Boxed, because the pipeline contains this filter.
