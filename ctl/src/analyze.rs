@@ -40,8 +40,9 @@ pub struct Args {
 /// How long `explain` waits for the leader's findings, after it has printed its answer.
 const CAVEATS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
+/// The lowest severity that results in exit code 1.
 #[derive(Clone, Copy, clap::ValueEnum)]
-enum FailOn {
+pub enum FailOn {
     Warning,
     Error,
     Never,
@@ -152,10 +153,10 @@ fn print(screen: &Screen, report: &Report) -> Result<(), Failure> {
             unnamed.into_iter().for_each(print_to_stderr);
             screen.names(named.into_iter().map(name))
         }
-        Format::Table | Format::Wide if findings.is_empty() => {
+        Format::Table | Format::Wide | Format::Markdown if findings.is_empty() => {
             screen.lines(&[vec![Cell::new("No findings.", Tint::Good)]])
         }
-        Format::Table | Format::Wide => {
+        Format::Table | Format::Wide | Format::Markdown => {
             screen.lines(&findings.iter().map(line).collect::<Vec<_>>())?;
             let errors = findings.iter().filter(|finding| finding.severity == "error").count();
             let warnings = findings.len() - errors;

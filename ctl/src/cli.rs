@@ -12,7 +12,7 @@ Exit codes:
   3  no peer could be reached, or it could not complete the request
   4  timeout
 
-meshctl is read-only. It queries a peer's admin API, not the Kubernetes API server.
+meshctl is read-only. It queries a peer's admin API; only `migrate` reads the Kubernetes API.
 
 Without --server, meshctl uses unix:/run/meshgate/admin.sock if that socket exists, and otherwise
 tries 127.0.0.1:15000 and the demo's peers. If none responds, it connects to a meshgate pod through
@@ -49,6 +49,8 @@ pub enum Verb {
     /// List configuration errors and warnings (findings)
     #[command(visible_alias = "check")]
     Analyze(crate::analyze::Args),
+    /// Report what a move from another Ingress controller takes, and write the class that replaces it
+    Migrate(crate::migrate::Args),
     /// Show a summary of one peer
     Status,
     /// Print the versions of meshctl and of the peers

@@ -109,7 +109,7 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
             let taken = explanation.explained.iter().filter_map(taken);
             return screen.names(taken.map(name));
         }
-        Format::Table | Format::Wide => {}
+        Format::Table | Format::Wide | Format::Markdown => {}
     }
     if let Some(client) = &explanation.client {
         screen.lines(&[vec![plain(format!("Client: {client}"))]])?;

@@ -59,6 +59,8 @@ pub enum Failure {
     },
     /// The request needs a leader and there is none: exit 3.
     NoLeader,
+    /// kubectl could not read the cluster: exit 3.
+    Cluster(String),
     /// Something failed on this machine: exit 3.
     Local(std::io::Error),
 }
@@ -70,6 +72,7 @@ impl Failure {
             Failure::Usage(_) => 2,
             Failure::Unreachable(attempts) if attempts.iter().any(|attempt| attempt.timed_out) => 4,
             Failure::Unreachable(_) | Failure::Refused { .. } | Failure::NoLeader | Failure::Local(_) => 3,
+            Failure::Cluster(_) => 3,
         })
     }
 }
@@ -109,6 +112,13 @@ impl fmt::Display for Failure {
                  cause: no reconciler is elected; peers keep serving their current configuration\n\
                  retry: safe and likely to succeed; an election takes a few seconds\n\
                  check: `meshctl leader`, `meshctl peers -o wide` for a peer with role reconciler, and its log"
+            ),
+            Failure::Cluster(problem) => write!(
+                f,
+                "error: {problem}\n\
+                 cause: kubectl is missing, cannot reach the cluster, or may not read these objects\n\
+                 retry: safe, meshctl is read-only\n\
+                 check: `kubectl get ingresses -A`, --context and --kubeconfig; or read manifests with -f"
             ),
             Failure::Local(problem) => {
                 write!(f, "error: {problem}\ncause: a local error on this machine\nretry: safe, meshctl is read-only")

@@ -10,10 +10,10 @@ pub struct Global {
     /// Admin address of a peer, as host:port or unix:PATH; several are tried in turn until one responds
     #[arg(long = "server", value_name = "ADDR", env = "MESHCTL_SERVER", value_delimiter = ',', global = true)]
     pub servers: Vec<String>,
-    /// Kubeconfig context to use for `kubectl port-forward`
+    /// Kubeconfig context to use for kubectl
     #[arg(long, value_name = "NAME", global = true, conflicts_with = "servers")]
     pub context: Option<String>,
-    /// Kubeconfig file to use for `kubectl port-forward`
+    /// Kubeconfig file to use for kubectl
     #[arg(long, value_name = "FILE", global = true, conflicts_with = "servers")]
     pub kubeconfig: Option<String>,
     /// Namespace that meshgate runs in
@@ -46,6 +46,8 @@ pub enum Format {
     Yaml,
     /// Object names only, as kind/namespace/name, one per line
     Name,
+    /// A report to share; only for `migrate`
+    Markdown,
 }
 
 /// When to use colors.

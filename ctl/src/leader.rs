@@ -18,7 +18,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     match screen.format {
         Format::Json | Format::Yaml => screen.document(&leader)?,
         Format::Name => screen.names(leader.node.iter().map(|node| format!("peer/{node}")))?,
-        Format::Table | Format::Wide => screen.table(&table(&leader))?,
+        Format::Table | Format::Wide | Format::Markdown => screen.table(&table(&leader))?,
     }
     if leader.node.is_none() {
         eprintln!("There is no leader. Peers keep serving their current configuration; changes wait for an election.");

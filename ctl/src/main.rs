@@ -1,5 +1,5 @@
 //! `meshctl` inspects a running mesh through the admin API of any peer. It is read-only and contacts the Kubernetes API
-//! server only through kubectl, to find a peer. Each subcommand has its own file.
+//! server only through kubectl, to find a peer or to read what `migrate` reports on. Each subcommand has its own file.
 
 mod analyze;
 mod cli;
@@ -11,6 +11,7 @@ mod human;
 mod kinds;
 mod leader;
 mod manifests;
+mod migrate;
 mod output;
 mod peers;
 mod port_forward;
@@ -29,6 +30,7 @@ use clap::Parser;
 use crate::cli::{Cli, Verb};
 use crate::connect::Mesh;
 use crate::failure::{Failure, Outcome};
+use crate::flags::Format;
 use crate::screen::Screen;
 
 fn main() -> ExitCode {
@@ -53,6 +55,9 @@ fn main() -> ExitCode {
 /// Runs the subcommand on a single-threaded runtime.
 fn run(cli: Cli) -> Result<Outcome, Failure> {
     let screen = Screen::new(&cli.global);
+    if screen.format == Format::Markdown && !matches!(cli.verb, Verb::Migrate(_)) {
+        return Err(Failure::Usage("only `migrate` supports -o markdown".to_owned()));
+    }
     let mesh = Mesh::new(&cli.global)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::Local)?;
     runtime.block_on(async {
@@ -64,6 +69,7 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
             Verb::Leader => leader::run(&mesh, &screen).await,
             Verb::Wait(args) => wait::run(&mesh, &screen, args, cli.global.timeout).await,
             Verb::Analyze(args) => analyze::run(&mesh, &screen, args).await,
+            Verb::Migrate(args) => migrate::run(&cli.global, &screen, args).await,
             Verb::Status => status::run(&mesh, &screen).await,
             Verb::Version(args) => version::run(&mesh, &screen, args).await,
         }

@@ -11,11 +11,13 @@
 //! | `leader` | [`Leader`] |
 //! | `wait` | [`WaitReport`] |
 //! | `analyze` | [`Findings`] |
+//! | `migrate` | [`migrate::Migration`] |
 //! | `status` | [`Status`] |
 //! | `version` | [`Version`] |
 
 mod check;
 mod explain;
+pub mod migrate;
 mod status;
 
 use std::fmt;

@@ -22,7 +22,9 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     match screen.format {
         Format::Json | Format::Yaml => screen.document(&peers)?,
         Format::Name => screen.names(peers.peers.iter().map(|peer| format!("peer/{}", peer.node)))?,
-        Format::Table | Format::Wide => screen.table(&table(&peers, screen.is_wide(), Timestamp::now()))?,
+        Format::Table | Format::Wide | Format::Markdown => {
+            screen.table(&table(&peers, screen.is_wide(), Timestamp::now()))?
+        }
     }
     Ok(Outcome::Success)
 }

@@ -42,7 +42,8 @@ impl Kubectl {
         Kubectl { context, kubeconfig, namespace: global.system_namespace.clone() }
     }
 
-    fn kubectl(&self) -> Command {
+    /// A kubectl command for meshgate's namespace. A later `--namespace` overrides that.
+    pub fn kubectl(&self) -> Command {
         let mut command = Command::new("kubectl");
         let flags = [("--context", &self.context), ("--kubeconfig", &self.kubeconfig)];
         for (flag, value) in flags.into_iter().filter_map(|(flag, value)| Some((flag, value.as_ref()?))) {
@@ -120,7 +121,8 @@ fn forwarded(line: &str) -> Option<String> {
     address.parse::<std::net::SocketAddr>().ok().map(|address| address.to_string())
 }
 
-fn first_line(bytes: &[u8]) -> String {
+/// The line of kubectl's error output that states the error.
+pub fn first_line(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     crate::table::clean(text.lines().next_back().unwrap_or("exited without an error message"))
 }

@@ -103,7 +103,7 @@ fn print(screen: &Screen, routes: &Routes) -> Result<(), Failure> {
     match screen.format {
         Format::Json | Format::Yaml => screen.document(routes),
         Format::Name => screen.names(routes.routes.iter().map(name)),
-        Format::Table | Format::Wide => {
+        Format::Table | Format::Wide | Format::Markdown => {
             let mut table = header(screen);
             let rev = output::head_text(routes.head);
             let live = human::fraction(routes.live, routes.expected);

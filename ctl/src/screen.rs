@@ -95,7 +95,7 @@ impl Screen {
     }
 
     /// Writes and flushes. A broken pipe, as after `| head`, is not an error.
-    fn write(&self, text: &str) -> Result<(), Failure> {
+    pub fn write(&self, text: &str) -> Result<(), Failure> {
         let mut stdout = io::stdout().lock();
         match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {

@@ -158,6 +158,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Response to meshctl", size, "../ctl/src/connect.rs", "MAX_RESPONSE_SIZE"),
     ("Waiting for a response to meshctl", time, "../ctl/src/connect.rs", "RESPONSE_TIMEOUT"),
     ("Waiting for kubectl", time, "../ctl/src/port_forward.rs", "KUBECTL"),
+    ("Reading one kind from a cluster", time, "../ctl/src/migrate/cluster.rs", "READ_TIMEOUT"),
     ("Series of HTTP requests", count, "dataplane/src/proxy/telemetry/metrics.rs", "MAX_REQUEST_SERIES"),
     ("Series of HTTP durations", count, "dataplane/src/proxy/telemetry/metrics.rs", "MAX_DURATION_SERIES"),
     ("Series of ejections", count, "dataplane/src/proxy/telemetry/metrics.rs", "MAX_EJECTION_SERIES"),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meshgate_core::intent::{Finding, Object, ObjectRef, Spec};
 use serde_json::Value;
 
-use super::split::Format;
+use super::split::{Format, split};
 use super::{MAX_OBJECT, lines, yaml};
 use crate::translate::foreign::{Facts, ForeignObject};
 use crate::translate::{Manifest, PrivateKey, Translated, code, refuse, translate_manifest};
@@ -133,6 +133,15 @@ impl Document {
         let same = |(was, is): (u8, u8)| was == is || was == 0;
         !matches!(rest, [] | [b'\n' | b'\r', ..]) && self.text.bytes().zip(cut.bytes()).all(same)
     }
+}
+
+/// The objects in the text of a file, untranslated. Documents that do not parse are left out.
+pub(super) fn manifests(text: &str) -> impl Iterator<Item = Value> + use<> {
+    let mut objects = Vec::new();
+    for parsed in split(text).into_iter().filter_map(|chunk| value(chunk.text, chunk.format).ok()) {
+        unpack(String::new(), parsed, &mut objects);
+    }
+    objects.into_iter().map(|(_, object)| object)
 }
 
 /// Adds an object with its path in the document, or each item if it is a list.

@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 
 use meshgate_core::compile::ObjectChange;
 use meshgate_core::intent::{Finding, ObjectRef};
+use serde_json::Value;
 
+use super::listing::{self, Content, ReadError};
 use super::review::Review;
-use super::{Directory, Summary, listing};
+use super::{Directory, Summary, document};
 
 /// The name of standard input among the paths.
 const STDIN: &str = "-";
@@ -32,7 +34,24 @@ impl Offline {
     /// # Errors
     /// A path does not exist, or is a folder that cannot be listed.
     pub fn read(paths: &[PathBuf], ingress_class: Option<String>) -> io::Result<Self> {
+        Self::read_each(paths, ingress_class, |_| {})
+    }
+
+    /// Like [`Self::read`], and also returns the objects of all kinds as they are written, except for Secrets.
+    ///
+    /// # Errors
+    /// A path does not exist, or is a folder that cannot be listed.
+    pub fn read_with_manifests(paths: &[PathBuf]) -> io::Result<(Self, Vec<Value>)> {
+        let mut manifests = Vec::new();
+        let keep = |text: &str| manifests.extend(document::manifests(text).filter(|it| it["kind"] != "Secret"));
+        let read = Self::read_each(paths, None, keep)?;
+        Ok((read, manifests))
+    }
+
+    /// Calls `each` with the text of every file.
+    fn read_each(paths: &[PathBuf], ingress_class: Option<String>, mut each: impl FnMut(&str)) -> io::Result<Self> {
         let mut directory = Directory::detached(Review { ingress_class });
+        let mut shown = |read: Result<Content, ReadError>| read.inspect(|content| each(&content.text));
         let mut seen = BTreeSet::new();
         let mut is_new = |path: &Path| seen.insert(fs::canonicalize(path).unwrap_or_else(|_| path.to_owned()));
         for path in paths {
@@ -42,7 +61,7 @@ impl Offline {
                 continue;
             }
             if path == Path::new(STDIN) {
-                directory.load(&"<stdin>".into(), listing::read_stream(io::stdin().lock()));
+                directory.load(&"<stdin>".into(), shown(listing::read_stream(io::stdin().lock())));
             } else if fs::metadata(path).map_err(failed)?.is_dir() {
                 let listing = listing::list(path).map_err(failed)?;
                 // The files of a single folder are named as a peer would name them.
@@ -50,7 +69,7 @@ impl Offline {
                 let named = |name: &str| prefix.join(name).to_string_lossy().into_owned();
                 for (name, stamp) in listing.files.iter().filter(|(name, _)| is_new(&path.join(&***name))) {
                     match stamp {
-                        Ok(_) => directory.load(&named(name).into(), listing::read(&path.join(&**name))),
+                        Ok(_) => directory.load(&named(name).into(), shown(listing::read(&path.join(&**name)))),
                         Err(message) => directory.fail(&named(name).into(), None, message),
                     }
                 }
@@ -61,7 +80,7 @@ impl Offline {
             } else {
                 // It may be a pipe, as with `-f <(helm template .)`.
                 let read = File::open(path).map_err(Into::into).and_then(listing::read_stream);
-                directory.load(&path.to_string_lossy().into(), read);
+                directory.load(&path.to_string_lossy().into(), shown(read));
             }
         }
         // A file that was named explicitly is read although its folder skips it.

@@ -1,0 +1,114 @@
+//! `meshctl migrate ingress-nginx`: finds the controllers, generates the objects that replace them, and compiles their
+//! Ingresses together with those objects.
+
+mod arguments;
+mod assess;
+mod cluster;
+mod controller;
+mod generate;
+mod inventory;
+mod print;
+mod service;
+mod stand_ins;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use self::cluster::Cluster;
+use self::inventory::Inventory;
+use crate::analyze::FailOn;
+use crate::failure::{Failure, Outcome};
+use crate::flags::Global;
+use crate::output::migrate::{Migration, Severity};
+use crate::screen::Screen;
+
+/// Flags of `meshctl migrate`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// The controller to move from
+    #[arg(value_enum, value_name = "CONTROLLER")]
+    from: Source,
+    /// Report only the Ingresses in this namespace
+    #[arg(short = 'n', long)]
+    namespace: Option<String>,
+    /// Report the Ingresses in all namespaces (the default)
+    #[arg(short = 'A', long, conflicts_with = "namespace")]
+    all_namespaces: bool,
+    /// Look for the controller only in this namespace
+    #[arg(long, value_name = "NAMESPACE")]
+    controller_namespace: Option<String>,
+    /// Read manifests instead of a cluster: a file, a folder at any depth, or - for standard input; may be repeated
+    #[arg(short = 'f', long = "file", value_name = "PATH", conflicts_with_all = ["context", "kubeconfig"])]
+    file: Vec<PathBuf>,
+    /// Write the IngressClass and GatewayParameters to this file; with -, print them instead of the report
+    #[arg(long, value_name = "FILE")]
+    write: Option<PathBuf>,
+    /// Also write copies of the controller's ConfigMaps and use those, so that ingress-nginx can be uninstalled
+    #[arg(long)]
+    copy_config_maps: bool,
+    /// The lowest severity that results in exit code 1
+    #[arg(long, value_name = "SEVERITY", value_enum, default_value_t = FailOn::Warning)]
+    fail_on: FailOn,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Source {
+    IngressNginx,
+}
+
+/// Prints the report, and writes the manifests if asked to.
+pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
+    let Source::IngressNginx = args.from;
+    let namespace = args.namespace.as_deref().filter(|namespace| !namespace.is_empty());
+    let home = args.controller_namespace.as_deref();
+    let cluster = args.file.is_empty().then(|| Cluster::new(global, namespace.into_iter().chain(home)));
+    let mut inventory = match &cluster {
+        Some(cluster) => cluster.read().await?,
+        None => Inventory::from_files(&args.file)?,
+    };
+    let controllers = controller::find(&inventory, home);
+    if let Some(cluster) = &cluster {
+        // The controller's ConfigMap names further ones, so this takes two rounds.
+        for _ in 0..2 {
+            let named = controllers.iter().flat_map(|controller| controller.config_maps(&inventory));
+            let wanted = named.chain(inventory.referenced_config_maps()).collect();
+            cluster.read_config_maps(wanted, &mut inventory).await?;
+        }
+    }
+    let options = generate::Options { namespace: &global.system_namespace, copy_config_maps: args.copy_config_maps };
+    let report = assess::assess(&inventory, &controllers, &options, namespace)?;
+    match args.write.as_deref() {
+        Some(path) if path == Path::new("-") => {
+            screen.write(&yaml(&report.manifests)?)?;
+            eprintln!("{}", print::summary(&report));
+        }
+        Some(path) => {
+            let failed = |error| Failure::Local(io::Error::other(format!("cannot write {}: {error}", path.display())));
+            std::fs::write(path, yaml(&report.manifests)?).map_err(failed)?;
+            print::print(screen, &report)?;
+            eprintln!("Wrote {0}. Review it, then run: kubectl apply -f {0}", path.display());
+        }
+        None => {
+            print::print(screen, &report)?;
+            eprintln!("Add --write FILE to get the IngressClass and GatewayParameters that this report assumes.");
+        }
+    }
+    Ok(Outcome::finding_if(fails(&report, args.fail_on)))
+}
+
+fn fails(report: &Migration, fail_on: FailOn) -> bool {
+    let of_controllers = report.controllers.iter().flat_map(|controller| &controller.steps);
+    let of_ingresses = report.ingresses.iter().flat_map(|ingress| &ingress.steps);
+    report.steps.iter().chain(of_controllers).chain(of_ingresses).any(|step| match fail_on {
+        FailOn::Warning => step.severity <= Severity::Warning,
+        FailOn::Error => step.severity == Severity::Error,
+        FailOn::Never => false,
+    })
+}
+
+fn yaml(manifests: &[Value]) -> Result<String, Failure> {
+    let documents: Result<Vec<_>, _> = manifests.iter().map(serde_saphyr::to_string).collect();
+    Ok(documents.map_err(|error| Failure::Local(io::Error::other(error)))?.join("---\n"))
+}
