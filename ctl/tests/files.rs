@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "an integration test")]
 
+mod migrate;
+
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::symlink;

@@ -32,7 +32,7 @@ struct Trial {
 pub fn assess(
     inventory: &Inventory,
     controllers: &[Controller],
-    options: &Options,
+    options: &Options<'_>,
     only: Option<&str>,
 ) -> Result<Migration, Failure> {
     let trial = settle(inventory, controllers, options);
@@ -71,7 +71,7 @@ pub fn assess(
 }
 
 /// Grants each class the permissions without which its Ingresses get findings, and no others.
-fn settle(inventory: &Inventory, controllers: &[Controller], options: &Options) -> Trial {
+fn settle(inventory: &Inventory, controllers: &[Controller], options: &Options<'_>) -> Trial {
     let attempt = |permissions: &[Permissions]| {
         let replace = |(controller, may)| generate::replacement(inventory, controller, options, may);
         Trial::run(inventory, controllers, controllers.iter().zip(permissions).map(replace).collect())

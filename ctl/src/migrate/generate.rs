@@ -48,7 +48,7 @@ struct Generator<'a> {
 pub fn replacement(
     inventory: &Inventory,
     controller: &Controller,
-    options: &Options,
+    options: &Options<'_>,
     may: &Permissions,
 ) -> Replacement {
     let out = Replacement { manifests: Vec::new(), steps: controller.steps.clone() };
