@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshgate_api::translate::translate;
 use meshgate_core::compile::{AddressMode, Allocations, Compiler, Settings, TARGET_PORTS, codes};
 use meshgate_core::intent::{Finding, IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{Key, Kind, Resource};
+use meshgate_core::snapshot::{BackendTarget, Filter, Key, Kind, Resource, Rule};
 use serde_json::Value;
 
 use super::arguments::ANNOTATIONS_PREFIX;
@@ -89,7 +89,8 @@ fn settle(inventory: &Inventory, controllers: &[Controller], options: &Options<'
     for ((controller, may), replacement) in controllers.iter().zip(&mut permissions).zip(&open.replacements) {
         let members = members(controller);
         let own = open.own_objects(replacement);
-        may.external_backends &= members.iter().chain(&own).any(|it| open.of(it) != closed.of(it));
+        may.external_backends &= members.iter().chain(&own).any(|it| open.of(it) != closed.of(it))
+            || members.iter().any(|it| open.asks_outside(it));
         may.auth_services = members.iter().flat_map(|it| open.of(it)).filter_map(denied_auth_service).collect();
     }
     attempt(&permissions)
@@ -215,7 +216,8 @@ impl Trial {
             let message = format!("the class {} would not serve this Ingress; set it to {class}", controller.new_class);
             steps.push(Step::new(Error, "spec.ingressClassName", message));
         }
-        if (object.is_none() || self.is_closed(&own)) && !steps.iter().any(|step| step.severity == Error) {
+        let is_closed = self.rules(&own).iter().any(|rule| rule.broken);
+        if (object.is_none() || is_closed) && !steps.iter().any(|step| step.severity == Error) {
             let message = "would not be served, because of an error that is listed for its controller or its file";
             steps.push(Step::new(Error, "", message));
         }
@@ -229,10 +231,22 @@ impl Trial {
         Some(IngressReport { namespace, name, new_class: controller.new_class.clone(), verdict, steps })
     }
 
-    /// Whether a rule of an Ingress responds with 500.
-    fn is_closed(&self, ingress: &ObjectRef) -> bool {
-        let route = self.compiler.resources().get(&Key::new(Kind::Ingress, &ingress.namespace, &ingress.name));
-        matches!(route, Some(Resource::Route(route)) if route.rules.iter().any(|rule| rule.broken))
+    /// The compiled rules of an Ingress.
+    fn rules(&self, ingress: &ObjectRef) -> &[Rule] {
+        match self.compiler.resources().get(&Key::new(Kind::Ingress, &ingress.namespace, &ingress.name)) {
+            Some(Resource::Route(route)) => &route.rules,
+            _ => &[],
+        }
+    }
+
+    /// Whether the auth service of an Ingress may be outside the cluster. If its address is private, that needs a
+    /// permission, and only DNS could tell.
+    fn asks_outside(&self, ingress: &ObjectRef) -> bool {
+        self.rules(ingress).iter().flat_map(|rule| &rule.filters).any(|filter| {
+            let Filter::ExternalAuth(auth) = filter else { return false };
+            let is_own_host = auth.options.local.as_ref().is_some_and(|local| local.namespaces.is_empty());
+            matches!(auth.target, Some(BackendTarget::External(_))) && !is_own_host
+        })
     }
 }
 

@@ -36,7 +36,7 @@ pub fn of(inventory: &Inventory, objects: &BTreeMap<ObjectRef, Object>, classes:
         wanted.entry(ObjectRef::new(ObjectKind::IngressClass, "", class)).or_default();
     }
     for object in objects.values() {
-        for target in object.refers_to() {
+        for target in object.refers_to().into_iter().filter(|target| !is_domain(inventory, object, target)) {
             // What a ConfigMap of an annotation holds decides whether the Ingress is served, so it must be read.
             if target.kind != ObjectKind::ConfigMap || object.meta.object.kind == ObjectKind::GatewayParameters {
                 expect(inventory, object, &target, wanted.entry(target.clone()).or_default());
@@ -55,6 +55,18 @@ pub fn of(inventory: &Inventory, objects: &BTreeMap<ObjectRef, Object>, classes:
     }
     wanted.retain(|name, _| inventory.is_unseen(name) && !objects.contains_key(name));
     wanted.into_iter().enumerate().filter_map(|(index, (name, expected))| stand_in(index, name, expected)).collect()
+}
+
+/// Whether `target` comes from a URL such as `http://example.com/`, which only looks like `NAME.NAMESPACE`.
+fn is_domain(inventory: &Inventory, referrer: &Object, target: &ObjectRef) -> bool {
+    let host = format!("://{}.{}", target.name, target.namespace);
+    let names_it = |url: &str| url.trim().split_once(&host).is_some_and(|(_, rest)| !rest.starts_with(['.', ':']));
+    let is_in_url = match (&referrer.spec, inventory.get(&referrer.meta.object)) {
+        (Spec::ConfigMap(map), _) => map.data.values().any(|value| names_it(value)),
+        (_, Some(manifest)) => entries(&manifest["metadata"]["annotations"]).any(|(_, value)| names_it(text(value))),
+        (_, None) => false,
+    };
+    is_in_url && !inventory.objects.keys().any(|object| object.namespace == target.namespace)
 }
 
 fn expect(inventory: &Inventory, referrer: &Object, target: &ObjectRef, expected: &mut Expected) {
