@@ -58,8 +58,8 @@ pub fn replacement(
     spec["service"] = service::parameters(controller, &service::find(inventory, controller), &mut out.steps);
     if may.external_backends {
         spec["externalBackends"] = json!({"enabled": true});
-        let message = "is enabled, because Ingresses send requests to hosts outside the cluster. If such a host has a \
-                       private address, add its range to allowedRanges";
+        let message = "is enabled, because Ingresses send requests to hosts outside the cluster. If such a host has the \
+                       address of a node, or a loopback or link-local one, add that to allowedRanges";
         out.steps.push(Step::new(Note, "spec.externalBackends", message));
     }
     let (name, namespace) = (&controller.new_class, options.namespace);

@@ -107,7 +107,8 @@ fn stand_in(index: usize, name: ObjectRef, expected: Expected) -> Option<Object>
             let der = index.to_le_bytes().to_vec();
             let key_hash = std::array::from_fn(|i| der.get(i).copied().unwrap_or(1));
             let (chain, authorities, dns_names) = (vec![der.clone()], vec![der], Vec::from_iter(expected.hosts));
-            Spec::Certificate(Certificate { chain, key_hash, dns_names, not_after: i64::MAX, authorities })
+            let (not_after, revocations) = (i64::MAX, Vec::new());
+            Spec::Certificate(Certificate { chain, key_hash, dns_names, not_after, authorities, revocations })
         }
         ObjectKind::ConfigMap => Spec::ConfigMap(Default::default()),
         ObjectKind::IngressClass => {

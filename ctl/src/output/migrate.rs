@@ -1,5 +1,6 @@
 //! The output document of `migrate`.
 
+use meshgate_core::compile::codes::SETTING_NOT_NEEDED;
 use meshgate_core::intent;
 use serde::Serialize;
 use serde_json::Value;
@@ -117,6 +118,7 @@ impl Step {
     pub fn of(finding: &intent::Finding, owner: Option<&intent::ObjectRef>) -> Self {
         let severity = match finding.severity {
             intent::Severity::Error => Severity::Error,
+            intent::Severity::Warning if finding.code == SETTING_NOT_NEEDED.id => Severity::Note,
             intent::Severity::Warning => Severity::Warning,
         };
         let other = finding.object.as_ref().filter(|object| Some(*object) != owner);
