@@ -105,6 +105,10 @@ impl<'t> Evaluation<'t, '_> {
     }
 
     fn block(&mut self, block: &'t [Statement]) -> Step<Flow> {
+        let method = self.request.method.as_str();
+        if block.iter().any(|it| matches!(it, Statement::Methods(names) if !names.iter().any(|name| name == method))) {
+            return Err(RuleReply::new(403, "rule_reply"));
+        }
         for statement in block {
             let flow = match statement {
                 Statement::Set(name, value) => {
@@ -128,7 +132,9 @@ impl<'t> Evaluation<'t, '_> {
                     }
                     false => Flow::Next,
                 },
-                Statement::Location(..) | Statement::Access(..) | Statement::Header(_) => Flow::Next,
+                Statement::Location(..) | Statement::Access(..) | Statement::Methods(_) | Statement::Header(_) => {
+                    Flow::Next
+                }
                 Statement::Expires(_) | Statement::DefaultType(_) | Statement::AbsoluteRedirects(_) => Flow::Next,
             };
             if flow != Flow::Next {
@@ -200,9 +206,10 @@ impl<'t> Evaluation<'t, '_> {
         self.spend(text.len())?;
         let regex = pattern.regex().ok_or(RuleReply::BROKEN)?;
         self.plan.variables.retain(|(variable, _)| !matches!(variable, Variable::Group(_)));
-        if !regex.is_match(text) {
+        // In PCRE, `$` also matches before a final line break.
+        let Some(text) = [text].into_iter().chain(text.strip_suffix('\n')).find(|text| regex.is_match(text)) else {
             return Ok(false);
-        }
+        };
         let groups = regex.groups(text);
         let numbered = (1..=9).filter_map(|number| Some((Variable::Group(number), groups.get(number.into())?)));
         let named = groups.named().map(|(name, value)| (Variable::Custom(name.to_ascii_lowercase()), value));

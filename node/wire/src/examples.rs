@@ -220,9 +220,9 @@ pub fn with_rules() -> Resource {
         location = /a { expires off; } location /b { expires max; } location ^~ /c { expires epoch; } location ~ d { expires -1; } \
         rewrite a /b?c last; rewrite a /b? break; rewrite a /b; rewrite a /b permanent; allow 10.0.0.0/8; deny all; \
         add_header A b; more_set_headers -t c/d A:b; more_set_input_headers A:b; proxy_set_header A b; proxy_hide_header A; \
-        default_type a/b; absolute_redirect off;";
+        default_type a/b; absolute_redirect off; limit_except GET { deny all; }";
     let path = read(text, Scope::Location, &Variables::of(&[text])).statements;
-    assert_eq!(path.len(), 21);
+    assert_eq!(path.len(), 22);
     let rules = meshgate_core::snapshot::rules::RequestRules { host: path.clone(), path, is_optional: false };
     let rule = Rule { filters: vec![Filter::Rules(rules.into())], ..rule(PathMatch::Prefix("/".to_owned())) };
     Resource::Route(Route { rules: vec![rule], ..route() })

@@ -47,6 +47,8 @@ pub enum Statement {
     Location(LocationMatch, Vec<Statement>),
     /// Allows (`true`) or denies the clients of a range, or all. The first that matches decides.
     Access(bool, Option<Cidr>),
+    /// Denies all other methods, before any statement of the block runs.
+    Methods(Vec<String>),
     /// Changes a header.
     Header(HeaderRule),
     /// Sets `Expires` and `Cache-Control`.
@@ -215,9 +217,18 @@ impl Statement {
         test(self) || self.block().iter().any(|inner| inner.any(test))
     }
 
-    /// Whether it can keep a request from the backend, other than by a redirect.
+    /// Whether it can keep a request from the backend, other than by a redirect or rewrite for all clients.
     pub fn restricts(&self) -> bool {
-        self.any(&|it| matches!(it, Statement::Access(false, _) | Statement::Respond(..) | Statement::Location(..)))
+        self.any(&|it| match it {
+            Statement::Access(false, _) | Statement::Methods(_) | Statement::Respond(..) | Statement::Location(..) => {
+                true
+            }
+            // Such as a redirect to a login page.
+            Statement::If(_, block) => {
+                block.iter().any(|it| matches!(it, Statement::Redirect(..) | Statement::Rewrite(..)))
+            }
+            _ => false,
+        })
     }
 
     /// Whether it can change the path.
@@ -245,6 +256,7 @@ impl Statement {
             Statement::Header(rule) => {
                 rule.name.len() + 2 * rule.statuses.len() + rule.types.iter().map(|it| it.len() + 2).sum::<usize>()
             }
+            Statement::Methods(names) => names.iter().map(|it| it.len() + 2).sum(),
             _ => 0,
         };
         let templates: usize = self.templates().iter().map(|template| template.as_str().len() + 2).sum();
@@ -260,7 +272,7 @@ impl Statement {
             Statement::If(condition, _) => vec![&condition.subject],
             Statement::Header(rule) => vec![&rule.value],
             Statement::Break | Statement::Location(..) | Statement::Access(..) | Statement::Expires(_) => Vec::new(),
-            Statement::DefaultType(_) | Statement::AbsoluteRedirects(_) => Vec::new(),
+            Statement::DefaultType(_) | Statement::AbsoluteRedirects(_) | Statement::Methods(_) => Vec::new(),
         }
     }
 
@@ -291,7 +303,7 @@ impl RequestRules {
         Ok(rules)
     }
 
-    /// Whether they can keep a request from the backend, other than by a redirect.
+    /// Whether any statement [restricts](Statement::restricts) access.
     pub fn restricts(&self) -> bool {
         self.host.iter().chain(&self.path).any(Statement::restricts)
     }

@@ -6,7 +6,7 @@ use super::variables::Variables;
 use super::{Problem, Scope, Snippet, headers, shown};
 use crate::route_regex::{self, RegexContext};
 use crate::snapshot::rules::{AfterRewrite, Condition, LocationMatch, Pattern, Replacement, Statement, Test};
-use crate::template::{Template, Variable};
+use crate::template::Variable;
 
 const MALFORMED: &str = "has invalid or unsupported arguments";
 
@@ -275,13 +275,11 @@ fn from_pcre(regex: &str) -> String {
 /// `limit_except GET { deny all; }`.
 fn limit_except(methods: &[&str], inner: &[Directive]) -> Result<Statement, String> {
     let denies_all = matches!(inner, [only] if only.name == "deny" && only.args == ["all"]);
-    let is_method = |method: &&str| method.bytes().all(|byte| byte.is_ascii_alphabetic());
-    if !denies_all || !methods.iter().all(is_method) || methods.len() > 20 {
+    if !denies_all {
         return Err("is supported only with `deny all;` as its block".to_owned());
     }
+    let mut methods: Vec<String> = methods.iter().map(|method| method.to_ascii_uppercase()).collect();
     // Allowing GET also allows HEAD.
-    let methods = methods.join("|").to_ascii_uppercase().replace("GET", "GET|HEAD");
-    let test = Test::Matches(Pattern::new(format!("^(?:{methods})$")));
-    let condition = Condition { subject: Template::parse("$request_method")?, test, is_negated: true };
-    Ok(Statement::If(condition, vec![Statement::Respond(403, Vec::new())]))
+    methods.extend(methods.iter().any(|method| method == "GET").then(|| "HEAD".to_owned()));
+    Ok(Statement::Methods(methods))
 }

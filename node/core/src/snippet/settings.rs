@@ -26,7 +26,7 @@ const TUNING: &str = "access_log aio chunked_transfer_encoding client_body_buffe
     ssl_session_timeout tcp_nodelay tcp_nopush uninitialized_variable_warn";
 
 /// With `off`, they describe what meshgate does.
-const OFF: &str = "auth_basic auth_request autoindex brotli gzip modsecurity opentelemetry opentracing \
+const OFF: &str = "auth_basic auth_request autoindex modsecurity opentelemetry opentracing \
     port_in_redirect proxy_cache proxy_intercept_errors proxy_redirect proxy_ssl_verify server_name_in_redirect ssi \
     ssl_stapling ssl_stapling_verify ssl_verify_client underscores_in_headers";
 
@@ -67,6 +67,9 @@ const HARMLESS: [(&str, &str); 11] = [
 pub(super) fn omission(name: &str, args: &[&str], scope: Scope) -> Omission {
     let among = |names: &str| names.split(' ').any(|known| known == name);
     match (name, args) {
+        ("proxy_pass_header", [header]) if header.eq_ignore_ascii_case("server") => {
+            Omission::Differs("allow-backend-server-header in the controller's ConfigMap decides that")
+        }
         _ if among(TUNING) || scope == Scope::Server && among(OVERRIDDEN) => Omission::Same,
         (_, ["off"]) if among(OFF) => Omission::Same,
         ("client_max_body_size", ["0"]) | ("satisfy", ["all"]) | ("merge_slashes", ["on"]) => Omission::Same,

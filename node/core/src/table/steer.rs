@@ -5,7 +5,7 @@ use http::StatusCode;
 use super::{Decision, Matched, RequestHead, Table};
 use crate::evaluate::{self, Plan, RuleReply, Site};
 use crate::snapshot::rules::{RequestRules, UNMATCHED};
-use crate::snapshot::{Filter, Key, Kind, PathMatch};
+use crate::snapshot::{Filter, HostPattern, Key, Kind, PathMatch, Rule};
 use crate::template::RequestVariables;
 
 impl<'t> Matched<'t> {
@@ -30,8 +30,11 @@ impl<'t> Matched<'t> {
 
     /// Whether it is the default backend of the class, or one for all hosts.
     fn is_last_resort(&self) -> bool {
-        let is_shared = || self.route.namespace.is_empty() || self.by.rule.host.is_none();
-        self.route.kind == Kind::Ingress && is_shared() && self.request_rules().is_none()
+        let rule = &self.by.rule;
+        let is_default =
+            |host: &HostPattern| *host == HostPattern::Any && rule.name.as_deref() == Some(Rule::DEFAULT_BACKEND);
+        self.route.kind == Kind::Ingress
+            && (self.route.namespace.is_empty() || rule.host.as_deref().is_none_or(is_default))
     }
 }
 
@@ -47,8 +50,9 @@ impl Table {
         let holder = match decision {
             Decision::Rule(matched) if !matched.is_last_resort() => *matched,
             Decision::Reject(status, _) if *status != StatusCode::NOT_FOUND => return None,
-            _ => match self.decide(gateway, port, &RequestHead { path: UNMATCHED, ..*head }) {
-                Decision::Rule(matched) if matched.is_for_unmatched() => matched,
+            _ => match (self.decide(gateway, port, &RequestHead { path: UNMATCHED, ..*head }), decision) {
+                (Decision::Rule(matched), _) if matched.is_for_unmatched() => matched,
+                (_, Decision::Rule(matched)) => *matched,
                 _ => return None,
             },
         };

@@ -106,6 +106,34 @@ async fn a_rewritten_path_meets_its_access_rules_and_stays_in_its_namespace() {
 }
 
 #[tokio::test]
+async fn a_server_snippet_also_covers_hosts_without_paths_and_default_backends() {
+    let pod = Backend::start("a").await;
+    let deny = [("server-snippet", "location /admin { deny all; }")];
+    let pathless = |name: &str, host: &str, annotations: &[(&str, &str)]| {
+        let mut object = ingress(name, host, &[], "a", annotations);
+        object["spec"]["rules"] = json!([{"host": host}]);
+        object
+    };
+    let mut with_default = ingress("default/default", "d.test", &["/d"], "a", &deny);
+    with_default["spec"]["defaultBackend"] = json!({"service": {"name": "a", "port": {"number": 80}}});
+    let objects = vec![
+        pathless("default/rules", "a.test", &deny),
+        ingress("default/app", "a.test", &["/"], "a", &[]),
+        pathless("default/server", "b.test", &[("server-snippet", "return 301 https://a.test$request_uri;")]),
+        pathless("default/location", "c.test", &[("configuration-snippet", "return 410;")]),
+        with_default,
+    ];
+    let (mesh, address) = serve(objects, &[("a", pod.address)]).await;
+    expect(&mesh, address, &[("/", 200), ("/admin", 403)]).await;
+    for (url, status) in
+        [("b.test/x", 301), ("c.test/x", 410), ("d.test/x", 200), ("d.test/admin", 403), ("e.test/admin", 403)]
+    {
+        assert_eq!(get(address, &format!("http://{url}")).await.status, status, "{url}");
+    }
+    mesh.stop().await;
+}
+
+#[tokio::test]
 async fn a_client_cannot_split_a_header_add_markup_or_choose_a_redirects_host() {
     let pod = Backend::start("a").await;
     let snippet = "add_header X-Path $uri always; if ($uri ~ ^/say(.*)) { return 200 'said $http_x_say'; } \
@@ -150,7 +178,7 @@ fn what_a_snippet_cannot_do_is_one_finding_that_closes_only_if_it_may_restrict()
     for (snippet, closes, text) in [
         ("# only a comment", false, ""),
         ("proxy_buffering off; proxy_set_header Upgrade $http_upgrade; set $a '';", false, ""),
-        ("location ~ ^/[[a&&b]{x}\\< { deny all; }", false, ""),
+        ("location ~ '^/[[a&&b]{x}\\<' { deny all; }", false, ""),
         ("\nsub_filter a b;\nproxy_cache c;", false, "line 2: `sub_filter` is ignored"),
         ("large_client_header_buffers 4 128k;", false, "maxHeaderBytes"),
         ("proxy_set_header X-Dn $ssl_client_s_dn;", false, "the header is removed"),

@@ -81,6 +81,7 @@ fn encode_one(statement: &Statement) -> Kind {
         Statement::Expires(Expires::Epoch) => Kind::ExpiresEpoch(true),
         Statement::Expires(Expires::Max) => Kind::ExpiresMax(true),
         Statement::Expires(Expires::After(seconds)) => Kind::ExpiresAfter(*seconds),
+        Statement::Methods(names) => Kind::Methods(part::Methods { allowed: names.clone() }),
         Statement::DefaultType(name) => Kind::DefaultType(name.clone()),
         Statement::AbsoluteRedirects(is_on) => Kind::AbsoluteRedirects(*is_on),
     }
@@ -147,6 +148,7 @@ fn decode_one(kind: Kind, block: Vec<Statement>) -> Option<Statement> {
         Kind::ExpiresEpoch(_) => Statement::Expires(Expires::Epoch),
         Kind::ExpiresMax(_) => Statement::Expires(Expires::Max),
         Kind::ExpiresAfter(seconds) => Statement::Expires(Expires::After(seconds)),
+        Kind::Methods(it) => Statement::Methods(it.allowed),
         Kind::DefaultType(name) => Statement::DefaultType(name),
         Kind::AbsoluteRedirects(is_on) => Statement::AbsoluteRedirects(is_on),
     })

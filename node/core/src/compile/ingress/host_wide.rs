@@ -35,15 +35,21 @@ impl<'a> HostWideEffects<'a> {
         findings: &mut Vec<Finding>,
     ) -> Self {
         let mut said = Self::closures_and_aliases(world, class, (meta, ingress), findings);
-        let mut by_field = BTreeMap::new();
-        let mut by_host = BTreeMap::new();
-        for path in ingress.paths.iter().filter(|path| !path.alias) {
+        let (mut by_field, mut by_host) = (BTreeMap::new(), BTreeMap::new());
+        for (field, at) in declared(ingress) {
             let find = |at: &HostPattern| server_snippet(world, class, meta, at, findings);
-            by_field.insert(&path.field, *by_host.entry(host(path)).or_insert_with_key(find));
+            by_field.insert(field, *by_host.entry(at).or_insert_with_key(find));
         }
         // An alias has the snippet of the host that it stands for.
-        let snippets = said.ingress.paths.iter().filter_map(|path| Some((host(path), (*by_field.get(&path.field)?)?)));
-        said.snippets = snippets.collect();
+        let aliases = said.ingress.paths.iter().filter(|path| path.alias);
+        let aliases = aliases.map(|path| (host(path), by_field.get(&path.field).copied().flatten()));
+        let has_any = by_host.contains_key(&HostPattern::Any);
+        said.snippets = aliases.chain(by_host).filter_map(|(at, snippet)| Some((at, snippet?))).collect();
+        // The default backend also serves every other name, which must not be a way around a restriction.
+        let restricting = said.snippets.values().find(|it| it.statements.iter().any(Statement::restricts)).copied();
+        if let Some(snippet) = restricting.filter(|_| ingress.default_backend.is_some() && !has_any) {
+            said.snippets.insert(HostPattern::Any, HostSnippet { is_own: false, ..snippet });
+        }
         said
     }
 
@@ -55,7 +61,7 @@ impl<'a> HostWideEffects<'a> {
     ) -> Self {
         let mut said =
             HostWideEffects { ingress: Cow::Borrowed(ingress), closed: BTreeSet::new(), snippets: BTreeMap::new() };
-        let hosts: BTreeSet<HostPattern> = ingress.paths.iter().filter(|path| !path.alias).map(host).collect();
+        let hosts: BTreeSet<HostPattern> = declared(ingress).map(|(_, at)| at).collect();
         let mut names: BTreeMap<HostPattern, Vec<String>> = BTreeMap::new();
         for at in hosts {
             for key in class.host_wide_ingresses(&at) {
@@ -66,7 +72,7 @@ impl<'a> HostWideEffects<'a> {
                 let is_ours = other.object.namespace == meta.object.namespace;
                 // A restriction restored from the snapshot is only a guess, so other namespaces get no finding for it.
                 let was_closed = is_ours && by.options.recalled.as_ref().is_some_and(|was| was.closed.contains(&at));
-                if !was_closed && !by.paths.iter().any(|path| !path.alias && host(path) == at) {
+                if !was_closed && !declared(by).any(|(_, own)| own == at) {
                     continue;
                 }
                 let closes = was_closed || by.options.closes_hosts;
@@ -81,8 +87,8 @@ impl<'a> HostWideEffects<'a> {
                     findings.push(codes::HOST_CLOSED.at(&meta.object, "spec.rules", message));
                 }
                 if is_ours && closes {
-                    let here = ingress.paths.iter().filter(|path| !path.alias && host(path) == at);
-                    said.closed.extend(here.map(|path| path.field.clone()));
+                    let here = declared(ingress).filter(|(_, own)| *own == at);
+                    said.closed.extend(here.map(|(field, _)| field.clone()));
                 }
                 if is_ours && !by.options.aliases.is_empty() {
                     names.entry(at.clone()).or_default().extend_from_slice(&by.options.aliases);
@@ -118,6 +124,12 @@ impl<'a> HostWideEffects<'a> {
     }
 }
 
+/// The hosts in the rules of an Ingress, with or without paths, each with its field path.
+fn declared(ingress: &Ingress) -> impl Iterator<Item = (&String, HostPattern)> {
+    let pathless = ingress.options.pathless_hosts.iter().map(|(field, name)| (field, HostPattern::of_ingress(name)));
+    ingress.paths.iter().filter(|path| !path.alias).map(|path| (&path.field, host(path))).chain(pathless)
+}
+
 /// The `server-snippet` of a host for an Ingress: that of the oldest Ingress in the same namespace that has one.
 fn server_snippet<'a>(
     world: &'a World,
@@ -127,7 +139,7 @@ fn server_snippet<'a>(
     findings: &mut Vec<Finding>,
 ) -> Option<HostSnippet<'a>> {
     let entries = class.host_wide_ingresses(at).filter_map(|key| member(&world.objects, &key));
-    let here = entries.filter(|(_, by)| by.paths.iter().any(|path| !path.alias && host(path) == *at));
+    let here = entries.filter(|(_, by)| declared(by).any(|(_, own)| own == *at));
     let snippets = here.map(|(other, by)| (&other.object, by.options.server_snippet.as_slice()));
     let all: Vec<_> = snippets.filter(|(_, statements)| !statements.is_empty()).collect();
     let ours = all.iter().find(|(other, _)| other.namespace == meta.object.namespace);

@@ -195,7 +195,7 @@ impl HostUsers {
             concerned.extend(self.mains().chain(self.defaults.iter().map(RouteCandidate::key)));
         }
         if roles.is_host_wide() {
-            concerned.extend(self.mains());
+            concerned.extend(self.mains().chain(self.defaults.iter().map(RouteCandidate::key)));
         }
         concerned.extend(self.canary_group(roles.canary));
     }
