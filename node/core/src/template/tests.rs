@@ -23,7 +23,7 @@ fn with_group<T>(group: &str, use_them: impl FnOnce(&dyn Variables) -> T) -> T {
         headers: &headers,
         route: &Key::new(Kind::Ingress, "shop", "web"),
         response: None,
-        set: &[(Variable::Group(1), group.into())],
+        set: &[(Variable::Group(1), group.into()), (Variable::named("named"), group.into())],
     })
 }
 
@@ -75,6 +75,11 @@ fn a_value_cannot_move_a_redirect_to_another_host() {
         ("https://$1.new.example/", "shop", Some("https://shop.new.example/")),
         ("https://$1.new.example/", "evil.example/", None),
         ("https://$1.new.example/", "evil.example\\", None),
+        ("https://${1}app.new.example/", "evil.example/", None),
+        ("https://$1$2.new.example/", "evil.example/", None),
+        ("https://$1.$host/", "evil.example?", None),
+        ("//$1.new.example/", "evil.example/", None),
+        ("$named", "https:evil.example", Some("/https:evil.example")),
         ("https://$1$request_uri", "new.example", Some("https://new.example/a//b?x=1&Page=2")),
         ("/$1", "/evil.example", Some("/evil.example")),
         ("/$1", "\\evil.example", Some("/%5Cevil.example")),
