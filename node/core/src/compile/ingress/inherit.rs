@@ -109,11 +109,12 @@ fn https(options: &IngressOptions, settings: &ControllerSettings) -> HttpsRedire
     }
 }
 
-/// Applies the settings that concern an Ingress's compiled route.
+/// Applies the settings that concern the compiled route of an Ingress, or of the class's default backend.
 pub(crate) fn finish(controller: &Controller, resource: Option<&mut Resource>) {
-    let (Some(Resource::Route(route)), Some((_, settings))) = (resource, &controller.config) else { return };
+    let Some(Resource::Route(route)) = resource else { return };
+    route.rules.iter_mut().for_each(|rule| rule.broken |= controller.closed.is_some());
     route.needs.extend(controller.needs_traffic_settings().then_some(feature::TRAFFIC_SETTINGS));
-    let Some(status) = settings.redirect_status else { return };
+    let Some(status) = controller.config.as_ref().and_then(|(_, settings)| settings.redirect_status) else { return };
     for rule in &mut route.rules {
         for filter in &mut rule.filters {
             // The redirects to HTTPS, and between a host and its `www.` form.

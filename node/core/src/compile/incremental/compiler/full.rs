@@ -7,7 +7,7 @@ use super::{Compiler, Delta, Finding, Key, Kind, ObjectKind, ObjectRef, Resource
 use crate::compile::diagnostics::status::status;
 use crate::compile::gateway::addresses::{self, Allocation};
 use crate::compile::gateway::{gateways, parameters};
-use crate::compile::ingress::stream_routes;
+use crate::compile::ingress::{inherit, stream_routes};
 use crate::compile::ingress_class::{classes, controller, default_backend, older_peers};
 use crate::compile::matching::conflicts::HostConflicts;
 use crate::compile::matching::hosts::HostSets;
@@ -170,7 +170,9 @@ impl Compiler {
                 }
                 class.controller.configure(&mut gateway);
                 let named = (&class.meta, class.parameters.default_backend.as_ref());
-                next.extend(default_backend::route(objects, named, (&key, &gateway), &mut findings));
+                let mut fallback = default_backend::route(objects, named, (&key, &gateway), &mut findings);
+                inherit::finish(&class.controller, fallback.as_mut().map(|(_, route)| route));
+                next.extend(fallback);
                 next.insert(key.clone(), Resource::Gateway(gateway));
             }
             self.world.classes.insert(key, class);
