@@ -108,6 +108,19 @@ fn a_rule_without_paths_has_its_annotations_and_gives_way() {
 }
 
 #[test]
+fn a_rule_without_paths_has_its_snippets() {
+    let has_rules = |name: &str, path: &str| {
+        let bare = ingress("shop/bare", "/", &[(name, "return 301 https://new.example$request_uri;")]);
+        let table = serve([with("rules", json!([{"host": "a.example"}]), bare), ingress("shop/cart", "/cart", &[])]);
+        let (host, method, headers) = ("a.example", &http::Method::GET, &http::HeaderMap::new());
+        let head = RequestHead { host, path, query: None, method, headers, sni: None, verified: None };
+        matches!(table.decide(&class_key(), 80, &head), Decision::Rule(found) if found.request_rules().is_some())
+    };
+    assert!(has_rules("configuration-snippet", "/x") && !has_rules("configuration-snippet", "/cart"));
+    assert!(has_rules("server-snippet", "/x") && has_rules("server-snippet", "/cart"));
+}
+
+#[test]
 fn a_certificate_serves_the_unlisted_hosts_that_it_covers() {
     let tls = json!([{"hosts": ["other.example"], "secretName": "tls"}]);
     let listed = |host| with("tls", tls.clone(), on(host, ingress("shop/web", "/", &[])));
