@@ -37,7 +37,7 @@ const FOLDER_LAYERS: &[(&str, &[&[&str]])] = &[
             &["policy", "state"],
             &["transport"],
             &["telemetry"],
-            &["local_reply", "origin", "reason"],
+            &["client_chain", "local_reply", "origin", "reason"],
         ],
     ),
     (

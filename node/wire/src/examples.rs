@@ -82,20 +82,6 @@ pub fn tls_hosts() -> [(Key, Resource); 2] {
     ]
 }
 
-/// A client certificate filter with every field set.
-pub fn client_certificate_check() -> Filter {
-    use meshgate_core::snapshot::{ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules};
-    let rules = ClientCertificateRules {
-        mode: ClientCertificateMode::OptionalAnyIssuer,
-        depth: 2,
-        subject: Some("CN=caller".to_owned()),
-        error_page: Some("https://a.example/denied".to_owned()),
-        forward: true,
-    };
-    let trust = Key::new(Kind::TrustBundle, "shop", "secret/ca");
-    Filter::ClientCertificate(Box::new(ClientCertificateCheck { trust, rules, allow_plain: true }))
-}
-
 /// A Gateway with parameters. It is not in [`resources`], so that the golden root digests do not change.
 pub fn tuned() -> Resource {
     let Resource::Gateway(gateway) = streams() else { return Resource::Unknown };

@@ -23,7 +23,10 @@ fn change() -> impl Strategy<Value = ObjectChange> {
                 ingress.options.closes_hosts = what == 1;
                 ingress.options.regex = what == 2;
                 ingress.default_backend = (what == 3).then(|| backend("web:80"));
-                with_some_tls(ingress, tls);
+                // A canary has no TLS settings of its own.
+                if what < 6 {
+                    with_some_tls(ingress, tls);
+                }
                 if what >= 6 {
                     ingress.options.canary = Some(Canary { weight: what, total: 100, ..Canary::default() });
                 } else if let Some(alias) = alias {

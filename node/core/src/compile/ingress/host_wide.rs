@@ -90,7 +90,9 @@ impl<'a> HostWideEffects<'a> {
                     let here = declared(ingress).filter(|(_, own)| *own == at);
                     said.closed.extend(here.map(|(field, _)| field.clone()));
                 }
-                if is_ours && !by.options.aliases.is_empty() {
+                // An Ingress learns that an alias is taken only through its own paths there.
+                let has_paths = || by.paths.iter().any(|path| !path.alias && host(path) == at);
+                if is_ours && !by.options.aliases.is_empty() && has_paths() {
                     names.entry(at.clone()).or_default().extend_from_slice(&by.options.aliases);
                 }
             }
