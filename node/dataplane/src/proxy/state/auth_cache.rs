@@ -107,6 +107,10 @@ impl AuthCache {
 /// The part of `lifetime` that a response's headers allow. `None` if it must not be shared or reused.
 fn allowed(headers: &HeaderMap, lifetime: Duration) -> Option<Duration> {
     let mut max_age = None;
+    // nginx's own header, in seconds.
+    for seconds in headers.get_all("x-accel-expires") {
+        max_age = Some(Duration::from_secs(seconds.to_str().ok()?.parse().ok()?).min(max_age.unwrap_or(lifetime)));
+    }
     for line in headers.get_all(CACHE_CONTROL) {
         for directive in line.to_str().ok()?.to_ascii_lowercase().split(',').map(str::trim) {
             match directive.split_once('=').unwrap_or((directive, "")) {
@@ -143,6 +147,8 @@ mod tests {
             (200, "set-cookie: a=b", 0),
             (200, "vary: cookie", 0),
             (200, "expires: 0", 0),
+            (200, "x-accel-expires: 0", 0),
+            (200, "x-accel-expires: 7", 7),
             (200, "cache-control: public, No-Store", 0),
             (200, "cache-control: max-age=5", 5),
             (200, "cache-control: max-age=500", 60),
