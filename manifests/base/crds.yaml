@@ -126,7 +126,7 @@ spec:
                   allowedRanges:
                     description: >-
                       Address ranges that are allowed although they are loopback, link-local, metadata, multicast or node
-                      addresses. The addresses of pods and Services are never allowed.
+                      addresses. The addresses of known pods and Services are never allowed.
                     type: array
                     maxItems: 64
                     items: {type: string, maxLength: 49}

@@ -87,15 +87,7 @@ pub(super) async fn build(
     let data = match config.has(Role::Gateway) {
         true => {
             let tunnel = (tunnel.clone(), tunnel_runner);
-            data_plane::start(
-                &base,
-                &mesh.replica,
-                (peers.expected(), peers.directory()),
-                tunnel,
-                head,
-                tasks,
-                &mut handles,
-            )?
+            data_plane::start(&base, &mesh.replica, &peers, tunnel, head, tasks, &mut handles)?
         }
         false => data_plane::none(&base, &mesh.replica, tunnel_runner, tasks, &mut handles)?,
     };

@@ -10,18 +10,17 @@ use meshgate_dataplane::capture::{Capture, CaptureDeps, CaptureStatusHandle};
 use meshgate_dataplane::edge::{CaptureSockets, Edge, EdgeConfig, EdgeDeps, LiveReport, SocketStore};
 use meshgate_dataplane::proxy::access_log::AccessLogWriter;
 use meshgate_dataplane::proxy::{
-    AccessLog, AccessLogTarget, ClientLimiter, Clock, ExpectedPeers, ExternalHosts, NameServers, PodHost, ProxyContext,
-    ProxyMetrics, Spans, UpstreamTls,
+    AccessLog, AccessLogTarget, ClientLimiter, Clock, ExternalHosts, NameServers, PodHost, ProxyContext, ProxyMetrics,
+    Spans, UpstreamTls,
 };
 use meshgate_identity::NodeName;
 use meshgate_replica::replicate::Handles;
 use meshgate_runtime::watchdog::Watchdog;
-use meshgate_tunnel::{
-    Connected, InboundConnector, PeerDirectory, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelRunner,
-};
+use meshgate_tunnel::{Connected, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelRunner};
 use tokio::sync::watch;
 
 use super::build::Base;
+use super::peer_directory::PeerPublisher;
 use super::{Tasks, adapters, wiring};
 use crate::admin::DataPlaneInfo;
 
@@ -41,7 +40,7 @@ pub(super) struct DataPlane {
 pub(super) fn start(
     base: &Base<'_>,
     replica: &Handles,
-    peers: (ExpectedPeers, PeerDirectory),
+    peers: &PeerPublisher,
     (tunnel, runner): (Tunnel, TunnelRunner),
     head: watch::Receiver<SnapshotId>,
     tasks: &mut Tasks,
@@ -128,7 +127,7 @@ impl Base<'_> {
         &self,
         replica: &Handles,
         tunnel: &Tunnel,
-        (expected, directory): (ExpectedPeers, PeerDirectory),
+        peers: &PeerPublisher,
         handles: &mut Vec<JoinHandle<()>>,
     ) -> anyhow::Result<Arc<ProxyContext>> {
         let (access_log, writer) = open_access_log(&self.config.access_log)?;
@@ -144,7 +143,7 @@ impl Base<'_> {
             source: Some(self.config.base()),
             table: Arc::clone(&replica.table),
             remote: Arc::new(tunnel.clone()),
-            expected,
+            expected: peers.expected(),
             metrics: self.telemetry.register(|registry| Arc::new(ProxyMetrics::new(registry, &replica.table))),
             clock: Clock::start(),
             access_log,
@@ -160,7 +159,7 @@ impl Base<'_> {
             retained: Arc::default(),
             used: ClientLimiter::default(),
             upstream_tls: UpstreamTls::new(Some(Arc::clone(&self.keys))),
-            external: ExternalHosts::new(NameServers::of_system(), directory),
+            external: ExternalHosts::new(NameServers::of_system(), peers.directory()),
             keys: Some(Arc::clone(&self.keys)),
         }))
     }

@@ -44,14 +44,7 @@ pub(super) fn service(service: core::Service, check: &mut Checker) -> Service {
         }
         ports.push(ServicePort { name, port, protocol, app_protocol: item.app_protocol });
     }
-    let external_name = match spec.type_.as_deref() {
-        Some("ExternalName") => Some(spec.external_name.unwrap_or_default().to_ascii_lowercase()),
-        None | Some("" | "ClusterIP" | "NodePort" | "LoadBalancer") => None,
-        Some(other) => {
-            check.unknown_value("spec.type", other, &["ClusterIP", "NodePort", "LoadBalancer", "ExternalName"]);
-            None
-        }
-    };
+    let external_name = external_name(spec.type_.as_deref(), spec.external_name, check);
     if ports.is_empty() && external_name.is_none() && spec.cluster_ip.as_deref() != Some("None") {
         check.refuse(code::REQUIRED, "spec.ports", "at least one port is required");
     }
@@ -93,6 +86,17 @@ pub(super) fn service(service: core::Service, check: &mut Checker) -> Service {
         cluster_ips,
         headless,
         proxy_protocol,
+    }
+}
+
+fn external_name(kind: Option<&str>, name: Option<String>, check: &mut Checker) -> Option<String> {
+    match kind {
+        Some("ExternalName") => Some(name.unwrap_or_default().to_ascii_lowercase()),
+        None | Some("" | "ClusterIP" | "NodePort" | "LoadBalancer") => None,
+        Some(other) => {
+            check.unknown_value("spec.type", other, &["ClusterIP", "NodePort", "LoadBalancer", "ExternalName"]);
+            None
+        }
     }
 }
 

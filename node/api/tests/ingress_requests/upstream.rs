@@ -140,10 +140,11 @@ fn the_default_backend_of_a_class_serves_what_matches_no_path() {
     objects.push(json!({
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
         "metadata": {"name": "errors", "namespace": "ops", "labels": {"kubernetes.io/service-name": "errors"}},
-        "ports": [{"port": 8080}], "endpoints": [{"addresses": ["192.0.2.1"]}],
+        "ports": [{"port": 8080}], "endpoints": [{"addresses": ["10.1.2.3"], "nodeName": "n1"}],
     }));
     compile(&objects);
     let table = serve(objects);
+    assert!(table.is_endpoint(([10, 1, 2, 3], 8080).into()) && !table.is_endpoint(([10, 1, 2, 4], 8080).into()));
     assert_eq!(ask(&table, "a.example/app"), "app serves");
     assert_eq!(ask(&table, "a.example/other"), "meshgate serves");
     assert_eq!(ask(&table, "b.example/app"), "meshgate serves");

@@ -89,7 +89,10 @@ impl RoutedRequest<'_> {
     fn error_pages(&self, forecast: &mut Forecast) {
         const NO_PAGE: Reply = (404, "no_error_page");
         let action = self.matched.action;
-        let Some(errors) = action.error_pages().next().filter(|_| !is_rpc(&self.parts.headers)) else { return };
+        let Some(errors) = action.error_pages().next().filter(|_| !self.table.is_rpc(action, &self.parts.headers))
+        else {
+            return;
+        };
         // AuthorizationPolicies of the Gateway deny before error pages apply.
         let verdict = self.table.judge_entering(self.gateway, self.port);
         if verdict.of_request(self.parts.method.as_str(), self.path).is_err() {
@@ -353,10 +356,6 @@ fn send_outside(target: &ExternalTarget, forecast: &mut Forecast) -> Result<(), 
     }
     forecast.may_get(REFUSED, format!("if {} has no address that the class allows", target.host));
     Ok(())
-}
-
-fn is_rpc(headers: &http::HeaderMap) -> bool {
-    headers.get(http::header::CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
 fn denied(denial: Denial) -> Reply {

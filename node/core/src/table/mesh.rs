@@ -145,12 +145,15 @@ fn workload_of(resource: &Resource) -> Option<&Workload> {
 }
 
 impl Table {
-    /// Whether an address is that of a Service or a pod. Tenants can write EndpointSlices, so those do not count for a
-    /// public address, which another tenant may depend on.
-    pub fn is_in_cluster(&self, address: SocketAddr) -> bool {
-        let is_endpoint =
-            || AddressScope::of(address.ip()) != AddressScope::Public && self.services.is_on_a_node(address);
-        self.mesh.services.get(address.ip()).is_some() || self.workload(address.ip()).is_some() || is_endpoint()
+    /// Whether an address is a Service's cluster IP or that of a published pod.
+    pub fn is_in_cluster(&self, address: IpAddr) -> bool {
+        self.mesh.services.get(address).is_some() || self.workload(address).is_some()
+    }
+
+    /// Whether a Service has an endpoint on a node at this address and port. Tenants can write EndpointSlices, so they do
+    /// not count for a public address, which another tenant may depend on.
+    pub fn is_endpoint(&self, address: SocketAddr) -> bool {
+        AddressScope::of(address.ip()) != AddressScope::Public && self.services.is_on_a_node(address)
     }
 
     /// The Service ports to capture.

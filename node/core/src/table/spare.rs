@@ -1,9 +1,12 @@
 //! The backends that respond in place of others: a rule's fallback and error pages, and a class's default backend.
 
+use http::HeaderMap;
+use http::header::CONTENT_TYPE;
+
 use super::gateway::ListenerEntry;
 use super::path::Candidate;
 use super::{Action, RequestHead, ServicePort, Table};
-use crate::snapshot::{BackendTarget, ErrorBackend, ErrorPages, Filter, Key};
+use crate::snapshot::{AppProtocol, Backend, BackendTarget, ErrorBackend, ErrorPages, Filter, Key};
 
 /// The host of the route that holds a class's default backend. No Ingress can have it, because it is no DNS name.
 pub const DEFAULT_BACKEND_HOST: &str = "_";
@@ -37,6 +40,16 @@ impl Table {
         })?;
         let is_needed = !matches!(chosen, BackendTarget::External(_)) && self.available(chosen).is_none();
         is_needed.then_some(fallback).zip(self.available(&fallback.target))
+    }
+
+    /// Whether a request is a gRPC call to a backend that can serve one. Its client could not read an error page.
+    pub fn is_rpc(&self, action: &Action, headers: &HeaderMap) -> bool {
+        let speaks_http2 = |backend: &Backend| match &backend.target {
+            BackendTarget::External(target) => target.app == AppProtocol::H2c,
+            _ => self.resolve(backend).is_some_and(|(.., port)| port.app == AppProtocol::H2c),
+        };
+        headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+            && action.backends.iter().any(speaks_http2)
     }
 
     /// The first of a rule's error backends that has an endpoint.

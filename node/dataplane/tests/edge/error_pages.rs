@@ -29,7 +29,7 @@ async fn a_listed_status_is_replaced_by_the_first_backend_that_can_serve_a_page(
     ];
     let (mesh, address) = one(&[("a", &a), ("errors", &errors)], rules).await;
     for mut client in [Client::h1(address).await, Client::h2(address).await] {
-        let sent = [("accept", "text/html"), ("x-code", "200")];
+        let sent = [("accept", "text/html"), ("x-code", "200"), ("content-type", "application/grpc")];
         let page = client.send(Method::POST, "http://s/status?404", &sent, "body".into()).await.unwrap();
         assert_eq!(page.status, 200, "the page has its own status");
         let expected = "errors POST /?404|body 0|x-code: 404|x-format: text/html|x-original-uri: /status?404|host: s|\

@@ -6,17 +6,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Method;
-use meshgate_core::snapshot::{AppProtocol, BackendTarget, ExternalAccess, Filter, Mirror, MirrorRequest, Rule};
+use meshgate_core::snapshot::{Attachment, ExternalTarget, HostPattern, Key, Kind, Resource, Route, RouteHost};
+use meshgate_core::snapshot::{BackendTarget, ExternalAccess, Filter, Mirror, MirrorRequest, Rule};
 use meshgate_core::template::Template;
 use tokio::io::AsyncWriteExt;
-use tokio::net::UdpSocket;
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::JoinHandle;
 
 use crate::backend::{Backend, Speaks};
 use crate::client::{Client, PATIENCE, get};
 use crate::http::{one, one_with};
+use crate::layer4::{self, Echo, exchanged};
 use crate::mesh::Options;
-use crate::resources::prefix;
+use crate::resources::{gateway_key, prefix, service_key};
 use crate::scripted::{read_head, response};
 use crate::serving::serving;
 
@@ -135,7 +137,7 @@ async fn an_outside_host_cannot_lead_to_loopback_or_to_a_pod() {
     }
     assert_eq!(backend.connections(), 0);
     assert_eq!(get(address, "http://s/allowed").await.header("x-backend"), "inside");
-    mesh.resources.service("private", AppProtocol::Http1, &[(backend.address, Some("n1"))]);
+    mesh.resources.pod("private", "127.0.0.1", "n1", "default");
     mesh.apply().await;
     assert!(get(address, "http://s/allowed").await.text().starts_with("address_refused"));
     mesh.stop().await;
@@ -165,5 +167,29 @@ async fn an_outside_mirror_gets_its_own_host_and_target_and_no_body() {
     let head = tokio::time::timeout(PATIENCE, received.recv()).await.unwrap().unwrap();
     assert!(head.starts_with("post /v2/echo?q ") && head.contains("\nhost: copy.example\r"), "{head}");
     assert!(!head.contains("content-length: 4") && !head.contains("chunked"), "{head}");
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_tcp_route_reaches_an_outside_host_only_at_an_allowed_address() {
+    let (echo, dns) = (Echo::start("outside").await, Dns::start(Ok(Ipv4Addr::LOCALHOST)).await);
+    let (mut mesh, address) = layer4::one(dns.options(), &[("unused", 1, &[])], None).await;
+    for (access, expected) in [(allowing(&[]), ""), (allowing(&["127.0.0.1"]), "outsideend")] {
+        let target = ExternalTarget::new("db.example.com", echo.address.port(), &access);
+        let mut rule = prefix("/", "unused");
+        rule.backends[0].target =
+            BackendTarget::External(Arc::new(ExternalTarget { service: Some(service_key("db")), ..target }));
+        let to = Attachment {
+            gateway: gateway_key(),
+            listener: "tcp".into(),
+            hosts: vec![RouteHost::named(HostPattern::Any)],
+        };
+        let route = Route { generation: 1, created: None, attachments: vec![to], rules: vec![rule], needs: Vec::new() };
+        mesh.resources.put(Key::new(Kind::TcpRoute, "default", "tcp"), Resource::Route(route));
+        mesh.apply().await;
+        let received = exchanged(TcpStream::connect(address).await.unwrap(), b"").await.unwrap_or_default();
+        assert_eq!(received, expected.as_bytes());
+    }
+    assert_eq!(echo.connections.load(SeqCst), 1);
     mesh.stop().await;
 }

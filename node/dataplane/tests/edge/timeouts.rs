@@ -151,7 +151,8 @@ async fn the_read_and_send_timeouts_each_limit_their_own_phase() {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"POST /deaf HTTP/1.1\r\nHost: s\r\nContent-Length: 9999999999\r\n\r\n").await.unwrap();
     let upload = tokio::spawn(async move { while stream.write_all(&[0; 16_384]).await.is_ok() {} });
-    until("the upload timed out", || mesh.metrics().contains("reason=\"timeout\"} 2")).await;
+    let count = |line: &str| line.split_once("reason=\"timeout\"} ")?.1.parse::<u32>().ok();
+    until("the upload timed out too", || mesh.metrics().lines().filter_map(count).sum::<u32>() == 2).await;
     upload.abort();
     mesh.stop().await;
 }

@@ -7,7 +7,7 @@ use meshgate_core::snapshot::{AuthCache, AuthOptions, LocalHost};
 use meshgate_core::template::Template;
 use meshgate_proto::snapshot as pb;
 
-use super::decode::{Decoded, malformed};
+use super::value::{Decoded, malformed};
 
 /// Default options have no message.
 pub(super) fn encode(options: &AuthOptions) -> Option<pb::AuthOptions> {

@@ -8,10 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    AppProtocol, Authorities, BackendTls, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice,
-    Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, ProxyProtocol, Resource, Service,
-    ServicePort, SessionAffinity, SubjectName, TargetPort, TlsHost, TlsVersion, TlsVersions, TrafficDistribution,
-    Transport, TrustBundle, Workload, feature,
+    AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, Gateway, GatewayAddress,
+    HostPattern, Kind, Listener, Parameters, Protocol, ProxyProtocol, Resource, Service, ServicePort, SessionAffinity,
+    TargetPort, TlsHost, TlsVersion, TlsVersions, TrafficDistribution, Transport, TrustBundle, Workload, feature,
 };
 use meshgate_proto::snapshot as pb;
 use prost::Message;
@@ -19,8 +18,8 @@ use prost::Message;
 use super::client_certificate;
 use super::decode_route::route;
 use super::policy;
+use super::value::{DecodeError, Decoded, all, backend_tls, key, malformed, port, status};
 use crate::MAX_VALUE_BYTES;
-use crate::commit::key_from_proto;
 
 /// The feature number of TLS, TCP and UDP listeners.
 pub(super) const LAYER4: u32 = 20;
@@ -38,23 +37,6 @@ const FEATURES: &[u32] = &[
     CLIENT_PROXY_PROTOCOL,
     client_certificate::FORWARDING,
 ];
-
-/// The reason that a resource cannot be decoded. Only that resource is held back, and its previous version keeps
-/// serving.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DecodeError {
-    /// The value is invalid, or uses a newer format.
-    #[error("cannot decode the resource: {0}")]
-    Malformed(String),
-    /// The resource needs a newer peer.
-    #[error("the resource needs features {0:?} that this version lacks")]
-    Needs(Vec<u32>),
-    /// The value exceeds the size limit.
-    #[error("{0} bytes exceed the limit of {MAX_VALUE_BYTES} for one resource")]
-    TooLarge(usize),
-}
-
-pub(super) type Decoded<T> = Result<T, DecodeError>;
 
 /// Decodes only the generation of a Gateway or route. Returns `None` if the value is malformed.
 pub fn generation(value: &Bytes) -> Option<u64> {
@@ -101,25 +83,9 @@ fn message<M: Message + Default>(value: &Bytes) -> Decoded<M> {
     M::decode(value.clone()).map_err(|error| DecodeError::Malformed(error.to_string()))
 }
 
-pub(super) fn malformed(what: &str) -> DecodeError {
-    DecodeError::Malformed(what.to_owned())
-}
-
 pub(super) fn check_needs(needs: &[u32]) -> Decoded<()> {
     let lacking: Vec<u32> = needs.iter().copied().filter(|feature| !FEATURES.contains(feature)).collect();
     if lacking.is_empty() { Ok(()) } else { Err(DecodeError::Needs(lacking)) }
-}
-
-pub(super) fn all<T, U>(list: Vec<T>, one: impl Fn(T) -> Decoded<U>) -> Decoded<Vec<U>> {
-    list.into_iter().map(one).collect()
-}
-
-pub(super) fn key(message: Option<pb::Key>) -> Decoded<Key> {
-    message.and_then(key_from_proto).ok_or_else(|| malformed("a reference has no key"))
-}
-
-pub(super) fn port(number: u32) -> Decoded<u16> {
-    u16::try_from(number).map_err(|_| malformed("a port is out of range"))
 }
 
 fn ip(bytes: &[u8]) -> Decoded<IpAddr> {
@@ -188,7 +154,7 @@ fn parameters(message: pb::Parameters) -> Decoded<Parameters> {
 
 /// Unknown filters are dropped. If one must not be, the Gateway's routes need a feature that this version lacks.
 fn traffic(message: pb::TrafficSettings) -> Decoded<meshgate_core::snapshot::TrafficSettings> {
-    use super::filter::decode::{filters, status};
+    use super::filter::decode::filters;
     use super::traffic::decode::{forwarding, port_settings};
     Ok(meshgate_core::snapshot::TrafficSettings {
         filters: filters(message.filters)?.0,
@@ -282,21 +248,6 @@ fn service(message: pb::Service) -> Decoded<Service> {
     };
     let (ports, udp) = (all(message.ports, service_port)?, all(message.udp_ports, service_port)?);
     Ok(Service { ports, udp, affinity, distribution, internal_local, cluster_ips })
-}
-
-pub(super) fn backend_tls(message: pb::BackendTls) -> Decoded<BackendTls> {
-    use pb::subject_name::Name;
-    let name = |message: pb::SubjectName| match message.name {
-        Some(Name::Dns(name)) => Ok(SubjectName::Dns(name)),
-        Some(Name::Uri(uri)) => Ok(SubjectName::Uri(uri)),
-        None => Err(malformed("unknown kind of subject name")),
-    };
-    let authorities = match (message.anybody, message.system) {
-        (true, _) => Authorities::Anybody,
-        (_, true) => Authorities::System,
-        _ => Authorities::Bundles(all(message.bundles, |bundle| key(Some(bundle)))?),
-    };
-    Ok(BackendTls { hostname: message.hostname, names: all(message.names, name)?, authorities })
 }
 
 fn certificate(message: pb::Certificate) -> Decoded<Certificate> {

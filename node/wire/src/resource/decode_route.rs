@@ -8,8 +8,9 @@ use meshgate_core::snapshot::{
 };
 use meshgate_proto::snapshot as pb;
 
-use super::decode::{Decoded, all, host, key, malformed};
-use super::filter::decode::{filters, service_ref, status, unknown_target};
+use super::decode::host;
+use super::filter::decode::{filters, unknown_target};
+use super::value::{Decoded, all, key, malformed, service_ref, status};
 
 pub(super) fn route(message: pb::Route) -> Decoded<Route> {
     Ok(Route {

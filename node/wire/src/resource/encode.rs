@@ -6,17 +6,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    AppProtocol, Authorities, BackendTls, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice,
-    Gateway, GatewayAddress, HostPattern, Listener, Parameters, Protocol, Resource, Service, SessionAffinity,
-    SubjectName, TargetPort, TlsVersion, TrafficDistribution, Transport, TrustBundle, Workload, feature,
+    AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, Gateway, GatewayAddress,
+    HostPattern, Listener, Parameters, Protocol, Resource, Service, SessionAffinity, TargetPort, TlsVersion,
+    TrafficDistribution, Transport, TrustBundle, Workload, feature,
 };
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
 use super::client_certificate;
 use super::decode::{CLIENT_PROXY_PROTOCOL, LAYER4, TLS_HOSTS};
-use super::encode_route::{nanos, route_message};
+use super::encode_route::route_message;
 use super::policy;
+use super::value::{backend_tls_to_proto, nanos};
 use crate::commit::key_to_proto;
 
 /// Encodes a resource. [`Resource::Unknown`] yields an empty value; such resources are relayed as the bytes that were
@@ -185,7 +186,7 @@ fn service_message(service: &Service) -> pb::Service {
             name: port.name.clone(),
             port: u32::from(port.port),
             app: app.into(),
-            tls: port.tls.as_ref().map(backend_tls),
+            tls: port.tls.as_ref().map(backend_tls_to_proto),
             proxy_protocol: port.proxy_protocol,
         }
     };
@@ -204,28 +205,6 @@ fn service_message(service: &Service) -> pb::Service {
         distribution: distribution.into(),
         internal_local: service.internal_local,
         cluster_ips: service.cluster_ips.iter().map(ip).collect(),
-    }
-}
-
-pub(super) fn backend_tls(tls: &BackendTls) -> pb::BackendTls {
-    use pb::subject_name::Name;
-    let name = |name: &SubjectName| pb::SubjectName {
-        name: Some(match name {
-            SubjectName::Dns(name) => Name::Dns(name.clone()),
-            SubjectName::Uri(uri) => Name::Uri(uri.clone()),
-        }),
-    };
-    let (system, bundles) = match &tls.authorities {
-        Authorities::System => (true, Vec::new()),
-        Authorities::Bundles(bundles) => (false, bundles.iter().map(key_to_proto).collect()),
-        Authorities::Anybody => (false, Vec::new()),
-    };
-    pb::BackendTls {
-        hostname: tls.hostname.clone(),
-        names: tls.names.iter().map(name).collect(),
-        system,
-        bundles,
-        anybody: tls.authorities == Authorities::Anybody,
     }
 }
 

@@ -1,7 +1,5 @@
 //! Encodes routes.
 
-use std::time::Duration;
-
 use meshgate_core::snapshot::{
     Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, Route, RouteHost, RpcMatch, Rule, SameSite,
     SessionCookie, SessionPersistence, StringMatch, ValueMatch,
@@ -9,7 +7,8 @@ use meshgate_core::snapshot::{
 use meshgate_proto::snapshot as pb;
 
 use super::encode::host;
-use super::filter::encode::{filter, service_ref};
+use super::filter::encode::filter;
+use super::value::{nanos, service_ref_to_proto};
 use crate::commit::key_to_proto;
 
 pub(super) fn route_message(route: &Route) -> pb::Route {
@@ -125,14 +124,9 @@ fn value_match(matcher: &ValueMatch) -> pb::ValueMatch {
 fn backend(backend: &Backend) -> pb::Backend {
     use pb::backend::Target;
     let target = match &backend.target {
-        BackendTarget::Service { service, port } => Target::Service(service_ref(service, *port)),
+        BackendTarget::Service { service, port } => Target::Service(service_ref_to_proto(service, *port)),
         BackendTarget::External(target) => Target::External(super::external::encode(target)),
         BackendTarget::Invalid { reason } => Target::Invalid(reason.clone()),
     };
     pb::Backend { target: Some(target), weight: backend.weight, filters: backend.filters.iter().map(filter).collect() }
-}
-
-/// A duration in nanoseconds, saturating at about 584 years.
-pub(super) fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

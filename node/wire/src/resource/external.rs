@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget, ExternalAccess, ExternalTarget};
 use meshgate_proto::snapshot as pb;
 
-use super::decode::{Decoded, all, key, malformed, port};
+use super::value::{Decoded, all, backend_tls, backend_tls_to_proto, key, malformed, port};
 use crate::commit::key_to_proto;
 
 pub(super) fn encode(target: &ExternalTarget) -> pb::ExternalTarget {
@@ -17,7 +17,7 @@ pub(super) fn encode(target: &ExternalTarget) -> pb::ExternalTarget {
         host: target.host.clone(),
         port: target.port.into(),
         app: app.into(),
-        tls: target.tls.as_ref().map(super::encode::backend_tls),
+        tls: target.tls.as_ref().map(backend_tls_to_proto),
         proxy_protocol: target.proxy_protocol,
         enabled: target.access.enabled,
         allowed_ranges: target.access.allowed_ranges.iter().map(ToString::to_string).collect(),
@@ -35,7 +35,7 @@ pub(super) fn decode(message: pb::ExternalTarget) -> Decoded<BackendTarget> {
         host: message.host,
         port: port(message.port)?,
         app,
-        tls: message.tls.map(super::decode::backend_tls).transpose()?,
+        tls: message.tls.map(backend_tls).transpose()?,
         proxy_protocol: message.proxy_protocol,
         access: ExternalAccess { enabled: message.enabled, allowed_ranges: all(message.allowed_ranges, range)? },
         service: message.service.map(|service| key(Some(service))).transpose()?,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::ClientCertificateCheck;
 use meshgate_core::snapshot::{
-    BackendTarget, BasicAuth, ClientLimits, ClientRanges, Cors, ExternalAuth, Filter, HeaderModifier, Key, Mirror,
+    BackendTarget, BasicAuth, ClientLimits, ClientRanges, Cors, ExternalAuth, Filter, HeaderModifier, Mirror,
     Passwords, PathRewrite, Redirect, Rewrite,
 };
 use meshgate_proto::snapshot as pb;
@@ -15,8 +15,8 @@ use super::{external, upstream};
 
 pub(super) mod encode {
     use super::*;
-    use crate::commit::key_to_proto;
     use crate::resource::traffic::encode as traffic;
+    use crate::resource::value::service_ref_to_proto;
 
     pub(in crate::resource) fn filter(filter: &Filter) -> pb::Filter {
         use pb::filter::Filter as Kind;
@@ -55,7 +55,7 @@ pub(super) mod encode {
     fn mirror(mirror: &Mirror) -> pb::Mirror {
         use pb::mirror::Target;
         let target = match &mirror.target {
-            BackendTarget::Service { service, port } => Target::Service(service_ref(service, *port)),
+            BackendTarget::Service { service, port } => Target::Service(service_ref_to_proto(service, *port)),
             BackendTarget::External(target) => Target::External(external::encode(target)),
             BackendTarget::Invalid { reason } => Target::Invalid(reason.clone()),
         };
@@ -82,7 +82,7 @@ pub(super) mod encode {
     fn external_auth(auth: &ExternalAuth) -> pb::ExternalAuth {
         use pb::auth_target::Target;
         let target = |target: &BackendTarget| match target {
-            BackendTarget::Service { service, port } => Target::Service(service_ref(service, *port)),
+            BackendTarget::Service { service, port } => Target::Service(service_ref_to_proto(service, *port)),
             BackendTarget::External(target) => Target::External(external::encode(target)),
             BackendTarget::Invalid { reason } => Target::Invalid(reason.clone()),
         };
@@ -152,16 +152,12 @@ pub(super) mod encode {
         };
         pb::PathRewrite { rewrite: Some(rewrite) }
     }
-
-    pub(in crate::resource) fn service_ref(service: &Key, port: u16) -> pb::ServiceRef {
-        pb::ServiceRef { service: Some(key_to_proto(service)), port: u32::from(port) }
-    }
 }
 
 pub(super) mod decode {
     use super::*;
-    use crate::resource::decode::{Decoded, key, malformed, port};
     use crate::resource::traffic::decode as traffic;
+    use crate::resource::value::{Decoded, key, malformed, port, service_ref, status};
 
     /// The known filters, and whether any filter is unknown.
     pub(in crate::resource) fn filters(messages: Vec<pb::Filter>) -> Decoded<(Vec<Filter>, bool)> {
@@ -316,15 +312,7 @@ pub(super) mod decode {
         })
     }
 
-    pub(in crate::resource) fn service_ref(message: pb::ServiceRef) -> Decoded<BackendTarget> {
-        Ok(BackendTarget::Service { service: key(message.service)?, port: port(message.port)? })
-    }
-
     pub(in crate::resource) fn unknown_target() -> BackendTarget {
         BackendTarget::Invalid { reason: "UnknownKind".to_owned() }
-    }
-
-    pub(in crate::resource) fn status(number: u32) -> Decoded<u16> {
-        u16::try_from(number).map_err(|_| malformed("a status is out of range"))
     }
 }

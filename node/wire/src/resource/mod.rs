@@ -12,9 +12,11 @@ mod policy;
 mod rules;
 mod traffic;
 mod upstream;
+mod value;
 
-pub use decode::{DecodeError, decode, generation};
+pub use decode::{decode, generation};
 pub use encode::encode;
+pub use value::DecodeError;
 
 #[cfg(test)]
 mod tests;

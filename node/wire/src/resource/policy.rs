@@ -10,7 +10,8 @@ use meshgate_proto::snapshot as pb;
 use pb::authorization_policy::Target;
 use pb::label_requirement::Operator;
 
-use super::decode::{Decoded, all, check_needs, malformed, port};
+use super::decode::check_needs;
+use super::value::{Decoded, all, malformed, port};
 
 pub(super) fn labels_to_proto(labels: &Labels) -> Vec<String> {
     labels.iter().map(|(name, value)| format!("{name}={value}")).collect()

@@ -10,8 +10,7 @@ use meshgate_proto::snapshot as pb;
 
 pub(super) mod encode {
     use super::*;
-    use crate::resource::encode_route::nanos;
-    use crate::resource::filter::encode::service_ref;
+    use crate::resource::value::{nanos, service_ref_to_proto};
 
     pub(in crate::resource) fn error_pages(errors: &ErrorPages) -> pb::ErrorPages {
         let codes = errors.codes.iter().copied().map(u32::from).collect();
@@ -20,7 +19,7 @@ pub(super) mod encode {
 
     pub(in crate::resource) fn error_backend(to: &ErrorBackend) -> pb::ErrorBackend {
         let service = match &to.target {
-            BackendTarget::Service { service, port } => Some(service_ref(service, *port)),
+            BackendTarget::Service { service, port } => Some(service_ref_to_proto(service, *port)),
             BackendTarget::External(_) | BackendTarget::Invalid { .. } => None,
         };
         pb::ErrorBackend { service, service_name: to.service_name.clone(), service_port: to.service_port.clone() }
@@ -66,8 +65,7 @@ pub(super) mod encode {
 
 pub(super) mod decode {
     use super::*;
-    use crate::resource::decode::{Decoded, all, malformed};
-    use crate::resource::filter::decode::{service_ref, status};
+    use crate::resource::value::{Decoded, all, malformed, service_ref, status};
 
     pub(in crate::resource) fn error_pages(message: pb::ErrorPages) -> Decoded<Box<ErrorPages>> {
         let pages = *error_backend(message.pages.unwrap_or_default())?;

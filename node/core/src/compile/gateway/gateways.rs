@@ -239,8 +239,7 @@ impl Output {
         match address {
             Some(address) => {
                 let listeners = checked.listeners.into_iter().chain(of_sets).collect();
-                let generation = meta.generation;
-                let parameters = parameters.parameters;
+                let (generation, parameters) = (meta.generation, parameters.parameters);
                 let resource =
                     Gateway { generation, address, listeners, tls_hosts: false, client_certificate, parameters };
                 self.resources.push((key.clone(), Resource::Gateway(resource)));

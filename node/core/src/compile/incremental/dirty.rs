@@ -43,7 +43,7 @@ impl Dirty {
             | ObjectKind::AuthorizationPolicy => drop(self.standalone.insert(name)),
             ObjectKind::Service => {
                 if !same_shape(old, new) {
-                    self.mark(objects.referrers.of(&name));
+                    self.mark(past_aliases(objects, objects.referrers.of(&name)));
                 }
                 self.standalone.insert(name);
             }
@@ -55,7 +55,9 @@ impl Dirty {
                 }
                 self.standalone.insert(name);
             }
-            ObjectKind::ReferenceGrant => self.mark(objects.referrers.cross_namespace(&name.namespace)),
+            ObjectKind::ReferenceGrant => {
+                self.mark(past_aliases(objects, objects.referrers.cross_namespace(&name.namespace)))
+            }
             ObjectKind::Namespace => {
                 // Its labels decide which listeners allow its routes, and which Gateways allow its ListenerSets.
                 let in_it = |kind| objects.in_namespace(kind, &name.name).map(|object| &object.meta.object);
@@ -144,6 +146,18 @@ impl Dirty {
         // The class may gain or lose its HTTPS port.
         self.all |= class.has_passthrough() != passes;
     }
+}
+
+/// Replaces each ExternalName Service among the referrers with the routes and Ingresses that use it.
+pub(crate) fn past_aliases<'a>(
+    objects: &'a Objects,
+    referrers: impl Iterator<Item = &'a ObjectRef>,
+) -> impl Iterator<Item = &'a ObjectRef> {
+    referrers.flat_map(|name| {
+        let alias = Some(name).filter(|name| name.kind == ObjectKind::Service);
+        let users = alias.into_iter().flat_map(|alias| objects.referrers.of(alias)).filter(|user| is_unit(user));
+        alias.is_none().then_some(name).into_iter().chain(users)
+    })
 }
 
 /// Returns whether the object is a route or an Ingress.

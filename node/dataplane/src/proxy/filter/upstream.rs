@@ -25,7 +25,7 @@ pub(super) async fn error_pages<'a>(
     request: &mut FilteredRequest<'a>,
 ) -> Result<(), LocalReply> {
     // A gRPC client cannot read a page, and a broken rule must say so.
-    let is_rpc = crate::proxy::exchange::grpc::GrpcProtocol::of(&request.parts.headers).is_some();
+    let is_rpc = request.routed.view.table.is_rpc(request.routed.matched.action, &request.parts.headers);
     if request.upstream.errors.is_none() && !is_rpc && !request.routed.matched.action.broken {
         let target = request.variables().value(&Variable::RequestUri).into_owned();
         request.upstream.errors = Some(Box::new((errors, target)));

@@ -2,8 +2,7 @@
 
 use http::{Response, request};
 use http_body::Body as _;
-use meshgate_core::snapshot::AppProtocol;
-use meshgate_core::table::ServicePort;
+use meshgate_core::snapshot::{AppProtocol, BackendTarget};
 use meshgate_http::relay::Interim;
 
 use crate::proxy::exchange::client_body::ClientBody;
@@ -11,9 +10,10 @@ use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::exchange::{Exchange, grpc};
 use crate::proxy::filter::{self, FilteredRequest, Routed};
+use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::session::StickySession;
 use crate::proxy::transport::upgrade;
-use crate::proxy::upstream::attempt::Sender;
+use crate::proxy::upstream::attempt::{Sender, ServiceTls};
 use crate::proxy::upstream::destination::{Destination, upstream_tls};
 use crate::proxy::upstream::forward::{self, Forward};
 use crate::proxy::upstream::retry::RetryPolicy;
@@ -38,9 +38,7 @@ pub(super) async fn to_backend(
         Some(port) => Ok(Destination::Service(port)),
         None => Box::pin(Destination::find(context, &view.table, choice.target)).await,
     };
-    let secure =
-        |port: &ServicePort| upstream_tls(context, (view, &connection.gateway), (choice.target, port.tls.as_ref()));
-    let (secure, destination) = match destination.and_then(|found| Ok((secure(&found)?, found))) {
+    let (secure, destination) = match destination.and_then(|found| with_tls(request.routed, choice.target, found)) {
         Ok(found) => found,
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
@@ -97,4 +95,14 @@ fn sticky_session<'a>(routed: &Routed<'a>, parts: &request::Parts) -> Option<Sti
     let rule = routed.matched.action.session.as_deref()?;
     let seal = routed.view.seal(routed.local.context().keys.as_deref())?;
     Some(StickySession::new(rule, seal, &parts.headers, routed.connection.is_secure(&parts.headers)))
+}
+
+/// Adds the TLS configuration for a destination, or `None` for plain text.
+fn with_tls<'a>(
+    routed: Routed<'_>,
+    target: &'a BackendTarget,
+    found: Destination<'a>,
+) -> Result<(Option<ServiceTls<'a>>, Destination<'a>), LocalReply> {
+    let from = (&**routed.view, &routed.connection.gateway);
+    Ok((upstream_tls(routed.local.context(), from, (target, found.tls.as_ref()))?, found))
 }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::transport::dns::{LOOKUP_TIMEOUT, NameServers};
-use crate::proxy::transport::socket::is_local_address;
+use crate::proxy::transport::socket::may_be_local_address;
 
 /// The most hosts that are remembered. The one that was used least recently makes room.
 const MAX_HOSTS: usize = 4096;
@@ -90,7 +90,8 @@ impl ExternalHosts {
             }
         }
         let mut state = host.state.lock();
-        if state.checked != Some(table.head()) {
+        // A refusal is not kept, because a shortage of sockets can cause one.
+        if state.checked != Some(table.head()) || state.port.endpoints.is_empty() {
             state.port = Arc::new(self.check(&state, target, table));
             state.checked = Some(table.head());
         }
@@ -145,11 +146,11 @@ impl ExternalHosts {
         if let Some(why) = target.access.refusal(ip) {
             return Some(why);
         }
-        if table.is_in_cluster(address) {
+        if table.is_in_cluster(ip) || !target.access.lists(ip) && table.is_endpoint(address) {
             return Some("belongs to a Service or a pod; refer to the Service instead");
         }
         let is_peer = || self.peers.borrow().values().any(|peer| peer.ip().to_canonical() == ip);
-        (!target.access.lists(ip) && (is_peer() || is_local_address(ip)))
+        (!target.access.lists(ip) && (is_peer() || may_be_local_address(ip)))
             .then_some("belongs to a node, which must be in spec.externalBackends.allowedRanges")
     }
 }

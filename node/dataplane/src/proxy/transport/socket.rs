@@ -46,6 +46,18 @@ pub(crate) fn is_local_address(address: IpAddr) -> bool {
     source.is_ok_and(|source| source.ip() == address)
 }
 
+/// Like [`is_local_address`], but also true for a secondary address, and if the check itself fails.
+pub(crate) fn may_be_local_address(address: IpAddr) -> bool {
+    let bind = |address: IpAddr| std::net::UdpSocket::bind((address, 0)).map_err(|error| Errno::from_io_error(&error));
+    let foreign: IpAddr =
+        if address.is_ipv4() { [192, 0, 2, 254].into() } else { [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1].into() };
+    match bind(address) {
+        // With `ip_nonlocal_bind`, any address can be bound, even one that is reserved for documentation.
+        Ok(_) => bind(foreign).is_err() || is_local_address(address),
+        Err(errno) => !matches!(errno, Some(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT)),
+    }
+}
+
 /// Opens a TCP connection.
 ///
 /// # Errors

@@ -41,7 +41,7 @@ pub(super) async fn find(auth: &ExternalAuth, routed: Routed<'_>, head: &mut req
         // The host has no TLS here if a load balancer in front terminates it, and a Gateway may have other ports.
         let like_client = (routed.connection.port, routed.connection.sni.as_ref().map(|_| canonical.host.clone()));
         for listener in [(80, None), like_client] {
-            if is_own_host || !matches!(decision, Decision::Reject(StatusCode::NOT_FOUND, _)) {
+            if is_own_host || !is_unmatched(&decision) {
                 break;
             }
             (connection.port, connection.sni) = listener;
@@ -64,6 +64,14 @@ pub(super) async fn find(auth: &ExternalAuth, routed: Routed<'_>, head: &mut req
         }
     }
     auth.target.clone().map(Destination::Named)
+}
+
+/// Whether no route of a tenant matches. The default backend of a class has no namespace.
+fn is_unmatched(decision: &Decision<'_>) -> bool {
+    match decision {
+        Decision::Rule(matched) => matched.route.namespace.is_empty(),
+        Decision::Reject(status, _) => *status == StatusCode::NOT_FOUND,
+    }
 }
 
 /// The connection on which the subrequest would arrive if the client sent it.

@@ -35,13 +35,8 @@ impl<'a> Forward<'a> {
                 tried.record_peer_failure(why, endpoint, self.port, exchange.now());
                 exchange.record_retry(why.name());
             }
-            AttemptError::Refused(_) | AttemptError::Handshake
-                if !(self.policy.retries_refusal() && self.is_in_failover_time(exchange)) =>
-            {
-                self.record_failure(endpoint, exchange);
-                tried.record_refusal(endpoint, exchange.now());
-                tried.tls_failed |= matches!(failed, AttemptError::Handshake);
-                return NextStep::Reply(tried.last_reply.take().unwrap_or_else(|| tried.refusal()));
+            AttemptError::Refused(_) | AttemptError::Handshake if !self.may_fail_over(exchange) => {
+                return self.on_final_refusal(failed, endpoint, tried, exchange);
             }
             AttemptError::Refused(why) => pause = self.on_refusal(why, endpoint, tried, exchange),
             AttemptError::Handshake => {
@@ -58,10 +53,9 @@ impl<'a> Forward<'a> {
                 }
                 // Once a pod may have received the request, the reply must not say that a retry is safe.
                 tried.last_reply = Some(fault.reply());
-                if reused {
-                    tried.redial(endpoint, via);
-                } else {
-                    tried.record_abort(endpoint, lost);
+                match reused {
+                    true => tried.redial(endpoint, via),
+                    false => tried.record_abort(endpoint, lost),
                 }
                 pause = self.pause_after_loss(tried);
             }
@@ -89,6 +83,25 @@ impl<'a> Forward<'a> {
             }
         }
         self.retry_after(pause, tried, exchange)
+    }
+
+    /// Whether the rule's failover, if it has one, lets another endpoint be tried after a refusal.
+    fn may_fail_over(&self, exchange: &Exchange) -> bool {
+        self.policy.retries_refusal() && self.is_in_failover_time(exchange)
+    }
+
+    /// Records a refusal after which no other endpoint is tried.
+    fn on_final_refusal(
+        &self,
+        failed: AttemptError,
+        endpoint: &Endpoint,
+        tried: &mut RetryState<'a>,
+        exchange: &Exchange,
+    ) -> NextStep {
+        self.record_failure(endpoint, exchange);
+        tried.record_refusal(endpoint, exchange.now());
+        tried.tls_failed |= matches!(failed, AttemptError::Handshake);
+        NextStep::Reply(tried.last_reply.take().unwrap_or_else(|| tried.refusal()))
     }
 
     /// Records that an endpoint refused, and returns the pause before the next attempt.

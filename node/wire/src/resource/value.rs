@@ -1,0 +1,96 @@
+//! The error of decoding, and the small values that several kinds of resource share.
+
+use std::time::Duration;
+
+use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls, Key, SubjectName};
+use meshgate_proto::snapshot as pb;
+
+use crate::MAX_VALUE_BYTES;
+use crate::commit::{key_from_proto, key_to_proto};
+
+/// The reason that a resource cannot be decoded. Only that resource is held back, and its previous version keeps
+/// serving.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// The value is invalid, or uses a newer format.
+    #[error("cannot decode the resource: {0}")]
+    Malformed(String),
+    /// The resource needs a newer peer.
+    #[error("the resource needs features {0:?} that this version lacks")]
+    Needs(Vec<u32>),
+    /// The value exceeds the size limit.
+    #[error("{0} bytes exceed the limit of {MAX_VALUE_BYTES} for one resource")]
+    TooLarge(usize),
+}
+
+pub(super) type Decoded<T> = Result<T, DecodeError>;
+
+pub(super) fn malformed(what: &str) -> DecodeError {
+    DecodeError::Malformed(what.to_owned())
+}
+
+pub(super) fn all<T, U>(list: Vec<T>, one: impl Fn(T) -> Decoded<U>) -> Decoded<Vec<U>> {
+    list.into_iter().map(one).collect()
+}
+
+pub(super) fn key(message: Option<pb::Key>) -> Decoded<Key> {
+    message.and_then(key_from_proto).ok_or_else(|| malformed("a reference has no key"))
+}
+
+pub(super) fn port(number: u32) -> Decoded<u16> {
+    u16::try_from(number).map_err(|_| malformed("a port is out of range"))
+}
+
+pub(super) fn backend_tls(message: pb::BackendTls) -> Decoded<BackendTls> {
+    use pb::subject_name::Name;
+    let name = |message: pb::SubjectName| match message.name {
+        Some(Name::Dns(name)) => Ok(SubjectName::Dns(name)),
+        Some(Name::Uri(uri)) => Ok(SubjectName::Uri(uri)),
+        None => Err(malformed("unknown kind of subject name")),
+    };
+    let authorities = match (message.anybody, message.system) {
+        (true, _) => Authorities::Anybody,
+        (_, true) => Authorities::System,
+        _ => Authorities::Bundles(all(message.bundles, |bundle| key(Some(bundle)))?),
+    };
+    Ok(BackendTls { hostname: message.hostname, names: all(message.names, name)?, authorities })
+}
+
+pub(super) fn service_ref(message: pb::ServiceRef) -> Decoded<BackendTarget> {
+    Ok(BackendTarget::Service { service: key(message.service)?, port: port(message.port)? })
+}
+
+pub(super) fn status(number: u32) -> Decoded<u16> {
+    u16::try_from(number).map_err(|_| malformed("a status is out of range"))
+}
+
+pub(super) fn service_ref_to_proto(service: &Key, port: u16) -> pb::ServiceRef {
+    pb::ServiceRef { service: Some(key_to_proto(service)), port: u32::from(port) }
+}
+
+pub(super) fn backend_tls_to_proto(tls: &BackendTls) -> pb::BackendTls {
+    use pb::subject_name::Name;
+    let name = |name: &SubjectName| pb::SubjectName {
+        name: Some(match name {
+            SubjectName::Dns(name) => Name::Dns(name.clone()),
+            SubjectName::Uri(uri) => Name::Uri(uri.clone()),
+        }),
+    };
+    let (system, bundles) = match &tls.authorities {
+        Authorities::System => (true, Vec::new()),
+        Authorities::Bundles(bundles) => (false, bundles.iter().map(key_to_proto).collect()),
+        Authorities::Anybody => (false, Vec::new()),
+    };
+    pb::BackendTls {
+        hostname: tls.hostname.clone(),
+        names: tls.names.iter().map(name).collect(),
+        system,
+        bundles,
+        anybody: tls.authorities == Authorities::Anybody,
+    }
+}
+
+/// A duration in nanoseconds, saturating at about 584 years.
+pub(super) fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
