@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use http::{HeaderValue, Request, Response, Version, header, request};
 use http_body::Body as _;
-use meshgate_core::sanitize;
+use meshgate_core::sanitize::{self, Canonical, Refused};
 use meshgate_core::snapshot::{Kind, SnapshotId};
 use meshgate_core::table::{Decision, Matched};
 use meshgate_http::h1;
@@ -62,17 +62,11 @@ async fn serve(
         forwarding.normalize(&mut parts.headers);
     }
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
-    if parts.version == Version::HTTP_10 {
-        supply_host(&connection, &mut parts);
-    }
-    let canonical = match sanitize::request(&mut parts, &connection.canonical) {
+    let canonical = match sanitized(&connection, &mut parts) {
         Ok(canonical) => canonical,
         Err(refused) => return send_local_reply(context, exchange, &local_reply::refused(refused)),
     };
     exchange.record_target(&canonical.host, &canonical.path, &view.table);
-    if let Some(forwarded) = &connection.forwarded_certificate {
-        forwarded.apply(&mut parts.headers, connection.canonical.underscores);
-    }
     let mut decision = match &passing {
         Some(passing) => Decision::Rule(passing.matched()),
         None => connection.route(&view.table, &canonical, &parts),
@@ -101,10 +95,7 @@ async fn serve(
     let mut request = FilteredRequest::new(routed, &mut parts);
     request.follow(planned);
     if let Err(reply) = filter::before_authorization(&mut request).await {
-        let mut response = send_local_reply(context, exchange, &reply);
-        request.hooks.response(&mut response);
-        filter::rules::finish(&request, &mut response);
-        return response;
+        return finished(&mut request, send_local_reply(context, exchange, &reply));
     }
     if let Err(denial) = connection.authorize_gateway(&view.table, &request.parts.method, &canonical.path) {
         return send_local_reply(context, exchange, &local_reply::denied(denial.name()));
@@ -120,11 +111,29 @@ async fn serve(
     if request.upstream.errors.is_some() && response.status().as_u16() >= 400 {
         response = Box::pin(error_page::replace(&mut request, response)).await;
     }
-    request.hooks.response(&mut response);
-    filter::rules::finish(&request, &mut response);
+    response = finished(&mut request, response);
     if context.debug_headers {
         add_route_to_debug_header(context, &matched, view.table.head(), &mut response);
     }
+    response
+}
+
+/// Checks and normalizes a request's head.
+fn sanitized(connection: &ConnectionInfo, parts: &mut request::Parts) -> Result<Canonical, Refused> {
+    if parts.version == Version::HTTP_10 {
+        supply_host(connection, parts);
+    }
+    let canonical = sanitize::request(parts, &connection.canonical)?;
+    if let Some(forwarded) = &connection.forwarded_certificate {
+        forwarded.apply(&mut parts.headers, connection.canonical.underscores);
+    }
+    Ok(canonical)
+}
+
+/// Lets the filters change the response to the client.
+fn finished(request: &mut FilteredRequest<'_>, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
+    request.hooks.response(&mut response);
+    filter::rules::finish(request, &mut response);
     response
 }
 
