@@ -95,7 +95,7 @@ struct Roles {
     /// Whether it has a `spec.tls`, so that the default certificate is meant for the host.
     tls: bool,
     /// Its `server-snippet`.
-    snippet: Vec<crate::snapshot::rules::Statement>,
+    snippet: std::sync::Arc<[crate::snapshot::rules::Statement]>,
 }
 
 impl Roles {
@@ -134,9 +134,10 @@ fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
     if default {
         all.entry(HostPattern::Any).or_default().default = true;
     }
+    let snippet: std::sync::Arc<[_]> = ingress.options.server_snippet.as_slice().into();
     for roles in all.values_mut() {
         (roles.names, roles.closes) = (ingress.options.aliases.clone(), ingress.options.closes_hosts);
-        roles.snippet.clone_from(&ingress.options.server_snippet);
+        roles.snippet.clone_from(&snippet);
     }
     for host in ingress.options.recalled.iter().flat_map(|recalled| &recalled.closed) {
         all.entry(host.clone()).or_default().closes = true;
