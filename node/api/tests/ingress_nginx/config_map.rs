@@ -321,6 +321,12 @@ fn forbidden_annotations_close_their_ingress() {
     assert_eq!(world.status("10.0.0.1", &[]), ADMITTED);
     world.put(ingress(&[("configuration-snippet", "expires 1d;")]));
     assert_eq!(world.found(), ["MG0466 nginx.ingress.kubernetes.io/configuration-snippet"]);
+    let mut neighbor = ingress(&[("server-snippet", "return 410;")]);
+    neighbor["metadata"]["name"] = json!("neighbor");
+    neighbor["spec"]["rules"][0]["http"]["paths"][0]["path"] = json!("/other");
+    world.put(neighbor);
+    world.put(ingress(&[]));
+    assert_eq!(world.status("10.0.0.1", &[]), ADMITTED, "a forbidden snippet does not apply to its host");
 }
 
 #[test]

@@ -92,7 +92,8 @@ impl<'a> HostWideEffects<'a> {
                 }
                 // An Ingress learns that an alias is taken only through its own paths there.
                 let has_paths = || by.paths.iter().any(|path| !path.alias && host(path) == at);
-                if is_ours && !by.options.aliases.is_empty() && has_paths() {
+                if is_ours && !by.options.aliases.is_empty() && has_paths() && !class.controller.forbids("server-alias")
+                {
                     names.entry(at.clone()).or_default().extend_from_slice(&by.options.aliases);
                 }
             }
@@ -140,6 +141,9 @@ fn server_snippet<'a>(
     at: &HostPattern,
     findings: &mut Vec<Finding>,
 ) -> Option<HostSnippet<'a>> {
+    if class.controller.forbids("server-snippet") {
+        return None;
+    }
     let entries = class.host_wide_ingresses(at).filter_map(|key| member(&world.objects, &key));
     let here = entries.filter(|(_, by)| declared(by).any(|(_, own)| own == *at));
     let snippets = here.map(|(other, by)| (&other.object, by.options.server_snippet.as_slice()));

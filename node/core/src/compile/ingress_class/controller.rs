@@ -109,6 +109,11 @@ impl Controller {
         (headers, invalid)
     }
 
+    /// Whether Ingresses must not have this annotation.
+    pub(crate) fn forbids(&self, annotation: &str) -> bool {
+        self.config.as_ref().is_some_and(|(_, settings)| settings.forbidden.contains_key(annotation))
+    }
+
     /// Whether a peer that does not know the class's [`TrafficSettings`] must not serve its Ingresses.
     pub(crate) fn needs_traffic_settings(&self) -> bool {
         self.traffic.restricts()

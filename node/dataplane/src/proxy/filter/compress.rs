@@ -17,7 +17,7 @@ pub(super) async fn apply<'a>(config: &'a Compression, request: &mut FilteredReq
     let has_body = request.parts.method != Method::HEAD;
     let quality = config.codings.iter().map(|settings| settings.coding.quality(&request.parts.headers));
     let qualities: Vec<u16> = if has_body { quality.collect() } else { Vec::new() };
-    request.hooks.on_response(move |response| compress(config, &qualities, response));
+    request.hooks.on_encoding(move |response| compress(config, &qualities, response));
     Ok(())
 }
 

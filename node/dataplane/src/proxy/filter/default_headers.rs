@@ -45,13 +45,11 @@ pub(super) async fn on_response<'a>(
     }
     if !headers.is_empty() {
         let headers = headers.clone();
-        // The hook below does not see local replies. This one runs after the rule's, and must not undo them.
+        // The hook below sees neither local replies nor error pages.
         request.hooks.on_response(move |response| {
-            if response.body_mut().local_text().is_some() {
-                let is_missing = |(name, _): &(HeaderName, _)| !response.headers().contains_key(name);
-                let missing: Vec<_> = headers.into_iter().filter(is_missing).collect();
-                set(&missing, response.headers_mut());
-            }
+            let is_missing = |(name, _): &(HeaderName, _)| !response.headers().contains_key(name);
+            let missing: Vec<_> = headers.into_iter().filter(is_missing).collect();
+            set(&missing, response.headers_mut());
         });
     }
     request.hooks.on_upstream_response(move |response| {

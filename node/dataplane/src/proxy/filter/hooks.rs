@@ -21,6 +21,7 @@ pub(crate) struct Hooks<'a> {
     request_body: Vec<BodyHook<'a>>,
     upstream_response: Vec<ResponseHeadHook<'a>>,
     response: Vec<ResponseHook<'a>>,
+    encoding: Option<ResponseHook<'a>>,
 }
 
 impl<'a> Hooks<'a> {
@@ -39,6 +40,18 @@ impl<'a> Hooks<'a> {
     /// the head or replace the body. These hooks run in the reverse order of the pipeline.
     pub(super) fn on_response(&mut self, hook: impl FnOnce(&mut Response<ResponseBody>) + Send + Sync + 'a) {
         self.response.push(Box::new(hook));
+    }
+
+    /// Calls `hook` with the finished response, to encode its body. A later hook replaces an earlier one.
+    pub(super) fn on_encoding(&mut self, hook: impl FnOnce(&mut Response<ResponseBody>) + Send + Sync + 'a) {
+        self.encoding = Some(Box::new(hook));
+    }
+
+    /// Runs the encoding hook. Nothing may change the response's representation headers afterwards.
+    pub(crate) fn encode(&mut self, response: &mut Response<ResponseBody>) {
+        if let Some(hook) = self.encoding.take() {
+            hook(response);
+        }
     }
 
     /// Runs the body hooks and returns the body to send. `count` grows with each byte that is read, and `retained`

@@ -134,6 +134,7 @@ fn sanitized(connection: &ConnectionInfo, parts: &mut request::Parts) -> Result<
 fn finished(request: &mut FilteredRequest<'_>, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
     request.hooks.response(&mut response);
     filter::rules::finish(request, &mut response);
+    request.hooks.encode(&mut response);
     response
 }
 
