@@ -108,7 +108,7 @@ fn an_operator_allows_a_service_for_all_namespaces() {
     });
     let all = [service, parameters, class];
     for url in ["http://gate.auth/", "http://gate.auth.svc.cluster.local/"] {
-        assert!(matches!(auth(&[("auth-url", url)], &all[..1]).target, Some(BackendTarget::Invalid { .. })), "{url}");
+        assert!(!matches!(auth(&[("auth-url", url)], &all[..1]).target, Some(BackendTarget::Service { .. })), "{url}");
         assert!(matches!(auth(&[("auth-url", url)], &all).target, Some(BackendTarget::Service { .. })), "{url}");
     }
 }

@@ -36,10 +36,7 @@ pub(super) fn filter(
     let resolver = Resolver { world, class, auth, namespace: &meta.object.namespace };
     let mut filter = auth.filter.clone();
     filter.options.variables.extend(ingress.options.access.variables.iter().cloned());
-    let service = auth
-        .service
-        .as_ref()
-        .filter(|service| auth.host.as_ref().is_none_or(|host| resolver.means_service(service, host)));
+    let service = auth.service.as_ref().filter(|service| auth.host.is_none() || resolver.means_service(service));
     let resolved = match (service, &auth.host) {
         (Some(service), _) => Some(resolver.service(service)),
         (None, Some(host)) => {
@@ -92,12 +89,8 @@ impl Resolver<'_> {
 
     /// Whether a name with two labels means a Service. The owner of a namespace such as `com` must not be able to take
     /// over `https://example.com` by creating a Service.
-    fn means_service(&self, service: &BackendRef, host: &AuthHost) -> bool {
-        let namespace = self.namespace_of(service);
-        let is_web = self.auth.filter.options.tls && host.port == 443;
-        self.is_shared(service)
-            || !self.auth.is_global && namespace == self.namespace
-            || !is_web && self.world.objects.service(namespace, &service.name).is_some()
+    fn means_service(&self, service: &BackendRef) -> bool {
+        self.is_shared(service) || !self.auth.is_global && self.namespace_of(service) == self.namespace
     }
 
     fn service(&self, service: &BackendRef) -> Result<BackendTarget, Problem> {
