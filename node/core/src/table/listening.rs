@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::shared::SharedMap;
 use super::{Bind, Text};
-use crate::snapshot::{Certificate, Gateway, HostPattern, Key, Listener, Resource, TlsHost};
+use crate::snapshot::{Certificate, Gateway, HostPattern, Key, Listener, Resource, TlsHost, TlsVersions};
 
 /// Certificates and trust bundles.
 pub(super) type Certificates = SharedMap<Key, Arc<Resource>>;
@@ -102,14 +102,36 @@ impl ListenerRequirements {
 
     /// Adds, replaces or removes a Gateway. `here` holds all existing certificates and trust bundles.
     pub(super) fn put_gateway(&mut self, key: &Key, gateway: Option<&Gateway>, here: &Certificates) {
+        let versions = self.host_versions(key);
         let now = gateway.map(|gateway| {
             let listeners = gateway.listeners.iter().filter(|listener| listener.protocol.ends_tls());
             let references = gateway.references().cloned().collect();
             Arc::new(GatewayTlsNeeds { listeners: listeners.cloned().map(Arc::new).collect(), references })
         });
         let before = self.gateways.set(key.clone(), now.clone());
+        if self.host_versions(key) != versions {
+            self.update_host_versions(key);
+        }
         let [before, now] = [&before, &now].map(|one| one.as_ref().map_or(&[][..], |one| &one.references));
         self.refer(before, now, here);
+    }
+
+    /// The TLS versions of a Gateway's TLS hosts: those of the listener that they share.
+    fn host_versions(&self, gateway: &Key) -> TlsVersions {
+        let mut listeners = self.gateways.get(gateway).into_iter().flat_map(|needs| &needs.listeners);
+        listeners.find(|listener| listener.name == TlsHost::LISTENER).map(|it| it.versions).unwrap_or_default()
+    }
+
+    fn update_host_versions(&mut self, gateway: &Key) {
+        let Some(before) = self.hosts.get(gateway).cloned() else { return };
+        let (mut hosts, versions) = (before.clone(), self.host_versions(gateway));
+        for (end, claims) in before.iter() {
+            let claims = claims.iter().map(|(namespace, listener)| {
+                (Arc::clone(namespace), Arc::new(Listener { versions, ..Listener::clone(listener) }))
+            });
+            hosts.set(end.clone(), Some(claims.collect()));
+        }
+        self.hosts.set(gateway.clone(), Some(hosts));
     }
 
     /// Adds, replaces or removes a TLS host. It is ignored if its key does not name a host.
@@ -124,7 +146,8 @@ impl ListenerRequirements {
         let known = hosts.get(&end).into_iter().flat_map(|claims| claims.iter().cloned());
         let (before, mut claims): (Vec<_>, Vec<_>) = known.partition(|(namespace, _)| *namespace == key.namespace);
         if let Some(TlsHost { certificates }) = host.cloned() {
-            let listener = Listener { name, hostname, certificates, ..TlsHost::listener() };
+            let versions = self.host_versions(&gateway);
+            let listener = Listener { name, hostname, certificates, versions, ..TlsHost::listener() };
             let at = claims.partition_point(|(namespace, _)| *namespace < key.namespace);
             claims.insert(at, (Arc::clone(&key.namespace), Arc::new(listener)));
         }

@@ -63,3 +63,28 @@ async fn hosts_and_their_certificates_change_one_by_one() {
     assert!(connect(address, "b.example", &[], &TLS13).await.is_err());
     mesh.stop().await;
 }
+
+#[tokio::test]
+async fn hosts_have_the_tls_versions_of_their_shared_listener() {
+    use meshgate_core::snapshot::{TlsVersion, TlsVersions};
+
+    let mut mesh = Mesh::start(Options::default());
+    let address = mesh.reserve();
+    let (certificate, key) = certificate("*.example");
+    keep(&mesh.keys, &certificate, &key);
+    mesh.resources.put(certificate_key("wild"), Resource::Certificate(certificate));
+    for (min, added) in [(None, "a.example"), (Some(TlsVersion::V13), "b.example"), (None, "c.example")] {
+        let versions = TlsVersions { min, max: None };
+        let listeners = vec![Listener { port: address.port(), versions, ..TlsHost::listener() }];
+        let at = GatewayAddress::Fixed(vec![address.ip()]);
+        let gateway = Gateway { address: at, listeners, tls_hosts: true, ..blank_gateway() };
+        mesh.resources.put(class(), Resource::Gateway(gateway));
+        mesh.apply().await;
+        host(&mut mesh, added, Some("wild"));
+        for name in ["a.example", added] {
+            assert!(connect(address, name, &[], &TLS13).await.is_ok(), "{name}");
+            assert_eq!(connect(address, name, &[], &rustls::version::TLS12).await.is_ok(), min.is_none(), "{name}");
+        }
+    }
+    mesh.stop().await;
+}

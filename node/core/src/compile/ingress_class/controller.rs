@@ -11,7 +11,7 @@ use crate::intent::{
     ConfigMap, ControllerSettings, Finding, GatewayParameters, IngressParameters, Meta, Object, ObjectKind, ObjectRef,
     Spec,
 };
-use crate::snapshot::{Filter, Gateway, Protocol, TrafficSettings};
+use crate::snapshot::{Filter, Gateway, Protocol, TlsVersion, TrafficSettings};
 use crate::template::{Template, Variable};
 
 /// The most keys of one ConfigMap that are reported as unknown.
@@ -116,7 +116,9 @@ impl Controller {
 
     /// Whether a peer that does not know the class's [`TrafficSettings`] must not serve its Ingresses.
     pub(crate) fn needs_traffic_settings(&self) -> bool {
-        self.traffic.restricts()
+        // Such a peer also gives TLS hosts the default versions.
+        let min_version = self.config.as_ref().and_then(|(_, settings)| settings.tls_versions.min);
+        self.traffic.restricts() || min_version > Some(TlsVersion::V12)
     }
 
     /// Adds the settings and the TCP and UDP listeners to the class's Gateway. Its own parameters take precedence.
