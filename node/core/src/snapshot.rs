@@ -69,6 +69,8 @@ pub mod feature {
     pub const SESSION_PERSISTENCE: u32 = 17;
     /// PROXY protocol headers to the pods behind a Service's port.
     pub const PROXY_PROTOCOL: u32 = 18;
+    /// The `Client-Cert` headers of a Gateway. A peer that ignored the setting would let clients forge them.
+    pub const CLIENT_CERT: u32 = 40;
     /// The traffic settings of the route's Gateway.
     pub const TRAFFIC_SETTINGS: u32 = 50;
 }
@@ -200,6 +202,13 @@ pub struct Parameters {
     pub traffic: Option<Arc<TrafficSettings>>,
     /// Whether pods get the certificate that a listener verified.
     pub forward_client_certificate: Option<CertificateForwarding>,
+}
+
+impl Parameters {
+    /// Whether the Gateway sets the `Client-Cert` header.
+    pub fn forwards_certificates(&self) -> bool {
+        self.forward_client_certificate.is_some_and(|what| what != CertificateForwarding::Disabled)
+    }
 }
 
 /// The clients of a Gateway that send a PROXY protocol header.

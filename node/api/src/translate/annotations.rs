@@ -97,10 +97,8 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     // Read by `aliases`.
     nginx.text(ALIAS);
     access::report_other_prefix(all, check);
-    let canary = canary::canary(&mut nginx, check);
-    if canary.is_some() {
-        // A canary inherits all other annotations from its main Ingress.
-        return IngressOptions { canary, ..IngressOptions::default() };
+    if let Some(options) = canary::options(&mut nginx, check) {
+        return options;
     }
     let declared = auth_snippet::Declared::of(&nginx.left);
     let https = https(&mut ours, &mut nginx, check);
@@ -156,7 +154,7 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
         broken,
         closes_hosts: closes_hosts || snippets.closes_hosts,
         aliases: Vec::new(),
-        canary,
+        canary: None,
     }
 }
 

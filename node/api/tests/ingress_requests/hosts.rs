@@ -204,6 +204,20 @@ fn client_certificates_hold_for_a_namespace_under_every_name() {
 }
 
 #[test]
+fn a_canary_asks_for_certificates_on_its_host_and_no_other_host_is_caught_by_them() {
+    let objects = [
+        secret("ops/default", "default"),
+        secret("shop/ca", "ca"),
+        with("defaultBackend", web(), ingress("shop/main", "/", &[])),
+        ingress("shop/next", "/", &[("canary", "true"), CA]),
+        on("b.example", ingress("team/api", "/api", &[])),
+    ];
+    let (table, _) = compile(default_certificate(), objects);
+    assert!(checks(&table, "a.example", "/"));
+    assert_eq!(ask(&table, "b.example/x"), "404");
+}
+
+#[test]
 fn passthrough_neither_opens_a_host_nor_takes_it_from_an_older_namespace() {
     let result = |spec: Value, objects: Vec<Value>| {
         let (table, findings) = compile(spec, objects.into_iter().chain([secret("shop/ca", "ca")]));

@@ -14,6 +14,13 @@ pub struct HostTlsOptions {
     pub passthrough: bool,
 }
 
+impl HostTlsOptions {
+    /// Whether it asks for client certificates, or turns that off.
+    pub(crate) fn concerns_clients(&self) -> bool {
+        self.clients.is_some() || self.clients_off
+    }
+}
+
 /// Client certificate settings (`auth-tls-*`).
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClientCertificateOptions {

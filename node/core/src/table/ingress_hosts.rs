@@ -44,7 +44,9 @@ impl ListenerEntry {
     pub(super) fn find(&self, head: &RequestHead<'_>) -> Option<&Candidate> {
         let Some(ingress) = &self.ingress else { return self.hosts.find(head.host, |paths| paths.find(head)) };
         let own = self.hosts.find(head.host, Some)?.find(head);
-        own.or_else(|| ingress.defaults.find(head.host, |paths| paths.find(head)))
+        // The handshake of another host has requested no certificate, so a backend that checks them cannot serve it.
+        let is_open = |found: &&Candidate| found.rule.action.filters.iter().all(|it| it.client_certificate().is_none());
+        own.or_else(|| ingress.defaults.find(head.host, |paths| paths.find(head).filter(is_open)))
     }
 
     /// The match whose backend gets the connections for a name. `self` must be a class's passthrough listener.

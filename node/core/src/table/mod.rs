@@ -73,7 +73,7 @@ pub use verdict::{Denial, PolicyVerdict};
 pub use tls::{covers_name, server_name};
 
 /// The features that this version supports (`Route::needs`).
-pub const FEATURES: &[u32] = &[feature::SESSION_PERSISTENCE, feature::TRAFFIC_SETTINGS];
+pub const FEATURES: &[u32] = &[feature::SESSION_PERSISTENCE, feature::CLIENT_CERT, feature::TRAFFIC_SETTINGS];
 
 /// A change of one resource.
 pub type ResourceChange = (Key, Option<Arc<Resource>>);

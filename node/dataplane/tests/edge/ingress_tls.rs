@@ -232,6 +232,16 @@ async fn depth_subject_error_page_and_revocation_apply() {
 }
 
 #[tokio::test]
+async fn a_certificate_in_the_bundle_that_is_no_ca_issues_nothing() {
+    let mut site = Site::start().await;
+    site.root = CertifiedIssuer::self_signed(named("alice"), KeyPair::generate().unwrap()).unwrap();
+    site.revoke(Vec::new()).await;
+    site.check(mode(ClientCertificateMode::Required)).await;
+    assert_eq!(site.ask(&caller(&named("admin"), &[&site.root], &TLS13)).await.status, 400);
+    site.mesh.stop().await;
+}
+
+#[tokio::test]
 async fn no_other_connection_reaches_a_host_that_requires_a_certificate() {
     let mut site = Site::start().await;
     site.ingress("a.example", &["http", "https"], prefix("/", "s")).await;

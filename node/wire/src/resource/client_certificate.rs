@@ -8,7 +8,7 @@ use meshgate_proto::snapshot as pb;
 use crate::commit::key_to_proto;
 
 /// The feature number of `Client-Cert`. A peer that ignored the setting would let clients forge the header.
-pub(super) const FORWARDING: u32 = 40;
+pub(super) const FORWARDING: u32 = meshgate_core::snapshot::feature::CLIENT_CERT;
 
 pub(super) fn check_to_proto(check: &ClientCertificateCheck) -> pb::ClientCertificateCheck {
     let ClientCertificateRules { mode, depth, subject, error_page, forward } = check.rules.clone();

@@ -1,15 +1,26 @@
 //! Canary Ingresses: `canary` and the `canary-*` annotations.
 
-use meshgate_core::intent::Canary;
+use meshgate_core::intent::{Canary, HostTlsOptions, IngressOptions};
 use meshgate_core::snapshot::StringMatch;
 
-use super::Annotations;
 use super::access::RESTRICTING;
+use super::{Annotations, host_tls};
 use crate::translate::check::Checker;
 use crate::translate::{code, pattern};
 
+/// Reads the options of a canary, or returns `None` if this is not one. A canary inherits all other annotations from
+/// its main Ingress, but as in ingress-nginx, its `auth-tls-*` annotations apply to the whole host.
+pub(super) fn options(nginx: &mut Annotations, check: &mut Checker) -> Option<IngressOptions> {
+    let canary = Some(canary(nginx, check)?);
+    let tls = host_tls::options(nginx, check);
+    report_own_settings(nginx, check);
+    let closes_hosts = tls.is_none();
+    let tls = HostTlsOptions { passthrough: false, ..tls.unwrap_or_default() };
+    Some(IngressOptions { canary, tls, closes_hosts, ..IngressOptions::default() })
+}
+
 /// Reads which requests of the main Ingress go to this one. Returns `None` if this is not a canary.
-pub(super) fn canary(nginx: &mut Annotations, check: &mut Checker) -> Option<Canary> {
+fn canary(nginx: &mut Annotations, check: &mut Checker) -> Option<Canary> {
     let on = nginx.flag("canary", check) == Some(true);
     let mut number = |name| nginx.parsed(name, "a whole number", check, |text| text.parse::<u32>().ok());
     let (weight, total) = (number("canary-weight"), number("canary-weight-total"));
@@ -23,9 +34,6 @@ pub(super) fn canary(nginx: &mut Annotations, check: &mut Checker) -> Option<Can
     // ingress-nginx raises a total below 100 to 100.
     let total = total.unwrap_or(100).max(100);
     let header = header.map(|name| (name.to_ascii_lowercase(), value));
-    if on {
-        report_own_settings(nginx, check);
-    }
     on.then(|| Canary { header, cookie, weight: weight.unwrap_or(0).min(total), total })
 }
 

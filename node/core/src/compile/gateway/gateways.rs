@@ -28,6 +28,8 @@ pub(crate) struct Gateways {
     defaults: Vec<ObjectRef>,
     /// The Gateways on which header regexes must match the whole value.
     full_header_match: BTreeSet<Key>,
+    /// The Gateways that set `Client-Cert`. An older peer must not serve their routes.
+    pub(crate) forwarding_certificates: BTreeSet<Key>,
     /// The Gateways whose class allows backends outside the cluster.
     external: BTreeMap<Key, ExternalAccess>,
 }
@@ -47,6 +49,12 @@ pub(crate) struct Parent {
 }
 
 impl Gateways {
+    /// Records the parameters of a Gateway that its routes depend on.
+    fn note_parameters(&mut self, key: &Key, parameters: &GatewayParameters) {
+        self.full_header_match.extend((parameters.full_header_match == Some(true)).then(|| key.clone()));
+        self.forwarding_certificates.extend(parameters.parameters.forwards_certificates().then(|| key.clone()));
+    }
+
     /// Returns a Gateway, if this controller manages it.
     pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<&Parent> {
         self.gateways.get(namespace)?.get(name)
@@ -234,7 +242,7 @@ impl Output {
             conditions.push(condition_false("", PROGRAMMED, "Invalid", "no listener can be served"));
         }
         let has_address = address.is_some();
-        self.gateways.full_header_match.extend((parameters.full_header_match == Some(true)).then(|| key.clone()));
+        self.gateways.note_parameters(&key, &parameters);
         self.gateways.external.extend(parameters.external.enabled.then(|| (key.clone(), parameters.external.clone())));
         match address {
             Some(address) => {

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use crate::compile::ingress_class::classes::Classes;
 use crate::compile::ingress_class::controller;
 use crate::compile::ingress_class::members::{self, IngressEntry, as_member, gateway_key};
+use crate::compile::ingress_class::paths::host;
 use crate::compile::objects::convert;
 use crate::compile::objects::store::Objects;
 use crate::compile::route::routes;
@@ -82,11 +83,19 @@ impl Dirty {
     /// Ingress's client certificate settings.
     pub(crate) fn spread(&mut self, World { objects, classes, .. }: &World) {
         let ingresses = self.units.iter().filter(|name| name.kind == ObjectKind::Ingress);
+        let mut visited = BTreeSet::new();
         let company = ingresses.filter_map(|name| {
             let (meta, ingress) = as_member(objects.get(name.kind, &name.namespace, &name.name)?)?;
             let class = members::class_of(objects, (meta, ingress)).ok()?;
             let class = classes.get(&gateway_key(class))?;
-            Some(class.canary_group(ingress).into_iter().chain(class.sharing_client_certificates(ingress)))
+            let mut company = class.canary_group(ingress);
+            for at in ingress.options.tls.clients.iter().flat_map(|_| &ingress.paths).map(host) {
+                // Thousands of Ingresses may share a host, so visit it once.
+                if visited.insert((&class.meta.object, at.clone())) {
+                    company.extend(class.sharing_client_certificates(&at));
+                }
+            }
+            Some(company)
         });
         let company: Vec<Key> = company.flatten().collect();
         self.units.extend(company.into_iter().map(ingress_name));

@@ -22,7 +22,7 @@ const FIELD: &str = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-tls
 pub(super) struct ClientChecks {
     /// `None` if the CA certificates are unavailable, so that the host must fail closed.
     by_host: BTreeMap<HostPattern, Option<ClientCertificateCheck>>,
-    /// Its own annotations turn the check off.
+    /// It, or an Ingress of its namespace on one of its hosts, turns the check off.
     is_off: bool,
 }
 
@@ -37,8 +37,14 @@ impl ClientChecks {
         let pathless = ingress.options.pathless_hosts.iter().map(|(_, name)| HostPattern::of_ingress(name));
         let own_paths = || ingress.paths.iter().filter(|path| !path.alias);
         let hosts: BTreeSet<HostPattern> = own_paths().map(host).chain(pathless).collect();
+        let neighbors = hosts.iter().flat_map(|at| class.host_wide_ingresses(at).map(move |key| (at, key)));
+        let is_off = ingress.options.tls.clients_off
+            || neighbors.filter(|(_, key)| key.namespace == meta.object.namespace).any(|(at, key)| {
+                let is_there = |by: &Ingress| by.paths.iter().any(|path| !path.alias && host(path) == *at);
+                member(&world.objects, &key).is_some_and(|(_, by)| by.options.tls.clients_off && is_there(by))
+            });
         let mut by_host = BTreeMap::new();
-        for at in hosts {
+        for at in hosts.iter().cloned() {
             let Some((by, options)) = deciding(world, class, (meta, ingress), &at, findings) else { continue };
             by_host.insert(at, resolve(world, meta, (by, options), findings));
         }
@@ -60,7 +66,7 @@ impl ClientChecks {
             let check = by_host.values().next().filter(|_| !is_hostless).cloned().or_else(own);
             by_host.extend(check.map(|check| (HostPattern::Any, check)));
         }
-        ClientChecks { by_host, is_off: ingress.options.tls.clients_off }
+        ClientChecks { by_host, is_off }
     }
 
     /// Returns whether no host has a check.

@@ -7,6 +7,7 @@ mod external_auth;
 mod host_tls;
 pub(crate) mod host_wide;
 pub(crate) mod inherit;
+mod pathless;
 pub(crate) mod rules;
 pub(crate) mod snippets;
 pub(crate) mod stream_routes;

@@ -206,13 +206,8 @@ impl<'a> IngressRuleCompiler<'a> {
                 continue;
             }
             self.rule_to(field, Some(host), prefix("/"), Vec::new());
-            // With nothing to apply, the rule only keeps wildcards off the host, and default backends still serve it.
-            let has_rules =
-                !ingress.options.location_snippet.is_empty() || ingress.options.variable_rules != Default::default();
-            if let Some(rule) =
-                self.rules.last_mut().filter(|rule| rule.filters.is_empty() && !rule.broken && !has_rules)
-            {
-                rule.matches.iter_mut().for_each(|one| one.path = PathMatch::Regex(NEVER.to_owned()));
+            if let Some(rule) = self.rules.last_mut() {
+                super::pathless::narrow(rule, &ingress.options);
             }
         }
     }

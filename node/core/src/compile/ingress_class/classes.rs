@@ -85,7 +85,7 @@ struct Roles {
     names: Vec<String>,
     /// Whether it restricts the host for other Ingresses too.
     closes: bool,
-    /// Whether it asks for client certificates.
+    /// Whether it asks for client certificates, or turns that off.
     verifies: bool,
     /// Whether it restricts access to its paths.
     restricts: bool,
@@ -106,7 +106,8 @@ impl Roles {
 
 fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
     if ingress.options.canary.is_some() {
-        let canary = |path| (host(path), Roles { canary: true, ..Roles::default() });
+        let (verifies, closes) = (ingress.options.tls.concerns_clients(), ingress.options.closes_hosts);
+        let canary = |path| (host(path), Roles { canary: true, verifies, closes, ..Roles::default() });
         return ingress.paths.iter().map(canary).collect();
     }
     let (default, expression) = (ingress.default_backend.is_some(), ingress.options.regex);
@@ -124,7 +125,7 @@ fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
         (roles.root, roles.plain, roles.expression) = (roles.root || root, !expression, expression);
     }
     for (name, roles) in all.iter_mut().filter(|(_, roles)| roles.plain || roles.expression) {
-        (roles.verifies, roles.tls) = (ingress.options.tls.clients.is_some(), !ingress.tls.is_empty());
+        (roles.verifies, roles.tls) = (ingress.options.tls.concerns_clients(), !ingress.tls.is_empty());
         roles.restricts = ingress.options.restricts_access();
         roles.passthrough = ingress.options.tls.passthrough && matches!(name, HostPattern::Exact(_));
     }
@@ -285,11 +286,10 @@ impl ClassState {
         all.find(|other| other.namespace == own.namespace && *other != own)
     }
 
-    /// Returns the Ingresses that an Ingress's client certificate settings may apply to.
-    pub(crate) fn sharing_client_certificates(&self, ingress: &Ingress) -> BTreeSet<Key> {
-        let hosts: BTreeSet<_> = ingress.options.tls.clients.iter().flat_map(|_| &ingress.paths).map(host).collect();
-        let uses = hosts.iter().filter_map(|host| self.hosts.get(host));
-        uses.flat_map(|uses| uses.mains().chain(uses.defaults.iter().map(RouteCandidate::key))).collect()
+    /// Returns the Ingresses that client certificate settings on a host may apply to.
+    pub(crate) fn sharing_client_certificates(&self, host: &HostPattern) -> impl Iterator<Item = Key> {
+        let uses = self.hosts.get(host).into_iter();
+        uses.flat_map(|uses| uses.mains().chain(uses.defaults.iter().map(RouteCandidate::key)))
     }
 
     /// Builds the implicit Gateway.

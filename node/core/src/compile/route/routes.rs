@@ -83,7 +83,9 @@ pub(crate) fn compile(
     let (unresolved, broken) = (body.unresolved, body.broken);
 
     let sessions = rules.iter().any(|rule| rule.session.is_some());
-    let needs = sessions.then_some(feature::SESSION_PERSISTENCE).into_iter().collect();
+    let forwards = parents.attachments.iter().any(|to| world.gateways.forwarding_certificates.contains(&to.gateway));
+    let forwards = (forwards && !key(&meta.object).kind.is_layer4()).then_some(feature::CLIENT_CERT);
+    let needs = sessions.then_some(feature::SESSION_PERSISTENCE).into_iter().chain(forwards).collect();
     let resource = (!parents.attachments.is_empty()).then_some(Resource::Route(Route {
         generation: meta.generation,
         created: meta.created,

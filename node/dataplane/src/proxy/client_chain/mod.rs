@@ -40,7 +40,9 @@ pub(crate) fn verify(chain: &[CertificateDer<'_>], bundle: &TrustBundle, depth: 
         let is_issued = roots.iter().any(|(_, root)| is_signed_by(&leaf, root, algorithms));
         return if is_issued { check_revocation(&leaf) } else { Err(ChainError::UnknownIssuer) };
     }
-    let anchors: Vec<_> = roots.iter().filter_map(|(der, _)| webpki::anchor_from_trusted_cert(der).ok()).collect();
+    // webpki would let any anchor issue certificates, even a client's own that the bundle lists.
+    let issuers = roots.iter().filter(|(_, root)| may_issue(root));
+    let anchors: Vec<_> = issuers.filter_map(|(der, _)| webpki::anchor_from_trusted_cert(der).ok()).collect();
     let presented = presented.iter().take(MAX_INTERMEDIATES).map(|der| CertificateDer::from(&der[..]));
     let intermediates: Vec<CertificateDer<'_>> = others.iter().map(|(der, _)| der.clone()).chain(presented).collect();
     let check_path = |path: &VerifiedPath<'_>| {
@@ -75,11 +77,14 @@ fn is_usable_by_client(certificate: &X509Certificate<'_>) -> bool {
         && certificate.extended_key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.client_auth))
 }
 
+fn may_issue(certificate: &X509Certificate<'_>) -> bool {
+    certificate.is_ca() || certificate.version() == X509Version::V1
+}
+
 fn is_signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>, algorithms: Algorithms) -> bool {
-    let may_issue = issuer.is_ca() || issuer.version() == X509Version::V1;
     // Name constraints are not evaluated here, so a CA that has them cannot vouch for such a certificate.
-    let may_issue = may_issue && matches!(issuer.name_constraints(), Ok(None));
-    if !may_issue || certificate.issuer().as_raw() != issuer.subject().as_raw() {
+    let may_vouch = may_issue(issuer) && matches!(issuer.name_constraints(), Ok(None));
+    if !may_vouch || certificate.issuer().as_raw() != issuer.subject().as_raw() {
         return false;
     }
     let key = issuer.public_key().raw.into();
