@@ -21,9 +21,11 @@ pub struct PresentedChain {
     pub(crate) sni: String,
     /// Empty if the client presented no certificate.
     chain: Vec<CertificateDer<'static>>,
-    /// The last verdict, with the trust bundle and the rules that led to it.
-    last: Mutex<Option<(Arc<Resource>, ClientCertificateRules, Arc<Verdict>)>>,
+    last: Mutex<Option<CachedVerdict>>,
 }
+
+/// A verdict, after the trust bundle and the rules that led to it.
+type CachedVerdict = (Arc<Resource>, ClientCertificateRules, Arc<Verdict>);
 
 /// A client's certificate, judged by one filter.
 #[derive(Debug)]
