@@ -37,9 +37,11 @@ pub struct ExternalHosts {
     servers: Arc<NameServers>,
     /// The other peers, whose addresses are those of their nodes.
     peers: PeerDirectory,
-    /// Each host with the time of its last use.
-    hosts: Mutex<HashMap<Arc<ExternalTarget>, (Arc<Host>, Instant)>>,
+    hosts: Mutex<HashMap<Arc<ExternalTarget>, UsedHost>>,
 }
+
+/// A host with the time of its last use.
+type UsedHost = (Arc<Host>, Instant);
 
 struct Host {
     /// Held while a lookup runs.
