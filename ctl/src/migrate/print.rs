@@ -37,7 +37,7 @@ pub fn summary(report: &Migration) -> String {
     let (errors, warnings) = (count(Severity::Error), count(Severity::Warning));
     if errors + warnings > 0 {
         let (errors, warnings) = (human::count(errors, "error"), human::count(warnings, "warning"));
-        let _ = write!(line, " For all of them: {errors}, {warnings}.");
+        let _ = write!(line, " Other problems: {errors}, {warnings}.");
     }
     line
 }
