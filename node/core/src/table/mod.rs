@@ -370,7 +370,8 @@ impl Table {
             // A class's default certificate serves clients that send no SNI or an unknown one, whatever host they want.
             let fits = |connected: &Listener| {
                 std::ptr::eq(connected, met)
-                    || ingress_hosts::is_class(gateway) && connected.hostname == HostPattern::Any
+                    || connected.hostname == HostPattern::Any
+                        && self.gateways.get(gateway).is_some_and(|of| of.tls_hosts)
             };
             let here = sni == head.host
                 || self.listener(gateway, port, Some(sni)).is_some_and(fits)
