@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::controller::Controller;
 use super::inventory::{Inventory, entries, items, name, namespace, text};
-use crate::output::migrate::Severity::{Error, Note, Warning};
+use crate::output::migrate::Severity::{self, Error, Note, Warning};
 use crate::output::migrate::Step;
 
 /// Parts of the keys of annotations that tools keep about one Service.
@@ -96,7 +96,13 @@ pub fn parameters(controller: &Controller, services: &[&Value], steps: &mut Vec<
             "is not copied, because two Services cannot share an address or name; move it when you switch",
         );
     }
-    if kind == "NodePort" {
+    check_ports(spec, step);
+    out
+}
+
+/// Reports the ports that the new Service does not reproduce.
+fn check_ports(spec: &Value, mut step: impl FnMut(Severity, &str, &str)) {
+    if spec["type"] == "NodePort" {
         step(Note, "spec.ports", "the new Service gets other node ports; update whatever connects to them");
     }
     for port in items(&spec["ports"]) {
@@ -111,5 +117,4 @@ pub fn parameters(controller: &Controller, services: &[&Value], steps: &mut Vec<
             step(Warning, "spec.ports", "the new Service has the ports 80 and 443; update clients that use others");
         }
     }
-    out
 }
