@@ -178,6 +178,11 @@ mod tests {
         let expected = Hello { instance: InstanceId(u64::MAX - 1), held: HELD, fence: 4, want_full: true };
         assert_eq!(read_hello(&greeting), Some(expected));
         let Some(Request::Ack(told)) = read("ack", &ack(&said())).message else { panic!("an acknowledgement") };
+        // Version 1 does not say which port could not be bound.
+        let mut expected = said();
+        expected.bind_errors.iter_mut().for_each(|error| error.port = None);
+        assert_eq!(read_ack(told), expected);
+        let Some(Request::Ack(told)) = ack(&said()).message else { panic!("an acknowledgement") };
         assert_eq!(read_ack(told), said());
         assert!(matches!(read("resend", &resend()).message, Some(Request::Resend(_))));
     }
