@@ -42,7 +42,7 @@ pub(crate) fn certificate(
     if !permitted(objects, (meta.object.kind, own), (ObjectKind::Secret, namespace, name)) {
         let message = format!(
             "Secret {namespace}/{name} is in another namespace; a ReferenceGrant in {namespace} must allow \
-             {}s of {own} to use it",
+             the kind {} of {own} to use it",
             meta.object.kind.name()
         );
         return Err(fail(codes::CERTIFICATE_NOT_PERMITTED, "namespace", "RefNotPermitted", message));
@@ -85,7 +85,7 @@ pub(crate) fn bundle(
     let object = format!("{} {namespace}/{name}", kind.name());
     if !permitted(objects, (from.kind, own), (kind, namespace, name)) {
         let message = format!(
-            "{object} is in another namespace; a ReferenceGrant in {namespace} must allow {}s of {own} to use it",
+            "{object} is in another namespace; a ReferenceGrant in {namespace} must allow the kind {} of {own} to use it",
             from.kind.name()
         );
         return Err(fail(codes::AUTHORITY_NOT_PERMITTED, "namespace", "RefNotPermitted", message));

@@ -66,7 +66,7 @@ pub(crate) fn resolve_external(
     if style != ReferenceStyle::Mesh && !permitted(&world.objects, from, (ObjectKind::Service, namespace, name)) {
         let message = format!(
             "Service {namespace}/{name} is in another namespace; a ReferenceGrant in {namespace} must allow \
-             {}s of {} to use it",
+             the kind {} of {} to use it",
             from.0.name(),
             from.1
         );
