@@ -120,6 +120,24 @@ spec:
                     minItems: 1
                     maxItems: 64
                     items: {type: string, maxLength: 49}
+              externalBackends:
+                description: >-
+                  Allows backends outside the cluster. It applies only in the parameters of a GatewayClass or an
+                  IngressClass.
+                type: object
+                properties:
+                  allowedRanges:
+                    description: >-
+                      Address ranges that are allowed although they are loopback, link-local, metadata, multicast or node
+                      addresses. The addresses of known pods and Services are never allowed.
+                    type: array
+                    maxItems: 64
+                    items: {type: string, maxLength: 49}
+                  enabled:
+                    description: >-
+                      Whether ExternalName Services and mirror targets outside the cluster are allowed, and whether an
+                      auth-url may have a private address.
+                    type: boolean
               headerRegexMatch:
                 description: >-
                   How the regular expressions in header matches of HTTPRoutes and GRPCRoutes apply. Partial, the default,
@@ -137,6 +155,118 @@ spec:
                   forwarded unless it could lead around an access rule or out of a rewritten prefix. The backend must then
                   guard against path traversal itself. A change applies to new connections.
                 type: boolean
+              ingress:
+                description: >-
+                  Settings for all Ingresses of the IngressClass that names this object. They replace the flags of an
+                  ingress-nginx controller. The objects may be in any namespace and need no ReferenceGrant.
+                type: object
+                properties:
+                  authServices:
+                    description: >-
+                      The Services that the auth-url annotation may name from any namespace.
+                    type: array
+                    maxItems: 64
+                    items:
+                      type: object
+                      required: [name]
+                      properties:
+                        name:
+                          description: Its name.
+                          type: string
+                          minLength: 1
+                          maxLength: 253
+                        namespace:
+                          description: Its namespace. The default is that of this object.
+                          type: string
+                          maxLength: 63
+                  configMap:
+                    description: >-
+                      The ConfigMap of an ingress-nginx controller (--configmap). Its keys apply as they did there.
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Its name.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      namespace:
+                        description: Its namespace. The default is that of this object.
+                        type: string
+                        maxLength: 63
+                  defaultBackend:
+                    description: >-
+                      The Service for requests that match no path, and for error pages (--default-backend-service).
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Its name.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      namespace:
+                        description: Its namespace. The default is that of this object.
+                        type: string
+                        maxLength: 63
+                  sslPassthrough:
+                    description: >-
+                      Whether the ssl-passthrough annotation applies. The default is true. Set it to false if the
+                      controller ran without --enable-ssl-passthrough.
+                    type: boolean
+                  defaultCertificate:
+                    description: >-
+                      The TLS Secret for hosts that have no certificate, and for clients that send no server name
+                      (--default-ssl-certificate).
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Its name.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      namespace:
+                        description: Its namespace. The default is that of this object.
+                        type: string
+                        maxLength: 63
+                  tcpServices:
+                    description: >-
+                      The ConfigMap that maps TCP ports to Services (--tcp-services-configmap).
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Its name.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      namespace:
+                        description: Its namespace. The default is that of this object.
+                        type: string
+                        maxLength: 63
+                  udpServices:
+                    description: >-
+                      The ConfigMap that maps UDP ports to Services (--udp-services-configmap).
+                    type: object
+                    required: [name]
+                    properties:
+                      name:
+                        description: Its name.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      namespace:
+                        description: Its namespace. The default is that of this object.
+                        type: string
+                        maxLength: 63
+              forwardClientCertificate:
+                description: >-
+                  What backends get of a client certificate that a listener has verified (RFC 9440). Leaf sets the
+                  Client-Cert header, and Chain also sets Client-Cert-Chain. With either, these headers are removed from
+                  every client's requests. The default is Disabled. A change applies to new connections.
+                type: string
+                enum: [Disabled, Leaf, Chain]
               preserveHeaderCase:
                 description: >-
                   Whether header names keep their case between HTTP/1.1 clients and HTTP/1.1 backends. By default they are
