@@ -249,8 +249,10 @@ proptest! {
                 let met = [&hosts, &oracle].map(|table| table.listener(&gateway_key(), 443, Some(sni)));
                 let met = met.map(|met| met.map(|met| (&met.hostname, &met.certificates)));
                 prop_assert_eq!(met[0], met[1], "{}", sni);
-                let answers = |table| NAMES.map(|host| decide(table, sni, host, None));
-                prop_assert_eq!(answers(&hosts), answers(&oracle), "{}", sni);
+                // Unlike a listener, the default certificate lets a client ask for any host.
+                let is_default = met[0].is_some_and(|(hostname, _)| *hostname == HostPattern::Any);
+                let expected = NAMES.map(|host| decide(&oracle, if is_default { host } else { sni }, host, None));
+                prop_assert_eq!(NAMES.map(|host| decide(&hosts, sni, host, None)), expected, "{}", sni);
             }
         }
     }

@@ -114,7 +114,8 @@ fn a_rule_without_paths_has_its_snippets() {
         let table = serve([with("rules", json!([{"host": "a.example"}]), bare), ingress("shop/cart", "/cart", &[])]);
         let (host, method, headers) = ("a.example", &http::Method::GET, &http::HeaderMap::new());
         let head = RequestHead { host, path, query: None, method, headers, sni: None, verified: None };
-        matches!(table.decide(&class_key(), 80, &head), Decision::Rule(found) if found.request_rules().is_some())
+        let holder = table.request_rules_of((&class_key(), 80), &head, &table.decide(&class_key(), 80, &head));
+        holder.is_some_and(|found| found.request_rules().is_some())
     };
     assert!(has_rules("configuration-snippet", "/x") && !has_rules("configuration-snippet", "/cart"));
     assert!(has_rules("server-snippet", "/x") && has_rules("server-snippet", "/cart"));
