@@ -12,7 +12,8 @@ use crate::filter::MatchedPath;
 use crate::sanitize::path::{assembled, escaped};
 use crate::snapshot::PathMatch;
 use crate::snapshot::rules::{AfterRewrite, Condition, Pattern, Replacement, Statement, Test};
-use crate::template::{RequestVariables, Template, Variable, Variables, escape};
+use crate::template::{RequestVariables, Template, Variable, Variables};
+use crate::sanitize::percent::escape;
 
 pub use plan::Plan;
 pub use reply::RuleReply;

@@ -11,6 +11,8 @@ use std::fmt;
 
 use http::HeaderValue;
 
+use crate::sanitize::percent::escape;
+
 pub use variable::{RequestVariables, Variable};
 
 /// The maximum length of a template.
@@ -144,15 +146,6 @@ fn split_name(text: &str) -> Result<(&str, &str), String> {
     }
     let is_group = text.starts_with(|c: char| c.is_ascii_digit());
     Ok(text.split_at(if is_group { 1 } else { text.find(|c| !is_name(c)).unwrap_or(text.len()) }))
-}
-
-/// Percent-encodes the bytes that `is_escaped` selects.
-pub fn escape(bytes: &[u8], is_escaped: impl Fn(u8) -> bool) -> Cow<'_, [u8]> {
-    if !bytes.iter().copied().any(&is_escaped) {
-        return Cow::Borrowed(bytes);
-    }
-    let escaped = |byte: &u8| if is_escaped(*byte) { format!("%{byte:02X}").into_bytes() } else { vec![*byte] };
-    Cow::Owned(bytes.iter().flat_map(escaped).collect())
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The sign-in URL of the first release, kept for its public API. The proxy expands a [`crate::template::Template`].
 
-use std::fmt::Write as _;
+use crate::sanitize::path::escaped;
+use crate::sanitize::percent::is_escaped_in_component;
 
 /// The variables allowed in a template. A name must precede any name that is its prefix.
 pub const VARIABLES: [&str; 6] =
@@ -19,7 +20,7 @@ pub fn sign_in(template: &str, scheme: &str, host: &str, target: &str) -> String
             continue;
         };
         match name {
-            "$escaped_request_uri" => escape(target, &mut filled),
+            "$escaped_request_uri" => filled.push_str(&escaped(target.as_bytes(), is_escaped_in_component)),
             "$request_uri" => filled.push_str(target),
             "$pass_access_scheme" | "$scheme" => filled.push_str(scheme),
             "$http_host" => filled.push_str(host),
@@ -36,18 +37,6 @@ fn strip_port(host: &str) -> &str {
     match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
         _ => host,
-    }
-}
-
-/// Percent-encodes everything but unreserved characters (RFC 3986 2.3).
-fn escape(text: &str, into: &mut String) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            into.push(char::from(byte));
-        } else {
-            // Writing to a String can't fail.
-            let _ = write!(into, "%{byte:02X}");
-        }
     }
 }
 

@@ -6,10 +6,12 @@ mod framing;
 mod headers;
 mod hops;
 pub mod path;
+pub mod percent;
 mod response;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::net::IpAddr;
 
 use http::{HeaderValue, Method, StatusCode, request};
@@ -85,6 +87,13 @@ pub struct Canonical {
     pub upgrade: Option<String>,
     /// The client waits for a 100 before it sends the body.
     pub waits: bool,
+}
+
+impl Canonical {
+    /// The host, with the port if the client sent one.
+    pub fn authority(&self) -> Cow<'_, str> {
+        self.port.map_or(Cow::Borrowed(&self.host), |port| Cow::Owned(format!("{}:{port}", self.host)))
+    }
 }
 
 /// The rejection of a message that must not be forwarded.

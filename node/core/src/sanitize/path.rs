@@ -7,6 +7,8 @@
 
 mod readings;
 
+use super::percent;
+
 pub use readings::decoded;
 pub(crate) use readings::{hides_dots, readings};
 
@@ -49,11 +51,7 @@ pub(super) fn printable_query(query: &str) -> String {
 
 /// Escapes the bytes that are not printable ASCII, and those that `also` selects.
 pub fn escaped(bytes: &[u8], also: impl Fn(u8) -> bool) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for &byte in bytes {
-        if byte.is_ascii_graphic() && !also(byte) { text.push(char::from(byte)) } else { push_escape(&mut text, byte) }
-    }
-    text
+    String::from_utf8_lossy(&percent::escape(bytes, |byte| !byte.is_ascii_graphic() || also(byte))).into_owned()
 }
 
 /// The fast path: whether the path has no escapes, no segment that starts with a dot, and no byte to escape.
@@ -137,10 +135,7 @@ fn escape(path: &[u8], at: usize) -> Option<u8> {
 }
 
 fn push_escape(text: &mut String, byte: u8) {
-    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-    text.push('%');
-    text.push(char::from(DIGITS[usize::from(byte >> 4)]));
-    text.push(char::from(DIGITS[usize::from(byte & 15)]));
+    text.extend(percent::triplet(byte).map(char::from));
 }
 
 /// RFC 3986 5.2.4 on a path that starts with `/`; leaving the root is an error.

@@ -3,7 +3,8 @@
 //! In nginx, `https://shop.example$1` sends a client to another site if the group is `.evil.example`, and so does `/$1`
 //! if it is `/evil.example`. Here a value is part of the host only where the template leaves room for it.
 
-use super::{MAX_EXPANDED, Part, Template, Variable, Variables, escape};
+use super::{MAX_EXPANDED, Part, Template, Variable, Variables};
+use crate::sanitize::percent::escape;
 
 const ENDS_AUTHORITY: [char; 3] = ['/', '?', '#'];
 

@@ -6,7 +6,8 @@ use std::net::IpAddr;
 use http::header::COOKIE;
 use http::{HeaderMap, Method};
 
-use super::{Variables, escape};
+use super::Variables;
+use crate::sanitize::percent::{escape, is_escaped_in_component};
 use crate::sanitize::Canonical;
 use crate::snapshot::Key;
 
@@ -118,7 +119,7 @@ impl Variables for RequestVariables<'_> {
         if let Some((_, value)) = self.set.iter().rfind(|(set, _)| set == variable) {
             return Cow::Borrowed(value);
         }
-        let Canonical { host, port, path, query, .. } = self.canonical;
+        let Canonical { host, path, query, .. } = self.canonical;
         let query = query.as_deref().unwrap_or_default();
         let owned = |text: String| Cow::Owned(text.into_bytes());
         let text: &str = match variable {
@@ -126,16 +127,14 @@ impl Variables for RequestVariables<'_> {
             Variable::Scheme => "http",
             Variable::Https if self.secure => "on",
             Variable::Host => host,
-            Variable::Authority => match port {
-                Some(port) => return owned(format!("{host}:{port}")),
-                None => host,
+            Variable::Authority => match self.canonical.authority() {
+                Cow::Borrowed(host) => host,
+                Cow::Owned(with_port) => return owned(with_port),
             },
             Variable::Port => return owned(self.port.to_string()),
             Variable::Method => self.method.as_str(),
             Variable::RequestUri => return Cow::Borrowed(self.target),
-            Variable::EscapedRequestUri => {
-                return escape(self.target, |byte| !byte.is_ascii_alphanumeric() && !b"-._~".contains(&byte));
-            }
+            Variable::EscapedRequestUri => return escape(self.target, is_escaped_in_component),
             Variable::Path => path,
             Variable::Query => query,
             Variable::QueryMark if !query.is_empty() => "?",

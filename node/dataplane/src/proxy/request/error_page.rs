@@ -16,19 +16,10 @@ use crate::proxy::upstream::attempt::Sender;
 use crate::proxy::upstream::destination::upstream_tls;
 use crate::proxy::upstream::forward::{self, Forward};
 use crate::proxy::upstream::retry::RetryPolicy;
+use crate::proxy::upstream::subrequest::remove_body_headers;
 
-/// Headers about the client's body or an upgrade, neither of which the error backend gets.
-const OMITTED: [HeaderName; 9] = [
-    header::CONNECTION,
-    header::CONTENT_ENCODING,
-    header::CONTENT_LENGTH,
-    header::CONTENT_TYPE,
-    header::EXPECT,
-    header::TE,
-    header::TRAILER,
-    header::TRANSFER_ENCODING,
-    header::UPGRADE,
-];
+/// Headers that ask for an upgrade or for trailers, neither of which the error backend is asked for.
+const OMITTED: [HeaderName; 3] = [header::CONNECTION, header::TE, header::UPGRADE];
 
 /// Headers of the error that the client needs with the page too.
 const KEPT: [HeaderName; 3] = [header::CONNECTION, header::SET_COOKIE, header::WWW_AUTHENTICATE];
@@ -109,10 +100,10 @@ fn headers(
     backend: &ErrorBackend,
 ) -> HeaderMap {
     let mut headers = original.clone();
+    remove_body_headers(&mut headers);
     OMITTED.iter().for_each(|name| drop(headers.remove(name)));
     describe_error(code, backend, routed.matched.route, &mut headers);
-    let host = &routed.canonical.host;
-    let host = routed.canonical.port.map_or_else(|| host.clone(), |port| format!("{host}:{port}"));
+    let host = routed.canonical.authority();
     for (name, value) in [("x-original-uri", target), ("host", host.as_bytes())] {
         headers.insert(name, HeaderValue::from_bytes(value).unwrap_or_else(|_| HeaderValue::from_static("")));
     }

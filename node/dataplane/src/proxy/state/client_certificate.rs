@@ -1,12 +1,13 @@
 //! What a connection remembers of its client's certificate, for filters and for pods.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use meshgate_core::route_regex::{RegexCache, RegexContext};
+use meshgate_core::sanitize::path::escaped;
+use meshgate_core::sanitize::percent::is_escaped_in_component;
 use meshgate_core::snapshot::{CertificateForwarding, ClientCertificateRules, Resource};
 use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
@@ -78,15 +79,8 @@ impl PresentedChain {
 fn escaped_pem(der: &[u8]) -> String {
     // 48 bytes fill one line of 64 characters.
     let lines: String = der.chunks(48).map(|line| BASE64.encode(line) + "\n").collect();
-    let mut escaped = String::new();
-    for byte in format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n").bytes() {
-        if byte.is_ascii_alphanumeric() || byte == b'-' {
-            escaped.push(char::from(byte));
-        } else {
-            let _ = write!(escaped, "%{byte:02X}");
-        }
-    }
-    escaped
+    let pem = format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n");
+    escaped(pem.as_bytes(), is_escaped_in_component)
 }
 
 /// Replaces the client's headers of these names. With `underscores`, spellings with `_` are removed too, because many

@@ -307,7 +307,7 @@ impl AttemptTimeouts<'_> {
     }
 
     /// How long the attempt may now go without progress.
-    fn patience(&self) -> Duration {
+    fn idle_timeout(&self) -> Duration {
         let idle = self.idle.unwrap_or_default();
         match self.send {
             Some(send) if !self.body.is_complete() => match self.body.awaited() || self.body.read() == 0 {
@@ -359,7 +359,7 @@ impl AttemptTimeouts<'_> {
             }
             let progress = (body.read(), body.is_complete());
             quiet = if progress == seen { quiet + *limit } else { Duration::ZERO };
-            if progress == seen && quiet >= self.patience() && (body.awaited() || !of_client) {
+            if progress == seen && quiet >= self.idle_timeout() && (body.awaited() || !of_client) {
                 return Poll::Ready(Err(AttemptError::TimedOut));
             }
             seen = progress;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use http::{request, response};
+use http::{HeaderMap, HeaderName, header, request, response};
 use http_body_util::BodyExt;
 use meshgate_core::balance::{PickRequest, Picked, pick};
 use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls};
@@ -146,6 +146,19 @@ impl Subrequest {
             Picked::Full | Picked::Nothing => None,
         }
     }
+}
+
+/// Removes the headers that describe the client's body, for a request that is sent without it.
+pub(crate) fn remove_body_headers(headers: &mut HeaderMap) {
+    const BODY_HEADERS: [HeaderName; 6] = [
+        header::CONTENT_ENCODING,
+        header::CONTENT_LENGTH,
+        header::CONTENT_TYPE,
+        header::EXPECT,
+        header::TRAILER,
+        header::TRANSFER_ENCODING,
+    ];
+    BODY_HEADERS.iter().for_each(|name| drop(headers.remove(name)));
 }
 
 /// Reads and discards a response body, up to [`MAX_DISCARD`] bytes.

@@ -8,16 +8,7 @@ use meshgate_core::template::{Template, Variable, Variables};
 
 use super::variables::AuthVariables;
 use crate::proxy::filter::FilteredRequest;
-
-/// Headers that describe the client's body, which the service does not get.
-const BODY_HEADERS: [HeaderName; 6] = [
-    header::CONTENT_ENCODING,
-    header::CONTENT_LENGTH,
-    header::CONTENT_TYPE,
-    header::EXPECT,
-    header::TRAILER,
-    header::TRANSFER_ENCODING,
-];
+use crate::proxy::upstream::subrequest::remove_body_headers;
 
 /// Headers in which other proxies describe the request. A service that supports those proxies too may prefer them.
 const OTHER_DESCRIPTIONS: [&str; 3] = ["x-original-uri", "x-forwarded-uri", "x-forwarded-method"];
@@ -31,7 +22,7 @@ pub(super) fn build(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Optio
     head.method = auth.method.as_ref().map_or(Ok(Method::GET), |name| Method::from_bytes(name.as_bytes())).ok()?;
     head.uri = options.path.as_ref().map_or_else(|| auth.path.parse().ok(), |path| expand_path(path, &variables))?;
     let headers = &mut head.headers;
-    BODY_HEADERS.iter().for_each(|name| drop(headers.remove(name)));
+    remove_body_headers(headers);
     OTHER_DESCRIPTIONS.iter().for_each(|name| drop(headers.remove(*name)));
     remove_lookalikes(headers, |name| {
         ["x-original-", "x-forwarded-", "x-auth-request-", "x-sent-from"].iter().any(|start| name.starts_with(start))
