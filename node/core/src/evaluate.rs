@@ -10,10 +10,10 @@ use std::borrow::Cow;
 
 use crate::filter::MatchedPath;
 use crate::sanitize::path::{assembled, escaped};
+use crate::sanitize::percent::escape;
 use crate::snapshot::PathMatch;
 use crate::snapshot::rules::{AfterRewrite, Condition, Pattern, Replacement, Statement, Test};
 use crate::template::{RequestVariables, Template, Variable, Variables};
-use crate::sanitize::percent::escape;
 
 pub use plan::Plan;
 pub use reply::RuleReply;

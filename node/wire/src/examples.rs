@@ -106,9 +106,12 @@ pub fn configured() -> Resource {
     let user_agents = it::ValuePatterns::new(vec!["Crawler".into()], vec!["(?i)bot".into()]).unwrap();
     let blocklist = it::Blocklist { clients: vec!["192.0.2.0/24".parse().unwrap()], user_agents, ..Default::default() };
     let coding = it::CodingSettings { coding: it::Coding::Brotli, level: 4, min_length: 20, types: vec!["*".into()] };
-    let set = vec![("x-host".to_owned(), meshgate_core::template::Template::parse("at $host").unwrap())];
-    let defaults =
-        it::ResponseDefaults { hide: vec!["server".into()], hsts: Some("max-age=1".into()), set: set.clone() };
+    let set = vec![("x-host".parse().unwrap(), meshgate_core::template::Template::parse("at $host").unwrap())];
+    let defaults = it::ResponseDefaults {
+        hide: vec!["server".parse().unwrap()],
+        hsts: "max-age=1".parse().ok(),
+        set: set.clone(),
+    };
     let traffic = it::TrafficSettings {
         filters: vec![
             it::Filter::Block(Box::new(blocklist)),

@@ -124,7 +124,7 @@ fn an_empty_map_brings_the_defaults_of_ingress_nginx() {
     assert_eq!((upload(&world), world.found()), (413, vec![]));
     assert_eq!(world.route().rules[0].timeouts.idle, Some(Duration::from_secs(60)));
     let [Filter::ResponseDefaults(defaults)] = &world.traffic().filters[..] else { panic!("{:?}", world.traffic()) };
-    assert_eq!(defaults.hsts.as_deref(), Some("max-age=31536000; includeSubDomains"));
+    assert_eq!(defaults.hsts.as_ref().unwrap(), "max-age=31536000; includeSubDomains");
     assert!(world.route().needs.is_empty(), "older peers can serve it");
     for (own, status) in [("0", ADMITTED), ("2m", ADMITTED), ("lots", 413)] {
         world.put(ingress(&[("proxy-body-size", own)]));

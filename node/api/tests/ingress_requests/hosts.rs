@@ -108,6 +108,25 @@ fn a_rule_without_paths_has_its_annotations_and_gives_way() {
 }
 
 #[test]
+fn a_rule_without_paths_ends_at_the_default_backend_of_the_class() {
+    let reply = |spec: Value, client: [u8; 4]| {
+        let bare = with("rules", json!([{"host": "a.example"}]), ingress("shop/bare", "/", &[OFFICE]));
+        let pods = json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+            "metadata": {"name": "web", "namespace": "team", "labels": {"kubernetes.io/service-name": "web"}},
+            "ports": [{"port": 8080}], "endpoints": [{"addresses": ["10.1.0.1"]}],
+        });
+        let sender = meshgate_core::table::Sender { address: Some(client.into()), ..Default::default() };
+        let (parts, ()) = http::Request::get("http://a.example/x").body(()).unwrap().into_parts();
+        compile(spec, [bare, pods]).0.explain_from(&sender, parts, |_| true).unwrap()[0].forecast.reply
+    };
+    let default_backend = || json!({"ingress": {"defaultBackend": {"namespace": "team", "name": "web"}}});
+    assert_eq!(reply(default_backend(), [10, 0, 0, 1]), None);
+    assert_eq!(reply(default_backend(), [192, 0, 2, 1]), Some((403, "client_denied")));
+    assert_eq!(reply(json!({}), [10, 0, 0, 1]), Some((404, "no_route")));
+}
+
+#[test]
 fn a_rule_without_paths_has_its_snippets() {
     let has_rules = |name: &str, path: &str| {
         let bare = ingress("shop/bare", "/", &[(name, "return 301 https://new.example$request_uri;")]);

@@ -15,7 +15,7 @@ pub enum Filter {
     /// HSTS, and hidden and added headers, for all responses.
     ResponseDefaults(Box<ResponseDefaults>),
     /// Headers that are set on all requests. An empty value removes the header.
-    RequestDefaults(Vec<(String, crate::template::Template)>),
+    RequestDefaults(Vec<(http::HeaderName, crate::template::Template)>),
     /// `RequestHeaderModifier`.
     RequestHeaders(HeaderModifier),
     /// `ResponseHeaderModifier`.

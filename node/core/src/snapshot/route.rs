@@ -230,7 +230,20 @@ pub enum BackendTarget {
     },
 }
 
+/// The reason in [`BackendTarget::no_paths`].
+const NO_PATHS: &str = "NoPaths";
+
 impl BackendTarget {
+    /// The backend of an Ingress's host without paths. Its requests go to the rule's fallback, or else get 404.
+    pub fn no_paths() -> Self {
+        BackendTarget::Invalid { reason: NO_PATHS.to_owned() }
+    }
+
+    /// Whether it is [`BackendTarget::no_paths`].
+    pub fn is_no_paths(&self) -> bool {
+        matches!(self, BackendTarget::Invalid { reason } if reason == NO_PATHS)
+    }
+
     /// The target as `meshctl routes` shows it.
     pub(crate) fn summary(&self) -> String {
         match self {

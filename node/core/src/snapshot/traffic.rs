@@ -1,6 +1,6 @@
 //! Settings that apply to all traffic of a Gateway, whichever route serves it.
 
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::{ClientLimits, Filter};
 use crate::template::Template;
@@ -93,9 +93,9 @@ impl Forwarding {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ResponseDefaults {
     /// Headers that are removed from backends' responses.
-    pub hide: Vec<String>,
+    pub hide: Vec<HeaderName>,
     /// `Strict-Transport-Security`, for connections whose TLS the Gateway terminates.
-    pub hsts: Option<String>,
+    pub hsts: Option<HeaderValue>,
     /// Headers that are set. An empty value removes the header.
-    pub set: Vec<(String, Template)>,
+    pub set: Vec<(HeaderName, Template)>,
 }

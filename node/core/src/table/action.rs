@@ -34,6 +34,11 @@ impl Action {
         self.timeouts.as_deref().copied().unwrap_or_default()
     }
 
+    /// Whether the rule is that of an Ingress's host without paths.
+    pub fn has_no_paths(&self) -> bool {
+        self.backends.first().is_some_and(|backend| backend.target.is_no_paths())
+    }
+
     /// Whether this action enforces an access rule that `other` does not. A broken rule counts as rejecting everything.
     pub(super) fn is_stricter_than(&self, other: &Action) -> bool {
         let is_missing = |filter: &Filter| filter.is_guard() && !other.filters.contains(filter);

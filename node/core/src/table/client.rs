@@ -29,7 +29,12 @@ pub fn forwarded_tls(headers: &HeaderMap) -> Option<bool> {
 impl Table {
     /// The traffic settings for a route's requests. Only an IngressClass has any, so other routes need no lookup.
     pub fn traffic(&self, gateway: &Key, route: &Key) -> Option<&TrafficSettings> {
-        if route.kind == Kind::Ingress { self.parameters(gateway)?.traffic.as_deref() } else { None }
+        if route.kind == Kind::Ingress { self.gateway_traffic(gateway) } else { None }
+    }
+
+    /// The traffic settings of a Gateway, which also apply to the requests that match no route.
+    pub fn gateway_traffic(&self, gateway: &Key) -> Option<&TrafficSettings> {
+        self.parameters(gateway)?.traffic.as_deref()
     }
 
     /// The first pod by name that runs as a service account and has an address of its own, with that address.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use http::header::HOST;
 use http::uri::Scheme;
-use http::{HeaderValue, Uri, Version, request};
+use http::{HeaderValue, StatusCode, Uri, Version, request};
 
 use super::client::{forwarded_tls, trusted_ranges};
 use super::forecast::{Forecast, Reply, RoutedRequest};
@@ -230,6 +230,11 @@ impl Table {
             plan
         });
         let matched = match decision {
+            Decision::Reject(StatusCode::NOT_FOUND, why) => {
+                let forecast = Forecast::unrouted(self, gateway, client, head.headers);
+                let rejected = rejection((gateway, port), forecast.reply.unwrap_or((404, why)), tried);
+                return Some(RouteExplanation { forecast, ..rejected });
+            }
             Decision::Reject(status, why) => return Some(rejection((gateway, port), (status.as_u16(), why), tried)),
             Decision::Rule(matched) => matched,
         };

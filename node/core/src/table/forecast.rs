@@ -6,19 +6,20 @@
 use std::net::IpAddr;
 
 use http::header::{AUTHORIZATION, CONTENT_LENGTH};
-use http::request;
+use http::{HeaderMap, request};
 
 use super::{Denial, Endpoint, Flow, Matched, Origin, ServicePort, Table};
 use crate::evaluate::Plan;
 use crate::filter::{apply_rewrite, preflight};
 use crate::sanitize::Cidr;
 use crate::snapshot::{Authorities, Backend, BackendTarget, BasicAuth, ExternalAuth, Filter, Key, Kind, Transport};
-use crate::snapshot::{ErrorPages, ExternalTarget};
+use crate::snapshot::{Blocklist, ErrorPages, ExternalTarget};
 
 /// The status and reason of a local reply.
 pub type Reply = (u16, &'static str);
 
 const RULE_BROKEN: Reply = (500, "rule_broken");
+const NO_ROUTE: Reply = (404, "no_route");
 const CLIENT_BLOCKED: Reply = (403, "client_blocked");
 const CLIENT_DENIED: Reply = (403, "client_denied");
 const UNAUTHORIZED: Reply = (401, "unauthorized");
@@ -72,6 +73,27 @@ impl Table {
 }
 
 impl Forecast {
+    /// The response to a request that matches no route. The Gateway's blocklists still apply.
+    pub(super) fn unrouted(table: &Table, gateway: &Key, client: Option<IpAddr>, headers: &HeaderMap) -> Self {
+        let mut forecast = Forecast::default();
+        let mut filters = table.gateway_traffic(gateway).into_iter().flat_map(|traffic| &traffic.filters);
+        let blocked = filters.find_map(|filter| match filter {
+            Filter::Block(list) => forecast.blocklist(list, client, headers).err(),
+            _ => None,
+        });
+        Forecast { reply: blocked.or(Some(NO_ROUTE)), ..forecast }
+    }
+
+    fn blocklist(&mut self, list: &Blocklist, client: Option<IpAddr>, headers: &HeaderMap) -> Result<(), Reply> {
+        if list.blocks_headers(headers) || client.is_some_and(|client| list.blocks_client(client)) {
+            return Err(CLIENT_BLOCKED);
+        }
+        if client.is_none() && !list.clients.is_empty() {
+            self.may_get(CLIENT_BLOCKED, "if the source address is blocked");
+        }
+        Ok(())
+    }
+
     pub(super) fn may_get(&mut self, reply: Reply, condition: impl Into<String>) {
         self.possible.push(PossibleReply { reply, condition: condition.into(), percent: None });
     }
@@ -196,14 +218,7 @@ impl RoutedRequest<'_> {
     fn access(&self, filter: &Filter, forecast: &mut Forecast) -> Result<(), Reply> {
         let headers = &self.parts.headers;
         match filter {
-            Filter::Block(list) if list.blocks_headers(headers) => return Err(CLIENT_BLOCKED),
-            Filter::Block(list) => match self.client {
-                Some(client) if list.blocks_client(client) => return Err(CLIENT_BLOCKED),
-                None if !list.clients.is_empty() => {
-                    forecast.may_get(CLIENT_BLOCKED, "if the source address is blocked")
-                }
-                _ => {}
-            },
+            Filter::Block(list) => forecast.blocklist(list, self.client, headers)?,
             Filter::Compress(_) | Filter::ResponseDefaults(_) | Filter::RequestDefaults(_) => {}
             Filter::Limits(limits) => {
                 let status = self.traffic().and_then(|traffic| traffic.limit_status(limits)).unwrap_or(503);
@@ -258,9 +273,6 @@ impl RoutedRequest<'_> {
         if action.broken {
             return Err(RULE_BROKEN);
         }
-        if action.backends.is_empty() && self.matched.route.kind == Kind::Ingress {
-            return Err((404, "no_route"));
-        }
         let weighted = action.backends.iter().filter(|backend| backend.weight > 0);
         let results: Vec<_> = weighted.map(|backend| (backend, self.send(backend, forecast))).collect();
         let (_, heaviest) = results.iter().max_by_key(|(backend, _)| backend.weight).ok_or((500, "no_backend"))?;
@@ -280,6 +292,7 @@ impl RoutedRequest<'_> {
         let port = match (fallback.or_else(|| Some(self.table.resolve(backend)?.2)), &backend.target) {
             (Some(port), _) => Ok(port),
             (None, BackendTarget::External(target)) => Err(target),
+            (None, target) if target.is_no_paths() => return Err(NO_ROUTE),
             (None, _) => return Err((500, "backend_invalid")),
         };
         if backend.filters.iter().any(Filter::is_guard) {

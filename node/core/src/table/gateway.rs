@@ -36,6 +36,8 @@ pub(super) struct ListenerEntry {
     pub(super) hosts: Hosts,
     /// Set for the listeners of an IngressClass.
     pub(super) ingress: Option<Box<IngressHosts>>,
+    /// The matches that hold request rules for the unmatched paths of their hosts, if there have been any.
+    pub(super) unmatched: Option<Box<Hosts>>,
 }
 
 /// Maps ports, hostnames and names to positions in [`GatewayEntry::listeners`]. Route changes do not affect it.
@@ -113,10 +115,16 @@ impl GatewayEntry {
         let listeners = gateway.listeners.iter().chain(&passthrough).map(|listener| {
             let known = old.and_then(|old| old.at(*old.index.names.get(&listener.name)?.first()?));
             let ingress = is_class(key).then(Box::default);
-            let mut entry = ListenerEntry { listener: Arc::new(listener.clone()), hosts: Hosts::default(), ingress };
+            let mut entry = ListenerEntry {
+                listener: Arc::new(listener.clone()),
+                hosts: Hosts::default(),
+                ingress,
+                unmatched: None,
+            };
             match known {
                 Some(known) => {
                     (entry.hosts, entry.ingress) = (known.hosts.clone(), known.ingress.clone());
+                    entry.unmatched.clone_from(&known.unmatched);
                     *touched += entry.reroute(key, &changed);
                 }
                 None => {
@@ -264,7 +272,9 @@ impl ListenerEntry {
     /// The indexes that hold a candidate.
     fn indexes(&mut self, candidate: &Candidate) -> impl Iterator<Item = &mut Hosts> + use<'_> {
         let subsets = self.ingress.as_mut().map(|ingress| ingress.subsets(candidate));
-        std::iter::once(&mut self.hosts).chain(subsets.into_iter().flatten())
+        let unmatched =
+            if candidate.is_for_unmatched() { Some(&mut **self.unmatched.get_or_insert_default()) } else { None };
+        std::iter::once(&mut self.hosts).chain(subsets.into_iter().flatten()).chain(unmatched)
     }
 
     /// The candidates that a route contributes to each host of this listener. If several of its hostnames lead to the

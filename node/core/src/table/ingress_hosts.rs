@@ -55,7 +55,8 @@ impl ListenerEntry {
         let (method, headers) = (&Method::GET, &HeaderMap::new());
         let head = RequestHead { host: name, path: "/", query: None, method, headers, sni: None, verified: None };
         // A redirect of `/`, such as `app-root`, has no backend.
-        paths.sorted().into_iter().find(|one| !one.rule.action.backends.is_empty() && one.mismatch(&head).is_none())
+        let serves = |action: &Action| !action.backends.is_empty() && !action.has_no_paths();
+        paths.sorted().into_iter().find(|one| serves(&one.rule.action) && one.mismatch(&head).is_none())
     }
 }
 

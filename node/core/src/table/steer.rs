@@ -2,11 +2,19 @@
 
 use http::StatusCode;
 
+use super::path::Candidate;
 use super::{Decision, Matched, RequestHead, Table};
 use crate::evaluate::{self, Plan, RuleReply, Site};
 use crate::snapshot::rules::{RequestRules, UNMATCHED};
 use crate::snapshot::{Filter, HostPattern, Key, Kind, PathMatch, Rule};
 use crate::template::RequestVariables;
+
+impl Candidate {
+    /// Whether it holds the request rules for the unmatched paths of its host.
+    pub(super) fn is_for_unmatched(&self) -> bool {
+        matches!(&self.compiled().path, PathMatch::Exact(path) if path == UNMATCHED)
+    }
+}
 
 impl<'t> Matched<'t> {
     /// The request rules of the route rule.
@@ -20,12 +28,8 @@ impl<'t> Matched<'t> {
     /// The route rule as request rules see it.
     pub fn site(&self) -> Site<'t> {
         let statements = self.request_rules().map_or(&[][..], |rules| rules.path.as_slice());
-        let path = Some(&self.by.compiled().path).filter(|_| !self.is_for_unmatched());
+        let path = Some(&self.by.compiled().path).filter(|_| !self.by.is_for_unmatched());
         Site { statements, path, matched: self.path() }
-    }
-
-    fn is_for_unmatched(&self) -> bool {
-        matches!(&self.by.compiled().path, PathMatch::Exact(path) if path == UNMATCHED)
     }
 
     /// Whether it is the default backend of the class, or one for all hosts.
@@ -50,13 +54,20 @@ impl Table {
         let holder = match decision {
             Decision::Rule(matched) if !matched.is_last_resort() => *matched,
             Decision::Reject(status, _) if *status != StatusCode::NOT_FOUND => return None,
-            _ => match (self.decide(gateway, port, &RequestHead { path: UNMATCHED, ..*head }), decision) {
-                (Decision::Rule(matched), _) if matched.is_for_unmatched() => matched,
-                (_, Decision::Rule(matched)) => *matched,
-                _ => return None,
-            },
+            Decision::Rule(matched) => self.rule_for_unmatched((gateway, port), head).unwrap_or(*matched),
+            Decision::Reject(..) => self.rule_for_unmatched((gateway, port), head)?,
         };
         holder.request_rules().filter(|_| !holder.action.broken).map(|_| holder)
+    }
+
+    /// The rule for the unmatched paths of a request's host. Only a host that has one is routed again.
+    fn rule_for_unmatched(&self, (gateway, port): (&Key, u16), head: &RequestHead<'_>) -> Option<Matched<'_>> {
+        let hosts = self.gateways.get(gateway)?.listener(port, head.host)?.unmatched.as_ref()?;
+        hosts.find(head.host, Some)?;
+        match self.decide(gateway, port, &RequestHead { path: UNMATCHED, ..*head }) {
+            Decision::Rule(matched) if matched.by.is_for_unmatched() => Some(matched),
+            _ => None,
+        }
     }
 
     /// Runs the request rules of `holder`. Returns the route rule that then serves the request, or `None` if the first

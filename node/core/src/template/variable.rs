@@ -7,8 +7,8 @@ use http::header::COOKIE;
 use http::{HeaderMap, Method};
 
 use super::Variables;
-use crate::sanitize::percent::{escape, is_escaped_in_component};
 use crate::sanitize::Canonical;
+use crate::sanitize::percent::{escape, is_escaped_in_component};
 use crate::snapshot::Key;
 
 /// A variable of nginx or ingress-nginx.

@@ -126,6 +126,11 @@ impl LocalReply {
     }
 }
 
+/// The reply to a request that no route serves.
+pub fn no_route() -> LocalReply {
+    LocalReply::rejected(StatusCode::NOT_FOUND, "no_route")
+}
+
 /// The reply to a request that `sanitize` refused.
 pub fn refused(refused: meshgate_core::sanitize::Refused) -> LocalReply {
     let text = "the request is invalid or uses an unsupported HTTP feature; do not retry it unchanged";

@@ -121,6 +121,7 @@ async fn a_server_snippet_also_covers_hosts_without_paths_and_default_backends()
         ingress("default/app", "a.test", &["/"], "a", &[]),
         pathless("default/server", "b.test", &[("server-snippet", "return 301 https://a.test$request_uri;")]),
         pathless("default/location", "c.test", &[("configuration-snippet", "return 410;")]),
+        pathless("default/headers", "f.test", &[("configuration-snippet", "add_header X-A b always;")]),
         with_default,
     ];
     let (mesh, address) = serve(objects, &[("a", pod.address)]).await;
@@ -130,6 +131,8 @@ async fn a_server_snippet_also_covers_hosts_without_paths_and_default_backends()
     {
         assert_eq!(get(address, &format!("http://{url}")).await.status, status, "{url}");
     }
+    let unserved = get(address, "http://f.test/x").await;
+    assert_eq!((unserved.status.as_u16(), unserved.header("x-a")), (404, "b"));
     mesh.stop().await;
 }
 

@@ -57,8 +57,8 @@ fn received(answer: &Answer, name: &str) -> Option<String> {
     answer.text().lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
 }
 
-fn templates(headers: &[(&str, &str)]) -> Vec<(String, Template)> {
-    headers.iter().map(|(name, value)| ((*name).to_owned(), Template::parse(value).unwrap())).collect()
+fn templates(headers: &[(&str, &str)]) -> Vec<(http::HeaderName, Template)> {
+    headers.iter().map(|(name, value)| (name.parse().unwrap(), Template::parse(value).unwrap())).collect()
 }
 
 #[tokio::test]
@@ -81,7 +81,8 @@ async fn requests_get_an_id_and_the_default_headers() {
 async fn default_headers_are_on_responses_and_on_local_replies() {
     let (pod, _) = scripted(|_, _, _| response(200, "X-Powered-By: php\r\nX-Site: pod\r\n", "ok")).await;
     let set = templates(&[("x-site", "$host")]);
-    let defaults = ResponseDefaults { hide: vec!["x-powered-by".into()], hsts: Some("max-age=1".into()), set };
+    let defaults =
+        ResponseDefaults { hide: vec!["x-powered-by".parse().unwrap()], hsts: "max-age=1".parse().ok(), set };
     let user_agents = ValuePatterns::new(Vec::new(), vec!["bot".into()]).unwrap();
     let block = Filter::Block(Box::new(Blocklist { user_agents, ..Blocklist::default() }));
     let traffic = with(vec![block, Filter::ResponseDefaults(Box::new(defaults))]);
@@ -99,6 +100,27 @@ async fn default_headers_are_on_responses_and_on_local_replies() {
     assert_eq!(last, 429);
     configure(&mut mesh, traffic).await;
     assert_eq!(ask(address, "/limited", &[]).await.status, 503);
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn requests_without_a_route_meet_the_blocklist_and_get_the_default_headers() {
+    let backend = Backend::start("a").await;
+    let defaults = ResponseDefaults { set: templates(&[("x-site", "$host")]), ..ResponseDefaults::default() };
+    let user_agents = ValuePatterns::new(Vec::new(), vec!["bot".into()]).unwrap();
+    let block = Filter::Block(Box::new(Blocklist { user_agents, ..Blocklist::default() }));
+    let (mut mesh, address) =
+        serve(backend.address, with(vec![block, Filter::ResponseDefaults(Box::new(defaults))])).await;
+    mesh.resources.all.remove(&Key::new(Kind::Ingress, "default", "shop"));
+    mesh.apply().await;
+    let table = mesh.resources.table(1);
+    for (agent, status) in [("a browser", 404), ("a robot", 403)] {
+        let answer = ask(address, "/", &[("user-agent", agent)]).await;
+        assert_eq!((answer.status.as_u16(), answer.header("x-site")), (status, "s"));
+        let (parts, ()) = http::Request::get("http://s/").header("user-agent", agent).body(()).unwrap().into_parts();
+        let explained = table.explain_from(&Default::default(), parts, |_| true).unwrap();
+        assert_eq!(explained[0].forecast.reply.map(|(status, _)| status), Some(status));
+    }
     mesh.stop().await;
 }
 
@@ -124,11 +146,16 @@ async fn responses_over_tls_get_hsts() {
     let (mut mesh, address, _) = crate::tls::two_hosts(Options::default(), &backend).await;
     let route = mesh.resources.all.remove(&route_key("a")).unwrap();
     mesh.resources.put(Key::new(Kind::Ingress, "default", "a"), (*route).clone());
-    let defaults = ResponseDefaults { hsts: Some("max-age=1".into()), ..ResponseDefaults::default() };
+    let defaults = ResponseDefaults { hsts: "max-age=1".parse().ok(), ..ResponseDefaults::default() };
     configure(&mut mesh, with(vec![Filter::ResponseDefaults(Box::new(defaults))])).await;
     let stream = crate::tls::connect(address, "a.example", &[], &rustls::version::TLS13).await.unwrap();
     let answer = Client::h1_over(stream).await.get("https://a.example/").await;
     assert_eq!((answer.status.as_u16(), answer.header("strict-transport-security")), (200, "max-age=1"));
+    mesh.resources.all.remove(&Key::new(Kind::Ingress, "default", "a"));
+    mesh.apply().await;
+    let stream = crate::tls::connect(address, "a.example", &[], &rustls::version::TLS13).await.unwrap();
+    let answer = Client::h1_over(stream).await.get("https://a.example/").await;
+    assert_eq!((answer.status.as_u16(), answer.header("strict-transport-security")), (404, "max-age=1"));
     mesh.stop().await;
 }
 

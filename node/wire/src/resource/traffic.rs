@@ -1,5 +1,6 @@
 //! A Gateway's traffic settings and their filters, to messages and back.
 
+use http::HeaderName;
 use meshgate_core::filter::modifiable;
 use meshgate_core::snapshot::{
     Blocklist, Coding, CodingSettings, Compression, Forwarding, PortSettings, ResponseDefaults, ValuePatterns,
@@ -40,11 +41,13 @@ pub(super) mod encode {
     }
 
     pub(in crate::resource) fn response_defaults(defaults: &ResponseDefaults) -> pb::ResponseDefaults {
-        pb::ResponseDefaults { hide: defaults.hide.clone(), hsts: defaults.hsts.clone(), set: headers(&defaults.set) }
+        let hide = defaults.hide.iter().map(ToString::to_string).collect();
+        let hsts = defaults.hsts.as_ref().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+        pb::ResponseDefaults { hide, hsts, set: headers(&defaults.set) }
     }
 
-    pub(in crate::resource) fn headers(headers: &[(String, Template)]) -> Vec<pb::Header> {
-        headers.iter().map(|(name, value)| pb::Header { name: name.clone(), value: value.to_string() }).collect()
+    pub(in crate::resource) fn headers(headers: &[(HeaderName, Template)]) -> Vec<pb::Header> {
+        headers.iter().map(|(name, value)| pb::Header { name: name.to_string(), value: value.to_string() }).collect()
     }
 }
 
@@ -58,9 +61,12 @@ pub(super) mod decode {
         list.into_iter().map(one).collect()
     }
 
+    fn header_name(name: String) -> Decoded<HeaderName> {
+        modifiable(&name).ok_or("a header name is invalid")
+    }
+
     pub(in crate::resource) fn forwarding(message: pb::Forwarding) -> Decoded<Forwarding> {
-        let name = |name: String| modifiable(&name).ok_or("a header name is invalid");
-        let client_header = message.client_header.map(name).transpose()?;
+        let client_header = message.client_header.map(header_name).transpose()?;
         Ok(Forwarding { client_header, address_only: message.address_only, hide_chain: message.hide_chain })
     }
 
@@ -93,12 +99,13 @@ pub(super) mod decode {
     }
 
     pub(in crate::resource) fn response_defaults(message: pb::ResponseDefaults) -> Decoded<ResponseDefaults> {
-        Ok(ResponseDefaults { hide: message.hide, hsts: message.hsts, set: headers(message.set)? })
+        let hsts = message.hsts.map(|value| value.parse()).transpose().map_err(|_| "a header value is invalid")?;
+        Ok(ResponseDefaults { hide: all(message.hide, header_name)?, hsts, set: headers(message.set)? })
     }
 
-    pub(in crate::resource) fn headers(messages: Vec<pb::Header>) -> Decoded<Vec<(String, Template)>> {
+    pub(in crate::resource) fn headers(messages: Vec<pb::Header>) -> Decoded<Vec<(HeaderName, Template)>> {
         all(messages, |pb::Header { name, value }| {
-            Ok((name, Template::parse(&value).map_err(|_| "a template is invalid")?))
+            Ok((header_name(name)?, Template::parse(&value).map_err(|_| "a template is invalid")?))
         })
     }
 }

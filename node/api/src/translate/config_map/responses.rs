@@ -22,7 +22,8 @@ pub(super) fn read(reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
     if !codings.is_empty() {
         settings.traffic.filters.push(Filter::Compress(Compression { codings }));
     }
-    let defaults = ResponseDefaults { hide: hidden(reader), hsts: hsts(reader), set: Vec::new() };
+    let hide = hidden(reader).iter().filter_map(|name| modifiable(name)).collect();
+    let defaults = ResponseDefaults { hide, hsts: hsts(reader).and_then(|value| value.parse().ok()), set: Vec::new() };
     settings.traffic.filters.push(Filter::ResponseDefaults(Box::new(defaults)));
     settings.add_headers = reader.reference("add-headers");
     settings.proxy_set_headers = reader.reference("proxy-set-headers");

@@ -1,12 +1,23 @@
-//! The rule for a host without paths. It has filters but no backend, so it should match only what it can respond to.
+//! The rule for a host without paths. It matches only the requests that its filters act on.
 
 use crate::compile::matching::regexes::NEVER;
 use crate::intent::IngressOptions;
-use crate::snapshot::{Filter, PathMatch, Rule, StringMatch, ValueMatch};
+use crate::snapshot::{Backend, BackendTarget, ErrorBackend, Filter, PathMatch, Rule, StringMatch, ValueMatch};
+
+/// Sends the requests that pass the rule's filters to the class's default backend, or without one to 404. That backend
+/// is the rule's fallback, so it never answers an `auth-url`.
+pub(super) fn finish(rule: &mut Rule, options: &IngressOptions, default_backend: Option<BackendTarget>) {
+    narrow(rule, options);
+    if rule.matches.iter().any(|one| matches!(one.path, PathMatch::Prefix(_))) {
+        rule.backends.push(Backend { target: BackendTarget::no_paths(), weight: 1, filters: Vec::new() });
+        let fallback = |target| ErrorBackend { target, service_name: String::new(), service_port: String::new() };
+        rule.filters.extend(default_backend.map(|target| Filter::Fallback(Box::new(fallback(target)))));
+    }
+}
 
 /// Leaves the requests that no annotation acts on to the default backends. Even if the rule then matches nothing, it
 /// keeps wildcards off the host.
-pub(super) fn narrow(rule: &mut Rule, options: &IngressOptions) {
+fn narrow(rule: &mut Rule, options: &IngressOptions) {
     let acts = |filter: &Filter| match filter {
         Filter::Redirect(redirect) => !redirect.unless_tls,
         Filter::Cors(_) => true,

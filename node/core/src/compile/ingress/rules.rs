@@ -196,7 +196,7 @@ impl<'a> IngressRuleCompiler<'a> {
     }
 
     /// Adds the hosts of rules without paths to `hosts`. Without a default backend, their requests pass the Ingress's
-    /// filters and then get 404.
+    /// filters and then go to the class's default backend.
     fn pathless_hosts(&mut self, hosts: &mut BTreeSet<HostPattern>) {
         let ingress = self.ingress;
         for (field, name) in &ingress.options.pathless_hosts {
@@ -207,7 +207,7 @@ impl<'a> IngressRuleCompiler<'a> {
             }
             self.rule_to(field, Some(host), prefix("/"), Vec::new());
             if let Some(rule) = self.rules.last_mut() {
-                super::pathless::narrow(rule, &ingress.options);
+                super::pathless::finish(rule, &ingress.options, upstream::class_backend(self.world, self.class));
             }
         }
     }

@@ -47,7 +47,6 @@ pub(crate) fn attach(
     if !hosts.is_empty() {
         add_unmatched(hosts, rules, &mut unit.fields);
     }
-    let pathless: BTreeSet<_> = options.pathless_hosts.iter().map(|(_, name)| HostPattern::of_ingress(name)).collect();
     let mut size = 0;
     for rule in rules.iter_mut() {
         // ingress-nginx sends a `permanent-redirect` at once, also without TLS.
@@ -59,9 +58,7 @@ pub(crate) fn attach(
         let own = rule.host.as_ref().and_then(|host| hosts.get(host)).map_or(&[][..], |host| host.statements);
         let mut made = RequestRules { host: [own, of_class].concat(), ..RequestRules::default() };
         made.is_optional = made.host.is_empty() && snippet.is_empty();
-        let is_pathless = matches!(path_of(rule), Some(PathMatch::Prefix(_)))
-            && rule.host.as_ref().is_some_and(|at| pathless.contains(at));
-        if !rule.backends.is_empty() || is_pathless {
+        if !rule.backends.is_empty() {
             made.path = [snippet, &headers, &options.variable_rules.statements].concat();
             made.path.extend(rewrite_target(options, snippet, rule));
             adapt(&mut made, rule);

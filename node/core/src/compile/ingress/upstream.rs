@@ -85,6 +85,12 @@ pub(super) fn timeouts(declared: Timeouts) -> Timeouts {
     Timeouts { send: declared.send.or(declared.idle.map(|_| DEFAULT_SEND_TIMEOUT)), ..declared }
 }
 
+/// The default backend of a class, if it has a usable one.
+pub(super) fn class_backend(world: &World, class: &ClassState) -> Option<BackendTarget> {
+    let named = class.parameters.default_backend.as_ref()?;
+    default_backend::resolve(&world.objects, &named.namespace, &named.name).ok()
+}
+
 /// The fallback and the error pages. `own` is the Ingress's `default-backend`, which comes before the class's.
 fn error_filters(
     world: &World,
@@ -101,10 +107,7 @@ fn error_filters(
     if codes.is_empty() {
         return filters;
     }
-    let of_class = class.parameters.default_backend.as_ref();
-    let of_class =
-        of_class.and_then(|named| default_backend::resolve(&world.objects, &named.namespace, &named.name).ok());
-    let mut targets: Vec<BackendTarget> = own.into_iter().chain(of_class).collect();
+    let mut targets: Vec<BackendTarget> = own.into_iter().chain(class_backend(world, class)).collect();
     if targets.is_empty() {
         targets.push(ErrorBackend::no_target());
     }

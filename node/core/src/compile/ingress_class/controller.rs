@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use http::HeaderName;
+
 use super::streams::Streams;
 use crate::compile::codes;
 use crate::compile::objects::store::Objects;
@@ -85,7 +87,7 @@ impl Controller {
         objects: &Objects,
         (map, key): (&ObjectRef, &str),
         source: &ObjectRef,
-    ) -> (Vec<(String, Template)>, Vec<String>) {
+    ) -> (Vec<(HeaderName, Template)>, Vec<HeaderName>) {
         let (mut headers, mut invalid) = (Vec::new(), Vec::new());
         let Some(found) = objects.config_map(&source.namespace, &source.name) else {
             let message = format!("{source} is missing or too large, so none of its headers is set; create it");
@@ -95,11 +97,11 @@ impl Controller {
         for (name, value) in &found.data {
             let problem = match (modifiable(name), header_value(value)) {
                 (Some(name), Ok(value)) => {
-                    headers.push((name.as_str().to_owned(), value));
+                    headers.push((name, value));
                     continue;
                 }
                 (Some(name), Err(problem)) => {
-                    invalid.push(name.as_str().to_owned());
+                    invalid.push(name);
                     problem
                 }
                 (None, _) => "it is no header name, or one that only the gateway may set".to_owned(),

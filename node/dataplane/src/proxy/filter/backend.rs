@@ -38,7 +38,7 @@ pub(super) fn choose<'t>(
         return Ok(Choice { backend, index, target: &fallback.target, port: Some(port) });
     }
     if own.is_none() && !matches!(backend.target, BackendTarget::External(_)) {
-        return Err(local_reply::BACKEND_INVALID);
+        return Err(if backend.target.is_no_paths() { local_reply::no_route() } else { local_reply::BACKEND_INVALID });
     }
     Ok(Choice { backend, index, target: &backend.target, port: own })
 }

@@ -6,7 +6,7 @@ use meshgate_core::snapshot::Blocklist;
 use super::request::FilteredRequest;
 use crate::proxy::local_reply::LocalReply;
 
-const BLOCKED: LocalReply = LocalReply::error(
+pub(super) const BLOCKED: LocalReply = LocalReply::error(
     StatusCode::FORBIDDEN,
     "client_blocked",
     "this gateway blocks the client's address, user agent or referer; check its blocklists",

@@ -32,6 +32,9 @@ const DENIED: LocalReply = LocalReply::error(
 /// Runs the check before all other filters, so that none of them replies to a rejected client. Only the redirect to
 /// HTTPS comes earlier, because a client cannot present a certificate without it.
 pub(super) async fn before_all(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    if !request.routed.matched.action.guarded {
+        return Ok(());
+    }
     let filters = request.routed.filters();
     let Some(check) = filters.iter().find_map(Filter::client_certificate) else { return Ok(()) };
     if !request.routed.connection.tls {

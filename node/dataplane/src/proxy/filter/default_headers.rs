@@ -2,14 +2,24 @@
 
 use http::header::STRICT_TRANSPORT_SECURITY;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use meshgate_core::filter::modifiable;
 use meshgate_core::snapshot::ResponseDefaults;
-use meshgate_core::template::Template;
+use meshgate_core::template::{RequestVariables, Template};
 
 use super::request::FilteredRequest;
 use crate::proxy::local_reply::LocalReply;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// Headers to set. One without a value is to be removed.
+type Changes = Vec<(HeaderName, Option<HeaderValue>)>;
+
+/// Gives the requests of an Ingress an ID, unless its class turns that off.
+pub(super) async fn request_id(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    if request.routed.is_ingress() && !request.routed.traffic.is_some_and(|traffic| traffic.omit_request_id) {
+        add_request_id(&mut request.parts.headers);
+    }
+    Ok(())
+}
 
 /// Gives a request an `X-Request-ID` of 32 hexadecimal digits, unless it has one.
 pub(super) fn add_request_id(headers: &mut HeaderMap) {
@@ -26,10 +36,10 @@ pub(super) fn add_request_id(headers: &mut HeaderMap) {
 }
 
 pub(super) async fn on_request(
-    headers: &[(String, Template)],
+    headers: &[(HeaderName, Template)],
     request: &mut FilteredRequest<'_>,
 ) -> Result<(), LocalReply> {
-    let headers = expand(headers, request);
+    let headers = expand(headers, || request.variables());
     set(&headers, &mut request.parts.headers);
     Ok(())
 }
@@ -38,11 +48,7 @@ pub(super) async fn on_response<'a>(
     defaults: &'a ResponseDefaults,
     request: &mut FilteredRequest<'a>,
 ) -> Result<(), LocalReply> {
-    let mut headers = expand(&defaults.set, request);
-    let hsts = defaults.hsts.as_deref().filter(|_| request.routed.connection.tls);
-    if let Some(value) = hsts.and_then(|value| HeaderValue::from_str(value).ok()) {
-        headers.insert(0, (STRICT_TRANSPORT_SECURITY, Some(value)));
-    }
+    let headers = of_response(defaults, request.routed.connection.tls, || request.variables());
     if !headers.is_empty() {
         let headers = headers.clone();
         // The hook below sees neither local replies nor error pages.
@@ -54,24 +60,36 @@ pub(super) async fn on_response<'a>(
     }
     request.hooks.on_upstream_response(move |response| {
         for name in &defaults.hide {
-            response.remove(name.as_str());
+            response.remove(name);
         }
         set(&headers, response);
     });
     Ok(())
 }
 
-/// A header without a value is to be removed.
-fn expand(headers: &[(String, Template)], request: &FilteredRequest<'_>) -> Vec<(HeaderName, Option<HeaderValue>)> {
+/// The changes to a response, on a connection with or without TLS.
+pub(super) fn of_response<'r>(
+    defaults: &ResponseDefaults,
+    tls: bool,
+    variables: impl FnOnce() -> RequestVariables<'r>,
+) -> Changes {
+    let mut headers = expand(&defaults.set, variables);
+    if tls && let Some(value) = &defaults.hsts {
+        headers.insert(0, (STRICT_TRANSPORT_SECURITY, Some(value.clone())));
+    }
+    headers
+}
+
+fn expand<'r>(headers: &[(HeaderName, Template)], variables: impl FnOnce() -> RequestVariables<'r>) -> Changes {
     if headers.is_empty() {
         return Vec::new();
     }
-    let variables = request.variables();
+    let variables = variables();
     let value = |template: &Template| template.header_value(&variables).filter(|value| !value.is_empty());
-    headers.iter().filter_map(|(name, template)| Some((modifiable(name)?, value(template)))).collect()
+    headers.iter().map(|(name, template)| (name.clone(), value(template))).collect()
 }
 
-fn set(changes: &[(HeaderName, Option<HeaderValue>)], headers: &mut HeaderMap) {
+pub(super) fn set(changes: &[(HeaderName, Option<HeaderValue>)], headers: &mut HeaderMap) {
     for (name, value) in changes {
         match value {
             Some(value) => headers.insert(name, value.clone()),

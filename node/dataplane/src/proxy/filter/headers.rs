@@ -18,3 +18,9 @@ pub(super) async fn on_response<'a>(
     request.hooks.on_upstream_response(move |headers| modify_headers(modifier, headers));
     Ok(())
 }
+
+/// Keeps the credentials that were meant for the gateway from the pod.
+pub(super) async fn remove_consumed(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    request.remove_consumed_headers();
+    Ok(())
+}

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Uri, header, request};
+use meshgate_core::sanitize::percent::escape;
 use meshgate_core::snapshot::{BackendTarget, Mirror, MirrorRequest, Timeouts};
 use meshgate_core::template::Variables;
-use meshgate_core::sanitize::percent::escape;
 use meshgate_http::replay::{self, Replay};
 
 use super::hooks::OutgoingBody;

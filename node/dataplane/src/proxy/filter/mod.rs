@@ -4,7 +4,9 @@
 //! it may change the request head, wait, or end the request with a local reply. To act on the request body or on the
 //! response, it registers a hook on [`FilteredRequest::hooks`]. A rule without filters allocates nothing.
 //!
-//! Filters run in the order of the list below, not in the order in which a route declares them.
+//! Filters run in the order of the list below, not in the order in which a route declares them. The list also has the
+//! steps that no single filter configures. Each is an `async fn(&mut FilteredRequest) -> Result<(), LocalReply>` that
+//! returns at once if it does not apply.
 
 mod backend;
 mod basic_auth;
@@ -18,117 +20,139 @@ mod default_headers;
 mod external_auth;
 mod headers;
 mod hooks;
+mod ingress_headers;
 mod limits;
 mod mirror;
 mod redirect;
 mod request;
 mod response_rewrite;
 mod rewrite;
-pub(super) mod rules;
+mod rules;
+mod unrouted;
 mod upstream;
 
+use http::Response;
 use meshgate_core::session::SessionToken;
-use meshgate_core::snapshot::{Filter, Kind};
+use meshgate_core::snapshot::Filter;
 
+use super::exchange::response_body::ResponseBody;
 use super::local_reply::{self, LocalReply};
 
 use backend::Choice;
 pub(super) use request::{FilteredRequest, Routed};
+pub(super) use rules::steer;
+pub(super) use unrouted::not_found;
 pub(super) use upstream::describe_error;
 
-/// Generates one function for each stage, which runs that stage's filters in the listed order, and [`stage_of`].
+/// Generates one function for each part of the pipeline and for each stage, and [`stage_of`]. A part lists, in order:
+///
+/// - `module::step();`, which runs once.
+/// - `run(lists) as Stage { Variant => function, };`, which runs the stage on each of those lists of filters.
+/// - `run(lists);`, which runs an earlier stage on other lists.
 macro_rules! pipeline {
-    ($($(#[$doc:meta])* $stage:ident as $run:ident { $($variant:ident => $enforce:path,)+ })+) => {
-        /// A part of the pipeline.
+    ($($(#[$doc:meta])* $visibility:vis fn $part:ident {
+        $($name:ident $(::$step:ident())? $(($($list:ident),+))?
+            $(as $stage:ident { $($variant:ident => $enforce:path,)+ })?;)+
+    })+) => {
+        /// A group of filters that run together.
         #[derive(PartialEq, Eq)]
         enum Stage {
-            $($(#[$doc])* $stage,)+
+            $($($($stage,)?)+)+
         }
 
         /// The match has no wildcard arm, so a filter that the list lacks does not compile.
         fn stage_of(filter: &Filter) -> Stage {
             match filter {
-                $($(Filter::$variant(_))|+ => Stage::$stage,)+
+                $($($($(Filter::$variant(_))|+ => Stage::$stage,)?)+)+
             }
         }
 
         $(
             $(#[$doc])*
-            async fn $run<'a>(filters: &'a [Filter], request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
-                $(for filter in filters {
-                    if let Filter::$variant(config) = filter {
-                        $enforce(config, request).await?;
-                    }
-                })+
+            $visibility async fn $part(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+                $(
+                    $($name::$step(request).await?;)?
+                    $($($name(request.$list(), request).await?;)+)?
+                )+
                 Ok(())
             }
+
+            $($(
+                async fn $name<'a>(filters: &'a [Filter], request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
+                    $(for filter in filters {
+                        if let Filter::$variant(config) = filter {
+                            $enforce(config, request).await?;
+                        }
+                    })+
+                    Ok(())
+                }
+            )?)+
         )+
     };
 }
 
 pipeline! {
-    /// Runs first, so that its response hooks run last and see every response.
-    Entry as run_entry {
-        Compress => compress::apply,
-        ResponseDefaults => default_headers::on_response,
-        Block => block::apply,
+    /// Runs what comes before AuthorizationPolicies.
+    pub(super) fn before_authorization {
+        default_headers::request_id();
+        // These come first, so that their response hooks run last and see every response.
+        run_entry(gateway, rule) as Entry {
+            Compress => compress::apply,
+            ResponseDefaults => default_headers::on_response,
+            Block => block::apply,
+        };
+        client_certificate::before_all();
+        // A CORS preflight carries no credentials, and so must come before every other access check.
+        run_preflight(rule) as Preflight {
+            ErrorPages => upstream::error_pages,
+            Cors => cors::apply,
+        };
     }
-    /// Replies to CORS preflights, which carry no credentials and so must come before every access check.
-    Preflight as run_preflight {
-        ErrorPages => upstream::error_pages,
-        Cors => cors::apply,
+
+    /// Runs what comes between AuthorizationPolicies and the choice of a backend.
+    pub(super) fn after_authorization {
+        ingress_headers::set();
+        self::admit();
     }
-    /// Redirects. They come before the access filters, as in ingress-nginx, so no password is asked for without TLS.
-    Redirect as run_redirect {
-        Rules => rules::apply,
-        Redirect => redirect::apply,
+
+    /// Decides whether the request goes to a backend at all. An authentication subrequest starts here.
+    fn admit {
+        // Redirects come before the access filters, as in ingress-nginx, so no password is asked for without TLS.
+        run_redirect(rule) as Redirect {
+            Rules => rules::apply,
+            Redirect => redirect::apply,
+        };
+        rules::check_client();
+        // The cheap checks come first.
+        run_access(rule) as Access {
+            ClientCertificate => client_certificate::apply,
+            Limits => limits::apply,
+            Clients => client_ranges::apply,
+            BodySize => body_size::apply,
+            BasicAuth => basic_auth::apply,
+            ExternalAuth => external_auth::apply,
+        };
+        headers::remove_consumed();
     }
-    /// Decides whether the client may send the request. The cheap checks come first.
-    Access as run_access {
-        ClientCertificate => client_certificate::apply,
-        Limits => limits::apply,
-        Clients => client_ranges::apply,
-        BodySize => body_size::apply,
-        BasicAuth => basic_auth::apply,
-        ExternalAuth => external_auth::apply,
-    }
+
     /// Changes the request and its response, once a backend is chosen.
-    Transform as run_transform {
-        Balancing => upstream::balancing,
-        Failover => upstream::failover,
-        ResponseRewrite => response_rewrite::apply,
-        Fallback => upstream::fallback,
-        RequestDefaults => default_headers::on_request,
-        RequestHeaders => headers::on_request,
-        Rewrite => rewrite::apply,
-        Mirror => mirror::apply,
-        ResponseHeaders => headers::on_response,
+    fn transform {
+        run_redirect(backend);
+        run_preflight(backend);
+        run_transform(gateway, rule) as Transform {
+            Balancing => upstream::balancing,
+            Failover => upstream::failover,
+            ResponseRewrite => response_rewrite::apply,
+            Fallback => upstream::fallback,
+            RequestDefaults => default_headers::on_request,
+            RequestHeaders => headers::on_request,
+            Rewrite => rewrite::apply,
+            Mirror => mirror::apply,
+            ResponseHeaders => headers::on_response,
+        };
+        rules::transform();
+        run_transform(backend);
     }
-}
-
-/// Runs the filters that come before AuthorizationPolicies.
-pub(super) async fn before_authorization(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    let Routed { matched, traffic, .. } = request.routed;
-    if matched.route.kind == Kind::Ingress && !traffic.is_some_and(|traffic| traffic.omit_request_id) {
-        default_headers::add_request_id(&mut request.parts.headers);
-    }
-    for filters in [request.routed.gateway_filters(), request.routed.filters()] {
-        run_entry(filters, request).await?;
-    }
-    if request.routed.matched.action.guarded {
-        client_certificate::before_all(request).await?;
-    }
-    run_preflight(request.routed.filters(), request).await
-}
-
-/// Runs the filters that decide whether the request goes to a backend at all.
-pub(super) async fn admit(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    let filters = request.routed.filters();
-    run_redirect(filters, request).await?;
-    rules::check_client(request)?;
-    run_access(filters, request).await?;
-    request.remove_consumed_headers();
-    Ok(())
 }
 
 /// Chooses one of the rule's backends and runs the remaining filters: afterwards the head is what the pod will get.
@@ -136,26 +160,27 @@ pub(super) async fn prepare<'a>(
     request: &mut FilteredRequest<'a>,
     session: Option<&SessionToken>,
 ) -> Result<Choice<'a>, LocalReply> {
-    let matched = request.routed.matched;
-    // An Ingress's rule without paths has filters, but nothing to serve.
-    if matched.action.backends.is_empty() && !matched.action.broken && matched.route.kind == Kind::Ingress {
-        return Err(LocalReply::rejected(http::StatusCode::NOT_FOUND, "no_route"));
-    }
     let logins = &request.routed.connection.logins;
     let choice = backend::choose(&request.routed.view.table, request.routed.matched.action, (session, logins))?;
     request.uses_fallback = !std::ptr::eq(choice.target, &choice.backend.target);
     // A backend's own filters apply to the requests that would go to it (HTTPBackendRef.filters).
-    let of_backend = &choice.backend.filters;
+    request.of_backend = &choice.backend.filters;
     // Access filters are not run for a backend, and a restriction that is not enforced denies.
-    if of_backend.iter().any(|filter| filter.is_guard() || stage_of(filter) == Stage::Access) {
+    if request.of_backend.iter().any(|filter| filter.is_guard() || stage_of(filter) == Stage::Access) {
         return Err(local_reply::RULE_BROKEN);
     }
-    run_redirect(of_backend, request).await?;
-    run_preflight(of_backend, request).await?;
-    run_transform(request.routed.gateway_filters(), request).await?;
-    run_transform(request.routed.filters(), request).await?;
-    rules::transform(request)?;
-    run_transform(of_backend, request).await?;
+    transform(request).await?;
     request.finish_head()?;
     Ok(choice)
+}
+
+/// Runs the response phases on the response to the client.
+pub(super) fn finish(
+    request: &mut FilteredRequest<'_>,
+    mut response: Response<ResponseBody>,
+) -> Response<ResponseBody> {
+    request.hooks.response(&mut response);
+    rules::finish(request, &mut response);
+    request.hooks.encode(&mut response);
+    response
 }

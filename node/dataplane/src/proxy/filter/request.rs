@@ -7,9 +7,9 @@ use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, Uri, Version, request};
 use meshgate_core::sanitize::path::{escaped, is_spelling_of};
 use meshgate_core::sanitize::{Canonical, TARGET_TOO_LONG};
-use meshgate_core::snapshot::{Filter, Key};
+use meshgate_core::snapshot::{Filter, Key, Kind};
 use meshgate_core::table::Matched;
-use meshgate_core::template::{RequestVariables, Variable};
+use meshgate_core::template::{RequestVariables, Variable, Variables};
 use meshgate_http::RawTarget;
 
 use super::hooks::Hooks;
@@ -42,9 +42,9 @@ pub(crate) struct Routed<'a> {
 }
 
 impl<'a> Routed<'a> {
-    /// The filters of the Gateway.
-    pub(super) fn gateway_filters(&self) -> &'a [Filter] {
-        self.traffic.map(|traffic| traffic.filters.as_slice()).unwrap_or_default()
+    /// Whether the route is an Ingress, whose pods expect the headers of ingress-nginx.
+    pub(super) fn is_ingress(&self) -> bool {
+        self.matched.route.kind == Kind::Ingress
     }
 
     /// The filters of the rule.
@@ -65,6 +65,8 @@ pub(crate) struct FilteredRequest<'a> {
     pub permit: Option<ConcurrencyPermit>,
     /// The settings for error pages, balancing and failover.
     pub upstream: UpstreamSettings<'a>,
+    /// The filters of the chosen backend.
+    pub(super) of_backend: &'a [Filter],
     /// The request goes to the rule's fallback instead of the chosen backend.
     pub(super) uses_fallback: bool,
     /// The path, if a filter has rewritten it.
@@ -91,6 +93,7 @@ impl<'a> FilteredRequest<'a> {
             hooks,
             permit: None,
             upstream,
+            of_backend: &[],
             uses_fallback,
             rewritten_path: None,
             rewritten_query: None,
@@ -99,6 +102,21 @@ impl<'a> FilteredRequest<'a> {
             password_accepted: None,
             consumed,
         }
+    }
+
+    /// The filters of the Gateway.
+    pub(super) fn gateway(&self) -> &'a [Filter] {
+        self.routed.traffic.map(|traffic| traffic.filters.as_slice()).unwrap_or_default()
+    }
+
+    /// The filters of the rule.
+    pub(super) fn rule(&self) -> &'a [Filter] {
+        self.routed.filters()
+    }
+
+    /// The filters of the backend, once one is chosen.
+    pub(super) fn backend(&self) -> &'a [Filter] {
+        self.of_backend
     }
 
     /// The values for a filter's templates.
@@ -123,40 +141,49 @@ impl<'a> FilteredRequest<'a> {
         }
     }
 
+    /// The path and query as the client sent them. After [`Self::finish_head`], only a rule with error pages has them.
+    pub(crate) fn sent_target(&self) -> Vec<u8> {
+        self.variables().value(&Variable::RequestUri).into_owned()
+    }
+
     /// Puts the final target into the head: normalized in the URI, which policies inspect, and as the client spelled it
     /// in a [`RawTarget`].
     pub(super) fn finish_head(&mut self) -> Result<(), LocalReply> {
         let (canonical, rewritten) = (self.routed.canonical, self.rewritten_path.take());
         let path = rewritten.as_deref().unwrap_or(&canonical.path);
-        let sent = std::mem::take(&mut self.parts.uri).into_parts().path_and_query;
-        let raw = self.parts.extensions.remove::<RawTarget>();
-        if let Some(query) = self.rewritten_query.take() {
-            let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
-            self.parts.uri = PathAndQuery::try_from(escaped(target.as_bytes(), |byte| b"\"<>".contains(&byte)))
-                .map_err(|_| local_reply::refused(TARGET_TOO_LONG))?
-                .into();
-            self.parts.version = Version::HTTP_11;
-            return Ok(());
-        }
         // An absolute form without a path (`http://a?x`) has the path `/`, which was not written.
         let is_normal = |sent: &PathAndQuery| {
             sent.as_str().starts_with(path) && sent.path() == path && sent.query() == canonical.query.as_deref()
         };
-        let target = match sent {
-            Some(sent) if raw.is_none() && is_normal(&sent) => sent,
-            sent => {
-                let raw = raw.or_else(|| RawTarget::new(Bytes::copy_from_slice(sent?.as_str().as_bytes())));
-                if let Some(raw) = raw.and_then(|raw| with_path(raw, path)) {
-                    self.parts.extensions.insert(raw);
-                }
-                let target = canonical.query.as_ref().map_or_else(|| path.into(), |query| format!("{path}?{query}"));
-                // Escapes or a rewrite can make it longer than a URI may be.
-                PathAndQuery::try_from(target).map_err(|_| local_reply::refused(TARGET_TOO_LONG))?
-            }
+        let is_final = self.rewritten_query.is_none()
+            && self.parts.extensions.get::<RawTarget>().is_none()
+            && self.parts.uri.path_and_query().is_some_and(is_normal);
+        if !is_final && self.upstream.errors.is_some() {
+            self.set_variables.push((Variable::RequestUri, self.sent_target()));
+        }
+        let target = match std::mem::take(&mut self.parts.uri).into_parts().path_and_query {
+            Some(sent) if is_final => sent,
+            // Escapes or a rewrite can make it longer than a URI may be.
+            sent => PathAndQuery::try_from(self.change_target(sent, path))
+                .map_err(|_| local_reply::refused(TARGET_TOO_LONG))?,
         };
         self.parts.uri = Uri::from(target);
         self.parts.version = Version::HTTP_11;
         Ok(())
+    }
+
+    /// Returns the normalized target with this path, and updates the client's spelling of it.
+    fn change_target(&mut self, sent: Option<PathAndQuery>, path: &str) -> String {
+        let raw = self.parts.extensions.remove::<RawTarget>();
+        if let Some(query) = self.rewritten_query.take() {
+            let target = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
+            return escaped(target.as_bytes(), |byte| b"\"<>".contains(&byte));
+        }
+        let raw = raw.or_else(|| RawTarget::new(Bytes::copy_from_slice(sent?.as_str().as_bytes())));
+        if let Some(raw) = raw.and_then(|raw| with_path(raw, path)) {
+            self.parts.extensions.insert(raw);
+        }
+        self.routed.canonical.query.as_ref().map_or_else(|| path.into(), |query| format!("{path}?{query}"))
     }
 }
 

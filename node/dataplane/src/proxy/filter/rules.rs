@@ -72,7 +72,7 @@ impl<'a> FilteredRequest<'a> {
 }
 
 /// `allow` and `deny`.
-pub(super) fn check_client(request: &FilteredRequest<'_>) -> Result<(), LocalReply> {
+pub(super) async fn check_client(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     match request.planned.as_ref().map(|planned| &planned.plan) {
         // The route rule that a new path led to may have no request rules of its own.
         Some(Plan { reply: Some(reply), .. }) => Err(local(reply)),
@@ -82,7 +82,7 @@ pub(super) fn check_client(request: &FilteredRequest<'_>) -> Result<(), LocalRep
 }
 
 /// Sets the headers for the backend, and prepares for its response.
-pub(super) fn transform(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+pub(super) async fn transform(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let Some(mut planned) = request.planned.take() else { return Ok(()) };
     let variables = request.variables();
     let changes = planned.plan.expand(HeaderAction::SetUpstream, &variables);
@@ -108,7 +108,7 @@ pub(super) fn transform(request: &mut FilteredRequest<'_>) -> Result<(), LocalRe
 }
 
 /// Changes the response to the client, after all other filters.
-pub(crate) fn finish(request: &FilteredRequest<'_>, response: &mut Response<ResponseBody>) {
+pub(super) fn finish(request: &FilteredRequest<'_>, response: &mut Response<ResponseBody>) {
     let Some(planned) = &request.planned else { return };
     if planned.plan.reply.as_ref().is_some_and(|reply| reply.status == ABORT) {
         response.extensions_mut().insert(Abort);

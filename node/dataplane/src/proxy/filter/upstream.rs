@@ -3,7 +3,6 @@
 use http::{HeaderMap, HeaderValue, header};
 use meshgate_core::balance::Strategy;
 use meshgate_core::snapshot::{Balancing, ErrorBackend, ErrorPages, Failover, Key};
-use meshgate_core::template::{Variable, Variables};
 
 use super::request::FilteredRequest;
 use crate::proxy::local_reply::LocalReply;
@@ -11,8 +10,8 @@ use crate::proxy::local_reply::LocalReply;
 /// What these filters have decided for one request.
 #[derive(Default)]
 pub(crate) struct UpstreamSettings<'a> {
-    /// The rule's error pages, with the path and query as the client sent them.
-    pub errors: Option<Box<(&'a ErrorPages, Vec<u8>)>>,
+    /// The rule's error pages.
+    pub errors: Option<&'a ErrorPages>,
     /// How the endpoint is chosen; `None` is the least loaded.
     pub strategy: Option<Strategy>,
     /// When another endpoint is tried.
@@ -27,15 +26,15 @@ pub(super) async fn error_pages<'a>(
     // A gRPC client cannot read a page, and a broken rule must say so.
     let is_rpc = request.routed.view.table.is_rpc(request.routed.matched.action, &request.parts.headers);
     if request.upstream.errors.is_none() && !is_rpc && !request.routed.matched.action.broken {
-        let target = request.variables().value(&Variable::RequestUri).into_owned();
-        request.upstream.errors = Some(Box::new((errors, target)));
+        request.upstream.errors = Some(errors);
     }
     Ok(())
 }
 
 /// Tells the fallback why it gets the request. It is [chosen](super::backend::choose) like any backend.
 pub(super) async fn fallback(backend: &ErrorBackend, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    if request.uses_fallback {
+    // The requests of a host without paths are no errors.
+    if request.uses_fallback && !request.routed.matched.action.has_no_paths() {
         describe_error(503, backend, request.routed.matched.route, &mut request.parts.headers);
     }
     Ok(())

@@ -29,13 +29,14 @@ pub(super) async fn replace(
     request: &mut FilteredRequest<'_>,
     mut response: Response<ResponseBody>,
 ) -> Response<ResponseBody> {
-    let Some((errors, target)) = request.upstream.errors.take().map(|errors| *errors) else { return response };
+    let Some(errors) = request.upstream.errors.take() else { return response };
     let Some(reason) = response.body().local_reason() else { return response };
     let code = ErrorPages::code(response.status().as_u16(), reason);
     if !errors.codes.contains(&code) {
         return response;
     }
     let Some(exchange) = response.body_mut().take_exchange() else { return response };
+    let target = request.sent_target();
     let mut page = fetch(request.routed, request.parts, (code, &target), exchange).await;
     for name in KEPT {
         for value in response.headers().get_all(&name) {

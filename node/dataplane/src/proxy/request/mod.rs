@@ -3,12 +3,11 @@
 mod captured;
 mod dispatch;
 mod error_page;
-mod ingress_headers;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use http::{HeaderValue, Request, Response, Version, header, request};
+use http::{HeaderValue, Request, Response, StatusCode, Version, header, request};
 use http_body::Body as _;
 use meshgate_core::sanitize::{self, Canonical, Refused};
 use meshgate_core::snapshot::{Kind, SnapshotId};
@@ -71,9 +70,13 @@ async fn serve(
         Some(passing) => Decision::Rule(passing.matched()),
         None => connection.route(&view.table, &canonical, &parts),
     };
-    let planned = filter::rules::steer(&view.table, &connection, (&canonical, &parts), &mut decision);
+    let planned = filter::steer(&view.table, &connection, (&canonical, &parts), &mut decision);
     let matched = match decision {
         Decision::Rule(matched) => matched,
+        Decision::Reject(StatusCode::NOT_FOUND, _) => {
+            let reply = filter::not_found(&view.table, &connection, (&canonical, &mut parts));
+            return send_local_reply(context, exchange, &reply);
+        }
         Decision::Reject(status, reason) => {
             return send_local_reply(context, exchange, &LocalReply::rejected(status, reason));
         }
@@ -95,23 +98,19 @@ async fn serve(
     let mut request = FilteredRequest::new(routed, &mut parts);
     request.follow(planned);
     if let Err(reply) = filter::before_authorization(&mut request).await {
-        return finished(&mut request, send_local_reply(context, exchange, &reply));
+        return filter::finish(&mut request, send_local_reply(context, exchange, &reply));
     }
     if let Err(denial) = connection.authorize_gateway(&view.table, &request.parts.method, &canonical.path) {
         return send_local_reply(context, exchange, &local_reply::denied(denial.name()));
     }
-    if matched.route.kind == Kind::Ingress {
-        ingress_headers::set(&connection, &mut request.parts.headers);
-        connection.hide_chain(&mut request.parts.headers);
-    }
-    let mut response = match filter::admit(&mut request).await {
+    let mut response = match filter::after_authorization(&mut request).await {
         Ok(()) => dispatch::to_backend(&mut request, body, interim, exchange).await,
         Err(reply) => send_local_reply(context, exchange, &reply),
     };
     if request.upstream.errors.is_some() && response.status().as_u16() >= 400 {
         response = Box::pin(error_page::replace(&mut request, response)).await;
     }
-    response = finished(&mut request, response);
+    response = filter::finish(&mut request, response);
     if context.debug_headers {
         add_route_to_debug_header(context, &matched, view.table.head(), &mut response);
     }
@@ -128,14 +127,6 @@ fn sanitized(connection: &ConnectionInfo, parts: &mut request::Parts) -> Result<
         forwarded.apply(&mut parts.headers, connection.canonical.underscores);
     }
     Ok(canonical)
-}
-
-/// Lets the filters change the response to the client.
-fn finished(request: &mut FilteredRequest<'_>, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
-    request.hooks.response(&mut response);
-    filter::rules::finish(request, &mut response);
-    request.hooks.encode(&mut response);
-    response
 }
 
 /// Gives an HTTP/1.0 request without `Host` the authority of its target, or else the name or address that the client

@@ -3,6 +3,8 @@
 use http::{HeaderMap, HeaderName, HeaderValue};
 use meshgate_core::filter::remove_lookalikes;
 
+use super::request::FilteredRequest;
+use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::context::ConnectionInfo;
 
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
@@ -12,7 +14,15 @@ const ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-f
 const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-original-forwarded-host");
 
 /// Sets them in the sanitized headers of a request to an Ingress.
-pub(super) fn set(connection: &ConnectionInfo, headers: &mut HeaderMap) {
+pub(super) async fn set(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    if request.routed.is_ingress() {
+        overwrite(request.routed.connection, &mut request.parts.headers);
+        request.routed.connection.hide_chain(&mut request.parts.headers);
+    }
+    Ok(())
+}
+
+fn overwrite(connection: &ConnectionInfo, headers: &mut HeaderMap) {
     remove_lookalikes(headers, |name| {
         ["x-forwarded-", "x-original-", "ssl-client-"].iter().any(|start| name.starts_with(start))
             || matches!(name, "x-real-ip" | "x-scheme" | "x-request-id")
