@@ -41,7 +41,7 @@ use super::local_reply::{self, LocalReply};
 use backend::Choice;
 pub(super) use request::{FilteredRequest, Routed};
 pub(super) use rules::steer;
-pub(super) use unrouted::not_found;
+pub(super) use unrouted::reject;
 pub(super) use upstream::describe_error;
 
 /// Generates one function for each part of the pipeline and for each stage, and [`stage_of`]. A part lists, in order:

@@ -1,22 +1,26 @@
 //! Applies a Gateway's filters to a request that matches no route, as the default server of ingress-nginx does.
 
-use http::{HeaderMap, request};
+use http::{HeaderMap, StatusCode, request};
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::Filter;
 use meshgate_core::table::Table;
 
 use super::request::variables_of;
 use super::{block, default_headers};
-use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::context::ConnectionInfo;
 
-/// The reply to such a request: 404, or 403 for a blocked client. Both have the default response headers.
-pub(crate) fn not_found(
+/// The reply to a request that the table rejected. A 404 gets the default headers, and becomes 403 for a blocked client.
+pub(crate) fn reject(
     table: &Table,
     connection: &ConnectionInfo,
     (canonical, parts): (&Canonical, &mut request::Parts),
+    (status, reason): (StatusCode, &'static str),
 ) -> LocalReply {
-    let mut reply = local_reply::no_route();
+    let mut reply = LocalReply::rejected(status, reason);
+    if status != StatusCode::NOT_FOUND {
+        return reply;
+    }
     let Some(traffic) = table.gateway_traffic(&connection.gateway) else { return reply };
     // A default header may repeat it.
     if !traffic.omit_request_id {

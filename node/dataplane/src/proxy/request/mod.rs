@@ -7,7 +7,7 @@ mod error_page;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use http::{HeaderValue, Request, Response, StatusCode, Version, header, request};
+use http::{HeaderValue, Request, Response, Version, header, request};
 use http_body::Body as _;
 use meshgate_core::sanitize::{self, Canonical, Refused};
 use meshgate_core::snapshot::{Kind, SnapshotId};
@@ -21,7 +21,7 @@ use super::exchange::reply::{VIA, send_local_reply};
 use super::exchange::response_body::ResponseBody;
 use super::exchange::{Exchange, grpc};
 use super::filter::{self, FilteredRequest, Routed};
-use super::local_reply::{self, LocalReply};
+use super::local_reply;
 use super::state::context::{ConnectionInfo, LocalState, ProxyContext};
 
 /// Serves a client's request. A backend's interim responses are put into `interim`.
@@ -73,12 +73,9 @@ async fn serve(
     let planned = filter::steer(&view.table, &connection, (&canonical, &parts), &mut decision);
     let matched = match decision {
         Decision::Rule(matched) => matched,
-        Decision::Reject(StatusCode::NOT_FOUND, _) => {
-            let reply = filter::not_found(&view.table, &connection, (&canonical, &mut parts));
-            return send_local_reply(context, exchange, &reply);
-        }
         Decision::Reject(status, reason) => {
-            return send_local_reply(context, exchange, &LocalReply::rejected(status, reason));
+            let reply = filter::reject(&view.table, &connection, (&canonical, &mut parts), (status, reason));
+            return send_local_reply(context, exchange, &reply);
         }
     };
     exchange.record_match(&matched);
