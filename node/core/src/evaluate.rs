@@ -4,6 +4,7 @@
 mod locate;
 mod plan;
 mod reply;
+mod substitute;
 mod uri;
 
 use std::borrow::Cow;
@@ -17,6 +18,7 @@ use crate::template::{RequestVariables, Template, Variable, Variables};
 
 pub use plan::Plan;
 pub use reply::RuleReply;
+pub use substitute::Substituter;
 
 /// How often a request may be routed again.
 const MAX_REROUTES: usize = 10;
@@ -137,6 +139,7 @@ impl<'t> Evaluation<'t, '_> {
                     Flow::Next
                 }
                 Statement::Expires(_) | Statement::DefaultType(_) | Statement::AbsoluteRedirects(_) => Flow::Next,
+                Statement::HeadSize(_) | Statement::Substitute(_) => Flow::Next,
             };
             if flow != Flow::Next {
                 return Ok(flow);

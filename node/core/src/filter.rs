@@ -187,6 +187,15 @@ pub fn apply_rewrite(
     rewrite.path.as_ref().map_or(Ok(None), |new| rewrite_path(new, path, matched))
 }
 
+/// Makes the `ETag` of a changed body weak, because a strong one promises the same bytes (RFC 9110 8.8.1).
+pub fn weaken_etag(headers: &mut http::HeaderMap) {
+    if let Some(tag) = headers.get_mut(http::header::ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
+        && let Ok(weak) = http::HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
+    {
+        *tag = weak;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

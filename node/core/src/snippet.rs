@@ -4,13 +4,16 @@
 mod grammar;
 mod headers;
 mod settings;
+mod substitutions;
 mod syntax;
+mod units;
 mod variables;
 
 use std::fmt;
 
 pub use grammar::{read, replacement};
 pub use syntax::{Directive, MAX_DEPTH, MAX_DIRECTIVES, MAX_LENGTH, SyntaxError, parse};
+pub use units::{buffers, duration};
 pub use variables::Variables;
 
 use crate::snapshot::rules::Statement;

@@ -20,7 +20,7 @@ const REFUSED: u8 = 7;
 const FAILED: u8 = 8;
 const PROXIED: u8 = 14;
 const PROVE: u8 = 17;
-const MAX_FRAME: usize = 256 * 1024;
+const MAX_FRAME: usize = 640 * 1024;
 
 /// Checks one input: as a stream of frames, and as the content of one frame.
 pub fn check(input: &[u8]) {

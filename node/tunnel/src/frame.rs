@@ -42,8 +42,8 @@ pub(super) const TIMED_OUT: VarInt = VarInt::from_u32(4);
 /// Reset code: the client's identity expired or its access was revoked.
 pub(super) const ACCESS_REVOKED: VarInt = VarInt::from_u32(6);
 
-/// Maximum length of any frame but `Data`.
-const MAX_HEAD: usize = 256 * 1024;
+/// Maximum length of any frame but `Data`. It holds the largest head that a host can allow.
+const MAX_HEAD: usize = 640 * 1024;
 /// Maximum chunks read from QUIC at once for a long body, and so the most that are copied into one buffer.
 const READ_BATCH: usize = 32;
 /// Maximum chunks read at once otherwise. Most streams fit in one or two packets.

@@ -125,6 +125,8 @@ pub fn configured() -> Resource {
             hide_chain: true,
         }),
         keep_underscores: true,
+        head_size: 131_072,
+        client_body_timeout: Some(Duration::from_secs(7)),
         omit_request_id: true,
         rate_limit_status: Some(429),
         concurrency_limit_status: Some(420),
@@ -213,10 +215,12 @@ pub fn with_rules() -> Resource {
         location = /a { expires off; } location /b { expires max; } location ^~ /c { expires epoch; } location ~ d { expires -1; } \
         rewrite a /b?c last; rewrite a /b? break; rewrite a /b; rewrite a /b permanent; allow 10.0.0.0/8; deny all; \
         add_header A b; more_set_headers -t c/d A:b; more_set_input_headers A:b; proxy_set_header A b; proxy_hide_header A; \
-        default_type a/b; absolute_redirect off; limit_except GET { deny all; }";
+        default_type a/b; absolute_redirect off; limit_except GET { deny all; }
+        sub_filter a $host; sub_filter_once off; sub_filter_types a/b; sub_filter_last_modified on;";
     let path = read(text, Scope::Location, &Variables::of(&[text])).statements;
-    assert_eq!(path.len(), 22);
-    let rules = meshgate_core::snapshot::rules::RequestRules { host: path.clone(), path, is_optional: false };
+    assert_eq!(path.len(), 26);
+    let host = [path.clone(), vec![meshgate_core::snapshot::rules::Statement::HeadSize(131_072)]].concat();
+    let rules = meshgate_core::snapshot::rules::RequestRules { host, path, is_optional: false };
     let rule = Rule { filters: vec![Filter::Rules(rules.into())], ..rule(PathMatch::Prefix("/".to_owned())) };
     Resource::Route(Route { rules: vec![rule], ..route() })
 }

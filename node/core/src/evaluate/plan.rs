@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use super::reply::RuleReply;
 use crate::filter::modifiable;
 use crate::snapshot::rules::{Expires, HeaderAction, HeaderRule, SUCCESSES, Statement};
-use crate::template::{Variable, Variables};
+use crate::template::{Template, Variable, Variables};
 
 /// The result of evaluating request rules.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ pub struct Plan<'t> {
 type Expanded<'t> = Vec<(&'t HeaderRule, Option<HeaderValue>)>;
 
 impl<'t> Plan<'t> {
-    fn levels(&self) -> impl DoubleEndedIterator<Item = &'t [Statement]> {
+    pub(super) fn levels(&self) -> impl DoubleEndedIterator<Item = &'t [Statement]> {
         self.blocks.iter().copied().chain(self.branch)
     }
 
@@ -63,6 +63,11 @@ impl<'t> Plan<'t> {
         self.access().iter().any(|statement| matches!(statement, Statement::Access(_, Some(_))))
     }
 
+    /// Whether the reply has a text of its own, which no error page replaces.
+    pub fn has_own_text(&self) -> bool {
+        self.reply.as_ref().and_then(|reply| reply.body.as_ref()).is_some_and(|(_, text)| !text.is_empty())
+    }
+
     /// The header rules of one kind that apply, in order.
     pub fn rules(&self, action: HeaderAction) -> Vec<&'t HeaderRule> {
         let of = |block: &'t [Statement]| {
@@ -83,7 +88,8 @@ impl<'t> Plan<'t> {
     /// The variables that the changes of the response read.
     pub fn response_variables(&self) -> impl Iterator<Item = &'t Variable> + use<'t> {
         let rules = self.rules(HeaderAction::SetResponse).into_iter().chain(self.rules(HeaderAction::AddResponse));
-        rules.flat_map(|rule| rule.value.variables())
+        let in_body = self.replacements().flat_map(|(text, new)| text.iter().chain(new));
+        rules.map(|rule| &rule.value).chain(in_body).flat_map(Template::variables)
     }
 
     /// Expands the header rules of one kind. A value that is too long counts as empty.

@@ -86,7 +86,7 @@ impl Evaluation<'_, '_> {
 }
 
 /// Variables for a body, in which a client's text must not become markup.
-struct AsText<'a>(RequestVariables<'a>);
+pub(super) struct AsText<'a>(pub(super) RequestVariables<'a>);
 
 impl Variables for AsText<'_> {
     fn value(&self, variable: &Variable) -> Cow<'_, [u8]> {

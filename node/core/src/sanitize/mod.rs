@@ -30,6 +30,9 @@ pub const HEADER_LINES: usize = 1000;
 /// The default maximum size of a message's head in bytes. For every version, it is measured as HTTP/1.1 would write it.
 pub const HEADER_BYTES: usize = 64 * 1024;
 
+/// The size in bytes up to which a host or an IngressClass can raise the limit for a request head.
+pub const LARGEST_HEAD: usize = 512 * 1024;
+
 /// Properties of a client's connection, computed once for all of its requests.
 #[derive(Clone, Debug)]
 pub struct Connection {
@@ -119,13 +122,14 @@ pub struct Refused {
 pub fn request(parts: &mut request::Parts, connection: &Connection) -> Result<Canonical, Refused> {
     let bad = |reason| Refused { status: StatusCode::BAD_REQUEST, reason, close: false };
     let survey = HeaderScan::of(&parts.headers);
+    // Before any change, so that the request can be checked again with a larger limit.
+    check_size(parts, &survey, connection.max_head)?;
     if survey.framing {
         framing::request(&mut parts.headers, parts.version)?;
     }
     if parts.method == Method::CONNECT {
         return Err(Refused { status: StatusCode::METHOD_NOT_ALLOWED, reason: "connect", close: true });
     }
-    check_size(parts, &survey, connection.max_head)?;
     if survey.padded {
         return Err(bad("header_padded"));
     }

@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use crate::route_regex::{RegexCache, RegexContext, RouteRegex};
-use crate::sanitize::Cidr;
+use crate::sanitize::{Cidr, LARGEST_HEAD};
 use crate::template::{Template, Variable};
 
 /// The path of the rule that holds a host's statements for requests that match no path. No request can have it.
@@ -57,6 +57,23 @@ pub enum Statement {
     DefaultType(String),
     /// Whether a redirect to a path gets the request's scheme and host, as it does by default.
     AbsoluteRedirects(bool),
+    /// Raises the limit for the size of the host's request heads to so many bytes.
+    HeadSize(usize),
+    /// Replaces text in the bodies of responses.
+    Substitute(Substitution),
+}
+
+/// `sub_filter` or one of its settings. Each kind comes from the innermost block that has it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Substitution {
+    /// The lines of a text, whose ASCII case is ignored, and those of its replacement.
+    Replace(Vec<Template>, Vec<Template>),
+    /// Whether each text is replaced only once, as it is by default.
+    Once(bool),
+    /// The media types that are edited besides `text/html`; `*` is all.
+    Types(Vec<String>),
+    /// Whether an edited response keeps `Last-Modified` and a weak `ETag`.
+    KeepsValidators(bool),
 }
 
 /// A regex that may match anywhere. Only its source is compared.
@@ -256,7 +273,9 @@ impl Statement {
             Statement::Header(rule) => {
                 rule.name.len() + 2 * rule.statuses.len() + rule.types.iter().map(|it| it.len() + 2).sum::<usize>()
             }
-            Statement::Methods(names) => names.iter().map(|it| it.len() + 2).sum(),
+            Statement::Methods(names) | Statement::Substitute(Substitution::Types(names)) => {
+                names.iter().map(|it| it.len() + 2).sum()
+            }
             _ => 0,
         };
         let templates: usize = self.templates().iter().map(|template| template.as_str().len() + 2).sum();
@@ -271,6 +290,8 @@ impl Statement {
             Statement::If(Condition { subject, test: Test::Equals(other), .. }, _) => vec![subject, other],
             Statement::If(condition, _) => vec![&condition.subject],
             Statement::Header(rule) => vec![&rule.value],
+            Statement::Substitute(Substitution::Replace(text, new)) => text.iter().chain(new).collect(),
+            Statement::Substitute(_) | Statement::HeadSize(_) => Vec::new(),
             Statement::Break | Statement::Location(..) | Statement::Access(..) | Statement::Expires(_) => Vec::new(),
             Statement::DefaultType(_) | Statement::AbsoluteRedirects(_) | Statement::Methods(_) => Vec::new(),
         }
@@ -301,6 +322,12 @@ impl RequestRules {
         let mut rules = self.clone();
         rules.host.iter_mut().chain(&mut rules.path).try_for_each(|statement| statement.compile(cache))?;
         Ok(rules)
+    }
+
+    /// The size of request heads that the host asks for, or 0.
+    pub fn head_size(&self) -> usize {
+        let size = |it: &Statement| if let Statement::HeadSize(bytes) = it { *bytes } else { 0 };
+        self.host.iter().map(size).max().unwrap_or(0).min(LARGEST_HEAD)
     }
 
     /// Whether any statement [restricts](Statement::restricts) access.

@@ -16,6 +16,10 @@ pub struct TrafficSettings {
     pub forwarding: Option<Forwarding>,
     /// Whether headers with `_` in their names are forwarded, whatever the peer's configuration says.
     pub keep_underscores: bool,
+    /// Raises the peer's limit for a request head to so many bytes.
+    pub head_size: usize,
+    /// How long a client may pause in a request body.
+    pub client_body_timeout: Option<std::time::Duration>,
     /// Whether a request without `X-Request-ID` stays without one.
     pub omit_request_id: bool,
     /// The status for a client over a rate limit, if it is not 503.

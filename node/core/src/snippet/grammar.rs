@@ -1,9 +1,9 @@
 //! The closed grammar of snippets: turns directives into statements, or says why it cannot.
 
-use super::settings::{Omission, omission};
+use super::settings::{Omission, head_size, omission};
 use super::syntax::{Directive, parse};
 use super::variables::Variables;
-use super::{Problem, Scope, Snippet, headers, shown};
+use super::{Problem, Scope, Snippet, headers, shown, substitutions};
 use crate::route_regex::{self, RegexContext};
 use crate::snapshot::rules::{AfterRewrite, Condition, LocationMatch, Pattern, Replacement, Statement, Test};
 use crate::template::Variable;
@@ -69,7 +69,7 @@ impl Reader<'_> {
             let args: Vec<&str> = directive.args.iter().map(String::as_str).collect();
             if let Some(inner) = &directive.block {
                 statements.extend(self.with_block(directive, &args, inner, place)?);
-            } else if let Some(changes) = headers::read(&directive.name, &args, self.variables) {
+            } else if let Some(changes) = self.setting(&directive.name, &args, place) {
                 self.warnings.extend(changes.warning.map(|warning| problem(directive, &warning, false)));
                 statements.extend(changes.statements);
             } else {
@@ -77,6 +77,13 @@ impl Reader<'_> {
             }
         }
         Ok(statements)
+    }
+
+    /// Reads a directive that restricts nobody. Returns `None` for any other.
+    fn setting(&self, name: &str, args: &[&str], place: Place) -> Option<headers::Changes> {
+        headers::read(name, args, self.variables)
+            .or_else(|| substitutions::read(name, args, place.in_if, self.variables))
+            .or_else(|| head_size(name, args, place.scope == Scope::Server && !place.in_if))
     }
 
     fn with_block(

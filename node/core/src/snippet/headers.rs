@@ -2,18 +2,18 @@
 
 use http::HeaderName;
 
-use super::shown;
 use super::variables::Variables;
+use super::{duration, shown};
 use crate::filter::modifiable;
 use crate::snapshot::rules::{Expires, HeaderAction, HeaderRule, SUCCESSES, Statement};
 use crate::template::Template;
 
-const MALFORMED: &str = "is ignored: its arguments are invalid or not supported";
+pub(super) const MALFORMED: &str = "is ignored: its arguments are invalid or not supported";
 
 /// The gateway decides by these, so they can be changed only for the backend.
 const TRUSTED: [&str; 5] = ["host", "x-forwarded-for", "x-forwarded-host", "x-forwarded-port", "x-forwarded-proto"];
 
-/// The rules of a header directive, and what is left out.
+/// The rules of a directive that restricts nobody, and what is left out.
 #[derive(Default)]
 pub(super) struct Changes {
     pub statements: Vec<Statement>,
@@ -125,15 +125,6 @@ fn expires(args: &[&str]) -> Option<Expires> {
     }
 }
 
-/// A time such as `90` or `1h 30m`.
 fn seconds(time: &str) -> Option<i32> {
-    const DAY: i32 = 86_400;
-    let units = [('y', 365 * DAY), ('M', 30 * DAY), ('w', 7 * DAY), ('d', DAY), ('h', 3600), ('m', 60), ('s', 1)];
-    let mut parts = time.split_inclusive(|c: char| c.is_ascii_alphabetic());
-    let sum = parts.try_fold(0_i32, |sum, part| {
-        let with_unit = units.iter().find_map(|(suffix, unit)| Some((part.strip_suffix(*suffix)?, *unit)));
-        let (number, unit) = with_unit.unwrap_or((part, 1));
-        sum.checked_add(i32::try_from(number.trim().parse::<u32>().ok()?).ok()?.checked_mul(unit)?)
-    });
-    sum.filter(|_| !time.is_empty())
+    duration(time).filter(|time| time.subsec_millis() == 0)?.as_secs().try_into().ok()
 }

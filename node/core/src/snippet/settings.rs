@@ -1,7 +1,9 @@
-//! Directives that become no rule, and whether leaving them out changes anything.
+//! Directives that tune nginx or become no rule, and whether leaving them out changes anything.
 
 use super::Scope;
-use crate::sanitize::HEADER_BYTES;
+use super::headers::{Changes, MALFORMED};
+use crate::sanitize::{HEADER_BYTES, LARGEST_HEAD};
+use crate::snapshot::rules::Statement;
 
 /// What it means to leave a directive out.
 pub(super) enum Omission {
@@ -16,7 +18,8 @@ pub(super) enum Omission {
 /// They tune buffers, connections or logs of nginx, or allow what meshgate allows anyway.
 const TUNING: &str = "access_log aio chunked_transfer_encoding client_body_buffer_size client_body_in_single_buffer \
     client_body_timeout client_header_timeout directio error_log etag grpc_buffer_size grpc_connect_timeout \
-    grpc_pass_header grpc_socket_keepalive http2_chunk_size http2_push_preload keepalive_disable keepalive_requests \
+    grpc_pass_header grpc_socket_keepalive http2_chunk_size http2_max_field_size http2_max_header_size \
+    http2_push_preload keepalive_disable keepalive_requests \
     keepalive_time keepalive_timeout lingering_close lingering_time lingering_timeout log_not_found log_subrequest \
     output_buffers postpone_output proxy_buffer_size proxy_buffering proxy_buffers proxy_busy_buffers_size \
     proxy_connect_timeout proxy_headers_hash_bucket_size proxy_headers_hash_max_size proxy_http_version \
@@ -37,8 +40,8 @@ const OVERRIDDEN: &str = "client_max_body_size proxy_cookie_domain proxy_cookie_
 /// The starts of names that restrict nobody, and what happens without them.
 const HARMLESS: [(&str, &str); 11] = [
     (
-        "sub_filter subs_filter add_before_body add_after_body charset source_charset override_charset",
-        "responses are not edited",
+        "subs_filter add_before_body add_after_body charset source_charset override_charset",
+        "only sub_filter edits responses",
     ),
     ("proxy_cache proxy_no_cache proxy_ignore_headers open_file_cache slice", "responses are not cached"),
     ("gzip brotli gunzip", "compression is set for the class, in the controller's ConfigMap"),
@@ -74,17 +77,6 @@ pub(super) fn omission(name: &str, args: &[&str], scope: Scope) -> Omission {
         (_, ["off"]) if among(OFF) => Omission::Same,
         ("client_max_body_size", ["0"]) | ("satisfy", ["all"]) | ("merge_slashes", ["on"]) => Omission::Same,
         ("proxy_pass_request_headers" | "proxy_pass_request_body", ["on"]) => Omission::Same,
-        // The size of a buffer is the limit of one line in nginx.
-        (
-            "client_header_buffer_size"
-            | "large_client_header_buffers"
-            | "http2_max_header_size"
-            | "http2_max_field_size",
-            [.., size],
-        ) => match bytes(size).is_some_and(|size| size <= HEADER_BYTES) {
-            true => Omission::Same,
-            false => Omission::Differs("a request head may have 64 KiB, unless the peers set maxHeaderBytes"),
-        },
         _ => {
             let known = HARMLESS.iter().find(|(starts, _)| starts.split(' ').any(|start| name.starts_with(start)));
             known.map_or(Omission::Unknown, |(_, instead)| Omission::Differs(instead))
@@ -92,9 +84,23 @@ pub(super) fn omission(name: &str, args: &[&str], scope: Scope) -> Omission {
     }
 }
 
-fn bytes(size: &str) -> Option<usize> {
-    let size = size.to_ascii_lowercase();
-    let units = [("k", 1 << 10), ("m", 1 << 20), ("", 1)];
-    let (number, unit) = units.into_iter().find_map(|(suffix, unit)| Some((size.strip_suffix(suffix)?, unit)))?;
-    number.parse::<usize>().ok()?.checked_mul(unit)
+/// Reads the directives that size the buffers for a request head. Returns `None` for any other.
+pub(super) fn head_size(name: &str, args: &[&str], is_of_host: bool) -> Option<Changes> {
+    if !matches!(name, "large_client_header_buffers" | "client_header_buffer_size") {
+        return None;
+    }
+    let mut changes = Changes::default();
+    match super::buffers(args) {
+        None => changes.warning = Some(MALFORMED.to_owned()),
+        Some(..=HEADER_BYTES) => {}
+        Some(_) if !is_of_host => {
+            changes.warning = Some("is ignored: it belongs in a server-snippet, outside any block".to_owned());
+        }
+        Some(bytes) => {
+            changes.statements.push(Statement::HeadSize(bytes.min(LARGEST_HEAD)));
+            changes.warning = (bytes > LARGEST_HEAD)
+                .then(|| format!("applies only in part: a request head may have {} KiB", LARGEST_HEAD / 1024));
+        }
+    }
+    Some(changes)
 }

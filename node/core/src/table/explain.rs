@@ -183,11 +183,17 @@ impl Table {
         let mut parts = sent.parts.clone();
         if let Some(traffic) = parameters.and_then(|parameters| parameters.traffic.as_deref()) {
             connection.underscores |= traffic.keep_underscores;
+            connection.max_head = connection.max_head.max(traffic.head_size);
             if let Some(forwarding) = traffic.forwarding.as_ref().filter(|_| trusted.is_some()) {
                 forwarding.normalize(&mut parts.headers);
             }
         }
-        let canonical = sanitize::request(&mut parts, &connection)?;
+        let canonical = match gateway {
+            Some(gateway) => {
+                self.sanitize((gateway, port), &mut parts, (&connection, sent.tls.then_some(&sent.server)))
+            }
+            None => sanitize::request(&mut parts, &connection),
+        }?;
         Ok(Received { parts, canonical, trusted })
     }
 

@@ -120,6 +120,9 @@ impl RoutedRequest<'_> {
         if verdict.of_request(self.parts.method.as_str(), self.path).is_err() {
             return;
         }
+        if self.plan.as_ref().is_some_and(|plan| plan.has_own_text()) {
+            return;
+        }
         let is_replaced = |(status, reason): Reply| errors.codes.contains(&ErrorPages::code(status, reason));
         let has_pages = self.table.error_backend(action).is_some();
         if forecast.reply.is_some_and(is_replaced) {

@@ -7,6 +7,7 @@ mod explain;
 mod forecast;
 mod forecast_tls;
 mod gateway;
+mod head_sizes;
 mod host;
 mod ingress_hosts;
 mod layer4;
@@ -88,6 +89,7 @@ pub struct Table {
     gateways: SharedMap<Key, Arc<GatewayEntry>>,
     routes: SharedMap<Key, Arc<CompiledRoute>>,
     gateways_by_service: GatewaysByService,
+    head_sizes: head_sizes::HeadSizes,
     services: Services,
     /// The same index for UDP ports.
     datagrams: Services,
@@ -267,6 +269,7 @@ impl Table {
             gateways,
             routes,
             gateways_by_service: leads,
+            head_sizes: head_sizes::HeadSizes::default(),
             services,
             datagrams,
             certificates,

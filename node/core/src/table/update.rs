@@ -124,6 +124,7 @@ impl Table {
     fn replace_route(&mut self, key: &Key, compiled: Option<Arc<CompiledRoute>>, changed: &mut ChangedRoutes) {
         let before = self.routes.set(key.clone(), compiled.clone());
         self.gateways_by_service.replace(before.as_deref(), compiled.as_deref());
+        self.head_sizes.replace(before.as_deref(), compiled.as_deref());
         changed.insert(key.clone(), (before, compiled));
     }
 

@@ -47,11 +47,12 @@ where
 {
     let (timer, info) = (&worker.local.timer, Arc::new(info));
     let paths = RawPaths::default();
+    let max_head = worker.local.table().largest_head(&info.gateway, info.canonical.max_head);
     let handshake = Builder::new()
         .max_concurrent_streams(MAX_STREAMS)
         .max_local_error_reset_streams(Some(MAX_ERROR_RESETS))
         .max_pending_accept_reset_streams(MAX_PENDING_RESETS)
-        .max_header_list_size(header_list_size(info.canonical.max_head))
+        .max_header_list_size(header_list_size(max_head))
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_send_buffer_size(SEND_BUFFER)
         .enable_connect_protocol()

@@ -188,7 +188,9 @@ fn info(worker: &Worker, bound: &BoundSocket, connection: &quinn::Connection) ->
 async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn::Connection) -> Result<(), Http3Error> {
     let streams = Streams::new(worker.local.context().clock.now());
     let mut codec = h3::server::builder();
-    codec.max_field_section_size(header_list_size(worker.local.context().max_header_bytes).into()).send_grease(false);
+    let usual = connection_info(worker, bound, (connection.remote_address(), bound.dialled())).canonical.max_head;
+    let max_head = worker.local.table().largest_head(&bound.gateway, usual);
+    codec.max_field_section_size(header_list_size(max_head).into()).send_grease(false);
     let mut http = codec.build::<_, Bytes>(h3_quinn::Connection::new(connection.clone())).await?;
     let mut known = info(worker, bound, connection);
     let mut tasks = JoinSet::new();

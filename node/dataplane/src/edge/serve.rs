@@ -121,7 +121,7 @@ pub(super) fn connection_info(
     canonical.trusted = trusted.is_some();
     canonical.underscores = worker.local.context().keep_underscores || traffic.is_some_and(|it| it.keep_underscores);
     canonical.hidden_dots = parameters.allow_hidden_dot_segments == Some(true);
-    canonical.max_head = worker.local.context().max_header_bytes;
+    canonical.max_head = worker.local.context().max_header_bytes.max(traffic.map_or(0, |it| it.head_size));
     ConnectionInfo {
         gateway: bound.gateway.clone(),
         port: bound.port,
@@ -208,7 +208,7 @@ where
         idle_timeout: info.idle_timeout,
         last_words: worker.config.last_words,
         half_closed: worker.config.half_closed,
-        max_head: info.canonical.max_head,
+        max_head: worker.local.table().largest_head(&info.gateway, info.canonical.max_head),
         keep_case: info.keep_case,
         closing,
         interim: &interim,

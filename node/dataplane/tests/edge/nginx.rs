@@ -70,6 +70,12 @@ const HOSTS: &[&[Ingress]] = &[
     &[(&["/"], &[(SERVER, "deny 10.0.0.1; deny 127.0.0.0/8; allow all;")]),
       (&["/app"], &[(LOCATION, "allow 127.0.0.0/8; deny all;")]),
       (&["/old"], &[("allowlist-source-range", "127.0.0.0/8")])],
+    &[(&["/"], &[(LOCATION, "sub_filter_types text/plain; sub_filter A <$request_method>; sub_filter /app ''; sub_filter '] ' x;")])],
+    &[(&["/"], &[(LOCATION, "sub_filter_types *; sub_filter_once off; sub_filter /app/x 1; sub_filter /ap 2; sub_filter /app 3;
+        sub_filter pp/ 4; sub_filter $host 'a\nb'; sub_filter t tt; sub_filter_last_modified on;")])],
+    &[(&["/"], &[(LOCATION, "sub_filter pod none; if ($arg_q) { return 200 'a Pod, a pod'; }")])],
+    &[(&["/"], &[(SERVER, "sub_filter_types text/plain; sub_filter_once off; sub_filter s S;")]),
+      (&["/app"], &[(LOCATION, "sub_filter t T; sub_filter_last_modified on;")])],
 ];
 
 const PATHS: &str = "/ /app /app/ /app/x /APP/x /application /app/a.css /app/a%20b /app/caf%C3%A9/y /old /old/x /admin \
@@ -98,7 +104,8 @@ async fn pod(name: &'static str) -> Serving {
         let status = if head.to_lowercase().contains("x-status: 404") { 404 } else { 200 };
         let seen = fields(&head, &["x-t-", "host:", "x-forwarded-prefix"]);
         let body = format!("pod {name} {} {seen:?}", head.split(' ').nth(1).unwrap().replace("/a/../", "/"));
-        let fields = "X-T-Pod: 1\r\nCache-Control: private\r\nContent-Type: text/plain\r\nConnection: close";
+        let fields =
+            "X-T-Pod: 1\r\nETag: \"1\"\r\nCache-Control: private\r\nContent-Type: text/plain\r\nConnection: close";
         let response = format!("HTTP/1.1 {status} X\r\n{fields}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         stream.write_all(response.as_bytes()).await.ok()
     })
@@ -115,13 +122,19 @@ fn fields(head: &str, starts: &[&str]) -> Vec<String> {
     lines
 }
 
+/// The data of a chunked body that has no CRLF of its own.
+fn unchunked(body: &str) -> String {
+    body.split("\r\n").skip(1).step_by(2).collect()
+}
+
 /// What must agree. Each server has its own error pages, and their clocks tick between two requests.
 fn summary(response: &str) -> String {
     let Some((head, body)) = response.split_once("\r\n\r\n") else { return format!("closed {response:?}") };
     let status = head.split(' ').nth(1).unwrap();
+    let body = if fields(head, &["transfer-encoding"]).is_empty() { body.to_owned() } else { unchunked(body) };
     let has_content = status == "200" || body.starts_with("pod ");
     let content = has_content.then(|| (fields(head, &["content-type"]), body));
-    let mut headers = fields(head, &["x-t-", "location", "cache-control"]);
+    let mut headers = fields(head, &["x-t-", "location", "cache-control", "etag"]);
     headers.retain(|line| has_content || !line.starts_with("x-t-plain"));
     format!("{status} {headers:?} expires={} {content:?}", fields(head, &["expires"]).len())
 }

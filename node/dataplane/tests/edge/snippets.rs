@@ -182,8 +182,15 @@ fn what_a_snippet_cannot_do_is_one_finding_that_closes_only_if_it_may_restrict()
         ("# only a comment", false, ""),
         ("proxy_buffering off; proxy_set_header Upgrade $http_upgrade; set $a '';", false, ""),
         ("location ~ '^/[[a&&b]{x}\\<' { deny all; }", false, ""),
-        ("\nsub_filter a b;\nproxy_cache c;", false, "line 2: `sub_filter` is ignored"),
-        ("large_client_header_buffers 4 128k;", false, "maxHeaderBytes"),
+        ("\nsubs_filter a b;\nproxy_cache c;", false, "line 2: `subs_filter` is ignored"),
+        (
+            "proxy_set_header Accept-Encoding ''; sub_filter '</head>' '<a b=\"c\"></head>'; sub_filter_once on;",
+            false,
+            "",
+        ),
+        ("sub_filter a $unknown;", false, "`$unknown`"),
+        ("if ($arg_a) { sub_filter a b; }", false, "not allowed in `if`"),
+        ("large_client_header_buffers 4 128k;", false, "belongs in a server-snippet"),
         ("proxy_set_header X-Dn $ssl_client_s_dn;", false, "the header is removed"),
         ("expires 1d;\nproxy_pass http://a;\nroot /;", true, "line 2: `proxy_pass` is not supported"),
         ("access_by_lua_block { ngx.exit(403) }", true, "`access_by_lua_block`"),
@@ -202,4 +209,16 @@ fn what_a_snippet_cannot_do_is_one_finding_that_closes_only_if_it_may_restrict()
         let meshgate_core::intent::Spec::Ingress(made) = translated.object.unwrap().spec else { panic!() };
         assert_eq!(made.options.broken, closes, "{messages:?}");
     }
+}
+
+#[tokio::test]
+async fn a_return_with_a_text_gets_no_error_page() {
+    let a = Backend::start("a").await;
+    let snippet = "if ($uri = /text) { return 403 'go away'; } return 403;";
+    let annotations = [("configuration-snippet", snippet), ("custom-http-errors", "403"), ("default-backend", "a")];
+    let (mesh, address) =
+        serve(vec![ingress("default/a", "a.test", &["/"], "a", &annotations)], &[("a", a.address)]).await;
+    expect(&mesh, address, &[("/text", 403), ("/plain", 200)]).await;
+    assert_eq!(get(address, "http://a.test/text").await.text(), "go away");
+    mesh.stop().await;
 }

@@ -285,3 +285,17 @@ async fn a_tcp_port_has_its_own_proxy_protocol() {
     assert_eq!(&heard[length..], b"hello");
     mesh.stop().await;
 }
+
+#[tokio::test]
+async fn a_class_sets_the_size_of_heads_and_the_pause_in_a_body() {
+    let pod = crate::head_sizes::measuring().await;
+    let (mesh, address) = serve(pod.address, TrafficSettings { head_size: 128 * 1024, ..with(Vec::new()) }).await;
+    crate::head_sizes::expect(address, "http://s/", 100_000, 200).await;
+    mesh.stop().await;
+    let backend = Backend::start("a").await;
+    let client_body_timeout = Some(std::time::Duration::from_millis(200));
+    let (mesh, address) = serve(backend.address, TrafficSettings { client_body_timeout, ..with(Vec::new()) }).await;
+    let stalled = crate::client::raw(address, b"POST / HTTP/1.1\r\nHost: s\r\nContent-Length: 9\r\n\r\nabc").await;
+    assert!(stalled.starts_with("HTTP/1.1 408"), "{stalled}");
+    mesh.stop().await;
+}

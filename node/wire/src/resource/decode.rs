@@ -160,6 +160,8 @@ fn traffic(message: pb::TrafficSettings) -> Decoded<meshgate_core::snapshot::Tra
         filters: filters(message.filters)?.0,
         forwarding: message.forwarding.map(forwarding).transpose().map_err(malformed)?,
         keep_underscores: message.keep_underscores,
+        head_size: usize::try_from(message.head_size).unwrap_or(usize::MAX).min(meshgate_core::sanitize::LARGEST_HEAD),
+        client_body_timeout: message.client_body_timeout_ns.map(Duration::from_nanos),
         omit_request_id: message.omit_request_id,
         rate_limit_status: message.rate_limit_status.map(status).transpose()?,
         concurrency_limit_status: message.concurrency_limit_status.map(status).transpose()?,

@@ -91,6 +91,8 @@ fn traffic(settings: &meshgate_core::snapshot::TrafficSettings) -> pb::TrafficSe
         filters: settings.filters.iter().map(super::filter::encode::filter).collect(),
         forwarding: settings.forwarding.as_ref().map(forwarding),
         keep_underscores: settings.keep_underscores,
+        head_size: settings.head_size as u64,
+        client_body_timeout_ns: settings.client_body_timeout.map(nanos),
         omit_request_id: settings.omit_request_id,
         rate_limit_status: settings.rate_limit_status.map(u32::from),
         concurrency_limit_status: settings.concurrency_limit_status.map(u32::from),

@@ -2,7 +2,7 @@
 
 use meshgate_core::snapshot::rules::{
     AfterRewrite, Condition, Expires, HeaderAction, HeaderRule, LocationMatch, Pattern, Replacement, RequestRules,
-    Statement, Test,
+    Statement, Substitution, Test,
 };
 use meshgate_core::template::Template;
 use meshgate_proto::snapshot as pb;
@@ -84,6 +84,18 @@ fn encode_one(statement: &Statement) -> Kind {
         Statement::Methods(names) => Kind::Methods(part::Methods { allowed: names.clone() }),
         Statement::DefaultType(name) => Kind::DefaultType(name.clone()),
         Statement::AbsoluteRedirects(is_on) => Kind::AbsoluteRedirects(*is_on),
+        Statement::HeadSize(bytes) => Kind::HeadSize(*bytes as u64),
+        Statement::Substitute(substitution) => encode_substitution(substitution),
+    }
+}
+
+fn encode_substitution(substitution: &Substitution) -> Kind {
+    let lines = |lines: &[Template]| lines.iter().map(Template::to_string).collect();
+    match substitution {
+        Substitution::Replace(text, new) => Kind::Replace(part::Replace { text: lines(text), replacement: lines(new) }),
+        Substitution::Once(is_on) => Kind::ReplaceOnce(*is_on),
+        Substitution::Types(names) => Kind::ReplaceTypes(part::MediaTypes { names: names.clone() }),
+        Substitution::KeepsValidators(is_on) => Kind::ReplaceKeepsValidators(*is_on),
     }
 }
 
@@ -93,6 +105,10 @@ fn decode_block(block: Vec<pb::RuleStatement>) -> Option<Vec<Statement>> {
 
 fn template(text: &str) -> Option<Template> {
     Template::parse(text).ok()
+}
+
+fn lines(lines: &[String]) -> Option<Vec<Template>> {
+    lines.iter().map(|line| template(line)).collect()
 }
 
 fn status(number: u32) -> Option<u16> {
@@ -106,9 +122,7 @@ fn decode_one(kind: Kind, block: Vec<Statement>) -> Option<Statement> {
     };
     Some(match kind {
         Kind::Set(it) => Statement::Set(it.name, template(&it.value)?),
-        Kind::Respond(it) => {
-            Statement::Respond(status(it.status)?, it.lines.iter().map(|line| template(line)).collect::<Option<_>>()?)
-        }
+        Kind::Respond(it) => Statement::Respond(status(it.status)?, lines(&it.lines)?),
         Kind::Redirect(it) => Statement::Redirect(status(it.status)?, template(&it.location)?),
         Kind::Rewrite(it) => {
             let then = match it.then {
@@ -151,5 +165,10 @@ fn decode_one(kind: Kind, block: Vec<Statement>) -> Option<Statement> {
         Kind::Methods(it) => Statement::Methods(it.allowed),
         Kind::DefaultType(name) => Statement::DefaultType(name),
         Kind::AbsoluteRedirects(is_on) => Statement::AbsoluteRedirects(is_on),
+        Kind::HeadSize(bytes) => Statement::HeadSize(bytes.try_into().ok()?),
+        Kind::Replace(it) => Statement::Substitute(Substitution::Replace(lines(&it.text)?, lines(&it.replacement)?)),
+        Kind::ReplaceOnce(is_on) => Statement::Substitute(Substitution::Once(is_on)),
+        Kind::ReplaceTypes(it) => Statement::Substitute(Substitution::Types(it.names)),
+        Kind::ReplaceKeepsValidators(is_on) => Statement::Substitute(Substitution::KeepsValidators(is_on)),
     })
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use meshgate_core::filter::{auth_template, modifiable};
 use meshgate_core::intent::{ExternalAuthOptions, GlobalAuth, ObjectReference};
 use meshgate_core::snapshot::{AuthCache, AuthOptions, ExternalAuth};
+use meshgate_core::snippet::duration;
 
 use super::auth_snippet::{self, Declared};
 use super::backends::secret_reference;
@@ -139,7 +140,8 @@ fn lifetimes(list: &str) -> Option<Vec<(u16, Duration)>> {
     for entry in items(list) {
         let words: Vec<&str> = entry.split_whitespace().collect();
         let (time, statuses) = words.split_last()?;
-        let time = duration(time)?;
+        // A last word without a unit is a status.
+        let time = duration(time).filter(|_| time.ends_with(char::is_alphabetic))?;
         for status in if statuses.is_empty() { &["200", "301", "302"][..] } else { statuses } {
             let status =
                 if *status == "any" { 0 } else { status.parse().ok().filter(|code| (100..600).contains(code))? };
@@ -149,22 +151,4 @@ fn lifetimes(list: &str) -> Option<Vec<(u16, Duration)>> {
         }
     }
     Some(lifetimes)
-}
-
-/// A number with one of nginx's units of time.
-fn duration(text: &str) -> Option<Duration> {
-    const DAY: u64 = 86_400_000;
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
-    let milliseconds = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => DAY,
-        "w" => 7 * DAY,
-        "M" => 30 * DAY,
-        "y" => 365 * DAY,
-        _ => return None,
-    };
-    Some(Duration::from_millis(number.parse::<u64>().ok()?.checked_mul(milliseconds)?))
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use meshgate_core::filter::modifiable;
 use meshgate_core::intent::ControllerSettings;
-use meshgate_core::sanitize::Cidr;
+use meshgate_core::sanitize::{Cidr, HEADER_BYTES, LARGEST_HEAD};
 use meshgate_core::snapshot::{Forwarding, ProxyProtocol, TlsVersion, TlsVersions};
+use meshgate_core::snippet::buffers;
 
 use super::reader::Reader;
 use crate::translate::check::quote;
@@ -19,12 +20,25 @@ pub(super) fn read(reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
     };
     settings.parameters.header_timeout = seconds("client-header-timeout");
     settings.parameters.idle_timeout = seconds("keep-alive");
+    settings.traffic.client_body_timeout = seconds("client-body-timeout");
+    settings.traffic.head_size = head_size(reader);
     let is_silent = ["disable-access-log", "disable-http-access-log"].map(|key| reader.flag(key) == Some(true));
     settings.parameters.access_log = is_silent.contains(&true).then_some(false);
     settings.traffic.keep_underscores = reader.flag("enable-underscores-in-headers") == Some(true);
     settings.traffic.omit_request_id = reader.flag("generate-request-id") == Some(false);
     settings.tls_versions = tls_versions(reader);
     proxies(reader, settings);
+}
+
+/// The size of a request head, or 0 if the default is enough.
+fn head_size(reader: &mut Reader<'_>) -> usize {
+    const KEY: &str = "large-client-header-buffers";
+    let parse = |text: &str| buffers(&text.split_whitespace().collect::<Vec<_>>());
+    let bytes = reader.parsed(KEY, "a number of buffers and their size, like 4 16k", parse).unwrap_or(0);
+    if bytes > LARGEST_HEAD {
+        reader.warn(KEY, format!("applies only in part: a request head may have {} KiB", LARGEST_HEAD / 1024));
+    }
+    if bytes > HEADER_BYTES { bytes.min(LARGEST_HEAD) } else { 0 }
 }
 
 fn tls_versions(reader: &mut Reader<'_>) -> TlsVersions {

@@ -35,6 +35,7 @@ const APPLIED: &str = "add-headers allow-backend-server-header allow-snippet-ann
     disable-http-access-log enable-brotli enable-real-ip enable-underscores-in-headers forwarded-for-header \
     generate-request-id gzip-level gzip-min-length gzip-types hide-headers hsts hsts-include-subdomains hsts-max-age \
     hsts-preload http-redirect-code keep-alive limit-conn-status-code limit-req-status-code main-snippet plugins \
+    client-body-timeout large-client-header-buffers \
     proxy-real-ip-cidr proxy-set-headers retry-non-idempotent ssl-protocols use-forwarded-headers use-gzip use-proxy-protocol";
 
 /// The keys that only tune nginx.
@@ -70,13 +71,11 @@ const IGNORED: &[(&str, &str)] = &[
     ("allow-cross-namespace-resources", "a reference to another namespace needs a ReferenceGrant"),
     ("annotation-value-word-blocklist", "annotations are parsed, and never run as code"),
     ("bind-address disable-ipv6", "the class's Service and each peer's configuration decide the addresses"),
-    ("client-body-timeout", "proxy-send-timeout limits how long a request body may stall"),
     ("enable-ocsp", "OCSP responses are not stapled"),
     ("enable-owasp-modsecurity-crs modsecurity-snippet", "it belongs to enable-modsecurity, which is not supported"),
     ("forwarded-host-header", "the host is read only from X-Forwarded-Host"),
     ("geoip2-autoreload-in-minutes use-geoip use-geoip2", "there are no GeoIP variables"),
     ("global-allowed-response-headers", "custom-headers may set any header"),
-    ("large-client-header-buffers", "maxHeaderBytes in each peer's configuration limits the size of a request head"),
     ("limit-conn-zone-variable", "limits are always keyed by client address"),
     ("limit-rate limit-rate-after", "response bandwidth is not limited"),
     (

@@ -57,7 +57,8 @@ pub(crate) fn attach(
         }
         let own = rule.host.as_ref().and_then(|host| hosts.get(host)).map_or(&[][..], |host| host.statements);
         let mut made = RequestRules { host: [own, of_class].concat(), ..RequestRules::default() };
-        made.is_optional = made.host.is_empty() && snippet.is_empty();
+        let is_optional = |it: &Statement| matches!(it, Statement::HeadSize(_) | Statement::Substitute(_));
+        made.is_optional = made.host.iter().chain(snippet).all(is_optional);
         if !rule.backends.is_empty() {
             made.path = [snippet, &headers, &options.variable_rules.statements].concat();
             made.path.extend(rewrite_target(options, snippet, rule));

@@ -21,7 +21,7 @@ const WINDOW_BITS: u32 = 18;
 
 static ACTIVE: AtomicUsize = AtomicUsize::new(0);
 
-type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
+pub(super) type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 
 enum Encoder {
     Gzip(Box<GzEncoder<Vec<u8>>>),

@@ -16,6 +16,7 @@ use meshgate_runtime::timer::Deadline;
 use meshgate_tunnel::Revoked;
 
 use super::compressor::Compressor;
+use super::editor::Editor;
 use super::grpc::Encoder;
 use super::{Exchange, InFlight};
 use crate::proxy::policy::revocation::RevocationWatch;
@@ -47,14 +48,20 @@ pub enum BodySource {
     Remote(meshgate_http::Body),
     /// No body: the connection was upgraded to another protocol, whose bytes are counted here.
     Switched(Arc<Copied>),
-    /// Another body, compressed.
-    Compressed(Box<CompressedBody>),
+    /// Another body, compressed or edited.
+    Recoded(Box<RecodedBody>),
 }
 
-/// A body that is being compressed. It keeps its exchange and its limits.
-pub struct CompressedBody {
-    compressor: Compressor,
+/// A body that is being compressed or edited. It keeps its exchange and its limits.
+pub struct RecodedBody {
+    coder: Coder,
     source: ResponseBody,
+}
+
+/// What changes the bytes of a body.
+pub(crate) enum Coder {
+    Compress(Compressor),
+    Edit(Box<Editor>),
 }
 
 /// The state that a response body releases when it ends.
@@ -130,10 +137,10 @@ impl ResponseBody {
         self
     }
 
-    /// Compresses the body.
-    pub(crate) fn compress(&mut self, compressor: Compressor) {
+    /// Compresses or edits the body.
+    pub(crate) fn recode(&mut self, coder: Coder) {
         let source = std::mem::replace(self, ResponseBody::none());
-        self.inner = BodySource::Compressed(Box::new(CompressedBody { compressor, source }));
+        self.inner = BodySource::Recoded(Box::new(RecodedBody { coder, source }));
     }
 
     /// An empty body that belongs to no exchange.
@@ -180,12 +187,16 @@ impl Body for BodySource {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self {
             BodySource::Switched(_) => Poll::Ready(None),
-            BodySource::Compressed(body) => {
-                let CompressedBody { compressor, source } = &mut **body;
-                compressor.poll_frame(cx, |cx| match source.is_end_stream() {
+            BodySource::Recoded(body) => {
+                let RecodedBody { coder, source } = &mut **body;
+                let next = |cx: &mut Context<'_>| match source.is_end_stream() {
                     true => Poll::Ready(None),
                     false => Pin::new(&mut *source).poll_frame(cx),
-                })
+                };
+                match coder {
+                    Coder::Compress(compressor) => compressor.poll_frame(cx, next),
+                    Coder::Edit(editor) => editor.poll_frame(cx, next),
+                }
             }
             BodySource::Own(bytes) if bytes.is_empty() => Poll::Ready(None),
             BodySource::Own(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
@@ -259,7 +270,7 @@ impl Body for ResponseBody {
         match &self.inner {
             BodySource::Own(bytes) => SizeHint::with_exact(bytes.len() as u64),
             BodySource::Switched(_) => SizeHint::with_exact(0),
-            BodySource::Compressed(_) => SizeHint::default(),
+            BodySource::Recoded(_) => SizeHint::default(),
             BodySource::Pooled(body) => body.size_hint(),
             BodySource::Remote(body) => body.size_hint(),
         }
@@ -268,7 +279,7 @@ impl Body for ResponseBody {
 
 impl ServerBody for ResponseBody {
     fn poll_upload(&mut self, cx: &mut Context<'_>) {
-        if let BodySource::Compressed(body) = &mut self.inner {
+        if let BodySource::Recoded(body) = &mut self.inner {
             return body.source.poll_upload(cx);
         }
         // Other kinds of body have their own task that sends the request.
@@ -295,7 +306,10 @@ impl ResponseBody {
         match &self.inner {
             BodySource::Own(bytes) => bytes.is_empty(),
             BodySource::Switched(_) => true,
-            BodySource::Compressed(body) => body.compressor.has_ended(),
+            BodySource::Recoded(body) => match &body.coder {
+                Coder::Compress(compressor) => compressor.has_ended(),
+                Coder::Edit(editor) => editor.has_ended(),
+            },
             BodySource::Pooled(body) => body.is_end_stream(),
             BodySource::Remote(body) => body.is_end_stream(),
         }
@@ -306,7 +320,7 @@ impl Drop for ResponseBody {
     fn drop(&mut self) {
         let Some(exchange) = &mut self.exchange else { return };
         match &self.inner {
-            BodySource::Own(_) | BodySource::Compressed(_) => {}
+            BodySource::Own(_) | BodySource::Recoded(_) => {}
             BodySource::Switched(copied) => {
                 exchange.add_sent_bytes(copied.received.load(Ordering::Relaxed));
                 if let Some(count) = exchange.count_body() {

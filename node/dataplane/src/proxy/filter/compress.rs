@@ -2,14 +2,15 @@
 
 use std::cmp::Reverse;
 
-use http::header::{ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, ETAG, VARY};
+use http::header::{ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response};
 use http_body::Body as _;
+use meshgate_core::filter::weaken_etag;
 use meshgate_core::snapshot::Compression;
 
 use super::request::FilteredRequest;
 use crate::proxy::exchange::compressor::Compressor;
-use crate::proxy::exchange::response_body::ResponseBody;
+use crate::proxy::exchange::response_body::{Coder, ResponseBody};
 use crate::proxy::local_reply::LocalReply;
 
 pub(super) async fn apply<'a>(config: &'a Compression, request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
@@ -40,13 +41,8 @@ fn compress(config: &Compression, qualities: &[u16], response: &mut Response<Res
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
-    // A strong validator promises the same bytes (RFC 9110 8.8.1).
-    if let Some(tag) = headers.get_mut(ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
-        && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
-    {
-        *tag = weak;
-    }
-    response.body_mut().compress(compressor);
+    weaken_etag(headers);
+    response.body_mut().recode(Coder::Compress(compressor));
 }
 
 fn add_vary(headers: &mut HeaderMap) {

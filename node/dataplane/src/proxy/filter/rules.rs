@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, request};
+use http_body::Body as _;
 use meshgate_core::evaluate::{self, Plan, RuleReply};
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::rules::{ABORT, HeaderAction, RequestRules};
@@ -15,7 +16,8 @@ use meshgate_http::Abort;
 use parking_lot::Mutex;
 
 use super::request::{FilteredRequest, variables_of};
-use crate::proxy::exchange::response_body::ResponseBody;
+use crate::proxy::exchange::editor::Editor;
+use crate::proxy::exchange::response_body::{Coder, ResponseBody};
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::context::ConnectionInfo;
 
@@ -69,6 +71,11 @@ impl<'a> FilteredRequest<'a> {
         self.set_variables.append(&mut planned.plan.variables);
         self.planned = Some(planned);
     }
+
+    /// Whether the rules reply with a text of their own, which no error page replaces.
+    pub(super) fn has_own_text(&self) -> bool {
+        self.planned.as_ref().is_some_and(|planned| planned.plan.has_own_text())
+    }
 }
 
 /// `allow` and `deny`.
@@ -119,6 +126,11 @@ pub(super) fn finish(request: &FilteredRequest<'_>, response: &mut Response<Resp
         let (now, distance) = (SystemTime::now(), Duration::from_secs(seconds.unsigned_abs().into()));
         httpdate::fmt_http_date(if seconds < 0 { now - distance } else { now + distance }.max(UNIX_EPOCH))
     });
+    if let Some(substituter) = planned.plan.substitute((response.status().as_u16(), response.headers_mut()), variables)
+        && !response.body().is_end_stream()
+    {
+        response.body_mut().recode(Coder::Edit(Box::new(Editor::new(substituter))));
+    }
 }
 
 fn local(reply: &RuleReply) -> LocalReply {

@@ -25,7 +25,8 @@ pub(super) async fn error_pages<'a>(
 ) -> Result<(), LocalReply> {
     // A gRPC client cannot read a page, and a broken rule must say so.
     let is_rpc = request.routed.view.table.is_rpc(request.routed.matched.action, &request.parts.headers);
-    if request.upstream.errors.is_none() && !is_rpc && !request.routed.matched.action.broken {
+    let is_exempt = is_rpc || request.routed.matched.action.broken || request.has_own_text();
+    if request.upstream.errors.is_none() && !is_exempt {
         request.upstream.errors = Some(errors);
     }
     Ok(())

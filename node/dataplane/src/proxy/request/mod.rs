@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use http::{HeaderValue, Request, Response, Version, header, request};
 use http_body::Body as _;
-use meshgate_core::sanitize::{self, Canonical, Refused};
+use meshgate_core::sanitize::{Canonical, Refused};
 use meshgate_core::snapshot::{Kind, SnapshotId};
-use meshgate_core::table::{Decision, Matched};
+use meshgate_core::table::{Decision, Matched, Table};
 use meshgate_http::h1;
 use meshgate_http::relay::Interim;
 use meshgate_runtime::coop;
@@ -61,7 +61,7 @@ async fn serve(
         forwarding.normalize(&mut parts.headers);
     }
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
-    let canonical = match sanitized(&connection, &mut parts) {
+    let canonical = match sanitized(&view.table, &connection, &mut parts) {
         Ok(canonical) => canonical,
         Err(refused) => return send_local_reply(context, exchange, &local_reply::refused(refused)),
     };
@@ -115,11 +115,15 @@ async fn serve(
 }
 
 /// Checks and normalizes a request's head.
-fn sanitized(connection: &ConnectionInfo, parts: &mut request::Parts) -> Result<Canonical, Refused> {
+fn sanitized(table: &Table, connection: &ConnectionInfo, parts: &mut request::Parts) -> Result<Canonical, Refused> {
     if parts.version == Version::HTTP_10 {
         supply_host(connection, parts);
     }
-    let canonical = sanitize::request(parts, &connection.canonical)?;
+    let canonical = table.sanitize(
+        (&connection.gateway, connection.port),
+        parts,
+        (&connection.canonical, connection.sni.as_deref()),
+    )?;
     if let Some(forwarded) = &connection.forwarded_certificate {
         forwarded.apply(&mut parts.headers, connection.canonical.underscores);
     }

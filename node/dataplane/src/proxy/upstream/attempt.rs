@@ -284,6 +284,8 @@ pub struct AttemptTimeouts<'a> {
     pub idle: Option<Duration>,
     /// The limit that replaces `idle` while the body is being sent.
     pub send: Option<Duration>,
+    /// The limit that replaces both while the proxy is waiting for more of the client's body.
+    pub client: Option<Duration>,
     /// The idle timeout applies only while the proxy is waiting for more of the client's body.
     pub client_only: bool,
     /// The request body. Reading more of it counts as progress.
@@ -302,13 +304,17 @@ pub fn choose_via(context: &ProxyContext, endpoint: &Endpoint) -> Via {
 impl AttemptTimeouts<'_> {
     /// How often progress is checked.
     fn period(&self) -> Option<Duration> {
-        let idle = self.idle?;
-        Some(self.send.filter(|_| !self.body.is_empty()).map_or(idle, |send| idle.min(send).min(UPLOAD_CHECK)))
+        let send = self.send.filter(|_| self.idle.is_some() && !self.body.is_empty());
+        let upload = send.into_iter().chain(self.client).map(|limit| limit.min(UPLOAD_CHECK));
+        upload.chain(self.idle).min()
     }
 
     /// How long the attempt may now go without progress.
     fn idle_timeout(&self) -> Duration {
-        let idle = self.idle.unwrap_or_default();
+        if let Some(client) = self.client.filter(|_| !self.body.is_complete() && self.body.awaited()) {
+            return client;
+        }
+        let Some(idle) = self.idle else { return Duration::MAX };
         match self.send {
             Some(send) if !self.body.is_complete() => match self.body.awaited() || self.body.read() == 0 {
                 // It waits for the client or for a connection, so neither of the backend's limits shortens this.

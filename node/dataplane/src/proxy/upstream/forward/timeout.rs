@@ -46,9 +46,14 @@ impl Forward<'_> {
             deadline,
             idle: silence,
             send: send.and_then(positive),
+            client: if self.body.is_empty() { None } else { self.client_body_timeout() },
             client_only: of_client,
             body: &self.body,
         }
+    }
+
+    fn client_body_timeout(&self) -> Option<Duration> {
+        self.sender.table.parameters(&self.sender.connection.gateway)?.traffic.as_ref()?.client_body_timeout
     }
 
     /// Whether the attempt's deadline is the client's own `grpc-timeout`.
