@@ -282,6 +282,7 @@ async fn a_tcp_port_has_its_own_proxy_protocol() {
     tokio::time::timeout(PATIENCE, client.read_to_end(&mut heard)).await.unwrap().unwrap();
     let (header, length) = proxy_header::ProxyHeader::parse(&heard, Default::default()).unwrap();
     assert_eq!(header.proxied_address().unwrap().source.to_string(), "192.0.2.1:1234");
+    assert!(heard.starts_with(b"PROXY TCP4 192.0.2.1 "), "version 1, as from ingress-nginx");
     assert_eq!(&heard[length..], b"hello");
     mesh.stop().await;
 }

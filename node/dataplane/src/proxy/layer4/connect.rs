@@ -13,7 +13,7 @@ use meshgate_core::table::{Denial, Endpoint, ServicePort, Table};
 use meshgate_http::relay::{PodStream, ResetOnDrop, Stream};
 use meshgate_identity::NodeName;
 use meshgate_tunnel::{StreamHeader, StreamRefusal, UpstreamTlsTarget};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
 use super::session::{Layer4Session, SessionInfo};
@@ -57,6 +57,8 @@ pub(super) struct Candidate {
     tls: Option<Arc<UpstreamTlsConfig>>,
     /// The addresses for a PROXY protocol header, if the Service wants one.
     pub(super) proxied: Option<ProxiedAddresses>,
+    /// The addresses for a header of version 1. This peer sends it as the first data, also through the tunnel.
+    preface: Option<ProxiedAddresses>,
     /// The revision of the table that chose the endpoint.
     head: SnapshotId,
 }
@@ -218,7 +220,10 @@ impl Layer4Session {
         let of_port = traffic.filter(|_| self.info.protocol == Protocol::Tcp).and_then(|it| it.port(self.info.port));
         let sends_header = port.proxy_protocol || of_port.is_some_and(|it| it.sends_proxy_header);
         let proxied = (routed && sends_header).then_some(ProxiedAddresses { client, dialled });
-        Ok(Candidate { endpoint, via, tls, proxied, head: view.table.head() })
+        // A TCP map means version 1, as in ingress-nginx. With TLS, only the pod's peer can send a header first.
+        let is_version_1 = !port.proxy_protocol && tls.is_none();
+        let (preface, proxied) = if is_version_1 { (proxied, None) } else { (None, proxied) };
+        Ok(Candidate { endpoint, via, tls, proxied, preface, head: view.table.head() })
     }
 
     fn port<'t>(&self, table: &'t Table) -> Option<&'t ServicePort> {
@@ -293,6 +298,18 @@ impl Layer4Session {
     }
 
     async fn dial(&self, next: &Candidate) -> Result<PodConnection, ConnectFailure> {
+        let mut connection = self.open_connection(next).await?;
+        if let Some(ends) = next.preface {
+            let send = async {
+                connection.write_all(&ends.in_version_1()?).await?;
+                connection.flush().await
+            };
+            send.await.map_err(|error| dial_failure(&error))?;
+        }
+        Ok(connection)
+    }
+
+    async fn open_connection(&self, next: &Candidate) -> Result<PodConnection, ConnectFailure> {
         let context = self.local.context();
         match (next.via, &next.endpoint.node) {
             (Via::Tunnel, Some(node)) => {

@@ -1,11 +1,11 @@
-//! Builds PROXY protocol v2 headers, which give a pod the client's address if its Service asks for that.
+//! Builds PROXY protocol headers, which give a pod the client's address if its Service or a TCP map asks for that.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use proxy_header::{ProxiedAddress, ProxyHeader};
 
-/// Bytes of the longest header.
+/// Bytes of the longest header of version 2.
 pub const MAX_HEADER: usize = 52;
 
 /// The two addresses of a client's connection or flow.
@@ -34,13 +34,28 @@ impl ProxiedAddresses {
         self.header(ProxiedAddress::datagram)
     }
 
-    fn header(self, address: fn(SocketAddr, SocketAddr) -> ProxiedAddress) -> io::Result<Vec<u8>> {
+    /// The header of a connection in version 1, which is a line of text.
+    ///
+    /// # Errors
+    /// Never fails for a header that has only addresses.
+    pub fn in_version_1(self) -> io::Result<Vec<u8>> {
+        let ((client, dialled), mut bytes) = (self.in_one_family(), Vec::new());
+        let header = ProxyHeader::with_address(ProxiedAddress::stream(client, dialled));
+        header.encode_v1(&mut bytes).map_err(io::Error::other)?;
+        Ok(bytes)
+    }
+
+    /// Both addresses in a header must have the same family.
+    fn in_one_family(self) -> (SocketAddr, SocketAddr) {
         let ProxiedAddresses { client, dialled } = self;
-        // Both addresses in a header must have the same family.
-        let (client, dialled) = match client.is_ipv4() == dialled.is_ipv4() {
+        match client.is_ipv4() == dialled.is_ipv4() {
             true => (client, dialled),
             false => (mapped(client), mapped(dialled)),
-        };
+        }
+    }
+
+    fn header(self, address: fn(SocketAddr, SocketAddr) -> ProxiedAddress) -> io::Result<Vec<u8>> {
+        let (client, dialled) = self.in_one_family();
         let mut bytes = Vec::with_capacity(MAX_HEADER);
         ProxyHeader::with_address(address(client, dialled)).encode_v2(&mut bytes).map_err(io::Error::other)?;
         Ok(bytes)
@@ -71,6 +86,7 @@ mod tests {
         let addresses = [192, 0, 2, 7, 10, 0, 0, 1, 0x12, 0x67, 0x01, 0xbb];
         assert_eq!(four.of_connection().unwrap(), [START, &[0x11, 0, 12], &addresses].concat());
         assert_eq!(four.of_datagram().unwrap(), [START, &[0x12, 0, 12], &addresses].concat());
+        assert_eq!(four.in_version_1().unwrap(), b"PROXY TCP4 192.0.2.7 10.0.0.1 4711 443\r\n");
         let six = ends("[2001:db8::7]:1", "10.0.0.1:2").of_connection().unwrap();
         assert_eq!((&six[..16], six.len()), (&[START, &[0x21, 0, 36]].concat()[..], MAX_HEADER));
         assert_eq!(six[32..], [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 10, 0, 0, 1, 0, 1, 0, 2]);
