@@ -357,7 +357,7 @@ async fn an_ingress_that_is_spoiled_before_a_takeover_keeps_its_hosts_closed_and
     };
     // Both answer 500, but only the first has others do so.
     create("of-host", &["a.example", ""], annotated("auth-tls-secret", "clients")).await;
-    create("of-itself", &["b.example"], annotated("enable-modsecurity", "true")).await;
+    create("of-itself", &["b.example"], annotated("auth-type", "digest")).await;
     create("a", &["a.example", ""], json!({})).await;
     create("b", &["b.example"], json!({})).await;
     // That it serves every host says nothing of the paths without one.

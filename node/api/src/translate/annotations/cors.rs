@@ -39,7 +39,8 @@ pub(super) fn cors(nginx: &mut Annotations, check: &mut Checker) -> Option<Cors>
     let any = allowed.iter().any(|origin| origin == "*");
     let credentials = nginx.flag("cors-allow-credentials", check);
     if any && credentials == Some(true) {
-        let message = "is ignored: credentials require explicit origins in cors-allow-origin";
+        let message = "is ignored: credentials require explicit origins in cors-allow-origin; \
+                       browsers refuse them with the * that ingress-nginx sends, too";
         check.warn(code::CONFLICT, &nginx.field("cors-allow-credentials"), message);
     }
     Some(Cors {

@@ -160,7 +160,8 @@ fn inert(nginx: &mut Annotations, check: &mut Checker) {
     let only_logs = modes.peek().is_some()
         && modes.all(|pair| matches!(pair.last(), Some(&("off" | "detectiononly"))))
         && !words.iter().any(|word| word.contains("ruleengine=on") || matches!(*word, "include" | "secremoterules"));
-    if is_enabled && only_logs {
+    // Without a snippet, ingress-nginx loads the recommended configuration, which only detects.
+    if is_enabled && (only_logs || rules.is_empty()) {
         let message = "is ignored: its rule engine denies no request, and nothing is logged in its place";
         check.warn(code::UNSUPPORTED, &nginx.field("enable-modsecurity"), message);
         nginx.text("enable-modsecurity");
