@@ -237,7 +237,7 @@ fn pods_that_speak_tls_or_grpc() {
     };
     let (http, grpc) = (Some(AppProtocol::Http1), Some(AppProtocol::H2c));
     assert_eq!(speak(&[("backend-protocol", "grpcs")]), (grpc, Some(UpstreamTlsOptions::default()), vec![]));
-    let named = UpstreamTlsOptions { name: Some("pods.local".into()), authorities: None };
+    let named = UpstreamTlsOptions { name: Some("pods.local".into()), ..UpstreamTlsOptions::default() };
     let more = [("backend-protocol", "HTTPS"), ("proxy-ssl-name", "Pods.local"), ("proxy-ssl-server-name", "on")];
     assert_eq!(speak(&more), (http, Some(named), vec![]));
     let (_, pods, findings) =
@@ -247,8 +247,9 @@ fn pods_that_speak_tls_or_grpc() {
     let (_, pods, findings) = speak(&[("backend-protocol", "HTTPS"), ("proxy-ssl-verify", "on")]);
     assert_eq!(findings, [(Severity::Error, "proxy-ssl-verify".to_owned())]);
     assert!(pods.unwrap().authorities.is_some(), "whoever asks for a check does not go without");
-    let (_, _, findings) = speak(&[("backend-protocol", "HTTPS"), ("proxy-ssl-secret", "ca")]);
-    assert_eq!(findings, [(Severity::Warning, "proxy-ssl-secret".to_owned())]);
+    let (_, pods, findings) = speak(&[("backend-protocol", "HTTPS"), ("proxy-ssl-secret", "client")]);
+    let UpstreamTlsOptions { authorities, secret, .. } = pods.unwrap();
+    assert_eq!((authorities, secret.unwrap().name.as_str(), findings), (None, "client", vec![]));
 }
 
 #[test]
@@ -330,7 +331,7 @@ fn no_annotation_is_ignored_silently() {
         (("auth-type", "digest"), Severity::Error, true),
         (("configuration-snippet", "auth_jwt on;"), Severity::Error, true),
         (("server-snippet", "include /etc/passwd;"), Severity::Error, true),
-        (("enable-modsecurity", "true"), Severity::Error, true),
+        (("enable-modsecurity", "true"), Severity::Warning, false),
         (("auth-url", "ftp://auth.example.com/x"), Severity::Error, true),
         (("whitelist-source-range", "10.0.0.0/8, 10.0.0.0/33"), Severity::Error, true),
         (("proxy-body-size", "1 kilo"), Severity::Error, false),

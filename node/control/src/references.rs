@@ -20,6 +20,12 @@ pub(super) struct References {
     grants: HashMap<ObjectRef, ReferenceGrant>,
     /// The parameters that each IngressClass names. Only an operator can write a class, so they need no grant.
     class_parameters: HashMap<ObjectRef, ObjectRef>,
+    /// The controller's ConfigMap that each GatewayParameters names.
+    config_maps: HashMap<ObjectRef, ObjectRef>,
+    /// The ConfigMaps that set `allow-cross-namespace-resources`.
+    permissive: BTreeSet<ObjectRef>,
+    /// Whether a class has such a ConfigMap. The compiler then decides which Ingresses may use what they name.
+    ingresses_need_no_grant: bool,
     /// The reference count of each target.
     to: HashMap<ObjectRef, usize>,
     /// Targets to fetch.
@@ -38,6 +44,37 @@ impl References {
 
     /// Updates an object's references. `None` means that it was deleted.
     pub(super) fn refer(&mut self, object: &ObjectRef, now: Option<&Object>) {
+        self.update(object, now);
+        if matches!(object.kind, ObjectKind::IngressClass | ObjectKind::GatewayParameters | ObjectKind::ConfigMap) {
+            self.class_setting(object, now);
+        }
+    }
+
+    /// Follows `allow-cross-namespace-resources`, and re-evaluates the references of Ingresses if it has changed.
+    fn class_setting(&mut self, object: &ObjectRef, now: Option<&Object>) {
+        self.config_maps.remove(object);
+        self.permissive.remove(object);
+        match now.map(|object| &object.spec) {
+            Some(Spec::GatewayParameters(parameters)) => {
+                if let Some(map) = &parameters.ingress.config_map {
+                    self.config_maps.insert(object.clone(), map.clone());
+                }
+            }
+            Some(Spec::ConfigMap(map)) if map.settings.allows_other_namespaces => {
+                self.permissive.insert(object.clone());
+            }
+            _ => {}
+        }
+        let mut maps = self.class_parameters.values().filter_map(|parameters| self.config_maps.get(parameters));
+        let is_allowed = maps.any(|map| self.permissive.contains(map));
+        if std::mem::replace(&mut self.ingresses_need_no_grant, is_allowed) != is_allowed {
+            let ingresses = self.cross_namespace.iter().filter(|(object, _)| object.kind == ObjectKind::Ingress);
+            let ingresses: Vec<_> = ingresses.map(|(object, targets)| (object.clone(), targets.clone())).collect();
+            ingresses.into_iter().for_each(|(object, targets)| self.count(&object, targets));
+        }
+    }
+
+    fn update(&mut self, object: &ObjectRef, now: Option<&Object>) {
         if object.kind == ObjectKind::ReferenceGrant {
             return self.grant(object, now);
         }
@@ -92,6 +129,9 @@ impl References {
         }
         if object.kind == ObjectKind::GatewayParameters {
             return object.namespace == target.namespace || self.class_parameters.values().any(|named| named == object);
+        }
+        if object.kind == ObjectKind::Ingress && self.ingresses_need_no_grant {
+            return true;
         }
         let from = (object.kind, &*object.namespace);
         let mut there = self.grants.iter().filter(|(grant, _)| grant.namespace == target.namespace);
@@ -259,6 +299,32 @@ mod tests {
         assert!(references.has(&secret));
         references.refer(&class.meta.object, None);
         assert!(!references.has(&secret));
+    }
+
+    #[test]
+    fn an_ingress_needs_no_grant_while_the_config_map_of_a_class_says_so() {
+        let read = |value| translate(value, "").object.unwrap();
+        let map = |value: &str| {
+            read(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"namespace": "edge", "name": "nginx"},
+                "data": {"allow-cross-namespace-resources": value}}))
+        };
+        let parameters = read(json!({"apiVersion": "meshgate.dev/v1alpha1", "kind": "GatewayParameters",
+            "metadata": {"namespace": "edge", "name": "nginx"}, "spec": {"ingress": {"configMap": {"name": "nginx"}}}}));
+        let to = json!({"apiGroup": "meshgate.dev", "kind": "GatewayParameters", "scope": "Namespace",
+            "namespace": "edge", "name": "nginx"});
+        let class =
+            read(json!({"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "c"},
+            "spec": {"controller": "meshgate.dev/ingress-controller", "parameters": to}}));
+        let annotations = json!({"nginx.ingress.kubernetes.io/auth-tls-secret": "vault/ca"});
+        let ingress = read(json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
+            "metadata": {"namespace": "shop", "name": "web", "annotations": annotations},
+            "spec": {"defaultBackend": {"service": {"name": "web", "port": {"number": 80}}}}}));
+        let (mut references, secret) = (References::default(), ObjectRef::new(ObjectKind::Secret, "vault", "ca"));
+        let steps = [(ingress, false), (map("true"), false), (parameters, false), (class, true), (map("false"), false)];
+        for (object, is_read) in steps {
+            references.refer(&object.meta.object, Some(&object));
+            assert_eq!(references.has(&secret), is_read, "{}", object.meta.object);
+        }
     }
 
     #[test]

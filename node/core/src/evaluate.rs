@@ -10,6 +10,7 @@ mod uri;
 use std::borrow::Cow;
 
 use crate::filter::MatchedPath;
+use crate::sanitize::Canonical;
 use crate::sanitize::path::{assembled, escaped};
 use crate::sanitize::percent::escape;
 use crate::snapshot::PathMatch;
@@ -57,6 +58,21 @@ pub fn run<'t>(
     state.plan.blocks.push(host);
     state.set(Variable::Path, uri::encode(&state.uri).into_bytes());
     state.plan.reply = state.all(host, route).err();
+    state.plan
+}
+
+/// The path that the statements of an authentication subrequest see.
+const SUBREQUEST_PATH: &str = "/_external-auth";
+
+/// Runs the statements of an authentication subrequest. As in nginx, it has a path of its own and no query, so only
+/// `$request_uri` shows those of the client.
+pub fn run_subrequest<'t>(statements: &'t [Statement], request: RequestVariables<'_>) -> Plan<'t> {
+    let canonical = Canonical { path: SUBREQUEST_PATH.to_owned(), query: None, ..request.canonical.clone() };
+    let is_shared = |(variable, _): &&(Variable, Vec<u8>)| matches!(variable, Variable::Custom(_));
+    let plan = Plan { variables: request.set.iter().filter(is_shared).cloned().collect(), ..Plan::default() };
+    let (request, uri) = (RequestVariables { canonical: &canonical, ..request }, SUBREQUEST_PATH.to_owned());
+    let mut state = Evaluation { request, site: Site::NONE, uri, plan, is_moved: false, work: 0 };
+    state.plan.reply = state.block(statements).err();
     state.plan
 }
 

@@ -11,7 +11,7 @@ mod variables;
 
 use std::fmt;
 
-pub use grammar::{read, replacement};
+pub use grammar::{read, read_directives, replacement};
 pub use syntax::{Directive, MAX_DEPTH, MAX_DIRECTIVES, MAX_LENGTH, SyntaxError, parse};
 pub use units::{buffers, duration};
 pub use variables::Variables;

@@ -384,3 +384,17 @@ fn config_maps_of_applications_give_no_findings() {
     assert!(findings.is_empty(), "{findings:?}");
     assert!(objects.iter().all(|object| &*object.meta.object.name != "dashboard"));
 }
+
+#[test]
+fn the_config_map_allows_what_is_in_other_namespaces() {
+    let mut world = World::new(json!({"allow-cross-namespace-resources": "false"}));
+    world.put(map("headers", json!({"X-Team": "red"})));
+    world.put(ingress(&[("auth-url", "http://web/check"), ("auth-proxy-set-headers", "nginx/headers")]));
+    assert!(world.route().rules.iter().all(|rule| rule.broken));
+    let message = &world.findings.values().flatten().next().unwrap().message;
+    assert!(message.contains("ReferenceGrant") && message.contains("allow-cross-namespace-resources"), "{message}");
+    for (value, is_broken) in [("true", false), ("false", true)] {
+        world.put(map("controller", json!({"allow-cross-namespace-resources": value})));
+        assert_eq!((world.route().rules[0].broken, world.found().len()), (is_broken, usize::from(is_broken)));
+    }
+}

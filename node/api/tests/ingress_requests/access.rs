@@ -1,6 +1,7 @@
 //! The access filters that Ingresses compile to.
 
 use meshgate_core::filter::allow_origin;
+use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Passwords};
 
 use super::*;
@@ -37,7 +38,7 @@ fn object(kind: &str, name: &str, field: &str, value: Value) -> Value {
 #[test]
 fn what_ingress_nginx_refuses_is_not_served() {
     let long = format!("http://web/{}", "${a".repeat(50_000));
-    let cases: [&[(&str, &str)]; 15] = [
+    let cases: [&[(&str, &str)]; 17] = [
         &[("allowlist-source-range", "")],
         &[("allowlist-source-range", ",")],
         &[("whitelist-source-range", " ")],
@@ -50,7 +51,9 @@ fn what_ingress_nginx_refuses_is_not_served() {
         &[("auth-url", &long)],
         &[GATE, ("auth-method", "get")],
         &[GATE, ("auth-cache-duration", "200")],
-        &[GATE, ("auth-snippet", "if ($arg_a) { return 403; }")],
+        &[GATE, ("auth-snippet", "if ($http_a) { proxy_pass http://other; }")],
+        &[GATE, ("auth-snippet", "if ($unknown) { return 403; }")],
+        &[GATE, ("auth-snippet", "set $args a=1;")],
         &[GATE, ("auth-snippet", "proxy_set_header Content-Length 5;")],
         &[GATE, ("auth-proxy-set-headers", "missing")],
     ];
@@ -124,6 +127,27 @@ fn headers_for_the_service_come_from_a_config_map_and_a_snippet() {
         auth.options.set_headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
     assert_eq!(headers, ["x-team: red $host", "x-method: $request_method"]);
     assert_eq!(auth.sign_in.unwrap(), "/in?why=$why&rd=$scheme://$http_host$escaped_request_uri");
+}
+
+#[test]
+fn the_flow_of_an_auth_snippet_becomes_rules() {
+    let snippet = "set $team red; proxy_set_header X-Team $team; if ($request_method = OPTIONS) { return 204; }";
+    let options = auth(&[GATE, ("auth-snippet", snippet)], &[]).options;
+    let [Statement::Set(name, _), Statement::If(_, inner)] = &options.rules[..] else { panic!("{options:?}") };
+    assert_eq!((name.as_str(), &inner[..]), ("team", &[Statement::Respond(204, Vec::new())][..]));
+    assert_eq!(options.set_headers.len(), 1);
+    let read_by_url = [("auth-url", "http://web/check?team=$team"), ("auth-snippet", "set $team red;")];
+    assert_eq!(auth(&read_by_url, &[]).options.rules.len(), 1);
+}
+
+#[test]
+fn a_foreign_domain_with_svc_in_it_is_no_service() {
+    let squatter = [object("Service", "b/a", "spec", json!({"ports": [{"port": 80}]}))];
+    let target = |host: &str| auth(&[("auth-url", &format!("http://{host}/"))], &squatter).target.unwrap();
+    for host in ["a.b.svc.example.com", "missing.shop.svc.example.com"] {
+        assert_eq!(target(host), BackendTarget::external(host, 80, false, &Default::default()));
+    }
+    assert!(matches!(target("web.shop.svc.example.com"), BackendTarget::Service { .. }));
 }
 
 #[test]

@@ -54,6 +54,8 @@ pub struct ControllerSettings {
     pub no_ssl_redirect: bool,
     /// `retry-non-idempotent`, which also adds to the conditions of an Ingress.
     pub retry_non_idempotent: bool,
+    /// `allow-cross-namespace-resources`: annotations may name Secrets and ConfigMaps of any namespace.
+    pub allows_other_namespaces: bool,
     /// `global-auth-*`.
     pub global_auth: GlobalAuth,
     /// `http-redirect-code`.

@@ -127,6 +127,8 @@ pub struct UpstreamTlsOptions {
     pub name: Option<String>,
     /// `proxy-ssl-secret`, if `proxy-ssl-verify` is on: the trusted CAs. If `None`, certificates are not verified.
     pub authorities: Option<ObjectReference>,
+    /// `proxy-ssl-secret`. If it has a certificate and a key, they are presented to pods.
+    pub secret: Option<ObjectReference>,
 }
 
 impl IngressOptions {

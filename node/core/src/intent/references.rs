@@ -34,7 +34,12 @@ impl Object {
                 let secrets = ingress.tls.iter().filter_map(|tls| tls.secret.as_deref());
                 let secrets = secrets.map(|secret| ObjectRef::new(ObjectKind::Secret, own, secret));
                 let secrets = secrets.chain(ingress.options.tls.clients.iter().filter_map(|to| reference(&to.secret)));
-                let of_pods = ingress.options.pods.iter().filter_map(|tls| reference(tls.authorities.as_ref()?));
+                let of_pods = ingress
+                    .options
+                    .pods
+                    .iter()
+                    .flat_map(|tls| tls.authorities.iter().chain(&tls.secret))
+                    .filter_map(reference);
                 let passwords = ingress.options.passwords.iter().filter_map(|from| reference(&from.secret));
                 let headers = ingress.options.auth.iter().filter_map(|auth| reference(auth.header_map.as_ref()?));
                 let secrets = secrets.chain(of_pods).chain(passwords.chain(headers));

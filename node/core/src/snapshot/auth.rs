@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::rules::Statement;
 use crate::sanitize::Cidr;
 use crate::template::Template;
 
@@ -27,6 +28,8 @@ pub struct AuthOptions {
     /// If set, a request needs only one of these: a client in these ranges, a password for the rule's basic
     /// authentication, or the service's consent.
     pub any_of: Option<Vec<Cidr>>,
+    /// Statements that run before the service is asked. A reply of theirs counts as the service's.
+    pub rules: Vec<Statement>,
 }
 
 /// The routes that are trusted to answer for the host of an authorization service. They must name it exactly.

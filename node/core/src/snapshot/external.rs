@@ -120,7 +120,8 @@ impl ExternalTarget {
     /// Adds TLS, with the host as the server name.
     #[must_use]
     pub fn with_tls(self, authorities: Authorities) -> Self {
-        let tls = Some(BackendTls { hostname: self.host.clone(), names: Vec::new(), authorities });
+        let tls =
+            Some(BackendTls { hostname: self.host.clone(), names: Vec::new(), authorities, client_certificate: None });
         ExternalTarget { tls, ..self }
     }
 

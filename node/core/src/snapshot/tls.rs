@@ -11,6 +11,8 @@ pub struct BackendTls {
     pub names: Vec<SubjectName>,
     /// The trusted issuers.
     pub authorities: Authorities,
+    /// The key of the certificate that IngressClasses present to the pod (`proxy-ssl-secret`).
+    pub client_certificate: Option<Key>,
 }
 
 /// The CAs trusted to issue a pod's certificate.

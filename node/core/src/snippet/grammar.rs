@@ -15,9 +15,19 @@ const MAX_REGEXES: usize = 250;
 
 /// Reads a snippet. `variables` must include its own.
 pub fn read(text: &str, scope: Scope, variables: &Variables) -> Snippet {
+    match parse(text) {
+        Ok(directives) => read_directives(&directives, scope, variables),
+        Err(error) => {
+            let problem = Problem { line: error.line, message: error.message, closes: true };
+            Snippet { statements: Vec::new(), problems: vec![problem] }
+        }
+    }
+}
+
+/// Like [`read`], for directives that are already parsed.
+pub fn read_directives(directives: &[Directive], scope: Scope, variables: &Variables) -> Snippet {
     let mut reader = Reader { variables, warnings: Vec::new(), regexes: 0 };
-    let directives = parse(text).map_err(|error| Problem { line: error.line, message: error.message, closes: true });
-    match directives.and_then(|directives| reader.block(&directives, Place { scope, in_if: false, is_nested: false })) {
+    match reader.block(directives, Place { scope, in_if: false, is_nested: false }) {
         Ok(statements) => Snippet { statements, problems: reader.warnings },
         Err(problem) => Snippet { statements: Vec::new(), problems: vec![problem] },
     }

@@ -260,7 +260,11 @@ impl RoutedRequest<'_> {
             BackendTarget::External(target) => target.refusal().is_none(),
             BackendTarget::Invalid { .. } => false,
         };
-        if auth.options.local.is_none() && !auth.target.as_ref().is_none_or(is_reachable) {
+        // Its rules may answer in place of the service.
+        if auth.options.rules.is_empty()
+            && auth.options.local.is_none()
+            && !auth.target.as_ref().is_none_or(is_reachable)
+        {
             return Err(FAILED);
         }
         let anonymous = if auth.sign_in.is_some() { (302, "redirect") } else { UNAUTHORIZED };

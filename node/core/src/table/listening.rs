@@ -7,7 +7,9 @@ use std::sync::Arc;
 
 use super::shared::SharedMap;
 use super::{Bind, Text};
-use crate::snapshot::{Certificate, Gateway, HostPattern, Key, Listener, Resource, TlsHost, TlsVersions};
+use crate::snapshot::{
+    BackendTarget, BackendTls, Certificate, Gateway, HostPattern, Key, Listener, Resource, TlsHost, TlsVersions,
+};
 
 /// Certificates and trust bundles.
 pub(super) type Certificates = SharedMap<Key, Arc<Resource>>;
@@ -21,6 +23,8 @@ pub struct ListenerRequirements {
     gateways: SharedMap<Key, Arc<GatewayTlsNeeds>>,
     /// By Gateway.
     hosts: SharedMap<Key, TlsHostIndex>,
+    /// The client certificates for backends, by the Service or Ingress that has the TLS settings.
+    backends: SharedMap<Key, Arc<[Key]>>,
     /// The reference count of each certificate and trust bundle.
     references: SharedMap<Key, usize>,
     /// The referenced certificates and trust bundles that exist.
@@ -155,6 +159,30 @@ impl ListenerRequirements {
         self.hosts.set(gateway, (!hosts.is_empty()).then_some(hosts));
         let before = before.first().map_or(&[][..], |(_, listener)| &listener.certificates);
         self.refer(before, host.map_or(&[], |host| &host.certificates), here);
+    }
+
+    /// Records the client certificates for the backends of a Service or Ingress. Nothing is copied unless they changed.
+    pub(super) fn put_backends(this: &mut Arc<Self>, key: &Key, resource: Option<&Resource>, here: &Certificates) {
+        let presented = |tls: Option<&BackendTls>| tls?.client_certificate.clone();
+        let now: Vec<Key> = match resource {
+            Some(Resource::Service(service)) => {
+                service.ports.iter().filter_map(|port| presented(port.tls.as_ref())).collect()
+            }
+            Some(Resource::Route(route)) => {
+                let backends = route.rules.iter().flat_map(|rule| &rule.backends);
+                let outside = backends.filter_map(|backend| match &backend.target {
+                    BackendTarget::External(target) => presented(target.tls.as_ref()),
+                    _ => None,
+                });
+                outside.collect()
+            }
+            _ => Vec::new(),
+        };
+        if this.backends.get(key).map_or(&[][..], |before| &before[..]) != now.as_slice() {
+            let this = Arc::make_mut(this);
+            let before = this.backends.set(key.clone(), (!now.is_empty()).then(|| now.as_slice().into()));
+            this.refer(before.as_deref().unwrap_or_default(), &now, here);
+        }
     }
 
     /// Refreshes a certificate or trust bundle after it changed, or after it gained its first or lost its last

@@ -5,7 +5,9 @@ use std::borrow::Cow;
 use super::Table;
 use super::listening::as_certificate;
 use crate::session;
-use crate::snapshot::{Certificate, ClientValidation, ClientValidationMode, Key, Listener, Resource, TrustBundle};
+use crate::snapshot::{
+    BackendTls, Certificate, ClientValidation, ClientValidationMode, Key, Kind, Listener, Resource, TrustBundle,
+};
 
 impl Table {
     /// The listener that `sni` selects on a Gateway's port: the one with the most specific matching hostname. A TLS
@@ -34,7 +36,17 @@ impl Table {
         Some((key, self.certificate_by_key(key)?))
     }
 
-    /// All certificates that Gateways and their listeners reference, in no particular order. A peer that serves them
+    /// The client certificate that a Gateway presents to a backend with these settings. One that an Ingress names is
+    /// presented only by IngressClasses, so that other Gateways and mesh clients do not gain its rights.
+    pub fn certificate_for_backend(&self, gateway: &Key, tls: &BackendTls) -> Option<&Certificate> {
+        match tls.client_certificate.as_ref().filter(|_| gateway.kind == Kind::Gateway && gateway.namespace.is_empty())
+        {
+            Some(key) => self.certificate_by_key(key),
+            None => self.client_certificate(gateway).map(|(_, certificate)| certificate),
+        }
+    }
+
+    /// All certificates that Gateways, listeners and backends reference, in no particular order. A peer that serves them
     /// needs their private keys.
     pub fn certificates(&self) -> impl Iterator<Item = (&Key, &Certificate)> {
         self.listening.certificates()

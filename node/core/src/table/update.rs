@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::gateway::{ChangedRoute, GatewayEntry};
+use super::listening::ListenerRequirements;
 use super::route::{CompileContext, CompiledRoute};
 use super::shared::SharedMap;
 use super::{Bind, HeldResource, ResourceChange, Table};
@@ -29,6 +30,9 @@ pub(super) fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) 
     let (mut declared, mut services) = (Vec::new(), Vec::new());
     for (key, resource) in last {
         next.unhold(key);
+        if matches!(key.kind, Kind::Service | Kind::Ingress) {
+            ListenerRequirements::put_backends(&mut next.listening, key, resource.map(|it| &**it), &next.certificates);
+        }
         match (key.kind, resource.map(|resource| &**resource)) {
             (Kind::Gateway | Kind::Frontend, Some(Resource::Gateway(gateway))) => {
                 gateways.insert(key, Some(gateway));

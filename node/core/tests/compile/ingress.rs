@@ -306,7 +306,7 @@ fn nobody_turns_off_that_certificates_of_pods_are_checked() {
     let speaks = |name: &str, created, authorities| {
         let object = with_ingress(ingress(name, None, &[&format!("{}.com / web:80", &name[3..])]), |ingress| {
             ingress.options.app = Some(AppProtocol::Http1);
-            ingress.options.pods = Some(UpstreamTlsOptions { name: None, authorities });
+            ingress.options.pods = Some(UpstreamTlsOptions { name: None, authorities, secret: None });
         });
         born(object, created)
     };
@@ -331,6 +331,29 @@ fn nobody_turns_off_that_certificates_of_pods_are_checked() {
 }
 
 #[test]
+fn a_client_certificate_for_pods_is_published_while_it_is_presented() {
+    let presents = |name: &str, path: &str, secret: Option<&str>| {
+        let pods = UpstreamTlsOptions { secret: secret.map(|name| reference("Secret", name)), ..Default::default() };
+        with_ingress(ingress(name, None, &[path]), |ingress| {
+            (ingress.options.app, ingress.options.pods) = (Some(AppProtocol::Http1), Some(pods));
+        })
+    };
+    let presented = |world: &World| match world.get(Kind::Service, "ns/web") {
+        Some(Resource::Service(service)) => service.ports[0].tls.clone().unwrap().client_certificate,
+        _ => panic!("a Service"),
+    };
+    let mut world = world([presents("ns/i", "a.com / web:80", Some("client"))]);
+    assert_eq!((presented(&world), world.findings().len()), (None, 1));
+    world.apply(vec![put(secret("ns/client"))]);
+    assert_eq!((presented(&world), world.findings()), (Some(Key::new(Kind::Certificate, "ns", "client")), vec![]));
+    assert!(world.get(Kind::Certificate, "ns/client").is_some());
+    world.apply(vec![put(presents("ns/j", "b.com / web:80", None))]);
+    assert_eq!(presented(&world), None, "another Ingress does not gain its rights");
+    world.apply(vec![put(presents("ns/i", "a.com / web:80", None))]);
+    assert_eq!(world.get(Kind::Certificate, "ns/client"), None);
+}
+
+#[test]
 fn an_ingress_says_what_pods_speak_where_their_service_does_not() {
     let speaks = |name: &str, app, pods: Option<UpstreamTlsOptions>| {
         with_ingress(ingress(name, None, &["a.com / web:80", "a.com /x web:http"]), |ingress| {
@@ -345,13 +368,19 @@ fn an_ingress_says_what_pods_speak_where_their_service_does_not() {
     assert_eq!(port(&world), (AppProtocol::H2c, None));
     assert_eq!(world.findings(), Vec::<String>::new());
     world.apply(vec![put(speaks("ns/i", AppProtocol::Http1, Some(UpstreamTlsOptions::default())))]);
-    let anybody = BackendTls { hostname: String::new(), names: vec![], authorities: Authorities::Anybody };
+    let anybody = BackendTls {
+        hostname: String::new(),
+        names: vec![],
+        authorities: Authorities::Anybody,
+        client_certificate: None,
+    };
     assert_eq!(port(&world), (AppProtocol::Http1, Some(anybody)));
     // Whom to believe comes later than the Ingress.
-    let checked = UpstreamTlsOptions { name: None, authorities: Some(reference("Secret", "ca")) };
+    let checked = UpstreamTlsOptions { name: None, authorities: Some(reference("Secret", "ca")), secret: None };
     world.apply(vec![put(speaks("ns/i", AppProtocol::Http1, Some(checked)))]);
     let trusted = |keys: &[&str]| BackendTls {
         hostname: "web.ns.svc".into(),
+        client_certificate: None,
         names: vec![],
         authorities: Authorities::Bundles(keys.iter().map(|key| Key::new(Kind::TrustBundle, "ns", key)).collect()),
     };

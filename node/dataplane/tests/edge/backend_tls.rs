@@ -15,15 +15,16 @@ use meshgate_core::snapshot::{
     AppProtocol, Authorities, BackendTls, Certificate, Gateway, Key, Kind, Resource, Service, SnapshotId, SubjectName,
     TrustBundle,
 };
-use meshgate_dataplane::proxy::PodHost;
+use meshgate_dataplane::proxy::{PodHost, UpstreamTls};
 use meshgate_identity::KeyStore;
 use prometheus_client::registry::Registry;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, PublicKeyData, SanType};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::client::Client;
 use crate::http::one_with;
@@ -113,7 +114,7 @@ pub fn bundle_key() -> Key {
 
 pub fn policy() -> BackendTls {
     let authorities = Authorities::Bundles(vec![bundle_key()]);
-    BackendTls { hostname: "pods.test".to_owned(), names: Vec::new(), authorities }
+    BackendTls { hostname: "pods.test".to_owned(), names: Vec::new(), authorities, client_certificate: None }
 }
 
 /// Puts a policy on Service `a`.
@@ -271,4 +272,37 @@ async fn the_peer_of_the_pods_node_speaks_tls() {
     assert_eq!(ask(address).await.0, 503);
     assert_eq!(handshakes.load(Ordering::Relaxed), 1);
     mesh.stop().await;
+}
+
+/// The edge and the peer of a pod's node both get their configuration from [`UpstreamTls`].
+#[tokio::test]
+async fn only_an_ingress_class_presents_the_certificate_of_a_service_port() {
+    let (authority, clients) = (Authority::new(), Authority::new());
+    let (pod, _) = start_pod(&authority, Some(&clients)).await;
+    let folder = tempfile::tempdir().unwrap();
+    let keys = Arc::new(KeyStore::in_folder(folder.path().join("keys")).unwrap());
+    let mut resources = Resources::at("n2");
+    let addresses = vec![IpAddr::from([127, 0, 0, 9])];
+    resources.gateway(addresses.clone(), Vec::new());
+    show(&mut resources, &keys, &clients);
+    // The certificate stays, but the Gateway no longer names it.
+    resources.gateway(addresses, Vec::new());
+    resources.service("a", AppProtocol::Http1, &[(pod.address, Some("n2"))]);
+    resources.put(bundle_key(), authority.bundle());
+    assert_eq!(resources.table(1).certificates().count(), 0);
+    let tls = BackendTls { client_certificate: Some(certificate_key("client")), ..policy() };
+    secure(&mut resources, Some(tls.clone()));
+    let (table, upstream) = (resources.table(2), UpstreamTls::new(Some(keys)));
+    assert_eq!(table.certificates().count(), 1, "every peer fetches its key");
+    for (gateway, is_presented) in [(Key::new(Kind::Gateway, "", "nginx"), true), (gateway_key(), false)] {
+        let config = upstream.get(&table, &tls, &gateway).unwrap();
+        let stream = tokio::net::TcpStream::connect(pod.address).await.unwrap();
+        let mut stream =
+            TlsConnector::from(Arc::clone(&config.http1)).connect(config.name.clone(), stream).await.unwrap();
+        // A pod that misses the certificate ends the connection after the handshake.
+        let mut answer = Vec::new();
+        let _ = stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await;
+        let _ = stream.read_to_end(&mut answer).await;
+        assert_eq!(String::from_utf8_lossy(&answer).contains("shown=Some(1)"), is_presented, "{gateway}");
+    }
 }

@@ -5,13 +5,14 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use http::Method;
 use meshgate_core::snapshot::{
-    AppProtocol, AuthCache, AuthOptions, BackendTarget, ClientRanges, ExternalAccess, ExternalAuth, Filter,
+    AppProtocol, AuthCache, AuthOptions, BackendTarget, BackendTls, ClientRanges, ExternalAccess, ExternalAuth, Filter,
     HostPattern, Key, Kind, LocalHost, Rule,
 };
+use meshgate_core::snippet::{self, Scope, Variables};
 use meshgate_core::template::Template;
 
 use crate::backend::Backend;
-use crate::backend_tls::{Authority, start_pod};
+use crate::backend_tls::{Authority, bundle_key, policy, start_pod};
 use crate::client::{Answer, Client};
 use crate::http::one;
 use crate::mesh::Mesh;
@@ -196,5 +197,54 @@ async fn an_auth_service_may_be_outside_the_cluster() {
     assert!(ask(address, "/allowed", &[ANN]).await.text().contains("|host: login.test|"));
     assert_eq!(ask(address, "/allowed", &[]).await.status, 401);
     assert_eq!(ask(address, "/refused", &[ANN]).await.status, 500);
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn an_outside_auth_service_must_prove_its_name() {
+    let authority = Authority::new();
+    let (service, _) = start_pod(&authority, None).await;
+    let outside = |tls: Option<BackendTls>| {
+        let access = ExternalAccess { enabled: true, allowed_ranges: vec!["127.0.0.0/8".parse().unwrap()] };
+        let host = service.address.ip().to_string();
+        let mut target = BackendTarget::external(&host, service.address.port(), true, &access);
+        if let (BackendTarget::External(target), Some(tls)) = (&mut target, tls) {
+            std::sync::Arc::make_mut(target).tls = Some(tls);
+        }
+        ExternalAuth { target: Some(target), ..gate(AuthOptions { tls: true, ..AuthOptions::default() }) }
+    };
+    let rules = vec![
+        guarded("/trusted", outside(Some(policy()))),
+        guarded("/misnamed", outside(Some(BackendTls { hostname: "wrong.test".into(), ..policy() }))),
+        // As the compiler makes it: the system's CAs do not include the test's.
+        guarded("/system", outside(None)),
+    ];
+    let (mut mesh, address, _pods) = start(rules).await;
+    mesh.resources.put(bundle_key(), authority.bundle());
+    mesh.apply().await;
+    for (path, status) in [("/trusted", 200), ("/misnamed", 500), ("/system", 500)] {
+        assert_eq!(ask(address, path, &[]).await.status, status, "{path}");
+    }
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn the_rules_of_an_auth_snippet_answer_before_the_service() {
+    let text = "set $team red; if ($http_x_team) { set $team $http_x_team; } if ($team = banned) { return 403; }
+        if ($request_uri ~ ^/open) { return 200; } if ($request_uri = /moved) { return 302 /in; }
+        if ($uri ~ ^/own) { return 200; } if ($arg_skip) { return 200; }";
+    let rules = snippet::read(text, Scope::Location, &Variables::of(&[text])).statements;
+    let set_headers = vec![("x-chosen".into(), template("$team"))];
+    let auth = gate(AuthOptions { rules, set_headers, ..AuthOptions::default() });
+    let (mesh, address, _pods) = start(vec![guarded("/", auth)]).await;
+    let open = ask(address, "/open", &[("x-user", "forged")]).await;
+    assert!(open.status == 200 && !open.text().contains("forged"), "{}", open.text());
+    // The subrequest has its own path and no query.
+    for (path, status) in [("/a", 401), ("/moved", 500), ("/own", 401), ("/a?skip=1", 401)] {
+        assert_eq!(ask(address, path, &[]).await.status, status, "{path}");
+    }
+    assert_eq!(ask(address, "/a", &[ANN, ("x-team", "banned")]).await.status, 403);
+    assert!(ask(address, "/a", &[ANN]).await.text().contains("|x-chosen: red|"));
+    assert!(ask(address, "/a", &[ANN, ("x-team", "blue")]).await.text().contains("|x-chosen: blue|"));
     mesh.stop().await;
 }

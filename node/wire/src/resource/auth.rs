@@ -7,6 +7,7 @@ use meshgate_core::snapshot::{AuthCache, AuthOptions, LocalHost};
 use meshgate_core::template::Template;
 use meshgate_proto::snapshot as pb;
 
+use super::rules::{decode_block, encode_block};
 use super::value::{Decoded, malformed};
 
 /// Default options have no message.
@@ -29,6 +30,7 @@ pub(super) fn encode(options: &AuthOptions) -> Option<pb::AuthOptions> {
         cache_key: options.cache.as_ref().map(|cache| cache.key.to_string()),
         cache_lifetimes: options.cache.iter().flat_map(|cache| &cache.lifetimes).map(lifetime).collect(),
         any_of: options.any_of.as_deref().map(encode_any_of),
+        rules: encode_block(&options.rules),
     })
 }
 
@@ -50,6 +52,7 @@ pub(super) fn decode(message: pb::AuthOptions) -> Decoded<AuthOptions> {
         always_set_cookie: message.always_set_cookie,
         cache: message.cache_key.map(template).transpose()?.map(|key| AuthCache { key, lifetimes }),
         any_of: message.any_of.as_ref().map(decode_any_of).transpose()?,
+        rules: decode_block(message.rules).ok_or_else(|| malformed("a statement is invalid or unknown"))?,
     })
 }
 
@@ -63,6 +66,7 @@ pub(super) fn decode_any_of(message: &pb::AnyOf) -> Decoded<Vec<Cidr>> {
 
 #[cfg(test)]
 mod tests {
+    use meshgate_core::snapshot::rules::Statement;
     use meshgate_core::snapshot::{ExternalAuth, Filter};
 
     use super::*;
@@ -82,6 +86,7 @@ mod tests {
         };
         let cases = [
             (optional.clone(), true),
+            (AuthOptions { rules: vec![Statement::Respond(403, Vec::new())], ..optional.clone() }, false),
             (AuthOptions { path: Some(template("/a$uri")), ..optional.clone() }, false),
             (AuthOptions { local: Some(LocalHost { namespaces: vec!["a".into()] }), ..optional.clone() }, false),
             (AuthOptions { set_headers: vec![("a".into(), template("$host"))], ..optional }, false),

@@ -43,6 +43,9 @@ pub(super) mod encode {
             Filter::Clients(clients) => Kind::Clients(client_ranges(clients)),
             Filter::BasicAuth(auth) => Kind::BasicAuth(basic_auth(auth)),
             Filter::Limits(limits) => Kind::Limits(client_limits(limits)),
+            Filter::ExternalAuth(auth) if !auth.options.rules.is_empty() => {
+                Kind::ExternalAuthWithRules(external_auth(auth))
+            }
             Filter::ExternalAuth(auth) if auth.options.are_binding() => {
                 Kind::ExternalAuthWithOptions(external_auth(auth))
             }
@@ -204,9 +207,9 @@ pub(super) mod decode {
                     known.push(Filter::BasicAuth(BasicAuth { realm: auth.realm, users, any_of }));
                 }
                 Some(Kind::Limits(limits)) => known.push(Filter::Limits(client_limits(&limits)?)),
-                Some(Kind::ExternalAuth(auth) | Kind::ExternalAuthWithOptions(auth)) => {
-                    known.push(Filter::ExternalAuth(external_auth(auth)?))
-                }
+                Some(
+                    Kind::ExternalAuth(auth) | Kind::ExternalAuthWithOptions(auth) | Kind::ExternalAuthWithRules(auth),
+                ) => known.push(Filter::ExternalAuth(external_auth(auth)?)),
                 Some(Kind::BodySize(most)) => known.push(Filter::BodySize(most)),
                 None => unknown = true,
             }

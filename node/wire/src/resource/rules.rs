@@ -25,7 +25,7 @@ pub(super) fn decode(rules: pb::RequestRules) -> Option<RequestRules> {
     Some(RequestRules { host: decode_block(rules.host)?, path: decode_block(rules.path)?, is_optional: rules.optional })
 }
 
-fn encode_block(block: &[Statement]) -> Vec<pb::RuleStatement> {
+pub(super) fn encode_block(block: &[Statement]) -> Vec<pb::RuleStatement> {
     let one = |it: &Statement| pb::RuleStatement { statement: Some(encode_one(it)), block: encode_block(it.block()) };
     block.iter().map(one).collect()
 }
@@ -99,7 +99,7 @@ fn encode_substitution(substitution: &Substitution) -> Kind {
     }
 }
 
-fn decode_block(block: Vec<pb::RuleStatement>) -> Option<Vec<Statement>> {
+pub(super) fn decode_block(block: Vec<pb::RuleStatement>) -> Option<Vec<Statement>> {
     block.into_iter().map(|it| decode_one(it.statement?, decode_block(it.block)?)).collect()
 }
 

@@ -53,7 +53,8 @@ pub(super) fn backend_tls(message: pb::BackendTls) -> Decoded<BackendTls> {
         (_, true) => Authorities::System,
         _ => Authorities::Bundles(all(message.bundles, |bundle| key(Some(bundle)))?),
     };
-    Ok(BackendTls { hostname: message.hostname, names: all(message.names, name)?, authorities })
+    let client_certificate = message.client_certificate.map(|certificate| key(Some(certificate))).transpose()?;
+    Ok(BackendTls { hostname: message.hostname, names: all(message.names, name)?, authorities, client_certificate })
 }
 
 pub(super) fn service_ref(message: pb::ServiceRef) -> Decoded<BackendTarget> {
@@ -87,6 +88,7 @@ pub(super) fn backend_tls_to_proto(tls: &BackendTls) -> pb::BackendTls {
         system,
         bundles,
         anybody: tls.authorities == Authorities::Anybody,
+        client_certificate: tls.client_certificate.as_ref().map(key_to_proto),
     }
 }
 

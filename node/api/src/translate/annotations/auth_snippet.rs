@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use meshgate_core::filter::{auth_header, auth_template};
 use meshgate_core::snapshot::ExternalAuth;
-use meshgate_core::snippet::{self, Directive};
+use meshgate_core::snippet::{self, Directive, Scope, Variables};
 use meshgate_core::template::Template;
 
 use super::Annotations;
@@ -31,12 +31,17 @@ pub(super) struct Declared {
     pub(super) names: Vec<String>,
     /// The `auth_request_set` directives of `configuration-snippet`.
     from_response: Vec<Directive>,
+    /// The variables that all settings define and read, if there is an `auth-snippet`.
+    variables: Variables,
 }
 
 impl Declared {
     /// Looks at the snippets among these settings. Their own readers report syntax errors.
     pub(super) fn of(settings: &BTreeMap<String, String>) -> Self {
         let mut declared = Declared::default();
+        if settings.keys().any(|key| key.ends_with("auth-snippet")) {
+            declared.variables = Variables::of(&settings.values().map(String::as_str).collect::<Vec<_>>());
+        }
         for (key, text) in settings.iter().filter(|(key, text)| key.ends_with("-snippet") && text.contains("set")) {
             let directives = snippet::parse(text).unwrap_or_default();
             declared.add_names(&directives);
@@ -95,12 +100,39 @@ pub(super) fn is_method(text: &str) -> bool {
 }
 
 /// Applies `auth-snippet` to the filter. The error names the first directive that cannot be enforced.
-pub(super) fn apply(text: &str, known: &[String], filter: &mut ExternalAuth) -> Result<(), String> {
-    for directive in snippet::parse(text).map_err(|error| error.to_string())? {
-        let Directive { line, name, .. } = &directive;
-        apply_one(&directive, known, filter).map_err(|why| format!("line {line}: {}: {why}", quote(name)))?;
+pub(super) fn apply(text: &str, declared: &Declared, filter: &mut ExternalAuth) -> Result<(), String> {
+    let directives = snippet::parse(text).map_err(|error| error.to_string())?;
+    let (flow, settings): (Vec<_>, Vec<_>) = directives.into_iter().partition(is_flow);
+    for directive in &settings {
+        apply_one(directive, &declared.names, filter).map_err(|why| refusal(directive, &why))?;
     }
-    Ok(())
+    flow.iter().try_for_each(check_flow)?;
+    let read = snippet::read_directives(&flow, Scope::Location, &declared.variables);
+    filter.options.rules = read.statements;
+    read.problems.iter().find(|problem| problem.closes).map_or(Ok(()), |problem| Err(problem.to_string()))
+}
+
+fn refusal(Directive { line, name, .. }: &Directive, why: &str) -> String {
+    format!("line {line}: {}: {why}", quote(name))
+}
+
+fn is_flow(directive: &Directive) -> bool {
+    matches!(directive.name.as_str(), "if" | "set" | "return")
+}
+
+/// Refuses what request rules can do elsewhere, but not for the subrequest.
+fn check_flow(directive: &Directive) -> Result<(), String> {
+    let target = directive.args.first().filter(|_| directive.name == "set").and_then(|name| variable_name(name));
+    let why = if !is_flow(directive) {
+        "only set and return are supported in an if here"
+    } else if matches!(target.as_deref(), Some("args" | "query_string")) {
+        "the query of the subrequest cannot be changed"
+    } else if directive.args.iter().any(|arg| arg.to_ascii_lowercase().contains("location_path")) {
+        "$location_path is not available here"
+    } else {
+        return directive.block.iter().flatten().try_for_each(check_flow);
+    };
+    Err(refusal(directive, why))
 }
 
 fn apply_one(directive: &Directive, known: &[String], filter: &mut ExternalAuth) -> Result<(), String> {
@@ -122,7 +154,8 @@ fn apply_one(directive: &Directive, known: &[String], filter: &mut ExternalAuth)
         (name, _) if directive.block.is_none() && TUNING.split(' ').any(|tuning| tuning == name) => {}
         _ => {
             return Err(
-                "only proxy_set_header, auth_request_set, proxy_method and tuning are supported here".to_owned()
+                "only if, set, return, proxy_set_header, auth_request_set, proxy_method and tuning are supported here"
+                    .to_owned(),
             );
         }
     }

@@ -62,7 +62,7 @@ pub(super) fn parse(url: &str, namespace: &str, known: &[String]) -> Result<Auth
     Ok(AuthUrl { service, host, host_header: name.trim_end_matches('.').to_owned(), tls, path })
 }
 
-/// What a name can stand for. One with two labels can be a Service with its namespace as well as a domain.
+/// What a name can stand for. `a.b` and `a.b.svc.example.com` can be a Service as well as a domain.
 fn destination(written: &str, port: u16, namespace: &str) -> Option<(Option<BackendRef>, Option<AuthHost>)> {
     let host = |name: &str| Some(AuthHost { name: name.to_owned(), port });
     if let Ok(address) = written.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
@@ -82,7 +82,11 @@ fn destination(written: &str, port: u16, namespace: &str) -> Option<(Option<Back
     let name = Some(written.strip_suffix('.').unwrap_or(written))
         .filter(|name| name.len() <= 253 && pattern::subdomain(name))?;
     Some(match name.split('.').collect::<Vec<_>>().as_slice() {
-        [first, namespace, "svc", ..] => (service(first, namespace), None),
+        // Nobody can register these domains.
+        [first, namespace, "svc"] | [first, namespace, "svc", .., "local" | "internal"] => {
+            (service(first, namespace), None)
+        }
+        [first, namespace, "svc", ..] => (service(first, namespace), host(name)),
         [first] if name != "localhost" => (service(first, namespace), None),
         [first, namespace] if name == written => (service(first, namespace), host(name)),
         _ => (None, host(name)),

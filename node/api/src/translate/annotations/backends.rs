@@ -39,13 +39,9 @@ pub(super) fn upstream_protocol(
         let message = "requires proxy-ssl-secret with the CA certificates (ca.crt): without it no backend is \
                        trusted, and requests get 500";
         check.error(code::REQUIRED, &nginx.field("proxy-ssl-verify"), message);
-    } else if !verify && secret.is_some() {
-        let message = "is not used: its ca.crt applies only with proxy-ssl-verify \"on\", and \
-                       its client certificate is not presented to backends";
-        check.warn(code::UNSUPPORTED, &nginx.field("proxy-ssl-secret"), message);
     }
-    let authorities = verify.then(|| secret_reference(&secret.unwrap_or_default()));
-    (Some(app), Some(UpstreamTlsOptions { name, authorities }))
+    let authorities = verify.then(|| secret_reference(secret.as_deref().unwrap_or_default()));
+    (Some(app), Some(UpstreamTlsOptions { name, authorities, secret: secret.as_deref().map(secret_reference) }))
 }
 
 /// `NAME` or `NAMESPACE/NAME`.

@@ -51,7 +51,7 @@ pub(super) fn external(
     declared: &Declared,
     check: &mut Checker,
 ) -> Option<Option<Box<ExternalAuthOptions>>> {
-    let read = nginx.text("auth-url").map(|url| read(&url, nginx, &declared.names, check)).transpose();
+    let read = nginx.text("auth-url").map(|url| read(&url, nginx, declared, check)).transpose();
     SETTINGS.iter().for_each(|name| drop(nginx.left.remove(*name)));
     match read {
         Ok(auth) => Some(auth.map(Box::new)),
@@ -66,9 +66,10 @@ pub(super) fn external(
 fn read(
     url: &str,
     nginx: &mut Annotations,
-    known: &[String],
+    declared: &Declared,
     check: &mut Checker,
 ) -> Result<ExternalAuthOptions, Refusal> {
+    let known = declared.names.as_slice();
     let namespace = check.object.as_ref().map(|object| object.namespace.to_string()).unwrap_or_default();
     let parsed = auth_url::parse(url, &namespace, known).map_err(|why| unusable("auth-url", url, &why))?;
     let method = nginx.text("auth-method");
@@ -96,7 +97,7 @@ fn read(
     });
     let mut filter = ExternalAuth { target: None, host: parsed.host_header, path, method, headers, sign_in, options };
     let snippet = nginx.left.remove("auth-snippet").unwrap_or_default();
-    auth_snippet::apply(&snippet, known, &mut filter).map_err(|why| ("auth-snippet", why))?;
+    auth_snippet::apply(&snippet, declared, &mut filter).map_err(|why| ("auth-snippet", why))?;
     let config_map = |name: String| ObjectReference { kind: "ConfigMap".to_owned(), ..secret_reference(&name) };
     Ok(ExternalAuthOptions {
         service: parsed.service,

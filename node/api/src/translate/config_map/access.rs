@@ -44,6 +44,7 @@ pub(super) fn read(reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
     for key in ["http-snippet", "main-snippet", "stream-snippet"] {
         outer_snippet(reader, key);
     }
+    settings.allows_other_namespaces = reader.flag("allow-cross-namespace-resources") == Some(true);
     forbid(reader, settings);
 }
 

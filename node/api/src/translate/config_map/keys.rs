@@ -30,7 +30,8 @@ pub(super) const GLOBAL_AUTH: &str = "global-auth-always-set-cookie global-auth-
     global-auth-signin-redirect-param global-auth-snippet global-auth-url no-auth-locations";
 
 /// The other keys that are read.
-const APPLIED: &str = "add-headers allow-backend-server-header allow-snippet-annotations annotations-risk-level \
+const APPLIED: &str = "add-headers allow-backend-server-header allow-cross-namespace-resources \
+    allow-snippet-annotations annotations-risk-level \
     brotli-level brotli-min-length brotli-types client-header-timeout compute-full-forwarded-for disable-access-log \
     disable-http-access-log enable-brotli enable-real-ip enable-underscores-in-headers forwarded-for-header \
     generate-request-id gzip-level gzip-min-length gzip-types hide-headers hsts hsts-include-subdomains hsts-max-age \
@@ -68,7 +69,6 @@ const IGNORED: &[(&str, &str)] = &[
          otel-schedule-delay-millis otel-service-name otlp-collector-host otlp-collector-port",
         "tracing is configured per peer, under traces in its configuration",
     ),
-    ("allow-cross-namespace-resources", "a reference to another namespace needs a ReferenceGrant"),
     ("annotation-value-word-blocklist", "annotations are parsed, and never run as code"),
     ("bind-address disable-ipv6", "the class's Service and each peer's configuration decide the addresses"),
     ("enable-ocsp", "OCSP responses are not stapled"),

@@ -103,6 +103,7 @@ codes! {
     AUTHORITY_KIND = "MG0209", Error;
     /// A ConfigMap or Secret with CA certificates is in another namespace and no ReferenceGrant allows its use. Create
     /// a ReferenceGrant in that namespace.
+    /// For an Ingress, `allow-cross-namespace-resources` in the class's ConfigMap also allows it.
     AUTHORITY_NOT_PERMITTED = "MG0210", Error;
     /// A Gateway, GatewayClass or IngressClass refers to parameters that are missing, invalid or of an unsupported
     /// kind. Refer to a valid GatewayParameters object. Until then such a Gateway is not served, and such a class is
@@ -209,7 +210,8 @@ codes! {
     /// A `server-alias` is a host in the rules of another Ingress, which keeps it. Remove the alias.
     ALIAS_TAKEN = "MG0411", Warning;
     /// Ingresses declare different upstream TLS settings for one Service port. One that verifies certificates wins,
-    /// otherwise the oldest. Give all of them the same `backend-protocol` and `proxy-ssl-*` annotations.
+    /// then one without a client certificate, then the oldest. Give all of them the same
+    /// `backend-protocol` and `proxy-ssl-*` annotations.
     BACKEND_TLS_DIFFERS = "MG0412", Warning;
     /// Another Ingress restricts a whole host. That never applies to Ingresses in other namespaces, so repeat the
     /// restriction there. If it cannot be enforced, the Ingresses in its own namespace respond with 500 on that host.

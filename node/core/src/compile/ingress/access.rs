@@ -3,7 +3,7 @@
 use super::external_auth;
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::IngressEntry;
-use crate::compile::objects::grants::permitted;
+use crate::compile::objects::grants::may_use;
 use crate::compile::world::World;
 use crate::compile::{Finding, codes};
 use crate::htpasswd::{self, Scheme};
@@ -39,18 +39,18 @@ fn passwords(
     let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-secret\"]";
     let own = &*meta.object.namespace;
     let (namespace, name) = (secret.namespace.as_deref().unwrap_or(own), secret.name.as_str());
-    let may = permitted(&world.objects, (ObjectKind::Ingress, own), (ObjectKind::Secret, namespace, name));
+    let may = may_use(&world.objects, &meta.object, (ObjectKind::Secret, namespace, name));
     let has_form = |users: &&Passwords| match users {
         Passwords::Plain(file) => file.starts_with(htpasswd::FROM_MAP) == *is_map,
         Passwords::Sealed(_) => true,
     };
-    let Some(users) = world.objects.passwords(namespace, name).filter(has_form).filter(|_| may) else {
-        let why = match (may, is_map) {
-            (true, false) => "does not exist, or has no htpasswd file under the key auth",
-            (true, true) => "does not exist, or has no keys that are users with a password hash as their value",
-            (false, _) => "is in another namespace, and no ReferenceGrant there allows this Ingress to use it",
+    let Some(users) = world.objects.passwords(namespace, name).filter(has_form).filter(|_| may.is_ok()) else {
+        let lacks = match is_map {
+            false => "htpasswd file under the key auth",
+            true => "keys that are users with a password hash as their value",
         };
-        let message = format!("Secret {namespace}/{name} {why}; requests to this Ingress get 500");
+        let why = may.err().unwrap_or_else(|| format!("Secret {namespace}/{name} does not exist, or has no {lacks}"));
+        let message = format!("{why}; requests to this Ingress get 500");
         findings.push(codes::PASSWORDS_NOT_FOUND.at(&meta.object, field, message));
         return Err(());
     };

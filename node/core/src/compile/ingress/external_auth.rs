@@ -6,11 +6,11 @@ use crate::compile::Finding;
 use crate::compile::codes::{self, Code};
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::IngressEntry;
-use crate::compile::objects::grants::permitted;
+use crate::compile::objects::grants::may_use;
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::world::World;
 use crate::filter::{auth_header, auth_template};
-use crate::intent::{AuthHost, BackendRef, ExternalAuthOptions, Ingress, ObjectKind, ObjectReference};
+use crate::intent::{AuthHost, BackendRef, ExternalAuthOptions, Ingress, ObjectKind, ObjectRef, ObjectReference};
 use crate::snapshot::{BackendTarget, Filter, LocalHost};
 use crate::template::Template;
 
@@ -36,7 +36,10 @@ pub(super) fn filter(
     let resolver = Resolver { world, class, auth, namespace: &meta.object.namespace };
     let mut filter = auth.filter.clone();
     filter.options.variables.extend(ingress.options.access.variables.iter().cloned());
-    let service = auth.service.as_ref().filter(|service| auth.host.is_none() || resolver.means_service(service));
+    let service = auth
+        .service
+        .as_ref()
+        .filter(|service| auth.host.as_ref().is_none_or(|host| resolver.means_service(service, host)));
     let resolved = match (service, &auth.host) {
         (Some(service), _) => Some(resolver.service(service)),
         (None, Some(host)) => {
@@ -52,7 +55,7 @@ pub(super) fn filter(
         })
     });
     if let Some(map) = &auth.header_map {
-        let headers = resolver.headers(map).map_err(|message| {
+        let headers = resolver.headers(&meta.object, map).map_err(|message| {
             report("auth-proxy-set-headers", codes::AUTH_HEADERS, format!("{message}; requests get 500"));
         })?;
         // Those of `auth-snippet` come later, and so take precedence.
@@ -87,10 +90,13 @@ impl Resolver<'_> {
         shared.any(|shared| *shared.namespace == *self.namespace_of(service) && *shared.name == *service.name)
     }
 
-    /// Whether a name with two labels means a Service. The owner of a namespace such as `com` must not be able to take
-    /// over `https://example.com` by creating a Service.
-    fn means_service(&self, service: &BackendRef) -> bool {
-        self.is_shared(service) || !self.auth.is_global && self.namespace_of(service) == self.namespace
+    /// Whether a name that can also be a domain means a Service. The owner of a namespace such as `com` must not be
+    /// able to take over `https://example.com` by creating a Service.
+    fn means_service(&self, service: &BackendRef, host: &AuthHost) -> bool {
+        let namespace = self.namespace_of(service);
+        let is_trusted = self.is_shared(service) || !self.auth.is_global && namespace == self.namespace;
+        let has_domain = host.name.split('.').count() > 2;
+        is_trusted && (!has_domain || self.world.objects.service(namespace, &service.name).is_some())
     }
 
     fn service(&self, service: &BackendRef) -> Result<BackendTarget, Problem> {
@@ -134,12 +140,10 @@ impl Resolver<'_> {
     }
 
     /// The headers in the ConfigMap of `auth-proxy-set-headers`.
-    fn headers(&self, map: &ObjectReference) -> Result<Vec<(String, Template)>, String> {
+    fn headers(&self, ingress: &ObjectRef, map: &ObjectReference) -> Result<Vec<(String, Template)>, String> {
         let (namespace, name) = (map.namespace.as_deref().unwrap_or(self.namespace), map.name.as_str());
         let (objects, to) = (&self.world.objects, (ObjectKind::ConfigMap, namespace, name));
-        if !permitted(objects, (ObjectKind::Ingress, self.namespace), to) {
-            return Err(format!("no ReferenceGrant allows this Ingress to use ConfigMap {namespace}/{name}"));
-        }
+        may_use(objects, ingress, to)?;
         let map = objects.config_map(namespace, name).ok_or(format!("ConfigMap {namespace}/{name} does not exist"))?;
         if map.data.len() > MAX_HEADERS {
             return Err(format!("ConfigMap {namespace}/{name} has more than {MAX_HEADERS} headers"));

@@ -59,6 +59,7 @@ pub(crate) fn compile(
     };
     unit.findings.extend(class.tls.findings(&world.objects, (meta, ingress)));
     unit.findings.extend(backend_tls::trusted_by(&world.objects, (meta, ingress)).1);
+    unit.findings.extend(backend_tls::presented_by(&world.objects, (meta, ingress)).1);
     (resource, unit)
 }
 
@@ -353,7 +354,8 @@ impl<'a> IngressRuleCompiler<'a> {
         if self.world.policies.is_overruled(&key(self.meta), service, declared) {
             let message = format!(
                 "another Ingress overrides the TLS settings for port {port} of {service} (one that verifies \
-                 certificates wins, otherwise the oldest); give all of them the same proxy-ssl annotations"
+                 certificates wins, then one without a client certificate, then the oldest); \
+                 give all of them the same proxy-ssl annotations"
             );
             self.unit.findings.push(codes::BACKEND_TLS_DIFFERS.at(&self.meta.object, below, message));
         }

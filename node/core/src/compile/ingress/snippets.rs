@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::IngressEntry;
-use crate::compile::objects::grants::permitted;
+use crate::compile::objects::grants::may_use;
 use crate::compile::route::routes::RouteOutput;
 use crate::compile::world::World;
 use crate::compile::{Finding, codes};
@@ -170,14 +170,14 @@ fn custom_headers(world: &World, meta: &Meta, options: &IngressOptions, findings
     let Some(reference) = &options.variable_rules.custom_headers else { return Vec::new() };
     let own = &*meta.object.namespace;
     let (namespace, name) = (reference.namespace.as_deref().unwrap_or(own), reference.name.as_str());
-    let mut report = |why: &str| {
-        let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/custom-headers\"]";
-        findings.push(codes::HEADERS_UNUSABLE.at(&meta.object, field, format!("ConfigMap {namespace}/{name} {why}")));
-    };
-    if !permitted(&world.objects, (ObjectKind::Ingress, own), (ObjectKind::ConfigMap, namespace, name)) {
-        report("is in another namespace, and no ReferenceGrant there allows this Ingress to use it; no header is set");
+    let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/custom-headers\"]";
+    if let Err(why) = may_use(&world.objects, &meta.object, (ObjectKind::ConfigMap, namespace, name)) {
+        findings.push(codes::HEADERS_UNUSABLE.at(&meta.object, field, format!("{why}; no header is set")));
         return Vec::new();
     }
+    let mut report = |why: &str| {
+        findings.push(codes::HEADERS_UNUSABLE.at(&meta.object, field, format!("ConfigMap {namespace}/{name} {why}")));
+    };
     let Some(map) = world.objects.config_map(namespace, name) else {
         report("does not exist; no header is set");
         return Vec::new();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::convert;
-use super::grants::permitted;
+use super::grants::may_use;
 use super::store::Objects;
 use crate::compile::codes;
 use crate::intent::{
@@ -39,12 +39,7 @@ pub(crate) fn certificate(
         let message = format!("a certificate reference of kind {} is not supported; name a Secret", reference.kind);
         return Err(fail(codes::CERTIFICATE_KIND, "kind", "InvalidCertificateRef", message));
     }
-    if !permitted(objects, (meta.object.kind, own), (ObjectKind::Secret, namespace, name)) {
-        let message = format!(
-            "Secret {namespace}/{name} is in another namespace; a ReferenceGrant in {namespace} must allow \
-             the kind {} of {own} to use it",
-            meta.object.kind.name()
-        );
+    if let Err(message) = may_use(objects, &meta.object, (ObjectKind::Secret, namespace, name)) {
         return Err(fail(codes::CERTIFICATE_NOT_PERMITTED, "namespace", "RefNotPermitted", message));
     }
     let kept = objects.certificate(namespace, name).map(|(secret, _)| certificate_key(secret));
@@ -83,11 +78,7 @@ pub(crate) fn bundle(
         }
     };
     let object = format!("{} {namespace}/{name}", kind.name());
-    if !permitted(objects, (from.kind, own), (kind, namespace, name)) {
-        let message = format!(
-            "{object} is in another namespace; a ReferenceGrant in {namespace} must allow the kind {} of {own} to use it",
-            from.kind.name()
-        );
+    if let Err(message) = may_use(objects, from, (kind, namespace, name)) {
         return Err(fail(codes::AUTHORITY_NOT_PERMITTED, "namespace", "RefNotPermitted", message));
     }
     let kept = objects.authorities(kind, namespace, name).map(|_| trust_key(kind, namespace, name));

@@ -3,12 +3,43 @@
 use std::collections::BTreeMap;
 
 use super::store::Objects;
-use crate::intent::{LabelSelector, ObjectKind};
+use crate::intent::{LabelSelector, ObjectKind, ObjectRef, Spec};
 
 /// Returns whether an object of (kind, namespace) `from` may refer to (kind, namespace, name) `to`.
 pub(crate) fn permitted(objects: &Objects, from: (ObjectKind, &str), to: (ObjectKind, &str, &str)) -> bool {
     let (kind, namespace, name) = to;
     from.1 == namespace || objects.grants(namespace).any(|grant| grant.allows(from, (kind, name)))
+}
+
+/// Checks that an object may use a Secret or ConfigMap. The error names it, and says how to allow it.
+pub(crate) fn may_use(objects: &Objects, from: &ObjectRef, to: (ObjectKind, &str, &str)) -> Result<(), String> {
+    let ((kind, namespace, name), own) = (to, &*from.namespace);
+    if permitted(objects, (from.kind, own), to) || class_allows_other_namespaces(objects, from) == Some(true) {
+        return Ok(());
+    }
+    let or = match from.kind {
+        ObjectKind::Ingress => ", or the class's ConfigMap must set allow-cross-namespace-resources to \"true\"",
+        _ => "",
+    };
+    Err(format!(
+        "{} {namespace}/{name} is in another namespace; a ReferenceGrant in {namespace} must allow the kind {} of \
+         {own} to use it{or}",
+        kind.name(),
+        from.kind.name()
+    ))
+}
+
+/// `allow-cross-namespace-resources` of an Ingress's class. `None` for other objects, and without a ConfigMap.
+fn class_allows_other_namespaces(objects: &Objects, from: &ObjectRef) -> Option<bool> {
+    let Spec::Ingress(ingress) = &objects.get(from.kind, &from.namespace, &from.name)?.spec else { return None };
+    let (_, class) = ingress.serving_class(|| objects.ingress_classes())?;
+    let kind = ObjectKind::GatewayParameters;
+    let named = class.parameters.as_ref().filter(|named| named.kind == kind.name() && named.group == kind.group())?;
+    let Spec::GatewayParameters(parameters) = &objects.get(kind, named.namespace.as_deref()?, &named.name)?.spec else {
+        return None;
+    };
+    let map = parameters.ingress.config_map.as_ref()?;
+    Some(objects.config_map(&map.namespace, &map.name)?.settings.allows_other_namespaces)
 }
 
 /// Returns whether a namespace's labels match a selector. `None` is treated as no labels.

@@ -11,12 +11,14 @@ use crate::collections::Counts;
 use crate::compile::diagnostics::status::{ACCEPTED, RESOLVED_REFS, condition_false, condition_true, status};
 use crate::compile::ingress_class::members::{self, IngressEntry, key};
 use crate::compile::matching::candidate::RouteCandidate;
-use crate::compile::objects::certificates::{CertificateRefError, bundle};
+use crate::compile::objects::certificates::{CertificateRefError, bundle, certificate};
 use crate::compile::objects::convert;
 use crate::compile::objects::store::Objects;
 use crate::compile::{Condition, Finding, ObjectStatus, ParentStatus, codes};
 use crate::intent::{BackendRef, BackendTlsPolicy, Meta, ObjectKind, ParentRef, PolicyTarget, PortRef, ServicePort};
 use crate::snapshot::{AppProtocol, Authorities, BackendTls, Key, Kind};
+
+const SECRET_FIELD: &str = "metadata.annotations[\"nginx.ingress.kubernetes.io/proxy-ssl-secret\"]";
 
 /// Upstream TLS and protocol settings by Service.
 #[derive(Debug, Default, PartialEq)]
@@ -27,7 +29,7 @@ pub(crate) struct BackendPolicies {
     of_service: BTreeMap<Key, Vec<usize>>,
     /// The backend settings that each Ingress declares.
     by_ingress: BTreeMap<Key, Vec<IngressPortSettings>>,
-    /// Reference counts of the CA bundles that policies and Ingresses trust.
+    /// Reference counts of the CA bundles that policies and Ingresses trust, and of the certificates that they present.
     pub(crate) bundles: Counts<Key>,
     /// Findings about the policies.
     pub(crate) findings: Vec<Finding>,
@@ -51,17 +53,19 @@ struct IngressPortSettings {
     settings: UpstreamSettings,
 }
 
-/// Ingresses that verify certificates rank first, so that no other Ingress can turn verification off. Then the oldest
-/// wins.
-type Rank = (bool, RouteCandidate);
+/// Ingresses that verify certificates rank first, so that no other Ingress can turn verification off. Next come those
+/// without a client certificate, so that they do not gain its rights. Then the oldest wins.
+type Rank = (bool, bool, RouteCandidate);
 
 impl IngressPortSettings {
     fn rank(&self) -> Rank {
-        (self.settings.tls.as_ref().is_none_or(|tls| tls.authorities == Authorities::Anybody), self.by.clone())
+        let tls = self.settings.tls.as_ref();
+        let presents = tls.is_some_and(|tls| tls.client_certificate.is_some());
+        (tls.is_none_or(|tls| tls.authorities == Authorities::Anybody), presents, self.by.clone())
     }
 
     fn bundles(&self) -> impl Iterator<Item = &Key> {
-        self.settings.tls.iter().flat_map(bundles)
+        self.settings.tls.iter().flat_map(|tls| bundles(tls).iter().chain(&tls.client_certificate))
     }
 }
 
@@ -183,6 +187,7 @@ impl BackendPolicies {
             hostname: policy.hostname.clone(),
             names: policy.names.clone(),
             authorities: authorities.unwrap_or(Authorities::Bundles(Vec::new())),
+            client_certificate: None,
         };
         let (mut services, mut lost, mut missing) = (Vec::new(), 0, 0);
         for (index, target) in policy.targets.iter().enumerate() {
@@ -339,9 +344,24 @@ pub(crate) fn trusted_by(objects: &Objects, (meta, ingress): IngressEntry<'_>) -
         None => (Authorities::Anybody, None),
         Some(Ok(key)) => (Authorities::Bundles(vec![key]), None),
         Some(Err(CertificateRefError { code, message, last_good: kept, .. })) => {
-            let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/proxy-ssl-secret\"]";
             let kept = kept.into_iter().map(|key| *key).collect();
-            (Authorities::Bundles(kept), Some(code.at(&meta.object, field, message)))
+            (Authorities::Bundles(kept), Some(code.at(&meta.object, SECRET_FIELD, message)))
+        }
+    }
+}
+
+/// Returns the certificate that an Ingress presents to its backends, and a finding if its Secret is unusable.
+pub(crate) fn presented_by(objects: &Objects, (meta, ingress): IngressEntry<'_>) -> (Option<Key>, Option<Finding>) {
+    let Some(tls) = &ingress.options.pods else { return (None, None) };
+    let Some(secret) = &tls.secret else { return (None, None) };
+    match certificate(objects, meta, secret) {
+        Ok(key) => (Some(key), None),
+        Err(CertificateRefError { code, message, last_good: kept, .. }) => {
+            // The Secret may hold only CAs, and `trusted_by` reports on one that it needs.
+            let is_reported = tls.authorities.is_none() && bundle(objects, &meta.object, secret).is_err();
+            let then = if kept.is_some() { "" } else { "; no client certificate is presented to pods" };
+            let finding = is_reported.then(|| code.at(&meta.object, SECRET_FIELD, format!("{message}{then}")));
+            (kept.map(|key| *key), finding)
         }
     }
 }
@@ -352,6 +372,7 @@ fn ingress_settings(objects: &Objects, (meta, ingress): IngressEntry<'_>) -> Vec
         return Vec::new();
     }
     let (authorities, _) = trusted_by(objects, (meta, ingress));
+    let (client_certificate, _) = presented_by(objects, (meta, ingress));
     let of = |backend: &BackendRef| {
         let service = Key::new(Kind::Service, &meta.object.namespace, &backend.name);
         // Verifying a certificate requires a server name.
@@ -363,6 +384,7 @@ fn ingress_settings(objects: &Objects, (meta, ingress): IngressEntry<'_>) -> Vec
             hostname: tls.name.clone().unwrap_or_else(name),
             names: Vec::new(),
             authorities: authorities.clone(),
+            client_certificate: client_certificate.clone(),
         });
         let spoken = UpstreamSettings { app: ingress.options.app.unwrap_or_default(), tls };
         Some(IngressPortSettings {

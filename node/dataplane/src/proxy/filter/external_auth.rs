@@ -38,9 +38,33 @@ pub(super) async fn apply(auth: &ExternalAuth, request: &mut FilteredRequest<'_>
     Box::pin(check(auth, request)).await
 }
 
-async fn check(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+/// The response of the filter's rules, or else that of the service.
+async fn decide(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<Arc<AuthResponse>, LocalReply> {
+    if auth.options.rules.is_empty() {
+        return cached_or_asked(auth, request).await;
+    }
+    let plan = AuthVariables::new(request, None).evaluate(&auth.options.rules);
+    let before = request.set_variables.len();
+    request.set_variables.extend(plan.variables);
+    let response = match plan.reply {
+        Some(reply) => {
+            let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            Ok(Arc::new(AuthResponse { status, headers: HeaderMap::new() }))
+        }
+        None => cached_or_asked(auth, request).await,
+    };
+    // As in nginx, the client's request shares the subrequest's named variables, but not its regex groups.
+    let set = request.set_variables.split_off(before);
+    request.set_variables.extend(set.into_iter().filter(|(variable, _)| matches!(variable, Variable::Custom(_))));
+    response
+}
+
+async fn cached_or_asked(
+    auth: &ExternalAuth,
+    request: &mut FilteredRequest<'_>,
+) -> Result<Arc<AuthResponse>, LocalReply> {
     let cache = auth.options.cache.as_ref().and_then(|cache| Some((cache_key(auth, &cache.key, request)?, cache)));
-    let response = match cache.and_then(|(key, _)| AUTH_CACHE.get(key, Instant::now())) {
+    Ok(match cache.and_then(|(key, _)| AUTH_CACHE.get(key, Instant::now())) {
         Some(response) => response,
         None => {
             let head = head::build(auth, request).ok_or(local_reply::RULE_BROKEN)?;
@@ -50,7 +74,11 @@ async fn check(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result
             }
             Arc::new(response)
         }
-    };
+    })
+}
+
+async fn check(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    let response = decide(auth, request).await?;
     pass_cookies(auth, &response, request);
     for (name, value) in &auth.options.variables {
         let value = value.expand(&AuthVariables::new(request, Some(&response))).unwrap_or_default();

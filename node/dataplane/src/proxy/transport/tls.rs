@@ -70,7 +70,7 @@ impl UpstreamTls {
         UpstreamTls { keys, provider, cache: made, system, last_id: last }
     }
 
-    /// The configuration for a port, with the Gateway's client certificate if it has one. Returns `None` if there is no
+    /// The configuration for a port, with the client certificate if there is one. Returns `None` if there is no
     /// trusted CA, or the client certificate's key is unavailable.
     pub fn get(&self, table: &Table, tls: &BackendTls, gateway: &Key) -> Option<Arc<UpstreamTlsConfig>> {
         let bundles: Vec<&[u8]> = match &tls.authorities {
@@ -80,7 +80,7 @@ impl UpstreamTls {
                 bundles.flat_map(|bundle| &bundle.certificates).map(Vec::as_slice).collect()
             }
         };
-        let client_certificate = table.client_certificate(gateway).map(|(_, certificate)| certificate);
+        let client_certificate = table.certificate_for_backend(gateway, tls);
         let cache_key = fingerprint(tls, &bundles, client_certificate.map(|certificate| certificate.chain.as_slice()));
         if let Some(known) = self.cache.lock().get_mut(&cache_key) {
             known.used = Instant::now();

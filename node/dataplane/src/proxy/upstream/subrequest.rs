@@ -24,7 +24,12 @@ const MAX_DISCARD: usize = 1024 * 1024;
 
 /// TLS without a server name or verification, as nginx uses by default.
 static UNVERIFIED: LazyLock<Arc<BackendTls>> = LazyLock::new(|| {
-    Arc::new(BackendTls { hostname: String::new(), names: Vec::new(), authorities: Authorities::Anybody })
+    Arc::new(BackendTls {
+        hostname: String::new(),
+        names: Vec::new(),
+        authorities: Authorities::Anybody,
+        client_certificate: None,
+    })
 });
 
 /// A request that a filter sends in addition to the client's.

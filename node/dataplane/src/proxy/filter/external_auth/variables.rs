@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 
 use http::header::{AUTHORIZATION, SET_COOKIE};
+use meshgate_core::evaluate::{self, Plan};
+use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::snapshot::{Backend, BackendTarget};
 use meshgate_core::template::{RequestVariables, Variable, Variables};
 
@@ -28,6 +30,14 @@ impl<'a> AuthVariables<'a> {
             backend: request.routed.matched.action.backends.first(),
             response,
         }
+    }
+
+    /// Runs the filter's rules with these variables.
+    pub(super) fn evaluate<'t>(&self, rules: &'t [Statement]) -> Plan<'t> {
+        let provided = |name: &str| Some((Variable::named(name), self.provided(name)?.into_bytes()));
+        let mut set = self.request.set.to_vec();
+        set.extend(["service_name", "service_port"].into_iter().filter_map(provided));
+        evaluate::run_subrequest(rules, RequestVariables { target: self.target.as_bytes(), set: &set, ..self.request })
     }
 
     /// The variables that only this filter provides.
