@@ -7,6 +7,7 @@ mod cluster;
 mod controller;
 mod generate;
 mod inventory;
+mod network_policies;
 mod print;
 mod service;
 mod stand_ins;
@@ -83,6 +84,7 @@ pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome
         Some(path) if path == Path::new("-") => {
             screen.write(&yaml(&report.manifests)?)?;
             eprintln!("{}", print::summary(&report));
+            print::general_problems(&report).for_each(|line| eprintln!("  {line}"));
         }
         Some(path) => {
             let failed = |error| Failure::Local(io::Error::other(format!("cannot write {}: {error}", path.display())));

@@ -12,7 +12,7 @@ use super::arguments::ANNOTATIONS_PREFIX;
 use super::controller::Controller;
 use super::generate::{self, Options, Permissions, Replacement};
 use super::inventory::{self, Inventory, entries, name, namespace, text};
-use super::{service, stand_ins};
+use super::{network_policies, service, stand_ins};
 use crate::failure::Failure;
 use crate::human;
 use crate::output::migrate::Severity::{Error, Note, Warning};
@@ -49,11 +49,18 @@ pub fn assess(
         }
         steps.push(Step::new(Warning, "", problem));
     }
+    let strays = shown().filter(|it| trial.controller_of(controllers, it).is_none() && is_stray(inventory, it));
+    steps.extend(strays.map(|stray| {
+        let message = "has annotations of ingress-nginx, but no controller that was found serves its class, so it is \
+                       not checked and the new class does not serve it";
+        Step::new(Warning, ingress_name(stray).to_string(), message)
+    }));
     let reported = ingresses.iter().map(|it| ObjectRef::new(ObjectKind::Ingress, &it.namespace, &it.name));
     let used: BTreeSet<_> = reported.filter_map(|it| trial.objects.get(&it)).flat_map(Object::refers_to).collect();
     for kind in [ObjectKind::Secret, ObjectKind::Service] {
         let count = used.intersection(&trial.assumed).filter(|name| name.kind == kind).count();
-        let message = format!("not read, and assumed to exist and be valid: {}", human::count(count, kind.name()));
+        let message =
+            format!("the report assumes {} that it did not read to be valid", human::count(count, kind.name()));
         steps.extend((count > 0).then(|| Step::new(Note, "", message)));
     }
     let count = |verdict| ingresses.iter().filter(|ingress| ingress.verdict == verdict).count();
@@ -101,6 +108,15 @@ fn denied_auth_service(finding: &Finding) -> Option<ObjectRef> {
     let is_denied = finding.code == codes::BACKEND_NOT_PERMITTED.id && finding.field.contains("/auth-url");
     let mut words = finding.message.split_whitespace().filter(|_| is_denied);
     words.find_map(|word| inventory::reference(ObjectKind::Service, word))
+}
+
+/// Whether an Ingress is written for ingress-nginx, and no IngressClass says that another controller serves it.
+fn is_stray(inventory: &Inventory, ingress: &Value) -> bool {
+    let annotations = &ingress["metadata"]["annotations"];
+    let class = ingress["spec"]["ingressClassName"].as_str().or(annotations["kubernetes.io/ingress.class"].as_str());
+    let class = class.and_then(|class| inventory.get(&ObjectRef::new(ObjectKind::IngressClass, "", class)));
+    class.is_none_or(|class| text(&class["spec"]["controller"]).contains("ingress-nginx"))
+        && entries(annotations).any(|(key, _)| key.starts_with(ANNOTATIONS_PREFIX))
 }
 
 fn ingress_name(ingress: &Value) -> ObjectRef {
@@ -152,6 +168,7 @@ impl Trial {
         let own = self.own_objects(new);
         let mut steps = new.steps.clone();
         steps.extend(own.iter().flat_map(|object| self.of(object)).map(|finding| Step::of(finding, None)));
+        steps.extend(network_policies::steps(inventory, old));
         let classes = generate::also_served(inventory, old);
         for class in classes.iter().map(|class| ObjectRef::new(ObjectKind::IngressClass, "", class)) {
             let message = "does not exist, so meshgate does not serve the Ingresses whose annotation names it; create \
@@ -188,22 +205,32 @@ impl Trial {
         })
     }
 
-    /// The report on an Ingress; `None` if neither a controller nor its replacement serves it.
-    fn ingress(&self, controllers: &[Controller], manifest: &Value) -> Option<IngressReport> {
-        let own = ingress_name(manifest);
-        let object = self.objects.get(&own);
-        let served_by = object.and_then(|object| match &object.spec {
+    /// The generated or other class that would serve an Ingress.
+    fn served_by(&self, ingress: &ObjectRef) -> Option<&str> {
+        match &self.objects.get(ingress)?.spec {
             Spec::Ingress(ingress) => Some(&*ingress.serving_class(|| self.classes())?.0.object.name),
             _ => None,
-        });
+        }
+    }
+
+    /// The controller that serves an Ingress, with `true`, or else the one whose replacement would.
+    fn controller_of<'c>(&self, controllers: &'c [Controller], manifest: &Value) -> Option<(&'c Controller, bool)> {
+        let served_by = self.served_by(&ingress_name(manifest));
         let new = controllers.iter().find(|controller| Some(controller.new_class.as_str()) == served_by);
         let old = controllers.iter().find(|it| it.has_class_of(manifest) && it.excluding_flag(manifest).is_none());
-        let controller = old.or(new)?;
+        Some((old.or(new)?, old.is_some()))
+    }
+
+    /// The report on an Ingress; `None` if neither a controller nor its replacement serves it.
+    fn ingress(&self, controllers: &[Controller], manifest: &Value) -> Option<IngressReport> {
+        let (controller, is_served_now) = self.controller_of(controllers, manifest)?;
+        let own = ingress_name(manifest);
+        let (object, served_by) = (self.objects.get(&own), self.served_by(&own));
         let related = object.into_iter().flat_map(Object::refers_to).collect::<BTreeSet<_>>();
         let findings = std::iter::once(&own).chain(&related).flat_map(|object| self.of(object));
         let mut steps = Vec::from_iter(findings.map(|finding| Step::of(finding, Some(&own))));
         steps.extend(ignored_annotations(controller, manifest));
-        if old.is_none() {
+        if !is_served_now {
             let cause = controller.excluding_flag(manifest).unwrap_or("its class");
             let message = format!(
                 "ingress-nginx ignores this Ingress because of {cause}, but meshgate would serve it; if that is not \
@@ -254,7 +281,7 @@ fn code(step: &Step) -> &str {
     step.code.as_deref().unwrap_or_default()
 }
 
-/// A step for each annotation that only the controller reads, because of its `--annotations-prefix`.
+/// A step for each annotation that only the controller or only meshgate reads, because of `--annotations-prefix`.
 fn ignored_annotations(controller: &Controller, ingress: &Value) -> Vec<Step> {
     let Some(prefix) = controller.arguments.get("annotations-prefix") else { return Vec::new() };
     let annotations = &ingress["metadata"]["annotations"];
@@ -263,5 +290,14 @@ fn ignored_annotations(controller: &Controller, ingress: &Value) -> Vec<Step> {
         let message = format!("meshgate ignores it, even if it restricts access; add it as {ours} too");
         (annotations[&ours] != *value).then(|| Step::new(Error, format!("metadata.annotations[{key:?}]"), message))
     };
-    entries(annotations).filter_map(step).collect()
+    let dormant = |(key, _): (&String, &Value)| {
+        let theirs = format!("{prefix}{}", key.strip_prefix(ANNOTATIONS_PREFIX)?);
+        let message = "ingress-nginx ignores it because of --annotations-prefix, but meshgate applies it";
+        annotations[&theirs].is_null().then(|| Step::new(Warning, format!("metadata.annotations[{key:?}]"), message))
+    };
+    let is_other_prefix = prefix != ANNOTATIONS_PREFIX;
+    entries(annotations)
+        .filter(|_| is_other_prefix)
+        .filter_map(|entry| step(entry).or_else(|| dormant(entry)))
+        .collect()
 }

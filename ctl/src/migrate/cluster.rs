@@ -18,12 +18,13 @@ use crate::port_forward::{Kubectl, first_line};
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The kinds that are listed, each with its resource.
-const KINDS: [(&str, &str); 6] = [
+const KINDS: [(&str, &str); 7] = [
     ("Ingress", "ingresses.networking.k8s.io"),
     ("IngressClass", "ingressclasses.networking.k8s.io"),
     ("Deployment", "deployments.apps"),
     ("DaemonSet", "daemonsets.apps"),
     ("Service", "services"),
+    ("NetworkPolicy", "networkpolicies.networking.k8s.io"),
     ("ReferenceGrant", "referencegrants.gateway.networking.k8s.io"),
 ];
 

@@ -12,6 +12,9 @@ use crate::output::migrate::{Severity, Step};
 /// The name of the ConfigMap and the Service in a default installation.
 const DEFAULT_NAME: &str = "ingress-nginx-controller";
 
+/// The annotation that marks the default IngressClass.
+const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
+
 /// The flags that name a ConfigMap, each with its field in `spec.ingress`.
 pub const CONFIG_MAPS: [(&str, &str); 3] =
     [("configmap", "configMap"), ("tcp-services-configmap", "tcpServices"), ("udp-services-configmap", "udpServices")];
@@ -27,6 +30,8 @@ pub struct Controller {
     pub arguments: Arguments,
     /// The values of `spec.ingressClassName` that it serves.
     pub classes: BTreeSet<String>,
+    /// Whether one of its classes is the default, and the Ingresses come from files.
+    gets_new_ingresses: bool,
     /// The name of the IngressClass that replaces it, and of the other generated objects.
     pub new_class: String,
     /// What to do about its flags and its pod.
@@ -103,7 +108,10 @@ impl Controller {
             first.chars().take(48).map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' });
         let new_class = format!("meshgate-{}", String::from_iter(label)).trim_end_matches('-').to_owned();
         let steps = arguments.steps().collect();
-        Controller { workload, arguments, classes, new_class, steps }
+        let is_default = |class: &Value| class["metadata"]["annotations"][IS_DEFAULT] == "true";
+        let gets_new_ingresses =
+            inventory.files.is_some() && inventory.all("IngressClass").filter(is_served).any(is_default);
+        Controller { workload, arguments, classes, gets_new_ingresses, new_class, steps }
     }
 
     /// The value of the annotation `kubernetes.io/ingress.class` that it serves.
@@ -133,6 +141,8 @@ impl Controller {
         match (ingress["spec"]["ingressClassName"].as_str(), annotation) {
             (Some(class), _) => self.classes.contains(class) || class == self.new_class,
             (None, Some(class)) => class == self.annotation_class() || class == self.new_class,
+            // The API server gives an Ingress the default class when it creates it.
+            (None, None) if self.gets_new_ingresses && ingress["metadata"]["uid"].is_null() => true,
             (None, None) => self.arguments.is_on("watch-ingress-without-class"),
         }
     }

@@ -55,7 +55,9 @@ pub fn replacement(
     let mut generator = Generator { inventory, controller, options, out };
     let mut spec = json!({"ingress": generator.ingress(may)});
     let mut out = generator.out;
-    spec["service"] = service::parameters(controller, &service::find(inventory, controller), &mut out.steps);
+    let services = service::find(inventory, controller);
+    spec["service"] = service::parameters(controller, &services, &mut out.steps);
+    out.steps.extend(services.first().into_iter().flat_map(|it| service::opened_ports(inventory, controller, it)));
     if may.external_backends {
         spec["externalBackends"] = json!({"enabled": true});
         let message = "is enabled, because Ingresses send requests to hosts outside the cluster. If such a host has the \

@@ -32,14 +32,23 @@ pub fn summary(report: &Migration) -> String {
     if other > 0 {
         let _ = write!(line, " Left out: {other} of other classes.");
     }
-    let general = report.controllers.iter().flat_map(|controller| &controller.steps).chain(&report.steps);
-    let count = |severity| general.clone().filter(|step| step.severity == severity).count();
+    let count = |severity| general(report).filter(|step| step.severity == severity).count();
     let (errors, warnings) = (count(Severity::Error), count(Severity::Warning));
     if errors + warnings > 0 {
         let (errors, warnings) = (human::count(errors, "error"), human::count(warnings, "warning"));
         let _ = write!(line, " Other problems: {errors}, {warnings}.");
     }
     line
+}
+
+/// The errors and warnings that concern no single Ingress, one a line.
+pub fn general_problems(report: &Migration) -> impl Iterator<Item = String> {
+    let problems = general(report).filter(|step| step.severity != Severity::Note);
+    problems.map(|step| clean(&format!("{} {}", severity(step).0, sentence(step))))
+}
+
+fn general(report: &Migration) -> impl Iterator<Item = &Step> {
+    report.steps.iter().chain(report.controllers.iter().flat_map(|controller| &controller.steps))
 }
 
 fn title(controller: &ControllerReport) -> &str {

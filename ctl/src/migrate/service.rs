@@ -100,6 +100,32 @@ pub fn parameters(controller: &Controller, services: &[&Value], steps: &mut Vec<
     out
 }
 
+/// A step for each port that the new Service opens and `service`, the controller's, does not.
+pub fn opened_ports(inventory: &Inventory, controller: &Controller, service: &Value) -> Vec<Step> {
+    let ports = items(&service["spec"]["ports"]);
+    let has = |protocol: &str, number: u16, name: Option<&str>| {
+        let mut same = ports.iter().filter(|port| port["protocol"].as_str().unwrap_or("TCP") == protocol);
+        same.any(|port| {
+            port["port"] == number || port["targetPort"] == number || name.is_some_and(|name| port["name"] == name)
+        })
+    };
+    let step = |severity, protocol: &str, number: u16, advice: &str| {
+        let message = format!("has no {protocol} port {number}, but the new Service opens it; {advice}");
+        Step::new(severity, format!("Service {}/{} spec.ports", namespace(service), name(service)), message)
+    };
+    let web = [(80, "http"), (443, "https")].into_iter().filter(|(number, name)| !has("TCP", *number, Some(name)));
+    let mut steps =
+        Vec::from_iter(web.map(|(number, _)| step(Warning, "TCP", number, "block it if clients must not use it")));
+    for (flag, protocol) in [("tcp-services-configmap", "TCP"), ("udp-services-configmap", "UDP")] {
+        let map = controller.named(flag, ObjectKind::ConfigMap).and_then(|map| inventory.get(&map));
+        let mapped = map.into_iter().flat_map(|map| entries(&map["data"])).filter_map(|(port, _)| port.parse().ok());
+        let advice = format!("if it must stay closed, remove it from the ConfigMap of --{flag}");
+        let closed = mapped.filter(|number| !has(protocol, *number, None));
+        steps.extend(closed.map(|number| step(Error, protocol, number, &advice)));
+    }
+    steps
+}
+
 /// Reports the ports that the new Service does not reproduce.
 fn check_ports(spec: &Value, mut step: impl FnMut(Severity, &str, &str)) {
     if spec["type"] == "NodePort" {

@@ -84,8 +84,9 @@ fn parameters(report: &Value) -> &Value {
 fn the_manifests_reproduce_the_controller_and_serve_its_ingresses() {
     let flags = "--default-backend-service edge/errors --tcp-services-configmap=$(POD_NAMESPACE)/tcp";
     let tcp = object("v1", "ConfigMap", "edge/tcp", json!({"9000": "shop/web:80"}));
-    let place =
-        Place::new(&installation(flags, [tcp, service("edge/errors"), service("shop/web"), ingress("shop/a", &[])]));
+    let mut objects = installation(flags, [tcp, service("edge/errors"), service("shop/web"), ingress("shop/a", &[])]);
+    objects[3]["spec"]["ports"].as_array_mut().unwrap().push(json!({"name": "db", "port": 9000}));
+    let place = Place::new(&objects);
     let report = place.report("-f all.json");
     let named = |name| json!({"namespace": "edge", "name": name});
     let expected = json!({
@@ -249,6 +250,68 @@ fn copies_outlive_the_controllers_config_maps() {
     let written = place.read("class.yaml");
     assert!(!written.contains("edge") && written.contains("X-Team: shop"), "{written}");
     assert!(written.contains("add-headers: meshgate-system/meshgate-nginx-add-headers"), "{written}");
+}
+
+#[test]
+fn ports_that_were_closed_are_reported() {
+    let tcp = object("v1", "ConfigMap", "edge/tcp", json!({"5432": "shop/web:80"}));
+    let mut objects = installation("--tcp-services-configmap=edge/tcp", [tcp, ingress("shop/a", &[])]);
+    objects[3]["spec"]["ports"] = json!([{"name": "https", "port": 443}]);
+    let run = Place::new(&objects).run("-f all.json --write -");
+    assert_eq!(run.code, 1);
+    for line in ["Error Service edge/nginx spec.ports: has no TCP port 5432", "has no TCP port 80,"] {
+        assert!(run.stderr.contains(line), "{}", run.stderr);
+    }
+    assert!(!run.stderr.contains("port 443"), "{}", run.stderr);
+}
+
+#[test]
+fn an_ingress_in_a_file_gets_the_default_class() {
+    let classless = |path| {
+        let mut ingress = ingress(path, &[]);
+        ingress["spec"].as_object_mut().unwrap().remove("ingressClassName");
+        ingress
+    };
+    let mut stored = classless("shop/stored");
+    stored["metadata"]["uid"] = "1".into();
+    let mut objects = installation("", [classless("shop/new"), stored]);
+    objects[0]["metadata"]["annotations"] = json!({"ingressclass.kubernetes.io/is-default-class": "true"});
+    assert_eq!(verdicts(&Place::new(&objects).report("-f all.json")), ["stored blocked", "new ready"]);
+}
+
+#[test]
+fn an_annotated_ingress_of_an_unknown_class_is_not_left_out_silently() {
+    let of_class = |path, class: &str| {
+        let mut ingress = ingress(path, &[("ssl-redirect", "false")]);
+        ingress["spec"]["ingressClassName"] = class.into();
+        ingress
+    };
+    let more = [class("other", "example.com/other"), of_class("shop/a", "other"), of_class("shop/b", "internal")];
+    let report = Place::new(&installation("", more.into_iter().chain([ingress("shop/c", &[])]))).report("-f all.json");
+    assert_eq!(subjects(&report, "warning"), ["Ingress shop/b"], "{report:#}");
+}
+
+#[test]
+fn an_annotation_that_the_controller_ignored_is_reported() {
+    let more = [ingress("shop/a", &[("app-root", "/start")])];
+    let report = Place::new(&installation("--annotations-prefix=proxy.example", more)).report("-f all.json");
+    assert_eq!(verdicts(&report), ["a differs"], "{report:#}");
+}
+
+#[test]
+fn network_policies_that_admit_the_controller_are_reported() {
+    let policy = |path, source: Value| {
+        let spec = json!({"podSelector": {}, "ingress": [{"from": [source]}]});
+        object("networking.k8s.io/v1", "NetworkPolicy", path, spec)
+    };
+    let more = [
+        policy("shop/home", json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "edge"}}})),
+        policy("shop/pods", json!({"namespaceSelector": {}, "podSelector": {"matchLabels": {"app": "nginx"}}})),
+        policy("shop/other", json!({"podSelector": {"matchLabels": {"app": "cart"}}})),
+        ingress("shop/a", &[]),
+    ];
+    let report = Place::new(&installation("", more)).report("-f all.json");
+    assert_eq!(subjects(&report["controllers"][0], "warning"), ["NetworkPolicy shop/home", "NetworkPolicy shop/pods"]);
 }
 
 #[test]
