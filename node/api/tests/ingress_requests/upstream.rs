@@ -144,7 +144,7 @@ fn the_default_backend_of_a_class_serves_what_matches_no_path() {
     }));
     compile(&objects);
     let table = serve(objects);
-    assert!(table.is_endpoint(([10, 1, 2, 3], 8080).into()) && !table.is_endpoint(([10, 1, 2, 4], 8080).into()));
+    assert!(table.is_endpoint([10, 1, 2, 3].into()) && !table.is_endpoint([10, 1, 2, 4].into()));
     assert_eq!(ask(&table, "a.example/app"), "app serves");
     assert_eq!(ask(&table, "a.example/other"), "meshgate serves");
     assert_eq!(ask(&table, "b.example/app"), "meshgate serves");

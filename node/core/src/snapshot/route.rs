@@ -76,6 +76,24 @@ pub struct Rule {
     pub broken: bool,
 }
 
+impl Rule {
+    /// A rule that sends every request to `target` unchanged.
+    pub(crate) fn catch_all(target: BackendTarget) -> Self {
+        let (path, headers, query) = (PathMatch::Prefix("/".to_owned()), Vec::new(), Vec::new());
+        Rule {
+            name: None,
+            matches: vec![HttpMatch { path, method: None, headers, query }],
+            host: None,
+            filters: Vec::new(),
+            backends: vec![Backend { target, weight: 1, filters: Vec::new() }],
+            timeouts: Timeouts::default(),
+            retry: None,
+            session: None,
+            broken: false,
+        }
+    }
+}
+
 /// One way to match a request. All of its conditions must be met.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HttpMatch {

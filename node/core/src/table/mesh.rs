@@ -12,10 +12,7 @@ use super::policy::Policies;
 use super::route::{CompileContext, CompiledRoute};
 use super::shared::SharedMap;
 use super::{Bind, OwnedMatch, Table};
-use crate::snapshot::{
-    AddressScope, Backend, BackendTarget, Frontend, HostPattern, HttpMatch, Key, Kind, PathMatch, Resource, Route,
-    Rule, Timeouts, Workload,
-};
+use crate::snapshot::{AddressScope, BackendTarget, Frontend, HostPattern, Key, Kind, Resource, Route, Rule, Workload};
 
 /// The cluster IPs and TCP ports whose connections the mesh serves instead of kube-proxy; sorted, without duplicates.
 /// If two tables share the same allocation, the set is unchanged.
@@ -150,10 +147,10 @@ impl Table {
         self.mesh.services.get(address).is_some() || self.workload(address).is_some()
     }
 
-    /// Whether a Service has an endpoint on a node at this address and port. Tenants can write EndpointSlices, so they do
-    /// not count for a public address, which another tenant may depend on.
-    pub fn is_endpoint(&self, address: SocketAddr) -> bool {
-        AddressScope::of(address.ip()) != AddressScope::Public && self.services.is_on_a_node(address)
+    /// Whether a Service has an endpoint on a node at this address, on any port. Tenants can write EndpointSlices, so
+    /// they do not count for a public address, which another tenant may depend on.
+    pub fn is_endpoint(&self, address: IpAddr) -> bool {
+        AddressScope::of(address) != AddressScope::Public && self.services.is_on_a_node(address)
     }
 
     /// The Service ports to capture.
@@ -205,19 +202,7 @@ impl Table {
     pub fn passing(&self, to: SocketAddr) -> Option<OwnedMatch> {
         let (service, port) = self.service_at(to)?;
         let target = BackendTarget::Service { service: service.clone(), port };
-        let path = PathMatch::Prefix("/".to_owned());
-        let (method, headers, query) = Default::default();
-        let rule = Rule {
-            name: None,
-            matches: vec![HttpMatch { path, method, headers, query }],
-            host: None,
-            filters: Vec::new(),
-            backends: vec![Backend { target, weight: 1, filters: Vec::new() }],
-            timeouts: Timeouts::default(),
-            retry: None,
-            session: None,
-            broken: false,
-        };
+        let rule = Rule::catch_all(target);
         let (generation, created, attachments, needs) = Default::default();
         let route = Route { generation, created, attachments, rules: vec![rule], needs };
         let compiled = CompiledRoute::compile(&service, &route, CompileContext::standalone(&self.expressions)).ok()?;

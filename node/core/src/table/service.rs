@@ -3,9 +3,9 @@
 //! Endpoint eligibility follows kube-proxy: the ready endpoints or, if there are none, those that are terminating but
 //! still serving.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use smallvec::SmallVec;
 
@@ -25,6 +25,8 @@ pub(super) struct Services {
     owners: SharedMap<Key, Key>,
     /// Endpoints by node; those without one are under the empty name.
     nodes: SharedMap<Arc<str>, Addresses>,
+    /// The IP addresses of the endpoints on nodes. It is built on first use, because only outside hosts need it.
+    node_ips: Arc<OnceLock<HashSet<IpAddr>>>,
     /// The configured location of this peer.
     configured: Arc<Locality>,
     /// The effective location: the zone may be inferred from the endpoints on this node.
@@ -126,9 +128,13 @@ impl Services {
         here.map_or(LocalEndpointState::Terminating, |listed| listed.hosted)
     }
 
-    /// Whether an address is an endpoint on any node. The time grows with the number of nodes.
-    pub(super) fn is_on_a_node(&self, address: SocketAddr) -> bool {
-        self.nodes.iter().any(|(node, addresses)| !node.is_empty() && addresses.get(&at(address)).is_some())
+    /// Whether an endpoint on any node has this address. The first call after a change visits every endpoint.
+    pub(super) fn is_on_a_node(&self, address: IpAddr) -> bool {
+        let collect = || {
+            let on_nodes = self.nodes.iter().filter(|(node, _)| !node.is_empty());
+            on_nodes.flat_map(|(_, addresses)| addresses.iter().map(|((ip, _), _)| *ip)).collect()
+        };
+        self.node_ips.get_or_init(collect).contains(&address)
     }
 
     /// The Services that list an address on a node, sorted.
@@ -182,6 +188,9 @@ impl Services {
                     dirty.insert(key.clone());
                 }
             }
+        }
+        if !dirty.is_empty() {
+            next.node_ips = Arc::default();
         }
         let unlisted: usize = dirty.iter().map(|key| next.unlist(key, self)).sum();
         let listed: usize = dirty.iter().map(|key| next.rebuild(key, self)).sum();

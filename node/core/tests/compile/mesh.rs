@@ -121,6 +121,17 @@ fn what_no_connection_can_be_told_to_be_for_is_refused() {
 }
 
 #[test]
+fn a_route_of_a_service_is_told_that_no_permission_allows_an_external_name() {
+    let mut outside = served("shop/outside", &ECHO);
+    if let Spec::Service(service) = &mut outside.spec {
+        service.external_name = Some("example.com".into());
+    }
+    let world = World::of([served("shop/echo", &ECHO), outside, http("shop/r", "shop/echo:80", "outside:80")]);
+    let found = world.findings.values().flatten().find(|finding| finding.code == "MG0110").expect("a finding");
+    assert!(found.message.contains("a route with a Service as parent cannot use"), "{found:?}");
+}
+
+#[test]
 fn routes_of_another_namespace_are_for_its_own_clients_and_need_no_grant() {
     let mixed = with_route(http("web/mixed", "shop/echo:8080", "shop/echo:80"), |route| {
         route.parents.push(parent("shop/gone"));

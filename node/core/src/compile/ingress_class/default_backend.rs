@@ -4,8 +4,7 @@ use crate::compile::codes;
 use crate::compile::objects::store::Objects;
 use crate::intent::{Finding, Meta, ObjectRef};
 use crate::snapshot::{
-    Attachment, Backend, BackendTarget, Gateway, HostPattern, HttpMatch, Key, Kind, PathMatch, Protocol, Resource,
-    Route, RouteHost, Rule, Timeouts,
+    Attachment, BackendTarget, Gateway, HostPattern, Key, Kind, Protocol, Resource, Route, RouteHost, Rule,
 };
 use crate::table::DEFAULT_BACKEND_HOST;
 
@@ -35,22 +34,7 @@ pub(crate) fn route(
         findings.push(codes::DEFAULT_BACKEND.at(&class.object, "spec.parameters", message));
     };
     let target = resolve(objects, &named?.namespace, &named?.name).map_err(report).ok()?;
-    let rule = Rule {
-        name: None,
-        matches: vec![HttpMatch {
-            path: PathMatch::Prefix("/".to_owned()),
-            method: None,
-            headers: Vec::new(),
-            query: Vec::new(),
-        }],
-        host: None,
-        filters: Vec::new(),
-        backends: vec![Backend { target, weight: 1, filters: Vec::new() }],
-        timeouts: Timeouts::default(),
-        retry: None,
-        session: None,
-        broken: false,
-    };
+    let rule = Rule::catch_all(target);
     let hosts = vec![RouteHost::named(HostPattern::Exact(DEFAULT_BACKEND_HOST.to_owned()))];
     let listeners = gateway.listeners.iter().filter(|one| matches!(one.protocol, Protocol::Http | Protocol::Https));
     let attachments = listeners

@@ -78,7 +78,8 @@ pub(crate) fn resolve_external(
     };
     let key = Key { kind: Kind::Service, namespace: meta.object.namespace.clone(), name: meta.object.name.clone() };
     if let Some(host) = &service.external_name {
-        return ExternalName { world, from, key, service, fields }.resolve(host, reference.port.as_ref(), access);
+        let name = ExternalName { world, from, key, service, style, fields };
+        return name.resolve(host, reference.port.as_ref(), access);
     }
     let port = port(service, from.0, reference.port.as_ref()).map_err(|problem| {
         let message = format!("Service {namespace}/{name} {problem}");

@@ -15,6 +15,7 @@ pub(super) struct ExternalName<'a> {
     pub(super) from: (ObjectKind, &'a str),
     pub(super) key: Key,
     pub(super) service: &'a Service,
+    pub(super) style: ReferenceStyle,
     pub(super) fields: Fields,
 }
 
@@ -26,6 +27,13 @@ impl ExternalName<'_> {
         wanted: Option<&PortRef>,
         access: &ExternalAccess,
     ) -> Result<BackendTarget, BackendError> {
+        // No permission would help these two, so their findings do not ask for one.
+        if self.style == ReferenceStyle::Mesh {
+            return Err(self.refuse("a route with a Service as parent cannot use; use a Service with endpoints"));
+        }
+        if self.from.0 == ObjectKind::UdpRoute && cluster_service(host).is_none() {
+            return Err(self.refuse("a UDPRoute cannot use; use a Service with endpoints"));
+        }
         if !access.enabled {
             return Err(self.refuse(
                 "could point anywhere; use a Service with endpoints, or ask the operator to set \
@@ -46,9 +54,6 @@ impl ExternalName<'_> {
         };
         if let Some(named) = cluster_service(host) {
             return self.alias(named, &target);
-        }
-        if self.from.0 == ObjectKind::UdpRoute {
-            return Err(self.refuse("a UDPRoute cannot use; use a Service with endpoints"));
         }
         if target.address().is_none() && !is_dns_name(&target.host) {
             return Err(self.refuse("has no valid DNS name in spec.externalName"));

@@ -124,7 +124,7 @@ impl ExternalHosts {
         let mut endpoints = Vec::new();
         for address in state.addresses.iter().flatten() {
             let address = SocketAddr::new(address.to_canonical(), target.port);
-            if let Some(why) = self.refusal(address, target, table) {
+            if let Some(why) = self.refusal(address.ip(), target, table) {
                 if let Some(suppressed) = REFUSAL_LOG.allow() {
                     tracing::warn!(host = %target, %address, suppressed, "an outside host has an address that {why}");
                 }
@@ -143,12 +143,11 @@ impl ExternalHosts {
         ServicePort { endpoints, preferred, ..ServicePort::clone(&state.port) }
     }
 
-    fn refusal(&self, address: SocketAddr, target: &ExternalTarget, table: &Table) -> Option<&'static str> {
-        let ip = address.ip();
+    fn refusal(&self, ip: IpAddr, target: &ExternalTarget, table: &Table) -> Option<&'static str> {
         if let Some(why) = target.access.refusal(ip) {
             return Some(why);
         }
-        if table.is_in_cluster(ip) || !target.access.lists(ip) && table.is_endpoint(address) {
+        if table.is_in_cluster(ip) || !target.access.lists(ip) && table.is_endpoint(ip) {
             return Some("belongs to a Service or a pod; refer to the Service instead");
         }
         let is_peer = || self.peers.borrow().values().any(|peer| peer.ip().to_canonical() == ip);
