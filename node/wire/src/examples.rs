@@ -1,6 +1,7 @@
 //! One resource of each kind with every field set, for tests.
 
 mod upstream;
+mod verified;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use meshgate_core::snapshot::*;
 
 pub use upstream::upstream;
+pub use verified::{client_certificate_check, verified};
 
 fn pair(name: &str, value: &str) -> (String, String) {
     (name.to_owned(), value.to_owned())

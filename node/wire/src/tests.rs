@@ -214,6 +214,10 @@ fn golden_files() {
     check_golden("httproute-sticky", &encode(&examples::sticky()));
     check_golden("ingress-guarded", &encode(&examples::guarded()));
     check_golden("gateway-tuned", &encode(&examples::tuned()));
+    check_golden("gateway-configured", &encode(&examples::configured()));
+    check_golden("ingress-rules", &encode(&examples::with_rules()));
+    check_golden("ingress-upstream", &encode(&examples::upstream()));
+    check_golden("ingress-verified", &encode(&examples::verified()));
     let (signer, _) = signer();
     let snapshot = Snapshot::from_changes(&changes());
     let head = head(&snapshot);

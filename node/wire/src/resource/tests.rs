@@ -31,7 +31,8 @@ fn round_trip() {
     let sticky = (Key::new(Kind::HttpRoute, "shop", "sticky"), examples::sticky());
     let guarded = (Key::new(Kind::Ingress, "shop", "guarded"), examples::guarded());
     let tuned = (Key::new(Kind::Gateway, "shop", "tuned"), examples::tuned());
-    let more = [sticky, guarded, tuned].into_iter().chain(examples::tls_hosts());
+    let verified = (Key::new(Kind::Ingress, "shop", "verified"), examples::verified());
+    let more = [sticky, guarded, tuned, verified].into_iter().chain(examples::tls_hosts());
     for (key, resource) in examples::resources().into_iter().chain(examples::policies()).chain(more) {
         let value = encode(&resource);
         assert_eq!(decode(key.kind, &value).unwrap(), resource, "{key}");
@@ -210,20 +211,6 @@ proptest! {
     }
 }
 
-/// A client certificate filter with every field set.
-fn client_certificate_check() -> meshgate_core::snapshot::Filter {
-    use meshgate_core::snapshot::{ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules, Filter, Key};
-    let rules = ClientCertificateRules {
-        mode: ClientCertificateMode::OptionalAnyIssuer,
-        depth: 2,
-        subject: Some("CN=caller".to_owned()),
-        error_page: Some("https://a.example/denied".to_owned()),
-        forward: true,
-    };
-    let trust = Key::new(Kind::TrustBundle, "shop", "secret/ca");
-    Filter::ClientCertificate(Box::new(ClientCertificateCheck { trust, rules, allow_plain: true }))
-}
-
 #[test]
 fn client_certificate_settings_survive_and_older_peers_cannot_ignore_them() {
     let Resource::Gateway(mut gateway) = crate::examples::tuned() else { panic!("no Gateway") };
@@ -238,7 +225,7 @@ fn client_certificate_settings_survive_and_older_peers_cannot_ignore_them() {
         let needs = pb::Gateway::decode(encode(&resource)).unwrap().needs;
         assert_eq!(needs.contains(&super::client_certificate::FORWARDING), needed);
     }
-    let filter = client_certificate_check();
+    let filter = examples::client_certificate_check();
     let message = super::filter::encode::filter(&filter);
     assert_eq!(super::filter::decode::filters(vec![message]).unwrap(), (vec![filter], false));
 }
