@@ -1,5 +1,9 @@
 //! Verifies a client's certificate chain by the rules that nginx has from OpenSSL: the chain must end at a self-signed
 //! CA of the bundle, and if the bundle has revocation lists, every issuer in the chain needs a current one.
+//!
+//! webpki builds and verifies the path. This module adds only what it lacks: client certificates of version 1 or with
+//! the CA flag, which it rejects; the validity and CA flag of a root and the key usage of a leaf, which it ignores; a
+//! limit on the depth; and revocation lists of version 1, which `openssl ca` writes by default and it cannot parse.
 
 mod name;
 
