@@ -1,5 +1,6 @@
 //! An example of client certificates and of the options of authentication.
 
+use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::template::Template;
 
 use super::*;
@@ -31,6 +32,7 @@ pub fn verified() -> Resource {
         always_set_cookie: true,
         cache: Some(AuthCache { key: text("key"), lifetimes: vec![(200, Duration::from_secs(5))] }),
         any_of: any_of(),
+        rules: Vec::new(),
     };
     let external = ExternalAuth {
         target: Some(BackendTarget::external("auth.example", 443, true, &ExternalAccess::default())),
@@ -42,7 +44,17 @@ pub fn verified() -> Resource {
         options: options.into(),
     };
     let basic = BasicAuth { realm: "shop".to_owned(), users: Passwords::Sealed(vec![1, 2, 3]), any_of: any_of() };
-    let filters = vec![client_certificate_check(), Filter::BasicAuth(basic), Filter::ExternalAuth(external)];
+    let client_certificate = Some(Key::new(Kind::Certificate, "shop", "client"));
+    let mut target = ExternalTarget::new("auth.example", 443, &ExternalAccess::default()).with_tls(Authorities::System);
+    target.tls = target.tls.map(|tls| BackendTls { client_certificate, ..tls });
+    let options = AuthOptions { rules: vec![Statement::Respond(403, Vec::new())], ..AuthOptions::default() };
+    let with_rules = ExternalAuth {
+        target: Some(BackendTarget::External(target.into())),
+        options: options.into(),
+        ..external.clone()
+    };
+    let mut filters = vec![client_certificate_check(), Filter::BasicAuth(basic)];
+    filters.extend([external, with_rules].map(Filter::ExternalAuth));
     let rule = Rule { filters, ..rule(PathMatch::Prefix("/".to_owned())) };
     Resource::Route(Route { rules: vec![rule], ..route() })
 }
