@@ -19,6 +19,11 @@ const LIVE_WAIT: Duration = Duration::from_secs(1);
 /// Maximum tracked nodes. Beyond that, disconnected followers with the oldest streams are evicted first.
 const MAX_FOLLOWERS: usize = 1024;
 
+/// A watcher reads all followers after each change, and each follower acknowledges each edit. With more than
+/// `FEW_FOLLOWERS`, a watcher therefore pauses for `BATCH_EACH` for each follower between two changes.
+const FEW_FOLLOWERS: u32 = 32;
+const BATCH_EACH: Duration = Duration::from_micros(20);
+
 /// Maximum held resources, and bind errors, that one acknowledgement lists. `held_total` still counts all.
 pub(super) const MAX_NAMED: usize = 256;
 
@@ -78,27 +83,36 @@ pub type FollowerMap = BTreeMap<NodeName, Follower>;
 
 /// A handle for reading and watching the followers.
 #[derive(Clone, Debug)]
-pub struct Followers(watch::Receiver<FollowerMap>);
+pub struct Followers {
+    map: watch::Receiver<FollowerMap>,
+    /// The earliest time at which the next change is reported.
+    not_before: Option<Instant>,
+}
 
 impl Followers {
     /// Returns a copy of the current entries.
     pub fn snapshot(&self) -> FollowerMap {
-        self.0.borrow().clone()
+        self.map.borrow().clone()
     }
 
     /// Returns as soon as `done` holds. Bound it with a timeout.
     pub async fn wait_for(&mut self, mut done: impl FnMut(&FollowerMap) -> bool) {
-        if self.0.wait_for(|map| done(map)).await.is_err() {
+        if self.map.wait_for(|map| done(map)).await.is_err() {
             // The sender is gone, so the process is shutting down and nothing will change.
             std::future::pending::<()>().await;
         }
     }
 
-    /// Returns after the next change.
+    /// Returns after the next change. The changes of many followers are batched.
     pub async fn changed(&mut self) {
-        if self.0.changed().await.is_err() {
+        if let Some(at) = self.not_before {
+            tokio::time::sleep_until(at.into()).await;
+        }
+        if self.map.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
+        let followers = u32::try_from(self.map.borrow().len()).unwrap_or(u32::MAX);
+        self.not_before = (followers > FEW_FOLLOWERS).then(|| Instant::now() + BATCH_EACH * followers);
     }
 }
 
@@ -116,7 +130,7 @@ impl FollowerRegistry {
     }
 
     pub(super) fn followers(&self) -> Followers {
-        Followers(self.map.subscribe())
+        Followers { map: self.map.subscribe(), not_before: None }
     }
 
     /// Registers a new stream from `node`. When it closes, the entry stays and is marked as disconnected.
