@@ -23,10 +23,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The poll interval until this peer is ready.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Minimum time between an update and the announcement of a new head. Every peer gossips to every other, which would be
-/// most of the cost of a rapid series of changes.
-const PAUSE: Duration = Duration::from_millis(200);
-
 /// The metadata at startup.
 pub(super) fn initial(config: &Config, identity: &NodeIdentity) -> NodeMetadata {
     NodeMetadata {
@@ -79,10 +75,11 @@ impl MetadataPublisher {
             }
             let mut facts = self.now();
             let mut look = if facts.ready { POLL_INTERVAL } else { STARTUP_POLL_INTERVAL };
-            if let Some((last, at)) = told.as_ref().filter(|(last, at)| last.head != facts.head && at.elapsed() < PAUSE)
+            let pause = self.cluster.head_pause(facts.leader.is_some() || !facts.roles.gateway);
+            if let Some((last, at)) = told.as_ref().filter(|(last, at)| last.head != facts.head && at.elapsed() < pause)
             {
                 (facts.head, facts.roots) = (last.head, last.roots.clone());
-                look = look.min(PAUSE.saturating_sub(at.elapsed()));
+                look = look.min(pause.saturating_sub(at.elapsed()));
             }
             let draining = facts.draining;
             if told.as_ref().is_none_or(|(last, _)| *last != facts) {

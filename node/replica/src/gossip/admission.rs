@@ -10,7 +10,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use chitchat::{ChitchatId, Deserializable as _};
+use chitchat::{Chitchat, ChitchatId, Deserializable as _, Serializable as _};
 use meshgate_identity::NodeName;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -53,7 +53,11 @@ impl MemberAdmission {
         let mut known = self.ids();
         let AdmittedIds { signed: all, unsigned } = &mut *known;
         all.retain(|id| held(id));
-        all.extend(signed.cloned());
+        for id in signed {
+            if !all.contains(id) {
+                all.insert(id.clone());
+            }
+        }
         unsigned.retain(|id, (_, named)| !all.contains(id) && (held(id) || named.elapsed() < IN_FLIGHT_GRACE));
     }
 
@@ -67,8 +71,8 @@ impl MemberAdmission {
             if signed.contains(id) || unsigned.contains_key(id) {
                 return true;
             }
-            let lives = signed.iter().chain(unsigned.keys()).filter(|other| other.node_id == id.node_id).count();
-            if named >= MAX_UNSIGNED || lives >= MAX_INCARNATIONS {
+            let lives = signed.iter().chain(unsigned.keys()).filter(|other| other.node_id == id.node_id);
+            if named >= MAX_UNSIGNED || lives.count() >= MAX_INCARNATIONS {
                 return false;
             }
             named += 1;
@@ -82,6 +86,13 @@ impl MemberAdmission {
         let known = self.ids();
         filter_digest(&message, |id| known.signed.contains(id)).map_or(message, |(sifted, _)| sifted)
     }
+}
+
+/// The length of the digest that chitchat would send now.
+pub(super) fn digest_bytes(chitchat: &Chitchat) -> usize {
+    let entry = |id: &ChitchatId| id.serialized_len() + NUMBERS;
+    let all: usize = chitchat.node_states().keys().map(entry).sum();
+    all.saturating_sub(chitchat.scheduled_for_deletion_nodes().map(entry).sum())
 }
 
 /// Filters the IDs in a message's digest. This parses chitchat's wire format, so its version is pinned.
@@ -106,8 +117,6 @@ fn filter_digest(message: &[u8], mut keep: impl FnMut(&ChitchatId) -> bool) -> O
 
 #[cfg(test)]
 mod tests {
-    use chitchat::Serializable as _;
-
     use super::*;
 
     fn id(node: &str, generation: u64) -> ChitchatId {

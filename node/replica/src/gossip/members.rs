@@ -2,16 +2,16 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use chitchat::{Chitchat, ChitchatId};
+use chitchat::{Chitchat, ChitchatId, Heartbeat};
 use meshgate_identity::{NodeName, Trust};
 
 use super::metadata::{self, Incarnation, LeaderClaim, NodeMetadata, Signed};
 use super::metrics::GossipMetrics;
 
-/// Maximum instances in the member list. A chitchat message has space for about 850, including recently dead ones.
-pub const MAX_MEMBERS: usize = 600;
+/// Maximum instances in the member list. It is more than a gossip message can list, so only dead ones are left out.
+pub const MAX_MEMBERS: usize = 1200;
 /// The gossip keys of a node's metadata and certificate.
 pub(super) const METADATA_KEY: &str = "facts";
 pub(super) const CERTIFICATE_KEY: &str = "cert";
@@ -121,25 +121,37 @@ struct MemberEntry {
     raw: Option<Signed>,
     verified: Option<Member>,
     serial: u64,
+    /// The newest heartbeat, and when it was first seen.
+    heard: Option<(Heartbeat, Instant)>,
 }
 
 impl Reader {
-    /// Returns the current member list.
-    pub(super) fn read(&mut self, chitchat: &Chitchat, trust: &Trust, metrics: &GossipMetrics) -> Members {
+    /// Returns the member list, if it may have changed. A live member stays alive for at least `min_silence` after its
+    /// last heartbeat.
+    pub(super) fn read(
+        &mut self,
+        chitchat: &Chitchat,
+        trust: &Trust,
+        min_silence: Duration,
+        metrics: &GossipMetrics,
+    ) -> Option<Members> {
+        let (now, before) = (Instant::now(), self.entries.len());
         let live: std::collections::HashSet<&ChitchatId> = chitchat.live_nodes().collect();
         self.entries.retain(|id, _| chitchat.node_states().contains_key(id));
+        let mut changed = self.entries.len() != before;
         for (id, state) in chitchat.node_states() {
             let known = self.entries.entry(id.clone()).or_default();
             if let (Some(facts), Some(certificate)) = (state.get(METADATA_KEY), state.get(CERTIFICATE_KEY)) {
-                known.update(id, facts, certificate, trust, metrics);
+                changed |= known.update(id, facts, certificate, trust, metrics);
             }
-            let alive = live.contains(id);
+            let alive = known.stays_alive(state.heartbeat(), now, min_silence) || live.contains(id);
             if let Some(member) = known.verified.as_mut().filter(|member| member.alive != alive) {
                 member.alive = alive;
-                member.last_change = Instant::now();
+                member.last_change = now;
+                changed = true;
             }
         }
-        self.members(metrics)
+        changed.then(|| self.members(metrics))
     }
 
     /// The IDs of instances with verified metadata.
@@ -159,9 +171,24 @@ impl Reader {
 }
 
 impl MemberEntry {
-    fn update(&mut self, id: &ChitchatId, facts: &str, certificate: &str, trust: &Trust, metrics: &GossipMetrics) {
+    /// Records the heartbeat. Returns whether the member was alive, and has been silent for less than `min_silence`.
+    fn stays_alive(&mut self, heartbeat: Heartbeat, now: Instant, min_silence: Duration) -> bool {
+        let since = self.heard.filter(|(last, _)| *last == heartbeat).map_or(now, |(_, at)| at);
+        self.heard = Some((heartbeat, since));
+        self.verified.as_ref().is_some_and(|member| member.alive) && now.duration_since(since) < min_silence
+    }
+
+    /// Returns whether the values are new.
+    fn update(
+        &mut self,
+        id: &ChitchatId,
+        facts: &str,
+        certificate: &str,
+        trust: &Trust,
+        metrics: &GossipMetrics,
+    ) -> bool {
         if self.raw.as_ref().is_some_and(|raw| raw.metadata == facts && raw.certificate == certificate) {
-            return;
+            return false;
         }
         let value = Signed { metadata: facts.to_owned(), certificate: certificate.to_owned() };
         let life = Incarnation { generation: id.generation_id, address: id.gossip_advertise_addr };
@@ -181,5 +208,6 @@ impl MemberEntry {
             }
         }
         self.raw = Some(value);
+        true
     }
 }

@@ -10,6 +10,7 @@ pub mod fuzzing;
 mod members;
 mod metadata;
 mod metrics;
+mod pace;
 mod rounds;
 mod runner;
 mod transport;
@@ -74,7 +75,7 @@ impl GossipHandle {
         (GossipHandle { metadata: Arc::new(facts), members, introduce, metrics }, runner)
     }
 
-    /// Updates this node's metadata. A change is pushed to peers at once.
+    /// Updates this node's metadata. A change is pushed to peers at once, except a new head in a large mesh.
     pub fn publish(&self, change: impl FnOnce(&mut NodeMetadata)) {
         self.metadata.send_if_modified(|facts| {
             let before = facts.clone();
@@ -86,6 +87,12 @@ impl GossipHandle {
     /// Subscribes to the member list, which includes this node and recently dead instances.
     pub fn members(&self) -> watch::Receiver<Arc<Members>> {
         self.members.clone()
+    }
+
+    /// The minimum time between an update and the announcement of a new head. Every member verifies every announcement,
+    /// so the time grows with the mesh, except on a node that is `urgent` because others compare themselves with it.
+    pub fn head_pause(&self, urgent: bool) -> Duration {
+        pace::Pace(if urgent { 1 } else { self.members.borrow().alive().count() }).head_pause()
     }
 
     /// Starts an exchange with a peer that was discovered some other way. The request is dropped if the queue is full.

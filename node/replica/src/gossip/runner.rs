@@ -12,6 +12,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::GossipConfig;
+use super::admission::digest_bytes;
 use super::members::{self, CERTIFICATE_KEY, METADATA_KEY, Members, Reader};
 use super::metadata::{self, Incarnation, NodeMetadata, Signed};
 use super::metrics::GossipMetrics;
@@ -35,10 +36,8 @@ const OVERLAP: Duration = Duration::from_secs(5);
 const ABSURD_VERSION: u64 = 1 << 48;
 /// Maximum keys in this node's own state. It sets only two itself.
 const MAX_OWN_KEYS: usize = 64;
-/// Gossip restarts when the digest exceeds this many instances, because it would soon not fit in a message.
-const MAX_IN_DIGEST: usize = 800;
-/// Minimum interval between rebuilds of the member list. It batches the updates that all nodes send after a snapshot.
-const READ_PAUSE: Duration = Duration::from_millis(25);
+/// Gossip restarts when the digest exceeds this length, because it would soon not fit in a message.
+const MAX_DIGEST_BYTES: usize = 60 * 1024;
 
 /// Drives gossip for one node. See [`GossipRunner::run`].
 pub struct GossipRunner {
@@ -50,6 +49,9 @@ pub struct GossipRunner {
     metrics: GossipMetrics,
     generation: u64,
     serial: u64,
+    /// The metadata that was signed last, and whether only its head differed from the one before.
+    last_signed: Option<NodeMetadata>,
+    only_head: bool,
     handover: Handover,
 }
 
@@ -79,6 +81,8 @@ impl GossipRunner {
             metrics,
             generation: 0,
             serial: 0,
+            last_signed: None,
+            only_head: false,
             handover,
         }
     }
@@ -171,7 +175,7 @@ impl GossipRunner {
             news = Instant::now() < read_next;
             if !news {
                 self.read(&handle, &mut reader).await;
-                read_next = Instant::now() + READ_PAUSE;
+                read_next = Instant::now() + self.transport.rounds.pace().read_pause();
             }
         }
     }
@@ -201,6 +205,9 @@ impl GossipRunner {
     fn signed(&mut self) -> Result<Signed, IncarnationEnd> {
         self.serial += 1;
         let facts = self.metadata.borrow_and_update().clone();
+        let last = self.last_signed.replace(facts.clone());
+        self.only_head =
+            last.is_some_and(|last| NodeMetadata { head: facts.head, roots: facts.roots.clone(), ..last } == facts);
         let life = Incarnation { generation: self.generation, address: self.config.gossip_addr };
         metadata::sign(&self.config.identity, &facts, life, self.serial)
             .map_err(|error| IncarnationEnd::Broken(error.to_string()))
@@ -208,10 +215,12 @@ impl GossipRunner {
 
     /// Writes this node's values to gossip's state. Pushes them to peers if `urgent` is set or they differed.
     async fn publish(&self, handle: &ChitchatHandle, signed: &Signed, urgent: bool) -> Result<(), IncarnationEnd> {
+        // All members get a new head at the same moment. In a large mesh, the rounds spread that at far less cost.
+        let left_to_rounds = urgent && self.only_head && self.transport.rounds.pace().is_large();
         let peers = handle
             .with_chitchat(|chitchat| {
-                if chitchat.node_states().len() - chitchat.scheduled_for_deletion_nodes().count() > MAX_IN_DIGEST {
-                    return Err(format!("the gossip state has more than {MAX_IN_DIGEST} instances"));
+                if digest_bytes(chitchat) > MAX_DIGEST_BYTES {
+                    return Err(format!("{} instances do not fit in a gossip message", chitchat.node_states().len()));
                 }
                 let state = chitchat.self_node_state();
                 if state.max_version() > ABSURD_VERSION {
@@ -226,7 +235,7 @@ impl GossipRunner {
                 for (key, value) in wanted {
                     state.set(key, value);
                 }
-                if !urgent && !rewritten {
+                if left_to_rounds || (!urgent && !rewritten) {
                     return Ok(Vec::new());
                 }
                 let me = chitchat.self_chitchat_id();
@@ -236,7 +245,7 @@ impl GossipRunner {
             .await
             .map_err(IncarnationEnd::Broken)?;
         if !peers.is_empty() {
-            self.transport.rounds.reset();
+            self.transport.rounds.push(&peers);
         }
         for peer in peers {
             // An error means that chitchat's task has ended, which the main loop detects.
@@ -249,11 +258,12 @@ impl GossipRunner {
         let trust = self.config.identity.trust();
         let read = |chitchat: &mut Chitchat| {
             members::drop_surplus(chitchat, &self.metrics);
-            let members = reader.read(chitchat, trust, &self.metrics);
+            let members = reader.read(chitchat, trust, self.transport.rounds.pace().min_silence(), &self.metrics);
             self.transport.admission.learn(reader.signed(), |id| chitchat.node_states().contains_key(id));
             members
         };
-        let members = handle.with_chitchat(read).await;
+        let Some(members) = handle.with_chitchat(read).await else { return };
+        self.transport.rounds.set_live(members.alive().map(|member| member.facts.tunnel));
         self.members.send_if_modified(|now| {
             let different = **now != members;
             if different {

@@ -1,0 +1,72 @@
+//! How gossip slows down in a large mesh. Every exchange lists all members, and every member verifies every
+//! announcement, so each costs more as the mesh grows. docs/design/scale.md has the arithmetic.
+
+use std::time::Duration;
+
+/// Up to this many live members, gossip runs at full speed.
+const SMALL_MESH: usize = 32;
+/// Minimum time between two announcements of a head. In a large mesh it is `HEAD_PAUSE_EACH` for each member.
+const HEAD_PAUSE: Duration = Duration::from_millis(200);
+const HEAD_PAUSE_EACH: Duration = Duration::from_millis(10);
+/// Minimum time between two rebuilds of the member list. It batches the announcements that follow an edit.
+const READ_PAUSE: Duration = Duration::from_millis(25);
+const READ_PAUSE_EACH: Duration = Duration::from_micros(200);
+/// In a large mesh, a member is dead only after this long without a newer heartbeat.
+const MIN_SILENCE: Duration = Duration::from_secs(3);
+
+/// The pace for a number of live members, this one included.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Pace(pub(super) usize);
+
+impl Pace {
+    pub(super) fn is_large(self) -> bool {
+        self.0 > SMALL_MESH
+    }
+
+    /// The most exchanges with live members that a round starts. chitchat itself starts three or four.
+    pub(super) fn exchanges(self) -> usize {
+        match self.0 {
+            members if members <= SMALL_MESH => usize::MAX,
+            members if members <= 2 * SMALL_MESH => 2,
+            _ => 1,
+        }
+    }
+
+    pub(super) fn head_pause(self) -> Duration {
+        self.scaled(HEAD_PAUSE, HEAD_PAUSE_EACH)
+    }
+
+    pub(super) fn read_pause(self) -> Duration {
+        self.scaled(READ_PAUSE, READ_PAUSE_EACH)
+    }
+
+    /// The failure detector expects heartbeats as often as they came in the past. Without this minimum, it would take
+    /// the slower rounds of a mesh that has just grown for failures.
+    pub(super) fn min_silence(self) -> Duration {
+        if self.is_large() { MIN_SILENCE } else { Duration::ZERO }
+    }
+
+    fn scaled(self, least: Duration, each: Duration) -> Duration {
+        if self.is_large() { least.max(each * u32::try_from(self.0).unwrap_or(u32::MAX)) } else { least }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_mesh_runs_at_full_speed() {
+        for pace in (0..=SMALL_MESH).map(Pace) {
+            assert_eq!((pace.head_pause(), pace.read_pause()), (HEAD_PAUSE, READ_PAUSE));
+            assert_eq!((pace.exchanges(), pace.min_silence()), (usize::MAX, Duration::ZERO));
+        }
+    }
+
+    #[test]
+    fn a_large_mesh_announces_at_most_a_hundred_heads_a_second() {
+        for members in [33, 100, 400, 1000] {
+            assert!(Pace(members).head_pause().as_millis() * 100 >= members as u128 * 1000, "{members}");
+        }
+    }
+}
