@@ -102,7 +102,7 @@ where
     loop {
         let parts = match server.head(closing.as_mut()).await? {
             Head::End => return server.end(false).await,
-            Head::Refused(refused) => return server.refuse(refused).await,
+            Head::Refused(refused) => return Box::pin(server.refuse(refused)).await,
             Head::Request(parts) => parts,
         };
         let said = HeaderSummary::from_headers(&parts.headers);
@@ -114,7 +114,7 @@ where
             return server.end(false).await;
         }
         if let Some(upgraded) = response::upgraded(&response) {
-            return server.upgrade(response, wire, upgraded).await;
+            return Box::pin(server.upgrade(response, wire, upgraded)).await;
         }
         if !server.send_response(response, wire).await? {
             return Ok(());
@@ -135,7 +135,8 @@ where
         framing: Framing,
     ) -> io::Result<Option<Response<V::Body>>> {
         let (body, version) = (self.begin(&parts, framing), parts.version);
-        let mut answer = pin!(self.service.call(parts, body));
+        // Boxed, so that an idle connection does not hold the memory of this large future.
+        let mut answer = Box::pin(self.service.call(parts, body));
         let Server { shared, settings, deadline, .. } = self;
         if shared.lock().ended {
             deadline.push(settings.half_closed);
