@@ -41,7 +41,7 @@ pub async fn serve_captured(worker: Arc<Worker>, accepted: Accepted) {
     }
     let service = worker.local.table().service_at(to);
     match service {
-        Some(service) => unrouted(&worker, accepted, service, to).await,
+        Some(service) => Box::pin(unrouted(&worker, accepted, service, to)).await,
         None => refuse(&worker, accepted),
     }
 }

@@ -62,7 +62,7 @@ impl From<io::Error> for HandshakeFailure {
 }
 
 /// Performs the handshake within the timeout and the worker's concurrency limit. Records the SNI, the TLS version and
-/// the client certificate in `info`.
+/// the client certificate in `info`. The stream is boxed, because every future that it passes through keeps room for it.
 ///
 /// # Errors
 /// The handshake failed. The failure has been counted.
@@ -70,7 +70,7 @@ pub async fn accept_tls(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: TcpStream,
-) -> io::Result<TlsStream<TcpStream>> {
+) -> io::Result<Box<TlsStream<TcpStream>>> {
     let handshake = async {
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] && first[0].is_ascii_uppercase() {
@@ -89,7 +89,7 @@ pub async fn accept_tls_prefixed<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: S,
-) -> io::Result<TlsStream<S>>
+) -> io::Result<Box<TlsStream<S>>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -119,7 +119,7 @@ async fn handshake<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: S,
-) -> Result<TlsStream<S>, HandshakeFailure>
+) -> Result<Box<TlsStream<S>>, HandshakeFailure>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -147,7 +147,7 @@ where
             let session = stream.get_ref().1;
             info.tls_version = session.protocol_version().map(version_name);
             record_certificate(info, &made, session.peer_certificates());
-            Ok(stream)
+            Ok(Box::new(stream))
         }
         Err(refusal) => {
             let (reason, alert, words) = refusal.details();

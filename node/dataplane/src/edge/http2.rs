@@ -41,11 +41,11 @@ const MAX_PENDING_RESETS: usize = 20;
 const PING: Duration = Duration::from_secs(30);
 
 /// Serves a connection from its preface until it ends.
-pub async fn serve<S>(worker: &Arc<Worker>, closing: &Closing, info: ConnectionInfo, stream: S) -> io::Result<()>
+pub async fn serve<S>(worker: &Arc<Worker>, closing: &Closing, info: Arc<ConnectionInfo>, stream: S) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let (timer, info) = (&worker.local.timer, Arc::new(info));
+    let timer = &worker.local.timer;
     let paths = RawPaths::default();
     let max_head = worker.local.table().largest_head(&info.gateway, info.canonical.max_head);
     let handshake = Builder::new()

@@ -78,20 +78,20 @@ pub async fn tls(
     drop(table);
     if protocol == Protocol::Https {
         let stream = Prefixed { prefix, inner: stream };
-        let stream = accept_tls_prefixed(worker, &mut info, stream).await?;
-        return serve::tls(worker, &bound.closing, info, stream).await;
+        let stream = Box::pin(accept_tls_prefixed(worker, &mut info, stream)).await?;
+        return serve::tls(worker, &bound.closing, Arc::new(info), stream).await;
     }
     let arrived = arrived(bound, (info.client, info.dialled), protocol, Some(name.clone()));
     // Pick the backend before the handshake, so that the client sees a closed connection if there is none.
     let Some(mut session) = Layer4Session::begin(&worker.local, arrived) else { return unknown(worker, &name) };
     let mut stream = Prefixed { prefix, inner: ResetOnDrop::new(stream) };
     if protocol == Protocol::TlsPassthrough {
-        if session.relay(&mut stream).await {
+        if Box::pin(session.relay(&mut stream)).await {
             stream.inner.ended();
         }
         return Ok(());
     }
-    let mut stream = match accept_tls_prefixed(worker, &mut info, stream).await {
+    let mut stream = match Box::pin(accept_tls_prefixed(worker, &mut info, stream)).await {
         Ok(stream) => stream,
         Err(error) => {
             session.ends("handshake", meshgate_http::relay::RelayedBytes::default());
@@ -99,7 +99,7 @@ pub async fn tls(
         }
     };
     session.speaks(info.tls_version);
-    if session.relay(&mut stream).await {
+    if Box::pin(session.relay(&mut stream)).await {
         stream.get_mut().0.inner.ended();
     }
     Ok(())

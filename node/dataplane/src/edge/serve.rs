@@ -33,12 +33,12 @@ pub async fn serve(worker: Arc<Worker>, accepted: Accepted) {
     let mut info = connection_info(&worker, &bound, (client, dialled));
     let ended = match bound.protocol {
         // Each branch is boxed, so that a connection holds only the memory that its protocol needs.
-        Protocol::Http => Box::pin(plain(&worker, &bound.closing, info, stream)).await,
+        Protocol::Http => Box::pin(plain(&worker, &bound.closing, Arc::new(info), stream)).await,
         Protocol::Https if worker.local.table().has_passthrough(&bound.gateway) => {
             Box::pin(layer4::tls(&worker, &bound, info, stream)).await
         }
         Protocol::Https => match Box::pin(accept_tls(&worker, &mut info, stream)).await {
-            Ok(stream) => Box::pin(tls(&worker, &bound.closing, info, stream)).await,
+            Ok(stream) => Box::pin(tls(&worker, &bound.closing, Arc::new(info), stream)).await,
             Err(error) => Err(error),
         },
         Protocol::Tls | Protocol::TlsPassthrough => Box::pin(layer4::tls(&worker, &bound, info, stream)).await,
@@ -85,7 +85,7 @@ async fn addresses(
         };
         let said = tokio::select! {
             biased;
-            said = header => said?,
+            said = Box::pin(header) => said?,
             () = limit => return Err(io::ErrorKind::TimedOut.into()),
         };
         if let Some(ends) = said {
@@ -152,7 +152,12 @@ pub(super) fn connection_info(
     }
 }
 
-async fn plain(worker: &Arc<Worker>, closing: &Closing, info: ConnectionInfo, stream: TcpStream) -> io::Result<()> {
+async fn plain(
+    worker: &Arc<Worker>,
+    closing: &Closing,
+    info: Arc<ConnectionInfo>,
+    stream: TcpStream,
+) -> io::Result<()> {
     let deadline = worker.local.timer.at(Instant::now() + info.header_timeout);
     let (is_h2, stream) = tokio::select! {
         biased;
@@ -177,8 +182,8 @@ async fn close_grace_elapsed(worker: &Worker, closing: &Closing) {
 pub(super) async fn tls<S>(
     worker: &Arc<Worker>,
     closing: &Closing,
-    info: ConnectionInfo,
-    stream: TlsStream<S>,
+    info: Arc<ConnectionInfo>,
+    stream: Box<TlsStream<S>>,
 ) -> io::Result<()>
 where
     S: Socket,
@@ -194,7 +199,7 @@ where
 async fn h1<S>(
     worker: &Arc<Worker>,
     closing: &Closing,
-    info: ConnectionInfo,
+    info: Arc<ConnectionInfo>,
     stream: S,
     input: BytesMut,
 ) -> io::Result<()>
@@ -213,7 +218,7 @@ where
         closing,
         interim: &interim,
     };
-    let client = ProxyService { worker: Arc::clone(worker), info: Arc::new(info), interim: interim.clone() };
+    let client = ProxyService { worker: Arc::clone(worker), info, interim: interim.clone() };
     h1::serve(stream, input, settings, &client).await
 }
 

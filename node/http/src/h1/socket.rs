@@ -28,6 +28,12 @@ impl<S: Socket> Socket for TlsStream<S> {
     }
 }
 
+impl<S: Socket> Socket for Box<S> {
+    fn reset_on_drop(&self, reset: bool) {
+        (**self).reset_on_drop(reset);
+    }
+}
+
 impl<S: Socket> Socket for Prefixed<S> {
     fn reset_on_drop(&self, reset: bool) {
         self.inner.reset_on_drop(reset);
