@@ -413,7 +413,15 @@ where
                 Decoded::End => return Poll::Ready(None),
                 Decoded::More => {}
             }
-            match ready!(poll_fill(stream, input, this.read, cx))? {
+            let Poll::Ready(read) = poll_fill(stream, input, this.read, cx) else {
+                // Free a large buffer while the pod is silent. One that frames still share stays, or each small frame
+                // could keep a buffer of its own alive.
+                if this.read == READ_LONG && input.is_empty() && input.try_reclaim(READ_LONG) {
+                    *input = BytesMut::new();
+                }
+                return Poll::Pending;
+            };
+            match read? {
                 0 => this.decoder.end_of_input()?,
                 read if read >= this.read => this.read = READ_LONG,
                 _ => {}

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 /// Read size. There is one buffer per thread, so an idle connection holds none.
-const BUFFER: usize = 32 * 1024;
+const BUFFER: usize = 64 * 1024;
 
 /// Reads in a row before yielding to other tasks.
 const READS_PER_POLL: usize = 16;
