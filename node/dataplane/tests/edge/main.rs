@@ -31,6 +31,7 @@ mod identity;
 mod ingress_tls;
 mod interim;
 mod keep_alive;
+mod large_responses;
 mod layer4;
 mod listeners;
 mod log;

@@ -6,14 +6,25 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
+use tokio::net::TcpStream;
 
 use super::BodyError;
+use crate::relay::Spliced;
 
 /// A response body that the server can write.
 pub trait ServerBody: http_body::Body<Data = Bytes, Error = BodyError> + Unpin {
     /// Continues sending the request to the backend if the response began before the request ended. The server calls
     /// this while the client is not reading and the body is therefore not polled.
     fn poll_upload(&mut self, cx: &mut Context<'_>);
+
+    /// Moves the next bytes to the client's socket inside the kernel, but never the last one, so that every body ends
+    /// with a frame. Returns `None` if the body must be polled instead.
+    ///
+    /// # Errors
+    /// The body failed.
+    fn splice(&mut self, _client: &TcpStream, _cx: &mut Context<'_>) -> Result<Option<Spliced>, BodyError> {
+        Ok(None)
+    }
 }
 
 /// A connection that a request's body is read from.

@@ -12,6 +12,7 @@ use http::header::UPGRADE;
 use http::{Response, StatusCode, request, response};
 use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 
 use super::decode::{Decoded, Decoder};
 use super::encode::{self, Encoder};
@@ -23,7 +24,7 @@ use super::repair::{self, LenientScan};
 use super::write_buffer::WriteBuffer;
 use super::{BodyError, Interim, MAX_HEAD, Upgraded, buffer_pool};
 use crate::InvalidResponse;
-use crate::relay::MAX_INTERIM_READ;
+use crate::relay::{self, MAX_INTERIM_READ, PodStream, Spliced};
 
 /// Initial read size, enough for the head and body of most responses.
 const READ: usize = 16 * 1024;
@@ -389,6 +390,21 @@ where
             Poll::Ready(Err(UploadFailed::Body(error))) => (self.keep, self.failed) = (false, Some(error)),
         }
         self.upload = None;
+    }
+}
+
+impl<B> Incoming<PodStream, B> {
+    /// Implements [`ServerBody::splice`](super::ServerBody::splice), for a body with a length from a pod without TLS.
+    ///
+    /// # Errors
+    /// The connection to the pod failed.
+    pub fn splice(&mut self, client: &TcpStream, cx: &mut Context<'_>) -> Result<Option<Spliced>, BodyError> {
+        let Some((PodStream::Plain(pod), input)) = &self.connection else { return Ok(None) };
+        let Some(left @ 2..) = self.decoder.size_hint().exact() else { return Ok(None) };
+        if !input.is_empty() || self.upload.is_some() || self.failed.is_some() {
+            return Ok(None);
+        }
+        Ok(relay::splice(pod, client, left - 1, cx)?.inspect(|spliced| self.decoder.skip(spliced.length)))
     }
 }
 

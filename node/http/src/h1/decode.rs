@@ -110,6 +110,13 @@ impl Decoder {
         decoded
     }
 
+    /// Records that bytes of a body with a length, but not its last, have bypassed the input.
+    pub(super) fn skip(&mut self, bytes: usize) {
+        if let State::Length(left) = &mut self.state {
+            *left -= bytes as u64;
+        }
+    }
+
     /// Records that the sender has closed the connection.
     ///
     /// # Errors

@@ -29,6 +29,14 @@ impl Encoder {
         self.0 == Framing::UntilClose
     }
 
+    /// Returns the number of bytes that are still to come, if the head declared a length.
+    pub(super) fn left_mut(&mut self) -> Option<&mut u64> {
+        match &mut self.0 {
+            Framing::Length(left) => Some(left),
+            _ => None,
+        }
+    }
+
     /// Appends a frame. Returns whether it was the last one.
     ///
     /// # Errors

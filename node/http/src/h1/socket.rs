@@ -14,11 +14,20 @@ pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     /// Sets whether dropping the socket resets the connection. A truncated body that is delimited by the end of the
     /// connection must not look complete.
     fn reset_on_drop(&self, reset: bool);
+
+    /// Returns the TCP socket, if writing to it directly is the same as writing to this stream.
+    fn plain(&self) -> Option<&TcpStream> {
+        None
+    }
 }
 
 impl Socket for TcpStream {
     fn reset_on_drop(&self, reset: bool) {
         let _ = SockRef::from(self).set_linger(reset.then_some(Duration::ZERO));
+    }
+
+    fn plain(&self) -> Option<&TcpStream> {
+        Some(self)
     }
 }
 

@@ -5,12 +5,15 @@ mod bidirectional;
 mod flow;
 mod interim;
 mod pod_stream;
+mod splice;
 mod upgrade;
 
 pub use bidirectional::{RelayError, RelayedBytes, ResetOnDrop, both_ways};
 pub use flow::{Flow, QueuedBytes, datagrams};
 pub use interim::Interim;
 pub use pod_stream::PodStream;
+pub use splice::Spliced;
+pub(crate) use splice::splice;
 pub use upgrade::{Copied, IDLE, Io, Stream, Upgraded, copy};
 
 /// Maximum interim responses forwarded per request.

@@ -11,9 +11,10 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use meshgate_http::BodyError;
 use meshgate_http::h1::ServerBody;
-use meshgate_http::relay::Copied;
+use meshgate_http::relay::{Copied, Spliced};
 use meshgate_runtime::timer::Deadline;
 use meshgate_tunnel::Revoked;
+use tokio::net::TcpStream;
 
 use super::compressor::Compressor;
 use super::editor::Editor;
@@ -172,6 +173,17 @@ impl ResponseBody {
         self.limits = None;
     }
 
+    /// Counts bytes from the backend, and restarts the idle timeout.
+    fn record_progress(&mut self, read: u64) {
+        if let Some((idle, silent)) = self.limits.as_mut().and_then(|limits| limits.idle.as_mut()) {
+            silent.push(*idle);
+        }
+        if let Some(exchange) = &mut self.exchange {
+            exchange.add_sent_bytes(read);
+        }
+        self.left = self.left.map(|left| left.saturating_sub(read));
+    }
+
     fn abort(&mut self, reason: &'static str) {
         if let Some(exchange) = &mut self.exchange {
             exchange.record_abort(reason);
@@ -223,14 +235,7 @@ impl ResponseBody {
             Poll::Pending => {}
             Poll::Ready(None) => self.finish(),
             Poll::Ready(Some(Ok(frame))) => {
-                if let Some((idle, silent)) = self.limits.as_mut().and_then(|limits| limits.idle.as_mut()) {
-                    silent.push(*idle);
-                }
-                let read = frame.data_ref().map_or(0, |data| data.len() as u64);
-                if let Some(exchange) = &mut self.exchange {
-                    exchange.add_sent_bytes(read);
-                }
-                self.left = self.left.map(|left| left.saturating_sub(read));
+                self.record_progress(frame.data_ref().map_or(0, |data| data.len() as u64));
                 // The server does not poll again after trailers.
                 if self.left == Some(0) || frame.is_trailers() || self.inner_ended() {
                     self.finish();
@@ -286,6 +291,24 @@ impl ServerBody for ResponseBody {
         if let BodySource::Pooled(body) = &mut self.inner {
             body.poll_upload(cx);
         }
+    }
+
+    fn splice(&mut self, client: &TcpStream, cx: &mut Context<'_>) -> Result<Option<Spliced>, BodyError> {
+        if self.is_revoked(false, cx) {
+            self.abort(REVOKED);
+            return Err(Revoked.into());
+        }
+        let over = self.limits.as_ref().is_some_and(|limits| limits.is_past_deadline());
+        let spliced = match &mut self.inner {
+            BodySource::Pooled(body) if !over && self.web.is_none() => body.splice(client, cx),
+            _ => Ok(None),
+        };
+        match &spliced {
+            Ok(Some(spliced)) => self.record_progress(spliced.length as u64),
+            Ok(None) => {}
+            Err(error) => self.abort(Fault::of(error).reply().reason),
+        }
+        spliced
     }
 }
 

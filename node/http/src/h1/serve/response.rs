@@ -18,6 +18,9 @@ use crate::h1::prefixed::Prefixed;
 use crate::h1::{BodyError, Refused, ServerBody, Socket, Upgraded, framing};
 use crate::relay;
 
+/// The shortest rest of a body that is worth splicing.
+const SPLICED: u64 = 32 * 1024;
+
 /// A response that is being written.
 struct Writing<B> {
     body: B,
@@ -25,6 +28,8 @@ struct Writing<B> {
     ended: bool,
     /// The body's error. Data queued before it is still written.
     broken: Option<BodyError>,
+    /// Bytes have bypassed the write buffer since progress was last checked.
+    spliced: bool,
     /// Yields to other tasks before the first write.
     yield_once: YieldOnce,
 }
@@ -117,8 +122,8 @@ where
         if until_close {
             self.shared.lock().stream.reset_on_drop(true);
         }
-        let mut writing =
-            Writing { ended: encoder.is_full(), body, encoder, broken: None, yield_once: YieldOnce::default() };
+        let (ended, yield_once) = (encoder.is_full(), YieldOnce::default());
+        let mut writing = Writing { ended, body, encoder, broken: None, spliced: false, yield_once };
         self.deadline.push(self.settings.idle_timeout);
         poll_fn(|cx| self.poll_writing(&mut writing, cx)).await?;
         if until_close {
@@ -140,7 +145,7 @@ where
             let written = inner.poll_write(cx);
             let (progress, ended) = (inner.out.total > before, inner.ended);
             drop(inner);
-            if progress {
+            if std::mem::take(&mut writing.spliced) || progress {
                 let patience = if ended { self.settings.half_closed } else { self.settings.idle_timeout };
                 self.deadline.push(patience);
             }
@@ -172,7 +177,8 @@ where
             if writing.ended {
                 return Ok(Step::Ended);
             }
-            if !self.shared.lock().out.has_room() {
+            let has_room = self.shared.lock().out.has_room();
+            if !has_room || self.splice(writing, cx)? {
                 return Ok(Step::Full);
             }
             match Pin::new(&mut writing.body).poll_frame(cx) {
@@ -187,6 +193,22 @@ where
                 Poll::Pending => return Ok(Step::Waits),
             }
         }
+    }
+
+    /// Lets a long body bypass the write buffer. Returns whether some of it did.
+    fn splice(&self, writing: &mut Writing<V::Body>, cx: &mut Context<'_>) -> Result<bool, BodyError> {
+        let Some(left) = writing.encoder.left_mut().filter(|left| **left >= SPLICED) else { return Ok(false) };
+        // The lock is held while the body runs, so no request body may exist that could take it too.
+        if Arc::strong_count(&self.shared) > 1 || writing.body.size_hint().exact() != Some(*left) {
+            return Ok(false);
+        }
+        let mut inner = self.shared.lock();
+        let Some(client) = inner.stream.plain().filter(|_| inner.out.is_empty()) else { return Ok(false) };
+        let Some(spliced) = writing.body.splice(client, cx)? else { return Ok(false) };
+        *left -= spliced.length as u64;
+        inner.out.data(spliced.rest.freeze());
+        writing.spliced = true;
+        Ok(true)
     }
 
     /// Writes a 101 and copies both ways until both ends are closed.

@@ -6,9 +6,10 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use meshgate_http::http2::{ReceivedBody, Stream};
-use meshgate_http::relay::PodStream;
+use meshgate_http::relay::{PodStream, Spliced};
 use meshgate_http::replay::AttemptBody;
 use meshgate_http::{BodyError, h1};
+use tokio::net::TcpStream;
 
 use super::{Pool, PoolKey};
 use crate::proxy::transport::sanitize_trailers;
@@ -125,6 +126,14 @@ impl PooledBody {
     pub fn poll_upload(&mut self, cx: &mut Context<'_>) {
         if let Inner::H1(body) = &mut self.0 {
             body.incoming.poll_upload(cx);
+        }
+    }
+
+    /// Implements [`h1::ServerBody::splice`].
+    pub(crate) fn splice(&mut self, client: &TcpStream, cx: &mut Context<'_>) -> Result<Option<Spliced>, BodyError> {
+        match &mut self.0 {
+            Inner::H1(body) => body.incoming.splice(client, cx),
+            Inner::Whole(_) | Inner::H2 { .. } => Ok(None),
         }
     }
 }
