@@ -31,7 +31,7 @@ pub async fn tcp(
     let Some(session) = Layer4Session::begin(&worker.local, arrived(bound, ends, Protocol::Tcp, None)) else {
         return Err(io::Error::other("no backend for the connection"));
     };
-    if session.relay(&mut stream).await {
+    if session.splice(&mut stream, |it| Some(it.socket())).await {
         stream.ended();
     }
     Ok(())
@@ -47,7 +47,7 @@ pub async fn unrouted(
     let mut stream = ResetOnDrop::new(stream);
     let (protocol, sni, tls_version) = (Protocol::Tcp, None, None);
     let arrived = SessionInfo { gateway: service, port, protocol, client, dialled, sni, tls_version };
-    if Layer4Session::unrouted(&worker.local, arrived).relay(&mut stream).await {
+    if Layer4Session::unrouted(&worker.local, arrived).splice(&mut stream, |it| Some(it.socket())).await {
         stream.ended();
     }
     Ok(())
@@ -86,7 +86,7 @@ pub async fn tls(
     let Some(mut session) = Layer4Session::begin(&worker.local, arrived) else { return unknown(worker, &name) };
     let mut stream = Prefixed { prefix, inner: ResetOnDrop::new(stream) };
     if protocol == Protocol::TlsPassthrough {
-        if Box::pin(session.relay(&mut stream)).await {
+        if Box::pin(session.splice(&mut stream, |it| it.prefix.is_empty().then(|| it.inner.socket()))).await {
             stream.inner.ended();
         }
         return Ok(());

@@ -12,8 +12,13 @@ use meshgate_runtime::timer::CoarseTimer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use super::splice;
+
 /// Read size. There is one buffer per thread, so an idle connection holds none.
 const BUFFER: usize = 64 * 1024;
+
+/// A read of this size suggests that more follows, which is then spliced where possible.
+const BULK: usize = 16 * 1024;
 
 /// Reads in a row before yielding to other tasks.
 const READS_PER_POLL: usize = 16;
@@ -42,6 +47,9 @@ pub enum RelayError {
     Idle,
 }
 
+/// Returns a stream's TCP socket, if using it directly is now the same as using the stream.
+pub type PlainSocket<S> = fn(&S) -> Option<&TcpStream>;
+
 /// The state of one direction.
 #[derive(Default)]
 struct Direction {
@@ -51,6 +59,8 @@ struct Direction {
     ended: bool,
     /// The writer has been shut down.
     done: bool,
+    /// The size of the last read.
+    last_read: usize,
     bytes: u64,
 }
 
@@ -75,12 +85,30 @@ where
     C: AsyncRead + AsyncWrite + Unpin,
     P: AsyncRead + AsyncWrite + Unpin,
 {
+    let (of_client, of_pod): (PlainSocket<C>, PlainSocket<P>) = (|_| None, |_| None);
+    splice_both_ways((client, of_client), (pod, of_pod), moved, idle).await
+}
+
+/// Like [`both_ways`], but bulk data moves inside the kernel while both streams have a [`PlainSocket`].
+///
+/// # Errors
+/// A connection failed, or nothing was copied for the timeout in `idle`.
+pub async fn splice_both_ways<C, P>(
+    (client, of_client): (&mut C, PlainSocket<C>),
+    (pod, of_pod): (&mut P, PlainSocket<P>),
+    moved: &mut RelayedBytes,
+    idle: Option<(&CoarseTimer, Duration)>,
+) -> Result<(), RelayError>
+where
+    C: AsyncRead + AsyncWrite + Unpin,
+    P: AsyncRead + AsyncWrite + Unpin,
+{
     let (mut up, mut down) = (Direction::default(), Direction::default());
     let mut deadline = idle.map(|(timer, limit)| (timer.after(limit), limit));
     poll_fn(|cx| {
         let before = up.bytes + down.bytes;
-        let sent = up.poll(cx, client, pod);
-        let received = down.poll(cx, pod, client);
+        let sent = up.poll(cx, client, pod, (of_client, of_pod));
+        let received = down.poll(cx, pod, client, (of_pod, of_client));
         *moved = RelayedBytes { sent: up.bytes, received: down.bytes };
         match (sent, received) {
             (Poll::Ready(Err(Fault::Reading(error))), _) | (_, Poll::Ready(Err(Fault::Writing(error)))) => {
@@ -102,7 +130,13 @@ where
 }
 
 impl Direction {
-    fn poll<F, T>(&mut self, cx: &mut Context<'_>, from: &mut F, to: &mut T) -> Poll<Result<(), Fault>>
+    fn poll<F, T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut F,
+        to: &mut T,
+        (of_from, of_to): (PlainSocket<F>, PlainSocket<T>),
+    ) -> Poll<Result<(), Fault>>
     where
         F: AsyncRead + Unpin,
         T: AsyncWrite + Unpin,
@@ -121,6 +155,14 @@ impl Direction {
                 ready!(Pin::new(&mut *to).poll_shutdown(cx)).map_err(Fault::Writing)?;
                 self.done = true;
                 return Poll::Ready(Ok(()));
+            }
+            if self.last_read >= BULK
+                && let (Some(reader), Some(writer)) = (of_from(from), of_to(to))
+                && let Some(spliced) = splice(reader, writer, u64::MAX, cx).map_err(Fault::Reading)?
+            {
+                self.bytes += spliced.length as u64;
+                (self.last_read, self.pending) = (spliced.length, spliced.rest);
+                continue;
             }
             match self.copy_once(cx, from, to) {
                 Poll::Ready(turned) => turned?,
@@ -146,7 +188,7 @@ impl Direction {
             let mut buffer = ReadBuf::new(&mut scratch);
             ready!(Pin::new(from).poll_read(cx, &mut buffer)).map_err(Fault::Reading)?;
             let mut rest = buffer.filled();
-            self.ended = rest.is_empty();
+            (self.ended, self.last_read) = (rest.is_empty(), rest.len());
             self.bytes += rest.len() as u64;
             while !rest.is_empty() {
                 match write(cx, to, rest) {
@@ -181,6 +223,11 @@ impl ResetOnDrop {
     /// Wraps an open connection.
     pub fn new(stream: TcpStream) -> Self {
         ResetOnDrop { stream, whole: false }
+    }
+
+    /// Returns the socket.
+    pub fn socket(&self) -> &TcpStream {
+        &self.stream
     }
 
     /// Records that both directions ended normally, so that dropping does not reset the connection.

@@ -8,7 +8,7 @@ mod pod_stream;
 mod splice;
 mod upgrade;
 
-pub use bidirectional::{RelayError, RelayedBytes, ResetOnDrop, both_ways};
+pub use bidirectional::{PlainSocket, RelayError, RelayedBytes, ResetOnDrop, both_ways, splice_both_ways};
 pub use flow::{Flow, QueuedBytes, datagrams};
 pub use interim::Interim;
 pub use pod_stream::PodStream;

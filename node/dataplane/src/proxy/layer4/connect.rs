@@ -49,6 +49,16 @@ pub(super) enum PodConnection {
     Tunnel(Stream),
 }
 
+impl PodConnection {
+    /// Returns the socket of a direct connection without TLS.
+    pub(super) fn plain(&self) -> Option<&tokio::net::TcpStream> {
+        match self {
+            PodConnection::Direct(PodStream::Plain(stream)) => Some(stream.socket()),
+            _ => None,
+        }
+    }
+}
+
 /// An endpoint to try, and how to connect to it.
 pub(super) struct Candidate {
     pub(super) endpoint: Endpoint,

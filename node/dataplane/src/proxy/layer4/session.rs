@@ -6,12 +6,12 @@ use std::sync::Arc;
 use meshgate_core::balance::choose_backend;
 use meshgate_core::snapshot::{BackendTarget, ExternalTarget, Key, Protocol};
 use meshgate_core::table::ServicePort;
-use meshgate_http::relay::{IDLE, RelayError, RelayedBytes, both_ways};
+use meshgate_http::relay::{IDLE, PlainSocket, RelayError, RelayedBytes, splice_both_ways};
 use meshgate_tunnel::{StreamIdCell, StreamPrincipal};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::connect::Established;
+use super::connect::{Established, PodConnection};
 use super::protocol_label;
 use crate::proxy::reason::REVOKED;
 use crate::proxy::state::caller::principal;
@@ -142,7 +142,15 @@ impl Layer4Session {
     }
 
     /// Connects to a pod and copies bytes in both directions. Returns true if both directions ended cleanly.
-    pub async fn relay<S>(mut self, client: &mut S) -> bool
+    pub async fn relay<S>(self, client: &mut S) -> bool
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        self.splice(client, |_| None).await
+    }
+
+    /// Like [`Self::relay`], for a client whose socket bulk data may be spliced to and from.
+    pub(crate) async fn splice<S>(mut self, client: &mut S, plain: PlainSocket<S>) -> bool
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -154,8 +162,9 @@ impl Layer4Session {
             }
         };
         let idle = Some((&self.local.timer, IDLE));
+        let of_pod: PlainSocket<PodConnection> = PodConnection::plain;
         let copied = tokio::select! {
-            copied = both_ways(client, &mut pod, &mut self.stats.moved, idle) => Some(copied),
+            copied = splice_both_ways((client, plain), (&mut pod, of_pod), &mut self.stats.moved, idle) => Some(copied),
             () = permit.revoked() => None,
         };
         self.stats.reason = match &copied {
