@@ -17,6 +17,9 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at, timeout};
 /// The timer's resolution: a deadline fires up to about this much late.
 pub const TICK: Duration = Duration::from_millis(50);
 
+/// The slots that share an entry of [`Slots::earliest`].
+const GROUP: usize = 64;
+
 /// Returns an interval that ticks at multiples of `period` from a process-wide origin, so that a runtime's periodic
 /// tasks wake together. Missed ticks are skipped.
 pub fn every(period: Duration) -> Interval {
@@ -56,6 +59,9 @@ struct Wheel {
 #[derive(Debug, Default)]
 struct Slots {
     all: Vec<Slot>,
+    /// For each group of slots, a time before which none is due. A tick skips such groups, so that idle connections
+    /// cost it next to nothing.
+    earliest: Vec<u64>,
     free: Vec<usize>,
     /// Ticking is paused because there is no deadline, so `now` is stale.
     paused: bool,
@@ -164,7 +170,15 @@ impl Slots {
             return index;
         }
         self.all.push(slot);
+        self.earliest.resize(self.all.len().div_ceil(GROUP), u64::MAX);
         self.all.len() - 1
+    }
+
+    fn register(&mut self, index: usize, at: u64, waker: Waker) {
+        if let (Some(slot), Some(earliest)) = (self.all.get_mut(index), self.earliest.get_mut(index / GROUP)) {
+            *slot = Slot { at, waker: Some(waker) };
+            *earliest = at.min(*earliest);
+        }
     }
 
     /// Pauses ticking if there is no deadline. Returns whether it is paused.
@@ -174,7 +188,13 @@ impl Slots {
     }
 
     fn due(&mut self, now: u64) -> Vec<Waker> {
-        self.all.iter_mut().filter(|slot| slot.at <= now).filter_map(|slot| slot.waker.take()).collect()
+        let mut due = Vec::new();
+        let groups = self.all.chunks_mut(GROUP).zip(&mut self.earliest);
+        for (slots, earliest) in groups.filter(|(_, earliest)| **earliest <= now) {
+            due.extend(slots.iter_mut().filter(|slot| slot.at <= now).filter_map(|slot| slot.waker.take()));
+            *earliest = slots.iter().filter(|slot| slot.waker.is_some()).map(|slot| slot.at).min().unwrap_or(u64::MAX);
+        }
+        due
     }
 }
 
@@ -206,9 +226,7 @@ impl Future for Deadline {
         }
         let wakes = |(at, waker): &(u64, Waker)| now < *at && *at <= self.at && waker.will_wake(cx.waker());
         if !self.registered.as_ref().is_some_and(wakes) {
-            if let Some(slot) = self.wheel.lock().all.get_mut(self.slot) {
-                *slot = Slot { at: self.at, waker: Some(cx.waker().clone()) };
-            }
+            self.wheel.lock().register(self.slot, self.at, cx.waker().clone());
             self.registered = Some((self.at, cx.waker().clone()));
         }
         Poll::Pending
@@ -319,6 +337,17 @@ mod tests {
         assert_eq!(within(limit, std::future::ready(1)).await, Some(1));
         assert_eq!(within(Duration::from_secs(3600), tokio::task::yield_now()).await, Some(()));
         assert_eq!(within(limit, std::future::pending::<()>()).await, None);
+    }
+
+    #[test]
+    fn each_of_many_slots_is_due_once_at_its_time() {
+        let mut slots = Slots::default();
+        for number in 0..1_000 {
+            let index = slots.insert(u64::MAX);
+            slots.register(index, number * 7 % 100, Waker::noop().clone());
+        }
+        assert!((0..100).all(|now| slots.due(now).len() == 10));
+        assert!(slots.earliest.iter().all(|earliest| *earliest == u64::MAX), "no group is scanned again");
     }
 
     #[test]
