@@ -12,6 +12,13 @@ use rustix::process::DumpableBehavior;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+// SAFETY: this is the signature in mimalloc.h, and any thread may call the function at any time.
+#[expect(unsafe_code, reason = "the mimalloc crate does not wrap this function")]
+unsafe extern "C" {
+    /// With `force`, returns free memory to the kernel without the usual delay.
+    safe fn mi_collect(force: bool);
+}
+
 /// A distributed sidecarless mesh gateway for Kubernetes.
 #[derive(Parser)]
 #[command(version, about)]
@@ -106,6 +113,7 @@ fn main() -> ExitCode {
             };
             let mut options = app::RunOptions::default();
             (options.with_parent, options.handover, options.startup_file) = (with_parent, handover, startup_file);
+            options.release_memory = Some(|| mi_collect(true));
             Config::load(&config, overrides)
                 .and_then(|config| app::run_with(config, options))
                 .map(|()| ExitCode::SUCCESS)

@@ -141,6 +141,10 @@ pub struct Config {
     /// holds for every HTTP version. Use the same value on all peers.
     #[serde(default = "max_header_bytes")]
     pub max_header_bytes: u32,
+    /// Memory in bytes near which a gateway sheds new work, at least 16777216. If unset, it is the limit of the process's
+    /// cgroup, such as the container's. `0` disables shedding.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_limit_bytes: Option<u64>,
     /// Adds the response headers `x-meshgate-via` (how the request reached its endpoint) and `x-meshgate-attempts` (the
     /// number of attempts).
     #[serde(default)]

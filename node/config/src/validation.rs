@@ -46,6 +46,9 @@ impl Config {
         // The largest head must fit into one frame of the tunnel.
         let bytes = self.max_header_bytes;
         ensure!((1024..=131_072).contains(&bytes), "maxHeaderBytes: must be from 1024 to 131072, is {bytes}");
+        if let Some(bytes) = self.memory_limit_bytes {
+            ensure!(bytes == 0 || bytes >= 16 << 20, "memoryLimitBytes: must be 0 or at least 16777216, is {bytes}");
+        }
         self.check_paths()?;
         self.trusted_proxies()?;
         self.proxy_protocol_from()?;

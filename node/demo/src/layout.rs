@@ -123,6 +123,7 @@ impl Layout {
             max_requests_per_endpoint: 1_024,
             upstream_idle_seconds: 30,
             max_header_bytes: 65_536,
+            memory_limit_bytes: None,
             debug_headers: true,
             http3: false,
             underscores_in_headers: false,

@@ -1,11 +1,12 @@
 //! Process-level building blocks that every part of a peer uses: shutdown phases, socket handover, timers, the watchdog, cooperative
-//! yielding, connection limits, logs and the metrics registry.
+//! yielding, connection and memory limits, logs and the metrics registry.
 
 pub mod conn_limit;
 pub mod coop;
 pub mod drain;
 pub mod handover;
 pub mod limits;
+pub mod memory;
 pub mod socket_addr;
 pub mod telemetry;
 pub mod throttle;

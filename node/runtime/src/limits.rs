@@ -1,4 +1,4 @@
-//! Sizes the limits of a process by its limit of open files and the node's range of ephemeral ports.
+//! Sizes the limits of a process by its limits of open files and memory, and by the node's range of ephemeral ports.
 //!
 //! The shares alone do not bound the number of files: one HTTP/2 client can need a hundred upstream connections. So the
 //! highest descriptor numbers are reserved for probes, replication and stored state. The kernel always hands out the
@@ -12,8 +12,11 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The most concurrent client connections, however many files may be open.
+/// The concurrent client connections that any memory limit allows. More memory allows more, and few open files fewer.
 pub const MAX_CONNECTIONS: usize = 16_384;
+
+/// The share of the memory limit for each client connection: an idle one with TLS, and what the kernel needs for it.
+const CONNECTION_BYTES: u64 = 32 * 1024;
 
 /// The most concurrent UDP flows of listeners. Each flow uses a socket.
 pub const MAX_FLOWS: usize = 8_192;
@@ -51,13 +54,14 @@ pub struct Limits {
     pub last_source_port: u16,
 }
 
-/// Raises the soft limit of open files to the hard limit, sizes the limits and logs them. Call it before [`get`].
-pub fn init() {
+/// Raises the soft limit of open files to the hard limit, sizes the limits and logs them. `memory` is the memory
+/// limit in bytes. Call it before [`get`].
+pub fn init(memory: Option<u64>) {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
-    let limits = LIMITS
-        .get_or_init(|| Limits::sized(files.unwrap_or(DEFAULT_MAX_FILES), ephemeral_ports().unwrap_or(DEFAULT_PORTS)));
+    let limits = Limits::sized(files.unwrap_or(DEFAULT_MAX_FILES), ephemeral_ports().unwrap_or(DEFAULT_PORTS));
+    let limits = LIMITS.get_or_init(|| memory.map_or(limits, |bytes| limits.within_memory(bytes)));
     let listed = limits.by_name().map(|(name, value)| format!("{name}={value}")).join(" ");
     match raised {
         Err(error) => tracing::warn!("limits: {listed}; cannot raise the soft limit of open files: {error}"),
@@ -87,8 +91,8 @@ impl Limits {
         Limits {
             open_files,
             reserved_files,
-            // A busy connection needs a second file for its upstream connection.
-            connections: (files / 3).min(MAX_CONNECTIONS),
+            // An idle connection needs one file. The last quarter is left for upstream connections.
+            connections: files - files / 4,
             // Below `udp_sockets`, so that listeners evict old flows before new ones get no socket.
             udp_flows: (files / 8).min(usize::from(ports / 3)).min(MAX_FLOWS),
             inbound_streams: (files / 4).min(MAX_INBOUND_STREAMS),
@@ -96,6 +100,11 @@ impl Limits {
             udp_sockets: (files / 2).min(usize::from(ports / 2)),
             last_source_port: last_port - ports / 8,
         }
+    }
+
+    fn within_memory(self, bytes: u64) -> Limits {
+        let fitting = usize::try_from(bytes / CONNECTION_BYTES).unwrap_or(usize::MAX);
+        Limits { connections: self.connections.min(fitting.max(MAX_CONNECTIONS)), ..self }
     }
 
     /// Returns whether a new socket took its descriptor from the reserve. If so, the data plane must close it.
@@ -133,14 +142,21 @@ mod tests {
     fn the_hard_limit_of_systemd_allows_the_maximums() {
         let limits = Limits::sized(524_288, DEFAULT_PORTS);
         let sized = (limits.connections, limits.udp_flows, limits.inbound_streams);
-        assert_eq!(sized, (MAX_CONNECTIONS, MAX_FLOWS, MAX_INBOUND_STREAMS));
+        assert_eq!(sized, (390_144, MAX_FLOWS, MAX_INBOUND_STREAMS));
     }
 
     #[test]
-    fn busy_clients_and_idle_connections_fit_beside_the_reserve() {
+    fn connections_are_limited_by_files_or_memory_whichever_is_scarcer() {
+        let connections = |files, mib: u64| Limits::sized(files, DEFAULT_PORTS).within_memory(mib << 20).connections;
+        assert_eq!([128, 1_024, 4_096].map(|mib| connections(524_288, mib)), [MAX_CONNECTIONS, 32_768, 131_072]);
+        assert_eq!(connections(1_024, 4_096), 576);
+    }
+
+    #[test]
+    fn idle_clients_and_idle_upstream_connections_fit_beside_the_reserve() {
         for files in [256, 1_024, 4_096, 65_536] {
             let limits = Limits::sized(files, DEFAULT_PORTS);
-            assert!(2 * limits.connections + limits.idle_upstream_connections + limits.reserved_files < files);
+            assert!(limits.connections + limits.idle_upstream_connections + limits.reserved_files < files);
         }
         let limits = Limits::sized(1_024, DEFAULT_PORTS);
         assert!(!limits.is_reserved(&767) && limits.is_reserved(&768));

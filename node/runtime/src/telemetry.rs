@@ -73,6 +73,7 @@ impl Telemetry {
         registry.register("meshgate_build", "Version and node of this process", info);
         registry.register_collector(Box::new(Process { started: unix_seconds() }));
         crate::limits::get().register(&mut registry);
+        crate::memory::register(&mut registry);
         Telemetry { registry: Arc::new(Mutex::new(registry)) }
     }
 

@@ -28,8 +28,9 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::Context;
-use meshgate_config::Config;
+use meshgate_config::{Config, Role};
 use meshgate_runtime::drain::{self, Drain, Phase};
+use meshgate_runtime::memory::MemoryWatch;
 use meshgate_runtime::timer;
 use meshgate_runtime::watchdog::{CHECK_INTERVAL, Watchdog};
 use tokio::task::JoinSet;
@@ -51,6 +52,8 @@ pub struct RunOptions {
     pub handover: bool,
     /// The file that [`check_started`] tests.
     pub startup_file: Option<PathBuf>,
+    /// Makes the global allocator return its free memory to the kernel. It is called near the memory limit.
+    pub release_memory: Option<fn()>,
 }
 
 /// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.
@@ -71,7 +74,9 @@ pub fn run_with(config: Config, options: RunOptions) -> anyhow::Result<()> {
         takeover::check(&config)?;
     }
     meshgate_runtime::telemetry::init_logs();
-    meshgate_runtime::limits::init();
+    // A reconciler has no work that it could shed.
+    let memory = MemoryWatch::new(config.memory_limit_bytes).filter(|_| config.has(Role::Gateway));
+    meshgate_runtime::limits::init(memory.as_ref().map(MemoryWatch::limit));
     // An error means that a provider is installed already, which is then the same one.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let control = tokio::runtime::Builder::new_multi_thread()
@@ -80,7 +85,7 @@ pub fn run_with(config: Config, options: RunOptions) -> anyhow::Result<()> {
         .enable_all()
         .build()
         .context("cannot create the control runtime")?;
-    let result = control.block_on(peer(config, started, options));
+    let result = control.block_on(peer(config, started, options, memory));
     control.shutdown_timeout(END_WITHIN);
     result
 }
@@ -128,11 +133,21 @@ impl Tasks {
     }
 }
 
-async fn peer(config: Config, started: Instant, options: RunOptions) -> anyhow::Result<()> {
+async fn peer(
+    config: Config,
+    started: Instant,
+    options: RunOptions,
+    memory: Option<MemoryWatch>,
+) -> anyhow::Result<()> {
     let (control, drain) = drain::channel();
     let (watchdog, watch) = Watchdog::new();
     // Never joined: it ends when nothing is left to watch.
     wiring::thread("watchdog", move || watch.run())?;
+    if let Some(memory) = memory {
+        let (release, drain) = (options.release_memory.unwrap_or(|| ()), drain.clone());
+        // Never joined: it ends at its first sample after the drain.
+        wiring::thread("memory", move || memory.run(release, || drain.phase() == Phase::Cut))?;
+    }
     let mut tasks = Tasks { set: JoinSet::new(), watchdog };
     tasks.beat(drain.clone());
     let mut requested = std::pin::pin!(shutdown::requested(options.with_parent));

@@ -1,4 +1,4 @@
-//! Runs the `meshgate` binary under the conditions of a real node: few open files, few ephemeral ports, missing
+//! Runs the `meshgate` binary under the conditions of a real node: few open files, little memory, few ephemeral ports, missing
 //! permissions, and a trace collector that is configured by the environment. Also holds its admin API to what it serves.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
@@ -10,6 +10,7 @@ mod api_server;
 mod conditions;
 mod demo;
 mod explain;
+mod memory;
 mod namespace;
 mod open_files;
 mod peer;

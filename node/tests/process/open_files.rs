@@ -19,14 +19,14 @@ use crate::support::{TIMEOUT, get};
 const NO_DESCRIPTORS: &str = r#"meshgate_upstream_socket_failures_total{reason="no_descriptors"}"#;
 
 /// A pod that accepts connections and leaves responding to the test.
-struct SlowPod {
-    address: SocketAddr,
-    accepted: Arc<Mutex<Vec<TcpStream>>>,
+pub struct SlowPod {
+    pub address: SocketAddr,
+    pub accepted: Arc<Mutex<Vec<TcpStream>>>,
 }
 
 impl SlowPod {
     /// Starts the pod and declares a route to it.
-    fn start(folder: &Path, number: u8) -> SlowPod {
+    pub fn start(folder: &Path, number: u8) -> SlowPod {
         // This process holds the other end of every connection.
         let maximum = getrlimit(Resource::Nofile).maximum;
         setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
@@ -39,7 +39,7 @@ impl SlowPod {
         pod
     }
 
-    fn connections(&self) -> usize {
+    pub fn connections(&self) -> usize {
         self.accepted.lock().len()
     }
 
@@ -53,12 +53,12 @@ impl SlowPod {
 }
 
 /// Sends a request without waiting for the response. The peer may have closed the connection.
-fn send(mut stream: &TcpStream, path: &str) {
+pub fn send(mut stream: &TcpStream, path: &str) {
     let _ = stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: a.test\r\n\r\n").as_bytes());
 }
 
 /// Reads a message whose body, if any, has one line. Returns its head, which is empty if the connection was closed.
-fn head(stream: &TcpStream) -> String {
+pub fn head(stream: &TcpStream) -> String {
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let lines = BufReader::new(stream).lines().map_while(Result::ok);
     Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n")
@@ -81,7 +81,7 @@ fn the_soft_limit_is_raised_to_the_hard_limit() {
     peer.wait_until_serving();
     assert_eq!(peer.metric(r#"meshgate_limit{resource="open_files"}"#), 4_096);
     let logged = peer.logged("limits: ");
-    assert!(matches!(&logged[..], [line] if line.contains("open_files=4096 reserved_files=1024 connections=1024")));
+    assert!(matches!(&logged[..], [line] if line.contains("open_files=4096 reserved_files=1024 connections=2304")));
     let clients = busy_clients(&peer, 300);
     peer.eventually("all requests reach the pod", || pod.connections() == 300);
     pod.respond();
@@ -95,12 +95,16 @@ fn client_and_idle_connections_are_limited_by_the_hard_limit() {
     let peer = Peer::start(folder.path(), 162, &["prlimit", "--nofile=1024"], "");
     peer.wait_until_serving();
     peer.eventually("no client is left", || peer.metric("meshgate_connections_active") == 0);
-    let clients = busy_clients(&peer, 600);
+    let clients = Vec::from_iter((0..600).map(|_| TcpStream::connect(peer.at(HTTP)).unwrap()));
     let refused = || peer.metric(r#"meshgate_connections_refused_total{reason="over_limit"}"#);
-    peer.eventually("256 are served and the rest refused", || (pod.connections(), refused()) == (256, 600 - 256));
+    peer.eventually("576 are accepted and the rest refused", || refused() == 600 - 576);
+    // The idle clients have left files for connections to the pod.
+    let busy = &clients[..96];
+    busy.iter().for_each(|client| send(client, "/"));
+    peer.eventually("all requests reach the pod", || pod.connections() == 96);
     assert!(peer.is_ready());
     pod.respond();
-    assert_eq!(served(&clients), 256);
+    assert_eq!(served(busy), 96);
     // The worker and the tunnel share the 96 idle connections.
     let is_open = |stream: &&TcpStream| stream.set_nonblocking(true).is_ok() && stream.peek(&mut [0]).is_err();
     peer.eventually("48 connections stay idle", || pod.accepted.lock().iter().filter(is_open).count() == 48);

@@ -15,7 +15,13 @@ type Unit = fn(u64) -> String;
 /// and `A * B` is a product. Most of these constants are private, so their values are read from the source.
 #[rustfmt::skip]
 const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
-    ("Client connections", count, "runtime/src/limits.rs", "MAX_CONNECTIONS"),
+    ("Memory for each client connection", size, "runtime/src/limits.rs", "CONNECTION_BYTES"),
+    ("Client connections at any memory limit", count, "runtime/src/limits.rs", "MAX_CONNECTIONS"),
+    ("Percent of memory at which shedding begins", count, "runtime/src/memory/state.rs", "SHED_PERCENT"),
+    ("Percent of memory below which it ends", count, "runtime/src/memory/state.rs", "RESUME_PERCENT"),
+    ("Time between the two after which it ends", time, "runtime/src/memory/state.rs", "RESUME_AFTER"),
+    ("Time between log lines while it lasts", time, "runtime/src/memory/state.rs", "REMINDER"),
+    ("Further connections while it lasts", count, "dataplane/src/edge/accept.rs", "SHEDDING_ALLOWANCE"),
     ("Concurrent HTTP/2 or HTTP/3 streams", count, "dataplane/src/edge/streams.rs", "MAX_STREAMS"),
     ("Size of a head", size, "core/src/sanitize/mod.rs", "HEADER_BYTES"),
     ("Request head with large_client_header_buffers", size, "core/src/sanitize/mod.rs", "LARGEST_HEAD"),

@@ -115,7 +115,7 @@ impl StreamServer {
             Opening::Stream(header, speaker, opened) => (header, speaker, opened),
             Opening::Proof(content) => return self.verify_proof(origin, content, writer).await,
         };
-        let Ok(_room) = self.permits.try_acquire() else {
+        let Some(_room) = self.permits.try_acquire().ok().filter(|_| !meshgate_runtime::memory::is_shedding()) else {
             return refuse(writer, StreamRefusal::Overloaded).await;
         };
         let Some((speaker, ended)) = origin.principals.principal(speaker) else {

@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use meshgate_runtime::handover::Offer;
@@ -27,6 +27,9 @@ const BATCH: usize = 64;
 /// Batches accepted from a socket that is closing: enough to empty its accept queue.
 const LAST_BATCHES: usize = 16;
 
+/// How far the number of connections may still rise near the memory limit, so that new clients get a 503.
+const SHEDDING_ALLOWANCE: usize = 64;
+
 /// Silence on a client's connection before TCP keepalive probes begin. They find vanished clients, and keep the
 /// connection in the tables of load balancers and NATs.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
@@ -37,12 +40,14 @@ const KEEPALIVE: TcpKeepalive =
 pub struct Dispatcher {
     shared: Shared,
     workers: Vec<WorkerHandle>,
+    /// The limit of connections while new work is shed, and otherwise the maximum.
+    ceiling: AtomicUsize,
 }
 
 impl Dispatcher {
     /// Creates a dispatcher. Once it is dropped, each worker exits when its last connection ends.
     pub fn new(shared: Shared, workers: Vec<WorkerHandle>) -> Self {
-        Dispatcher { shared, workers }
+        Dispatcher { shared, workers, ceiling: AtomicUsize::new(usize::MAX) }
     }
 
     /// Accepts until the socket is told to close. It then empties the accept queue, because closing a socket resets the
@@ -128,9 +133,14 @@ impl Dispatcher {
     fn hand_over(&self, stream: TcpStream, client: SocketAddr, bound: &Arc<BoundSocket>) {
         let stats = &self.shared.stats;
         count(&stats.accepted);
-        if stats.active.load(Ordering::Relaxed) >= self.shared.config.max_connections {
-            count(&stats.over_limit);
-            return;
+        let active = stats.active.load(Ordering::Relaxed);
+        if active >= self.shared.config.max_connections {
+            return count(&stats.over_limit);
+        }
+        if !meshgate_runtime::memory::is_shedding() {
+            self.ceiling.store(usize::MAX, Ordering::Relaxed);
+        } else if active >= self.ceiling.fetch_min(active + SHEDDING_ALLOWANCE, Ordering::Relaxed) {
+            return count(&stats.low_memory);
         }
         if meshgate_runtime::limits::get().is_reserved(&stream) {
             return count(&stats.no_descriptors);

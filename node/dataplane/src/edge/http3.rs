@@ -86,6 +86,9 @@ pub async fn serve(worker: Arc<Worker>, quic: Http3Socket, running: TaskTracker)
         if stats.active.load(Ordering::Relaxed) >= worker.config.max_connections {
             count(&stats.over_limit);
             incoming.refuse();
+        } else if meshgate_runtime::memory::is_shedding() {
+            count(&stats.low_memory);
+            incoming.refuse();
         } else if worker.handshakes.available_permits() == 0 && incoming.may_retry() {
             // Under load, make the client prove its address with a Retry packet, which needs no state here.
             let _ = incoming.retry();

@@ -23,6 +23,8 @@ pub struct EdgeStats {
     pub accepted: AtomicU64,
     /// Connections closed at once because the process was at its connection limit.
     pub over_limit: AtomicU64,
+    /// Connections closed at once because the process was near its memory limit.
+    pub low_memory: AtomicU64,
     /// Connections closed at once because the worker's queue was full.
     pub queue_full: AtomicU64,
     /// Connections closed at once, and calls to `accept` that failed, for lack of file descriptors or memory.
@@ -65,6 +67,7 @@ impl Collector for StatsCollector {
         failed.encode(descriptor?)?;
         let refused = [
             ("over_limit", &self.0.over_limit),
+            ("low_memory", &self.0.low_memory),
             ("queue_full", &self.0.queue_full),
             ("no_descriptors", &self.0.no_descriptors),
             ("not_captured", &self.0.not_captured),

@@ -169,9 +169,9 @@ impl Listener {
         self.begin(client, now)?.try_send(datagram).ok()
     }
 
-    /// Starts a flow, if there is a route and the flow limit allows it.
+    /// Starts a flow, if there is a route and the limits of flows and memory allow it.
     fn begin(&mut self, client: SocketAddr, now: u64) -> Option<&mpsc::Sender<Bytes>> {
-        if !self.flows.ensure_capacity(now) {
+        if meshgate_runtime::memory::is_shedding() || !self.flows.ensure_capacity(now) {
             return None;
         }
         let arrived = SessionInfo {

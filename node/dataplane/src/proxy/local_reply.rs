@@ -3,11 +3,11 @@
 //! An error body has the form `reason: text`. The text says what failed, whether a retry is safe, and what to check.
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header};
 use meshgate_core::table::Denial;
 use meshgate_http::h1;
 
-use super::reason::UPSTREAM_TLS_FAILED;
+use super::reason::{LOW_MEMORY, UPSTREAM_TLS_FAILED};
 
 /// A response that the proxy generates instead of a backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl LocalReply {
         if !matches!(self.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(body.len()));
         }
-        if self.status == StatusCode::SERVICE_UNAVAILABLE && self.reason == OVERLOADED.reason {
+        if self.status == StatusCode::SERVICE_UNAVAILABLE && [OVERLOADED.reason, LOW_MEMORY].contains(&self.reason) {
             headers.insert(header::RETRY_AFTER, RETRY_AFTER);
         }
         if let Some(more) = &self.headers {
@@ -155,6 +155,13 @@ pub fn denied(reason: &'static str) -> LocalReply {
 /// The reply to bytes that the HTTP/1 parser refused.
 pub fn malformed(refused: h1::Refused) -> LocalReply {
     LocalReply { close: true, ..LocalReply::error(refused.status, refused.reason, refused.text) }
+}
+
+/// The reply to a request that is shed near the memory limit. An HTTP/1 connection is closed, which frees its memory.
+pub(crate) fn low_memory(version: Version) -> LocalReply {
+    let text = "the gateway is near its memory limit; nothing was sent to the backend, so it is safe to retry shortly";
+    let reply = LocalReply::error(StatusCode::SERVICE_UNAVAILABLE, LOW_MEMORY, text);
+    LocalReply { close: version <= Version::HTTP_11, ..reply }
 }
 
 /// The client's address is outside the route's allowed ranges, or inside its denied ranges.
@@ -275,7 +282,7 @@ pub const PEER_OVERLOADED: LocalReply = LocalReply::error(
      shortly",
 );
 
-/// The `Retry-After` of [`OVERLOADED`], in seconds (RFC 9110 10.2.3).
+/// The `Retry-After` of [`OVERLOADED`] and [`low_memory`], in seconds (RFC 9110 10.2.3).
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
 /// Every endpoint that was tried refused before any byte was sent.

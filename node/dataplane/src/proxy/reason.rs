@@ -8,3 +8,6 @@ pub(crate) const DENIED_BY_PEER: &str = "denied_by_peer";
 
 /// TLS to a pod failed.
 pub(crate) const UPSTREAM_TLS_FAILED: &str = "upstream_tls_failed";
+
+/// The peer is near its memory limit, and sheds new work.
+pub(crate) const LOW_MEMORY: &str = "low_memory";

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::session::{Layer4Session, SessionInfo};
 use crate::proxy::exchange::InFlight;
 use crate::proxy::policy::authorization::{ActiveStream, Permit, UNKNOWN_POD_GRACE};
-use crate::proxy::reason::{DENIED_BY_PEER, UPSTREAM_TLS_FAILED};
+use crate::proxy::reason::{DENIED_BY_PEER, LOW_MEMORY, UPSTREAM_TLS_FAILED};
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::pool::{Target, connect};
@@ -116,6 +116,9 @@ impl Layer4Session {
     /// # Errors
     /// Returns the `reason` value if no endpoint accepts the connection.
     pub(super) async fn connect(&mut self) -> Result<Established, &'static str> {
+        if meshgate_runtime::memory::is_shedding() {
+            return Err(LOW_MEMORY);
+        }
         if let Some(target) = self.chosen.external.clone() {
             let (local, table) = (Arc::clone(&self.local), self.local.table());
             let found = Box::pin(local.context().external.port(&target, &table)).await;

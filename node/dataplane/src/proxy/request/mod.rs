@@ -14,7 +14,7 @@ use meshgate_core::snapshot::{Kind, SnapshotId};
 use meshgate_core::table::{Decision, Matched, Table};
 use meshgate_http::h1;
 use meshgate_http::relay::Interim;
-use meshgate_runtime::coop;
+use meshgate_runtime::{coop, memory};
 
 use super::exchange::client_body::ClientBody;
 use super::exchange::reply::{VIA, send_local_reply};
@@ -79,6 +79,9 @@ async fn serve(
         }
     };
     exchange.record_match(&matched);
+    if memory::is_shedding() {
+        return send_local_reply(context, exchange, &local_reply::low_memory(parts.version));
+    }
     // Requests that arrived together are then also written together.
     coop::yield_once().await;
     let routed = Routed {
