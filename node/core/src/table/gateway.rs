@@ -94,8 +94,8 @@ impl<'r> RouteChanges<'r> {
 
 impl GatewayEntry {
     /// Builds the entry of a Gateway. A listener whose name exists in `old` reuses the hosts that no changed route
-    /// affects. `attached` holds the current version of every route attached to this Gateway. `touched` is incremented
-    /// for each candidate added or removed.
+    /// affects. `attached` holds the current version of every route attached to the other listeners. `touched` is
+    /// incremented for each candidate added or removed.
     pub(super) fn build(
         key: &Key,
         gateway: &Gateway,
@@ -163,6 +163,11 @@ impl GatewayEntry {
     /// All listeners, as declared.
     pub(super) fn listeners(&self) -> impl Iterator<Item = &ListenerEntry> {
         self.listeners.iter().flat_map(|piece| piece.iter())
+    }
+
+    /// Whether a listener has this name.
+    pub(super) fn has_listener(&self, name: &str) -> bool {
+        self.index.names.contains_key(name)
     }
 
     fn at(&self, position: usize) -> Option<&ListenerEntry> {

@@ -1,7 +1,7 @@
 //! The sockets, certificates and private keys that all listeners need. The set is updated incrementally and can be
 //! diffed against an earlier version, so the edge also handles only what changed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -41,6 +41,16 @@ struct GatewayTlsNeeds {
     references: Vec<Key>,
 }
 
+impl GatewayTlsNeeds {
+    fn by_name(&self) -> HashMap<&str, Vec<&Listener>> {
+        let mut all: HashMap<&str, Vec<&Listener>> = HashMap::with_capacity(self.listeners.len());
+        for listener in &self.listeners {
+            all.entry(&listener.name).or_default().push(listener);
+        }
+        all
+    }
+}
+
 /// TLS hosts by server name suffix: `a.example` for an exact name, `.example` for a wildcard, empty for any host.
 type TlsHostIndex = SharedMap<Text, HostClaims>;
 
@@ -49,12 +59,15 @@ type TlsHostIndex = SharedMap<Text, HostClaims>;
 type HostClaims = Arc<[(Arc<str>, Arc<Listener>)]>;
 
 impl ListenerRequirements {
-    /// The TLS-terminating listeners, with their Gateways, that are missing or different in `other`. The result may
-    /// include the unchanged listeners of a changed Gateway. Each TLS host counts as a listener.
+    /// The TLS-terminating listeners, with their Gateways, that are missing or different in `other`. Each TLS host
+    /// counts as a listener.
     pub fn listeners_unlike(&self, other: &ListenerRequirements) -> Vec<(&Key, &Arc<Listener>)> {
         let mut found = Vec::new();
         for (gateway, declared) in self.gateways.diff(&other.gateways, Arc::ptr_eq) {
-            found.extend(declared.listeners.iter().map(|listener| (gateway, listener)));
+            let (ours, theirs) = (declared.by_name(), other.gateways.get(gateway).map(|needs| needs.by_name()));
+            let differs = |name: &str| ours.get(name) != theirs.as_ref().and_then(|theirs| theirs.get(name));
+            let unlike = declared.listeners.iter().filter(|listener| differs(&listener.name));
+            found.extend(unlike.map(|listener| (gateway, listener)));
         }
         for (gateway, hosts) in self.hosts.diff(&other.hosts, TlsHostIndex::same) {
             let hosts = hosts.diff(&other.hosts.get(gateway).cloned().unwrap_or_default(), Arc::ptr_eq);

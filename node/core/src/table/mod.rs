@@ -2,6 +2,7 @@
 //! start to end.
 
 mod action;
+mod attachments;
 mod client;
 mod explain;
 mod forecast;
@@ -88,6 +89,7 @@ pub struct Table {
     held: Arc<BTreeMap<Key, HeldResource>>,
     gateways: SharedMap<Key, Arc<GatewayEntry>>,
     routes: SharedMap<Key, Arc<CompiledRoute>>,
+    attachments: attachments::AttachmentCounts,
     gateways_by_service: GatewaysByService,
     head_sizes: head_sizes::HeadSizes,
     services: Services,
@@ -268,6 +270,7 @@ impl Table {
             held,
             gateways,
             routes,
+            attachments: attachments::AttachmentCounts::default(),
             gateways_by_service: leads,
             head_sizes: head_sizes::HeadSizes::default(),
             services,

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use super::gateway::{ChangedRoute, GatewayEntry};
 use super::listening::ListenerRequirements;
 use super::route::{CompileContext, CompiledRoute};
-use super::shared::SharedMap;
 use super::{Bind, HeldResource, ResourceChange, Table};
-use crate::snapshot::{Gateway, Key, Kind, Resource, SnapshotId};
+use crate::snapshot::{Gateway, Key, Kind, Resource, SnapshotId, TlsHost};
 
 /// The kinds whose resource is a route.
 macro_rules! route {
@@ -73,7 +72,7 @@ pub(super) fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) 
             Err(reason) => next.hold(key, reason),
         }
     }
-    next.reroute(&gateways, &routes);
+    next.reroute(old, &gateways, &routes);
     let changed = |kind| gateways.keys().any(|key| key.kind == kind);
     if capture || changed(Kind::Frontend) {
         next.mesh.capture(next.ports_to_capture());
@@ -128,17 +127,32 @@ impl Table {
     fn replace_route(&mut self, key: &Key, compiled: Option<Arc<CompiledRoute>>, changed: &mut ChangedRoutes) {
         let before = self.routes.set(key.clone(), compiled.clone());
         self.gateways_by_service.replace(before.as_deref(), compiled.as_deref());
+        self.attachments.replace(before.as_deref(), compiled.as_deref());
         self.head_sizes.replace(before.as_deref(), compiled.as_deref());
         changed.insert(key.clone(), (before, compiled));
     }
 
+    /// Whether the next version of a Gateway adds a listener that routes of this table already name.
+    fn has_routes_waiting(&self, key: &Key, next: &Gateway) -> bool {
+        let is_new = |name: &&str| self.gateways.get(key).is_none_or(|entry| !entry.has_listener(name));
+        let names = next.listeners.iter().map(|listener| listener.name.as_str()).chain([TlsHost::PASSTHROUGH]);
+        names.filter(is_new).any(|name| self.attachments.has(key, name))
+    }
+
     /// Rebuilds Gateways that changed, and those that a changed route was or is attached to.
-    fn reroute(&mut self, gateways: &BTreeMap<&Key, Option<&Gateway>>, routes: &ChangedRoutes) {
+    fn reroute(&mut self, old: &Table, gateways: &BTreeMap<&Key, Option<&Gateway>>, routes: &ChangedRoutes) {
         let affected = affected(gateways, routes);
         if affected.is_empty() {
             return;
         }
-        let attached = attached(&self.routes, gateways);
+        // A new listener usually arrives with its routes, or before them.
+        let waiting = gateways.iter().any(|(key, next)| next.is_some_and(|next| old.has_routes_waiting(key, next)));
+        let attached = if waiting {
+            self.touched += self.routes.values().count();
+            attached(self.routes.values(), gateways)
+        } else {
+            attached(routes.values().filter_map(|(_, now)| now.as_ref()), gateways)
+        };
         let (entries, touched) = (&mut self.gateways, &mut self.touched);
         for (key, changed) in affected {
             let old = entries.get(key);
@@ -158,16 +172,16 @@ impl Table {
     }
 }
 
-/// All routes that are attached to Gateways which are new or changed.
+/// Those of `routes` that are attached to Gateways which are new or changed.
 fn attached<'r>(
-    routes: &'r SharedMap<Key, Arc<CompiledRoute>>,
+    routes: impl Iterator<Item = &'r Arc<CompiledRoute>>,
     gateways: &BTreeMap<&Key, Option<&Gateway>>,
 ) -> HashMap<&'r Key, Vec<&'r Arc<CompiledRoute>>> {
     let mut attached: HashMap<&Key, Vec<&Arc<CompiledRoute>>> = HashMap::new();
     if gateways.is_empty() {
         return attached;
     }
-    for route in routes.values() {
+    for route in routes {
         for gateway in targets([route]).into_iter().filter(|gateway| gateways.contains_key(gateway)) {
             attached.entry(gateway).or_default().push(route);
         }

@@ -242,6 +242,17 @@ fn what_a_change_costs_does_not_grow_with_the_table() {
     assert!(costs[0].iter().all(|touched| *touched < 10), "{costs:?}");
 }
 
+#[test]
+fn a_new_listener_searches_the_routes_only_if_some_already_name_it() {
+    let two = gateway([HostPattern::Any, HostPattern::Exact("new.test".into())]);
+    let (grown, _) = many(2000).update(SnapshotId::default(), std::slice::from_ref(&two));
+    assert_eq!(grown.touched(), 1);
+    let (bare, _) = grown.update(SnapshotId::default(), &[gateway([])]);
+    let (restored, _) = bare.update(SnapshotId::default(), &[two]);
+    // Each route is found once, and placed on its two hosts.
+    assert_eq!(restored.touched(), 1 + 3 * 2000);
+}
+
 /// A Service with these ports (names and numbers), and a slice of it with these (names and target
 /// ports).
 fn named(slice_name: &str, ports: &[(&str, u16)], targets: &[(&str, u16)], node: &str) -> Vec<ResourceChange> {
