@@ -90,6 +90,46 @@ fn some_listener_set(bits: &mut Bits) -> Object {
     born(object(ObjectKind::ListenerSet, &name, Spec::ListenerSet(spec)), created)
 }
 
+/// One of the usual Gateways, whose listeners mostly stay while a few come, go or move.
+fn some_edited_gateway(bits: &mut Bits) -> Object {
+    let all = ["l HTTP 80", "n HTTP 81 x.com", "o HTTP 81 *.y.x.com", "p TCP 82", "q HTTP 80 y.x.com"];
+    let mut listeners: Vec<Listener> = all.into_iter().filter(|_| bits.below(4) > 0).map(listener).collect();
+    listeners.push(tls("m HTTPS 443 *.x.com", &["cert"]));
+    listeners[0].allowed_namespaces = some_namespaces(bits);
+    if bits.below(8) == 0 {
+        listeners.reverse();
+    }
+    let mut object = gateway(&name(bits, &["g"]), listeners);
+    if let Spec::Gateway(gateway) = &mut object.spec {
+        gateway.allowed_listeners = AllowedNamespaces::All;
+        gateway.is_default = bits.below(4) > 0;
+    }
+    object
+}
+
+/// The ListenerSet that routes name, on one of the usual Gateways.
+fn some_edited_listener_set(bits: &mut Bits) -> Object {
+    let all = ["l HTTP 83 x.com", "n HTTP 80 *.x.com", "o HTTP 81 x.com"];
+    let listeners = all.into_iter().filter(|_| bits.maybe()).map(listener).collect();
+    let spec = ListenerSet { parent: parent(&name(bits, &["g"])), listeners };
+    object(ObjectKind::ListenerSet, &name(bits, &["g"]), Spec::ListenerSet(spec))
+}
+
+/// The usual GatewayClass, with parameters that affect how routes compile.
+fn some_class_parameters(bits: &mut Bits) -> Object {
+    if bits.maybe() {
+        let mut parameters = GatewayParameters { full_header_match: Some(bits.maybe()), ..Default::default() };
+        parameters.external.enabled = bits.maybe();
+        return object(ObjectKind::GatewayParameters, "a/gateways", Spec::GatewayParameters(parameters));
+    }
+    let mut class = gateway_class("meshgate");
+    if let Spec::GatewayClass(spec) = &mut class.spec {
+        let (group, kind) = (ObjectKind::GatewayParameters.group().into(), "GatewayParameters".into());
+        spec.parameters = Some(ObjectReference { group, kind, namespace: Some("a".into()), name: "gateways".into() });
+    }
+    class
+}
+
 fn some_match(bits: &mut Bits, kind: ObjectKind) -> HttpMatch {
     let call = |service| PathMatch::Rpc(Box::new(RpcMatch { service: Some(service), method: None }));
     let path = match (kind, bits.below(4)) {
@@ -206,10 +246,14 @@ fn some_config_map(bits: &mut Bits) -> Object {
 }
 
 /// How many kinds [`some_object`] knows; some of them stand for several.
-pub const KINDS: u8 = 21;
+pub const KINDS: u8 = 25;
 
 /// Mostly Ingresses, what they refer to, and routes to the same Services.
 pub const OF_INGRESSES: &[u8] = &[1, 4, 4, 4, 4, 4, 4, 5, 7, 7, 13, 18, 19, 20];
+
+/// Mostly Gateways, ListenerSets and policies, what they refer to, and their routes.
+pub const OF_GATEWAYS: &[u8] =
+    &[0, 0, 1, 1, 2, 2, 3, 4, 5, 7, 8, 9, 11, 12, 12, 13, 21, 21, 21, 21, 22, 22, 23, 24, 24];
 
 /// Some object of a kind.
 pub fn some_object(kind: u8, bits: u64) -> Object {
@@ -258,6 +302,12 @@ pub fn some_object(kind: u8, bits: u64) -> Object {
             }
             class
         }
+        21 => some_edited_gateway(bits),
+        22 => some_edited_listener_set(bits),
+        23 => some_class_parameters(bits),
+        24 => with_route(some_route(bits, &[ObjectKind::HttpRoute]), |route| {
+            route.parents.iter_mut().filter(|to| to.name == "h").for_each(|to| to.name = "g".into());
+        }),
         _ => gateway_class(bits.one(&CLASSES)),
     }
 }

@@ -7,7 +7,7 @@ use meshgate_core::intent::*;
 use meshgate_core::snapshot::{AppProtocol, Resource};
 use proptest::prelude::*;
 
-use crate::any::{KINDS, OF_INGRESSES, some_object};
+use crate::any::{KINDS, OF_GATEWAYS, OF_INGRESSES, some_object};
 use crate::fixtures::*;
 
 fn change(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = ObjectChange> {
@@ -66,12 +66,16 @@ proptest! {
 }
 
 proptest! {
-    // As many as usual for each of the two kinds of steps.
-    #![proptest_config(ProptestConfig::with_cases(2 * ProptestConfig::default().cases))]
+    // As many as usual for each of the three kinds of steps.
+    #![proptest_config(ProptestConfig::with_cases(3 * ProptestConfig::default().cases))]
 
     #[test]
     fn steps_lead_where_a_start_from_scratch_leads(
-        steps in prop_oneof![steps(0..KINDS), steps(prop::sample::select(OF_INGRESSES))]
+        steps in prop_oneof![
+            steps(0..KINDS),
+            steps(prop::sample::select(OF_INGRESSES)),
+            steps(prop::sample::select(OF_GATEWAYS)),
+        ]
     ) {
         let mut world = World::of([]);
         let (mut objects, mut refusals) = (BTreeMap::new(), BTreeMap::new());
@@ -216,6 +220,55 @@ fn what_an_ingress_says_of_tls_and_of_its_pods_concerns_only_its_hosts_and_servi
     ];
     let (changes, resources): (Vec<ObjectChange>, Vec<usize>) = changes.into_iter().unzip();
     assert_eq!(costs(more, &changes).iter().map(|(_, resources, _)| *resources).collect::<Vec<_>>(), resources);
+}
+
+#[test]
+fn an_edit_of_a_gateway_listener_set_or_policy_visits_only_its_routes() {
+    let edited = |more: &[&str]| {
+        let usual = [listener("l HTTP 80"), tls("m HTTPS 443 *.x.com", &["cert"])];
+        let mut object = gateway("a/g", usual.into_iter().chain(more.iter().copied().map(listener)).collect());
+        if let Spec::Gateway(gateway) = &mut object.spec {
+            gateway.allowed_listeners = AllowedNamespaces::All;
+        }
+        object
+    };
+    let spec = ListenerSet { parent: parent("a/g"), listeners: vec![tls("t HTTPS 443 t.org", &["team"])] };
+    let set = object(ObjectKind::ListenerSet, "a/set", Spec::ListenerSet(spec));
+    let more = |_: usize| {
+        let of_set = with_route(route("a/of-set", "a/set", &[], vec![rule("/", &["api:80"])]), |route| {
+            route.parents[0].kind = "ListenerSet".into();
+        });
+        vec![of_set, service("a/api", &["80"]), bundle("a/ca")]
+    };
+    let for_api = policy("a/p", &["api"], &["ConfigMap/ca"]);
+    let changes = [
+        (put(edited(&[])), 0),
+        (put(edited(&["n HTTP 81 new.org"])), 1),
+        // Two routes have this host.
+        (put(edited(&["n HTTP 81 h3.x.com"])), 3),
+        (put(edited(&["n HTTP 81 h3.x.com", "t TCP 22"])), 1),
+        (put(edited(&[])), 3),
+        (put(gateway("a/other", vec![listener("l HTTP 80")])), 1),
+        // As with cert-manager: the Secret follows, and brings the listener and its route.
+        (put(set.clone()), 0),
+        (put(secret("a/team")), 3),
+        (put(for_api.clone()), 2),
+        (gone(&for_api), 2),
+        (gone(&set), 3),
+        (put(namespace("a", &[("team", "red")])), 0),
+    ];
+    let (changes, resources): (Vec<ObjectChange>, Vec<usize>) = changes.into_iter().unzip();
+    assert_eq!(costs(more, &changes).iter().map(|(_, resources, _)| *resources).collect::<Vec<_>>(), resources);
+}
+
+#[test]
+fn a_grant_visits_only_the_routes_of_the_namespaces_that_it_names() {
+    let far = |name: String| route(&name, "a/g", &[name.replace('/', ".").as_str()], vec![rule("/", &["a/web:80"])]);
+    let more = |count: usize| -> Vec<Object> {
+        (0..count).map(|n| format!("b/far{n}")).chain(["c/far".to_owned()]).map(far).collect()
+    };
+    let costs = costs(more, &[put(grant("a/g", "HTTPRoute c", "Service web"))]);
+    assert_eq!(costs[0].1, 1);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::snapshot::{GatewayAddress, Key, Protocol, Transport};
 const LAST: u8 = 254;
 
 /// A Gateway that needs an address.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct AllocationRequest<'a> {
     /// The Gateway's key.
     pub(crate) key: Key,
@@ -31,7 +31,7 @@ pub(crate) struct AllocationRequest<'a> {
 }
 
 /// The result of allocation for one Gateway.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Allocation {
     /// The address, or `None` if the Gateway cannot be served.
     pub(crate) address: Option<GatewayAddress>,
@@ -42,7 +42,7 @@ pub(crate) struct Allocation {
 }
 
 /// A problem with the addresses of a Gateway.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct AddressProblem {
     /// The finding code.
     pub(crate) code: codes::Code,
@@ -184,6 +184,11 @@ pub(crate) fn allocate(
         AddressMode::Pool { ranges, announced } => pool::allocate(&wanted, ranges, *announced, earlier),
         AddressMode::Host => ports::of_the_host(&wanted),
     }
+}
+
+/// Returns the addresses that were allocated.
+pub(crate) fn given(allotments: &BTreeMap<Key, Allocation>) -> Allocations {
+    allotments.iter().filter_map(|(key, allotment)| Some((key.clone(), allotment.address.clone()?))).collect()
 }
 
 /// Mode `loopback`: a Gateway keeps its previous number or gets the lowest free one. Removed Gateways free theirs.

@@ -83,6 +83,44 @@ impl Gateways {
         each.reduce(|all, one| all.common(&one)).unwrap_or_default()
     }
 
+    /// Returns whether a Gateway has the same parameters in both, as far as its routes depend on them.
+    pub(crate) fn has_parameters_of(&self, other: &Gateways, gateway: &Key) -> bool {
+        self.matches_full_headers(gateway) == other.matches_full_headers(gateway)
+            && self.forwarding_certificates.contains(gateway) == other.forwarding_certificates.contains(gateway)
+            && self.external.get(gateway) == other.external.get(gateway)
+    }
+
+    /// Returns whether an object is a default Gateway.
+    pub(crate) fn is_default(&self, object: &ObjectRef) -> bool {
+        self.defaults.contains(object)
+    }
+
+    /// Returns the keys of all Gateways, served or not.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.gateways.values().flat_map(BTreeMap::values).map(|parent| &parent.key)
+    }
+
+    /// Returns all Gateways and ListenerSets.
+    pub(crate) fn parents(&self) -> impl Iterator<Item = &Parent> {
+        self.gateways.values().chain(self.sets.values()).flat_map(BTreeMap::values)
+    }
+
+    /// Returns a Gateway or ListenerSet.
+    pub(crate) fn parent(&self, object: &ObjectRef) -> Option<&Parent> {
+        match object.kind {
+            ObjectKind::ListenerSet => self.set(&object.namespace, &object.name),
+            _ => self.get(&object.namespace, &object.name),
+        }
+    }
+
+    /// Returns the selectors by which listeners allow the routes of namespaces.
+    pub(crate) fn selectors(&self) -> impl Iterator<Item = &intent::LabelSelector> {
+        self.parents().flat_map(|parent| &parent.sections).filter_map(|section| match &section.namespaces {
+            intent::AllowedNamespaces::Selector(selector) => Some(selector),
+            _ => None,
+        })
+    }
+
     /// Returns a ListenerSet, if this controller manages its Gateway.
     pub(crate) fn set(&self, namespace: &str, name: &str) -> Option<&Parent> {
         self.sets.get(namespace)?.get(name)

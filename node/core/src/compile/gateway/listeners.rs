@@ -16,7 +16,7 @@ use crate::snapshot::{self, ClientValidation, HostPattern, Key, Protocol, Transp
 type FirstProblem = Option<(&'static str, String)>;
 
 /// A listener that routes can refer to, whether or not it is accepted.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Section {
     /// Its name.
     pub(crate) name: String,
@@ -76,6 +76,7 @@ struct ListenerRejection {
 /// The ports and hostnames in use, with the names of the listeners that use them.
 #[derive(Default)]
 pub(crate) struct ListenerBindings {
+    /// The first two listeners of each protocol, in order. A conflict names no later one, and a port may have thousands.
     ports: BTreeMap<u16, Vec<(Protocol, String)>>,
     hosts: BTreeMap<(u16, Transport, HostPattern), Vec<String>>,
 }
@@ -83,12 +84,21 @@ pub(crate) struct ListenerBindings {
 impl ListenerBindings {
     fn take(&mut self, listener: &Listener, protocol: Protocol) {
         let (port, name) = (listener.port, &listener.name);
-        self.ports.entry(port).or_default().push((protocol, name.clone()));
+        self.take_port(port, protocol, name.clone());
         self.hosts.entry((port, protocol.transport(), hostname(listener))).or_default().push(name.clone());
     }
 
+    fn take_port(&mut self, port: u16, protocol: Protocol, name: String) {
+        let owners = self.ports.entry(port).or_default();
+        if owners.iter().filter(|(other, _)| *other == protocol).count() < 2 {
+            owners.push((protocol, name));
+        }
+    }
+
     fn append(&mut self, others: ListenerBindings) {
-        others.ports.into_iter().for_each(|(port, mut owners)| self.ports.entry(port).or_default().append(&mut owners));
+        for (port, owners) in others.ports {
+            owners.into_iter().for_each(|(protocol, name)| self.take_port(port, protocol, name));
+        }
         others.hosts.into_iter().for_each(|(host, mut owners)| self.hosts.entry(host).or_default().append(&mut owners));
     }
 

@@ -3,9 +3,12 @@
 mod full;
 mod ingresses;
 pub(crate) mod serving;
+mod shared;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::shared::ClassAddresses;
+use super::children::Children;
 use super::dirty::Dirty;
 use super::rejections;
 use crate::collections::{Counts, HashMap};
@@ -30,7 +33,10 @@ use crate::snapshot::{Key, Kind, Resource, Route};
 pub struct Compiler {
     settings: Settings,
     allocations: Allocations,
+    /// `None` until the first full compilation.
+    class_addresses: Option<ClassAddresses>,
     world: World,
+    children: Children,
     resources: HashMap<Key, Resource>,
     /// Reference counts of the certificates and CA bundles that Gateways, TLS hosts and routes use.
     referred: Counts<Key>,
@@ -94,7 +100,9 @@ impl Compiler {
         Compiler {
             settings,
             allocations,
+            class_addresses: None,
             world,
+            children: Children::default(),
             resources: HashMap::default(),
             referred: Counts::default(),
             units: HashMap::default(),
@@ -141,10 +149,14 @@ impl Compiler {
         }
         for (name, object) in changes {
             let old = self.world.objects.set(&name, object);
-            dirty.note(&mut self.world, name, old.as_ref());
+            self.note(&mut dirty, name, old.as_ref());
         }
+        // The first full compilation also publishes the sealing key.
+        dirty.all |= self.class_addresses.is_none() && !(dirty.gateways.is_empty() && dirty.policies.is_empty());
         let mut delta = Delta::default();
+        self.update_policies(&mut dirty, &mut delta);
         self.update_ingress_state(&mut dirty, &mut delta);
+        self.update_gateways(&mut dirty, &mut delta);
         dirty.spread(&self.world);
         // Whether pod information is needed is known only after the routes are compiled.
         let (last, alone): (BTreeSet<ObjectRef>, BTreeSet<_>) =
@@ -167,7 +179,7 @@ impl Compiler {
                 self.effort += 1;
                 self.set_status(&status.object.clone(), Some(status));
             }
-            if !services.is_empty() {
+            if !(services.is_empty() && dirty.gateways.is_empty()) {
                 self.report_drafts();
             }
             self.count_routes();
@@ -181,12 +193,22 @@ impl Compiler {
         }
     }
 
-    /// Updates the statuses of BackendTLSPolicies that never had a valid version. These also list ancestor Gateways.
+    /// Records that an object changed from `old`.
+    fn note(&mut self, dirty: &mut Dirty, name: ObjectRef, old: Option<&Object>) {
+        let new = self.world.objects.get(name.kind, &name.namespace, &name.name);
+        if routes::KINDS.contains(&name.kind) {
+            self.children.change(&name, old, new);
+        } else if matches!(name.kind, ObjectKind::Gateway | ObjectKind::ListenerSet) && old.is_some() != new.is_some() {
+            // A route reports a missing parent, whichever controller that belongs to.
+            dirty.units.extend(self.children.of(&name));
+        }
+        dirty.note(&mut self.world, name, old);
+    }
+
+    /// Updates the statuses of objects that never had a valid version. These depend on their parents or ancestors.
     fn report_drafts(&mut self) {
         let objects = &self.world.objects;
-        let never_good = |name: &&ObjectRef| {
-            name.kind == ObjectKind::BackendTlsPolicy && objects.get(name.kind, &name.namespace, &name.name).is_none()
-        };
+        let never_good = |name: &&ObjectRef| objects.get(name.kind, &name.namespace, &name.name).is_none();
         let drafts: Vec<ObjectRef> = objects.rejections.keys().filter(never_good).cloned().collect();
         drafts.iter().for_each(|name| self.set_status(name, None));
     }
@@ -359,6 +381,7 @@ impl Compiler {
         let Some(object) = made_from(key) else { return };
         let unit = self.units.get(key);
         let mut findings = unit.map(|unit| unit.findings.clone()).unwrap_or_default();
+        self.children.note_findings(&object, &findings);
         if let Some(route) = self.resources.get(key).and_then(route) {
             findings.extend(self.shadows.findings(key, route, unit));
         }

@@ -3,6 +3,7 @@
 //! - A Service or EndpointSlice maps directly to a resource.
 //! - A route or Ingress affects only conflicting routes, and Ingresses that share its hosts or Services.
 //! - A referenced object affects the objects that refer to it.
+//! - A Gateway, ListenerSet or BackendTLSPolicy affects the others of its kind, and the routes that see a difference.
 //! - Any other change triggers a full compilation.
 
 use std::collections::BTreeSet;
@@ -12,11 +13,16 @@ use crate::compile::ingress_class::controller;
 use crate::compile::ingress_class::members::{self, IngressEntry, as_member, gateway_key};
 use crate::compile::ingress_class::paths::host;
 use crate::compile::objects::convert;
+use crate::compile::objects::grants::selected;
 use crate::compile::objects::store::Objects;
 use crate::compile::route::routes;
 use crate::compile::world::World;
-use crate::intent::{Object, ObjectKind, ObjectRef, Spec};
+use crate::intent::{GrantFrom, GrantTo, Object, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::Key;
+
+/// The kinds whose statuses result from compiling the Gateways.
+pub(crate) const OF_GATEWAYS: [ObjectKind; 4] =
+    [ObjectKind::GatewayClass, ObjectKind::Gateway, ObjectKind::ListenerSet, ObjectKind::Mesh];
 
 /// The objects that must be recompiled.
 #[derive(Debug, Default)]
@@ -25,6 +31,10 @@ pub(crate) struct Dirty {
     pub(crate) standalone: BTreeSet<ObjectRef>,
     /// Routes and Ingresses.
     pub(crate) units: BTreeSet<ObjectRef>,
+    /// Objects that the Gateways are compiled from.
+    pub(crate) gateways: BTreeSet<ObjectRef>,
+    /// BackendTLSPolicies.
+    pub(crate) policies: BTreeSet<ObjectRef>,
     /// Whether a full compilation is needed.
     pub(crate) all: bool,
 }
@@ -57,12 +67,16 @@ impl Dirty {
                 self.standalone.insert(name);
             }
             ObjectKind::ReferenceGrant => {
-                self.mark(past_aliases(objects, objects.referrers.cross_namespace(&name.namespace)))
+                let referrers = past_aliases(objects, objects.referrers.cross_namespace(&name.namespace));
+                self.mark(referrers.filter(|from| !is_unit(from) || granted(old, from) != granted(new, from)));
             }
             ObjectKind::Namespace => {
                 // Its labels decide which listeners allow its routes, and which Gateways allow its ListenerSets.
                 let in_it = |kind| objects.in_namespace(kind, &name.name).map(|object| &object.meta.object);
-                routes::KINDS.into_iter().for_each(|kind| self.mark(in_it(kind)));
+                let [before, now] = [old, new].map(|object| object.map(|object| &object.meta.labels));
+                if world.gateways.selectors().any(|selector| selected(selector, before) != selected(selector, now)) {
+                    routes::KINDS.into_iter().for_each(|kind| self.mark(in_it(kind)));
+                }
                 self.mark(in_it(ObjectKind::ListenerSet));
                 self.standalone.insert(name);
             }
@@ -71,11 +85,19 @@ impl Dirty {
                 // Hostname conflicts are tracked only while a GRPCRoute exists.
                 self.all |= objects.of(ObjectKind::GrpcRoute).next().is_some() != world.conflicts.is_some();
                 // A GRPCRoute also takes Service ports away from HTTPRoutes.
-                let for_mesh = old.into_iter().chain(new).any(Object::is_for_mesh);
-                self.all |= kind == ObjectKind::GrpcRoute && for_mesh;
+                let for_mesh =
+                    old.into_iter().chain(new).filter(|it| kind == ObjectKind::GrpcRoute && it.is_for_mesh());
+                for service in for_mesh.flat_map(Object::refers_to) {
+                    self.mark(objects.referrers.of(&service).filter(|from| from.kind == ObjectKind::HttpRoute));
+                }
                 self.units.insert(name);
             }
-            _ => self.all = true,
+            ObjectKind::GatewayParameters => {
+                let mut named = objects.ingress_classes().filter_map(|(_, class)| class.parameters.as_ref());
+                self.all |= named.any(|reference| reference.name == *name.name);
+                self.gateways.insert(name);
+            }
+            _ => self.mark([&name].into_iter()),
         }
     }
 
@@ -109,10 +131,15 @@ impl Dirty {
         }
     }
 
-    fn mark<'a>(&mut self, objects: impl Iterator<Item = &'a ObjectRef>) {
+    /// Records that objects must be compiled again, because something that they depend on changed.
+    pub(crate) fn mark<'a>(&mut self, objects: impl Iterator<Item = &'a ObjectRef>) {
         for object in objects {
             if is_unit(object) {
                 self.units.insert(object.clone());
+            } else if OF_GATEWAYS.contains(&object.kind) {
+                self.gateways.insert(object.clone());
+            } else if object.kind == ObjectKind::BackendTlsPolicy {
+                self.policies.insert(object.clone());
             } else {
                 self.all = true;
             }
@@ -172,6 +199,13 @@ pub(crate) fn past_aliases<'a>(
 /// Returns whether the object is a route or an Ingress.
 pub(crate) fn is_unit(object: &ObjectRef) -> bool {
     object.kind == ObjectKind::Ingress || routes::KINDS.contains(&object.kind)
+}
+
+/// Returns the entries of a ReferenceGrant for the namespace of `from`, and the targets that they may use.
+fn granted<'a>(grant: Option<&'a Object>, from: &ObjectRef) -> Option<(Vec<&'a GrantFrom>, &'a [GrantTo])> {
+    let Spec::ReferenceGrant(grant) = &grant?.spec else { return None };
+    let kinds: Vec<&GrantFrom> = grant.from.iter().filter(|one| one.namespace == *from.namespace).collect();
+    (!kinds.is_empty()).then_some((kinds, grant.to.as_slice()))
 }
 
 fn ingress_name(Key { namespace, name, .. }: Key) -> ObjectRef {

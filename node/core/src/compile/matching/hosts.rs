@@ -75,6 +75,11 @@ impl<T: Ord + Clone> HostSets<T> {
         }
     }
 
+    /// Returns whether there are no values.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.any.is_empty() && self.exact.is_empty() && self.wildcard.is_empty()
+    }
+
     /// Returns the set of each pattern that overlaps `host`.
     pub(crate) fn overlapping(&self, host: &HostPattern) -> Vec<&BTreeSet<T>> {
         let mut sets = self.overlapping_named(host);

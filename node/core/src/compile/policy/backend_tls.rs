@@ -107,10 +107,7 @@ type ConditionFailure = Option<(&'static str, String)>;
 impl BackendPolicies {
     /// Resolves all policies, and the annotations of this controller's Ingresses.
     pub(crate) fn compile(objects: &Objects, controller: &str) -> Self {
-        let mut all: Vec<(&Meta, &BackendTlsPolicy)> = objects.backend_tls_policies().collect();
-        all.sort_by_key(|(meta, _)| (meta.created.unwrap_or(0), &meta.object.namespace, &meta.object.name));
-        let mut policies = BackendPolicies::default();
-        all.into_iter().for_each(|(meta, policy)| policies.add(objects, meta, policy));
+        let mut policies = Self::of_policies(objects);
         let speaks = |member: &IngressEntry<'_>| {
             member.1.options.sets_backend_protocol() && members::is_of(objects, controller, *member)
         };
@@ -118,6 +115,37 @@ impl BackendPolicies {
             policies.replace_ingress(&key(member.0), ingress_settings(objects, member));
         }
         policies
+    }
+
+    fn of_policies(objects: &Objects) -> Self {
+        let mut all: Vec<(&Meta, &BackendTlsPolicy)> = objects.backend_tls_policies().collect();
+        all.sort_by_key(|(meta, _)| (meta.created.unwrap_or(0), &meta.object.namespace, &meta.object.name));
+        let mut policies = BackendPolicies::default();
+        all.into_iter().for_each(|(meta, policy)| policies.add(objects, meta, policy));
+        policies
+    }
+
+    /// Resolves all policies again, and keeps the settings from Ingresses. Returns the Services whose settings changed,
+    /// and their old and new bundles.
+    pub(crate) fn update_policies(&mut self, objects: &Objects) -> (Vec<Key>, BTreeSet<Key>) {
+        let mut next = Self::of_policies(objects);
+        let (mut changed, mut trusted) = (Vec::new(), BTreeSet::new());
+        for service in self.of_service.keys().chain(next.of_service.keys()).collect::<BTreeSet<&Key>>() {
+            let now = next.services.remove(service).unwrap_or_default().sections;
+            let ports = self.services.entry(service.clone()).or_default();
+            if ports.sections != now {
+                self.bundles.remove(ports.sections.values().flat_map(bundles));
+                self.bundles.add(now.values().flat_map(bundles));
+                trusted.extend(ports.sections.values().chain(now.values()).flat_map(bundles).cloned());
+                ports.sections = now;
+                changed.push(service.clone());
+            }
+            if *ports == Ports::default() {
+                self.services.remove(service);
+            }
+        }
+        (self.validated, self.of_service, self.findings) = (next.validated, next.of_service, next.findings);
+        (changed, trusted)
     }
 
     /// Resolves one policy in isolation.

@@ -46,9 +46,7 @@ pub(crate) fn attach(
     index: usize,
 ) -> AttachResult {
     let (meta, hosts) = route;
-    let kinds = [ObjectKind::Gateway, ObjectKind::ListenerSet];
-    let of_kind = |kind: &ObjectKind| reference.group == kind.group() && reference.kind == kind.name();
-    let Some(kind) = kinds.into_iter().find(of_kind) else { return AttachResult::Foreign };
+    let Some(kind) = kind(reference) else { return AttachResult::Foreign };
     let namespace = reference.namespace.as_deref().unwrap_or(&meta.object.namespace);
     let parent = match kind {
         ObjectKind::ListenerSet => gateways.set(namespace, &reference.name),
@@ -81,12 +79,19 @@ pub(crate) fn attach(
     if places.is_empty() { no_hostname(parent, hosts, &sections) } else { AttachResult::Taken { attachments, places } }
 }
 
+/// Returns the kind of a parent, if it is a Gateway or ListenerSet.
+pub(crate) fn kind(reference: &ParentRef) -> Option<ObjectKind> {
+    let kinds = [ObjectKind::Gateway, ObjectKind::ListenerSet];
+    kinds.into_iter().find(|kind| reference.group == kind.group() && reference.kind == kind.name())
+}
+
 fn named(reference: &ParentRef, section: &Section) -> bool {
     reference.section_name.as_ref().is_none_or(|name| *name == section.name)
         && reference.port.is_none_or(|port| port == section.port)
 }
 
-fn allowed(objects: &Objects, section: &Section, gateway: &str, route: &ObjectRef) -> bool {
+/// Returns whether a listener allows a route's kind and namespace. `gateway` is the listener's own namespace.
+pub(crate) fn allowed(objects: &Objects, section: &Section, gateway: &str, route: &ObjectRef) -> bool {
     section.kinds.contains(&route.kind)
         && match &section.namespaces {
             AllowedNamespaces::Same => gateway == &*route.namespace,

@@ -1,11 +1,12 @@
-//! Full compilation, which runs when a Gateway, class or BackendTLSPolicy changes. It skips the objects that map
-//! directly to a resource, such as Services and EndpointSlices.
+//! Full compilation, which runs at the start and when an IngressClass or its settings change. It skips the objects that
+//! map directly to a resource, such as Services and EndpointSlices.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use super::shared::ClassAddresses;
 use super::{Compiler, Delta, Finding, Key, Kind, ObjectKind, ObjectRef, Resource, World, made_from, make, routes};
 use crate::compile::diagnostics::status::status;
-use crate::compile::gateway::addresses::{self, Allocation};
+use crate::compile::gateway::addresses::{self, AllocationRequest};
 use crate::compile::gateway::{gateways, parameters};
 use crate::compile::ingress::{inherit, stream_routes};
 use crate::compile::ingress_class::{classes, controller, default_backend, older_peers};
@@ -140,10 +141,12 @@ impl Compiler {
         // A load balancer costs money and host ports are shared, so an unused class gets neither.
         let costs = matches!(settings.addresses, AddressMode::Service { .. } | AddressMode::Host);
         let wanting = classes.values().filter(|class| !(class.is_unused() && costs));
-        wanted.extend(wanting.map(|class| class.wanted(settings.http3)));
+        let of_classes: Vec<AllocationRequest<'static>> = wanting.map(|class| class.wanted(settings.http3)).collect();
+        wanted.extend(of_classes.iter().cloned());
         let mut allotments = addresses::allocate(&settings.addresses, wanted, &self.allocations);
-        let given = |(key, allotment): (&Key, &Allocation)| Some((key.clone(), allotment.address.clone()?));
-        self.allocations = allotments.iter().filter_map(given).collect();
+        self.allocations = addresses::given(&allotments);
+        let given = classes.keys().filter_map(|key| Some((key.clone(), allotments.get(key)?.clone()))).collect();
+        self.class_addresses = Some(ClassAddresses { wanted: of_classes, given });
         self.world.classes.clear();
         for ((key, mut class), tls_hosts) in classes.into_iter().zip(tls_hosts) {
             let allotment = allotments.remove(&key).unwrap_or_default();

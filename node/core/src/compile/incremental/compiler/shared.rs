@@ -1,0 +1,103 @@
+//! Applies changes to Gateways, ListenerSets and BackendTLSPolicies. All objects of these kinds are validated again,
+//! because they compete for ports, hostnames and targets. Only the routes that see a difference are recompiled.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Compiler, Delta, Dirty, Finding, Key, ObjectKind, ObjectRef, ObjectStatus, Resource, certificates};
+use crate::collections::HashMap;
+use crate::compile::gateway::addresses::{self, Allocation, AllocationRequest};
+use crate::compile::gateway::gateways;
+use crate::compile::incremental::dirty::{OF_GATEWAYS, past_aliases};
+
+/// The addresses that the Gateways of IngressClasses asked for and got in the last full compilation.
+#[derive(Debug)]
+pub(super) struct ClassAddresses {
+    pub(super) wanted: Vec<AllocationRequest<'static>>,
+    pub(super) given: BTreeMap<Key, Allocation>,
+}
+
+impl Compiler {
+    /// Resolves the BackendTLSPolicies again, and marks the Services whose settings changed and their users as dirty.
+    pub(super) fn update_policies(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
+        if dirty.all || dirty.policies.is_empty() {
+            return;
+        }
+        let (services, bundles) = self.world.policies.update_policies(&self.world.objects);
+        let objects = &self.world.objects;
+        for Key { namespace, name, .. } in services {
+            let service = ObjectRef { kind: ObjectKind::Service, namespace, name };
+            dirty.mark(past_aliases(objects, objects.referrers.of(&service)));
+            dirty.standalone.insert(service);
+        }
+        self.publish_secrets(bundles, delta);
+        let statuses = self.world.policies.statuses(&self.ancestors).collect();
+        let findings = self.world.policies.findings.clone();
+        self.report_kinds(&[ObjectKind::BackendTlsPolicy], &dirty.policies, findings, statuses);
+    }
+
+    /// Compiles the Gateways again, and marks the routes that the differences affect as dirty.
+    pub(super) fn update_gateways(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
+        if dirty.all || dirty.gateways.is_empty() {
+            return;
+        }
+        let Some(allotments) = self.reallocate() else {
+            dirty.all = true;
+            return;
+        };
+        let mut output = gateways::compile(&self.world.objects, &self.settings.controller_name, allotments);
+        let before = std::mem::replace(&mut self.world.gateways, output.gateways);
+        dirty.units.extend(self.children.affected(&self.world.objects, &before, &self.world.gateways));
+
+        let mut resources: BTreeMap<Key, Option<Resource>> = before.keys().map(|key| (key.clone(), None)).collect();
+        resources.extend(output.resources.into_iter().map(|(key, resource)| (key, Some(resource))));
+        let mut secrets = BTreeSet::new();
+        for (key, resource) in resources {
+            let both = self.resources.get(&key).into_iter().chain(&resource);
+            secrets.extend(both.flat_map(certificates::referred_by).cloned());
+            self.put(delta, key, resource);
+        }
+        self.publish_secrets(secrets, delta);
+        output.statuses.iter_mut().for_each(|status| self.attached.fill(status));
+        self.report_kinds(&OF_GATEWAYS, &dirty.gateways, output.findings, output.statuses);
+    }
+
+    /// Allocates addresses again. Returns `None`, and changes nothing, if that affects an IngressClass.
+    fn reallocate(&mut self) -> Option<BTreeMap<Key, Allocation>> {
+        let classes = self.class_addresses.as_ref()?;
+        let mut wanted = gateways::wanted(&self.world.objects, &self.settings);
+        wanted.extend(classes.wanted.iter().cloned());
+        let allotments = addresses::allocate(&self.settings.addresses, wanted, &self.allocations);
+        if classes.given.iter().any(|(key, given)| allotments.get(key) != Some(given)) {
+            return None;
+        }
+        self.allocations = addresses::given(&allotments);
+        Some(allotments)
+    }
+
+    /// Replaces the findings and statuses of all objects of some kinds. `changed` includes those that were deleted.
+    fn report_kinds(
+        &mut self,
+        kinds: &[ObjectKind],
+        changed: &BTreeSet<ObjectRef>,
+        findings: Vec<Finding>,
+        statuses: Vec<ObjectStatus>,
+    ) {
+        let mut reports: HashMap<ObjectRef, (Vec<Finding>, Option<ObjectStatus>)> = HashMap::default();
+        let existing = kinds.iter().flat_map(|kind| self.world.objects.of(*kind)).map(|object| &object.meta.object);
+        let names = existing.chain(changed.iter().filter(|name| kinds.contains(&name.kind)));
+        reports.extend(names.map(|name| (name.clone(), Default::default())));
+        for finding in findings {
+            let Some(object) = finding.object.clone() else { continue };
+            reports.entry(object).or_default().0.push(finding);
+        }
+        for status in statuses {
+            let report = reports.entry(status.object.clone()).or_default();
+            report.1 = Some(status);
+        }
+        for (name, (findings, status)) in reports {
+            self.effort += 1;
+            self.reports.set_findings(&name, findings);
+            self.set_status(&name, status);
+        }
+    }
+}
