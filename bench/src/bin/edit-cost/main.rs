@@ -1,8 +1,9 @@
-//! Measures the CPU time of one route edit on the leader and on a peer. Prints each stage and the total, next to the
+//! Measures the CPU time of one edit on the leader and on a peer. Prints each stage and the total, next to the
 //! cost of a start from scratch.
 
 mod cpu;
 mod manifests;
+mod shared;
 mod stages;
 mod whole;
 
@@ -18,7 +19,7 @@ use crate::manifests::Size;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Measures the CPU time of one route edit.
+/// Measures the CPU time of one edit.
 #[derive(Debug, Parser)]
 struct Options {
     #[command(flatten)]

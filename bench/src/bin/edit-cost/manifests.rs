@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use meshgate_bench::certificate::Certificate;
 
+use crate::shared::{Edit, policy};
+
 /// The size and shape of the generated configuration.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Size {
@@ -40,6 +42,9 @@ pub struct Size {
     /// Give each HTTPRoute a header match with a unique regex, so that every edit compiles one.
     #[arg(long, conflicts_with = "ingress")]
     pub header: bool,
+    /// What each edit changes.
+    #[arg(long, value_enum, default_value_t = Edit::Route)]
+    pub edit: Edit,
 }
 
 /// Writes all manifests, one file per object.
@@ -48,7 +53,7 @@ pub struct Size {
 /// A file can't be written.
 pub fn write(folder: &Path, size: Size) -> anyhow::Result<()> {
     fs::create_dir_all(folder)?;
-    fs::write(folder.join("gateway.yaml"), GATEWAY)?;
+    fs::write(folder.join("gateway.yaml"), size.edit.gateway(0))?;
     if size.ingress {
         fs::write(folder.join("class.yaml"), class(&Certificate::new()?))?;
     }
@@ -62,24 +67,36 @@ pub fn write(folder: &Path, size: Size) -> anyhow::Result<()> {
         fs::write(folder.join(format!("grpc-{index:05}.yaml")), grpc(index, index % size.services.max(1)))?;
     }
     for index in (0..size.services).step_by(10) {
-        fs::write(folder.join(format!("policy-{index:05}.yaml")), policy(index))?;
+        fs::write(folder.join(format!("policy-{index:05}.yaml")), policy(index, 0))?;
+    }
+    if let Some((name, text)) = size.edit.file(0)? {
+        fs::write(folder.join(name), text)?;
     }
     Ok(())
 }
 
-/// Makes edit `number` (from 1) and returns its file. Each edit changes a different route, so caches are cold.
+/// Makes edit `number` (from 1) and returns its file. Each route edit changes another route, so caches are cold.
 ///
 /// # Errors
 /// The file can't be written.
 pub fn edit(folder: &Path, size: Size, number: u32) -> anyhow::Result<PathBuf> {
     const PRIME: u32 = 7_919;
-    write_route(folder, size, number.wrapping_mul(PRIME) % size.routes.max(1), number)
+    match size.edit.file(number)? {
+        Some((name, text)) => replace(folder, &name, &text),
+        None => write_route(folder, size, number.wrapping_mul(PRIME) % size.routes.max(1), number),
+    }
+}
+
+/// Writes and renames, so that the watcher never reads a partial file.
+fn replace(folder: &Path, name: &str, text: &str) -> anyhow::Result<PathBuf> {
+    let (aside, path) = (folder.join(".new"), folder.join(name));
+    fs::write(&aside, text)?;
+    fs::rename(&aside, &path)?;
+    Ok(path)
 }
 
 fn write_route(folder: &Path, size: Size, index: u32, edits: u32) -> anyhow::Result<PathBuf> {
-    let path = folder.join(format!("route-{index:05}.{}", if size.json { "json" } else { "yaml" }));
-    // Write and rename, so that the watcher never reads a partial file.
-    let aside = folder.join(".new");
+    let name = format!("route-{index:05}.{}", if size.json { "json" } else { "yaml" });
     let host = if size.one_host { "all".to_owned() } else { format!("r{index:05}") };
     let host = if size.new_host { format!("{host}-{edits}") } else { host };
     let service = index % size.services.max(1);
@@ -90,25 +107,8 @@ fn write_route(folder: &Path, size: Size, index: u32, edits: u32) -> anyhow::Res
     if size.json {
         text = serde_saphyr::from_str::<serde_json::Value>(&text)?.to_string();
     }
-    fs::write(&aside, text)?;
-    fs::rename(&aside, &path)?;
-    Ok(path)
+    replace(folder, &name, &text)
 }
-
-const GATEWAY: &str = "apiVersion: gateway.networking.k8s.io/v1
-kind: GatewayClass
-metadata: {name: meshgate}
-spec: {controllerName: meshgate.dev/gateway-controller}
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: Gateway
-metadata: {name: web, namespace: bench}
-spec:
-  gatewayClassName: meshgate
-  listeners:
-    - {name: http, port: 8080, protocol: HTTP}
-    - {name: more, port: 8081, protocol: HTTP}
-";
 
 fn route(index: u32, service: u32, host: &str, edits: u32, size: Size) -> String {
     let value = format!(r"'^\w+-{index}-{edits}\.[0-9]{{1,4}}(;.*)?$'");
@@ -197,18 +197,6 @@ spec:
   rules:
     - matches: [{{method: {{service: bench.Echo}}}}]
       backendRefs: [{{name: service-{service:05}, port: 80}}]
-"
-    )
-}
-
-fn policy(service: u32) -> String {
-    format!(
-        "apiVersion: gateway.networking.k8s.io/v1
-kind: BackendTLSPolicy
-metadata: {{name: service-{service:05}, namespace: bench}}
-spec:
-  targetRefs: [{{group: \"\", kind: Service, name: service-{service:05}}}]
-  validation: {{hostname: pods.bench.example, wellKnownCACertificates: System}}
 "
     )
 }
