@@ -1,0 +1,61 @@
+"""The rows: what each measures, and against what."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from rows import memory, traffic
+from rows.memory import AtRest
+from rows.profile import Profile
+from rows.proxies import Lab
+from rows.sample import Sample
+from rows.traffic import Traffic
+from rows.workload import LARGE, Workload
+
+
+@dataclass(frozen=True)
+class Row:
+    """One comparison."""
+
+    title: str
+    unit: str
+    measure: Callable[[Lab, Sequence[str], Workload, Profile], dict[str, Sample]]
+    workload: Workload
+    # The proxy that runs in the same rounds.
+    peer: str | None = None
+    # The highest ratio to the peer or the published figure that meshgate aims for.
+    target: float | None = None
+    # Whose figure it is, and the figure.
+    published: tuple[str, float] | None = None
+    # Whether further rounds would only repeat the result.
+    once: bool = False
+
+
+CPU, P99 = Traffic(traffic.cpu), Traffic(traffic.tail_latency, paced=True)
+PER_REQUEST, PER_MIB = "µs of CPU per request", "µs of CPU per MiB"
+
+ROWS = {
+    "cross-128": Row("two nodes, 128 B, 64 connections", PER_REQUEST, CPU, Workload(cross=True), "haproxy", 1.0),
+    "cross-1m": Row("two nodes, 1 MiB, 8 connections", PER_REQUEST, CPU,
+                    Workload(cross=True, body=LARGE, connections=8), "nginx", 1.3),
+    "cross-latency": Row("two nodes, one request at a time", "µs at p50", Traffic(traffic.median_latency),
+                         Workload(cross=True, connections=1), "nginx", 1.1),
+    "cross-p99": Row("two nodes, 128 B at a fixed rate", "µs at p99", P99, Workload(cross=True), "nginx"),
+    "cross-tcp": Row("two nodes, bulk TCP, 8 connections", PER_MIB, CPU,
+                     Workload(cross=True, listener="TCP", body=LARGE, connections=8), "haproxy"),
+    "cross-threads": Row("two nodes with two worker threads each, 128 B", "% of a node's CPU time on its busiest thread",
+                         Traffic(traffic.spread), Workload(cross=True, threads=2)),
+    "local-128": Row("one node, HTTP/1.1, 128 B, 64 connections", PER_REQUEST, CPU, Workload(), "nginx", 0.9),
+    "local-h2": Row("one node, HTTP/2 over TLS, 128 B, 8 connections of 32 streams", PER_REQUEST, CPU,
+                    Workload(listener="HTTPS", connections=8), "haproxy", 1.0),
+    "local-1m": Row("one node, 1 MiB without TLS, 8 connections", PER_REQUEST, CPU,
+                    Workload(body=LARGE, connections=8), "nginx", 0.9),
+    "local-p99": Row("one node, 128 B at a fixed rate", "µs at p99", P99, Workload(), "nginx"),
+    "local-tcp": Row("one node, bulk TCP, 8 connections", PER_MIB, CPU,
+                     Workload(listener="TCP", body=LARGE, connections=8), "haproxy"),
+    "idle-tls": Row("1,000 idle TLS connections", "KiB per connection", AtRest(memory.idle_connection),
+                    Workload(listener="HTTPS", connections=1000), "haproxy", 0.7),
+    "idle-many": Row("as many idle connections as possible", "connections", AtRest(memory.many_connections),
+                     Workload(), once=True),
+    "routes-memory": Row("a gateway with 5,000 routes", "MB resident", AtRest(memory.gateway), Workload(routes=5000),
+                         target=1.0, published=("agentgateway's published 40 MB", 40)),
+}
