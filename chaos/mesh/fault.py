@@ -3,7 +3,7 @@
 import time
 
 from mesh.fleet import Fleet
-from mesh.load import Load
+from mesh.load import PERIOD, Load
 
 
 class Broken(Exception):
@@ -25,6 +25,8 @@ class Fault:
     peers = 3
     # HTTPRoutes beside those that the load needs.
     routes = 0
+    # Seconds between two requests of each client.
+    period = PERIOD
     # Memory and descriptors must return to where they were.
     bounded = True
     # How much more memory is no leak: allocators keep some.
@@ -53,7 +55,7 @@ class Fault:
             self.fleet.write_source()
             self.fleet.start()
             self.fleet.wait_ready()
-            self.load = Load(self.fleet)
+            self.load = Load(self.fleet, self.period)
             self.load.start()
             self.load.settle()
             self.fleet.note_base()

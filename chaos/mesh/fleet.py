@@ -24,6 +24,8 @@ class Peer:
         self.number = number
         self.node = f"node-{number}"
         self.process = None
+        # Further keys of its configuration, and a command that starts it.
+        self.settings, self.wrapper = {}, []
         # Of the process that is there now.
         self.started = None
         # What it used before the fault; a later process may not use more.
@@ -51,7 +53,7 @@ class Peer:
         """Starts a process."""
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                [self.fleet.world.binary, "run", "--with-parent", "--config", self.config()],
+                [*self.wrapper, self.fleet.world.binary, "run", "--with-parent", "--config", self.config()],
                 stdin=subprocess.PIPE, stdout=log, stderr=log, env={**os.environ, "RUST_LOG": "info", **self.fleet.env})
         self.started = time.monotonic()
 
@@ -63,7 +65,7 @@ class Peer:
             json.dump({
                 "node": self.node, "number": self.number, "source": fleet.source, "run": fleet.run,
                 "state": self.state, "seeds": [peer.number for peer in fleet.peers if peer is not self],
-                "threads": 2, "debugHeaders": True, "drainSeconds": 2,
+                "threads": 2, "debugHeaders": True, "drainSeconds": 2, **self.settings,
             }, file)
         return path
 

@@ -48,8 +48,9 @@ class Failure:
 class Load:
     """Clients on a thread of their own. Times are monotonic."""
 
-    def __init__(self, fleet):
+    def __init__(self, fleet, period=PERIOD):
         self.fleet = fleet
+        self.period = period
         self.pods = Pods(fleet.peers)
         self.clients = [Client(self, peer, target) for peer in fleet.peers
                         for target in [f"on-{other.number}" for other in fleet.peers] + ["any"]]
@@ -175,7 +176,7 @@ class Client:
             async with self.turn:
                 started = time.monotonic()
                 await self.judged(method, started)
-            await asyncio.sleep(max(0.0, started + PERIOD - time.monotonic()))
+            await asyncio.sleep(max(0.0, started + self.load.period - time.monotonic()))
 
     async def judged(self, method, started):
         """Sends one, and tells the load if it failed."""

@@ -3,6 +3,7 @@
 import argparse
 import importlib
 import pkgutil
+import re
 import sys
 import time
 import traceback
@@ -26,11 +27,20 @@ def every_fault():
     return dict(sorted(found.items(), key=lambda item: (item[1].order, item[0])))
 
 
+def duration(text):
+    """Seconds, from a time such as 30m."""
+    found = re.fullmatch(r"([1-9][0-9]*)([smh])", text)
+    if not found:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a time such as 90s, 30m or 2h")
+    return int(found[1]) * {"s": 1, "m": 60, "h": 3600}[found[2]]
+
+
 def arguments():
     parser = argparse.ArgumentParser(prog="chaos/run", description=DESCRIPTION, epilog=EPILOG)
     parser.add_argument("faults", nargs="*", metavar="NAME", help="faults to run")
     parser.add_argument("--list", action="store_true", help="list the faults and end")
     parser.add_argument("--short", action="store_true", help="run every fault that belongs into each build")
+    parser.add_argument("--soak", type=duration, metavar="TIME", help="look for leaks for this long, such as 30m")
     parser.add_argument("--bin", metavar="FILE", help="the meshgate binary [default: the release build, else debug]")
     parser.add_argument("--slack", type=float, metavar="N",
                         help="multiplies bounds of time [default: 1, for a debug build 3]")
@@ -48,6 +58,8 @@ def main():
             print(f"{name:<{width}}  {fault.help}")
         return 0
     chosen = [name for name, fault in known.items() if fault.short] if options.short else options.faults
+    if options.soak and "soak" not in chosen:
+        chosen = [*chosen, "soak"]
     unknown = [name for name in chosen if name not in known]
     if unknown or not chosen:
         print(f"chaos: no fault {unknown[0]!r}" if unknown else "chaos: which faults?", "See chaos/run --list",

@@ -75,6 +75,7 @@ class World:
     def __init__(self, options):
         self.root = options.inside
         self.keep = options.keep
+        self.soak = options.soak or 60.0
         self.binary = binary(options)
         self.meshctl = os.path.join(os.path.dirname(self.binary), "meshctl")
         self.kind = "debug" if is_debug(self.binary) else "release"
