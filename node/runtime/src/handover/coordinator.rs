@@ -181,7 +181,7 @@ impl Process {
         loop {
             let (length, descriptor) = timeout(TIMEOUT, link.receive(&mut buffer)).await??;
             match (Message::decode(&buffer[..length]), descriptor) {
-                (Some(Message::Socket), Some(socket)) => self.shared.state.lock().inherit(socket),
+                (Some(Message::Socket(position)), Some(socket)) => self.shared.state.lock().inherit(socket, position),
                 (Some(Message::Claim(flows)), _) => claims.extend(flows),
                 (Some(Message::Hello { generation, version }), _) => {
                     self.shared
@@ -222,9 +222,9 @@ impl Process {
             (Message::Claim(flows), _) => other.claims.extend(flows),
             (Message::Release(flow), _) => drop(other.claims.remove(&flow)),
             (Message::ReleaseAll, _) => other.claims.clear(),
-            (Message::Socket, Some(socket)) => state.inherit(socket),
-            (Message::Datagram(Flow { local, client }, payload), _) => {
-                if let Some(inbox) = state.inboxes.get(&local) {
+            (Message::Socket(position), Some(socket)) => state.inherit(socket, position),
+            (Message::Datagram(position, Flow { local, client }, payload), _) => {
+                if let Some(inbox) = state.inboxes.get(&(local, position)) {
                     // A full queue drops the datagram, as a full socket buffer would.
                     let _ = inbox.try_send(Some((client, payload.to_vec())));
                 }
@@ -261,9 +261,9 @@ impl Process {
     }
 
     async fn send_sockets(&self, link: &Link) -> io::Result<()> {
-        let sockets: Vec<_> = self.shared.state.lock().offered.values().cloned().collect();
-        for socket in sockets {
-            link.send(&Message::Socket, Some(socket.as_fd())).await?;
+        let sockets: Vec<_> = self.shared.state.lock().offered.clone().into_iter().collect();
+        for ((.., position), socket) in sockets {
+            link.send(&Message::Socket(position), Some(socket.as_fd())).await?;
         }
         Ok(())
     }

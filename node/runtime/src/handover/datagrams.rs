@@ -30,6 +30,7 @@ pub struct Forwarded {
 pub struct Datagrams {
     shared: Arc<Shared>,
     local: SocketAddr,
+    position: u8,
     inbox: Mutex<mpsc::Receiver<InboxItem>>,
 }
 
@@ -39,13 +40,18 @@ pub struct FlowClaim(Arc<Shared>, Flow);
 impl Handover {
     /// Sets up forwarding for the socket at `local`. Returns `None` if this process shares nothing.
     pub fn datagrams(&self, local: SocketAddr) -> Option<Datagrams> {
+        self.group_datagrams(local, 0)
+    }
+
+    /// Like [`Handover::datagrams`], for a socket of [`Handover::group_socket`].
+    pub fn group_datagrams(&self, local: SocketAddr, position: u8) -> Option<Datagrams> {
         let shared = Arc::clone(self.0.as_ref()?);
         let (sender, inbox) = mpsc::channel(INBOX);
         let mut state = shared.state.lock();
         state.inboxes.retain(|_, inbox| !inbox.is_closed());
-        state.inboxes.insert(local, sender);
+        state.inboxes.insert((local, position), sender);
         drop(state);
-        Some(Datagrams { shared, local, inbox: Mutex::new(inbox) })
+        Some(Datagrams { shared, local, position, inbox: Mutex::new(inbox) })
     }
 }
 
@@ -73,7 +79,7 @@ impl Datagrams {
         if generation == self.shared.generation {
             return false;
         }
-        let message = Message::Datagram(self.flow(client), payload);
+        let message = Message::Datagram(self.position, self.flow(client), payload);
         self.shared.state.lock().others.get(&generation).map(|other| other.link.send_or_drop(&message)).is_some()
     }
 
@@ -81,7 +87,7 @@ impl Datagrams {
     pub fn forward_claimed(&self, client: SocketAddr, payload: &[u8]) -> bool {
         let (flow, state) = (self.flow(client), self.shared.state.lock());
         let owner = state.others.values().find(|other| other.claims.contains(&flow));
-        owner.map(|other| other.link.send_or_drop(&Message::Datagram(flow, payload))).is_some()
+        owner.map(|other| other.link.send_or_drop(&Message::Datagram(self.position, flow, payload))).is_some()
     }
 
     /// Claims the flow of a client.

@@ -7,7 +7,7 @@ use crate::drain::Phase;
 use crate::socket_addr;
 
 /// The longest message: a header and the largest UDP datagram.
-pub(super) const MAX_LEN: usize = 1 + FLOW_LEN + u16::MAX as usize;
+pub(super) const MAX_LEN: usize = 2 + FLOW_LEN + u16::MAX as usize;
 /// The most flows in one message.
 pub(super) const MAX_FLOWS: usize = 1024;
 
@@ -24,8 +24,8 @@ pub(super) struct Flow {
 pub(super) enum Message<'a> {
     /// Introduces the sender. It follows the sender's sockets and claims.
     Hello { generation: u8, version: u128 },
-    /// Carries one of the sender's sockets.
-    Socket,
+    /// Carries one of the sender's sockets, with its position among those that share its address.
+    Socket(u8),
     /// Asks for the active role, from a process whose shutdown has reached this phase.
     Request { from: Phase },
     /// Carries the lock, and with it the active role.
@@ -36,17 +36,17 @@ pub(super) enum Message<'a> {
     Release(Flow),
     /// The sender has become active, which ends all its claims.
     ReleaseAll,
-    /// A datagram that the sender read for the receiver.
-    Datagram(Flow, &'a [u8]),
+    /// A datagram that the sender read for the receiver, from the socket at this position.
+    Datagram(u8, Flow, &'a [u8]),
     /// Asks for the receiver's sockets again.
     WantSockets,
 }
 
 impl<'a> Message<'a> {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let with_flows = |kind: u8, flows: &[Flow], rest: &[u8]| {
-            let mut bytes = Vec::with_capacity(1 + flows.len() * FLOW_LEN + rest.len());
-            bytes.push(kind);
+        let with_flows = |kind: &[u8], flows: &[Flow], rest: &[u8]| {
+            let mut bytes = Vec::with_capacity(kind.len() + flows.len() * FLOW_LEN + rest.len());
+            bytes.extend_from_slice(kind);
             for flow in flows {
                 bytes.extend_from_slice(&socket_addr::encode(flow.local));
                 bytes.extend_from_slice(&socket_addr::encode(flow.client));
@@ -56,15 +56,17 @@ impl<'a> Message<'a> {
         };
         match self {
             Message::Hello { generation, version } => [&[1, *generation][..], &version.to_be_bytes()].concat(),
-            Message::Socket => vec![2],
+            Message::Socket(0) => vec![2],
+            Message::Socket(position) => vec![10, *position],
             Message::Request { from: Phase::Serving } => vec![3, 0],
             Message::Request { from: Phase::Lead } => vec![3, 1],
             Message::Request { from: Phase::Draining | Phase::Cut } => vec![3, 2],
             Message::Grant => vec![4],
-            Message::Claim(flows) => with_flows(5, flows, &[]),
-            Message::Release(flow) => with_flows(6, &[*flow], &[]),
+            Message::Claim(flows) => with_flows(&[5], flows, &[]),
+            Message::Release(flow) => with_flows(&[6], &[*flow], &[]),
             Message::ReleaseAll => vec![7],
-            Message::Datagram(flow, payload) => with_flows(8, &[*flow], payload),
+            Message::Datagram(0, flow, payload) => with_flows(&[8], &[*flow], payload),
+            Message::Datagram(position, flow, payload) => with_flows(&[11, *position], &[*flow], payload),
             Message::WantSockets => vec![9],
         }
     }
@@ -75,7 +77,7 @@ impl<'a> Message<'a> {
             [1, generation, rest @ ..] => {
                 Message::Hello { generation: *generation, version: u128::from_be_bytes(*rest.first_chunk()?) }
             }
-            [2, ..] => Message::Socket,
+            [2, ..] => Message::Socket(0),
             [3, 0, ..] => Message::Request { from: Phase::Serving },
             [3, 1, ..] => Message::Request { from: Phase::Lead },
             [3, 2, ..] => Message::Request { from: Phase::Draining },
@@ -85,8 +87,12 @@ impl<'a> Message<'a> {
             }
             [6, flow @ ..] => Message::Release(take_flow(flow)?.0),
             [7, ..] => Message::ReleaseAll,
-            [8, rest @ ..] => take_flow(rest).map(|(flow, payload)| Message::Datagram(flow, payload))?,
+            [8, rest @ ..] => take_flow(rest).map(|(flow, payload)| Message::Datagram(0, flow, payload))?,
             [9, ..] => Message::WantSockets,
+            [10, position, ..] => Message::Socket(*position),
+            [11, position, rest @ ..] => {
+                take_flow(rest).map(|(flow, payload)| Message::Datagram(*position, flow, payload))?
+            }
             _ => return None,
         })
     }
@@ -110,13 +116,15 @@ mod tests {
         let cases = [
             (Message::Hello { generation: 9, version: 5 }, [&[1, 9][..], &[0; 15], &[5]].concat()),
             (Message::WantSockets, vec![9]),
-            (Message::Socket, vec![2]),
+            (Message::Socket(0), vec![2]),
+            (Message::Socket(3), vec![10, 3]),
             (Message::Request { from: Phase::Lead }, vec![3, 1]),
             (Message::Grant, vec![4]),
             (Message::Claim(vec![flow, flow]), [&[5], addresses, addresses].concat()),
             (Message::Release(flow), [&[6], addresses].concat()),
             (Message::ReleaseAll, vec![7]),
-            (Message::Datagram(flow, b"hi"), [&[8], addresses, b"hi"].concat()),
+            (Message::Datagram(0, flow, b"hi"), [&[8], addresses, b"hi"].concat()),
+            (Message::Datagram(3, flow, b"hi"), [&[11, 3], addresses, b"hi"].concat()),
         ];
         for (message, bytes) in cases {
             assert_eq!(message.encode(), bytes);

@@ -13,8 +13,8 @@ use tokio::sync::{mpsc, watch};
 use super::link::Link;
 use super::message::{Flow, Message};
 
-/// What a socket is bound to.
-pub(super) type SocketKey = (SocketType, SocketAddr);
+/// What a socket is bound to, and its position among the sockets that share that address.
+pub(super) type SocketKey = (SocketType, SocketAddr, u8);
 
 /// A forwarded datagram with its sender, or `None` to wake the reader after a change of role.
 pub(super) type InboxItem = Option<(SocketAddr, Vec<u8>)>;
@@ -33,8 +33,8 @@ pub(super) struct State {
     pub inherited: HashMap<SocketKey, OwnedFd>,
     /// Copies of the sockets that this process uses.
     pub offered: HashMap<SocketKey, Arc<OwnedFd>>,
-    /// The queues of forwarded datagrams, by the address of their socket.
-    pub inboxes: HashMap<SocketAddr, mpsc::Sender<InboxItem>>,
+    /// The queues of forwarded datagrams, by the address and position of their socket.
+    pub inboxes: HashMap<(SocketAddr, u8), mpsc::Sender<InboxItem>>,
     /// The UDP flows that this process serves. A new flow can start before the old one of its client is dropped.
     pub flows: HashMap<Flow, usize>,
     /// The version of the configuration that this process has.
@@ -77,8 +77,8 @@ impl Shared {
 
 impl State {
     /// Keeps a socket from another process, unless this process has it already.
-    pub(super) fn inherit(&mut self, socket: OwnedFd) {
-        if let Some(key) = key_of(&socket).filter(|key| !self.offered.contains_key(key)) {
+    pub(super) fn inherit(&mut self, socket: OwnedFd, position: u8) {
+        if let Some(key) = key_of(&socket, position).filter(|key| !self.offered.contains_key(key)) {
             self.inherited.insert(key, socket);
         }
     }
@@ -88,7 +88,7 @@ impl State {
     }
 }
 
-pub(super) fn key_of(socket: &OwnedFd) -> Option<SocketKey> {
+pub(super) fn key_of(socket: &OwnedFd, position: u8) -> Option<SocketKey> {
     let address = SocketAddr::try_from(net::getsockname(socket).ok()?).ok()?;
-    Some((net::sockopt::socket_type(socket).ok()?, address))
+    Some((net::sockopt::socket_type(socket).ok()?, address, position))
 }

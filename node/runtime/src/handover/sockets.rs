@@ -40,8 +40,17 @@ impl Handover {
         address: SocketAddr,
         bind: impl FnOnce(SocketAddr) -> io::Result<T>,
     ) -> io::Result<(T, Offer)> {
+        self.take_or_bind(address, 0, bind)
+    }
+
+    fn take_or_bind<T: SharedSocket>(
+        &self,
+        address: SocketAddr,
+        position: u8,
+        bind: impl FnOnce(SocketAddr) -> io::Result<T>,
+    ) -> io::Result<(T, Offer)> {
         let Some(shared) = &self.0 else { return Ok((bind(address)?, Offer(None))) };
-        let inherited = shared.state.lock().inherited.remove(&(T::TYPE, address));
+        let inherited = shared.state.lock().inherited.remove(&(T::TYPE, address, position));
         let socket = inherited.map_or_else(|| bind(address), |socket| Ok(T::from(socket))).inspect_err(|error| {
             // A passive process may have it. If so, the caller's next attempt succeeds.
             if error.kind() == io::ErrorKind::AddrInUse {
@@ -49,7 +58,7 @@ impl Handover {
             }
         })?;
         let copy = socket.as_fd().try_clone_to_owned()?;
-        let key = key_of(&copy).ok_or_else(|| io::Error::other("the socket has no IP address"))?;
+        let key = key_of(&copy, position).ok_or_else(|| io::Error::other("the socket has no IP address"))?;
         shared.state.lock().offered.insert(key, Arc::new(copy));
         Ok((socket, Offer(Some((Arc::clone(shared), key)))))
     }
@@ -63,14 +72,35 @@ impl Handover {
         address: SocketAddr,
         bind: impl FnOnce(SocketAddr) -> io::Result<T>,
     ) -> io::Result<T> {
-        let (socket, mut offer) = self.socket(address, bind)?;
+        self.group_socket(address, 0, bind)
+    }
+
+    /// Like [`Handover::permanent_socket`], for one of several sockets that share an address by `SO_REUSEPORT`.
+    ///
+    /// # Errors
+    /// `bind` failed, or the process is out of descriptors.
+    pub fn group_socket<T: SharedSocket>(
+        &self,
+        address: SocketAddr,
+        position: u8,
+        bind: impl FnOnce(SocketAddr) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let (socket, mut offer) = self.take_or_bind(address, position, bind)?;
         offer.0 = None;
         Ok(socket)
     }
 
+    /// The highest position of the UDP sockets at `address` that were passed on and are not in use here yet, or 0.
+    pub fn last_inherited(&self, address: SocketAddr) -> u8 {
+        let Some(shared) = &self.0 else { return 0 };
+        let state = shared.state.lock();
+        let group = state.inherited.keys().filter(|(kind, at, _)| (*kind, *at) == (SocketType::DGRAM, address));
+        group.map(|(.., position)| *position).max().unwrap_or(0)
+    }
+
     /// Whether another process has passed on a socket at `address` that is not in use here yet.
     pub fn has_inherited<T: SharedSocket>(&self, address: SocketAddr) -> bool {
-        self.0.as_ref().is_some_and(|shared| shared.state.lock().inherited.contains_key(&(T::TYPE, address)))
+        self.0.as_ref().is_some_and(|shared| shared.state.lock().inherited.contains_key(&(T::TYPE, address, 0)))
     }
 
     /// Closes the inherited sockets that nothing has taken, so that their ports become free.
