@@ -84,7 +84,10 @@ const SPAWNS: &[(&str, &str)] = &[
     ("node/dataplane/src/edge/listen.rs", "a listener's acceptor: stopped and awaited by the acceptor thread"),
     ("node/dataplane/src/edge/mod.rs", "the acceptor thread: joined by the edge's future"),
     ("node/dataplane/src/edge/http2.rs", "a stream of an HTTP/2 connection: ends with it"),
-    ("node/dataplane/src/edge/worker_thread.rs", "a worker thread: joined by the edge's future"),
+    (
+        "node/dataplane/src/edge/worker_thread.rs",
+        "a worker thread: joined by the edge's future, or ends with the tunnel",
+    ),
     ("node/dataplane/src/proxy/filter/mirror.rs", "sends one mirrored request: bounded in number and time"),
     ("node/dataplane/src/proxy/state/external_hosts.rs", "looks up one host: bounded in number and time"),
     ("node/dataplane/src/proxy/transport/pool/connect.rs", "drives one upstream connection: ends with it"),

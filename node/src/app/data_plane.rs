@@ -41,7 +41,7 @@ pub(super) fn start(
     base: &Base<'_>,
     replica: &Handles,
     peers: &PeerPublisher,
-    (tunnel, runner): (Tunnel, TunnelRunner),
+    (tunnel, mut runner): (Tunnel, TunnelRunner),
     head: watch::Receiver<SnapshotId>,
     tasks: &mut Tasks,
     handles: &mut Vec<JoinHandle<()>>,
@@ -49,14 +49,17 @@ pub(super) fn start(
     let proxy = base.proxy(replica, &tunnel, peers, handles)?;
     let host = PodHost::new(Arc::clone(&proxy), head.clone());
     base.telemetry.register(|registry| host.register(registry));
-    let maintenance = host.maintain();
-    handles.push(wiring::tunnel_thread(tasks, runner, Arc::new(host), maintenance, base.drain.clone())?);
+    let config = base.edge_config()?;
+    let (workers, maintenance) = (runner.workers(config.worker_threads()), host.maintain());
+    handles.push(wiring::tunnel_thread(tasks, runner, Arc::new(host.clone()), maintenance, base.drain.clone())?);
     let captures = base.config.capture.as_ref().map(|config| Capture::open_shared(config, base.handover.clone()));
     let (capture, listeners) =
         captures.map_or_else(Default::default, |(capture, listeners)| (Some(capture), listeners));
     let entrance = CaptureSockets { listeners, ..CaptureSockets::default() };
     let released = entrance.released.clone().drop_guard();
-    let edge = base.edge(Arc::clone(&proxy), head.clone(), entrance, tasks.watchdog.clone())?;
+    let deps = base.edge_deps(Arc::clone(&proxy), head.clone(), entrance, tasks.watchdog.clone());
+    let edge = Edge::start_with_tunnel(config, deps, workers, &host).context("cannot start the edge")?;
+    base.telemetry.register(|registry| edge.stats.register(registry));
     let captured = capture.as_ref().map(Capture::report);
     if let Some(capture) = capture {
         base.telemetry.register(|registry| capture.report().register(registry));
@@ -164,15 +167,9 @@ impl Base<'_> {
         }))
     }
 
-    fn edge(
-        &self,
-        proxy: Arc<ProxyContext>,
-        table_changed: watch::Receiver<SnapshotId>,
-        entrance: CaptureSockets,
-        watchdog: Watchdog,
-    ) -> anyhow::Result<Edge> {
+    fn edge_config(&self) -> anyhow::Result<EdgeConfig> {
         let listen = self.config.listen.clone().unwrap_or_default();
-        let config = EdgeConfig {
+        Ok(EdgeConfig {
             listen_address: listen.address,
             listen_ports: listen.ports,
             node_number: self.config.number,
@@ -184,12 +181,18 @@ impl Base<'_> {
             trusted_proxies: self.config.trusted_proxies()?.into(),
             proxy_protocol_from: self.config.proxy_protocol_from()?.into(),
             ..EdgeConfig::default()
-        };
+        })
+    }
+
+    fn edge_deps(
+        &self,
+        proxy: Arc<ProxyContext>,
+        table_changed: watch::Receiver<SnapshotId>,
+        entrance: CaptureSockets,
+        watchdog: Watchdog,
+    ) -> EdgeDeps {
         let keys = Arc::clone(&self.keys);
         let sockets = SocketStore::shared(self.handover.clone());
-        let deps = EdgeDeps { table_changed, keys, proxy, sockets, entrance, drain: self.drain.clone(), watchdog };
-        let edge = Edge::start(config, deps).context("cannot start the edge")?;
-        self.telemetry.register(|registry| edge.stats.register(registry));
-        Ok(edge)
+        EdgeDeps { table_changed, keys, proxy, sockets, entrance, drain: self.drain.clone(), watchdog }
     }
 }

@@ -20,8 +20,14 @@ use super::endpoint::MAX_PACKET;
 use super::shared_socket::retain_packets;
 use super::window::Window;
 
-/// Length of the connection IDs that this node issues: a generation byte, random bytes and a MAC.
-const LOCAL_CID_LEN: usize = 8;
+/// Length of the connection IDs that this node issues: a generation byte, the position of the socket, random bits and a
+/// MAC.
+pub(super) const LOCAL_CID_LEN: usize = 8;
+/// The bits of such an ID's second byte that hold the [position](crate::steering).
+pub(super) const POSITION_MASK: u8 = 0x3f;
+/// An initial connection ID that starts with these bytes comes from a worker thread, whose number follows. A peer that
+/// does not know the mark takes it for random bytes.
+pub(super) const WORKER_MARK: [u8; 2] = *b"wt";
 /// Length of the initial destination connection ID, which the dialling side chooses: random bytes and a MAC.
 const INITIAL_CID_LEN: usize = 16;
 /// An initial connection ID with these bytes at [`MARK_AT`] asks for large windows. The accepting side must choose its
@@ -36,6 +42,10 @@ const VERSION: &[u8] = &1u32.to_be_bytes();
 #[derive(Clone, Copy)]
 pub(super) struct ConnectionIds {
     generation: u8,
+    /// The position of the socket among those of its port.
+    position: u8,
+    /// Whether the socket is one of the listening port. Other sockets get stateless resets, which look like any packet.
+    is_listening: bool,
     /// Key of this node's IDs. It survives a restart, so peers of the previous process get a stateless reset.
     local_key: [u8; 32],
     /// Key of initial IDs, derived from the mesh ID. Mesh nodes know that ID, and so does anyone who has seen one of
@@ -48,6 +58,8 @@ impl ConnectionIds {
         let key = |purpose, secret: &[u8]| blake3::derive_key(purpose, secret);
         ConnectionIds {
             generation: generation_byte(config.identity.instance()),
+            position: 0,
+            is_listening: false,
             local_key: key("meshgate 2026-12 quic connection ids", &config.reset_secret),
             mesh_key: key("meshgate 2026-12 quic first connection ids", config.identity.trust().mesh_id().as_bytes()),
         }
@@ -58,21 +70,34 @@ impl ConnectionIds {
         ConnectionIds { generation: generation.unwrap_or(self.generation), ..self }
     }
 
-    /// Generates the initial destination connection ID of an outgoing connection.
-    pub(super) fn initial_cid(&self, window: Window) -> ConnectionId {
+    /// Makes the IDs name the listening socket at `position`.
+    pub(super) fn at(self, position: u8) -> Self {
+        ConnectionIds { position, is_listening: true, ..self }
+    }
+
+    /// Generates the initial destination connection ID of an outgoing connection. `worker` is the number by which the
+    /// other node picks one of its worker threads.
+    pub(super) fn initial_cid(&self, window: Window, worker: Option<u8>) -> ConnectionId {
         let mut name: [u8; INITIAL_CID_LEN] = rand::random();
+        match worker {
+            Some(number) => name[..3].copy_from_slice(&[WORKER_MARK[0], WORKER_MARK[1], number]),
+            None if name.starts_with(&WORKER_MARK) => name[0] = !name[0],
+            None => {}
+        }
         if window == Window::Large {
             name[MARK_AT].copy_from_slice(LARGE_WINDOW_MARK);
         }
         signed_cid(&self.mesh_key, name)
     }
 
-    /// Whether a packet may reach QUIC. Short-header packets always pass: QUIC looks up their connection ID itself, and
-    /// calls [`ConnectionIdGenerator::validate`] if the ID is unknown.
+    /// Whether a packet may reach QUIC. QUIC looks up the connection ID of a short header itself, and calls
+    /// [`ConnectionIdGenerator::validate`] if the ID is unknown.
     fn admits(&self, packet: &[u8]) -> bool {
         let Some((first, rest)) = packet.split_first() else { return false };
         if first & 0x80 == 0 {
-            return true;
+            // QUIC would reset a connection that another thread has.
+            return !matches!(rest, [generation, position, ..]
+                if *generation == self.generation && position & POSITION_MASK != self.position && self.is_listening);
         }
         let Some((length, rest)) = rest.strip_prefix(VERSION).and_then(<[u8]>::split_first) else { return false };
         match (usize::from(*length), rest.get(..usize::from(*length))) {
@@ -110,10 +135,11 @@ fn generation_byte(instance: InstanceId) -> u8 {
 }
 
 impl ConnectionIdGenerator for ConnectionIds {
-    /// The first byte identifies the process, so that packets can be steered while two processes share a port.
+    /// The first byte identifies the process and the second its socket, so that packets can be steered to them.
     fn generate_cid(&mut self) -> ConnectionId {
         let mut name: [u8; LOCAL_CID_LEN] = rand::random();
         name[0] = self.generation;
+        name[1] = name[1] & !POSITION_MASK | self.position;
         signed_cid(&self.local_key, name)
     }
 

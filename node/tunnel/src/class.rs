@@ -6,7 +6,8 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Idle ticks (one minute) after which a connection is closed. The best HTTP connection stays open.
+/// Idle ticks (one minute) after which a connection is closed. The main shard's best HTTP connection stays
+/// open.
 pub(super) const IDLE_TICKS: u32 = 240;
 
 /// The kind of traffic that a connection carries. Only the dialling side knows it.
@@ -25,27 +26,41 @@ impl Class {
     const ALL: [Class; 3] = [Class::Http, Class::Tcp, Class::Udp];
 }
 
-/// Tracks which classes need a connection to a peer. HTTP always does, because its connection also shows whether the
-/// peer is alive. Most pairs of nodes never carry the other classes, so those count only for [`IDLE_TICKS`] after
-/// their last use.
-#[derive(Default)]
-pub(super) struct Demand([AtomicU32; Class::ALL.len()]);
+/// Tracks which classes need a connection to a peer: those that were used within the last [`IDLE_TICKS`].
+pub(super) struct Demand {
+    left: [AtomicU32; Class::ALL.len()],
+    /// HTTP always needs one, because on the main shard its connection also shows whether the peer is alive.
+    always_http: bool,
+}
 
 impl Demand {
+    pub(super) fn new(always_http: bool) -> Self {
+        Demand { left: Default::default(), always_http }
+    }
+
     pub(super) fn record(&self, class: Class) {
-        if class != Class::Http {
-            self.0[class as usize].store(IDLE_TICKS, Ordering::Relaxed);
+        let left = &self.left[class as usize];
+        // Reading first keeps the threads from taking the cache line from each other.
+        if left.load(Ordering::Relaxed) != IDLE_TICKS {
+            left.store(IDLE_TICKS, Ordering::Relaxed);
         }
     }
 
+    fn was_used(&self, class: Class) -> bool {
+        self.left[class as usize].load(Ordering::Relaxed) > 0
+    }
+
+    /// Whether any class was used.
+    pub(super) fn is_recent(&self) -> bool {
+        Class::ALL.into_iter().any(|class| self.was_used(class))
+    }
+
     pub(super) fn classes(&self) -> impl Iterator<Item = Class> {
-        Class::ALL
-            .into_iter()
-            .filter(|class| *class == Class::Http || self.0[*class as usize].load(Ordering::Relaxed) > 0)
+        Class::ALL.into_iter().filter(|class| *class == Class::Http && self.always_http || self.was_used(*class))
     }
 
     pub(super) fn tick(&self) {
-        for left in &self.0 {
+        for left in &self.left {
             // An error means that the counter is already zero.
             let _ = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         }

@@ -1,11 +1,6 @@
 //! The sender's side of HTTP: one stream for each request, which stays replayable until the peer accepts it.
-//!
-//! Streams are read and written on the caller's runtime, because quinn's streams are not tied to one. The runner's
-//! runtime drives the connection underneath.
 
 use std::pin::pin;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Response, StatusCode, header, request};
@@ -16,26 +11,16 @@ use meshgate_http::replay::AttemptBody;
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
 use meshgate_runtime::coop;
-use meshgate_runtime::timer::within;
-use quinn::{RecvStream, SendStream};
-use tokio::sync::mpsc::error::TrySendError;
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
 
 use super::class::Class;
-use super::endpoint::CONNECT_TIMEOUT;
 use super::frame::{
     ABANDONED, CLIENT_GONE, FrameReader, FrameWriter, FramedBody, Incoming, Kind, MALFORMED, StreamError, TIMED_OUT,
 };
-use super::peers::{Peer, Slot};
+use super::open::Opened;
+use super::peers::Slot;
 use super::raw::Raw;
-use super::shared::DialRequest;
-use super::{StreamHeader, StreamName, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind, codec};
-
-/// How long a request waits for a free stream when all connections are full.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum attempts to open a stream. An attempt is repeated when its connection closes or a new one comes up.
-const OPEN_ATTEMPTS: usize = 8;
+use super::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind, codec};
 
 impl Tunnel {
     /// Sends a request to the endpoint on `node`.
@@ -65,7 +50,8 @@ impl Tunnel {
         mut body: AttemptBody,
     ) -> Result<Response<Body>, TunnelFailure> {
         let opened = self.open(node, Class::Http, &header).await;
-        let (slot, speaker, send, receive) = opened.map_err(|kind| TunnelFailure { kind, accepted: false })?;
+        let Opened { shard, slot, speaker, send, receive } =
+            opened.map_err(|kind| TunnelFailure { kind, accepted: false })?;
         let mut writer = FrameWriter::new(send, CLIENT_GONE);
         let mut reader = FrameReader::new(receive);
         let ended = body.is_end_stream();
@@ -79,7 +65,7 @@ impl Tunnel {
             upload.writer.queue_end();
         }
         let login = header.connection.is_some_and(|connection| connection.login);
-        accepted(self.shared.accept_failure(slot.link()), &mut upload, &mut reader, &mut body, login).await?;
+        accepted(shard.accept_failure(slot.link()), &mut upload, &mut reader, &mut body, login).await?;
         let responded = if upgrades {
             Box::pin(upgrade_response(reader, slot, (upload, body), interim.as_ref())).await
         } else {
@@ -102,94 +88,6 @@ impl Tunnel {
             StreamError::Revoked(_) => TunnelFailure { kind: TunnelFailureKind::Revoked, accepted: true },
             error => TunnelFailure { kind: TunnelFailureKind::Broken(error.to_string()), accepted: true },
         })
-    }
-
-    /// Opens a stream on a live connection. Also returns the principal's number on that connection.
-    pub(super) async fn open(
-        &self,
-        node: &NodeName,
-        class: Class,
-        header: &StreamHeader,
-    ) -> Result<(Slot, u32, SendStream, RecvStream), TunnelFailureKind> {
-        let unreachable = |reason: &str| TunnelFailureKind::Unreachable(reason.to_owned());
-        let started = Instant::now();
-        let peer = self.peer(node).await.ok_or_else(|| unreachable("the node is not a known peer"))?;
-        for _ in 0..OPEN_ATTEMPTS {
-            let links = peer.connections(class);
-            let slot = match peer.slot(class) {
-                Some(slot) => slot,
-                None => {
-                    self.connected(&peer, class).await?;
-                    continue;
-                }
-            };
-            if peer.wants_more(class) {
-                let _ = self.shared.dial.try_send(DialRequest(peer.clone()));
-            }
-            let speaker = self.shared.principal_number(slot.link(), &header.speaker).await?;
-            let opened = tokio::select! {
-                biased;
-                opened = within(OPEN_TIMEOUT, slot.link().connection.open_bi()) => opened,
-                // The new connection has capacity, while this one may stay full as long as its streams last.
-                () = peer.grows_beyond(class, links) => continue,
-            };
-            match opened {
-                Some(Ok((send, receive))) => {
-                    if let Some(carriage) = &header.carriage {
-                        carriage.record(StreamName { connection: slot.link().name, number: send.id().index() });
-                    }
-                    self.shared.metrics.streams_opened.inc();
-                    self.shared.metrics.stream_open_wait.observe(started.elapsed().as_secs_f64());
-                    return Ok((slot, speaker, send, receive));
-                }
-                Some(Err(_)) => slot.link().close(),
-                None => return Err(TunnelFailureKind::Refused(StreamRefusal::Overloaded)),
-            }
-        }
-        Err(unreachable("connections to it close as soon as they open"))
-    }
-
-    /// Looks up a peer. If the directory has only just listed it, waits for the runner to pick it up.
-    pub(super) async fn peer(&self, node: &NodeName) -> Option<Arc<Peer>> {
-        if let Some(peer) = self.shared.peers.get(node) {
-            return Some(peer);
-        }
-        let mut replaced = self.shared.peers.replaced();
-        if !self.shared.directory.borrow().contains_key(node) {
-            return None;
-        }
-        // The runner may have added it since the first lookup.
-        if self.shared.peers.get(node).is_none() {
-            let _ = timeout(CONNECT_TIMEOUT, replaced.changed()).await;
-        }
-        self.shared.peers.get(node)
-    }
-
-    /// Waits until the peer has a usable connection of this class, and asks the runner to dial one if needed.
-    pub(super) async fn connected(&self, peer: &Arc<Peer>, class: Class) -> Result<(), TunnelFailureKind> {
-        let mut dialled = peer.dialled.subscribe();
-        if peer.has_usable(class) {
-            return Ok(());
-        }
-        if let Some(error) = peer.unreachable() {
-            return Err(TunnelFailureKind::Unreachable(error));
-        }
-        // A full queue is harmless: the runner checks all peers on its next tick.
-        if let Err(TrySendError::Closed(_)) = self.shared.dial.try_send(DialRequest(peer.clone())) {
-            return Err(TunnelFailureKind::Unreachable("the tunnel is closed".into()));
-        }
-        let reached = async {
-            // `peer` owns the sender, so the channel stays open. UDP may fail before TCP is tried.
-            while dialled.changed().await.is_ok() && !peer.has_usable(class) && peer.unreachable().is_none() {
-                // That dial may have been for another class.
-                let _ = self.shared.dial.try_send(DialRequest(peer.clone()));
-            }
-        };
-        match timeout(CONNECT_TIMEOUT, reached).await {
-            Ok(()) if peer.has_usable(class) => Ok(()),
-            Ok(()) => Err(TunnelFailureKind::Unreachable(peer.unreachable().unwrap_or_default())),
-            Err(_) => Err(TunnelFailureKind::Unreachable(format!("no connection within {CONNECT_TIMEOUT:?}"))),
-        }
     }
 }
 

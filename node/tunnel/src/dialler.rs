@@ -1,16 +1,20 @@
 //! Opens QUIC connections to peers, over UDP or over the TCP fallback.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use meshgate_identity::{MeshTls, NodeName};
 use quinn::{Connection, Endpoint};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::TunnelConfig;
+use super::class::Class;
 use super::endpoint::{self, CONNECT_TIMEOUT, SERVER_NAME, Underlay};
+use super::flow::Flows;
+use super::peers::Peer;
 use super::tcp::{self, Carrier};
 use super::window::Window;
+use super::{TunnelConfig, TunnelError, TunnelMetrics, retire};
 
 /// Dials peers over either transport.
 #[derive(Clone)]
@@ -20,9 +24,58 @@ pub(super) struct Dialler {
     pub endpoint: Endpoint,
     /// The outer TLS of the TCP fallback.
     pub tls: MeshTls,
+    /// On a worker thread: the number by which the other node picks one of its own.
+    worker: Option<u8>,
 }
 
 impl Dialler {
+    /// Registers `socket` with the current runtime.
+    pub(super) fn new(config: Arc<TunnelConfig>, socket: UdpSocket, worker: Option<u8>) -> Result<Self, TunnelError> {
+        let endpoint = endpoint::dialling(socket, &config)?;
+        let tls = MeshTls::speaking(config.identity.clone(), tcp::TCP_ALPN);
+        let tls = tls.map_err(|error| TunnelError::Config(error.to_string()))?;
+        Ok(Dialler { config, endpoint, tls, worker })
+    }
+
+    /// Starts the dials that a peer needs: over UDP, and over TCP if UDP seems blocked.
+    pub(super) fn fill(&self, peer: &Arc<Peer>, metrics: &TunnelMetrics, tasks: &mut JoinSet<()>) {
+        for below in [Underlay::Udp, Underlay::Tcp] {
+            if let Some(kind) = peer.begin_dial(below) {
+                tasks.spawn(self.clone().connect(Arc::clone(peer), kind, below, metrics.clone()));
+            }
+        }
+    }
+
+    /// Adds a connection to the peer's pool, and reads it until it ends.
+    async fn connect(self, peer: Arc<Peer>, (class, window): (Class, Window), below: Underlay, metrics: TunnelMetrics) {
+        let (connection, carrier) =
+            match self.dial(Some(&peer.node), peer.address, endpoint::HTTP_ALPN, below, window).await {
+                Ok((connection, carrier)) => (Ok(connection), carrier),
+                Err(error) => (Err(error), None),
+            };
+        metrics.dialled(match (&connection, below) {
+            (Ok(_), Underlay::Udp) => "ok",
+            (Ok(_), Underlay::Tcp) => "tcp",
+            (Err(_), Underlay::Udp) => "failed",
+            (Err(_), Underlay::Tcp) => "tcp_failed",
+        });
+        if let Err(error) = &connection {
+            tracing::debug!(peer = %peer.node, address = %peer.address, %error, "tunnel dial failed");
+        }
+        let (flows, dialled) = (Flows::default(), connection.as_ref().ok().cloned());
+        let retired = peer.end_dial((class, window), below, connection.map(|connection| (connection, flows.clone())));
+        drop(peer);
+        let received = async {
+            if let Some(connection) = dialled {
+                tokio::join!(flows.receive(&connection), retire::listen(&connection, &retired));
+            }
+        };
+        match carrier {
+            Some(carrier) => drop(tokio::join!(received, carrier.carry())),
+            None => received.await,
+        }
+    }
+
     /// Connects to `node`, or to any mesh node at the address if `node` is `None`. A connection over TCP lives only as
     /// long as its carrier is driven, and always has small windows.
     pub(super) async fn dial(
@@ -37,8 +90,8 @@ impl Dialler {
             let (connection, carrier) = tcp::dial(&self.config, &self.tls, node, address, alpn).await?;
             return Ok((connection, Some(carrier)));
         }
-        let tls =
-            endpoint::client_config(&self.config, node, alpn, below, window).map_err(|error| error.to_string())?;
+        let tls = endpoint::client_config(&self.config, node, alpn, below, window, self.worker)
+            .map_err(|error| error.to_string())?;
         let connecting = self.endpoint.connect_with(tls, address, SERVER_NAME).map_err(|error| error.to_string())?;
         match timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(connected) => Ok((connected.map_err(|error| error.to_string())?, None)),

@@ -4,10 +4,12 @@
 //! default size drops packets), segmentation offload, and large packets where the path allows them. Window sizes and
 //! ACK frequency matter little there.
 
+use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use meshgate_identity::{IdentityError, NodeIdentity, NodeName};
 use meshgate_runtime::handover::Handover;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
@@ -19,7 +21,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{TunnelConfig, TunnelError};
 use crate::cid_filter::{ConnectionIds, FilteredSocket};
-use crate::shared_socket::shared_quic_socket;
+use crate::shared_socket::shared_group_socket;
 use crate::window::{CONNECTION_WINDOW, MAX_STREAMS, Window};
 
 /// ALPN protocol of gossip connections.
@@ -29,6 +31,9 @@ pub(super) const HTTP_ALPN: &[u8] = b"meshgate-http/1";
 
 /// How long a request waits for a connection to be dialled.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// How long closing connections get to send their last packets.
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A placeholder server name. quinn requires one, but it is not sent: peers are verified by SPIFFE ID.
 pub(super) const SERVER_NAME: &str = "meshgate";
@@ -48,7 +53,8 @@ const MTU_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// cost an extra packet before the next requests leave.
 const PACKETS_PER_ACK: u32 = 10;
 const INITIAL_RTT: Duration = Duration::from_millis(5);
-const KEEP_ALIVE: Duration = Duration::from_millis(500);
+/// Keeps an unused connection open. One that matters is [probed](crate::liveness) more often.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Idle timeout of a connection. Liveness detection moves new streams elsewhere much earlier.
 const IDLE_MS: u32 = 15_000;
 const SOCKET_BUFFER: usize = 4 * 1024 * 1024;
@@ -56,35 +62,61 @@ const SOCKET_BUFFER: usize = 4 * 1024 * 1024;
 const MAX_INCOMING: usize = 1024;
 
 /// Binds a UDP socket that is not yet registered with a runtime.
-pub(super) fn bind(address: SocketAddr) -> std::io::Result<UdpSocket> {
+pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
+    bind_with(address, |_| Ok(()))
+}
+
+/// Binds an ephemeral port for outgoing connections.
+pub(super) fn bind_for_dialling(config: &TunnelConfig) -> Result<UdpSocket, TunnelError> {
+    let address = (config.dial_from, 0).into();
+    bind(address).map_err(|source| TunnelError::Bind { address, source })
+}
+
+/// Like [`bind`], with options that `prepare` sets first.
+pub(super) fn bind_with(address: SocketAddr, prepare: impl FnOnce(&Socket) -> io::Result<()>) -> io::Result<UdpSocket> {
+    static LOGGED: Once = Once::new();
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    prepare(&socket)?;
     // The kernel caps these sizes. A smaller grant is logged below.
     let _ = socket.set_recv_buffer_size(SOCKET_BUFFER);
     let _ = socket.set_send_buffer_size(SOCKET_BUFFER);
     // Linux reports twice what was asked for.
     let granted = socket.recv_buffer_size()? / 2;
     if granted < SOCKET_BUFFER {
-        tracing::info!(
-            granted,
-            wanted = SOCKET_BUFFER,
-            "small UDP socket buffer; raise net.core.rmem_max and wmem_max"
-        );
+        LOGGED.call_once(|| {
+            tracing::info!(
+                granted,
+                wanted = SOCKET_BUFFER,
+                "small UDP socket buffer; raise net.core.rmem_max and wmem_max"
+            )
+        });
     }
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
 
-/// Creates an endpoint on the current runtime, behind the connection-ID filter. Also returns whether GSO is available.
-pub(super) fn endpoint(
-    socket: UdpSocket,
+/// Creates an endpoint on the socket at `position` of the tunnel's port. Also returns whether GSO is available.
+pub(super) fn listening(
+    (position, socket): (u8, UdpSocket),
     config: &TunnelConfig,
-    server: Option<ServerConfig>,
     handover: &Handover,
 ) -> Result<(Endpoint, bool), TunnelError> {
-    let socket = shared_quic_socket(socket, handover).map_err(|error| TunnelError::Config(error.to_string()))?;
-    let ids = ConnectionIds::new(config).of_generation(handover.generation());
-    endpoint_on(Arc::new(FilteredSocket { socket, ids }), config, server, ids)
+    let server = server_config(&config.identity, Underlay::Udp, Window::Small)?;
+    let socket = shared_group_socket(socket, position, handover).map_err(socket_error)?;
+    let ids = ConnectionIds::new(config).of_generation(handover.generation()).at(position);
+    endpoint_on(Arc::new(FilteredSocket { socket, ids }), config, Some(server), ids)
+}
+
+/// Creates an endpoint that only dials.
+pub(super) fn dialling(socket: UdpSocket, config: &TunnelConfig) -> Result<Endpoint, TunnelError> {
+    let socket = shared_group_socket(socket, 0, &Handover::default()).map_err(socket_error)?;
+    let ids = ConnectionIds::new(config);
+    Ok(endpoint_on(Arc::new(FilteredSocket { socket, ids }), config, None, ids)?.0)
+}
+
+fn socket_error(error: io::Error) -> TunnelError {
+    TunnelError::Config(error.to_string())
 }
 
 /// Creates an endpoint on any packet socket. Also returns whether GSO is available.
@@ -128,12 +160,13 @@ pub(super) fn client_config(
     alpn: &[u8],
     below: Underlay,
     window: Window,
+    worker: Option<u8>,
 ) -> Result<ClientConfig, TunnelError> {
     let tls = config.identity.client_config(expected, alpn).map_err(identity_error)?;
     let crypto = QuicClientConfig::try_from(tls).map_err(|error| TunnelError::Config(error.to_string()))?;
     let names = ConnectionIds::new(config);
     let mut config = ClientConfig::new(Arc::new(crypto));
-    config.initial_dst_cid_provider(Arc::new(move || names.initial_cid(window)));
+    config.initial_dst_cid_provider(Arc::new(move || names.initial_cid(window, worker)));
     config.transport_config(Arc::new(transport(below, window)));
     Ok(config)
 }
@@ -177,4 +210,10 @@ fn transport(below: Underlay, window: Window) -> TransportConfig {
         .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER))
         .datagram_send_buffer_size(DATAGRAM_BUFFER);
     transport
+}
+
+/// Closes all connections of the endpoints, and waits a moment for their last packets.
+pub(super) async fn close_all(endpoints: &[Endpoint]) {
+    endpoints.iter().for_each(|endpoint| endpoint.close(CLOSE_NORMAL, b"bye"));
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, join_all(endpoints.iter().map(Endpoint::wait_idle))).await;
 }

@@ -29,9 +29,10 @@ const QUEUE: usize = 256;
 /// Capacity of the queue for one address.
 const PEER_QUEUE: usize = 16;
 /// Maximum addresses with a gossip connection at a time.
-const MAX_ADDRESSES: usize = 512;
-/// Idle timeout of a gossip connection.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_ADDRESSES: usize = 2048;
+/// Idle timeout of a gossip connection. In a large cluster a peer is picked rarely, and a handshake costs as much as
+/// minutes of keep-alives.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Delay before an unreachable address is dialled again.
 const RETRY: Duration = Duration::from_millis(200);
 /// Head start of UDP before TCP is dialled in parallel.
@@ -147,21 +148,28 @@ async fn connect_and_send(
 async fn send_all(connection: &Connection, me: SocketAddr, mut messages: Receiver<Bytes>, metrics: &TunnelMetrics) {
     let mut hearing = LivenessMonitor::default();
     let mut tick = timer::every(TICK);
-    let mut unused = Instant::now() + IDLE_TIMEOUT;
+    let (mut unused, mut unacknowledged) = (Instant::now() + IDLE_TIMEOUT, false);
     loop {
         let message = tokio::select! {
             message = messages.recv() => message,
             _ = connection.closed() => return,
             () = tokio::time::sleep_until(unused) => return,
-            _ = tick.tick() => {
-                if hearing.tick(&connection.stats()) >= SILENT_TICKS {
+            _ = tick.tick(), if unacknowledged => {
+                let silent_ticks = hearing.tick(&connection.stats(), false);
+                if silent_ticks >= SILENT_TICKS {
                     return;
                 }
+                unacknowledged = silent_ticks > 0;
                 continue;
             }
         };
         let Some(message) = message else { return };
         unused = Instant::now() + IDLE_TIMEOUT;
+        if !std::mem::replace(&mut unacknowledged, true) {
+            // Start from what has been acknowledged so far, and skip the ticks that were missed.
+            hearing.tick(&connection.stats(), false);
+            tick = timer::every(TICK);
+        }
         if !matches!(timeout(MESSAGE_TIMEOUT, send(connection, me, message)).await, Ok(Some(()))) {
             metrics.gossip_dropped.inc();
             return;

@@ -16,7 +16,7 @@ use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
-use meshgate_runtime::timer::within;
+use meshgate_runtime::timer::{CoarseTimer, Deadline, within};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -32,12 +32,15 @@ use super::{
     StreamHeader, StreamRefusal, TlsFailure, Unsent, codec, raw,
 };
 use crate::principals::VerifiedPrincipals;
+use crate::shared::Shared;
 use crate::upgrade_body::UpgradeBody;
 
 /// Timeout for reading the opening frames of a stream.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for connecting to a pod, including any wait for a newer snapshot. It is below the sender's accept timeout.
 const POD_CONNECT_TIMEOUT: Duration = Duration::from_millis(4500);
+/// How long the timer sleeps while no stream needs it.
+const IDLE_SLEEP: Duration = Duration::from_secs(3600);
 
 /// The connection on which an inbound stream arrived.
 pub(super) struct InboundConnection {
@@ -55,17 +58,21 @@ pub(super) struct StreamServer {
     pub handover: Handover,
     pub metrics: TunnelMetrics,
     permits: Arc<Semaphore>,
+    timer: CoarseTimer,
 }
 
 impl StreamServer {
-    pub(super) fn new(
-        host: Arc<dyn InboundConnector>,
-        drain: Drain,
-        handover: Handover,
-        metrics: TunnelMetrics,
-        room: Arc<Semaphore>,
-    ) -> Self {
-        StreamServer { host, drain, handover, metrics, permits: room }
+    pub(super) fn new(host: Arc<dyn InboundConnector>, drain: Drain, handover: Handover, shared: &Shared) -> Self {
+        let (metrics, permits) = (shared.metrics.clone(), Arc::clone(&shared.inbound_permits));
+        StreamServer { host, drain, handover, metrics, permits, timer: CoarseTimer::default() }
+    }
+
+    /// Drives the timer of the streams. Never returns.
+    pub(super) async fn keep_time(&self) {
+        loop {
+            self.timer.due(IDLE_SLEEP).await;
+            self.timer.tick();
+        }
     }
 
     /// Serves one stream to its end.
@@ -178,8 +185,13 @@ impl StreamServer {
     ) -> Result<&'static str, StreamError> {
         writer.set_drop_code(UPSTREAM_FAILED);
         writer.queue(Kind::Accepted, |_| {});
-        writer.flush().await?;
-        let (body, upgrade, _open) = if request.headers().contains_key(http::header::UPGRADE) {
+        let upgrades = request.headers().contains_key(http::header::UPGRADE);
+        // A sender with nothing more to send needs no separate packet for that, if the response follows soon.
+        let is_complete = end && !upgrades;
+        if !is_complete {
+            writer.flush().await?;
+        }
+        let (body, upgrade, _open) = if upgrades {
             let body = UpgradeBody::new(reader, end);
             (body.clone().boxed_unsync(), Some(body), None)
         } else if end {
@@ -190,7 +202,8 @@ impl StreamServer {
         };
         let interim = request.extensions().get::<Interim>().cloned();
         let sent = hosted.send(request.map(|()| body));
-        let mut response = match await_response(sent, writer, interim.as_ref()).await? {
+        let flush_at = is_complete.then(|| self.timer.after(Duration::ZERO));
+        let mut response = match await_response(sent, writer, interim.as_ref(), flush_at).await? {
             Ok(response) => response,
             Err(error) => {
                 tracing::debug!(%peer, %error, "upstream failed");
@@ -329,18 +342,18 @@ async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
     Ok(Opening::Stream(header, speaker, Opened::Request(Box::new(request), end)))
 }
 
-/// Waits for the final response, and forwards 1xx responses as they arrive.
+/// Waits for the final response, and forwards 1xx responses as they arrive. Flushes the writer at `flush_at`.
 async fn await_response<T>(
     mut sent: BoxFuture<'_, T>,
     writer: &mut FrameWriter,
     interim: Option<&Interim>,
+    mut flush_at: Option<Deadline>,
 ) -> Result<T, StreamError> {
-    let Some(interim) = interim else { return Ok(sent.await) };
     loop {
         let mut came = false;
         let answer = poll_fn(|cx| {
             let answer = sent.as_mut().poll(cx);
-            while let Some((status, headers)) = interim.take() {
+            while let Some((status, headers)) = interim.and_then(Interim::take) {
                 let mut response = Response::new(());
                 (*response.status_mut(), *response.headers_mut()) = (status, headers);
                 writer.queue(Kind::Interim, |buffer| codec::encode_response(&response, false, buffer));
@@ -349,13 +362,14 @@ async fn await_response<T>(
             match answer {
                 Poll::Ready(answer) => Poll::Ready(Some(answer)),
                 Poll::Pending if came => Poll::Ready(None),
-                Poll::Pending => Poll::Pending,
+                Poll::Pending => flush_at.as_mut().map_or(Poll::Pending, |at| Pin::new(at).poll(cx).map(|()| None)),
             }
         })
         .await;
         if let Some(answer) = answer {
             return Ok(answer);
         }
+        flush_at = None;
         writer.flush().await?;
     }
 }

@@ -4,16 +4,18 @@
 //! A stream opens with a [`StreamHeader`]. The receiving peer accepts the stream before it writes a byte to the pod. If
 //! it refuses, the sender can safely pick another endpoint.
 //!
-//! [`Tunnel::bind`] returns a handle, a channel for gossip and a runner. The runner drives every QUIC connection on its
-//! own runtime. Handles and the streams that they open work on any runtime.
+//! [`Tunnel::bind`] returns a handle, a channel for gossip and a runner. The runner has a thread of its own, and
+//! [`TunnelRunner::workers`] moves the traffic to the threads that handle requests. Handles and the streams that they
+//! open work on any runtime.
 //!
 //! # Modules
 //!
-//! - Sending: `handle`, `client` (HTTP), `stream` (TCP and UDP) and `prove` (workload identity).
-//! - Receiving: `inbound`, which calls the proxy through the traits in `host`, and `principals`.
-//! - Connections: `runner`, `shared`, `peers`, `class`, `window`, `dialler`, `liveness`, `retire` and `gossip`.
+//! - Sending: `handle`, `open`, `client` (HTTP), `stream` (TCP and UDP) and `prove` (workload identity).
+//! - Receiving: `server`, `inbound`, which calls the proxy through the traits in `host`, and `principals`.
+//! - Threads: `runner`, `worker`, `shard` and `shared`.
+//! - Connections: `peers`, `class`, `window`, `dialler`, `liveness`, `retire` and `gossip`.
 //! - Wire format: `header`, `frame`, `codec`, `raw` and `flow`.
-//! - Sockets: `endpoint`, `cid_filter`, `shared_socket` and `tcp` (the fallback).
+//! - Sockets: `endpoint`, `steering`, `cid_filter`, `shared_socket` and `tcp` (the fallback).
 
 mod cid_filter;
 mod class;
@@ -33,20 +35,25 @@ mod host;
 mod inbound;
 mod liveness;
 mod metrics;
+mod open;
 mod peers;
 mod principals;
 mod prove;
 mod raw;
 mod retire;
 mod runner;
+mod server;
+mod shard;
 mod shared;
 mod shared_socket;
+mod steering;
 mod stream;
 mod stream_id;
 mod tcp;
 mod types;
 mod upgrade_body;
 mod window;
+mod worker;
 
 pub use gossip::{GossipChannel, MAX_GOSSIP_MESSAGE, Received};
 pub use handle::Tunnel;
@@ -58,6 +65,7 @@ pub use runner::TunnelRunner;
 pub use shared_socket::shared_quic_socket;
 pub use stream_id::{ConnectionName, StreamIdCell, StreamName};
 pub use types::{PeerDirectory, Transport, TunnelConfig, TunnelError, TunnelFailure, TunnelFailureKind, TunnelStats};
+pub use worker::TunnelWorker;
 
 #[cfg(test)]
 #[path = "../../testdata/golden.rs"]

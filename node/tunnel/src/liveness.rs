@@ -1,8 +1,12 @@
 //! Liveness detection: checks that packets get through in both directions of a connection.
+//!
+//! A watched connection must show a sign of life all the time, and is probed when it is quiet. Any other counts as silent
+//! only while something that it sent is unacknowledged, so it costs no packets beyond QUIC's keep-alive.
 
 use std::time::Duration;
 
-use quinn::ConnectionStats;
+use bytes::Bytes;
+use quinn::{Connection, ConnectionStats};
 use tokio::sync::Notify;
 
 /// Interval of liveness checks.
@@ -12,7 +16,7 @@ pub(super) const TICK: Duration = Duration::from_millis(250);
 pub(super) const SILENT_TICKS: u32 = 6;
 /// Ticks (5 s) that a stream waits for the receiver to accept or refuse it.
 const ACCEPT_TICKS: u32 = 20;
-/// Silent ticks after which a fallback connection is prepared. A keep-alive is due every second tick.
+/// Silent ticks after which a fallback connection is prepared. A probe is due every second tick.
 pub(super) const SUSPECT_TICKS: u32 = 3;
 
 /// Detects silence on one connection by comparing its statistics between ticks.
@@ -28,7 +32,7 @@ pub(super) struct LivenessMonitor {
 impl LivenessMonitor {
     /// Checks the connection and returns the number of consecutive silent ticks. While a frame is unacknowledged,
     /// received packets do not count as a sign of life, because they also arrive when all of ours are lost.
-    pub(super) fn tick(&mut self, stats: &ConnectionStats) -> u32 {
+    pub(super) fn tick(&mut self, stats: &ConnectionStats, watched: bool) -> u32 {
         let (datagrams, round_trip, sent) = (stats.udp_rx.datagrams, stats.path.rtt, ack_eliciting_frames(stats));
         // The RTT estimate changes, at least by nanoseconds, with each ACK of new data. Counting ACK frames would not
         // work, because the peer repeats old ACKs with its retransmissions.
@@ -36,10 +40,18 @@ impl LivenessMonitor {
         if acknowledged {
             self.sent_at_last_ack = sent;
         }
-        let heard = acknowledged || datagrams != self.datagrams && sent == self.sent_at_last_ack;
+        let heard = acknowledged || (datagrams != self.datagrams || !watched) && sent == self.sent_at_last_ack;
         self.silent_ticks = if heard { 0 } else { self.silent_ticks.saturating_add(1) };
         (self.datagrams, self.round_trip) = (datagrams, round_trip);
         self.silent_ticks
+    }
+}
+
+/// Makes the peer send an ACK, on every second silent tick. The probe is a datagram too short to belong to a UDP flow.
+pub(super) fn probe(connection: &Connection, silent_ticks: u32) {
+    if !silent_ticks.is_multiple_of(2) {
+        // An error means that the connection has ended, which the next tick sees.
+        let _ = connection.send_datagram(Bytes::from_static(&[0]));
     }
 }
 
@@ -71,6 +83,17 @@ mod tests {
     use futures_util::FutureExt as _;
 
     use super::*;
+
+    #[test]
+    fn a_connection_that_is_not_watched_is_silent_only_while_it_waits_for_an_ack() {
+        let (mut monitor, mut stats) = (LivenessMonitor::default(), ConnectionStats::default());
+        assert_eq!([false, false, true, true, false].map(|watched| monitor.tick(&stats, watched)), [0, 0, 1, 2, 0]);
+        stats.frame_tx.stream += 1;
+        stats.udp_rx.datagrams += 1;
+        assert_eq!([(); 2].map(|()| monitor.tick(&stats, false)), [1, 2]);
+        stats.path.rtt += Duration::from_nanos(1);
+        assert_eq!([(); 2].map(|()| monitor.tick(&stats, false)), [0, 0]);
+    }
 
     #[test]
     fn an_answer_is_waited_for_until_the_peer_is_silent_or_its_ticks_are_over() {

@@ -31,7 +31,7 @@ pub struct TunnelMetrics {
     rtt_seconds: Family<PeerLabel, FloatGauge>,
     path_mtu_bytes: Family<PeerLabel, Gauge>,
     fallback: Family<PeerLabel, Gauge>,
-    pub(super) cwnd_bytes: Family<PeerLabel, Gauge>,
+    cwnd_bytes: Family<PeerLabel, Gauge>,
     pub(super) lost_packets: Family<PeerLabel, Counter>,
     pub(super) gso_enabled: Gauge,
     pub(super) streams_opened: Counter,
@@ -122,13 +122,14 @@ impl TunnelMetrics {
         self.dials.get_or_create(&ReasonLabel { reason }).inc();
     }
 
-    pub(super) fn set_peer_gauges(&self, peer: &str, stats: &TunnelStats) {
+    pub(super) fn set_peer_gauges(&self, peer: &str, stats: &TunnelStats, congestion_window: u64) {
         let label = PeerLabel { peer: peer.to_owned() };
         let whole = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         self.connections.get_or_create(&label).set(whole(stats.connections));
         self.streams_active.get_or_create(&label).set(whole(stats.streams));
         self.rtt_seconds.get_or_create(&label).set(stats.rtt.as_secs_f64());
         self.path_mtu_bytes.get_or_create(&label).set(i64::from(stats.mtu));
+        self.cwnd_bytes.get_or_create(&label).set(i64::try_from(congestion_window).unwrap_or(i64::MAX));
         self.fallback.get_or_create(&label).set(i64::from(stats.transport == Transport::Tcp));
     }
 

@@ -1,29 +1,33 @@
 //! The connection pool: known peers, their outgoing connections, dial backoff, and the choice between UDP and TCP.
 //!
-//! Only the runner changes the pool. Handles on any thread read it and ask the runner to dial.
+//! A peer has one pool for each [shard](crate::shard) that uses it. Only the shard's thread changes a pool. Handles on any
+//! thread read it and ask that thread to dial.
 
 mod distant;
+mod link;
+mod workers;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use meshgate_identity::NodeName;
-use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::sync::watch;
 
-use super::class::{Class, Demand, IDLE_TICKS};
+use super::class::{Class, Demand};
 use super::endpoint::{CLOSE_NORMAL, Underlay};
 use super::flow::Flows;
-use super::metrics::{PeerLabel, TunnelMetrics};
+use super::metrics::TunnelMetrics;
 use super::window::{MAX_STREAMS, Window};
-use super::{ConnectionName, Transport, TunnelStats};
-use crate::liveness::{LivenessMonitor, SILENT_TICKS, SUSPECT_TICKS, TICK};
-use crate::principals::ProvenAccounts;
+use super::{Transport, TunnelStats};
+use crate::liveness::TICK;
+pub(super) use link::{Link, Slot};
+pub(super) use workers::{MAX_SHARDS, spread};
+use workers::{Path, Role};
 
 /// Head start of a UDP dial, in ticks, before TCP is dialled in parallel.
 const LATE_TICKS: u32 = 2;
@@ -40,7 +44,7 @@ pub(super) struct Peers {
     replaced: watch::Sender<u64>,
 }
 
-/// One peer and the connections to it.
+/// One peer and one shard's connections to it.
 pub(super) struct Peer {
     pub node: NodeName,
     pub address: SocketAddr,
@@ -52,8 +56,8 @@ pub(super) struct Peer {
     tcp: Dialling,
     /// Whether new streams use the TCP fallback.
     on_tcp: AtomicBool,
-    /// Whether the round-trip time calls for large windows.
-    distant: AtomicBool,
+    path: Arc<Path>,
+    role: Role,
 }
 
 /// The state of dialling a peer over one transport.
@@ -70,42 +74,6 @@ struct Backoff {
     failures: u32,
     not_before: Option<Instant>,
     error: String,
-}
-
-/// One connection that this node dialled.
-pub(super) struct Link {
-    pub connection: Connection,
-    pub name: ConnectionName,
-    /// UDP flows on it.
-    pub flows: Flows,
-    /// The service accounts that this node has proven on it.
-    pub proven: ProvenAccounts,
-    class: Class,
-    window: Window,
-    underlay: Underlay,
-    streams: AtomicUsize,
-    liveness: Mutex<LivenessMonitor>,
-    lost: AtomicUsize,
-    silent_ticks: AtomicU32,
-    idle_ticks: AtomicU32,
-    closed: AtomicBool,
-    /// Whether the process at the other end has been replaced. The connection is then used only if there is no other.
-    retired: Arc<AtomicBool>,
-}
-
-/// Counts one stream against a connection until it is dropped.
-pub(super) struct Slot(Arc<Link>);
-
-impl Slot {
-    pub(super) fn link(&self) -> &Arc<Link> {
-        &self.0
-    }
-}
-
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.0.streams.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 impl Peers {
@@ -134,10 +102,12 @@ impl Peers {
         for (node, address) in directory.iter().filter(|(node, _)| *node != me) {
             let peer = match old.get(node) {
                 Some(peer) if peer.address == *address => peer.clone(),
-                _ => Arc::new(Peer::new(node.clone(), *address)),
+                _ => Arc::new(Peer::new(node.clone(), *address, Arc::default(), Role::main())),
             };
             new.insert(node.clone(), peer);
         }
+        let is_kept = |peer: &&Arc<Peer>| new.get(&peer.node).is_some_and(|kept| Arc::ptr_eq(kept, peer));
+        old.values().filter(|peer| !is_kept(peer)).for_each(|peer| peer.record_health(false));
         for node in old.keys().filter(|node| !new.contains_key(*node)) {
             metrics.forget(&node.0);
         }
@@ -147,17 +117,18 @@ impl Peers {
 }
 
 impl Peer {
-    fn new(node: NodeName, address: SocketAddr) -> Self {
+    fn new(node: NodeName, address: SocketAddr, path: Arc<Path>, role: Role) -> Self {
         Peer {
             node,
             address,
             links: ArcSwap::default(),
             dialled: watch::channel(0).0,
-            demand: Demand::default(),
+            demand: Demand::new(role.is_main()),
             udp: Dialling::default(),
             tcp: Dialling::default(),
             on_tcp: AtomicBool::new(false),
-            distant: AtomicBool::new(false),
+            path,
+            role,
         }
     }
 
@@ -166,19 +137,11 @@ impl Peer {
     pub(super) fn slot(&self, class: Class) -> Option<Slot> {
         self.demand.record(class);
         let links = self.links.load();
-        let usable = links.iter().filter(|link| link.takes(class));
+        let usable = links.iter().filter(|link| link.takes(class) && (self.role.is_main() || !link.is_retired()));
         let best = self.best_window(class);
         let link =
             usable.min_by_key(|link| (link.rank(), link.window != best, link.streams.load(Ordering::Relaxed)))?;
-        link.streams.fetch_add(1, Ordering::Relaxed);
-        // A short stream may start and end between two ticks.
-        link.idle_ticks.store(0, Ordering::Relaxed);
-        Some(Slot(link.clone()))
-    }
-
-    /// All connections to the peer.
-    pub(super) fn links(&self) -> Vec<Arc<Link>> {
-        Vec::clone(&self.links.load())
+        Some(Slot::on(link))
     }
 
     /// The number of connections of a class.
@@ -217,7 +180,7 @@ impl Peer {
         let by_udp = || links.iter().filter(|link| (link.class, link.underlay) == (class, Underlay::Udp));
         let well = by_udp().any(|link| link.usable() && !link.is_suspect());
         let doubtful = by_udp().next().is_some();
-        !well && (doubtful || self.udp.failures() > 0 || self.udp.ticks.load(Ordering::Relaxed) >= LATE_TICKS)
+        !well && (doubtful || self.udp_dial_is_failing())
     }
 
     fn dialling(&self, below: Underlay) -> &Dialling {
@@ -237,6 +200,8 @@ impl Peer {
     /// Returns the class and window that the runner should dial now, if any, and marks the dial as started.
     pub(super) fn begin_dial(&self, below: Underlay) -> Option<(Class, Window)> {
         let window = |class| match below {
+            // A worker leaves a doubtful path to the main shard.
+            _ if !self.role.is_main() && (below == Underlay::Tcp || !self.udp_is_healthy()) => None,
             Underlay::Udp => self.window_to_dial(class),
             Underlay::Tcp => (self.lacks(class, below) && self.udp_seems_blocked(class)).then_some(Window::Small),
         };
@@ -276,7 +241,12 @@ impl Peer {
 
     /// Records which transport new streams use, and logs a change.
     fn record_transport(&self) {
+        if !self.role.is_main() {
+            return;
+        }
         let (node, links) = (&self.node, self.links.load());
+        let is_healthy = |link: &Arc<Link>| link.underlay == Underlay::Udp && link.usable() && !link.is_suspect();
+        self.record_health(links.iter().any(is_healthy));
         let Some(best) = links.iter().filter(|link| link.usable() && !link.is_retired()).map(|link| link.rank()).min()
         else {
             return;
@@ -289,19 +259,27 @@ impl Peer {
         }
     }
 
-    /// Checks every connection, and removes those that are closed or idle. Called by the runner.
-    pub(super) fn tick(&self, metrics: &TunnelMetrics) {
+    /// Checks every connection, and removes those that are closed or idle. With `watched`, those without streams are
+    /// probed too.
+    pub(super) fn tick(&self, metrics: &TunnelMetrics, watched: bool) {
         self.demand.tick();
         self.udp.tick();
         self.tcp.tick();
         let links = self.links.load_full();
         // Dial the successor of a replaced process now, or the next stream would still go to the old one.
-        links.iter().filter(|link| link.is_retired()).for_each(|link| self.demand.record(link.class));
+        let replaced = links.iter().filter(|link| self.role.is_main() && link.is_retired());
+        replaced.for_each(|link| self.demand.record(link.class));
         let silent = |links: &[Arc<Link>]| !links.is_empty() && links.iter().all(|link| !link.usable());
         let silent_before = silent(&links);
-        let mut keep: Vec<Arc<Link>> = links.iter().filter(|link| link.tick(&self.node, metrics)).cloned().collect();
+        let mut keep: Vec<Arc<Link>> =
+            links.iter().filter(|link| link.tick(&self.node, metrics, watched)).cloned().collect();
         let silent_now = silent(&keep);
-        self.measure_distance(&keep);
+        if self.role.is_main() {
+            self.measure_distance(&keep);
+        }
+        if silent_now || keep.len() != links.len() {
+            self.retire_workers();
+        }
         let best = |kind| keep.iter().filter(|link| (link.class, link.window) == kind).min_by_key(|link| link.rank());
         let kinds = self.demand.classes().flat_map(|class| [(class, Window::Small), (class, self.best_window(class))]);
         let best: Vec<Arc<Link>> = kinds.filter_map(best).cloned().collect();
@@ -321,13 +299,13 @@ impl Peer {
     }
 
     pub(super) fn stats(&self, gso: bool) -> Option<TunnelStats> {
-        let links = self.links.load();
-        let first =
-            links.iter().filter(|link| link.usable()).min_by_key(|link| link.rank()).or_else(|| links.first())?;
+        let own = self.links.load();
+        let first = own.iter().filter(|link| link.usable()).min_by_key(|link| link.rank()).or_else(|| own.first())?;
         let transport = match first.underlay {
             Underlay::Udp => Transport::Quic,
             Underlay::Tcp => Transport::Tcp,
         };
+        let links = self.links();
         let sum = |of: fn(&quinn::ConnectionStats) -> u64| -> u64 {
             links.iter().map(|link| of(&link.connection.stats())).sum()
         };
@@ -343,6 +321,12 @@ impl Peer {
             gso: gso && first.underlay == Underlay::Udp,
             silent_for: TICK * first.silent_ticks.load(Ordering::Relaxed),
         })
+    }
+
+    /// The largest congestion window of the HTTP connections, in bytes.
+    pub(super) fn congestion_window(&self) -> u64 {
+        let http = self.links().into_iter().filter(|link| link.class == Class::Http);
+        http.map(|link| link.connection.stats().path.cwnd).max().unwrap_or(0)
     }
 }
 
@@ -374,100 +358,6 @@ impl Dialling {
         if self.in_progress.load(Ordering::Relaxed) {
             self.ticks.fetch_add(1, Ordering::Relaxed);
         }
-    }
-}
-
-impl Link {
-    const TCP_RANK: u8 = 1;
-
-    fn new(
-        (connection, flows): (Connection, Flows),
-        (class, window): (Class, Window),
-        below: Underlay,
-        retired: Arc<AtomicBool>,
-    ) -> Self {
-        Link {
-            name: ConnectionName::of(&connection),
-            connection,
-            flows,
-            proven: ProvenAccounts::default(),
-            class,
-            window,
-            underlay: below,
-            streams: AtomicUsize::new(0),
-            liveness: Mutex::default(),
-            lost: AtomicUsize::new(0),
-            silent_ticks: AtomicU32::new(0),
-            idle_ticks: AtomicU32::new(0),
-            closed: AtomicBool::new(false),
-            retired,
-        }
-    }
-
-    /// Preference for new streams. Lower is better.
-    fn rank(&self) -> u8 {
-        match self.underlay {
-            _ if self.is_retired() => 3,
-            Underlay::Udp if !self.is_suspect() => 0,
-            Underlay::Tcp => Link::TCP_RANK,
-            Underlay::Udp => 2,
-        }
-    }
-
-    fn is_retired(&self) -> bool {
-        self.retired.load(Ordering::Relaxed)
-    }
-
-    fn is_suspect(&self) -> bool {
-        self.silent_ticks.load(Ordering::Relaxed) >= SUSPECT_TICKS
-    }
-
-    fn takes(&self, class: Class) -> bool {
-        self.class == class && self.usable() && self.has_room()
-    }
-
-    fn usable(&self) -> bool {
-        !self.closed.load(Ordering::Relaxed) && !self.silent()
-    }
-
-    /// Whether the connection has been silent for too long to be used.
-    pub(super) fn silent(&self) -> bool {
-        self.silent_ticks.load(Ordering::Relaxed) >= SILENT_TICKS
-    }
-
-    /// Takes the connection out of use, after a stream failed to open on it.
-    pub(super) fn close(&self) {
-        self.closed.store(true, Ordering::Relaxed);
-    }
-
-    fn is_idle(&self) -> bool {
-        self.idle_ticks.load(Ordering::Relaxed) >= IDLE_TICKS
-    }
-
-    /// Updates liveness and metrics. Returns whether the connection is still open.
-    fn tick(&self, node: &NodeName, metrics: &TunnelMetrics) -> bool {
-        if self.closed.load(Ordering::Relaxed) || self.connection.close_reason().is_some() {
-            self.closed.store(true, Ordering::Relaxed);
-            return false;
-        }
-        let stats = self.connection.stats();
-        let ticks = self.liveness.lock().tick(&stats);
-        self.silent_ticks.store(ticks, Ordering::Relaxed);
-        if self.streams.load(Ordering::Relaxed) == 0 {
-            self.idle_ticks.fetch_add(1, Ordering::Relaxed);
-        } else {
-            self.idle_ticks.store(0, Ordering::Relaxed);
-        }
-        let lost = usize::try_from(stats.path.lost_packets).unwrap_or(usize::MAX);
-        let more = lost.saturating_sub(self.lost.swap(lost, Ordering::Relaxed));
-        let label = PeerLabel { peer: node.to_string() };
-        if more > 0 {
-            metrics.lost_packets.get_or_create(&label).inc_by(more as u64);
-        }
-        if self.class == Class::Http {
-            metrics.cwnd_bytes.get_or_create(&label).set(i64::try_from(stats.path.cwnd).unwrap_or(i64::MAX));
-        }
-        true
     }
 }
 

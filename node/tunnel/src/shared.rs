@@ -1,37 +1,38 @@
-//! The state that [`Tunnel`](crate::Tunnel) handles share with the runner.
+//! The state that [`Tunnel`](crate::Tunnel) handles share with the runner and the workers.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use meshgate_identity::Workloads;
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::sync::Semaphore;
 
-use super::liveness::accept_timeout;
-use super::peers::{Link, Peer, Peers};
-use super::{PeerDirectory, TunnelFailureKind, TunnelMetrics};
+use super::peers::Peers;
+use super::shard::Shard;
+use super::{PeerDirectory, TunnelMetrics};
 
-/// A handle's request for another connection to a peer.
-pub(super) struct DialRequest(pub Arc<Peer>);
+/// With more peers than this, only those in use are probed.
+const PROBE_ALL: usize = 32;
 
-/// State shared by the handles and the runner.
+/// State shared by the handles, the runner and the workers.
 pub(super) struct Shared {
     pub peers: Peers,
     pub directory: PeerDirectory,
     pub workloads: Workloads,
-    pub dial: mpsc::Sender<DialRequest>,
+    /// The runner's shard.
+    pub main: Shard,
+    /// The shards of the worker threads, if there are any.
+    pub workers: OnceLock<Vec<Shard>>,
     pub metrics: TunnelMetrics,
     pub gso: AtomicBool,
     /// One permit for each inbound stream that may be served.
     pub inbound_permits: Arc<Semaphore>,
-    /// Notified after each liveness check of all connections.
-    pub ticked: Notify,
 }
 
 impl Shared {
-    pub(super) fn new(directory: PeerDirectory, workloads: Workloads, dial: mpsc::Sender<DialRequest>) -> Self {
+    pub(super) fn new(directory: PeerDirectory, workloads: Workloads, main: Shard) -> Self {
         let (peers, metrics, gso) = (Peers::new(), TunnelMetrics::default(), AtomicBool::new(false));
-        let hosted = Arc::new(Semaphore::new(meshgate_runtime::limits::get().inbound_streams));
-        Shared { peers, directory, workloads, dial, metrics, gso, inbound_permits: hosted, ticked: Notify::new() }
+        let inbound_permits = Arc::new(Semaphore::new(meshgate_runtime::limits::get().inbound_streams));
+        Shared { peers, directory, workloads, main, workers: OnceLock::new(), metrics, gso, inbound_permits }
     }
 
     pub(super) fn started(&self, gso: bool) {
@@ -39,19 +40,15 @@ impl Shared {
         self.metrics.gso_enabled.set(i64::from(gso));
     }
 
-    /// Checks the liveness of every connection, and updates the per-peer gauges if `gauges` is set.
+    /// Checks the liveness of the main shard's connections, and updates the per-peer gauges if `gauges` is set.
     pub(super) fn tick(&self, gauges: bool) {
-        for peer in self.peers.all() {
-            peer.tick(&self.metrics);
+        let peers = self.peers.all();
+        for peer in &peers {
+            peer.tick(&self.metrics, peers.len() <= PROBE_ALL || peer.is_in_use());
             if let Some(stats) = gauges.then(|| peer.stats(self.gso.load(Ordering::Relaxed))).flatten() {
-                self.metrics.set_peer_gauges(&peer.node.0, &stats);
+                self.metrics.set_peer_gauges(&peer.node.0, &stats, peer.congestion_window());
             }
         }
-        self.ticked.notify_waiters();
-    }
-
-    /// Resolves when the link goes silent or the receiver takes too long to accept a stream.
-    pub(super) async fn accept_failure(&self, link: &Link) -> TunnelFailureKind {
-        TunnelFailureKind::Broken(accept_timeout(&self.ticked, || link.silent()).await.to_owned())
+        self.main.ticked.notify_waiters();
     }
 }

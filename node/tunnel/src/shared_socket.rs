@@ -19,7 +19,16 @@ use quinn::{AsyncUdpSocket, Runtime as _, TokioRuntime, UdpPoller};
 /// # Errors
 /// The socket cannot be registered.
 pub fn shared_quic_socket(socket: UdpSocket, handover: &Handover) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-    let datagrams = handover.datagrams(socket.local_addr()?);
+    shared_group_socket(socket, 0, handover)
+}
+
+/// Like [`shared_quic_socket`], for the socket at `position` among those of its port.
+pub(super) fn shared_group_socket(
+    socket: UdpSocket,
+    position: u8,
+    handover: &Handover,
+) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+    let datagrams = handover.group_datagrams(socket.local_addr()?, position);
     let socket = TokioRuntime.wrap_udp_socket(socket)?;
     Ok(match datagrams {
         Some(datagrams) => Arc::new(SharedSocket { socket, datagrams }),

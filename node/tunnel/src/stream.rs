@@ -12,6 +12,7 @@ use super::class::Class;
 use super::client::failure_before_reply;
 use super::flow::FlowEnd;
 use super::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind};
+use super::open::Opened;
 use super::raw::Raw;
 use super::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind, codec};
 
@@ -33,10 +34,10 @@ impl Tunnel {
     }
 
     async fn connected_stream(&self, node: &NodeName, header: StreamHeader) -> Result<Stream, TunnelFailureKind> {
-        let (slot, speaker, send, receive) = self.open(node, Class::Tcp, &header).await?;
+        let Opened { shard, slot, speaker, send, receive } = self.open(node, Class::Tcp, &header).await?;
         let mut writer = FrameWriter::new(send, CLIENT_GONE);
         let mut reader = FrameReader::new(receive);
-        let gives_up = self.shared.accept_failure(slot.link());
+        let gives_up = shard.accept_failure(slot.link());
         await_acceptance(Kind::Connect, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
         Ok(Box::pin(Raw::new(writer, reader, slot)))
     }
@@ -54,9 +55,9 @@ impl Tunnel {
     }
 
     async fn opened_flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailureKind> {
-        let (slot, speaker, send, receive) = self.open(node, Class::Udp, &header).await?;
+        let Opened { shard, slot, speaker, send, receive } = self.open(node, Class::Udp, &header).await?;
         let (mut writer, mut reader) = (FrameWriter::new(send, CLIENT_GONE), FrameReader::new(receive));
-        let gives_up = self.shared.accept_failure(slot.link());
+        let gives_up = shard.accept_failure(slot.link());
         await_acceptance(Kind::Flow, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
         let link = Arc::clone(slot.link());
         Ok(Box::new(FlowEnd::new((link.connection.clone(), link.flows.clone()), (writer, reader), slot)))

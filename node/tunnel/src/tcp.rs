@@ -63,8 +63,8 @@ pub(super) async fn dial(
     address: SocketAddr,
     alpn: &[u8],
 ) -> Result<(Connection, Carrier), String> {
-    let client =
-        endpoint::client_config(config, node, alpn, Underlay::Tcp, Window::Small).map_err(|error| error.to_string())?;
+    let client = endpoint::client_config(config, node, alpn, Underlay::Tcp, Window::Small, None)
+        .map_err(|error| error.to_string())?;
     let dialling = async {
         let dialled = tls.dial(node, address, Some(config.dial_from)).await;
         let (stream, _) = dialled.map_err(|error| error.to_string())?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +55,14 @@ pub struct EdgeConfig {
 }
 
 impl EdgeConfig {
+    /// The number of worker threads that are started.
+    pub fn worker_threads(&self) -> usize {
+        match self.threads {
+            0 => std::thread::available_parallelism().map_or(1, NonZeroUsize::get),
+            threads => threads,
+        }
+    }
+
     /// Returns the trusted proxy ranges if the client is in one. The Gateway's `ranges` override the global ones.
     pub(super) fn trusts(&self, ranges: Option<&Arc<[Cidr]>>, client: IpAddr) -> Option<Arc<[Cidr]>> {
         meshgate_core::table::trusted_ranges(ranges, &self.trusted_proxies, client)

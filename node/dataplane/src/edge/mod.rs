@@ -1,8 +1,8 @@
 //! The edge: accepts client connections, terminates TLS and HTTP, and hands every request to the proxy.
 //!
 //! [`Edge::start`] is the entry point. One acceptor thread owns the listening sockets ([`listen`]) and hands each
-//! connection to the least loaded worker thread ([`worker_thread`]). Every worker has its own runtime, timers and
-//! upstream connections.
+//! connection to the least loaded worker thread ([`worker_thread`]). Every worker has its own runtime, timers,
+//! upstream connections and tunnel connections.
 
 mod accept;
 mod bound;
@@ -31,7 +31,6 @@ mod worker;
 mod worker_thread;
 
 use std::io;
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -41,14 +40,16 @@ use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::Drain;
 use meshgate_runtime::timer;
 use meshgate_runtime::watchdog::{CHECK_INTERVAL, Heartbeat, LivenessCheck, Watchdog};
+use meshgate_tunnel::TunnelWorker;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::proxy::ProxyContext;
+use crate::proxy::{PodHost, ProxyContext};
 use accept::Dispatcher;
 use listen::Listeners;
 use tls::Certificates;
 use worker::Shared;
+use worker_thread::TunnelPart;
 
 pub use captured::CaptureSockets;
 pub use config::{EdgeConfig, MAX_CONNECTIONS, MAX_FLOWS};
@@ -95,10 +96,26 @@ impl Edge {
     /// # Errors
     /// A thread or a runtime cannot be created.
     pub fn start(config: EdgeConfig, deps: EdgeDeps) -> io::Result<Edge> {
-        let threads = match config.threads {
-            0 => std::thread::available_parallelism().map_or(1, NonZeroUsize::get),
-            threads => threads,
-        };
+        Edge::start_workers(config, deps, Vec::new())
+    }
+
+    /// Like [`Edge::start`], and each worker thread also runs one of `tunnel`, with a copy of `host` for its inbound
+    /// streams. Those threads outlive [`Edge::run`], and end at [`Phase::Cut`](meshgate_runtime::drain::Phase::Cut).
+    ///
+    /// # Errors
+    /// A thread or a runtime cannot be created.
+    pub fn start_with_tunnel(
+        config: EdgeConfig,
+        deps: EdgeDeps,
+        tunnel: Vec<TunnelWorker>,
+        host: &PodHost,
+    ) -> io::Result<Edge> {
+        let parts = tunnel.into_iter().map(|worker| TunnelPart { worker, host: host.for_another_thread() });
+        Edge::start_workers(config, deps, parts.collect())
+    }
+
+    fn start_workers(config: EdgeConfig, deps: EdgeDeps, tunnel: Vec<TunnelPart>) -> io::Result<Edge> {
+        let (threads, mut tunnel) = (config.worker_threads(), tunnel.into_iter());
         let shared = Shared {
             config: Arc::new(config),
             proxy: deps.proxy,
@@ -116,9 +133,10 @@ impl Edge {
         let (alive, ended) = mpsc::channel(1);
         let (mut workers, mut joins, mut vitals) = (Vec::new(), Vec::new(), LivenessCheck::default());
         for index in 0..threads {
-            let (worker, join) = worker_thread::start(index, shared.clone(), alive.clone(), &mut vitals)?;
+            let (worker, join) =
+                worker_thread::start(index, shared.clone(), tunnel.next(), alive.clone(), &mut vitals)?;
             workers.push(worker);
-            joins.push(join);
+            joins.extend(join);
         }
         let (report, live) = watch::channel(LiveReport::default());
         let stats = Arc::clone(&shared.stats);
@@ -151,7 +169,7 @@ fn start_acceptor(
     })
 }
 
-/// Waits for all threads to exit.
+/// Waits until all clients are gone, and for the threads that end with them.
 async fn end(guard: DropGuard, mut ended: mpsc::Receiver<()>, joins: Vec<JoinHandle<()>>) {
     // Nothing is ever sent. This returns when the last thread drops its sender.
     let _ = ended.recv().await;
@@ -161,5 +179,5 @@ async fn end(guard: DropGuard, mut ended: mpsc::Receiver<()>, joins: Vec<JoinHan
             tracing::error!(thread = name, "edge thread panicked");
         }
     }
-    drop(guard);
+    guard.disarm();
 }

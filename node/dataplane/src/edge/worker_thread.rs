@@ -8,7 +8,9 @@ use std::thread::JoinHandle;
 
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::watchdog::{CHECK_INTERVAL, Heartbeat, LivenessCheck};
+use meshgate_tunnel::TunnelWorker;
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
 
 use super::bound::Accepted;
@@ -17,7 +19,7 @@ use super::http3::{self, Http3Socket};
 use super::serve::serve;
 use super::udp::{self, UdpListenerSocket};
 use super::worker::{Shared, Worker};
-use crate::proxy::LocalState;
+use crate::proxy::{LocalState, PodHost};
 
 /// Connections that may be queued for a worker.
 const QUEUE: usize = 1024;
@@ -43,31 +45,49 @@ pub struct WorkerHandle {
     pub load: Arc<AtomicUsize>,
 }
 
-/// Starts a worker thread and adds it to `vitals`. The thread exits when its queue is closed and all connections have
-/// ended, or at [`Phase::Cut`]. It then drops `alive`.
+/// A worker's part of the tunnel.
+pub struct TunnelPart {
+    /// Its connections to other nodes.
+    pub worker: TunnelWorker,
+    /// Serves the streams that arrive on this thread.
+    pub host: PodHost,
+}
+
+/// Starts a worker thread and adds it to `vitals`. The thread drops `alive` when its queue is closed and all connections
+/// have ended, or at [`Phase::Cut`]. Without `tunnel` it then exits, and its handle is returned. Otherwise it serves other
+/// nodes until that phase.
 ///
 /// # Errors
 /// The thread or its runtime cannot be created.
 pub fn start(
     index: usize,
     shared: Shared,
+    tunnel: Option<TunnelPart>,
     alive: mpsc::Sender<()>,
     vitals: &mut LivenessCheck,
-) -> io::Result<(WorkerHandle, JoinHandle<()>)> {
+) -> io::Result<(WorkerHandle, Option<JoinHandle<()>>)> {
     let (queue, incoming) = mpsc::channel(QUEUE);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let name = format!("edge-{index}");
     let pulse = shared.watchdog.watch(&name);
     vitals.add(&pulse);
+    let until_exit = tunnel.is_none().then(|| alive.clone());
+    let is_joined = until_exit.is_some();
     let thread = std::thread::Builder::new().name(name).spawn(move || {
-        runtime.block_on(run(shared, incoming, pulse));
+        runtime.block_on(run(shared, incoming, tunnel, alive, pulse));
         drop(runtime);
-        drop(alive);
+        drop(until_exit);
     })?;
-    Ok((WorkerHandle { queue, load: Arc::default() }, thread))
+    Ok((WorkerHandle { queue, load: Arc::default() }, is_joined.then_some(thread)))
 }
 
-async fn run(shared: Shared, mut incoming: mpsc::Receiver<Work>, pulse: Heartbeat) {
+async fn run(
+    shared: Shared,
+    mut incoming: mpsc::Receiver<Work>,
+    tunnel: Option<TunnelPart>,
+    alive: mpsc::Sender<()>,
+    pulse: Heartbeat,
+) {
     let worker = Arc::new(Worker {
         local: Arc::new(LocalState::new(Arc::clone(&shared.proxy))),
         config: shared.config,
@@ -97,12 +117,32 @@ async fn run(shared: Shared, mut incoming: mpsc::Receiver<Work>, pulse: Heartbea
         connections.close();
         connections.wait().await;
     };
+    let clients = async {
+        tokio::select! {
+            () = serve_all => {}
+            () = leave(&shared.drain, &worker) => {}
+            () = shared.drain.reached(Phase::Cut) => {}
+        }
+        drop(alive);
+    };
+    // A task of its own, so that its events do not poll everything else here.
+    let mut peers: JoinSet<()> = tunnel.into_iter().map(|part| part.run(shared.drain.clone())).collect();
     tokio::select! {
-        () = serve_all => {}
+        _ = async { tokio::join!(clients, peers.join_next()) } => {}
         () = tick(&worker.local, &pulse) => {}
-        () = leave(&shared.drain, &worker) => {}
-        () = shared.drain.reached(Phase::Cut) => {}
         () = shared.abandoned.cancelled() => {}
+    }
+}
+
+impl TunnelPart {
+    async fn run(self, drain: Drain) {
+        let maintenance = self.host.maintain();
+        tokio::select! {
+            ended = self.worker.run(Arc::new(self.host), drain) => if let Err(error) = ended {
+                tracing::error!(%error, "a worker thread cannot run the tunnel; the tunnel's own thread takes its streams");
+            },
+            () = maintenance => {}
+        }
     }
 }
 

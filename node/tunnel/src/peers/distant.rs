@@ -22,12 +22,12 @@ impl Peer {
     pub(super) fn measure_distance(&self, links: &[Arc<Link>]) {
         let by_udp = links.iter().filter(|link| link.underlay == Underlay::Udp && link.usable());
         let shortest = by_udp.map(|link| link.connection.min_rtt()).min();
-        self.distant.store(shortest.is_some_and(|rtt| rtt >= DISTANT), Ordering::Relaxed);
+        self.path.distant.store(shortest.is_some_and(|rtt| rtt >= DISTANT), Ordering::Relaxed);
     }
 
     /// The window that new streams of a class should get. UDP flows send datagrams, which have no flow control.
     pub(super) fn best_window(&self, class: Class) -> Window {
-        if class != Class::Udp && self.distant.load(Ordering::Relaxed) { Window::Large } else { Window::Small }
+        if class != Class::Udp && self.path.distant.load(Ordering::Relaxed) { Window::Large } else { Window::Small }
     }
 
     /// The window of the next UDP connection of a class, if one is needed.

@@ -5,6 +5,7 @@ mod retired;
 use meshgate_identity::{InstanceId, NodeIdentity, RunDir, Workloads};
 
 use super::*;
+use crate::class::IDLE_TICKS;
 use crate::{Connected, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelConfig};
 
 struct Nobody;

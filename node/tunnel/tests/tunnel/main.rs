@@ -4,6 +4,7 @@
 #[path = "../tunnel_nodes/mod.rs"]
 mod tunnel_nodes;
 mod windows;
+mod workers;
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;

@@ -38,6 +38,7 @@ type Directory = Arc<HashMap<NodeName, SocketAddr>>;
 pub struct Mesh {
     run: RunDir,
     ip: IpAddr,
+    workers: usize,
     nodes: HashMap<String, TestNode>,
     directory: watch::Sender<Directory>,
     _folder: tempfile::TempDir,
@@ -51,17 +52,25 @@ pub struct TestNode {
     pub host: Arc<EchoHost>,
     kill: Option<oneshot::Sender<()>>,
     thread: Option<std::thread::JoinHandle<()>>,
+    /// The runtimes of its worker threads, which are named NODE-INDEX.
+    pub workers: Vec<tokio::runtime::Handle>,
+    worker_threads: Vec<(oneshot::Sender<()>, std::thread::JoinHandle<()>)>,
 }
 
 impl Mesh {
     pub async fn of(names: &[&str]) -> Self {
+        Mesh::with_workers(names, 0).await
+    }
+
+    /// Nodes with this many worker threads each.
+    pub async fn with_workers(names: &[&str], workers: usize) -> Self {
         static MESHES: AtomicU8 = AtomicU8::new(1); // One address a mesh.
         let folder = tempfile::tempdir().unwrap();
         let run = RunDir::open(folder.path().join("run")).unwrap();
         // Several test binaries may run at once; ports are free ones, so addresses may repeat.
         let ip = IpAddr::from([127, 78, MESHES.fetch_add(1, Ordering::Relaxed), 1]);
         let directory = watch::channel(Directory::default()).0;
-        let mut mesh = Mesh { run, ip, nodes: HashMap::new(), directory, _folder: folder };
+        let mut mesh = Mesh { run, ip, workers, nodes: HashMap::new(), directory, _folder: folder };
         for name in names {
             let node = mesh.start(name, 0);
             mesh.nodes.insert((*name).to_owned(), node);
@@ -127,9 +136,20 @@ impl Mesh {
             peers: self.directory.subscribe(),
             reset_secret: self.run.reset_secret(&node),
         };
-        let (tunnel, gossip, runner) = Tunnel::bind(config).unwrap();
+        let (tunnel, gossip, mut runner) = Tunnel::bind(config).unwrap();
         let listen = runner.listen();
         let host = Arc::new(EchoHost::new(name));
+        let start = |(index, worker): (usize, meshgate_tunnel::TunnelWorker)| {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let (handle, host, (kill, killed)) = (runtime.handle().clone(), host.clone(), oneshot::channel());
+            let thread = std::thread::Builder::new().name(format!("{name}-{index}")).spawn(move || {
+                let (_control, drain) = drain::channel();
+                runtime.spawn(worker.run(host, drain));
+                let _ = runtime.block_on(killed);
+            });
+            (handle, (kill, thread.unwrap()))
+        };
+        let (workers, worker_threads) = runner.workers(self.workers).into_iter().enumerate().map(start).unzip();
         let (kill, killed) = oneshot::channel();
         let hosting = host.clone();
         let thread = std::thread::spawn(move || {
@@ -143,7 +163,16 @@ impl Mesh {
             });
             // Nothing is said to peers: the runtime and all its connections just vanish.
         });
-        TestNode { tunnel, gossip: Some(gossip), listen, host, kill: Some(kill), thread: Some(thread) }
+        TestNode {
+            tunnel,
+            gossip: Some(gossip),
+            listen,
+            host,
+            kill: Some(kill),
+            thread: Some(thread),
+            workers,
+            worker_threads,
+        }
     }
 }
 
@@ -151,6 +180,10 @@ impl TestNode {
     fn kill(&mut self) {
         drop(self.kill.take());
         if let Some(thread) = self.thread.take() {
+            thread.join().unwrap();
+        }
+        for (kill, thread) in self.worker_threads.drain(..) {
+            drop(kill);
             thread.join().unwrap();
         }
     }
@@ -248,6 +281,9 @@ impl PodConnection for Echo {
             let response = Response::builder().header("x-node", &node);
             match request.uri().path() {
                 "/echo" => Ok(response.body(request.into_body()).unwrap()),
+                "/thread" => {
+                    Ok(response.body(full(std::thread::current().name().unwrap_or("main").to_owned())).unwrap())
+                }
                 "/none" => Ok(response.status(204).body(meshgate_http::replay::empty()).unwrap()),
                 "/count" => {
                     let length = request.into_body().collect().await?.to_bytes().len();

@@ -53,31 +53,42 @@ const ACCEPT_DELAY: Duration = Duration::from_millis(2200);
 /// How often idle connections are swept.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Serves other peers' requests. Cheap to clone.
+/// Serves other peers' requests on one thread. Cheap to clone.
 #[derive(Clone)]
-pub struct PodHost {
+pub struct PodHost(Arc<Host>);
+
+struct Host {
     context: Arc<ProxyContext>,
     applied: watch::Receiver<SnapshotId>,
     pool: Pool,
-    sources: Arc<Sources>,
-    metrics: Arc<InboundMetrics>,
+    sources: Sources,
+    metrics: InboundMetrics,
     authorizer: Arc<InboundAuthorizer>,
-    /// The timer of the tunnel's runtime.
+    /// The timer of the host's thread.
     timer: CoarseTimer,
 }
 
 impl PodHost {
     /// Creates a host. `applied` reports the revision of the context's table.
     pub fn new(context: Arc<ProxyContext>, applied: watch::Receiver<SnapshotId>) -> Self {
-        let pool = Pool::with_idle_timeout(context.source, context.upstream_idle);
-        let (sources, authorizer, metrics) = (Arc::default(), Arc::default(), Arc::default());
-        PodHost { context, applied, pool, sources, authorizer, metrics, timer: CoarseTimer::default() }
+        PodHost::with_sources(context, applied, Sources::default())
     }
 
-    /// Runs until dropped, on the tunnel's runtime. Closes idle connections, and ends streams whose source pod has
+    /// Creates a host for another thread. The two share only their counters.
+    pub(crate) fn for_another_thread(&self) -> Self {
+        PodHost::with_sources(Arc::clone(&self.0.context), self.0.applied.clone(), self.0.sources.with_same_counters())
+    }
+
+    fn with_sources(context: Arc<ProxyContext>, applied: watch::Receiver<SnapshotId>, sources: Sources) -> Self {
+        let pool = Pool::with_idle_timeout(context.source, context.upstream_idle);
+        let (authorizer, metrics, timer) = Default::default();
+        PodHost(Arc::new(Host { context, applied, pool, sources, authorizer, metrics, timer }))
+    }
+
+    /// Runs until dropped, on the host's thread. Closes idle connections, and ends streams whose source pod has
     /// changed or that policies now deny.
     pub fn maintain(&self) -> impl Future<Output = ()> + Send + 'static {
-        let host = self.clone();
+        let host = Arc::clone(&self.0);
         async move {
             let (mut applied, mut followed) = (host.applied.clone(), true);
             let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
@@ -97,9 +108,11 @@ impl PodHost {
 
     /// Registers the host's metrics.
     pub fn register(&self, registry: &mut Registry) {
-        self.sources.register(registry);
+        self.0.sources.register(registry);
     }
+}
 
+impl Host {
     /// Verifies the source of a stream. The sender may have learned of a new pod first, so a failure is checked again
     /// with the sender's table revision.
     async fn source(&self, peer: &NodeName, header: &StreamHeader) -> Result<Source, StreamRefusal> {
@@ -116,7 +129,7 @@ impl PodHost {
     }
 
     async fn open_http(
-        self,
+        self: Arc<Self>,
         peer: NodeName,
         header: StreamHeader,
     ) -> Result<Admitted<Box<dyn PodConnection>>, StreamRefusal> {
@@ -125,11 +138,9 @@ impl PodHost {
         let source = self.source(&peer, &header).await?;
         let (verdict, opener) = self.authorize(&source, &header, Transport::Tcp).await?;
         let lease = self.checkout(&target).await.map_err(|error| dial_refusal(&header, &error))?;
-        let (context, metrics) = (Arc::clone(&self.context), Arc::clone(&self.metrics));
-        let ended = source.ended().cloned();
-        let hosted =
-            Connected { host: self, target, lease, verdict, initiator: opener, source, client: header.client.ip() };
-        let pod = metrics.count(&context, &header, Box::new(hosted));
+        let (host, ended) = (Arc::clone(&self), source.ended().cloned());
+        let hosted = Connected { host, target, lease, verdict, initiator: opener, source, client: header.client.ip() };
+        let pod = self.metrics.count(&self.context, &header, Box::new(hosted));
         Ok(Admitted { pod, ended, held: None })
     }
 
@@ -238,11 +249,11 @@ impl PodHost {
 
 impl InboundConnector for PodHost {
     fn connect(&self, peer: &NodeName, header: StreamHeader) -> Answer<Box<dyn PodConnection>> {
-        self.clone().open_http(peer.clone(), header).boxed()
+        Arc::clone(&self.0).open_http(peer.clone(), header).boxed()
     }
 
     fn connect_tcp(&self, peer: &NodeName, header: StreamHeader) -> Answer<PodStream<ResetOnDrop>> {
-        let (host, peer) = (self.clone(), peer.clone());
+        let (host, peer) = (Arc::clone(&self.0), peer.clone());
         let connected = async move {
             let target = host.target(&header).await?;
             let source = host.source(&peer, &header).await?;
@@ -255,9 +266,9 @@ impl InboundConnector for PodHost {
     }
 
     fn connect_udp(&self, peer: &NodeName, header: StreamHeader) -> Answer<UdpSocket> {
-        let (host, peer) = (self.clone(), peer.clone());
+        let (host, peer) = (Arc::clone(&self.0), peer.clone());
         let connected = async move {
-            host.find_endpoint(&header, Self::look_up_udp).await?;
+            host.find_endpoint(&header, Host::look_up_udp).await?;
             let source = host.source(&peer, &header).await?;
             let (verdict, opener) = host.authorize(&source, &header, Transport::Udp).await?;
             verdict.of_bytes().map_err(|denial| deny_stream(&header, denial))?;
@@ -301,7 +312,7 @@ enum Checkout {
 
 /// A connection to a local pod, ready for one request.
 struct Connected {
-    host: PodHost,
+    host: Arc<Host>,
     target: Target,
     lease: Checkout,
     /// Which requests policies allow.
@@ -345,14 +356,14 @@ impl Connected {
         if let Err(denial) = authorize_request(&verdict, &parts) {
             return Ok(denied_response(denial.name()));
         }
-        let (context, to) = (Arc::clone(&host.context), target.address);
+        let (context, to) = (&host.context, target.address);
         let describe = move |context: &ProxyContext, source: &Source, (method, uri): (&Method, &Uri)| {
             let stream = InboundStream { source, client, to, transport: Transport::Tcp };
             stream.describe(context, opener.clone(), Some(PolicyRequest::inbound(method, uri)))
         };
         let permit = || {
-            let active = describe(&context, &source, (&parts.method, &parts.uri));
-            host.authorizer.permits.grant(active, &context, CancellationToken::new())
+            let active = describe(context, &source, (&parts.method, &parts.uri));
+            host.authorizer.permits.grant(active, context, CancellationToken::new())
         };
         let result = {
             let sending = pin!(host.send_to_pod(&target, lease, &parts, body));
@@ -365,12 +376,12 @@ impl Connected {
         }
         let request::Parts { method, uri, .. } = parts;
         let revocation = RevocationWatch::new(&host.timer, move |context| describe(context, &source, (&method, &uri)));
-        let authorizer = Arc::clone(&host.authorizer);
+        let (authorizer, context) = (Arc::clone(&host.authorizer), Arc::clone(context));
         Ok(response.map(|body| RevocableBody { body, revocation, authorizer, context }.boxed_unsync()))
     }
 }
 
-impl PodHost {
+impl Host {
     /// Sends a request to a pod. Retries once on a new connection if the pooled one was stale and a retry is safe.
     async fn send_to_pod(
         &self,

@@ -79,6 +79,11 @@ pub struct Sources {
 }
 
 impl Sources {
+    /// An empty set that counts refused claims together with this one.
+    pub fn with_same_counters(&self) -> Sources {
+        Sources { pods: ArcSwap::default(), refused: self.refused.clone() }
+    }
+
     /// Registers the counter of refused claims.
     pub fn register(&self, registry: &mut Registry) {
         let help = "Tunnel streams refused because the sending peer may not claim the source pod's identity, by reason";

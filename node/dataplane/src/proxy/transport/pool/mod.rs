@@ -1,6 +1,6 @@
 //! The pool of connections to pods: idle HTTP/1 connections, most recently used first, and shared HTTP/2 connections.
 //!
-//! Each edge thread has its own pool, and the inbound side of the tunnel has one. An HTTP/1 connection is driven by the
+//! Each thread has one pool for its clients and one for inbound tunnel streams. An HTTP/1 connection is driven by the
 //! request that uses it. An HTTP/2 connection has a task on the runtime that dialled it.
 
 mod body;

@@ -1,0 +1,157 @@
+//! One outgoing connection: its streams, its liveness and its rank for new streams.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+
+use meshgate_identity::NodeName;
+use parking_lot::Mutex;
+use quinn::Connection;
+
+use crate::ConnectionName;
+use crate::class::{Class, IDLE_TICKS};
+use crate::endpoint::Underlay;
+use crate::flow::Flows;
+use crate::liveness::{LivenessMonitor, SILENT_TICKS, SUSPECT_TICKS, probe};
+use crate::metrics::{PeerLabel, TunnelMetrics};
+use crate::principals::ProvenAccounts;
+use crate::window::Window;
+
+/// One connection that this node dialled.
+pub(crate) struct Link {
+    pub connection: Connection,
+    pub name: ConnectionName,
+    /// UDP flows on it.
+    pub flows: Flows,
+    /// The service accounts that this node has proven on it.
+    pub proven: ProvenAccounts,
+    pub(super) class: Class,
+    pub(super) window: Window,
+    pub(super) underlay: Underlay,
+    pub(super) streams: AtomicUsize,
+    liveness: Mutex<LivenessMonitor>,
+    lost: AtomicUsize,
+    pub(super) silent_ticks: AtomicU32,
+    idle_ticks: AtomicU32,
+    closed: AtomicBool,
+    /// Whether the process at the other end has been replaced. The connection is then used only if there is no other.
+    retired: Arc<AtomicBool>,
+}
+
+/// Counts one stream against a connection until it is dropped.
+pub(crate) struct Slot(Arc<Link>);
+
+impl Slot {
+    pub(super) fn on(link: &Arc<Link>) -> Slot {
+        link.streams.fetch_add(1, Ordering::Relaxed);
+        // A short stream may start and end between two ticks.
+        link.idle_ticks.store(0, Ordering::Relaxed);
+        Slot(Arc::clone(link))
+    }
+
+    pub(crate) fn link(&self) -> &Arc<Link> {
+        &self.0
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.0.streams.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Link {
+    pub(super) const TCP_RANK: u8 = 1;
+
+    pub(super) fn new(
+        (connection, flows): (Connection, Flows),
+        (class, window): (Class, Window),
+        below: Underlay,
+        retired: Arc<AtomicBool>,
+    ) -> Self {
+        Link {
+            name: ConnectionName::of(&connection),
+            connection,
+            flows,
+            proven: ProvenAccounts::default(),
+            class,
+            window,
+            underlay: below,
+            streams: AtomicUsize::new(0),
+            liveness: Mutex::default(),
+            lost: AtomicUsize::new(0),
+            silent_ticks: AtomicU32::new(0),
+            idle_ticks: AtomicU32::new(0),
+            closed: AtomicBool::new(false),
+            retired,
+        }
+    }
+
+    /// Preference for new streams. Lower is better.
+    pub(super) fn rank(&self) -> u8 {
+        match self.underlay {
+            _ if self.is_retired() => 3,
+            Underlay::Udp if !self.is_suspect() => 0,
+            Underlay::Tcp => Link::TCP_RANK,
+            Underlay::Udp => 2,
+        }
+    }
+
+    pub(super) fn is_retired(&self) -> bool {
+        self.retired.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn retire(&self) {
+        self.retired.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_suspect(&self) -> bool {
+        self.silent_ticks.load(Ordering::Relaxed) >= SUSPECT_TICKS
+    }
+
+    pub(super) fn takes(&self, class: Class) -> bool {
+        self.class == class && self.usable() && self.has_room()
+    }
+
+    pub(super) fn usable(&self) -> bool {
+        !self.closed.load(Ordering::Relaxed) && !self.silent()
+    }
+
+    /// Whether the connection has been silent for too long to be used.
+    pub(crate) fn silent(&self) -> bool {
+        self.silent_ticks.load(Ordering::Relaxed) >= SILENT_TICKS
+    }
+
+    /// Takes the connection out of use, after a stream failed to open on it.
+    pub(crate) fn close(&self) {
+        self.closed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.idle_ticks.load(Ordering::Relaxed) >= IDLE_TICKS
+    }
+
+    /// Updates liveness and metrics. Returns whether the connection is still open. It is probed while it has streams, or
+    /// if `watched` is set.
+    pub(super) fn tick(&self, node: &NodeName, metrics: &TunnelMetrics, watched: bool) -> bool {
+        if self.closed.load(Ordering::Relaxed) || self.connection.close_reason().is_some() {
+            self.closed.store(true, Ordering::Relaxed);
+            return false;
+        }
+        let stats = self.connection.stats();
+        let has_streams = self.streams.load(Ordering::Relaxed) > 0;
+        let ticks = self.liveness.lock().tick(&stats, watched || has_streams);
+        self.silent_ticks.store(ticks, Ordering::Relaxed);
+        probe(&self.connection, ticks);
+        if !has_streams {
+            self.idle_ticks.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.idle_ticks.store(0, Ordering::Relaxed);
+        }
+        let lost = usize::try_from(stats.path.lost_packets).unwrap_or(usize::MAX);
+        let more = lost.saturating_sub(self.lost.swap(lost, Ordering::Relaxed));
+        if more > 0 {
+            metrics.lost_packets.get_or_create(&PeerLabel { peer: node.to_string() }).inc_by(more as u64);
+        }
+        true
+    }
+}

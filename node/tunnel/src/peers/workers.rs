@@ -1,0 +1,124 @@
+//! The pools that worker threads have for a peer, and what they learn from the main shard's pool.
+
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use meshgate_identity::NodeName;
+
+use super::{LATE_TICKS, Link, Peer};
+
+/// The most worker threads with a shard. Further ones share those shards.
+pub(crate) const MAX_SHARDS: usize = 32;
+
+/// What the main shard knows about the network path to a peer.
+#[derive(Default)]
+pub(super) struct Path {
+    /// Whether the peer responds over UDP.
+    healthy: AtomicBool,
+    /// Whether the round-trip time calls for large windows.
+    pub distant: AtomicBool,
+}
+
+/// Whose pool it is.
+pub(super) enum Role {
+    /// The main shard's. It holds those of the workers, by index.
+    Main(Box<[OnceLock<Arc<Peer>>]>),
+    /// A worker's, which is tracked while that thread checks it on each tick.
+    Worker { tracked: AtomicBool },
+}
+
+impl Role {
+    pub(super) fn main() -> Role {
+        Role::Main((0..MAX_SHARDS).map(|_| OnceLock::new()).collect())
+    }
+
+    pub(super) fn is_main(&self) -> bool {
+        matches!(self, Role::Main(_))
+    }
+}
+
+/// A number that spreads nodes evenly, and stays the same for a node.
+pub(crate) fn spread(node: &NodeName) -> usize {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(node) as usize
+}
+
+impl Peer {
+    fn pools(&self) -> &[OnceLock<Arc<Peer>>] {
+        match &self.role {
+            Role::Main(pools) => pools,
+            Role::Worker { .. } => &[],
+        }
+    }
+
+    fn workers(&self) -> impl Iterator<Item = &Arc<Peer>> {
+        self.pools().iter().filter_map(OnceLock::get)
+    }
+
+    /// The pool of the worker at `index`.
+    pub(crate) fn on_worker(&self, index: usize) -> Option<Arc<Peer>> {
+        let role = || Role::Worker { tracked: AtomicBool::new(false) };
+        let new = || Arc::new(Peer::new(self.node.clone(), self.address, Arc::clone(&self.path), role()));
+        Some(Arc::clone(self.pools().get(index)?.get_or_init(new)))
+    }
+
+    /// The pool of the worker at `index`, if that worker tracks it.
+    pub(crate) fn tracked_by(&self, index: usize) -> Option<&Arc<Peer>> {
+        let is_tracked =
+            |pool: &&Arc<Peer>| matches!(&pool.role, Role::Worker { tracked } if tracked.load(Ordering::Relaxed));
+        self.pools().get(index)?.get().filter(is_tracked)
+    }
+
+    /// Marks a worker's pool as tracked. Returns false if it was so already.
+    pub(crate) fn start_tracking(&self) -> bool {
+        matches!(&self.role, Role::Worker { tracked } if !tracked.swap(true, Ordering::Relaxed))
+    }
+
+    /// Whether a worker's pool still has or needs connections. If not, it is no longer marked as tracked.
+    pub(crate) fn keep_tracking(&self) -> bool {
+        let keep =
+            self.demand.is_recent() || self.udp.in_progress.load(Ordering::Relaxed) || !self.links.load().is_empty();
+        if let Role::Worker { tracked } = &self.role {
+            tracked.store(keep, Ordering::Relaxed);
+        }
+        keep
+    }
+
+    /// The connections of all shards to the peer.
+    pub(crate) fn links(&self) -> Vec<Arc<Link>> {
+        let pools = std::iter::once(self).chain(self.workers().map(|pool| &**pool));
+        pools.flat_map(|pool| Vec::clone(&pool.links.load())).collect()
+    }
+
+    /// The number of streams in this pool.
+    pub(crate) fn streams(&self) -> usize {
+        self.links.load().iter().map(|link| link.streams.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Whether any shard has opened a stream to the peer within the last minute.
+    pub(crate) fn is_in_use(&self) -> bool {
+        self.demand.is_recent() || self.workers().any(|pool| pool.demand.is_recent())
+    }
+
+    /// Whether the main shard hears from the peer over UDP.
+    pub(crate) fn udp_is_healthy(&self) -> bool {
+        self.path.healthy.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn record_health(&self, healthy: bool) {
+        self.path.healthy.store(healthy, Ordering::Relaxed);
+    }
+
+    /// Whether the last dial over UDP failed, or the current one is late.
+    pub(crate) fn udp_dial_is_failing(&self) -> bool {
+        self.udp.failures() > 0 || self.udp.ticks.load(Ordering::Relaxed) >= LATE_TICKS
+    }
+
+    /// Keeps new streams off the workers' connections, because the process at their other end may be gone. An idle
+    /// connection is not probed, so a request would be the first to find that out.
+    pub(super) fn retire_workers(&self) {
+        for pool in self.workers() {
+            pool.links.load().iter().for_each(|link| link.retire());
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Nodes whose worker threads have their own connections.
+
+use std::collections::HashSet;
+use std::num::NonZeroU64;
+
+use meshgate_tunnel::ClientConnection;
+
+use super::*;
+
+/// Sends a request from a worker of a to b, and returns the name of the thread that served it.
+async fn served_by(mesh: &Mesh, worker: usize, header: StreamHeader) -> Result<String, TunnelFailure> {
+    let tunnel = mesh.tunnel("a").clone();
+    let request = async move {
+        Ok(text(tunnel.http(&"b".into(), header, &head("GET", "/thread"), AttemptBody::empty()).await?).await)
+    };
+    mesh.node("a").workers[worker].spawn(request).await.unwrap()
+}
+
+/// Repeats the request until a worker serves it, because a slow handshake sends it through the main shard.
+async fn worker_for(mesh: &Mesh, worker: usize) -> String {
+    let polling = async {
+        loop {
+            match served_by(mesh, worker, header()).await {
+                Ok(thread) if thread.starts_with("b-") => return thread,
+                _ => tokio::time::sleep(Duration::from_millis(20)).await,
+            }
+        }
+    };
+    timeout(LONG, polling).await.expect("no worker serves the request")
+}
+
+fn connections(mesh: &Mesh) -> usize {
+    mesh.tunnel("a").stats(&"b".into()).unwrap().connections
+}
+
+#[tokio::test]
+async fn each_worker_dials_on_demand_and_reaches_another_thread_of_the_peer() {
+    let mesh = Mesh::with_workers(&["a", "b"], 3).await;
+    assert_eq!(connections(&mesh), 1);
+    let mut threads = HashSet::new();
+    for worker in 0..3 {
+        threads.insert(worker_for(&mesh, worker).await);
+        assert_eq!(connections(&mesh), 2 + worker);
+    }
+    assert_eq!(threads.len(), 3, "{threads:?}");
+}
+
+#[tokio::test]
+async fn a_login_from_any_worker_reaches_the_tunnel_thread() {
+    let mesh = Mesh::with_workers(&["a", "b"], 2).await;
+    for worker in 0..2 {
+        worker_for(&mesh, worker).await;
+        let connection = Some(ClientConnection { id: NonZeroU64::MIN, login: true });
+        assert_eq!(served_by(&mesh, worker, StreamHeader { connection, ..header() }).await.unwrap(), "main");
+    }
+}
+
+#[tokio::test]
+async fn an_idle_worker_fails_fast_while_the_peer_is_dead_and_loses_no_request_after_its_restart() {
+    let mut mesh = Mesh::with_workers(&["a", "b"], 2).await;
+    worker_for(&mesh, 0).await;
+    mesh.kill("b");
+    eventually("b is missed", || !mesh.tunnel("a").alive(&"b".into())).await;
+    assert!(served_by(&mesh, 0, header()).await.unwrap_err().certainly_unsent());
+    mesh.restart("b").await;
+    eventually("b is back", || mesh.tunnel("a").alive(&"b".into())).await;
+    served_by(&mesh, 0, header()).await.unwrap();
+    worker_for(&mesh, 0).await;
+}
+
+#[tokio::test]
+async fn workers_beyond_the_cap_use_the_connections_of_others() {
+    let mesh = Mesh::with_workers(&["a", "b"], 34).await;
+    assert_eq!(worker_for(&mesh, 33).await, worker_for(&mesh, 1).await);
+    assert_eq!(connections(&mesh), 2);
+}
