@@ -15,7 +15,7 @@
 //! - Threads: `runner`, `worker`, `shard` and `shared`.
 //! - Connections: `peers`, `class`, `window`, `dialler`, `liveness`, `retire` and `gossip`.
 //! - Wire format: `header`, `frame`, `codec`, `raw` and `flow`.
-//! - Sockets: `endpoint`, `steering`, `cid_filter`, `shared_socket` and `tcp` (the fallback).
+//! - Sockets: `endpoint`, `steering`, `cid_filter`, `shared_socket`, `udp`, `quic_runtime` and `tcp` (the fallback).
 
 mod cid_filter;
 mod class;
@@ -39,6 +39,7 @@ mod open;
 mod peers;
 mod principals;
 mod prove;
+mod quic_runtime;
 mod raw;
 mod retire;
 mod runner;
@@ -51,6 +52,7 @@ mod stream;
 mod stream_id;
 mod tcp;
 mod types;
+mod udp;
 mod upgrade_body;
 mod window;
 mod worker;

@@ -11,7 +11,9 @@ use std::task::{Context, Poll, ready};
 
 use meshgate_runtime::handover::{Datagrams, Forwarded, Handover};
 use quinn::udp::{RecvMeta, Transmit};
-use quinn::{AsyncUdpSocket, Runtime as _, TokioRuntime, UdpPoller};
+use quinn::{AsyncUdpSocket, Runtime as _, UdpPoller};
+
+use super::quic_runtime::QuicRuntime;
 
 /// Registers a listening QUIC socket with the current runtime. The endpoint on it must start its connection IDs with
 /// [`Handover::generation`].
@@ -29,7 +31,7 @@ pub(super) fn shared_group_socket(
     handover: &Handover,
 ) -> io::Result<Arc<dyn AsyncUdpSocket>> {
     let datagrams = handover.group_datagrams(socket.local_addr()?, position);
-    let socket = TokioRuntime.wrap_udp_socket(socket)?;
+    let socket = QuicRuntime.wrap_udp_socket(socket)?;
     Ok(match datagrams {
         Some(datagrams) => Arc::new(SharedSocket { socket, datagrams }),
         None => socket,
