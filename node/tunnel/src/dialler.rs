@@ -10,11 +10,10 @@ use tokio::time::timeout;
 
 use super::class::Class;
 use super::endpoint::{self, CONNECT_TIMEOUT, SERVER_NAME, Underlay};
-use super::flow::Flows;
-use super::peers::Peer;
+use super::peers::{Peer, Reader};
 use super::tcp::{self, Carrier};
 use super::window::Window;
-use super::{TunnelConfig, TunnelError, TunnelMetrics, retire};
+use super::{TunnelConfig, TunnelError, TunnelMetrics};
 
 /// Dials peers over either transport.
 #[derive(Clone)]
@@ -62,12 +61,12 @@ impl Dialler {
         if let Err(error) = &connection {
             tracing::debug!(peer = %peer.node, address = %peer.address, %error, "tunnel dial failed");
         }
-        let (flows, dialled) = (Flows::default(), connection.as_ref().ok().cloned());
-        let retired = peer.end_dial((class, window), below, connection.map(|connection| (connection, flows.clone())));
+        let (reader, dialled) = (Reader::default(), connection.as_ref().ok().cloned());
+        peer.end_dial((class, window), below, connection.map(|connection| (connection, reader.clone())));
         drop(peer);
         let received = async {
             if let Some(connection) = dialled {
-                tokio::join!(flows.receive(&connection), retire::listen(&connection, &retired));
+                reader.run(connection).await;
             }
         };
         match carrier {

@@ -20,12 +20,11 @@ use tokio::sync::watch;
 
 use super::class::{Class, Demand};
 use super::endpoint::{CLOSE_NORMAL, Underlay};
-use super::flow::Flows;
 use super::metrics::TunnelMetrics;
 use super::window::{MAX_STREAMS, Window};
 use super::{Transport, TunnelStats};
 use crate::liveness::TICK;
-pub(super) use link::{Link, Slot};
+pub(super) use link::{Link, Reader, Slot};
 pub(super) use workers::{MAX_SHARDS, spread};
 use workers::{Path, Role};
 
@@ -214,17 +213,17 @@ impl Peer {
         begins.then_some(kind)
     }
 
-    /// Records the result of a dial. Returns the flag that retires the new connection.
+    /// Records the result of a dial.
     pub(super) fn end_dial(
         &self,
         kind: (Class, Window),
         below: Underlay,
-        result: Result<(Connection, Flows), String>,
-    ) -> Arc<AtomicBool> {
-        let (dialling, retired) = (self.dialling(below), Arc::default());
+        result: Result<(Connection, Reader), String>,
+    ) {
+        let dialling = self.dialling(below);
         match result {
             Ok(connection) => {
-                let link = Arc::new(Link::new(connection, kind, below, Arc::clone(&retired)));
+                let link = Arc::new(Link::new(connection, kind, below));
                 let mut links = Vec::clone(&self.links.load());
                 links.push(link);
                 self.links.store(Arc::new(links));
@@ -236,7 +235,6 @@ impl Peer {
         dialling.ticks.store(0, Ordering::Relaxed);
         self.dialled.send_modify(|count| *count += 1);
         self.record_transport();
-        retired
     }
 
     /// Records which transport new streams use, and logs a change.
@@ -277,14 +275,15 @@ impl Peer {
         if self.role.is_main() {
             self.measure_distance(&keep);
         }
-        if silent_now || keep.len() != links.len() {
+        let is_lost = |link: &Arc<Link>| !link.is_retired() && !keep.iter().any(|kept| Arc::ptr_eq(kept, link));
+        if silent_now || links.iter().any(is_lost) {
             self.retire_workers();
         }
         let best = |kind| keep.iter().filter(|link| (link.class, link.window) == kind).min_by_key(|link| link.rank());
         let kinds = self.demand.classes().flat_map(|class| [(class, Window::Small), (class, self.best_window(class))]);
         let best: Vec<Arc<Link>> = kinds.filter_map(best).cloned().collect();
         for spare in keep.extract_if(.., |link| link.is_idle() && !best.iter().any(|best| Arc::ptr_eq(best, link))) {
-            // Dropping it would not close it, because the datagram reader holds a reference too.
+            // Dropping it would close it only later.
             spare.connection.close(CLOSE_NORMAL, b"spare");
         }
         if keep.len() != links.len() {

@@ -14,7 +14,7 @@ use std::os::fd::AsRawFd as _;
 
 use libc::{BPF_ABS, BPF_ADD, BPF_ALU, BPF_AND, BPF_B, BPF_H, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_LD, BPF_MOD, BPF_RET};
 use meshgate_runtime::handover::Handover;
-use socket2::SockRef;
+use socket2::{Domain, SockRef, Socket, Type};
 
 use super::cid_filter::{LOCAL_CID_LEN, POSITION_MASK, WORKER_MARK};
 use super::endpoint;
@@ -40,38 +40,43 @@ impl Group {
         let inherited = handover.last_inherited(address);
         // Only now, so that binding the first socket fails if another program has the port.
         SockRef::from(first).set_reuse_port(true)?;
-        if inherited == 0 {
-            // If the kernel refuses the program, it does so before there is a second socket.
-            group.steer()?;
-        }
         let bind = |address: SocketAddr| endpoint::bind_with(address, |socket| socket.set_reuse_port(true));
+        // The port takes a program only once it has a second socket, and must not keep one without. So try it elsewhere.
+        let unbound = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
+        unbound.set_reuse_port(true)?;
+        steer(&unbound.into(), workers)?;
         let socket = |position| Ok((position, handover.group_socket(address, position, bind)?));
-        Ok((group, (1..=workers.max(inherited)).map(socket).collect::<io::Result<_>>()?))
+        let sockets = (1..=workers.max(inherited)).map(socket).collect::<io::Result<_>>()?;
+        if inherited == 0 {
+            steer(first, workers)?;
+        }
+        Ok((group, sockets))
     }
 
     /// Installs this process's program whenever it becomes the active one. Never returns.
     pub(super) async fn follow(&self, handover: &Handover) {
         loop {
             handover.active().await;
-            if let Err(error) = self.steer() {
+            if let Err(error) = steer(&self.first, self.workers) {
                 tracing::warn!(%error, "cannot update how the tunnel's packets are spread over threads");
             }
             handover.passive().await;
         }
     }
+}
 
-    #[expect(unsafe_code, reason = "neither socket2 nor rustix has this option")]
-    fn steer(&self) -> io::Result<()> {
-        let mut instructions = program(self.workers);
-        let program = libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_mut_ptr() };
-        let (pointer, length) = ((&raw const program).cast(), size_of_val(&program) as libc::socklen_t);
-        let (socket, option) = (self.first.as_raw_fd(), libc::SO_ATTACH_REUSEPORT_CBPF);
-        // SAFETY: `self` keeps the descriptor open, and the kernel only copies `program` and the instructions, which
-        // both outlive the call.
-        match unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, option, pointer, length) } {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        }
+/// Installs the program for all sockets of this socket's port.
+#[expect(unsafe_code, reason = "neither socket2 nor rustix has this option")]
+fn steer(socket: &UdpSocket, workers: u8) -> io::Result<()> {
+    let mut instructions = program(workers);
+    let program = libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_mut_ptr() };
+    let (pointer, length) = ((&raw const program).cast(), size_of_val(&program) as libc::socklen_t);
+    let (socket, option) = (socket.as_raw_fd(), libc::SO_ATTACH_REUSEPORT_CBPF);
+    // SAFETY: the borrow keeps the descriptor open, and the kernel only copies `program` and the instructions, which
+    // both outlive the call.
+    match unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, option, pointer, length) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
     }
 }
 

@@ -2,19 +2,24 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use meshgate_identity::NodeName;
 use parking_lot::Mutex;
 use quinn::Connection;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::ConnectionName;
 use crate::class::{Class, IDLE_TICKS};
-use crate::endpoint::Underlay;
+use crate::endpoint::{CLOSE_NORMAL, Underlay};
 use crate::flow::Flows;
 use crate::liveness::{LivenessMonitor, SILENT_TICKS, SUSPECT_TICKS, probe};
 use crate::metrics::{PeerLabel, TunnelMetrics};
 use crate::principals::ProvenAccounts;
 use crate::window::Window;
+use crate::{ConnectionName, retire};
+
+/// How long the connection to a removed peer outlives its last stream, so that the last data still arrives.
+const LINGER: Duration = Duration::from_secs(60);
 
 /// One connection that this node dialled.
 pub(crate) struct Link {
@@ -35,6 +40,29 @@ pub(crate) struct Link {
     closed: AtomicBool,
     /// Whether the process at the other end has been replaced. The connection is then used only if there is no other.
     retired: Arc<AtomicBool>,
+    _dropped: DropGuard,
+}
+
+/// What a link shares with the task that reads its connection.
+#[derive(Clone, Default)]
+pub(crate) struct Reader {
+    flows: Flows,
+    retired: Arc<AtomicBool>,
+    dropped: CancellationToken,
+}
+
+impl Reader {
+    /// Reads datagrams and signals until the connection ends. Closes it some time after its link was dropped.
+    pub(crate) async fn run(self, connection: Connection) {
+        let abandoned = async {
+            self.dropped.cancelled().await;
+            tokio::time::sleep(LINGER).await;
+        };
+        tokio::select! {
+            _ = async { tokio::join!(self.flows.receive(&connection), retire::listen(&connection, &self.retired)) } => {}
+            () = abandoned => connection.close(CLOSE_NORMAL, b"unused"),
+        }
+    }
 }
 
 /// Counts one stream against a connection until it is dropped.
@@ -63,10 +91,9 @@ impl Link {
     pub(super) const TCP_RANK: u8 = 1;
 
     pub(super) fn new(
-        (connection, flows): (Connection, Flows),
+        (connection, Reader { flows, retired, dropped }): (Connection, Reader),
         (class, window): (Class, Window),
         below: Underlay,
-        retired: Arc<AtomicBool>,
     ) -> Self {
         Link {
             name: ConnectionName::of(&connection),
@@ -83,6 +110,7 @@ impl Link {
             idle_ticks: AtomicU32::new(0),
             closed: AtomicBool::new(false),
             retired,
+            _dropped: dropped.drop_guard(),
         }
     }
 
