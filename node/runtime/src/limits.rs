@@ -16,7 +16,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 pub const MAX_CONNECTIONS: usize = 16_384;
 
 /// The share of the memory limit for each client connection: an idle one with TLS, and what the kernel needs for it.
-const CONNECTION_BYTES: u64 = 32 * 1024;
+/// It is generous, so that idle connections alone do not make the peer shed requests.
+const CONNECTION_BYTES: u64 = 40 * 1024;
 
 /// The most concurrent UDP flows of listeners. Each flow uses a socket.
 pub const MAX_FLOWS: usize = 8_192;
@@ -148,7 +149,7 @@ mod tests {
     #[test]
     fn connections_are_limited_by_files_or_memory_whichever_is_scarcer() {
         let connections = |files, mib: u64| Limits::sized(files, DEFAULT_PORTS).within_memory(mib << 20).connections;
-        assert_eq!([128, 1_024, 4_096].map(|mib| connections(524_288, mib)), [MAX_CONNECTIONS, 32_768, 131_072]);
+        assert_eq!([128, 1_024, 4_096].map(|mib| connections(524_288, mib)), [MAX_CONNECTIONS, 26_214, 104_857]);
         assert_eq!(connections(1_024, 4_096), 576);
     }
 

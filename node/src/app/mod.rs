@@ -76,7 +76,9 @@ pub fn run_with(config: Config, options: RunOptions) -> anyhow::Result<()> {
     meshgate_runtime::telemetry::init_logs();
     // A reconciler has no work that it could shed.
     let memory = MemoryWatch::new(config.memory_limit_bytes).filter(|_| config.has(Role::Gateway));
-    meshgate_runtime::limits::init(memory.as_ref().map(MemoryWatch::limit));
+    // The cgroup's limit bounds the connections even if shedding is turned off.
+    let limit = memory.as_ref().map(MemoryWatch::limit).or_else(|| Some(MemoryWatch::new(None)?.limit()));
+    meshgate_runtime::limits::init(limit);
     // An error means that a provider is installed already, which is then the same one.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let control = tokio::runtime::Builder::new_multi_thread()

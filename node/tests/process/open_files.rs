@@ -105,9 +105,9 @@ fn client_and_idle_connections_are_limited_by_the_hard_limit() {
     assert!(peer.is_ready());
     pod.respond();
     assert_eq!(served(busy), 96);
-    // The worker and the tunnel share the 96 idle connections.
+    // The worker has two pools and the tunnel one. They share the 96 idle connections.
     let is_open = |stream: &&TcpStream| stream.set_nonblocking(true).is_ok() && stream.peek(&mut [0]).is_err();
-    peer.eventually("48 connections stay idle", || pod.accepted.lock().iter().filter(is_open).count() == 48);
+    peer.eventually("32 connections stay idle", || pod.accepted.lock().iter().filter(is_open).count() == 32);
 }
 
 /// Sends 100 requests on each of 10 HTTP/2 connections. Each request needs its own connection to the pod. Returns a
