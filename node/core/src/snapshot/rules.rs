@@ -297,7 +297,7 @@ impl Statement {
         }
     }
 
-    fn compile(&mut self, cache: &RegexCache) -> Result<(), String> {
+    pub(crate) fn compile(&mut self, cache: &RegexCache) -> Result<(), String> {
         if let Statement::Rewrite(Some(pattern), _)
         | Statement::If(Condition { test: Test::Matches(pattern), .. }, _)
         | Statement::Location(LocationMatch::Regex(pattern), _) = self

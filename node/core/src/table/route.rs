@@ -243,6 +243,11 @@ impl CompiledRule {
         };
         let filter = |filter: &Filter| match filter {
             Filter::Rules(rules) => rules.compiled(known.expressions).map(|rules| Filter::Rules(Arc::new(rules))),
+            Filter::ExternalAuth(auth) => {
+                let mut auth = auth.clone();
+                let compiled = auth.options.rules.iter_mut().try_for_each(|rule| rule.compile(known.expressions));
+                compiled.map(|()| Filter::ExternalAuth(auth))
+            }
             _ => Ok(filter.clone()),
         };
         Ok(CompiledRule {
