@@ -37,10 +37,11 @@ impl Table {
     }
 
     /// The client certificate that a Gateway presents to a backend with these settings. One that an Ingress names is
-    /// presented only by IngressClasses, so that other Gateways and mesh clients do not gain its rights.
+    /// presented only by IngressClasses, so that other Gateways and mesh clients do not gain its rights. A key
+    /// without a name presents none.
     pub fn certificate_for_backend(&self, gateway: &Key, tls: &BackendTls) -> Option<&Certificate> {
-        match tls.client_certificate.as_ref().filter(|_| gateway.kind == Kind::Gateway && gateway.namespace.is_empty())
-        {
+        let is_class = gateway.kind == Kind::Gateway && gateway.namespace.is_empty() && !gateway.name.is_empty();
+        match tls.client_certificate.as_ref().filter(|_| is_class) {
             Some(key) => self.certificate_by_key(key),
             None => self.client_certificate(gateway).map(|(_, certificate)| certificate),
         }

@@ -294,7 +294,8 @@ async fn only_an_ingress_class_presents_the_certificate_of_a_service_port() {
     secure(&mut resources, Some(tls.clone()));
     let (table, upstream) = (resources.table(2), UpstreamTls::new(Some(keys)));
     assert_eq!(table.certificates().count(), 1, "every peer fetches its key");
-    for (gateway, is_presented) in [(Key::new(Kind::Gateway, "", "nginx"), true), (gateway_key(), false)] {
+    let class = |name: &str| Key::new(Kind::Gateway, "", name);
+    for (gateway, is_presented) in [(class("nginx"), true), (class(""), false), (gateway_key(), false)] {
         let config = upstream.get(&table, &tls, &gateway).unwrap();
         let stream = tokio::net::TcpStream::connect(pod.address).await.unwrap();
         let mut stream =

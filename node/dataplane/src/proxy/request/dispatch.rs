@@ -103,6 +103,6 @@ fn with_tls<'a>(
     target: &'a BackendTarget,
     found: Destination<'a>,
 ) -> Result<(Option<ServiceTls<'a>>, Destination<'a>), LocalReply> {
-    let from = (&**routed.view, &routed.connection.gateway);
+    let from = (&**routed.view, &routed.connection.gateway, Some(routed.matched.route));
     Ok((upstream_tls(routed.local.context(), from, (target, found.tls.as_ref()))?, found))
 }

@@ -57,7 +57,11 @@ async fn fetch(
     let Some((backend, port)) = view.table.error_backend(matched.action) else {
         return send_local_reply(context, exchange, &local_reply::NO_ERROR_PAGE);
     };
-    let tls = match upstream_tls(context, (view, &connection.gateway), (&backend.target, port.tls.as_ref())) {
+    let tls = match upstream_tls(
+        context,
+        (view, &connection.gateway, Some(matched.route)),
+        (&backend.target, port.tls.as_ref()),
+    ) {
         Ok(tls) => tls,
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };

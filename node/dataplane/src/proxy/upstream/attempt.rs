@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use http::{request, response};
-use meshgate_core::snapshot::{AppProtocol, BackendTarget, Transport};
+use meshgate_core::snapshot::{AppProtocol, BackendTarget, Key, Transport};
 use meshgate_core::table::{Denial, Endpoint, Table};
 use meshgate_http::h1::Interim;
 use meshgate_http::relay::Upgraded;
@@ -118,6 +118,8 @@ pub struct ServiceTls<'a> {
     pub tls: Arc<UpstreamTlsConfig>,
     /// The backend.
     pub target: &'a BackendTarget,
+    /// What selects the client certificate, if not the connection's Gateway.
+    pub stand_in: Option<&'static Key>,
 }
 
 impl Sender<'_> {
@@ -240,7 +242,8 @@ impl Sender<'_> {
             secure: self.tls.as_ref().and_then(|secured| {
                 // Only the endpoints of a Service are on a node.
                 let BackendTarget::Service { service, port } = secured.target else { return None };
-                let (service, gateway) = (service.clone(), self.connection.gateway.clone());
+                let (service, gateway) =
+                    (service.clone(), secured.stand_in.unwrap_or(&self.connection.gateway).clone());
                 Some(Box::new(UpstreamTlsTarget { service, port: *port, gateway }))
             }),
             proxied: self.proxy_protocol.then_some(self.connection.dialled),

@@ -1,15 +1,18 @@
 //! Finds the endpoints and the TLS settings of a backend, inside or outside the cluster.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use meshgate_core::snapshot::{BackendTarget, BackendTls, Key};
+use meshgate_core::snapshot::{BackendTarget, BackendTls, Key, Kind};
 use meshgate_core::table::{ServicePort, Table};
 
 use super::attempt::ServiceTls;
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::view::View;
+
+/// A Gateway that presents no client certificate, neither here nor on the peer of the pod's node.
+static ANONYMOUS: LazyLock<Key> = LazyLock::new(|| Key::new(Kind::Gateway, "", ""));
 
 /// The port of a backend, with its endpoints.
 pub(crate) enum Destination<'t> {
@@ -47,13 +50,43 @@ impl Deref for Destination<'_> {
 }
 
 /// The TLS configuration for a Gateway's requests to a port, or `None` for plain text. Fails if TLS is required but
-/// unusable.
+/// unusable. `route` is `None` for a subrequest.
 pub(crate) fn upstream_tls<'a>(
     context: &ProxyContext,
-    (view, gateway): (&View, &Key),
+    (view, gateway, route): (&View, &Key, Option<&Key>),
     (target, tls): (&'a BackendTarget, Option<&Arc<BackendTls>>),
 ) -> Result<Option<ServiceTls<'a>>, LocalReply> {
     let Some(tls) = tls else { return Ok(None) };
+    let stand_in = stand_in(gateway, route, target);
+    let gateway = stand_in.unwrap_or(gateway);
     let tls = view.tls_config(&context.upstream_tls, gateway, tls).ok_or(local_reply::BACKEND_UNTRUSTED)?;
-    Ok(Some(ServiceTls { tls, target }))
+    Ok(Some(ServiceTls { tls, target, stand_in }))
+}
+
+/// What replaces an IngressClass that must not present the certificate of `proxy-ssl-secret`. Only a route in the
+/// Service's namespace has that certificate's rights.
+fn stand_in(gateway: &Key, route: Option<&Key>, target: &BackendTarget) -> Option<&'static Key> {
+    let service = match target {
+        BackendTarget::Service { service, .. } => Some(service),
+        BackendTarget::External(target) => target.service.as_ref(),
+        BackendTarget::Invalid { .. } => None,
+    };
+    let is_own = || route.zip(service).is_some_and(|(route, service)| route.namespace == service.namespace);
+    (gateway.namespace.is_empty() && !is_own()).then(|| &*ANONYMOUS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_route_in_the_namespace_of_the_service_uses_its_certificate() {
+        let web = BackendTarget::Service { service: Key::new(Kind::Service, "a", "web"), port: 443 };
+        let class = Key::new(Kind::Gateway, "", "nginx");
+        let [own, other] = ["a", "b"].map(|namespace| Key::new(Kind::Ingress, namespace, "app"));
+        assert_eq!(stand_in(&class, Some(&own), &web), None);
+        assert_eq!(stand_in(&class, Some(&other), &web), Some(&*ANONYMOUS));
+        assert_eq!(stand_in(&class, None, &web), Some(&*ANONYMOUS));
+        assert_eq!(stand_in(&Key::new(Kind::Gateway, "b", "edge"), None, &web), None, "a Gateway keeps its own");
+    }
 }

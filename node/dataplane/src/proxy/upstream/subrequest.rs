@@ -65,7 +65,7 @@ impl Subrequest {
         let port = &*found;
         let unverified = (needs_tls && port.tls.is_none()).then(|| &*UNVERIFIED);
         let tls = port.tls.as_ref().or(unverified);
-        let secure = upstream_tls(local.context(), (&self.view, &connection.gateway), (&self.target, tls));
+        let secure = upstream_tls(local.context(), (&self.view, &connection.gateway, None), (&self.target, tls));
         let secure = secure.map_err(|_| "invalid")?;
         // Interim responses are dropped.
         let (app, proxied) = (port.spoken(self.rpc), port.proxy_protocol);
