@@ -202,3 +202,10 @@ fn origins_are_those_that_ingress_nginx_allows() {
     assert_eq!(["https://a.b.example", "capacitor://localhost", "null"].map(allows), [true; 3]);
     assert_eq!(["https://x.a.b.example", "https://b.example", "http://c.example"].map(allows), [false; 3]);
 }
+
+#[test]
+fn an_unusable_client_certificate_does_not_close_a_path_without_verification() {
+    for secret in ["shop/missing", "vault/client"] {
+        assert!(compiled(&[("backend-protocol", "HTTPS"), ("proxy-ssl-secret", secret)], &[]).is_some(), "{secret}");
+    }
+}

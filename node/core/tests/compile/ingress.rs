@@ -347,6 +347,9 @@ fn a_client_certificate_for_pods_is_published_while_it_is_presented() {
     world.apply(vec![put(secret("ns/client"))]);
     assert_eq!((presented(&world), world.findings()), (Some(Key::new(Kind::Certificate, "ns", "client")), vec![]));
     assert!(world.get(Kind::Certificate, "ns/client").is_some());
+    let grpc = with_ingress(ingress("ns/j", None, &["b.com / web:80"]), |it| it.options.app = Some(AppProtocol::H2c));
+    world.apply(vec![put(born(presents("ns/i", "a.com / web:80", Some("client")), 1)), put(born(grpc, 2))]);
+    assert_eq!(presented(&world), None, "the older Ingress keeps TLS, without its certificate");
     world.apply(vec![put(presents("ns/j", "b.com / web:80", None))]);
     assert_eq!(presented(&world), None, "another Ingress does not gain its rights");
     world.apply(vec![put(presents("ns/i", "a.com / web:80", None))]);

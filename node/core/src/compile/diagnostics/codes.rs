@@ -210,7 +210,7 @@ codes! {
     /// A `server-alias` is a host in the rules of another Ingress, which keeps it. Remove the alias.
     ALIAS_TAKEN = "MG0411", Warning;
     /// Ingresses declare different upstream TLS settings for one Service port. One that verifies certificates wins,
-    /// then one without a client certificate, then the oldest. Give all of them the same
+    /// otherwise the oldest. A client certificate is presented only if all name it. Give all of them the same
     /// `backend-protocol` and `proxy-ssl-*` annotations.
     BACKEND_TLS_DIFFERS = "MG0412", Warning;
     /// Another Ingress restricts a whole host. That never applies to Ingresses in other namespaces, so repeat the

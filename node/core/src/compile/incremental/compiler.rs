@@ -274,7 +274,7 @@ impl Compiler {
         let MeshFeatures { captures, .. } = self.mesh_features;
         let key = Key { kind, namespace: name.namespace.clone(), name: name.name.clone() };
         let policies = &self.world.policies;
-        let spoken = |port: &ServicePort| (policies.app(&key, port), policies.of(&key, port).cloned());
+        let spoken = |port: &ServicePort| (policies.app(&key, port), policies.of(&key, port));
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
         let resource = object.and_then(|object| match &object.spec {
             Spec::Service(service) => Some(convert::service(service, spoken)),

@@ -354,7 +354,7 @@ impl<'a> IngressRuleCompiler<'a> {
         if self.world.policies.is_overruled(&key(self.meta), service, declared) {
             let message = format!(
                 "another Ingress overrides the TLS settings for port {port} of {service} (one that verifies \
-                 certificates wins, then one without a client certificate, then the oldest); \
+                 certificates wins, otherwise the oldest; a client certificate is presented only if all name it); \
                  give all of them the same proxy-ssl annotations"
             );
             self.unit.findings.push(codes::BACKEND_TLS_DIFFERS.at(&self.meta.object, below, message));

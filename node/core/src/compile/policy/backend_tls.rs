@@ -53,15 +53,13 @@ struct IngressPortSettings {
     settings: UpstreamSettings,
 }
 
-/// Ingresses that verify certificates rank first, so that no other Ingress can turn verification off. Next come those
-/// without a client certificate, so that they do not gain its rights. Then the oldest wins.
-type Rank = (bool, bool, RouteCandidate);
+/// Ingresses that verify certificates rank first, so that no other Ingress can turn verification off. Then the oldest wins.
+type Rank = (bool, RouteCandidate);
 
 impl IngressPortSettings {
     fn rank(&self) -> Rank {
         let tls = self.settings.tls.as_ref();
-        let presents = tls.is_some_and(|tls| tls.client_certificate.is_some());
-        (tls.is_none_or(|tls| tls.authorities == Authorities::Anybody), presents, self.by.clone())
+        (tls.is_none_or(|tls| tls.authorities == Authorities::Anybody), self.by.clone())
     }
 
     fn bundles(&self) -> impl Iterator<Item = &Key> {
@@ -86,9 +84,17 @@ impl Ports {
         self.sections.get(&Some(port.name.clone())).or_else(|| self.sections.get(&None))
     }
 
-    fn ingress_winner(&self, port: &ServicePort) -> Option<&UpstreamSettings> {
+    /// The winning settings. They have a client certificate only if all Ingresses name it, so that none gains its rights.
+    fn ingress_winner(&self, port: &ServicePort) -> Option<UpstreamSettings> {
         let firsts = names(port).into_iter().filter_map(|name| self.from_ingresses.get(&name)?.first_key_value());
-        firsts.min_by_key(|(rank, _)| *rank).map(|(_, spoken)| spoken)
+        let mut winner = firsts.min_by_key(|(rank, _)| *rank)?.1.clone();
+        if let Some(tls) = &mut winner.tls {
+            let ranked = names(port).into_iter().filter_map(|name| self.from_ingresses.get(&name));
+            let mut named =
+                ranked.flat_map(BTreeMap::values).map(|said| said.tls.as_ref()?.client_certificate.as_ref());
+            tls.client_certificate = tls.client_certificate.take().filter(|key| named.all(|other| other == Some(key)));
+        }
+        Some(winner)
     }
 }
 
@@ -156,9 +162,9 @@ impl BackendPolicies {
     }
 
     /// Returns the TLS settings of a Service port, or `None` for plaintext.
-    pub(crate) fn of(&self, service: &Key, port: &ServicePort) -> Option<&BackendTls> {
+    pub(crate) fn of(&self, service: &Key, port: &ServicePort) -> Option<BackendTls> {
         let ports = self.services.get(service)?;
-        ports.section(port).or_else(|| ports.ingress_winner(port)?.tls.as_ref())
+        ports.section(port).cloned().or_else(|| ports.ingress_winner(port)?.tls)
     }
 
     /// Returns the protocol of a Service port. Its own `appProtocol` overrides Ingress annotations.
@@ -175,9 +181,9 @@ impl BackendPolicies {
         let Some(ports) = self.services.get(service).filter(|ports| ports.section(port).is_none()) else {
             return false;
         };
-        let holds = ports.ingress_winner(port).map(|spoken| &spoken.tls);
+        let holds = ports.ingress_winner(port).map(|spoken| spoken.tls);
         let mut own = self.by_ingress.get(by).into_iter().flatten().filter(|said| said.service == *service);
-        own.any(|said| Some(&said.settings.tls) != holds && names(port).contains(&said.port))
+        own.any(|said| Some(&said.settings.tls) != holds.as_ref() && names(port).contains(&said.port))
     }
 
     /// Returns the Services whose settings differ from those in `before`.
@@ -286,7 +292,7 @@ impl BackendPolicies {
     /// Returns the winning Ingress settings for each port of a Service.
     fn effective_settings(&self, objects: &Objects, service: &Key) -> Vec<Option<UpstreamSettings>> {
         let ports = objects.service(&service.namespace, &service.name).into_iter().flat_map(|(_, found)| &found.ports);
-        ports.map(|port| self.services.get(service)?.ingress_winner(port).cloned()).collect()
+        ports.map(|port| self.services.get(service)?.ingress_winner(port)).collect()
     }
 
     /// Replaces the settings that an Ingress declares.

@@ -47,7 +47,7 @@ impl ExternalName<'_> {
         let number = mapped.find(|(from, _)| *from == port.port).map_or(port.port, |(_, to)| *to);
         let mut target = ExternalTarget {
             app: self.world.policies.app(&self.key, &port),
-            tls: self.world.policies.of(&self.key, &port).cloned(),
+            tls: self.world.policies.of(&self.key, &port),
             proxy_protocol: self.service.proxy_protocol,
             service: Some(self.key.clone()),
             ..ExternalTarget::new(host, number, access)
