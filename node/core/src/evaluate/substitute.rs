@@ -157,6 +157,23 @@ impl Substituter {
                 self.pairs.remove(index);
             }
         }
+        // Buffers count a frame by its length, so it must not hold much more.
+        if output.len() < output.capacity() / 2 {
+            output.shrink_to_fit();
+        }
         (output, input.len() - rest.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_output_holds_little_memory() {
+        let mut substituter = Substituter::new(vec![(b"a".to_vec(), b"b".to_vec())], true);
+        let (output, used) = substituter.edit(&vec![b'a'; SLICE]);
+        assert_eq!((output.as_slice(), used), (&b"b"[..], 1));
+        assert!(output.capacity() < 64);
     }
 }
