@@ -209,3 +209,15 @@ fn an_unusable_client_certificate_does_not_close_a_path_without_verification() {
         assert!(compiled(&[("backend-protocol", "HTTPS"), ("proxy-ssl-secret", secret)], &[]).is_some(), "{secret}");
     }
 }
+
+#[test]
+fn a_grant_makes_a_name_with_a_cluster_domain_a_service() {
+    let from = json!({"group": "networking.k8s.io", "kind": "Ingress", "namespace": "shop"});
+    let spec = json!({"from": [from], "to": [{"group": "", "kind": "Service"}]});
+    let mut grant = object("ReferenceGrant", "sso/g", "spec", spec);
+    grant["apiVersion"] = json!("gateway.networking.k8s.io/v1beta1");
+    let all = [object("Service", "sso/auth", "spec", json!({"ports": [{"port": 80}]})), grant];
+    let target = |url: &str| auth(&[("auth-url", url)], &all).target.unwrap();
+    assert!(matches!(target("http://auth.sso.svc.cluster.lan/"), BackendTarget::Service { .. }));
+    assert!(matches!(target("http://auth.sso/"), BackendTarget::External(_)));
+}

@@ -6,7 +6,7 @@ use crate::compile::Finding;
 use crate::compile::codes::{self, Code};
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::IngressEntry;
-use crate::compile::objects::grants::may_use;
+use crate::compile::objects::grants::{may_use, permitted};
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::world::World;
 use crate::filter::{auth_header, auth_template};
@@ -94,8 +94,10 @@ impl Resolver<'_> {
     /// able to take over `https://example.com` by creating a Service.
     fn means_service(&self, service: &BackendRef, host: &AuthHost) -> bool {
         let namespace = self.namespace_of(service);
-        let is_trusted = self.is_shared(service) || !self.auth.is_global && namespace == self.namespace;
         let has_domain = host.name.split('.').count() > 2;
+        let (from, to) = ((ObjectKind::Ingress, self.namespace), (ObjectKind::Service, namespace, &*service.name));
+        let may_refer = namespace == self.namespace || has_domain && permitted(&self.world.objects, from, to);
+        let is_trusted = self.is_shared(service) || !self.auth.is_global && may_refer;
         is_trusted && (!has_domain || self.world.objects.service(namespace, &service.name).is_some())
     }
 
