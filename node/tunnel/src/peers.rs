@@ -272,9 +272,7 @@ impl Peer {
         let mut keep: Vec<Arc<Link>> =
             links.iter().filter(|link| link.tick(&self.node, metrics, watched)).cloned().collect();
         let silent_now = silent(&keep);
-        if self.role.is_main() {
-            self.measure_distance(&keep);
-        }
+        self.measure_distance(&keep);
         let is_lost = |link: &Arc<Link>| !link.is_retired() && !keep.iter().any(|kept| Arc::ptr_eq(kept, link));
         if silent_now || links.iter().any(is_lost) {
             self.retire_workers();

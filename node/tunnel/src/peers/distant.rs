@@ -18,16 +18,24 @@ const MAX_LARGE_LINKS: usize = 4;
 const GROW_AT: usize = LARGE_STREAMS / 4 * 3;
 
 impl Peer {
-    /// Decides whether the peer is distant. It takes the shortest round trip ever seen, which load does not lengthen.
+    /// Records the shortest round trip, which load does not lengthen. All shards take part, because a connection without
+    /// streams has hardly any samples beyond its handshake.
     pub(super) fn measure_distance(&self, links: &[Arc<Link>]) {
         let by_udp = links.iter().filter(|link| link.underlay == Underlay::Udp && link.usable());
-        let shortest = by_udp.map(|link| link.connection.min_rtt()).min();
-        self.path.distant.store(shortest.is_some_and(|rtt| rtt >= DISTANT), Ordering::Relaxed);
+        let Some(shortest) = by_udp.map(|link| link.connection.min_rtt()).min() else { return };
+        let micros = u64::try_from(shortest.as_micros()).unwrap_or(u64::MAX).max(1);
+        let shorter = |known| (known == 0 || micros < known).then_some(micros);
+        // An error means that a shorter one is known.
+        let _ = self.path.shortest_round_trip.fetch_update(Ordering::Relaxed, Ordering::Relaxed, shorter);
+    }
+
+    fn is_distant(&self) -> bool {
+        Duration::from_micros(self.path.shortest_round_trip.load(Ordering::Relaxed)) >= DISTANT
     }
 
     /// The window that new streams of a class should get. UDP flows send datagrams, which have no flow control.
     pub(super) fn best_window(&self, class: Class) -> Window {
-        if class != Class::Udp && self.path.distant.load(Ordering::Relaxed) { Window::Large } else { Window::Small }
+        if class != Class::Udp && self.is_distant() { Window::Large } else { Window::Small }
     }
 
     /// The window of the next UDP connection of a class, if one is needed.

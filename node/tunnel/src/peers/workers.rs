@@ -1,7 +1,7 @@
 //! The pools that worker threads have for a peer, and what they learn from the main shard's pool.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use meshgate_identity::NodeName;
@@ -11,13 +11,13 @@ use super::{LATE_TICKS, Link, Peer};
 /// The most worker threads with a shard. Further ones share those shards.
 pub(crate) const MAX_SHARDS: usize = 32;
 
-/// What the main shard knows about the network path to a peer.
+/// What the shards know about the network path to a peer.
 #[derive(Default)]
 pub(super) struct Path {
     /// Whether the peer responds over UDP.
     healthy: AtomicBool,
-    /// Whether the round-trip time calls for large windows.
-    pub distant: AtomicBool,
+    /// The shortest round trip that any shard has seen, in microseconds, or 0 before the first.
+    pub shortest_round_trip: AtomicU64,
 }
 
 /// Whose pool it is.
