@@ -4,7 +4,7 @@
 mod tunnel_nodes;
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeIdentity, NodeName};
