@@ -15,13 +15,12 @@ use meshgate_runtime::handover::Handover;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     AckFrequencyConfig, AsyncUdpSocket, ClientConfig, Endpoint, EndpointConfig, MtuDiscoveryConfig, ServerConfig,
-    TransportConfig, VarInt,
+    TokioRuntime, TransportConfig, VarInt,
 };
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{TunnelConfig, TunnelError};
 use crate::cid_filter::{ConnectionIds, FilteredSocket};
-use crate::quic_runtime::QuicRuntime;
 use crate::shared_socket::shared_group_socket;
 use crate::window::{CONNECTION_WINDOW, MAX_STREAMS, Window};
 
@@ -132,7 +131,7 @@ pub(super) fn endpoint_on(
     let mut endpoint = EndpointConfig::new(Arc::new(key));
     endpoint.cid_generator(move || Box::new(ids));
     endpoint.max_udp_payload_size(MAX_MTU).map_err(|error| TunnelError::Config(error.to_string()))?;
-    let endpoint = Endpoint::new_with_abstract_socket(endpoint, server, socket, Arc::new(QuicRuntime))
+    let endpoint = Endpoint::new_with_abstract_socket(endpoint, server, socket, Arc::new(TokioRuntime))
         .map_err(|error| TunnelError::Config(error.to_string()))?;
     Ok((endpoint, gso))
 }

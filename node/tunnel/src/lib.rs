@@ -15,7 +15,7 @@
 //! - Threads: `runner`, `worker`, `shard` and `shared`.
 //! - Connections: `peers`, `class`, `window`, `dialler`, `liveness`, `retire` and `gossip`.
 //! - Wire format: `header`, `frame`, `codec`, `raw` and `flow`.
-//! - Sockets: `endpoint`, `steering`, `cid_filter`, `shared_socket`, `udp`, `quic_runtime` and `tcp` (the fallback).
+//! - Sockets: `endpoint`, `steering`, `cid_filter`, `shared_socket`, `udp` and `tcp` (the fallback).
 
 mod cid_filter;
 mod class;
@@ -39,7 +39,6 @@ mod open;
 mod peers;
 mod principals;
 mod prove;
-mod quic_runtime;
 mod raw;
 mod retire;
 mod runner;

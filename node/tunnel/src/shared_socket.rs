@@ -11,9 +11,9 @@ use std::task::{Context, Poll, ready};
 
 use meshgate_runtime::handover::{Datagrams, Forwarded, Handover};
 use quinn::udp::{RecvMeta, Transmit};
-use quinn::{AsyncUdpSocket, Runtime as _, UdpPoller};
+use quinn::{AsyncUdpSocket, UdpPoller};
 
-use super::quic_runtime::QuicRuntime;
+use super::udp::BatchingSocket;
 
 /// Registers a listening QUIC socket with the current runtime. The endpoint on it must start its connection IDs with
 /// [`Handover::generation`].
@@ -31,7 +31,7 @@ pub(super) fn shared_group_socket(
     handover: &Handover,
 ) -> io::Result<Arc<dyn AsyncUdpSocket>> {
     let datagrams = handover.group_datagrams(socket.local_addr()?, position);
-    let socket = QuicRuntime.wrap_udp_socket(socket)?;
+    let socket: Arc<dyn AsyncUdpSocket> = BatchingSocket::new(socket)?;
     Ok(match datagrams {
         Some(datagrams) => Arc::new(SharedSocket { socket, datagrams }),
         None => socket,

@@ -1,38 +1,29 @@
-//! A UDP socket for quinn that makes fewer system calls than quinn's own.
+//! Joins quinn's batches of packets into fewer, larger sends.
 //!
-//! - quinn hands over at most ten packets at a time, which is 14 KB with an MTU of 1,500. Consecutive batches are joined,
-//!   up to the 64 KB that segmentation offload takes. The receiver then reads them in one piece too.
-//! - A read that fills only some buffers has emptied the queue, so no further read is needed to find that out.
+//! quinn hands over at most ten packets at a time, which is 14 KB with an MTU of 1,500. Segmentation offload takes 64 KB,
+//! and the receiver then reads them in one piece too.
 
+use std::future::poll_fn;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
-use futures_util::future::BoxFuture;
 use meshgate_runtime::coop;
 use parking_lot::Mutex;
-use quinn::udp::{EcnCodepoint, RecvMeta, Transmit, UdpSocketState};
-use quinn::{AsyncUdpSocket, UdpPoller};
-use tokio::io::Interest;
+use quinn::udp::{EcnCodepoint, RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, Runtime as _, TokioRuntime, UdpPoller};
 
 /// The most bytes in one send: what fits in an IPv6 packet.
 const MAX_BYTES: usize = 65_000;
 /// The most packets that quinn hands over at a time. With fewer, it has nothing more to send.
 const FULL_BATCH: usize = 10;
 
-/// TEMPORARY
-pub(crate) fn off(bit: u32) -> bool {
-    static OFF: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
-    OFF.get_or_init(|| std::env::var("MESHGATE_OFF").ok().and_then(|v| v.parse().ok()).unwrap_or(0)) & bit != 0
-}
-
 /// A socket that is registered with the current runtime.
 #[derive(Debug)]
 pub(super) struct BatchingSocket {
-    io: tokio::net::UdpSocket,
-    state: UdpSocketState,
+    socket: Arc<dyn AsyncUdpSocket>,
     held: Mutex<Held>,
     this: Weak<BatchingSocket>,
 }
@@ -58,18 +49,14 @@ struct Envelope {
 
 impl BatchingSocket {
     pub(super) fn new(socket: UdpSocket) -> io::Result<Arc<Self>> {
-        let (state, io) = (UdpSocketState::new((&socket).into())?, tokio::net::UdpSocket::from_std(socket)?);
-        Ok(Arc::new_cyclic(|this| BatchingSocket { io, state, held: Mutex::default(), this: this.clone() }))
-    }
-
-    fn send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.io.try_io(Interest::WRITABLE, || self.state.send((&self.io).into(), transmit))
+        let socket = TokioRuntime.wrap_udp_socket(socket)?;
+        Ok(Arc::new_cyclic(|this| BatchingSocket { socket, held: Mutex::default(), this: this.clone() }))
     }
 
     /// Sends the held packets. They stay held if the socket is full.
     fn flush(&self, held: &mut Held) -> io::Result<()> {
         if let Some(Envelope { destination, ecn, src_ip, segment_size }) = held.envelope {
-            self.send(&Transmit {
+            self.socket.try_send(&Transmit {
                 destination,
                 ecn,
                 src_ip,
@@ -93,7 +80,8 @@ impl BatchingSocket {
                     return;
                 }
             }
-            if self.io.writable().await.is_err() {
+            let mut poller = Arc::clone(&self).create_io_poller();
+            if poll_fn(|cx| poller.as_mut().poll_writable(cx)).await.is_err() {
                 return;
             }
         }
@@ -101,13 +89,13 @@ impl BatchingSocket {
 
     /// Whether `more` bytes fit in the send that has `held` bytes.
     fn fits(&self, held: usize, more: usize, segment_size: usize) -> bool {
-        held + more <= MAX_BYTES.min(segment_size * self.state.max_gso_segments())
+        held + more <= MAX_BYTES.min(segment_size * self.socket.max_transmit_segments())
     }
 }
 
 impl AsyncUdpSocket for BatchingSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Writable { socket: self, waiting: Mutex::new(None) })
+        Arc::clone(&self.socket).create_io_poller()
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -121,11 +109,10 @@ impl AsyncUdpSocket for BatchingSocket {
         if !joins {
             self.flush(&mut held)?;
         }
-        let expects_more = !off(1)
-            && contents.len() == FULL_BATCH * segment_size
+        let expects_more = contents.len() == FULL_BATCH * segment_size
             && self.fits(held.packets.len(), 2 * contents.len(), segment_size);
         if !joins && !expects_more {
-            return self.send(transmit);
+            return self.socket.try_send(transmit);
         }
         held.packets.extend_from_slice(contents);
         held.envelope = Some(envelope);
@@ -144,64 +131,23 @@ impl AsyncUdpSocket for BatchingSocket {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        loop {
-            ready!(self.io.poll_recv_ready(cx))?;
-            let mut count = 0;
-            // As in quinn's socket, an error concerns one packet and must not end the endpoint.
-            let _ = self.io.try_io(Interest::READABLE, || {
-                count = self.state.recv((&self.io).into(), buffers, meta)?;
-                // This tells tokio to wait for the next packet.
-                if count < buffers.len() && !off(2) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
-            });
-            if count > 0 {
-                return Poll::Ready(Ok(count));
-            }
-        }
+        self.socket.poll_recv(cx, buffers, meta)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.io.local_addr()
+        self.socket.local_addr()
     }
 
     fn max_transmit_segments(&self) -> usize {
-        self.state.max_gso_segments()
+        self.socket.max_transmit_segments()
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.state.gro_segments()
+        self.socket.max_receive_segments()
     }
 
     fn may_fragment(&self) -> bool {
-        self.state.may_fragment()
-    }
-}
-
-/// Lets one connection wait until the socket has room.
-struct Writable {
-    socket: Arc<BatchingSocket>,
-    /// The mutex only makes the future `Sync`.
-    waiting: Mutex<Option<BoxFuture<'static, io::Result<()>>>>,
-}
-
-impl std::fmt::Debug for Writable {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Writable").finish_non_exhaustive()
-    }
-}
-
-impl UdpPoller for Writable {
-    fn poll_writable(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Writable { socket, waiting } = self.get_mut();
-        let waiting = waiting.get_mut();
-        if socket.io.try_io(Interest::WRITABLE, || Ok(())).is_ok() {
-            *waiting = None;
-            return Poll::Ready(Ok(()));
-        }
-        let socket = Arc::clone(socket);
-        let wait = waiting.get_or_insert_with(|| Box::pin(async move { socket.io.writable().await }));
-        let result = ready!(wait.as_mut().poll(cx));
-        *waiting = None;
-        Poll::Ready(result)
+        self.socket.may_fragment()
     }
 }
 
@@ -219,7 +165,8 @@ mod tests {
             receiver.set_nonblocking(true).unwrap();
             tokio::net::UdpSocket::from_std(receiver).unwrap()
         });
-        socket.io.writable().await.unwrap();
+        let mut poller = Arc::clone(&socket).create_io_poller();
+        poll_fn(|cx| poller.as_mut().poll_writable(cx)).await.unwrap();
         // The receiver, the size of a packet, and the bytes of the batch. The last batch is left waiting for more.
         let batches = [(0, 100, 1000), (0, 100, 1000), (0, 100, 250), (0, 100, 1000), (1, 100, 1000), (1, 80, 800)];
         let mut expected = Vec::new();
