@@ -193,7 +193,7 @@ pub struct Peer {
     pub leader: bool,
     /// `gateway`, `reconciler`
     pub roles: Vec<String>,
-    /// The tunnel to it; `null` for the queried peer.
+    /// The tunnel to it; `null` for the queried peer and for a peer without a connection.
     pub tunnel: Option<Tunnel>,
     /// Expiry time of its certificate.
     pub certificate_not_after: Option<Timestamp>,

@@ -4,10 +4,9 @@
 //! On a shared connection quinn sends datagrams before any stream, so a UDP flood would starve requests. Stream
 //! priorities would only change which streams starve.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-/// Idle ticks (one minute) after which a connection is closed. The main shard's best HTTP connection stays
-/// open.
+/// Idle ticks (one minute) after which a connection is closed, unless it is the one that shows whether a peer is alive.
 pub(super) const IDLE_TICKS: u32 = 240;
 
 /// The kind of traffic that a connection carries. Only the dialling side knows it.
@@ -27,15 +26,21 @@ impl Class {
 }
 
 /// Tracks which classes need a connection to a peer: those that were used within the last [`IDLE_TICKS`].
+#[derive(Default)]
 pub(super) struct Demand {
     left: [AtomicU32; Class::ALL.len()],
-    /// HTTP always needs one, because on the main shard its connection also shows whether the peer is alive.
-    always_http: bool,
+    /// HTTP needs one even without streams, because its connection shows whether the peer is alive.
+    watched: AtomicBool,
 }
 
 impl Demand {
-    pub(super) fn new(always_http: bool) -> Self {
-        Demand { left: Default::default(), always_http }
+    pub(super) fn is_watched(&self) -> bool {
+        self.watched.load(Ordering::Relaxed)
+    }
+
+    /// Returns the previous value.
+    pub(super) fn set_watched(&self, watched: bool) -> bool {
+        self.watched.swap(watched, Ordering::Relaxed)
     }
 
     pub(super) fn record(&self, class: Class) {
@@ -56,7 +61,8 @@ impl Demand {
     }
 
     pub(super) fn classes(&self) -> impl Iterator<Item = Class> {
-        Class::ALL.into_iter().filter(|class| *class == Class::Http && self.always_http || self.was_used(*class))
+        let watched = self.is_watched();
+        Class::ALL.into_iter().filter(move |class| *class == Class::Http && watched || self.was_used(*class))
     }
 
     pub(super) fn tick(&self) {

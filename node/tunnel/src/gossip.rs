@@ -30,9 +30,8 @@ const QUEUE: usize = 256;
 const PEER_QUEUE: usize = 16;
 /// Maximum addresses with a gossip connection at a time.
 const MAX_ADDRESSES: usize = 2048;
-/// Idle timeout of a gossip connection. In a large cluster a peer is picked rarely, and a handshake costs as much as
-/// minutes of keep-alives.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// Idle timeout of a gossip connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Delay before an unreachable address is dialled again.
 const RETRY: Duration = Duration::from_millis(200);
 /// Head start of UDP before TCP is dialled in parallel.

@@ -28,6 +28,8 @@ pub(super) use link::{Link, Reader, Slot};
 pub(super) use workers::{MAX_SHARDS, spread};
 use workers::{Path, Role};
 
+/// With at most this many peers, each is watched. With more, only those in use are, and the others have no connection.
+const WATCH_ALL: usize = 16;
 /// Head start of a UDP dial, in ticks, before TCP is dialled in parallel.
 const LATE_TICKS: u32 = 2;
 /// Maximum connections of one class to one peer, enough for 4,096 concurrent streams.
@@ -111,7 +113,24 @@ impl Peers {
             metrics.forget(&node.0);
         }
         self.all.store(Arc::new(new));
+        self.watch(metrics);
         self.replaced.send_modify(|count| *count += 1);
+    }
+
+    /// Decides which peers need a connection that shows whether they are alive.
+    pub(super) fn watch(&self, metrics: &TunnelMetrics) {
+        let all = self.all.load();
+        for peer in all.values() {
+            let watched = all.len() <= WATCH_ALL || peer.is_in_use();
+            if peer.demand.set_watched(watched) && !watched {
+                metrics.forget(&peer.node.0);
+            }
+            if !watched {
+                // No dial will correct an old failure, which would then fail the next request.
+                peer.udp.forget_failures();
+                peer.tcp.forget_failures();
+            }
+        }
     }
 }
 
@@ -122,7 +141,7 @@ impl Peer {
             address,
             links: ArcSwap::default(),
             dialled: watch::channel(0).0,
-            demand: Demand::new(role.is_main()),
+            demand: Demand::default(),
             udp: Dialling::default(),
             tcp: Dialling::default(),
             on_tcp: AtomicBool::new(false),
@@ -227,7 +246,7 @@ impl Peer {
                 let mut links = Vec::clone(&self.links.load());
                 links.push(link);
                 self.links.store(Arc::new(links));
-                dialling.backoff.store(Arc::default());
+                dialling.forget_failures();
             }
             Err(error) => dialling.failed(error),
         }
@@ -257,15 +276,15 @@ impl Peer {
         }
     }
 
-    /// Checks every connection, and removes those that are closed or idle. With `watched`, those without streams are
-    /// probed too.
-    pub(super) fn tick(&self, metrics: &TunnelMetrics, watched: bool) {
+    /// Checks every connection, and removes those that are closed or idle.
+    pub(super) fn tick(&self, metrics: &TunnelMetrics) {
+        let watched = self.is_watched();
         self.demand.tick();
         self.udp.tick();
         self.tcp.tick();
         let links = self.links.load_full();
         // Dial the successor of a replaced process now, or the next stream would still go to the old one.
-        let replaced = links.iter().filter(|link| self.role.is_main() && link.is_retired());
+        let replaced = links.iter().filter(|link| watched && link.is_retired());
         replaced.for_each(|link| self.demand.record(link.class));
         let silent = |links: &[Arc<Link>]| !links.is_empty() && links.iter().all(|link| !link.usable());
         let silent_before = silent(&links);
@@ -330,6 +349,12 @@ impl Peer {
 impl Dialling {
     fn failures(&self) -> u32 {
         self.backoff.load().failures
+    }
+
+    fn forget_failures(&self) {
+        if self.failures() > 0 {
+            self.backoff.store(Arc::default());
+        }
     }
 
     fn backing_off(&self) -> bool {

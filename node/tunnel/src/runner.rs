@@ -1,4 +1,4 @@
-//! The event loop of the tunnel's own thread: binds the sockets, keeps a connection to every peer, checks liveness,
+//! The event loop of the tunnel's own thread: binds the sockets, keeps connections to peers, checks liveness,
 //! carries gossip and runs the TCP fallback.
 
 use std::net::{SocketAddr, UdpSocket};
@@ -177,7 +177,7 @@ impl TunnelRunner {
     }
 }
 
-/// Keeps a connection to every peer, so that requests find one, and checks them. Never returns.
+/// Keeps a connection to every watched peer, so that requests find one, and checks them. Never returns.
 async fn keep_connections(shared: &Arc<Shared>, dialler: &Dialler, mut dials: mpsc::Receiver<DialRequest>) {
     let config = &dialler.config;
     let (mut directory, mut directory_open) = (config.peers.clone(), true);

@@ -1,8 +1,8 @@
 //! Decides which thread's connections a stream uses.
 //!
 //! A shard is the set of outgoing connections that one thread drives. The tunnel's own thread has the main shard, with a
-//! connection to every peer. Each worker thread dials its own connections when its first stream needs them. A stream
-//! leaves its thread's shard in three cases:
+//! connection to every peer in use. Each worker thread dials its own connections when its first stream needs them. A
+//! stream leaves its thread's shard in three cases:
 //!
 //! - The shard has its share of [`MAX_PAIRS`]. The stream then uses the one shard that is assigned to its peer.
 //! - UDP to the peer is in doubt, or the worker's dial fails. The main shard then falls back to TCP or gives up.

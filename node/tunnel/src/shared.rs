@@ -10,9 +10,6 @@ use super::peers::Peers;
 use super::shard::Shard;
 use super::{PeerDirectory, TunnelMetrics};
 
-/// With more peers than this, only those in use are probed.
-const PROBE_ALL: usize = 32;
-
 /// State shared by the handles, the runner and the workers.
 pub(super) struct Shared {
     pub peers: Peers,
@@ -42,10 +39,13 @@ impl Shared {
 
     /// Checks the liveness of the main shard's connections, and updates the per-peer gauges if `gauges` is set.
     pub(super) fn tick(&self, gauges: bool) {
-        let peers = self.peers.all();
-        for peer in &peers {
-            peer.tick(&self.metrics, peers.len() <= PROBE_ALL || peer.is_in_use());
-            if let Some(stats) = gauges.then(|| peer.stats(self.gso.load(Ordering::Relaxed))).flatten() {
+        self.peers.watch(&self.metrics);
+        for peer in self.peers.all() {
+            peer.tick(&self.metrics);
+            if gauges
+                && peer.is_watched()
+                && let Some(stats) = peer.stats(self.gso.load(Ordering::Relaxed))
+            {
                 self.metrics.set_peer_gauges(&peer.node.0, &stats, peer.congestion_window());
             }
         }

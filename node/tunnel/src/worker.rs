@@ -104,7 +104,7 @@ async fn keep_connections(
             Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
             _ = tick.tick(), if !peers.is_empty() => {
                 for peer in &peers {
-                    peer.tick(metrics, false);
+                    peer.tick(metrics);
                     dialler.fill(peer, metrics, &mut tasks);
                 }
                 peers.retain(|peer| peer.keep_tracking());

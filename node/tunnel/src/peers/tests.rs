@@ -16,8 +16,8 @@ impl InboundConnector for Nobody {
     }
 }
 
-#[tokio::test]
-async fn connections_that_nobody_uses_are_closed_but_the_one_for_http() {
+/// Runs `test` with a tunnel that knows this many peers, and the one of them that runs.
+async fn with_peers(peers: usize, test: impl AsyncFnOnce(&Tunnel, Arc<Peer>)) {
     let folder = tempfile::tempdir().unwrap();
     let run = RunDir::open(folder.path().join("run")).unwrap();
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -29,9 +29,21 @@ async fn connections_that_nobody_uses_are_closed_but_the_one_for_http() {
         Tunnel::bind(TunnelConfig { listen, dial_from, identity, workloads, peers, reset_secret }).unwrap()
     });
     let node = NodeName::from("b");
-    directory.send_replace(Arc::new(HashMap::from([(node.clone(), far.listen())])));
-    let asks = async {
-        let peer = tunnel.peer(&node).await.unwrap();
+    // The others have the same address, where a handshake would fail for the wrong name.
+    let names = (1..peers).map(|number| NodeName::from(format!("other-{number}").as_str())).chain([node.clone()]);
+    directory.send_replace(Arc::new(names.map(|name| (name, far.listen())).collect()));
+    let asks = async { test(&tunnel, tunnel.peer(&node).await.unwrap()).await };
+    let (_control, drain) = meshgate_runtime::drain::channel();
+    tokio::select! {
+        () = asks => {}
+        ended = near.run(Arc::new(Nobody), drain.clone()) => panic!("{ended:?}"),
+        ended = far.run(Arc::new(Nobody), drain) => panic!("{ended:?}"),
+    }
+}
+
+#[tokio::test]
+async fn connections_that_nobody_uses_are_closed_but_the_one_for_http() {
+    with_peers(1, async |tunnel, peer| {
         let mut slots = Vec::new();
         for class in [Class::Http, Class::Udp, Class::Tcp] {
             drop(peer.slot(class));
@@ -45,11 +57,32 @@ async fn connections_that_nobody_uses_are_closed_but_the_one_for_http() {
         let open: Vec<bool> = connections.iter().map(|connection| connection.close_reason().is_none()).collect();
         assert_eq!(open, [true, false, true]);
         assert_eq!(peer.demand.classes().collect::<Vec<_>>(), [Class::Http], "it would be dialled again");
-    };
-    let (_control, drain) = meshgate_runtime::drain::channel();
-    tokio::select! {
-        () = asks => {}
-        ended = near.run(Arc::new(Nobody), drain.clone()) => panic!("{ended:?}"),
-        ended = far.run(Arc::new(Nobody), drain) => panic!("{ended:?}"),
-    }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_large_mesh_has_connections_only_to_the_peers_in_use() {
+    with_peers(WATCH_ALL + 1, async |tunnel, peer| {
+        let wanted = || tunnel.shared.peers.all().iter().filter(|peer| peer.demand.classes().count() > 0).count();
+        assert_eq!(wanted(), 0);
+        drop(peer.slot(Class::Http));
+        tunnel.connected(&peer, Class::Http).await.unwrap();
+        let slot = peer.slot(Class::Http).unwrap();
+        let connection = slot.link().connection.clone();
+        tunnel.shared.tick(false);
+        (0..IDLE_TICKS).for_each(|_| peer.demand.tick());
+        tunnel.shared.tick(false);
+        assert_eq!((wanted(), peer.is_watched()), (1, true), "a stream is still open");
+        drop(slot);
+        (0..=IDLE_TICKS).for_each(|_| tunnel.shared.tick(false));
+        assert!(connection.close_reason().is_some());
+        assert_eq!(wanted(), 0);
+
+        [&peer.udp, &peer.tcp].iter().for_each(|dialling| dialling.failed("it was down".to_owned()));
+        tunnel.shared.tick(false);
+        drop(peer.slot(Class::Http));
+        tunnel.connected(&peer, Class::Http).await.unwrap();
+    })
+    .await;
 }

@@ -95,9 +95,15 @@ impl Peer {
         self.links.load().iter().map(|link| link.streams.load(Ordering::Relaxed)).sum()
     }
 
-    /// Whether any shard has opened a stream to the peer within the last minute.
-    pub(crate) fn is_in_use(&self) -> bool {
-        self.demand.is_recent() || self.workers().any(|pool| pool.demand.is_recent())
+    /// Whether any shard has a stream to the peer, or has opened one within the last minute.
+    pub(super) fn is_in_use(&self) -> bool {
+        let is_used = |pool: &Peer| pool.demand.is_recent() || pool.streams() > 0;
+        is_used(self) || self.workers().any(|pool| is_used(pool))
+    }
+
+    /// Whether this pool keeps and probes a connection, even without streams. A worker's never does.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.demand.is_watched()
     }
 
     /// Whether the main shard hears from the peer over UDP.
