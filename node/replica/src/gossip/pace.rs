@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 /// Up to this many live members, gossip runs at full speed.
-const SMALL_MESH: usize = 32;
+const SMALL_MESH: usize = 17;
+/// Up to this many, a round has two exchanges.
+const MEDIUM_MESH: usize = 64;
 /// Minimum time between two announcements of a head. In a large mesh it is `HEAD_PAUSE_EACH` for each member.
 const HEAD_PAUSE: Duration = Duration::from_millis(200);
 const HEAD_PAUSE_EACH: Duration = Duration::from_millis(10);
@@ -27,7 +29,7 @@ impl Pace {
     pub(super) fn exchanges(self) -> usize {
         match self.0 {
             members if members <= SMALL_MESH => usize::MAX,
-            members if members <= 2 * SMALL_MESH => 2,
+            members if members <= MEDIUM_MESH => 2,
             _ => 1,
         }
     }
@@ -65,7 +67,7 @@ mod tests {
 
     #[test]
     fn a_large_mesh_announces_at_most_a_hundred_heads_a_second() {
-        for members in [33, 100, 400, 1000] {
+        for members in [18, 100, 400, 1000] {
             assert!(Pace(members).head_pause().as_millis() * 100 >= members as u128 * 1000, "{members}");
         }
     }

@@ -1,10 +1,14 @@
-//! Suppresses redundant gossip messages.
+//! Decides which gossip messages are sent, and to whom.
 //!
 //! One exchange synchronizes both sides, whichever starts it. chitchat still starts one from each side, and ends each
 //! with an ACK that is usually empty. In a small mesh these cause two thirds of an idle peer's wake-ups. In a large
 //! mesh, the exchanges of a round are limited too, because chitchat's interval and fan-out are fixed once it runs.
+//!
+//! chitchat also picks among all members, which would take a connection to each. In a large mesh its exchanges go to a
+//! few partners instead. Every member has other partners, chosen by a hash, so news still spreads in log N rounds.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,6 +17,9 @@ use chitchat::ChitchatMessage;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::pace::Pace;
+
+/// The number of members with which a member of a large mesh starts exchanges.
+const PARTNERS: usize = 6;
 
 /// Tracks which peers have recently started an exchange. The runner and the transport share it.
 #[derive(Clone)]
@@ -32,6 +39,10 @@ pub(super) struct Rounds {
 struct Budget {
     /// The addresses of the live members. Others are always contacted, so that partitions heal.
     live: HashSet<SocketAddr>,
+    /// The live members that rank first, in the order of their next turns. Empty in a small mesh.
+    partners: VecDeque<SocketAddr>,
+    /// Ranks the members. A rank never changes, so that a new or dead member replaces at most one partner.
+    ranks: RandomState,
     /// The peers to which an update is being pushed, outside of the rounds.
     pushes: HashSet<SocketAddr>,
     round_start: Option<Instant>,
@@ -74,37 +85,57 @@ impl Rounds {
         let mut budget = self.budget.lock();
         budget.live.clear();
         budget.live.extend(live);
+        let is_large = Pace(budget.live.len()).is_large();
+        let mut others: Vec<SocketAddr> =
+            budget.live.iter().copied().filter(|it| is_large && *it != self.own).collect();
+        others.sort_by_cached_key(|address| budget.ranks.hash_one(address));
+        others.truncate(PARTNERS);
+        if others.len() != budget.partners.len() || others.iter().any(|partner| !budget.partners.contains(partner)) {
+            budget.partners = others.into();
+        }
+    }
+
+    /// The members with which this one starts exchanges, or none if it picks among all.
+    pub(super) fn partners(&self) -> Vec<SocketAddr> {
+        self.budget.lock().partners.iter().copied().collect()
     }
 
     pub(super) fn pace(&self) -> Pace {
         Pace(self.budget.lock().live.len())
     }
 
-    /// Counts an exchange with `to`. Returns whether the round has room for it.
-    fn spend(&self, to: SocketAddr) -> bool {
+    /// Where to send a message that chitchat has addressed to `to`, or `None` if it can be skipped.
+    pub(super) fn destination(&self, to: SocketAddr, message: &ChitchatMessage) -> Option<SocketAddr> {
+        match message {
+            ChitchatMessage::Syn { .. } => self.start_exchange(to),
+            ChitchatMessage::Ack { delta } if *delta == Default::default() => None,
+            _ => Some(to),
+        }
+    }
+
+    fn start_exchange(&self, to: SocketAddr) -> Option<SocketAddr> {
         let mut budget = self.budget.lock();
         if budget.pushes.remove(&to) || !budget.live.contains(&to) {
-            return true;
+            return (!self.is_left_to(to)).then_some(to);
         }
         if budget.round_start.is_none_or(|at| at.elapsed() >= self.round_length) {
             budget.round_start = Some(Instant::now());
             budget.spent = 0;
         }
+        if budget.spent >= Pace(budget.live.len()).exchanges() {
+            return None;
+        }
+        let to = budget.partners.pop_front().inspect(|partner| budget.partners.push_back(*partner)).unwrap_or(to);
+        if self.is_left_to(to) {
+            return None;
+        }
         budget.spent += 1;
-        budget.spent <= Pace(budget.live.len()).exchanges()
+        Some(to)
     }
 
-    /// Whether a message can be skipped. Of two peers, the one with the lower address starts the exchanges, as long as
-    /// it keeps doing so.
-    pub(super) fn is_redundant(&self, to: SocketAddr, message: &ChitchatMessage) -> bool {
-        match message {
-            ChitchatMessage::Syn { .. } => {
-                let theirs = to < self.own && self.begun().get(&to).is_some_and(|at| at.elapsed() < self.suppress_for);
-                theirs || !self.spend(to)
-            }
-            ChitchatMessage::Ack { delta } => *delta == Default::default(),
-            _ => false,
-        }
+    /// Of two peers, the one with the lower address starts the exchanges, as long as it keeps doing so.
+    fn is_left_to(&self, peer: SocketAddr) -> bool {
+        peer < self.own && self.begun().get(&peer).is_some_and(|at| at.elapsed() < self.suppress_for)
     }
 }
 
@@ -113,6 +144,12 @@ mod tests {
     use chitchat::Deserializable as _;
 
     use super::*;
+
+    impl Rounds {
+        fn is_redundant(&self, to: SocketAddr, message: &ChitchatMessage) -> bool {
+            self.destination(to, message).is_none()
+        }
+    }
 
     /// Builds a message of this type, without IDs, in chitchat's wire format.
     fn message(kind: u8, rest: &[u8]) -> ChitchatMessage {
@@ -140,7 +177,7 @@ mod tests {
     fn a_round_of_a_large_mesh_has_fewer_exchanges() {
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let begins = message(0, &[0, 0, 0, 0]);
-        for (members, interval, exchanges) in [(32, 3600, 4), (33, 3600, 2), (400, 3600, 1), (400, 0, 4)] {
+        for (members, interval, exchanges) in [(17, 3600, 4), (18, 3600, 2), (400, 3600, 1), (400, 0, 4)] {
             let rounds = Rounds::new(address(0), Duration::from_secs(interval));
             rounds.set_live((0..members).map(address));
             let sent = |port: &u16| !rounds.is_redundant(address(*port), &begins);
@@ -149,6 +186,24 @@ mod tests {
             rounds.push(&[address(5)]);
             assert!(sent(&5), "an update");
         }
+    }
+
+    #[test]
+    fn a_member_of_a_large_mesh_keeps_to_a_few_partners() {
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let rounds = Rounds::new(address(0), Duration::ZERO);
+        let contacted = |live: &[SocketAddr]| -> HashSet<SocketAddr> {
+            rounds.set_live(live.iter().copied());
+            live[1..].iter().filter_map(|to| rounds.destination(*to, &message(0, &[0, 0, 0, 0]))).collect()
+        };
+        let mut live: Vec<SocketAddr> = (0..400).map(address).collect();
+        let partners = contacted(&live);
+        assert!(partners.len() == PARTNERS && !partners.contains(&address(0)), "{partners:?}");
+        let dead = rounds.partners()[0];
+        live.retain(|member| *member != dead);
+        let now = contacted(&live);
+        assert_eq!((now.len(), partners.difference(&now).collect::<Vec<_>>()), (PARTNERS, vec![&dead]));
+        assert_eq!(contacted(&live[..10]).len(), 9, "a small mesh");
     }
 
     #[test]

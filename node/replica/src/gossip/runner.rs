@@ -26,7 +26,7 @@ const FIRST_INTERVAL: Duration = Duration::from_millis(400);
 const MAX_INTERVAL: Duration = Duration::from_secs(2);
 const PHI_THRESHOLD: f64 = 8.0;
 const PHI_WINDOW: usize = 1000;
-/// The number of peers to which a change is pushed at once. The others get it in the next rounds.
+/// The most peers to which a change is pushed at once. The others get it in the next rounds.
 const PUSH_FANOUT: usize = 16;
 /// Pause before gossip restarts after a failure.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
@@ -237,6 +237,10 @@ impl GossipRunner {
                 }
                 if left_to_rounds || (!urgent && !rewritten) {
                     return Ok(Vec::new());
+                }
+                let partners = self.transport.rounds.partners();
+                if !partners.is_empty() {
+                    return Ok(partners);
                 }
                 let me = chitchat.self_chitchat_id();
                 let others = chitchat.live_nodes().filter(|id| *id != me).map(|id| id.gossip_advertise_addr);

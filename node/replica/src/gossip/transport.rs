@@ -72,9 +72,7 @@ struct GossipSocket {
 impl Socket for GossipSocket {
     /// Never waits, because that would block chitchat's loop. The next round makes up for a dropped message.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        if self.rounds.is_redundant(to, &message) {
-            return Ok(());
-        }
+        let Some(to) = self.rounds.destination(to, &message) else { return Ok(()) };
         let bytes = self.admission.filter_outgoing(message.serialize_to_vec());
         if bytes.len() > MAX_MESSAGE {
             self.metrics.dropped("too_long");
