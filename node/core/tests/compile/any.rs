@@ -251,6 +251,9 @@ pub const KINDS: u8 = 25;
 /// Mostly Ingresses, what they refer to, and routes to the same Services.
 pub const OF_INGRESSES: &[u8] = &[1, 4, 4, 4, 4, 4, 4, 5, 7, 7, 13, 18, 19, 20];
 
+/// Mostly IngressClasses, their settings, and their Ingresses.
+pub const OF_CLASSES: &[u8] = &[0, 2, 4, 4, 4, 4, 5, 7, 10, 10, 12, 18, 18, 19, 19, 20, 20];
+
 /// Mostly Gateways, ListenerSets and policies, what they refer to, and their routes.
 pub const OF_GATEWAYS: &[u8] =
     &[0, 0, 1, 1, 2, 2, 3, 4, 5, 7, 8, 9, 11, 12, 12, 13, 21, 21, 21, 21, 22, 22, 23, 24, 24];
@@ -289,13 +292,19 @@ pub fn some_object(kind: u8, bits: u64) -> Object {
         18 => some_config_map(bits),
         19 => {
             let mut named = || bits.maybe().then(|| ObjectRef::new(ObjectKind::ConfigMap, "a", "nginx"));
-            let ingress = IngressParameters { config_map: named(), tcp_services: named(), ..Default::default() };
+            let mut ingress = IngressParameters { config_map: named(), tcp_services: named(), ..Default::default() };
+            ingress.default_certificate = bits.maybe().then(|| ObjectRef::new(ObjectKind::Secret, "a", "other"));
+            ingress.default_backend = bits.maybe().then(|| ObjectRef::new(ObjectKind::Service, "a", "web"));
             let parameters = GatewayParameters { ingress, ..GatewayParameters::default() };
             object(ObjectKind::GatewayParameters, "a/class", Spec::GatewayParameters(parameters))
         }
         20 => {
-            let mut class = ingress_class("meshgate", bits.maybe());
+            let mut class = ingress_class(bits.one(&CLASSES), bits.maybe());
             if let Spec::IngressClass(spec) = &mut class.spec {
+                spec.also.extend((bits.below(4) == 0).then(|| "other".into()));
+                if bits.below(4) == 0 {
+                    spec.controller = "example.com/other".into();
+                }
                 let (group, kind) = (ObjectKind::GatewayParameters.group().into(), "GatewayParameters".into());
                 spec.parameters =
                     Some(ObjectReference { group, kind, namespace: Some("a".into()), name: "class".into() });

@@ -7,7 +7,7 @@ use meshgate_core::intent::*;
 use meshgate_core::snapshot::{AppProtocol, Resource};
 use proptest::prelude::*;
 
-use crate::any::{KINDS, OF_GATEWAYS, OF_INGRESSES, some_object};
+use crate::any::{KINDS, OF_CLASSES, OF_GATEWAYS, OF_INGRESSES, some_object};
 use crate::fixtures::*;
 
 fn change(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = ObjectChange> {
@@ -66,8 +66,8 @@ proptest! {
 }
 
 proptest! {
-    // As many as usual for each of the three kinds of steps.
-    #![proptest_config(ProptestConfig::with_cases(3 * ProptestConfig::default().cases))]
+    // As many as usual for each of the four kinds of steps.
+    #![proptest_config(ProptestConfig::with_cases(4 * ProptestConfig::default().cases))]
 
     #[test]
     fn steps_lead_where_a_start_from_scratch_leads(
@@ -75,6 +75,7 @@ proptest! {
             steps(0..KINDS),
             steps(prop::sample::select(OF_INGRESSES)),
             steps(prop::sample::select(OF_GATEWAYS)),
+            steps(prop::sample::select(OF_CLASSES)),
         ]
     ) {
         let mut world = World::of([]);
@@ -259,6 +260,45 @@ fn an_edit_of_a_gateway_listener_set_or_policy_visits_only_its_routes() {
     ];
     let (changes, resources): (Vec<ObjectChange>, Vec<usize>) = changes.into_iter().unzip();
     assert_eq!(costs(more, &changes).iter().map(|(_, resources, _)| *resources).collect::<Vec<_>>(), resources);
+}
+
+#[test]
+fn the_first_and_the_last_grpc_route_recompile_only_their_rivals() {
+    // Routes r4 and r5 have only this host, and are younger.
+    let rpc = born(grpc("a/rpc", "a/g", &["h2.x.com"], vec![rule("/", &["web:80"])]), 0);
+    let costs = costs(|_| Vec::new(), &[put(rpc.clone()), gone(&rpc)]);
+    assert!(costs.iter().all(|(_, resources, _)| *resources == 3), "{costs:?}");
+}
+
+#[test]
+fn an_edit_of_an_ingress_class_or_its_settings_recompiles_only_its_ingresses() {
+    let mut class = ingress_class("small", false);
+    if let Spec::IngressClass(spec) = &mut class.spec {
+        let (group, kind) = (ObjectKind::GatewayParameters.group().into(), "GatewayParameters".into());
+        spec.parameters = Some(ObjectReference { group, kind, namespace: Some("a".into()), name: "small".into() });
+    }
+    let config_map = Some(ObjectRef::new(ObjectKind::ConfigMap, "a", "nginx"));
+    let spec =
+        GatewayParameters { ingress: IngressParameters { config_map, ..Default::default() }, ..Default::default() };
+    let parameters = object(ObjectKind::GatewayParameters, "a/small", Spec::GatewayParameters(spec));
+    let settings = ControllerSettings { restrictions: vec!["block-cidrs"], ..Default::default() };
+    let spec = ConfigMap { data: BTreeMap::new(), settings: settings.into() };
+    let map = object(ObjectKind::ConfigMap, "a/nginx", Spec::ConfigMap(spec));
+    let own = ingress("a/own", Some("small"), &["own.com / web:80"]);
+    let changes = [
+        put(map.clone()),
+        put(class.clone()),
+        put(parameters.clone()),
+        gone(&map),
+        put(map),
+        gone(&own),
+        put(own.clone()),
+        gone(&parameters),
+        gone(&class),
+    ];
+    let costs = costs(|_| vec![own.clone()], &changes);
+    // The class's Gateway and its Ingress come and go.
+    assert_eq!((costs[0].1, costs[1].1, costs[8].1), (0, 2, 2), "{costs:?}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The [`Compiler`]: stores all objects and their compiled resources, and recompiles only what a change affects.
 
 mod full;
+mod ingress_classes;
 mod ingresses;
 pub(crate) mod serving;
 mod shared;
@@ -15,6 +16,8 @@ use crate::collections::{Counts, HashMap};
 use crate::compile::diagnostics::reports::Reports;
 use crate::compile::gateway::attached_routes::AttachedRoutes;
 use crate::compile::ingress::rules;
+use crate::compile::ingress_class::members;
+use crate::compile::matching::conflicts::HostConflicts;
 use crate::compile::matching::hosts::HostSets;
 use crate::compile::matching::regexes::RegexValidator;
 use crate::compile::objects::{certificates, convert};
@@ -35,6 +38,8 @@ pub struct Compiler {
     allocations: Allocations,
     /// `None` until the first full compilation.
     class_addresses: Option<ClassAddresses>,
+    /// The resources of the IngressClasses themselves, without their TLS hosts.
+    class_resources: BTreeSet<Key>,
     world: World,
     children: Children,
     resources: HashMap<Key, Resource>,
@@ -101,6 +106,7 @@ impl Compiler {
             settings,
             allocations,
             class_addresses: None,
+            class_resources: BTreeSet::new(),
             world,
             children: Children::default(),
             resources: HashMap::default(),
@@ -148,13 +154,19 @@ impl Compiler {
             }
         }
         for (name, object) in changes {
+            let served = (name.kind == ObjectKind::IngressClass).then(|| members::serving(&self.world.objects));
             let old = self.world.objects.set(&name, object);
+            if let Some(before) = served {
+                dirty.note_moves(&self.world.objects, before);
+            }
             self.note(&mut dirty, name, old.as_ref());
         }
         // The first full compilation also publishes the sealing key.
-        dirty.all |= self.class_addresses.is_none() && !(dirty.gateways.is_empty() && dirty.policies.is_empty());
+        let is_shared = dirty.concerns_classes() || !(dirty.gateways.is_empty() && dirty.policies.is_empty());
+        dirty.all |= self.class_addresses.is_none() && is_shared;
         let mut delta = Delta::default();
         self.update_policies(&mut dirty, &mut delta);
+        dirty.follow_settings(&self.world.objects);
         self.update_ingress_state(&mut dirty, &mut delta);
         self.update_gateways(&mut dirty, &mut delta);
         dirty.spread(&self.world);
@@ -167,9 +179,7 @@ impl Compiler {
         if dirty.all {
             self.compile_all(&mut delta);
         } else {
-            for name in &dirty.units {
-                self.compile_unit(name, &mut delta);
-            }
+            self.compile_dirty_units(&dirty.units, &mut delta);
             for key in std::mem::take(&mut delta.affected) {
                 self.report_route(&key);
             }
@@ -179,7 +189,7 @@ impl Compiler {
                 self.effort += 1;
                 self.set_status(&status.object.clone(), Some(status));
             }
-            if !(services.is_empty() && dirty.gateways.is_empty()) {
+            if !(services.is_empty() && dirty.gateways.is_empty()) || dirty.concerns_classes() {
                 self.report_drafts();
             }
             self.count_routes();
@@ -288,6 +298,18 @@ impl Compiler {
         self.put(delta, key, resource);
     }
 
+    /// Compiles routes and Ingresses. Hostname conflicts are tracked only while a GRPCRoute exists.
+    fn compile_dirty_units(&mut self, units: &BTreeSet<ObjectRef>, delta: &mut Delta) {
+        let has_grpc = self.world.objects.of(ObjectKind::GrpcRoute).next().is_some();
+        if has_grpc && self.world.conflicts.is_none() {
+            let routes = self.resources.iter().filter(|(key, _)| key.kind == Kind::HttpRoute);
+            let routes = routes.filter_map(|(key, resource)| Some((key, route(resource)?)));
+            self.world.conflicts = Some(HostConflicts::of_unopposed(routes));
+        }
+        units.iter().for_each(|name| self.compile_unit(name, delta));
+        self.world.conflicts.take_if(|_| !has_grpc);
+    }
+
     /// Compiles a route or Ingress, and any route that wins or loses a hostname conflict as a result.
     fn compile_unit(&mut self, name: &ObjectRef, delta: &mut Delta) {
         let key = routes::key(name);
@@ -382,7 +404,7 @@ impl Compiler {
         let unit = self.units.get(key);
         let mut findings = unit.map(|unit| unit.findings.clone()).unwrap_or_default();
         self.children.note_findings(&object, &findings);
-        if let Some(route) = self.resources.get(key).and_then(route) {
+        if let Some(route) = unit.and(self.resources.get(key)).and_then(route) {
             findings.extend(self.shadows.findings(key, route, unit));
         }
         self.reports.set_findings(&object, findings);

@@ -4,13 +4,13 @@
 //! - A route or Ingress affects only conflicting routes, and Ingresses that share its hosts or Services.
 //! - A referenced object affects the objects that refer to it.
 //! - A Gateway, ListenerSet or BackendTLSPolicy affects the others of its kind, and the routes that see a difference.
-//! - Any other change triggers a full compilation.
+//! - An IngressClass or its settings affect the Gateways, and the Ingresses that it serves or served.
 
 use std::collections::BTreeSet;
 
 use crate::compile::ingress_class::classes::Classes;
 use crate::compile::ingress_class::controller;
-use crate::compile::ingress_class::members::{self, IngressEntry, as_member, gateway_key};
+use crate::compile::ingress_class::members::{self, IngressEntry, Membership, as_member, gateway_key};
 use crate::compile::ingress_class::paths::host;
 use crate::compile::objects::convert;
 use crate::compile::objects::grants::selected;
@@ -18,7 +18,7 @@ use crate::compile::objects::store::Objects;
 use crate::compile::route::routes;
 use crate::compile::world::World;
 use crate::intent::{GrantFrom, GrantTo, Object, ObjectKind, ObjectRef, Spec};
-use crate::snapshot::Key;
+use crate::snapshot::{Key, Kind};
 
 /// The kinds whose statuses result from compiling the Gateways.
 pub(crate) const OF_GATEWAYS: [ObjectKind; 4] =
@@ -35,6 +35,12 @@ pub(crate) struct Dirty {
     pub(crate) gateways: BTreeSet<ObjectRef>,
     /// BackendTLSPolicies.
     pub(crate) policies: BTreeSet<ObjectRef>,
+    /// IngressClasses whose Ingresses must all be recompiled, by the key of their Gateway.
+    pub(crate) classes: BTreeSet<Key>,
+    /// GatewayParameters and ConfigMaps that a class may depend on. See [`Dirty::follow_settings`].
+    pub(crate) settings: BTreeSet<ObjectRef>,
+    /// Whether a ConfigMap that restricts access changed. It gets findings even if no class names it.
+    pub(crate) restrictions: bool,
     /// Whether a full compilation is needed.
     pub(crate) all: bool,
 }
@@ -59,8 +65,7 @@ impl Dirty {
                 self.standalone.insert(name);
             }
             ObjectKind::Secret | ObjectKind::ConfigMap => {
-                // It gets findings even if nothing refers to it.
-                self.all |= old.into_iter().chain(new).any(|map| controller::restricting(map).is_some());
+                self.restrictions |= old.into_iter().chain(new).any(|map| controller::restricting(map).is_some());
                 if !same_use(old, new) {
                     self.mark(objects.referrers.of(&name));
                 }
@@ -82,9 +87,7 @@ impl Dirty {
             }
             ObjectKind::Ingress => self.ingress(objects, &mut world.classes, name, (old, new)),
             kind if routes::KINDS.contains(&kind) => {
-                // Hostname conflicts are tracked only while a GRPCRoute exists.
-                self.all |= objects.of(ObjectKind::GrpcRoute).next().is_some() != world.conflicts.is_some();
-                // A GRPCRoute also takes Service ports away from HTTPRoutes.
+                // A GRPCRoute takes Service ports away from HTTPRoutes.
                 let for_mesh =
                     old.into_iter().chain(new).filter(|it| kind == ObjectKind::GrpcRoute && it.is_for_mesh());
                 for service in for_mesh.flat_map(Object::refers_to) {
@@ -92,13 +95,43 @@ impl Dirty {
                 }
                 self.units.insert(name);
             }
-            ObjectKind::GatewayParameters => {
-                let mut named = objects.ingress_classes().filter_map(|(_, class)| class.parameters.as_ref());
-                self.all |= named.any(|reference| reference.name == *name.name);
-                self.gateways.insert(name);
-            }
             _ => self.mark([&name].into_iter()),
         }
+    }
+
+    /// Records the Ingresses that a change to an IngressClass moved, and the classes that they left and joined.
+    pub(crate) fn note_moves(&mut self, objects: &Objects, before: Vec<Membership>) {
+        for ((meta, _), (was, is)) in objects.ingresses().zip(before.into_iter().zip(members::serving(objects))) {
+            if was != is {
+                self.units.insert(meta.object.clone());
+                self.classes.extend(was.into_iter().chain(is).map(|(class, _)| class));
+            }
+        }
+    }
+
+    /// Marks the classes that depend on the dirty settings. A class names GatewayParameters, which name ConfigMaps,
+    /// which name other ConfigMaps.
+    pub(crate) fn follow_settings(&mut self, objects: &Objects) {
+        let mut open: Vec<ObjectRef> = self.settings.iter().cloned().collect();
+        while let Some(name) = open.pop() {
+            if name.kind == ObjectKind::GatewayParameters {
+                let naming = objects
+                    .ingress_classes()
+                    .filter(|(_, class)| class.parameters.as_ref().is_some_and(|to| to.name == *name.name));
+                self.classes.extend(naming.map(|(meta, _)| gateway_key(meta)));
+            }
+            for user in objects.referrers.of(&name) {
+                let is_setting = matches!(user.kind, ObjectKind::GatewayParameters | ObjectKind::ConfigMap);
+                if is_setting && self.settings.insert(user.clone()) {
+                    open.push(user.clone());
+                }
+            }
+        }
+    }
+
+    /// Returns whether the IngressClasses must be compiled again.
+    pub(crate) fn concerns_classes(&self) -> bool {
+        self.restrictions || !self.classes.is_empty()
     }
 
     /// Adds the canaries of dirty Ingresses, the main Ingresses of dirty canaries, and those that share a dirty
@@ -127,6 +160,7 @@ impl Dirty {
     pub(crate) fn note_rejection(&mut self, objects: &Objects, name: &ObjectRef) {
         match name.kind {
             ObjectKind::Secret | ObjectKind::ConfigMap => self.mark(objects.referrers.of(name)),
+            ObjectKind::AuthorizationPolicy => drop(self.standalone.insert(name.clone())),
             _ => self.mark([name].into_iter()),
         }
     }
@@ -140,8 +174,13 @@ impl Dirty {
                 self.gateways.insert(object.clone());
             } else if object.kind == ObjectKind::BackendTlsPolicy {
                 self.policies.insert(object.clone());
-            } else {
-                self.all = true;
+            } else if object.kind == ObjectKind::IngressClass {
+                self.classes.insert(Key::new(Kind::Gateway, "", &object.name));
+            } else if object.kind == ObjectKind::GatewayParameters {
+                self.gateways.insert(object.clone());
+                self.settings.insert(object.clone());
+            } else if object.kind == ObjectKind::ConfigMap {
+                self.settings.insert(object.clone());
             }
         }
     }
@@ -177,10 +216,10 @@ impl Dirty {
         let Some(class) = class.and_then(|key| classes.get_mut(&key)) else { return };
         let (unused, passes) = (class.is_unused(), class.has_passthrough());
         self.units.extend(class.replace(old, new).into_iter().map(ingress_name));
-        // In modes `service` and `host`, a class without Ingresses has no address.
-        self.all |= class.is_unused() != unused;
-        // The class may gain or lose its HTTPS port.
-        self.all |= class.has_passthrough() != passes;
+        // In modes `service` and `host`, a class without Ingresses has no address. Passthrough needs the HTTPS port.
+        if (class.is_unused(), class.has_passthrough()) != (unused, passes) {
+            self.classes.insert(gateway_key(&class.meta));
+        }
     }
 }
 

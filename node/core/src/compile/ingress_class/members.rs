@@ -70,3 +70,15 @@ pub(crate) fn is_of(objects: &Objects, controller: &str, member: IngressEntry<'_
     let Ok(class) = class_of(objects, member) else { return false };
     objects.ingress_classes().any(|(meta, spec)| meta.object == class.object && spec.controller == controller)
 }
+
+/// The Gateway of the class that serves an Ingress, if any, and whether the Ingress [is borrowed](is_borrowed).
+pub(crate) type Membership = Option<(Key, bool)>;
+
+/// Returns the membership of each Ingress, in the order of [`Objects::ingresses`].
+pub(crate) fn serving(objects: &Objects) -> Vec<Membership> {
+    let of = |(_, ingress): IngressEntry<'_>| {
+        let (class, _) = ingress.serving_class(|| objects.ingress_classes())?;
+        Some((gateway_key(class), is_borrowed(objects, class, ingress)))
+    };
+    objects.ingresses().map(of).collect()
+}

@@ -2,7 +2,7 @@
 //!
 //! Each TLS host becomes a listener of the class's Gateway, and a route attaches to every listener that it overlaps.
 //! The leader publishes this form while such a peer is in the mesh, so that neither an upgrade nor a rollback drops
-//! requests. During that time, any change to a TLS host triggers a full compilation.
+//! requests. During that time, any change to a TLS host recompiles all Ingresses of its class.
 
 use std::collections::BTreeMap;
 

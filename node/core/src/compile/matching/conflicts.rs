@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::candidate::RouteCandidate;
 use super::hosts::HostSets;
 use crate::collections::HashMap;
-use crate::snapshot::{Attachment, HostPattern, Key, Kind};
+use crate::snapshot::{Attachment, HostPattern, Key, Kind, Route};
 
 /// A listener: its Gateway's key and its name.
 type ListenerKey = (Key, String);
@@ -51,6 +51,16 @@ struct WorkList {
 }
 
 impl HostConflicts {
+    /// Indexes HTTPRoutes that were compiled without a GRPCRoute, and so have every listener that they claim.
+    pub(crate) fn of_unopposed<'a>(routes: impl Iterator<Item = (&'a Key, &'a Route)>) -> Self {
+        let mut conflicts = Self::default();
+        for (key, route) in routes {
+            let on_gateways = route.attachments.iter().filter(|to| to.gateway.kind == Kind::Gateway);
+            conflicts.claim(key, route.created, &on_gateways.cloned().collect::<Vec<_>>());
+        }
+        conflicts
+    }
+
     /// Returns the route that keeps the route `key` off a listener, if any.
     pub(crate) fn winner(&self, key: &Key, attachment: &Attachment) -> Option<Key> {
         let (candidate, _) = self.claimed.get(key)?;

@@ -1,22 +1,16 @@
-//! Full compilation, which runs at the start and when an IngressClass or its settings change. It skips the objects that
-//! map directly to a resource, such as Services and EndpointSlices.
+//! Full compilation, which runs at the start and when older peers come or go. It skips the objects that map directly to
+//! a resource, such as Services and EndpointSlices.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::shared::ClassAddresses;
 use super::{Compiler, Delta, Finding, Key, Kind, ObjectKind, ObjectRef, Resource, World, made_from, make, routes};
-use crate::compile::diagnostics::status::status;
-use crate::compile::gateway::addresses::{self, AllocationRequest};
-use crate::compile::gateway::{gateways, parameters};
-use crate::compile::ingress::{inherit, stream_routes};
-use crate::compile::ingress_class::{classes, controller, default_backend, older_peers};
+use crate::compile::ObjectStatus;
+use crate::compile::gateway::gateways;
 use crate::compile::matching::conflicts::HostConflicts;
 use crate::compile::matching::hosts::HostSets;
 use crate::compile::objects::certificates;
 use crate::compile::policy::authorization;
 use crate::compile::policy::backend_tls::BackendPolicies;
-use crate::compile::{AddressMode, ObjectStatus, ServiceRequirements, codes};
-use crate::intent::GatewayParameters;
 use crate::session;
 use crate::snapshot::Certificate;
 
@@ -32,7 +26,6 @@ impl Compiler {
         self.compile_policies(delta);
         let mut next = CompiledResources::new();
         let mut statuses = self.compile_gateways(&mut next);
-        self.compile_config_maps(&mut next);
         self.compile_units(&mut next);
         self.attached.clear();
         self.units.values().for_each(|unit| self.attached.change(&[], &unit.attached));
@@ -60,15 +53,6 @@ impl Compiler {
         statuses.extend(self.report_policies());
         self.report_all(statuses);
         self.regexes.end_full_compile();
-    }
-
-    /// Compiles the TCP and UDP ports of the classes, and reports the controllers' ConfigMaps that no class names.
-    fn compile_config_maps(&mut self, next: &mut CompiledResources) {
-        let (routes, findings) = stream_routes::compile(&self.world);
-        next.extend(routes);
-        let controllers = self.world.classes.values().map(|class| &class.controller);
-        let unnamed = controller::unnamed(&self.world.objects, controllers);
-        self.add_findings(findings.into_iter().chain(unnamed));
     }
 
     /// Records the findings of all AuthorizationPolicies and returns their statuses. Nothing else depends on them.
@@ -132,60 +116,13 @@ impl Compiler {
 
     /// Compiles all Gateways, including the implicit Gateway of each IngressClass.
     fn compile_gateways(&mut self, next: &mut CompiledResources) -> Vec<ObjectStatus> {
-        let (objects, settings) = (&self.world.objects, &self.settings);
-        let mut findings = Vec::new();
-        let mut statuses = Vec::new();
-        let mut wanted = gateways::wanted(objects, settings);
-        let mut classes = classes::all(objects, &settings.ingress_controller);
-        let tls_hosts: Vec<_> = classes.iter_mut().map(|(key, class)| class.tls.resolve(key).resources).collect();
-        // A load balancer costs money and host ports are shared, so an unused class gets neither.
-        let costs = matches!(settings.addresses, AddressMode::Service { .. } | AddressMode::Host);
-        let wanting = classes.values().filter(|class| !(class.is_unused() && costs));
-        let of_classes: Vec<AllocationRequest<'static>> = wanting.map(|class| class.wanted(settings.http3)).collect();
-        wanted.extend(of_classes.iter().cloned());
-        let mut allotments = addresses::allocate(&settings.addresses, wanted, &self.allocations);
-        self.allocations = addresses::given(&allotments);
-        let given = classes.keys().filter_map(|key| Some((key.clone(), allotments.get(key)?.clone()))).collect();
-        self.class_addresses = Some(ClassAddresses { wanted: of_classes, given });
-        self.world.classes.clear();
-        for ((key, mut class), tls_hosts) in classes.into_iter().zip(tls_hosts) {
-            let allotment = allotments.remove(&key).unwrap_or_default();
-            findings.extend(class.serve(&allotment));
-            findings.extend(class.check_default_certificate());
-            let meta = &class.meta;
-            let of_class = parameters::of_class(objects, meta.object.kind, &meta.object.name);
-            let unsettled = of_class.is_err();
-            if let Err(message) = &of_class {
-                findings.push(codes::PARAMETERS_UNKNOWN.at(&meta.object, "spec.parameters", message.clone()));
-            }
-            let GatewayParameters { service, parameters, .. } = of_class.ok().flatten().cloned().unwrap_or_default();
-            let asks = Some(ServiceRequirements { service, unsettled, ..ServiceRequirements::default() });
-            statuses.push(ObjectStatus { asks, ..status(meta, None, Vec::new()) });
-            if let Some(address) = allotment.address {
-                let mut gateway = class.gateway(address, parameters);
-                class.trusts_proxies = gateway.parameters.trusted_proxies.as_ref().is_some_and(|all| !all.is_empty());
-                class.per_host_listeners = self.world.older_peers && older_peers::fit(&class.tls);
-                if class.per_host_listeners {
-                    older_peers::expand_listeners(&mut gateway, &class.tls);
-                }
-                if gateway.tls_hosts {
-                    next.extend(tls_hosts.into_iter().filter_map(|(key, resource)| Some((key, resource?))));
-                }
-                class.controller.configure(&mut gateway);
-                let named = (&class.meta, class.parameters.default_backend.as_ref());
-                let mut fallback = default_backend::route(objects, named, (&key, &gateway), &mut findings);
-                inherit::finish(&class.controller, fallback.as_mut().map(|(_, route)| route));
-                next.extend(fallback);
-                next.insert(key.clone(), Resource::Gateway(gateway));
-            }
-            self.world.classes.insert(key, class);
-        }
-        let output = gateways::compile(objects, &settings.controller_name, allotments);
-        next.extend(output.resources);
+        let (mut classes, allotments) = self.compile_classes();
+        self.compile_config_maps(&mut classes);
+        let output = gateways::compile(&self.world.objects, &self.settings.controller_name, allotments);
+        next.extend(classes.resources.into_iter().chain(output.resources));
         self.world.gateways = output.gateways;
-        self.add_findings(findings.into_iter().chain(output.findings));
-        statuses.extend(output.statuses);
-        statuses
+        self.add_findings(classes.findings.into_iter().chain(output.findings));
+        classes.statuses.into_iter().chain(output.statuses).collect()
     }
 
     /// Adds the referenced certificates and CA bundles, and the hash of the key that seals session tokens.

@@ -49,20 +49,19 @@ impl Compiler {
             let was_empty = class.tls.is_empty();
             let outcome = class.tls.resolve(key);
             // The class gains or loses its HTTPS port, which can change the ports of other Gateways.
-            dirty.all |= class.tls.is_empty() != was_empty;
+            // For older peers, its TLS hosts are listeners.
+            if class.tls.is_empty() != was_empty || (self.world.older_peers && !outcome.resources.is_empty()) {
+                dirty.classes.insert(key.clone());
+            }
             // Rules that match every host do not depend on which specific TLS hosts exist.
             let near = outcome.hosts.iter().flat_map(|host| match host {
                 HostPattern::Any => self.ingresses_by_host.overlapping(host),
                 _ => self.ingresses_by_host.overlapping_named(host),
             });
             dirty.units.extend(near.flatten().chain(&outcome.claimants).filter_map(made_from));
-            if class.serves_tls() {
+            if class.serves_tls() && !self.world.older_peers {
                 hosts.extend(outcome.resources);
             }
-        }
-        if self.world.older_peers {
-            dirty.all |= !hosts.is_empty();
-            return Vec::new();
         }
         let mut certificates = Vec::new();
         for (key, host) in hosts {

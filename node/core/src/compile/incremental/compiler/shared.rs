@@ -9,7 +9,7 @@ use crate::compile::gateway::addresses::{self, Allocation, AllocationRequest};
 use crate::compile::gateway::gateways;
 use crate::compile::incremental::dirty::{OF_GATEWAYS, past_aliases};
 
-/// The addresses that the Gateways of IngressClasses asked for and got in the last full compilation.
+/// The addresses that the Gateways of IngressClasses asked for and got when they were last compiled.
 #[derive(Debug)]
 pub(super) struct ClassAddresses {
     pub(super) wanted: Vec<AllocationRequest<'static>>,
@@ -35,21 +35,31 @@ impl Compiler {
         self.report_kinds(&[ObjectKind::BackendTlsPolicy], &dirty.policies, findings, statuses);
     }
 
-    /// Compiles the Gateways again, and marks the routes that the differences affect as dirty.
+    /// Compiles the Gateways again, with the IngressClasses if needed, and marks the routes that the differences affect as dirty.
     pub(super) fn update_gateways(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
-        if dirty.all || dirty.gateways.is_empty() {
+        if dirty.all || (dirty.gateways.is_empty() && !dirty.concerns_classes()) {
             return;
         }
-        let Some(allotments) = self.reallocate() else {
-            dirty.all = true;
-            return;
-        };
+        let allotments = if dirty.concerns_classes() { None } else { self.reallocate() };
+        let allotments = allotments.unwrap_or_else(|| self.update_classes(dirty, delta));
         let mut output = gateways::compile(&self.world.objects, &self.settings.controller_name, allotments);
         let before = std::mem::replace(&mut self.world.gateways, output.gateways);
         dirty.units.extend(self.children.affected(&self.world.objects, &before, &self.world.gateways));
 
-        let mut resources: BTreeMap<Key, Option<Resource>> = before.keys().map(|key| (key.clone(), None)).collect();
-        resources.extend(output.resources.into_iter().map(|(key, resource)| (key, Some(resource))));
+        self.replace_resources(before.keys().cloned(), output.resources, delta);
+        output.statuses.iter_mut().for_each(|status| self.attached.fill(status));
+        self.report_kinds(&OF_GATEWAYS, &dirty.gateways, output.findings, output.statuses);
+    }
+
+    /// Replaces the resources `old` with `new`, together with the certificates that they use.
+    pub(super) fn replace_resources(
+        &mut self,
+        old: impl IntoIterator<Item = Key>,
+        new: impl IntoIterator<Item = (Key, Resource)>,
+        delta: &mut Delta,
+    ) {
+        let mut resources: BTreeMap<Key, Option<Resource>> = old.into_iter().map(|key| (key, None)).collect();
+        resources.extend(new.into_iter().map(|(key, resource)| (key, Some(resource))));
         let mut secrets = BTreeSet::new();
         for (key, resource) in resources {
             let both = self.resources.get(&key).into_iter().chain(&resource);
@@ -57,8 +67,6 @@ impl Compiler {
             self.put(delta, key, resource);
         }
         self.publish_secrets(secrets, delta);
-        output.statuses.iter_mut().for_each(|status| self.attached.fill(status));
-        self.report_kinds(&OF_GATEWAYS, &dirty.gateways, output.findings, output.statuses);
     }
 
     /// Allocates addresses again. Returns `None`, and changes nothing, if that affects an IngressClass.
@@ -75,7 +83,7 @@ impl Compiler {
     }
 
     /// Replaces the findings and statuses of all objects of some kinds. `changed` includes those that were deleted.
-    fn report_kinds(
+    pub(super) fn report_kinds(
         &mut self,
         kinds: &[ObjectKind],
         changed: &BTreeSet<ObjectRef>,
