@@ -3,7 +3,7 @@
 //! Endpoint eligibility follows kube-proxy: the ready endpoints or, if there are none, those that are terminating but
 //! still serving.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
@@ -25,8 +25,9 @@ pub(super) struct Services {
     owners: SharedMap<Key, Key>,
     /// Endpoints by node; those without one are under the empty name.
     nodes: SharedMap<Arc<str>, Addresses>,
-    /// The IP addresses of the endpoints on nodes. It is built on first use, because only outside hosts need it.
-    node_ips: Arc<OnceLock<HashSet<IpAddr>>>,
+    /// The number of addresses on nodes that have each IP. Only outside hosts need it, so it is built on first use and
+    /// kept up to date from then on.
+    node_ips: OnceLock<SharedMap<IpAddr, u32>>,
     /// The configured location of this peer.
     configured: Arc<Locality>,
     /// The effective location: the zone may be inferred from the endpoints on this node.
@@ -79,6 +80,11 @@ impl ServiceEntry {
     }
 }
 
+fn count_ip(ips: &mut SharedMap<IpAddr, u32>, ip: IpAddr, by: i32) {
+    let count = ips.get(&ip).copied().unwrap_or(0).saturating_add_signed(by);
+    ips.set(ip, (count > 0).then_some(count));
+}
+
 /// Endpoints by port name, merged from all slices in order, without duplicate addresses.
 type EndpointsByPort<'r> = BTreeMap<&'r str, Vec<(SocketAddr, &'r SliceEndpoint)>>;
 
@@ -128,13 +134,16 @@ impl Services {
         here.map_or(LocalEndpointState::Terminating, |listed| listed.hosted)
     }
 
-    /// Whether an endpoint on any node has this address. The first call after a change visits every endpoint.
+    /// Whether an endpoint on any node has this address. Only the first call visits every endpoint.
     pub(super) fn is_on_a_node(&self, address: IpAddr) -> bool {
         let collect = || {
-            let on_nodes = self.nodes.iter().filter(|(node, _)| !node.is_empty());
-            on_nodes.flat_map(|(_, addresses)| addresses.iter().map(|((ip, _), _)| *ip)).collect()
+            let mut ips = SharedMap::default();
+            for (_, addresses) in self.nodes.iter().filter(|(node, _)| !node.is_empty()) {
+                addresses.iter().for_each(|((ip, _), _)| count_ip(&mut ips, *ip, 1));
+            }
+            ips
         };
-        self.node_ips.get_or_init(collect).contains(&address)
+        self.node_ips.get_or_init(collect).get(&address).is_some()
     }
 
     /// The Services that list an address on a node, sorted.
@@ -188,9 +197,6 @@ impl Services {
                     dirty.insert(key.clone());
                 }
             }
-        }
-        if !dirty.is_empty() {
-            next.node_ips = Arc::default();
         }
         let unlisted: usize = dirty.iter().map(|key| next.unlist(key, self)).sum();
         let listed: usize = dirty.iter().map(|key| next.rebuild(key, self)).sum();
@@ -261,6 +267,9 @@ impl Services {
                 found.listed.retain(|listed| *listed.by != *service);
                 if found.listed.is_empty() {
                     addresses.remove(&address);
+                    if let Some(ips) = self.node_ips.get_mut().filter(|_| !node.is_empty()) {
+                        count_ip(ips, address.0, -1);
+                    }
                 }
             }
             if addresses.is_empty() {
@@ -335,6 +344,9 @@ impl Services {
         let zone = || endpoint.zone.clone().filter(|_| is_own);
         let addresses = self.nodes.get_or_default(&node);
         let new = addresses.as_ref().is_some_and(|addresses| addresses.get(&address).is_none());
+        if let Some(ips) = self.node_ips.get_mut().filter(|_| new && !node.is_empty()) {
+            count_ip(ips, address.0, 1);
+        }
         if let Some(found) = addresses.and_then(|addresses| addresses.get_or_default(&address)) {
             if let Some(known) = known.filter(|_| new) {
                 found.state = Arc::clone(&known.state);
