@@ -5,6 +5,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use http_body::Frame;
 use meshgate_core::evaluate::Substituter;
+use meshgate_runtime::coop::YieldOnce;
 
 use super::compressor::Polled;
 
@@ -15,14 +16,14 @@ pub(crate) struct Editor {
     input: Bytes,
     /// Whether the source has no more data.
     is_last: bool,
-    /// Whether other tasks get a turn before more of the input is edited.
-    must_yield: bool,
+    /// Set if other tasks get a turn before more of the input is edited.
+    turn: Option<YieldOnce>,
     trailers: Option<Frame<Bytes>>,
 }
 
 impl Editor {
     pub(crate) fn new(substituter: Substituter) -> Self {
-        Editor { substituter, input: Bytes::new(), is_last: false, must_yield: false, trailers: None }
+        Editor { substituter, input: Bytes::new(), is_last: false, turn: None, trailers: None }
     }
 
     /// Whether the last frame was returned.
@@ -41,13 +42,12 @@ impl Editor {
             if (self.is_last || self.substituter.is_done()) && !self.input.is_empty() {
                 return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.input)))));
             }
-            if std::mem::take(&mut self.must_yield) {
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
+            if let Some(turn) = &mut self.turn {
+                ready!(turn.poll(cx));
             }
             let (output, used) = self.substituter.edit(&self.input);
             self.input.advance(used);
-            self.must_yield = used > 0 && !self.input.is_empty();
+            self.turn = (used > 0 && !self.input.is_empty()).then(YieldOnce::default);
             if !output.is_empty() {
                 return Poll::Ready(Some(Ok(Frame::data(output.into()))));
             }

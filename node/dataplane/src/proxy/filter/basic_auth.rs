@@ -20,7 +20,7 @@ pub(super) async fn apply(auth: &BasicAuth, request: &mut FilteredRequest<'_>) -
     let is_right = verified.ok_or(local_reply::PASSWORDS_BUSY)?;
     let is_alternative =
         |filter: &Filter| matches!(filter, Filter::ExternalAuth(other) if other.options.any_of.is_some());
-    if auth.any_of.is_some() && request.routed.filters().iter().any(is_alternative) {
+    if auth.any_of.is_some() && request.rule().iter().any(is_alternative) {
         request.password_accepted = Some(is_right);
     } else if !is_right {
         return Err(LocalReply::unauthorized(&auth.realm));

@@ -35,7 +35,7 @@ pub(super) async fn before_all(request: &mut FilteredRequest<'_>) -> Result<(), 
     if !request.routed.matched.action.guarded {
         return Ok(());
     }
-    let filters = request.routed.filters();
+    let filters = request.rule();
     let Some(check) = filters.iter().find_map(Filter::client_certificate) else { return Ok(()) };
     if !request.routed.connection.tls {
         for filter in filters {

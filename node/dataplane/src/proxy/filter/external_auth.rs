@@ -159,7 +159,7 @@ fn unauthenticated(auth: &ExternalAuth, response: &AuthResponse, request: &Filte
     if let Some(location) = auth.sign_in.as_deref().and_then(location) {
         return LocalReply::redirect(302, &location);
     }
-    let basic = request.routed.filters().iter().find_map(|filter| match filter {
+    let basic = request.rule().iter().find_map(|filter| match filter {
         Filter::BasicAuth(basic) if request.password_accepted.is_some() => Some(LocalReply::unauthorized(&basic.realm)),
         _ => None,
     });

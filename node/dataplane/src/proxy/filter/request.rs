@@ -41,15 +41,10 @@ pub(crate) struct Routed<'a> {
     pub declared_length: u64,
 }
 
-impl<'a> Routed<'a> {
+impl Routed<'_> {
     /// Whether the route is an Ingress, whose pods expect the headers of ingress-nginx.
     pub(super) fn is_ingress(&self) -> bool {
         self.matched.route.kind == Kind::Ingress
-    }
-
-    /// The filters of the rule.
-    pub(super) fn filters(&self) -> &'a [Filter] {
-        &self.matched.action.filters
     }
 }
 
@@ -111,7 +106,7 @@ impl<'a> FilteredRequest<'a> {
 
     /// The filters of the rule.
     pub(super) fn rule(&self) -> &'a [Filter] {
-        self.routed.filters()
+        &self.routed.matched.action.filters
     }
 
     /// The filters of the backend, once one is chosen.

@@ -99,7 +99,7 @@ fn is_trusted(LocalHost { namespaces }: &LocalHost, matched: &Matched<'_>) -> bo
 /// Runs the filters of the rule.
 async fn follow(routed: Routed<'_>, head: &mut request::Parts, is_other_host: bool) -> Option<Destination> {
     // A rule that uses external authentication itself could loop.
-    if routed.filters().iter().any(|filter| matches!(filter, Filter::ExternalAuth(_))) {
+    if routed.matched.action.filters.iter().any(|filter| matches!(filter, Filter::ExternalAuth(_))) {
         return None;
     }
     let mut subrequest = FilteredRequest::new(routed, head);
@@ -115,7 +115,7 @@ async fn follow(routed: Routed<'_>, head: &mut request::Parts, is_other_host: bo
 /// The checks on the client's own host. Address lists and limits are left out: such a path is often open only to the
 /// proxy itself.
 async fn admit_known(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    let filters = request.routed.filters();
+    let filters = request.rule();
     filter::run_redirect(filters, request).await?;
     for filter in filters {
         if let Filter::BasicAuth(auth) = filter {

@@ -53,7 +53,7 @@ impl Forward<'_> {
     }
 
     fn client_body_timeout(&self) -> Option<Duration> {
-        self.sender.table.parameters(&self.sender.connection.gateway)?.traffic.as_ref()?.client_body_timeout
+        self.sender.table.gateway_traffic(&self.sender.connection.gateway)?.client_body_timeout
     }
 
     /// Whether the attempt's deadline is the client's own `grpc-timeout`.
