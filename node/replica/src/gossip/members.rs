@@ -86,6 +86,15 @@ impl Members {
         self.nodes().filter_map(own_word).max_by_key(|claim| claim.epoch)
     }
 
+    /// Whether gossip must not slow down: there is a new leader or none, a peer has begun to drain, or there are peers of
+    /// the first release, which would take slow heartbeats for failures.
+    pub(super) fn is_urgent_after(&self, before: &Members) -> bool {
+        let draining = |members: &Members| members.alive().filter(|member| member.facts.draining).count();
+        self.leader().is_none_or(|leader| before.leader() != Some(leader))
+            || draining(self) > draining(before)
+            || self.alive().any(|member| !member.facts.tls_hosts)
+    }
+
     /// A node's newest live instance, a ready one first; else its newest.
     pub fn node(&self, node: &NodeName) -> Option<&Member> {
         let first = self.0.partition_point(|member| member.facts.node < *node);

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 /// Up to this many live members, gossip runs at full speed.
 const SMALL_MESH: usize = 17;
-/// Up to this many, a round has two exchanges.
-const MEDIUM_MESH: usize = 64;
+/// A calm mesh leaves out a round for this many members, but never more than `MAX_SKIPPED` in a row.
+const MEMBERS_PER_SKIP: usize = 32;
+const MAX_SKIPPED: usize = 2;
 /// Minimum time between two announcements of a head. In a large mesh it is `HEAD_PAUSE_EACH` for each member.
 const HEAD_PAUSE: Duration = Duration::from_millis(200);
 const HEAD_PAUSE_EACH: Duration = Duration::from_millis(10);
@@ -15,6 +16,7 @@ const READ_PAUSE: Duration = Duration::from_millis(25);
 const READ_PAUSE_EACH: Duration = Duration::from_micros(200);
 /// In a large mesh, a member is dead only after this long without a newer heartbeat.
 const MIN_SILENCE: Duration = Duration::from_secs(3);
+const SILENCE_PER_SKIP: Duration = Duration::from_millis(1500);
 
 /// The pace for a number of live members, this one included.
 #[derive(Clone, Copy, Debug, Default)]
@@ -25,13 +27,9 @@ impl Pace {
         self.0 > SMALL_MESH
     }
 
-    /// The most exchanges with live members that a round starts. chitchat itself starts three or four.
-    pub(super) fn exchanges(self) -> usize {
-        match self.0 {
-            members if members <= SMALL_MESH => usize::MAX,
-            members if members <= MEDIUM_MESH => 2,
-            _ => 1,
-        }
+    /// The rounds without an exchange that follow each exchange, while the mesh is calm.
+    pub(super) fn skipped_rounds(self) -> u32 {
+        (self.0 / MEMBERS_PER_SKIP).min(MAX_SKIPPED) as u32
     }
 
     pub(super) fn head_pause(self) -> Duration {
@@ -45,7 +43,7 @@ impl Pace {
     /// The failure detector expects heartbeats as often as they came in the past. Without this minimum, it would take
     /// the slower rounds of a mesh that has just grown for failures.
     pub(super) fn min_silence(self) -> Duration {
-        if self.is_large() { MIN_SILENCE } else { Duration::ZERO }
+        if self.is_large() { MIN_SILENCE + SILENCE_PER_SKIP * self.skipped_rounds() } else { Duration::ZERO }
     }
 
     fn scaled(self, least: Duration, each: Duration) -> Duration {
@@ -61,7 +59,7 @@ mod tests {
     fn a_small_mesh_runs_at_full_speed() {
         for pace in (0..=SMALL_MESH).map(Pace) {
             assert_eq!((pace.head_pause(), pace.read_pause()), (HEAD_PAUSE, READ_PAUSE));
-            assert_eq!((pace.exchanges(), pace.min_silence()), (usize::MAX, Duration::ZERO));
+            assert_eq!((pace.skipped_rounds(), pace.min_silence()), (0, Duration::ZERO));
         }
     }
 

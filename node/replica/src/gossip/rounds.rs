@@ -2,7 +2,7 @@
 //!
 //! One exchange synchronizes both sides, whichever starts it. chitchat still starts one from each side, and ends each
 //! with an ACK that is usually empty. In a small mesh these cause two thirds of an idle peer's wake-ups. In a large
-//! mesh, the exchanges of a round are limited too, because chitchat's interval and fan-out are fixed once it runs.
+//! mesh, a round has at most one exchange. That is enforced here because chitchat's interval and fan-out are fixed once it runs.
 //!
 //! chitchat also picks among all members, which would take a connection to each. In a large mesh its exchanges go to a
 //! few partners instead. Every member has other partners, chosen by a hash, so news still spreads in log N rounds.
@@ -20,6 +20,8 @@ use super::pace::Pace;
 
 /// The number of members with which a member of a large mesh starts exchanges.
 const PARTNERS: usize = 6;
+/// The rounds after important news of which none is left out.
+const HURRIED_ROUNDS: u32 = 15;
 
 /// Tracks which peers have recently started an exchange. The runner and the transport share it.
 #[derive(Clone)]
@@ -29,12 +31,12 @@ pub(super) struct Rounds {
     suppress_for: Duration,
     /// The time of each peer's last SYN.
     begun: Arc<Mutex<HashMap<SocketAddr, Instant>>>,
-    /// SYNs that are less than this apart belong to one round.
-    round_length: Duration,
+    /// The time between two rounds.
+    interval: Duration,
     budget: Arc<Mutex<Budget>>,
 }
 
-/// Counts the exchanges that this node starts in a round.
+/// Limits the exchanges that this node starts.
 #[derive(Default)]
 struct Budget {
     /// The addresses of the live members. Others are always contacted, so that partitions heal.
@@ -45,20 +47,14 @@ struct Budget {
     ranks: RandomState,
     /// The peers to which an update is being pushed, outside of the rounds.
     pushes: HashSet<SocketAddr>,
-    round_start: Option<Instant>,
-    spent: usize,
+    last_exchange: Option<Instant>,
+    hurried_at: Option<Instant>,
 }
 
 impl Rounds {
     /// Creates the tracker for a node with this gossip address and interval.
     pub(super) fn new(own: SocketAddr, interval: Duration) -> Self {
-        Rounds {
-            own,
-            suppress_for: interval * 3 / 2,
-            begun: Arc::default(),
-            round_length: interval / 2,
-            budget: Arc::default(),
-        }
+        Rounds { own, suppress_for: interval * 3 / 2, begun: Arc::default(), interval, budget: Arc::default() }
     }
 
     fn begun(&self) -> MutexGuard<'_, HashMap<SocketAddr, Instant>> {
@@ -95,6 +91,11 @@ impl Rounds {
         }
     }
 
+    /// Leaves out no round for a while, because there is news that others are waiting for.
+    pub(super) fn hurry(&self) {
+        self.budget.lock().hurried_at = Some(Instant::now());
+    }
+
     /// The members with which this one starts exchanges, or none if it picks among all.
     pub(super) fn partners(&self) -> Vec<SocketAddr> {
         self.budget.lock().partners.iter().copied().collect()
@@ -118,18 +119,18 @@ impl Rounds {
         if budget.pushes.remove(&to) || !budget.live.contains(&to) {
             return (!self.is_left_to(to)).then_some(to);
         }
-        if budget.round_start.is_none_or(|at| at.elapsed() >= self.round_length) {
-            budget.round_start = Some(Instant::now());
-            budget.spent = 0;
-        }
-        if budget.spent >= Pace(budget.live.len()).exchanges() {
+        let pace = Pace(budget.live.len());
+        let is_calm = budget.hurried_at.is_none_or(|at| at.elapsed() >= self.interval * HURRIED_ROUNDS);
+        // The half tells the next round from the rest of this one.
+        let pause = self.interval / 2 + self.interval * if is_calm { pace.skipped_rounds() } else { 0 };
+        if pace.is_large() && budget.last_exchange.is_some_and(|at| at.elapsed() < pause) {
             return None;
         }
         let to = budget.partners.pop_front().inspect(|partner| budget.partners.push_back(*partner)).unwrap_or(to);
         if self.is_left_to(to) {
             return None;
         }
-        budget.spent += 1;
+        budget.last_exchange = Some(Instant::now());
         Some(to)
     }
 
@@ -177,7 +178,7 @@ mod tests {
     fn a_round_of_a_large_mesh_has_fewer_exchanges() {
         let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let begins = message(0, &[0, 0, 0, 0]);
-        for (members, interval, exchanges) in [(17, 3600, 4), (18, 3600, 2), (400, 3600, 1), (400, 0, 4)] {
+        for (members, interval, exchanges) in [(17, 3600, 4), (18, 3600, 1), (400, 3600, 1), (400, 0, 4)] {
             let rounds = Rounds::new(address(0), Duration::from_secs(interval));
             rounds.set_live((0..members).map(address));
             let sent = |port: &u16| !rounds.is_redundant(address(*port), &begins);
@@ -186,6 +187,24 @@ mod tests {
             rounds.push(&[address(5)]);
             assert!(sent(&5), "an update");
         }
+    }
+
+    #[test]
+    fn a_calm_large_mesh_leaves_out_rounds() {
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let interval = Duration::from_secs(10);
+        let starts = |members, rounds_ago: u32, hurried: bool| {
+            let rounds = Rounds::new(address(0), interval);
+            rounds.set_live((0..members).map(address));
+            rounds.budget.lock().last_exchange = Some(Instant::now() - interval * rounds_ago);
+            if hurried {
+                rounds.hurry();
+            }
+            !rounds.is_redundant(address(1), &message(0, &[0, 0, 0, 0]))
+        };
+        assert_eq!([1, 2, 3].map(|ago| starts(30, ago, false)), [true; 3]);
+        assert_eq!([1, 2, 3].map(|ago| starts(400, ago, false)), [false, false, true]);
+        assert_eq!([0, 1].map(|ago| starts(400, ago, true)), [false, true]);
     }
 
     #[test]

@@ -266,7 +266,12 @@ impl GossipRunner {
             self.transport.admission.learn(reader.signed(), |id| chitchat.node_states().contains_key(id));
             members
         };
-        let Some(members) = handle.with_chitchat(read).await else { return };
+        let members = handle.with_chitchat(read).await;
+        let before = Arc::clone(&self.members.borrow());
+        if members.as_ref().unwrap_or(&before).is_urgent_after(&before) {
+            self.transport.rounds.hurry();
+        }
+        let Some(members) = members else { return };
         self.transport.rounds.set_live(members.alive().map(|member| member.facts.tunnel));
         self.members.send_if_modified(|now| {
             let different = **now != members;
