@@ -15,7 +15,7 @@ const CRATE_LAYERS: &[&[&str]] = &[
     &["node", "node/fuzz", "ctl", "bench"],
     &["node/demo", "node/dataplane", "node/control"],
     &["node/tunnel", "node/replica"],
-    &["node/identity", "node/http"],
+    &["node/identity", "node/http", "node/ambient"],
     &["node/config", "node/runtime", "node/wire", "node/api"],
     &["node/core", "proto"],
 ];
