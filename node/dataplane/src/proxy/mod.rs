@@ -51,6 +51,7 @@ pub use state::logins::Logins;
 pub use telemetry::access_log::{self, AccessLog, AccessLogTarget};
 pub use telemetry::metrics::{self, ProxyMetrics, Totals};
 pub use telemetry::spans::Spans;
+pub use telemetry::workload_metrics::TrafficPath;
 pub use transport::dns::NameServers;
 pub use transport::pool;
 pub use transport::tls::UpstreamTls;

@@ -23,6 +23,7 @@ use prometheus_client::registry::Registry;
 use super::latency::Latency;
 use super::mesh_metrics::CallerMetrics;
 use super::stream_metrics::StreamMetrics;
+use super::workload_metrics::WorkloadMetrics;
 
 pub(crate) use bounded::{Bounded, Labels, OTHER};
 pub use rule::RuleMetrics;
@@ -189,6 +190,8 @@ pub struct ProxyMetrics {
     pub streams: StreamMetrics,
     /// Metrics of pod-to-pod requests.
     pub callers: CallerMetrics,
+    /// Metrics of traffic that is captured inside pods.
+    pub workloads: WorkloadMetrics,
     picked: [Counter; 4],
     total: Sums,
     /// See [`ProxyMetrics::gateway`].
@@ -245,6 +248,7 @@ impl ProxyMetrics {
             connections: Gauge::default(),
             streams: StreamMetrics::new(registry, table),
             callers: CallerMetrics::new(registry, table),
+            workloads: WorkloadMetrics::new(registry, table),
             total: Sums::default(),
             gateways: Mutex::default(),
         };

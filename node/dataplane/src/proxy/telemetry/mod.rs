@@ -8,3 +8,4 @@ pub(crate) mod shortage;
 mod span_export;
 pub(crate) mod spans;
 pub(crate) mod stream_metrics;
+pub mod workload_metrics;
