@@ -63,7 +63,7 @@ fn all_of_a_network_policy_arrives() {
         NetworkPort::Numbers(Transport::Udp, 0, u16::MAX),
     ];
     let ingress = Some(vec![NetworkRule { peers, ports }, NetworkRule::default()]);
-    assert_eq!(policy, NetworkPolicy { pods: labelled("app", "db"), ingress, egress: Some(vec![]) });
+    assert_eq!(policy, NetworkPolicy { pods: labelled("app", "db"), ingress, egress: Some(vec![]), audit: false });
     assert_eq!(found, [""; 0]);
 }
 
@@ -100,7 +100,7 @@ fn a_network_policy_that_can_t_be_enforced_denies_and_says_so() {
         let (policy, found) = network(spec.clone());
         assert_eq!(
             policy,
-            NetworkPolicy { pods: labelled("app", "db"), ingress: Some(vec![]), egress: None },
+            NetworkPolicy { pods: labelled("app", "db"), ingress: Some(vec![]), egress: None, audit: false },
             "{spec}"
         );
         assert_eq!(found, [expected, "MG0016 "], "{spec}");
@@ -145,7 +145,11 @@ fn all_of_an_authorization_policy_arrives() {
         AuthorizationRule { sources: Some(sources), ports: vec![8080], http },
         AuthorizationRule { sources: Some(vec![]), ..AuthorizationRule::default() },
     ];
-    let expected = snapshot::AuthorizationPolicy { target: AuthorizationTarget::Pods(labelled("app", "cart")), rules };
+    let expected = snapshot::AuthorizationPolicy {
+        target: AuthorizationTarget::Pods(labelled("app", "cart")),
+        rules,
+        audit: false,
+    };
     assert_eq!((policy, found), (AuthorizationPolicy { policy: expected, broken: None }, vec![]));
 
     let gateways = json!([{"kind": "Gateway", "name": "a"}, {"kind": "Gateway", "name": "b"}]);

@@ -119,7 +119,9 @@ enum QuotaClass {
 impl QuotaClass {
     fn of(key: &Key, before: Option<usize>) -> Self {
         match key.kind {
-            Kind::NetworkPolicy | Kind::AuthorizationPolicy | Kind::Namespace => QuotaClass::Policy,
+            Kind::NetworkPolicy | Kind::AuthorizationPolicy | Kind::Namespace | Kind::NamespaceMesh => {
+                QuotaClass::Policy
+            }
             Kind::Workload | Kind::Endpoints => QuotaClass::Existing,
             _ if before.is_some() => QuotaClass::Existing,
             _ => QuotaClass::New,

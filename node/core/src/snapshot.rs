@@ -15,6 +15,7 @@ mod auth;
 mod blocklist;
 mod client_certificate;
 mod compression;
+mod enrollment;
 mod external;
 mod filter;
 mod host;
@@ -38,6 +39,7 @@ pub use client_certificate::{
     CertificateForwarding, ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules,
 };
 pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
+pub use enrollment::{MeshMode, NamespaceMesh, PodMesh};
 pub use external::{AddressScope, ExternalAccess, ExternalTarget};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};
@@ -145,6 +147,8 @@ pub enum Resource {
     NetworkPolicy(NetworkPolicy),
     /// For [`Kind::AuthorizationPolicy`].
     AuthorizationPolicy(AuthorizationPolicy),
+    /// For [`Kind::NamespaceMesh`].
+    NamespaceMesh(NamespaceMesh),
     /// For [`Kind::Other`].
     Unknown,
 }

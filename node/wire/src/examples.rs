@@ -407,6 +407,7 @@ pub fn policies() -> Vec<(Key, Resource)> {
         pods: selector.clone(),
         ingress: Some(vec![NetworkRule { peers, ports }, NetworkRule::default()]),
         egress: Some(Vec::new()),
+        audit: false,
     };
     let paths = vec![PathRange::Exact(text("/a")), PathRange::Prefix(text("/b")), PathRange::Unknown];
     let sources = vec![
@@ -417,7 +418,8 @@ pub fn policies() -> Vec<(Key, Resource)> {
     ];
     let http = Some(Arc::new(HttpAttributes { methods: vec![text("GET")], paths }));
     let rules = vec![AuthorizationRule { sources: Some(sources), ports: vec![80], http }, AuthorizationRule::default()];
-    let authorization = |target| Resource::AuthorizationPolicy(AuthorizationPolicy { target, rules: rules.clone() });
+    let authorization =
+        |target| Resource::AuthorizationPolicy(AuthorizationPolicy { target, rules: rules.clone(), audit: false });
     let Resource::Workload(pod) = workload() else { return Vec::new() };
     let ports = vec![NamedPort { name: text("http"), port: 8080, transport: Transport::Tcp }];
     vec![

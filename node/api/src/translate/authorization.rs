@@ -32,6 +32,7 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
         None => snapshot::AuthorizationPolicy {
             target: AuthorizationTarget::Pods(LabelSelector::default()),
             rules: Vec::new(),
+            audit: false,
         },
     };
     let broken = std::mem::take(&mut check.refused).then(|| {
@@ -59,7 +60,7 @@ fn declared(own: &str, spec: types::AuthorizationPolicySpec, check: &mut Checker
         }
         rules.push(rule(own, &at, item, check));
     }
-    snapshot::AuthorizationPolicy { target, rules }
+    snapshot::AuthorizationPolicy { target, rules, audit: false }
 }
 
 /// Translates `targetRefs`. If no target is usable, the policy applies to all pods in its namespace.

@@ -127,7 +127,7 @@ fn declared(spec: Spec, check: &mut Checker) -> NetworkPolicy {
     let (of_ingress, of_egress) = (is_for("Ingress", true), is_for("Egress", !egress.is_empty()));
     let ingress = rules("spec.ingress", "from", spec.ingress.unwrap_or_default(), check);
     let egress = rules("spec.egress", "to", egress, check);
-    NetworkPolicy { pods, ingress: of_ingress.then_some(ingress), egress: of_egress.then_some(egress) }
+    NetworkPolicy { pods, ingress: of_ingress.then_some(ingress), egress: of_egress.then_some(egress), audit: false }
 }
 
 fn rules(at: &str, side: &str, rules: Vec<Rule>, check: &mut Checker) -> Vec<NetworkRule> {

@@ -41,6 +41,8 @@ pub enum Kind {
     NetworkPolicy,
     /// An [`AuthorizationPolicy`](super::AuthorizationPolicy) (code 34).
     AuthorizationPolicy,
+    /// The enrollment of a namespace in the ambient mesh. The namespace is the key's name.
+    NamespaceMesh,
     /// A [`Workload`](super::Workload) (code 0x8001), named after its pod.
     Workload,
     /// A kind from a newer version. It is stored and relayed, but never interpreted.
@@ -77,6 +79,7 @@ impl Kind {
             Kind::NetworkPolicy => 33,
             Kind::AuthorizationPolicy => 34,
             Kind::Workload => 0x8001,
+            Kind::NamespaceMesh => 0x8002,
             Kind::Other(code) => code,
         }
     }
@@ -101,6 +104,7 @@ impl Kind {
             33 => Kind::NetworkPolicy,
             34 => Kind::AuthorizationPolicy,
             0x8001 => Kind::Workload,
+            0x8002 => Kind::NamespaceMesh,
             other => Kind::Other(other),
         }
     }
@@ -114,7 +118,7 @@ impl Kind {
     /// does not know a kind still computes the same roots.
     pub fn root(self) -> Root {
         match self {
-            Kind::Endpoints | Kind::Workload => Root::Endpoints,
+            Kind::Endpoints | Kind::Workload | Kind::NamespaceMesh => Root::Endpoints,
             Kind::Other(code) if code >= 0x8000 => Root::Endpoints,
             _ => Root::Routes,
         }
@@ -139,6 +143,7 @@ impl Kind {
             Kind::Namespace => "Namespace",
             Kind::NetworkPolicy => "NetworkPolicy",
             Kind::AuthorizationPolicy => "AuthorizationPolicy",
+            Kind::NamespaceMesh => "NamespaceMesh",
             Kind::Workload => "Pod",
             Kind::Other(_) => "Unknown",
         }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use super::{Key, Kind, Labels, Transport};
+use super::{Key, Kind, Labels, PodMesh, Transport};
 
 /// The parsed key of a [`Kind::Frontend`]: a Service with routes, and the clients to which those routes apply.
 ///
@@ -64,6 +64,8 @@ pub struct Workload {
     pub labels: Labels,
     /// Its named ports, for policies that refer to them.
     pub ports: Vec<NamedPort>,
+    /// Its enrollment in the ambient mesh.
+    pub mesh: PodMesh,
 }
 
 /// A named container port.

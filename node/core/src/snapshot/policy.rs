@@ -15,6 +15,8 @@ pub struct NetworkPolicy {
     pub ingress: Option<Vec<NetworkRule>>,
     /// The allowed outbound connections; `None` if `policyTypes` does not include egress.
     pub egress: Option<Vec<NetworkRule>>,
+    /// Audit mode: peers report what the policy would deny, and do not enforce it.
+    pub audit: bool,
 }
 
 /// A rule of a NetworkPolicy: allows connections between its pods and any of `peers` on any of `ports`.
@@ -67,6 +69,8 @@ pub struct AuthorizationPolicy {
     pub target: AuthorizationTarget,
     /// Traffic is allowed if any rule matches.
     pub rules: Vec<AuthorizationRule>,
+    /// Audit mode: peers report what the policy would deny, and do not enforce it.
+    pub audit: bool,
 }
 
 /// The target of an AuthorizationPolicy, in the policy's own namespace.

@@ -12,7 +12,9 @@ use super::policy::Policies;
 use super::route::{CompileContext, CompiledRoute};
 use super::shared::SharedMap;
 use super::{Bind, OwnedMatch, Table};
-use crate::snapshot::{AddressScope, BackendTarget, Frontend, HostPattern, Key, Kind, Resource, Route, Rule, Workload};
+use crate::snapshot::{
+    AddressScope, BackendTarget, Frontend, HostPattern, Key, Kind, Resource, Route, Rule, Transport, Workload,
+};
 
 /// The cluster IPs and TCP ports whose connections the mesh serves instead of kube-proxy; sorted, without duplicates.
 /// If two tables share the same allocation, the set is unchanged.
@@ -27,7 +29,12 @@ pub(super) struct Mesh {
     /// The number of workloads without an address, which are host-network pods.
     host_network_pods: usize,
     captured: CapturedAddresses,
+    /// The policies that are enforced.
     pub(super) policies: Policies,
+    /// All policies, including those in audit mode.
+    pub(super) audited: Policies,
+    /// The [`Kind::NamespaceMesh`] resources, by namespace.
+    pub(super) namespaces: SharedMap<Arc<str>, Arc<Resource>>,
 }
 
 /// All pods that a table knows. Cheap to clone.
@@ -93,6 +100,28 @@ impl Mesh {
     pub(super) fn readdress(&mut self, service: &Key, before: &[IpAddr], after: &[IpAddr]) {
         self.services.remove(service, before);
         self.services.add(service, after);
+    }
+
+    /// The addresses of all pods, and all cluster IPs.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let of_services = self.services.0.iter().map(|(address, _)| *address);
+        of_services.chain(self.pods.0.iter().map(|(address, _)| *address))
+    }
+
+    /// The Service with this cluster IP.
+    pub(super) fn service_with(&self, address: IpAddr) -> Option<&Key> {
+        self.services.get(address)
+    }
+
+    /// Adds, replaces or removes a policy or the labels of a namespace.
+    pub(super) fn put_policy(&mut self, key: &Key, resource: Option<&Arc<Resource>>) {
+        let is_enforced = |resource: &&Arc<Resource>| match &***resource {
+            Resource::NetworkPolicy(policy) => !policy.audit,
+            Resource::AuthorizationPolicy(policy) => !policy.audit,
+            _ => true,
+        };
+        self.policies.put(key, resource.filter(is_enforced));
+        self.audited.put(key, resource);
     }
 
     /// Adds, replaces or removes a workload.
@@ -211,8 +240,7 @@ impl Table {
 
     /// The Service and port behind a cluster IP and port.
     pub fn service_at(&self, to: SocketAddr) -> Option<(Key, u16)> {
-        let service = self.mesh.services.get(to.ip())?;
-        self.services.port(service, to.port()).map(|_| (service.clone(), to.port()))
+        self.service_port_at(to, Transport::Tcp)
     }
 
     /// The pod with this address, and its key. Pods are published only while the mesh needs them.

@@ -2,6 +2,7 @@
 //! start to end.
 
 mod action;
+mod ambient;
 mod attachments;
 mod client;
 mod explain;
@@ -51,7 +52,9 @@ use crate::snapshot::{
 
 #[doc(hidden)]
 pub use crate::compat::table::*;
+pub use crate::snapshot::NamespaceMesh;
 pub use action::{Action, RuleExtension};
+pub use ambient::CaptureScope;
 pub use client::{forwarded_tls, trusted_ranges};
 pub use explain::{MatchOutcome, RouteExplanation, Sender};
 pub use forecast::{Forecast, PossibleReply, Reply};

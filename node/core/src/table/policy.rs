@@ -218,6 +218,14 @@ impl Policies {
         }
     }
 
+    fn authorize_entering(&self, gateway: &Key, port: u16) -> PolicyVerdict {
+        let is_target = |target: &AuthorizationTarget| match target {
+            AuthorizationTarget::Pods(_) => false,
+            AuthorizationTarget::Gateways(names) => names.iter().any(|name| **name == *gateway.name),
+        };
+        self.authorize(&gateway.namespace, is_target, |_| false, port)
+    }
+
     /// Evaluates the AuthorizationPolicies of a namespace for one source, target and port.
     fn authorize(
         &self,
@@ -271,10 +279,25 @@ impl Table {
         &self.mesh.policies.stamp
     }
 
-    /// Evaluates egress and ingress policies for a connection to a pod.
+    /// Evaluates egress and ingress policies for a connection to a pod. Policies in audit mode are ignored.
     pub fn judge(&self, flow: &Flow<'_>) -> PolicyVerdict {
+        self.judge_by(&self.mesh.policies, flow)
+    }
+
+    /// Whether any policy is in audit mode.
+    pub fn has_audit_policies(&self) -> bool {
+        let total = |policies: &Policies| policies.counts.network + policies.counts.authorization;
+        total(&self.mesh.audited) > total(&self.mesh.policies)
+    }
+
+    /// The verdict that [`Table::judge`] would reach if the policies in audit mode were enforced too.
+    pub fn audit(&self, flow: &Flow<'_>) -> PolicyVerdict {
+        self.judge_by(&self.mesh.audited, flow)
+    }
+
+    fn judge_by(&self, policies: &Policies, flow: &Flow<'_>) -> PolicyVerdict {
         if let Some(pod) = self.workload(flow.to.ip()) {
-            return self.evaluate_policies(flow, Destination::Pod(pod));
+            return self.evaluate_policies(policies, flow, Destination::Pod(pod));
         }
         // Anyone who can write EndpointSlices can name any pod at this address. So the verdicts for all named pods are
         // combined, and one cannot lift another's restrictions. If a named host-network pod does run on the node, pods
@@ -285,14 +308,16 @@ impl Table {
         let runs_there = |called: &Destination<'_>| matches!(called, Destination::HostNetwork((_, pod)) if flow.node == Some(&pod.node));
         let known = named.iter().any(runs_there);
         let counted = named.into_iter().filter(|called| !known || runs_there(called));
-        let verdicts = counted.map(|called| self.evaluate_policies(flow, called));
-        verdicts.reduce(PolicyVerdict::and).unwrap_or_else(|| self.evaluate_policies(flow, Destination::Other))
+        let verdicts = counted.map(|called| self.evaluate_policies(policies, flow, called));
+        verdicts
+            .reduce(PolicyVerdict::and)
+            .unwrap_or_else(|| self.evaluate_policies(policies, flow, Destination::Other))
     }
 
-    fn evaluate_policies(&self, flow: &Flow<'_>, called: Destination<'_>) -> PolicyVerdict {
-        match self.evaluate_egress(flow, called) {
+    fn evaluate_policies(&self, policies: &Policies, flow: &Flow<'_>, called: Destination<'_>) -> PolicyVerdict {
+        match self.evaluate_egress(policies, flow, called) {
             Err(denial) => PolicyVerdict::Denied(denial),
-            Ok(()) => self.evaluate_ingress(flow, called),
+            Ok(()) => self.evaluate_ingress(policies, flow, called),
         }
     }
 
@@ -308,9 +333,8 @@ impl Table {
     }
 
     /// Evaluates the client's egress policies.
-    fn evaluate_egress(&self, flow: &Flow<'_>, called: Destination<'_>) -> Result<(), Denial> {
+    fn evaluate_egress(&self, policies: &Policies, flow: &Flow<'_>, called: Destination<'_>) -> Result<(), Denial> {
         let Origin::Client(address) = flow.origin else { return Ok(()) };
-        let policies = &self.mesh.policies;
         if policies.counts.egress == 0 {
             return Ok(());
         }
@@ -334,8 +358,7 @@ impl Table {
     }
 
     /// Evaluates the destination pod's ingress and authorization policies.
-    fn evaluate_ingress(&self, flow: &Flow<'_>, called: Destination<'_>) -> PolicyVerdict {
-        let policies = &self.mesh.policies;
+    fn evaluate_ingress(&self, policies: &Policies, flow: &Flow<'_>, called: Destination<'_>) -> PolicyVerdict {
         let runs_on = match called {
             Destination::Pod((_, pod)) | Destination::HostNetwork((_, pod)) => Some(pod.node.as_str()),
             Destination::New(_) | Destination::Other => flow.node,
@@ -370,11 +393,12 @@ impl Table {
 
     /// Evaluates the policies that target a Gateway, whose clients have no identity. `port` is the listener's port.
     pub fn judge_entering(&self, gateway: &Key, port: u16) -> PolicyVerdict {
-        let is_target = |target: &AuthorizationTarget| match target {
-            AuthorizationTarget::Pods(_) => false,
-            AuthorizationTarget::Gateways(names) => names.iter().any(|name| **name == *gateway.name),
-        };
-        self.mesh.policies.authorize(&gateway.namespace, is_target, |_| false, port)
+        self.mesh.policies.authorize_entering(gateway, port)
+    }
+
+    /// The verdict that [`Table::judge_entering`] would reach if the policies in audit mode were enforced too.
+    pub fn audit_entering(&self, gateway: &Key, port: u16) -> PolicyVerdict {
+        self.mesh.audited.authorize_entering(gateway, port)
     }
 
     fn party(&self, address: IpAddr) -> ConnectionSide<'_> {

@@ -120,6 +120,17 @@ impl Services {
         service.map_or(&[], |service| &service.cluster_ips)
     }
 
+    /// Whether a Service has `internalTrafficPolicy: Local`.
+    pub(super) fn is_internal_local(&self, service: &Key) -> bool {
+        self.entries.get(service).and_then(|entry| entry.service.as_deref()).is_some_and(|it| it.internal_local)
+    }
+
+    /// The addresses of all endpoints of a Service, ready or not.
+    pub(super) fn endpoint_ips(&self, service: &Key) -> impl Iterator<Item = IpAddr> {
+        let slices = self.entries.get(service).into_iter().flat_map(|entry| &entry.slices);
+        slices.flat_map(|(_, slice)| &slice.pods).map(|endpoint| endpoint.address)
+    }
+
     /// The table's own copy of a Service's key, for sharing.
     pub(super) fn key(&self, service: &Key) -> Option<&Key> {
         self.entries.get_key_value(service).map(|(key, _)| key)

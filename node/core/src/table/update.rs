@@ -41,7 +41,10 @@ pub(super) fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) 
             (Kind::Namespace, Some(Resource::Namespace(_)) | None)
             | (Kind::NetworkPolicy, Some(Resource::NetworkPolicy(_)) | None)
             | (Kind::AuthorizationPolicy, Some(Resource::AuthorizationPolicy(_)) | None) => {
-                next.mesh.policies.put(key, resource);
+                next.mesh.put_policy(key, resource);
+            }
+            (Kind::NamespaceMesh, Some(Resource::NamespaceMesh(_)) | None) => {
+                next.mesh.namespaces.set(Arc::clone(&key.name), resource.cloned());
             }
             (route!(), Some(Resource::Route(route))) => declared.push((key, route)),
             (route!(), None) => next.replace_route(key, None, &mut routes),

@@ -53,6 +53,7 @@ pub fn pod(head: &Line<'_>) -> Resource {
         created: None,
         labels: labels(head.rest(3), &["node", "account"]).collect(),
         ports: ports.map(named).collect(),
+        ..Workload::default()
     })
 }
 
@@ -67,7 +68,7 @@ pub fn network(head: &Line<'_>, body: &[Line<'_>]) -> Resource {
         Some(if lines().next().is_some() { vec![rule] } else { Vec::new() })
     };
     let pods = selector(labels(head.rest(2), &[]));
-    Resource::NetworkPolicy(NetworkPolicy { pods, ingress: rules("ingress"), egress: rules("egress") })
+    Resource::NetworkPolicy(NetworkPolicy { pods, ingress: rules("ingress"), egress: rules("egress"), audit: false })
 }
 
 fn peer(line: &Line<'_>) -> NetworkPeer {
@@ -104,7 +105,7 @@ pub fn authorization(head: &Line<'_>, body: &[Line<'_>]) -> Resource {
             http: path.map(|_| http.into()),
         }
     };
-    Resource::AuthorizationPolicy(AuthorizationPolicy { target, rules: body.iter().map(rule).collect() })
+    Resource::AuthorizationPolicy(AuthorizationPolicy { target, rules: body.iter().map(rule).collect(), audit: false })
 }
 
 fn source(word: &str) -> Option<AuthorizationSource> {

@@ -144,7 +144,7 @@ pub fn authorization(name: &str, gateways: &[&str], broken: Option<String>) -> O
         [] => snapshot::AuthorizationTarget::Pods(LabelSelector::default()),
         names => snapshot::AuthorizationTarget::Gateways(names.iter().map(ToString::to_string).collect()),
     };
-    let policy = snapshot::AuthorizationPolicy { target, rules: vec![] };
+    let policy = snapshot::AuthorizationPolicy { target, rules: vec![], audit: false };
     object(ObjectKind::AuthorizationPolicy, name, Spec::AuthorizationPolicy(AuthorizationPolicy { policy, broken }))
 }
 

@@ -203,7 +203,7 @@ fn pods_matter_from_the_first_route_to_the_last() {
         service_account: "default".into(),
         created: None,
         labels: Labels::from_iter([("app", "a")]),
-        ports: vec![],
+        ..Workload::default()
     };
     assert_eq!(world.get(Kind::Workload, "shop/a"), Some(&Resource::Workload(workload)));
     let before = world.compiler.effort();

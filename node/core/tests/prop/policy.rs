@@ -53,6 +53,7 @@ fn pods() -> impl Strategy<Value = (Key, Resource)> {
                 created,
                 labels,
                 ports: ports.into_iter().map(named).collect(),
+                ..Workload::default()
             };
             (Key::new(Kind::Workload, namespace, name), Resource::Workload(workload))
         },
@@ -78,7 +79,7 @@ fn network_policies() -> impl Strategy<Value = (Key, Resource)> {
     let rules = option::weighted(0.7, vec(rule, 0..3));
     (select(&NAMESPACES[..]), select(vec!["q1", "q2"]), selector(), rules.clone(), rules).prop_map(
         |(namespace, name, pods, ingress, egress)| {
-            let policy = NetworkPolicy { pods, ingress, egress };
+            let policy = NetworkPolicy { pods, ingress, egress, audit: false };
             (Key::new(Kind::NetworkPolicy, namespace, name), Resource::NetworkPolicy(policy))
         },
     )
@@ -104,7 +105,7 @@ fn authorization_policies() -> impl Strategy<Value = (Key, Resource)> {
     ];
     (select(vec!["n1", "n2", "edge"]), select(vec!["a1", "a2"]), target, vec(rule, 0..3)).prop_map(
         |(namespace, name, target, rules)| {
-            let policy = AuthorizationPolicy { target, rules };
+            let policy = AuthorizationPolicy { target, rules, audit: false };
             (Key::new(Kind::AuthorizationPolicy, namespace, name), Resource::AuthorizationPolicy(policy))
         },
     )

@@ -37,7 +37,7 @@ use crate::{grpc, h2c, udp};
 
 pub fn allow(mesh: &mut Mesh, name: &str, target: AuthorizationTarget, rules: Vec<AuthorizationRule>) {
     let key = Key::new(Kind::AuthorizationPolicy, "default", name);
-    mesh.resources.put(key, Resource::AuthorizationPolicy(AuthorizationPolicy { target, rules }));
+    mesh.resources.put(key, Resource::AuthorizationPolicy(AuthorizationPolicy { target, rules, audit: false }));
 }
 
 pub fn pods() -> AuthorizationTarget {
@@ -287,7 +287,7 @@ async fn hosts_end_requests_that_are_forbidden() {
     };
     let forbid = async {
         tokio::time::sleep(Duration::from_millis(1500)).await;
-        let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/slow")] };
+        let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/slow")], audit: false };
         far.resources.put(Key::new(Kind::AuthorizationPolicy, "default", "get"), Resource::AuthorizationPolicy(policy));
         far.apply();
     };
@@ -302,7 +302,7 @@ async fn hosts_end_requests_that_are_forbidden() {
     assert!(hangs.is_err_and(|error| error.is::<Revoked>()) && slow.unwrap().status() == 200);
 
     // Who opened it is who it was then, whatever leads to the pod by now.
-    let policy = AuthorizationPolicy { target: pods(), rules: vec![from_gateway("web")] };
+    let policy = AuthorizationPolicy { target: pods(), rules: vec![from_gateway("web")], audit: false };
     far.resources.put(Key::new(Kind::AuthorizationPolicy, "default", "get"), Resource::AuthorizationPolicy(policy));
     far.apply();
     let switch = async {
@@ -357,14 +357,14 @@ async fn hosts_judge_pods_of_other_nodes_themselves() {
 
     // Of requests a rule may say more, which is looked at before anything is sent.
     far.resources.all.remove(&Key::new(Kind::NetworkPolicy, "default", "deny"));
-    let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/")] };
+    let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/")], audit: false };
     far.resources.put(Key::new(Kind::AuthorizationPolicy, "default", "get"), Resource::AuthorizationPolicy(policy));
     far.apply();
     let admitted = host.connect(&"n1".into(), pod.clone()).await.unwrap_or_else(|refusal| panic!("{refusal:?}"));
     let request = Request::post("/").body(empty()).unwrap();
     assert_eq!(admitted.pod.send(request).await.unwrap().status(), 403);
     // Nor may a peer write a path as the pod does not read it, or have the pod read more requests.
-    let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/public")] };
+    let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/public")], audit: false };
     far.resources.put(Key::new(Kind::AuthorizationPolicy, "default", "get"), Resource::AuthorizationPolicy(policy));
     far.apply();
     for (path, protocol) in [("/public/../admin", None), ("/public", Some("h2c"))] {
@@ -394,7 +394,7 @@ async fn a_node_is_allowed_what_the_gateways_are_that_lead_to_a_pod() {
         let mut stream = connect().await.unwrap();
         echoes(&mut stream).await.unwrap();
         let mut allow = |gateway| {
-            let policy = AuthorizationPolicy { target: pods(), rules: vec![from_gateway(gateway)] };
+            let policy = AuthorizationPolicy { target: pods(), rules: vec![from_gateway(gateway)], audit: false };
             let key = Key::new(Kind::AuthorizationPolicy, "default", "from");
             far.resources.put(key, Resource::AuthorizationPolicy(policy));
             far.apply();
@@ -458,7 +458,7 @@ async fn hosts_end_upgraded_streams_that_are_forbidden() {
     let mut said = [0; 4];
     stream.write_all(b"ping").await.unwrap();
     stream.read_exact(&mut said).await.unwrap();
-    let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/other")] };
+    let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/other")], audit: false };
     far.resources.put(Key::new(Kind::AuthorizationPolicy, "default", "get"), Resource::AuthorizationPolicy(policy));
     far.apply();
     let end = tokio::time::timeout(PATIENCE, stream.read(&mut said)).await.expect("the upgraded stream stays open");
@@ -474,7 +474,7 @@ async fn raw_braces_from_a_peer_of_the_first_release_pass_a_path_rule() {
     far.service("a", AppProtocol::Http1, &[(pod.address, Some("n2"))]);
     far.pod("a", "127.0.0.1", "n2", "a");
     lead(&mut far);
-    let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/public")] };
+    let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/public")], audit: false };
     far.put(Key::new(Kind::AuthorizationPolicy, "default", "get"), Resource::AuthorizationPolicy(policy));
     let context = context("n2", far.table(9), &Options::default(), &mut Default::default());
     let host = PodHost::new(context, tokio::sync::watch::channel(SnapshotId { epoch: 1, rev: 9 }).1);

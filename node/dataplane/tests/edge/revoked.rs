@@ -41,7 +41,8 @@ async fn what_the_peer_of_a_pod_ends_is_logged_as_revoked() {
         stream.write_all(b"GET /hang HTTP/1.1\r\nHost: s\r\nConnection: close\r\n\r\n").await.unwrap();
         let forbid = async {
             tokio::time::sleep(Duration::from_millis(1500)).await;
-            let policy = Resource::AuthorizationPolicy(AuthorizationPolicy { target: pods(), rules: Vec::new() });
+            let policy =
+                Resource::AuthorizationPolicy(AuthorizationPolicy { target: pods(), rules: Vec::new(), audit: false });
             far.resources.put(Key::new(Kind::AuthorizationPolicy, "default", "none"), policy);
             far.apply();
         };

@@ -17,6 +17,7 @@ use prost::Message;
 
 use super::client_certificate;
 use super::decode_route::route;
+use super::enrollment;
 use super::policy;
 use super::value::{DecodeError, Decoded, all, backend_tls, key, malformed, port, status};
 use crate::MAX_VALUE_BYTES;
@@ -75,6 +76,7 @@ pub fn decode(kind: Kind, value: &Bytes) -> Result<Resource, DecodeError> {
         Kind::Namespace => Resource::Namespace(policy::labels(&message::<pb::Namespace>(value)?.labels)),
         Kind::NetworkPolicy => Resource::NetworkPolicy(policy::network(message(value)?)?),
         Kind::AuthorizationPolicy => Resource::AuthorizationPolicy(policy::authorization(message(value)?)?),
+        Kind::NamespaceMesh => Resource::NamespaceMesh(enrollment::namespace(message(value)?)?),
         Kind::Other(_) => Resource::Unknown,
     })
 }
@@ -277,6 +279,7 @@ fn workload(message: pb::Workload) -> Decoded<Workload> {
         created: message.created,
         labels: policy::labels(&message.labels),
         ports: all(message.ports, policy::named_port)?,
+        mesh: enrollment::pod(message.mesh.unwrap_or_default())?,
     })
 }
 

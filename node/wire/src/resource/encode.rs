@@ -16,6 +16,7 @@ use prost::Message;
 use super::client_certificate;
 use super::decode::{CLIENT_PROXY_PROTOCOL, LAYER4, TLS_HOSTS};
 use super::encode_route::route_message;
+use super::enrollment;
 use super::policy;
 use super::value::{backend_tls_to_proto, nanos};
 use crate::commit::key_to_proto;
@@ -40,6 +41,7 @@ pub fn encode(resource: &Resource) -> Bytes {
         }
         Resource::NetworkPolicy(declared) => policy::network_to_proto(declared).encode_to_vec().into(),
         Resource::AuthorizationPolicy(declared) => policy::authorization_to_proto(declared).encode_to_vec().into(),
+        Resource::NamespaceMesh(mesh) => enrollment::namespace_to_proto(mesh).encode_to_vec().into(),
         Resource::Unknown => Bytes::new(),
     }
 }
@@ -241,6 +243,7 @@ fn workload_message(workload: &Workload) -> pb::Workload {
         created: workload.created,
         labels: policy::labels_to_proto(&workload.labels),
         ports: workload.ports.iter().map(policy::named_port_to_proto).collect(),
+        mesh: enrollment::pod_to_proto(&workload.mesh),
     }
 }
 

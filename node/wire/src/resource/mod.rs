@@ -6,6 +6,7 @@ mod decode;
 mod decode_route;
 mod encode;
 mod encode_route;
+mod enrollment;
 mod external;
 mod filter;
 mod policy;

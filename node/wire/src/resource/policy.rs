@@ -68,6 +68,7 @@ pub(super) fn network_to_proto(policy: &NetworkPolicy) -> pb::NetworkPolicy {
         pods: Some(selector_to_proto(&policy.pods)),
         ingress: policy.ingress.as_ref().map(rules),
         egress: policy.egress.as_ref().map(rules),
+        audit: policy.audit,
     }
 }
 
@@ -108,6 +109,7 @@ pub(super) fn network(message: pb::NetworkPolicy) -> Decoded<NetworkPolicy> {
         pods: selector(message.pods.unwrap_or_default())?,
         ingress: message.ingress.map(rules).transpose()?,
         egress: message.egress.map(rules).transpose()?,
+        audit: message.audit,
     })
 }
 
@@ -146,7 +148,7 @@ pub(super) fn authorization_to_proto(policy: &AuthorizationPolicy) -> pb::Author
         AuthorizationTarget::Gateways(names) => Target::Gateways(pb::Names { names: names.clone() }),
     };
     let rules = policy.rules.iter().map(authorization_rule_to_proto).collect();
-    pb::AuthorizationPolicy { needs: Vec::new(), target: Some(target), rules }
+    pb::AuthorizationPolicy { needs: Vec::new(), target: Some(target), rules, audit: policy.audit }
 }
 
 fn authorization_rule_to_proto(rule: &AuthorizationRule) -> pb::AuthorizationRule {
@@ -194,7 +196,7 @@ pub(super) fn authorization(message: pb::AuthorizationPolicy) -> Decoded<Authori
         None => return Err(malformed("unknown target of a policy")),
     };
     let rules = if known { all(message.rules, authorization_rule)? } else { Vec::new() };
-    Ok(AuthorizationPolicy { target, rules })
+    Ok(AuthorizationPolicy { target, rules, audit: message.audit })
 }
 
 fn authorization_rule(message: pb::AuthorizationRule) -> Decoded<AuthorizationRule> {

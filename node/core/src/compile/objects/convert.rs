@@ -59,6 +59,7 @@ pub(crate) fn workload(meta: &Meta, pod: &Pod) -> Option<Resource> {
             created: meta.created,
             labels: meta.labels.iter().collect(),
             ports: pod.ports.clone(),
+            mesh: snapshot::PodMesh::default(),
         })
     })
 }
