@@ -1,2 +1,5 @@
 //! The ambient mesh's hold on pods: the rules in a pod's network namespace, the privileged helper that writes them, and
 //! the peer's connection to that helper.
+
+pub mod netlink;
+pub mod network;

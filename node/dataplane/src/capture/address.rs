@@ -4,15 +4,12 @@ use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 
 use anyhow::{anyhow, bail};
+use meshgate_ambient::netlink::{LO, family, route_request};
 use meshgate_core::sanitize::Cidr;
 use netlink_bindings::rt_addr::{self, Ifaddrmsg};
 use netlink_bindings::rt_route::{self, RtmType, Rtmsg};
-use rustix::net::AddressFamily;
 
-use super::netlink::{NOT_PERMITTED, route_request};
-
-/// `lo` is the first interface of every network namespace.
-const LO: u32 = 1;
+use super::NOT_PERMITTED;
 
 /// `RT_SCOPE_HOST`: the node never uses the address as the source of traffic to other hosts.
 const HOST: u8 = 254;
@@ -76,8 +73,4 @@ pub fn add_local_routes(ranges: &[String]) -> anyhow::Result<()> {
 fn on_loopback(address: IpAddr) -> Ifaddrmsg {
     let ifa_prefixlen = if address.is_ipv4() { 32 } else { 128 };
     Ifaddrmsg { ifa_family: family(address), ifa_prefixlen, ifa_flags: 0, ifa_scope: HOST, ifa_index: LO }
-}
-
-fn family(address: IpAddr) -> u8 {
-    if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 }.as_raw() as u8
 }

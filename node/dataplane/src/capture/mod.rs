@@ -6,8 +6,6 @@
 
 mod address;
 mod bypass;
-mod expression;
-mod netlink;
 mod nft;
 mod report;
 mod rules;
@@ -40,6 +38,9 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Delay before a failed update is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The error for a process without `NET_ADMIN`, including the remedy.
+const NOT_PERMITTED: &str = "the capability NET_ADMIN is missing: run as root with it (manifests/components/mesh)";
 
 /// Length of the kernel's accept queue.
 const BACKLOG: i32 = 1024;

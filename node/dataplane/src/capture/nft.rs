@@ -4,10 +4,10 @@
 use std::io;
 use std::time::Duration;
 
+use meshgate_ambient::netlink::nftables::commit;
 use rustix::io::Errno;
-use rustix::net::netlink::NETFILTER;
 
-use super::netlink::{NOT_PERMITTED, exchange};
+use super::NOT_PERMITTED;
 
 /// Timeout for one transaction. The kernel makes it wait for those of other programs.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// may still take effect.
 pub async fn run(transaction: &[u8]) -> Result<(), String> {
     let transaction = transaction.to_vec();
-    let committed = tokio::task::spawn_blocking(move || exchange(Some(NETFILTER), &transaction));
+    let committed = tokio::task::spawn_blocking(move || commit(&transaction));
     let Ok(joined) = tokio::time::timeout(TIMEOUT, committed).await else {
         return Err(format!("the nftables transaction timed out after {} s", TIMEOUT.as_secs()));
     };

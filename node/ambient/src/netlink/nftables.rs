@@ -1,0 +1,192 @@
+//! Encodes and commits nftables transactions on one table of the family `inet`.
+
+use std::ffi::CStr;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+use netlink_bindings::nftables::{Chained, Nfgenmsg, Request, SetFlags};
+use netlink_bindings::traits::Pusher;
+use netlink_bindings::utils::{IterableChunks, find_attr};
+use rustix::net::netlink::NETFILTER;
+
+use super::expression::{Rule, nfproto, octets, push_attribute};
+use super::{dump, exchange};
+
+/// The header of every message: the table's family is `NFPROTO_INET`.
+const INET: &Nfgenmsg = &Nfgenmsg { nfgen_family: 1, version: 0, _res_id_be: 0 };
+
+/// `NFNL_SUBSYS_NFTABLES`.
+const SUBSYSTEM: u16 = 10;
+
+/// `NFTA_SET_ELEM_TIMEOUT`.
+const ELEMENT_TIMEOUT: u16 = 4;
+
+/// Set elements in one message. Their list is one attribute, which must stay below 64 KiB.
+const ELEMENTS_PER_MESSAGE: usize = 2_000;
+
+/// A netfilter hook.
+#[derive(Clone, Copy, Debug)]
+pub enum Hook {
+    /// Every packet that arrives.
+    Prerouting = 0,
+    /// Packets for local sockets.
+    Input = 1,
+    /// Packets that are routed through.
+    Forward = 2,
+    /// Packets from local sockets.
+    Output = 3,
+    /// Every packet that leaves, after its final routing decision.
+    Postrouting = 4,
+}
+
+/// The definition of a set.
+pub struct Set {
+    /// The name that rules refer to.
+    pub name: &'static CStr,
+    /// Identifies the set within the transaction that creates it.
+    id: u32,
+    /// The data type by `nft`'s numbering, which it needs to list the set. A concatenation has 6 bits for each part.
+    key_type: u32,
+    /// In bytes. Each part of a concatenation is padded to a multiple of 4.
+    key_length: u32,
+    flags: u32,
+}
+
+impl Set {
+    /// A set of `ipv4_addr . inet_service`.
+    pub const fn ipv4_and_port(name: &'static CStr, id: u32) -> Set {
+        Set { name, id, key_type: (7 << 6) | 13, key_length: 8, flags: 0 }
+    }
+
+    /// A set of `ipv6_addr . inet_service`.
+    pub const fn ipv6_and_port(name: &'static CStr, id: u32) -> Set {
+        Set { name, id, key_type: (8 << 6) | 13, key_length: 20, flags: 0 }
+    }
+
+    /// A set of `nf_proto` whose elements have a timeout.
+    pub const fn expiring_families(name: &'static CStr, id: u32) -> Set {
+        Set { name, id, key_type: 2, key_length: 1, flags: SetFlags::Timeout as u32 }
+    }
+}
+
+/// A transaction that is being encoded. Adding a table, chain or set that exists changes nothing.
+pub struct Batch {
+    table: &'static CStr,
+    messages: Chained<'static>,
+}
+
+/// Encodes the messages that `fill` adds as a batch, which the kernel applies completely or not at all.
+pub fn transaction(table: &'static CStr, fill: impl FnOnce(&mut Batch)) -> Vec<u8> {
+    let mut header = Nfgenmsg::new();
+    header.set_res_id(SUBSYSTEM);
+    let mut batch = Batch { table, messages: Chained::new(0) };
+    batch.messages.request().op_batch_begin_do(&header);
+    fill(&mut batch);
+    batch.messages.request().op_batch_end_do(&header);
+    batch.messages.finalize().into_chained().into_buf()
+}
+
+/// Commits a transaction. Blocks while another program commits one.
+///
+/// # Errors
+/// The kernel rejected it.
+pub fn commit(transaction: &[u8]) -> io::Result<()> {
+    exchange(Some(NETFILTER), transaction)
+}
+
+/// The sum of the packet counters in a chain's rules, or 0 if there is no such chain.
+///
+/// # Errors
+/// The kernel rejected the request.
+pub fn counted_packets(table: &CStr, chain: &CStr) -> io::Result<u64> {
+    // `NFTA_RULE_EXPRESSIONS`, `NFTA_EXPR_NAME`, `NFTA_EXPR_DATA` and `NFTA_COUNTER_PACKETS`.
+    let (expressions, name, data, packets) = (4, 1, 2, 2);
+    let counted = |expression: &[u8]| {
+        find_attr(expression, name).filter(|name| *name == c"counter".to_bytes_with_nul())?;
+        Some(u64::from_be_bytes(*find_attr(find_attr(expression, data)?, packets)?.first_chunk()?))
+    };
+    let mut request = Request::new().op_getrule_dump(INET);
+    request.encode().push_table(table).push_chain(chain);
+    let mut sum = 0;
+    dump(Some(NETFILTER), &request, |rule| {
+        let list = rule.get(Nfgenmsg::len()..).and_then(|rule| find_attr(rule, expressions)).unwrap_or_default();
+        sum += IterableChunks::new(list).filter_map(|(_, expression)| counted(expression)).sum::<u64>();
+    })?;
+    Ok(sum)
+}
+
+impl Batch {
+    /// Adds the table.
+    pub fn add_table(&mut self) {
+        self.messages.request().set_create().op_newtable_do(INET).encode().push_name(self.table);
+    }
+
+    /// Deletes the table, if there is one.
+    pub fn delete_table(&mut self) {
+        // Deleting a table that does not exist would fail the transaction.
+        self.add_table();
+        self.messages.request().op_deltable_do(INET).encode().push_name(self.table);
+    }
+
+    /// Deletes the rules of all chains.
+    pub fn flush_rules(&mut self) {
+        self.messages.request().op_delrule_do(INET).encode().push_table(self.table);
+    }
+
+    /// Adds a chain that other chains jump to.
+    pub fn add_chain(&mut self, name: &CStr) {
+        self.messages.request().set_create().op_newchain_do(INET).encode().push_table(self.table).push_name(name);
+    }
+
+    /// Adds a chain of the type `kind` that a hook calls.
+    pub fn add_base_chain(&mut self, name: &CStr, kind: &CStr, hook: Hook, priority: i32) {
+        let mut request = self.messages.request().set_create().op_newchain_do(INET);
+        let chain = request.encode().push_table(self.table).push_name(name).push_type(kind);
+        chain.nested_hook().push_num(hook as u32).push_priority(priority);
+    }
+
+    /// Appends a rule to a chain.
+    pub fn add_rule(&mut self, chain: &CStr, rule: Rule) {
+        let mut request = self.messages.request().set_create().set_append().op_newrule_do(INET);
+        let mut expressions = request.encode().push_table(self.table).push_chain(chain).nested_expressions();
+        expressions.as_vec_mut().extend(rule.encoded());
+    }
+
+    /// Adds a set.
+    pub fn add_set(&mut self, set: &Set) {
+        let mut request = self.messages.request().set_create().op_newset_do(INET);
+        let named = request.encode().push_table(self.table).push_name(set.name).push_id(set.id);
+        named.push_flags(set.flags).push_key_type(set.key_type).push_key_len(set.key_length);
+    }
+
+    /// Deletes all elements of a set.
+    pub fn flush_set(&mut self, set: &Set) {
+        self.messages.request().op_delsetelem_do(INET).encode().push_table(self.table).push_set(set.name);
+    }
+
+    /// Adds elements to a set of addresses and ports.
+    pub fn add_destinations(&mut self, set: &Set, destinations: &[SocketAddr]) {
+        for chunk in destinations.chunks(ELEMENTS_PER_MESSAGE) {
+            let mut request = self.messages.request().set_create().op_newsetelem_do(INET);
+            let mut list = request.encode().push_table(self.table).push_set(set.name).nested_elements();
+            for destination in chunk {
+                let mut key = octets(destination.ip());
+                key.extend(destination.port().to_be_bytes());
+                key.extend([0; 2]);
+                list = list.nested_elem().nested_key().push_value(&key).end_nested().end_nested();
+            }
+        }
+    }
+
+    /// Adds the families of some addresses to a set. An element that is already there keeps its timeout.
+    pub fn add_families(&mut self, set: &Set, of: impl IntoIterator<Item = IpAddr>, timeout_ms: u64) {
+        let mut request = self.messages.request().set_create().op_newsetelem_do(INET);
+        let mut list = request.encode().push_table(self.table).push_set(set.name).nested_elements();
+        for address in of {
+            let mut element = list.nested_elem().nested_key().push_value(&[nfproto(address)]).end_nested();
+            // The crate's `push_timeout` writes host byte order, but the kernel reads network byte order.
+            push_attribute(&mut element, ELEMENT_TIMEOUT, &timeout_ms.to_be_bytes());
+            list = element.end_nested();
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Opens the peer's sockets inside a pod. A socket stays in the namespace that it was opened in, whoever holds it.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::os::fd::AsRawFd;
+
+use serde::{Deserialize, Serialize};
+use socket2::{Domain, Socket, Type};
+
+use super::marks::{CAPTURED, INBOUND, PLAIN};
+
+/// The TCP and UDP port on the pod's loopback addresses that captured traffic goes to.
+pub const PORT: u16 = 15001;
+
+/// The listeners' address in each family.
+pub const LISTENERS: [SocketAddr; 2] =
+    [SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), PORT), SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), PORT)];
+
+/// Length of the accept queue, in which connections wait while no peer accepts them.
+const BACKLOG: i32 = 4096;
+
+/// The sockets that receive a pod's captured traffic, one of each kind for each address family.
+#[derive(Debug, Default)]
+pub struct Listeners {
+    /// `SO_ORIGINAL_DST` gives the destination of an accepted connection.
+    pub tcp: Vec<TcpListener>,
+    /// Each datagram comes with its destination, as `IP_ORIGDSTADDR` or `IPV6_ORIGDSTADDR`.
+    pub udp: Vec<UdpSocket>,
+}
+
+/// What the peer uses a socket for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SocketKind {
+    /// Bound to a client's address and connected to a server of the pod.
+    TcpInbound,
+    /// The same for UDP.
+    UdpInbound,
+    /// Bound to a captured flow's destination and connected to its client. It gets the flow's later datagrams.
+    UdpReply,
+    /// Leaves the pod by the pod network.
+    TcpPlain,
+    /// The same for UDP.
+    UdpPlain,
+}
+
+/// Opens nonblocking listeners for the families of `addresses`. Earlier ones of the same user may still be open, and
+/// then get a share of the traffic until they are closed.
+///
+/// # Errors
+/// A program in the pod has the port, or a capability is missing.
+pub fn listen(addresses: &[IpAddr]) -> io::Result<Listeners> {
+    let mut listeners = Listeners::default();
+    for local in LISTENERS.into_iter().filter(|local| addresses.iter().any(|of| of.is_ipv4() == local.is_ipv4())) {
+        let named = |error: io::Error| io::Error::new(error.kind(), format!("cannot listen on {local}: {error}"));
+        listeners.tcp.push(bind(Type::STREAM, local).map_err(named)?.into());
+        listeners.udp.push(bind(Type::DGRAM, local).map_err(named)?.into());
+    }
+    Ok(listeners)
+}
+
+/// Opens an unbound, nonblocking socket with every option set that needs a capability.
+///
+/// # Errors
+/// A capability is missing, or the process has no descriptors left.
+pub fn socket(kind: SocketKind, ipv6: bool) -> io::Result<Socket> {
+    let (transport, mark) = match kind {
+        SocketKind::TcpInbound => (Type::STREAM, INBOUND),
+        SocketKind::UdpInbound => (Type::DGRAM, INBOUND),
+        SocketKind::UdpReply => (Type::DGRAM, CAPTURED),
+        SocketKind::TcpPlain => (Type::STREAM, PLAIN),
+        SocketKind::UdpPlain => (Type::DGRAM, PLAIN),
+    };
+    let socket = open(transport, ipv6)?;
+    socket.set_mark(mark)?;
+    if mark != PLAIN {
+        set_transparent(&socket, ipv6)?;
+        // Several flows share one foreign address and port.
+        socket.set_reuse_address(transport == Type::DGRAM)?;
+    }
+    Ok(socket)
+}
+
+fn bind(transport: Type, local: SocketAddr) -> io::Result<Socket> {
+    let socket = open(transport, local.is_ipv6())?;
+    socket.set_reuse_port(true)?;
+    // TPROXY needs it for UDP. It also allows the bind while `lo` is still down.
+    set_transparent(&socket, local.is_ipv6())?;
+    if transport == Type::STREAM {
+        socket.set_reuse_address(true)?;
+        socket.bind(&local.into())?;
+        socket.listen(BACKLOG)?;
+    } else {
+        receive_original_destination(&socket, local.is_ipv6())?;
+        socket.bind(&local.into())?;
+    }
+    Ok(socket)
+}
+
+fn open(transport: Type, ipv6: bool) -> io::Result<Socket> {
+    Socket::new(if ipv6 { Domain::IPV6 } else { Domain::IPV4 }, transport.nonblocking(), None)
+}
+
+fn set_transparent(socket: &Socket, ipv6: bool) -> io::Result<()> {
+    if ipv6 { socket.set_ip_transparent_v6(true) } else { socket.set_ip_transparent_v4(true) }
+}
+
+#[expect(unsafe_code, reason = "neither socket2 nor rustix has this option")]
+fn receive_original_destination(socket: &Socket, ipv6: bool) -> io::Result<()> {
+    let (level, option) = match ipv6 {
+        true => (libc::IPPROTO_IPV6, libc::IPV6_RECVORIGDSTADDR),
+        false => (libc::IPPROTO_IP, libc::IP_RECVORIGDSTADDR),
+    };
+    let on: libc::c_int = 1;
+    let (pointer, length) = ((&raw const on).cast(), size_of_val(&on) as libc::socklen_t);
+    // SAFETY: the borrow keeps the descriptor open, and the kernel only reads the `length` bytes of `on`.
+    match unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, pointer, length) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
