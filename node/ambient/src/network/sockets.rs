@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::AsRawFd;
 
 use serde::{Deserialize, Serialize};
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::marks::{CAPTURED, INBOUND, PLAIN};
 
@@ -37,6 +37,8 @@ pub enum SocketKind {
     UdpInbound,
     /// Bound to a captured flow's destination and connected to its client. It gets the flow's later datagrams.
     UdpReply,
+    /// Sends the same replies when the destination's port cannot be bound. It is a raw socket, and receives nothing.
+    UdpRawReply,
     /// Leaves the pod by the pod network.
     TcpPlain,
     /// The same for UDP.
@@ -67,10 +69,11 @@ pub fn socket(kind: SocketKind, ipv6: bool) -> io::Result<Socket> {
         SocketKind::TcpInbound => (Type::STREAM, INBOUND),
         SocketKind::UdpInbound => (Type::DGRAM, INBOUND),
         SocketKind::UdpReply => (Type::DGRAM, CAPTURED),
+        SocketKind::UdpRawReply => (Type::RAW, CAPTURED),
         SocketKind::TcpPlain => (Type::STREAM, PLAIN),
         SocketKind::UdpPlain => (Type::DGRAM, PLAIN),
     };
-    let socket = open(transport, ipv6)?;
+    let socket = if transport == Type::RAW { open_raw_udp(ipv6)? } else { open(transport, ipv6)? };
     socket.set_mark(mark)?;
     if mark != PLAIN {
         set_transparent(&socket, ipv6)?;
@@ -100,16 +103,32 @@ fn open(transport: Type, ipv6: bool) -> io::Result<Socket> {
     Socket::new(if ipv6 { Domain::IPV6 } else { Domain::IPV4 }, transport.nonblocking(), None)
 }
 
+/// A raw socket gets a copy of each of the pod's datagrams, so this one has a filter that its holder cannot remove.
+fn open_raw_udp(ipv6: bool) -> io::Result<Socket> {
+    const DROP: SockFilter = SockFilter::new((libc::BPF_RET | libc::BPF_K) as u16, 0, 0, 0);
+    let domain = if ipv6 { Domain::IPV6 } else { Domain::IPV4 };
+    let socket = Socket::new(domain, Type::RAW.nonblocking(), Some(Protocol::UDP))?;
+    socket.attach_filter(&[DROP])?;
+    turn_on(&socket, libc::SOL_SOCKET, libc::SO_LOCK_FILTER)?;
+    // Discards what arrived before the filter.
+    while socket.recv(&mut []).is_ok() {}
+    Ok(socket)
+}
+
 fn set_transparent(socket: &Socket, ipv6: bool) -> io::Result<()> {
     if ipv6 { socket.set_ip_transparent_v6(true) } else { socket.set_ip_transparent_v4(true) }
 }
 
-#[expect(unsafe_code, reason = "neither socket2 nor rustix has this option")]
 fn receive_original_destination(socket: &Socket, ipv6: bool) -> io::Result<()> {
     let (level, option) = match ipv6 {
         true => (libc::IPPROTO_IPV6, libc::IPV6_RECVORIGDSTADDR),
         false => (libc::IPPROTO_IP, libc::IP_RECVORIGDSTADDR),
     };
+    turn_on(socket, level, option)
+}
+
+#[expect(unsafe_code, reason = "neither socket2 nor rustix has these options")]
+fn turn_on(socket: &Socket, level: libc::c_int, option: libc::c_int) -> io::Result<()> {
     let on: libc::c_int = 1;
     let (pointer, length) = ((&raw const on).cast(), size_of_val(&on) as libc::socklen_t);
     // SAFETY: the borrow keeps the descriptor open, and the kernel only reads the `length` bytes of `on`.
