@@ -1,0 +1,129 @@
+"""What a check is, and how it reports: what it did, what had to hold, and what it saw."""
+
+import concurrent.futures
+import dataclasses
+from collections.abc import Callable, Iterable
+from typing import Literal, TypeVar
+
+from inpod import client
+from inpod.client import Conversation, Protocol, Reply, Target
+from inpod.cluster import Broken, Cluster
+from inpod.pod import FAMILIES, Pod
+from inpod.wire import LINK
+
+Outcome = Literal["encrypted", "plain", "refused"]
+TRANSPORTS: tuple[Protocol, ...] = ("tcp", "udp")
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+
+
+class Skipped(Exception):
+    """This machine cannot run the check."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Call:
+    source: Pod
+    target: Target
+    # The pod that must respond.
+    server: Pod
+
+    def __str__(self) -> str:
+        return f"{self.source} > {self.target} ({self.server})"
+
+
+def direct(source: Pod, server: Pod, tcp: int | None = None, udp: int | None = None) -> list[Call]:
+    """TCP and UDP to a pod's addresses."""
+    ports = {"tcp": tcp, "udp": udp}
+    return [Call(source, server.at(kind, family, ports[kind]), server) for kind in TRANSPORTS for family in FAMILIES]
+
+
+def in_parallel(function: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
+    """A denied datagram shows only as a timeout, so calls wait together."""
+    with concurrent.futures.ThreadPoolExecutor(64) as pool:
+        return list(pool.map(function, items))
+
+
+class Run:
+    """One run of a check."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster, self.pods, self.wire = cluster, cluster.pods, cluster.wire
+        # For a reply that must come, and for one that must not.
+        self.patience, self.silence = 5 * cluster.slack, 0.5
+        self.failures: list[str] = []
+
+    def did(self, action: str) -> None:
+        print(f"  did   {action}", flush=True)
+
+    def must(self, rule: str, holds: object, saw: object) -> None:
+        """Records a result. The check goes on after a failure."""
+        print(f"  {'ok  ' if holds else 'FAIL'}  {rule}: {saw}", flush=True)
+        if not holds:
+            self.failures.append(f"{rule}: {saw}")
+
+    def equal(self, rule: str, saw: object, expected: object) -> None:
+        self.must(rule, saw == expected, saw if saw == expected else f"{saw}, expected {expected}")
+
+    def eventually(self, rule: str, problems: Callable[[], object], seconds: float = 20) -> None:
+        try:
+            self.must(rule, True, f"after {self.cluster.wait(rule, problems, seconds):.1f} s")
+        except Broken as broken:
+            self.must(rule, False, str(broken).replace(f": {rule}", ""))
+
+    def open(self, source: Pod, target: Target) -> Conversation:
+        return Conversation(source.netns, target, self.patience)
+
+    def ways(self, source: Pod, server: Pod) -> list[Call]:
+        """To a Service port with a route, to one without, to the pod's address, and the last two by UDP."""
+        service = self.cluster.services[server.key]
+        protocols: tuple[Protocol, ...] = ("http", *TRANSPORTS)
+        by_service = [Call(source, service.at(protocol, family), server) for protocol in protocols for family in FAMILIES]
+        return by_service + direct(source, server)
+
+    def problem(self, call: Call, reply: Reply, expected: Outcome) -> str | None:
+        """How a reply differs from the expected outcome."""
+        if expected == "refused":
+            return None if reply.error else f"{call}: {reply}"
+        if reply.error or reply.server != call.server.key or reply.client not in call.source.addresses:
+            return f"{call}: {reply}"
+        crossed = self.wire.interfaces_with(reply.marker)
+        if expected == "plain":
+            watched = call.server.veth if call.source.node is call.server.node else LINK
+            return None if watched in crossed else f"{call}: no plain text on {watched}"
+        if crossed:
+            return f"{call}: plain text on {', '.join(sorted(crossed))}"
+        return f"{call}: the route was not applied" if call.target.protocol == "http" and not reply.routed else None
+
+    def problems(self, calls: Iterable[Call], expected: Outcome, timeout: float | None = None) -> list[str]:
+        timeout = timeout or (self.silence if expected == "refused" else self.patience)
+        found = in_parallel(lambda call: self.problem(call, client.call(call.source.netns, call.target, timeout), expected), calls)
+        return [problem for problem in found if problem]
+
+    def expect(self, what: str, calls: list[Call], expected: Outcome) -> None:
+        """Makes each call once. Unless it is refused, the right pod must respond and see the client's address."""
+        found = self.problems(calls, expected)
+        saw = "".join(f"\n          {problem}" for problem in found[:12])
+        self.must(f"{what}: {expected}", not found, f"{len(calls) - len(found)} of {len(calls)} calls{saw}")
+
+    def becomes(self, what: str, calls: list[Call], expected: Outcome, seconds: float = 20) -> None:
+        timeout = None if expected == "refused" else self.cluster.slack
+        self.eventually(f"{what}: {expected}", lambda: self.problems(calls, expected, timeout)[:6], seconds)
+
+
+@dataclasses.dataclass(frozen=True)
+class Check:
+    summary: str
+    function: Callable[[Run], None]
+    short: bool
+
+
+CHECKS: dict[str, Check] = {}
+
+
+def check(short: bool = True) -> Callable[[Callable[[Run], None]], None]:
+    """Registers a function under its name, with the first line of its docstring. `--short` runs the short ones."""
+    def register(function: Callable[[Run], None]) -> None:
+        CHECKS[function.__name__.replace("_", "-")] = Check((function.__doc__ or "").splitlines()[0], function, short)
+
+    return register

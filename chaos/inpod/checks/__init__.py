@@ -1,0 +1,1 @@
+"""The checks. Each is a function that the decorator `check` registers."""

@@ -1,0 +1,138 @@
+"""Two nodes on a veth, their pods, and the source folder that stands in for the API server.
+
+Each of these namespaces has the pods `client` and `near` on node 1 and `far` on node 2, and the Services `near` and `far`:
+
+    shop    no label, until a check sets one
+    open    permissive
+    vault   strict
+    legacy  never labeled
+
+`internet/host` is behind node 2, has public addresses, and is in no object.
+"""
+
+import itertools
+import json
+import os
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from inpod import client, objects
+from inpod.node import USER, Node, Process
+from inpod.objects import LABEL, Object, Service
+from inpod.pod import Pod
+from inpod.wire import LINK, Wire
+
+MODES = {"shop": None, "open": "permissive", "vault": "strict", "legacy": None}
+
+
+class Broken(Exception):
+    """Something that must hold does not."""
+
+
+class Cluster:
+    def __init__(self, folder: Path, slack: float) -> None:
+        self.folder, self.slack = folder, slack
+        for name in ("source", "run", "state"):
+            (folder / name).mkdir(mode=0o700)
+            os.chown(folder / name, USER, USER)
+        self.nodes = one, two = Node(folder, 1), Node(folder, 2)
+        one.netns.ip(f"link add {LINK} type veth peer name {LINK} netns {two.netns.path}")
+        one.route_to(two)
+        two.route_to(one)
+        self.reconciler = one.new_reconciler()
+        self.wire = Wire([one.netns, two.netns])
+        self.version, self.numbers = 0, itertools.count(10)
+        self.modes = dict(MODES)
+        self.pods: dict[str, Pod] = {}
+        self.services: dict[str, Service] = {}
+        self.policies: list[Object] = []
+        self.proxied = ""
+        for namespace in MODES:
+            self.add_pod(f"{namespace}/client", one)
+            for name, node in (("near", one), ("far", two)):
+                self.add_service(f"{namespace}/{name}", [self.add_pod(f"{namespace}/{name}", node)])
+        self.add_service("shop/headless", [self.pods["shop/near"], self.pods["shop/far"]], clusterIP="None", clusterIPs=["None"])
+        self.internet = Pod("internet/host", two, ("203.0.113.10", "2001:db8::10"))
+        self.standard = {*self.pods}, {*self.services}
+        # Rules of the pod's own, which must survive.
+        self.pods["shop/client"].netns.nft("table inet own { chain input { type filter hook input priority 10; tcp dport 1 drop; }; }")
+        self.pods["shop/client"].netns.ip("rule add to 192.0.2.0/24 lookup 7\nroute add blackhole default table 7")
+        self.listings = {key: pod.netns.listing() for key, pod in self.pods.items() if pod.namespace != "legacy"}
+
+    def add_pod(self, key: str, node: Node, addresses: tuple[str, str] | None = None) -> Pod:
+        if addresses is None:
+            number = next(self.numbers)
+            addresses = (f"10.244.{node.number}.{number}", f"fd00:244:{node.number}::{number}")
+        self.pods[key] = Pod(key, node, addresses)
+        return self.pods[key]
+
+    def delete_pod(self, pod: Pod) -> None:
+        self.pods.pop(pod.key).delete()
+        for service in self.services.values():
+            service.pods = [other for other in service.pods if other is not pod]
+
+    def add_service(self, key: str, pods: list[Pod], **spec: object) -> Service:
+        self.services[key] = Service(key, next(self.numbers), pods, spec)
+        return self.services[key]
+
+    def processes(self) -> list[Process]:
+        return [self.reconciler, *(process for node in self.nodes for process in (node.helper, node.peer))]
+
+    def enrolled(self, pod: Pod) -> bool:
+        return pod.labels.get(LABEL, self.modes[pod.namespace]) not in (None, "off")
+
+    def publish(self) -> None:
+        """Writes all objects as one file, so that they change together."""
+        self.version += 1
+        items = [objects.namespace(name, mode) for name, mode in self.modes.items()]
+        items += [objects.pod(pod) for pod in self.pods.values()]
+        items += [item for service in self.services.values() for item in service.objects()]
+        items += [*self.policies, *objects.gateway(self.version)]
+        (self.folder / "objects").write_text("\n".join(map(json.dumps, items)))
+        (self.folder / "objects").rename(self.folder / "source/objects.json")
+        rules = [objects.kube_proxy(node, [*self.services.values()], self.pods["vault/near"]) for node in self.nodes]
+        if rules[0] != self.proxied:
+            self.proxied = rules[0]
+            for node, text in zip(self.nodes, rules, strict=True):
+                node.netns.nft(text)
+
+    def apply(self) -> None:
+        """Publishes the objects, and waits until both peers serve them and exactly the enrolled pods have rules."""
+        def behind() -> list[str]:
+            served = {node.name: client.get(node.netns, node.gateway, "/", "version.test")[1] for node in self.nodes}
+            return [name for name, location in served.items() if not location.endswith(f"/{self.version}")]
+
+        self.publish()
+        self.wait("the peers serve the objects", behind)
+        self.wait_for_rules()
+
+    def wait_for_rules(self) -> None:
+        self.wait(
+            "the enrolled pods have rules, and no others",
+            lambda: [key for key, pod in self.pods.items() if pod.netns.has_mesh_rules() != self.enrolled(pod)],
+        )
+
+    def restore(self) -> None:
+        """Undoes what a check has changed, and starts every process that does not run."""
+        for pod in [pod for key, pod in self.pods.items() if key not in self.standard[0]]:
+            self.delete_pod(pod)
+        for pod in self.pods.values():
+            pod.labels.pop(LABEL, None)
+        self.services = {key: service for key, service in self.services.items() if key in self.standard[1]}
+        self.modes, self.policies = dict(MODES), []
+        if not self.version:
+            self.publish()
+        for process in self.processes():
+            process.start()
+        self.apply()
+        self.wait("the peers are ready", lambda: [node.name for node in self.nodes if node.get("/readyz")[0] != 200])
+
+    def wait(self, what: str, problems: Callable[[], object], seconds: float = 20) -> float:
+        """Polls until `problems` returns nothing. Returns the seconds that this took."""
+        started = time.monotonic()
+        while found := problems():
+            if time.monotonic() - started > seconds * self.slack:
+                raise Broken(f"not within {seconds * self.slack:g} s: {what}; saw {found}")
+            time.sleep(0.05)
+        return time.monotonic() - started

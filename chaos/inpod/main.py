@@ -1,0 +1,170 @@
+"""The command line."""
+
+import argparse
+import importlib
+import os
+import resource
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from pathlib import Path
+
+from inpod import cluster as layout
+from inpod import netns, server
+from inpod.check import CHECKS, Run, Skipped
+from inpod.cluster import Broken, Cluster
+
+PROGRAMS = {"unshare": "util-linux", "nsenter": "util-linux", "setpriv": "util-linux", "ip": "iproute2", "nft": "nftables"}
+# The modules of `checks`, in the order in which they run.
+TOPICS = ("enrollment",)
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="chaos/ambient",
+        description="Check the ambient mesh on two nodes in private namespaces, and kill its processes.",
+        epilog="Needs root, iproute2, nftables and util-linux. Processes inherit MESHGATE_LOG.",
+    )
+    parser.add_argument("names", nargs="*", metavar="NAME", help="checks to run [default: all]")
+    parser.add_argument("--bin", type=Path, metavar="FILE", help="the meshgate binary")
+    parser.add_argument("--list", action="store_true", help="list the checks and exit")
+    parser.add_argument("--short", action="store_true", help="run only the checks that CI runs")
+    parser.add_argument("--slack", type=float, default=1, metavar="N", help="multiply time limits by N")
+    parser.add_argument("--hold", type=float, metavar="SECONDS", help="set up, run only the named checks, and wait")
+    parser.add_argument("--keep", action="store_true", help="keep the logs")
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if unknown := [name for name in options.names if name not in CHECKS]:
+        parser.error(f"no check is called {unknown[0]}; see --list")
+    if options.list:
+        return options
+    if not (options.bin and options.bin.is_file() and os.access(options.bin, os.X_OK)):
+        parser.error("--bin must name a meshgate binary")
+    if options.slack <= 0 or (options.hold or 0) < 0:
+        parser.error("--slack and --hold must be positive")
+    if os.geteuid() != 0:
+        parser.error("only root can create the namespaces")
+    for program, package in PROGRAMS.items():
+        if not shutil.which(program):
+            parser.error(f"{program} is missing: install {package}")
+    return options
+
+
+def main() -> int:
+    for topic in TOPICS:
+        importlib.import_module(f"inpod.checks.{topic}")
+    options = arguments()
+    if options.list:
+        for name, check in CHECKS.items():
+            print(f"{name:<18}{check.summary}{'' if check.short else ' Not in --short.'}")
+        return 0
+    return inside(options) if options.inside else outside(options)
+
+
+def outside(options: argparse.Namespace) -> int:
+    """Runs this program again in namespaces of its own. No process or mount outlives those, however it ends."""
+    folder = Path(tempfile.mkdtemp(prefix="meshgate-ambient-", dir="/dev/shm"))
+    folder.chmod(0o755)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--"]
+    try:
+        return subprocess.call([*unshare, sys.executable, *sys.argv, "--inside", str(folder)])
+    except KeyboardInterrupt:
+        return 130
+    finally:
+        if options.keep:
+            print(f"The logs are in {folder}")
+        else:
+            shutil.rmtree(folder, ignore_errors=True)
+
+
+def inside(options: argparse.Namespace) -> int:
+    outer_pid = os.readlink("/proc/self")
+    netns.call("mount", b"proc", b"/proc", b"proc", 0, None)
+    os.umask(0o022)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    # The peers' user may have no access to the binary's folder.
+    netns.bind_mount(options.bin, options.inside / "meshgate")
+    cluster = Cluster(options.inside, options.slack)
+    everything = [name for name, check in CHECKS.items() if check.short or not options.short]
+    status = run_all(cluster, options.names or everything) if options.names or options.hold is None else 0
+    if options.hold is not None:
+        hold(cluster, outer_pid, options.hold)
+    return status
+
+
+def run_all(cluster: Cluster, names: list[str]) -> int:
+    passed, skipped, failures = 0, 0, []
+    for name in names:
+        print(f"\n{name}: {CHECKS[name].summary}", flush=True)
+        started, run = time.monotonic(), Run(cluster)
+        try:
+            cluster.restore()
+        except Broken as broken:
+            print_logs(cluster)
+            failures.append(f"FAILED {name} and all later checks, because the mesh does not work: {broken}")
+            break
+        try:
+            cluster.wire.forget()
+            CHECKS[name].function(run)
+        except Skipped as reason:
+            print(f"  skipped: {reason}")
+            skipped += 1
+            continue
+        except Broken as broken:
+            run.must("the check runs to its end", False, broken)
+        except Exception:  # One broken check must not hide the others.
+            run.must("the check runs to its end", False, traceback.format_exc())
+        if dropped := cluster.wire.dropped():
+            run.must("the capture sees every packet", False, f"{dropped} dropped")
+        print(f"  {'FAILED' if run.failures else 'passed'} ({time.monotonic() - started:.1f} s)", flush=True)
+        failures += [f"FAILED {name}: {failure}" for failure in run.failures[:1]]
+        passed += not run.failures
+    print("", *failures, sep="\n")
+    print(f"{passed} passed, {len(failures)} failed" + (f", {skipped} skipped" if skipped else ""), flush=True)
+    return 1 if failures else 0
+
+
+def print_logs(cluster: Cluster) -> None:
+    for process in cluster.processes():
+        print(f"{process.log.name} ({'running' if process.running else 'exited'}):")
+        for line in process.log.read_text(errors="replace").splitlines()[-6:]:
+            print(f"  {line[:300]}")
+
+
+def hold(cluster: Cluster, outer_pid: str, seconds: float) -> None:
+    try:
+        cluster.restore()
+    except Broken as broken:
+        print_logs(cluster)
+        print(f"The mesh does not work: {broken}")
+    places = {node.name: (node.netns, node.addresses) for node in cluster.nodes}
+    places |= {pod.key: (pod.netns, pod.addresses) for pod in (*cluster.pods.values(), cluster.internet)}
+    cases = "".join(f"{name}) net={shlex.quote(str(place.path))};;\n" for name, (place, _) in places.items())
+    script = cluster.folder / "enter"
+    script.write_text(
+        f'#!/bin/sh\ncase "$1" in\n{cases}*) echo "no node or pod is called $1" >&2; exit 2;;\nesac\nshift\n'
+        f'exec nsenter --target {outer_pid} --mount --pid nsenter --net="$net" "$@"\n'
+    )
+    script.chmod(0o755)
+    print(layout.__doc__, server.__doc__, sep="\n")
+    for name, (_, addresses) in places.items():
+        service = cluster.services.get(name)
+        behind = f"Service {service.at('tcp', 4).address} {service.at('tcp', 6).address}" if service else ""
+        print(f"{name:<15}{addresses[0]:<14}{addresses[1]:<17}{behind}")
+    print(f"""
+Ports      HTTP {server.HTTP} (Service 80), TCP {server.TCP} (700), UDP {server.UDP} (530), probe {server.PROBE}, \
+exempt {server.EXEMPT_TCP} and {server.EXEMPT_UDP}/udp
+Enter      {script} NAME COMMAND...
+Logs       {cluster.folder}/*.log
+Objects    {cluster.folder}/source/objects.json; edit it, or add files
+Peer N     in node-N: admin API 127.N.0.1:15000, metrics 127.N.0.1:15020, Gateway 127.N.1.1:8000 (host app.test)""")
+    for process in cluster.processes():
+        print(f"{process.log.stem:<11}pid {process.proc.name} after entering: {shlex.join(process.command)}")
+    print(f"Waiting for {seconds:g} s. To end sooner: kill -KILL {outer_pid}", flush=True)
+    time.sleep(seconds)

@@ -1,0 +1,100 @@
+"""Network namespaces that are kept in files, as a container runtime keeps those of pods."""
+
+import contextlib
+import ctypes
+import os
+import socket
+import struct
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+CLONE_NEWNET, MS_BIND, MNT_DETACH = 0x40000000, 0x1000, 2
+NETLINK_NETFILTER, NFT_NEWTABLE, NFT_GETTABLE, DUMP_REQUEST = 12, 0xA00, 0xA01, 0x301
+CURRENT = "/proc/thread-self/ns/net"
+LIBC = ctypes.CDLL(None, use_errno=True)
+
+
+def call(function: str, *arguments: object) -> None:
+    if getattr(LIBC, function)(*arguments) != 0:
+        raise RuntimeError(f"{function}{arguments}: {os.strerror(ctypes.get_errno())}")
+
+
+def bind_mount(source: Path, target: Path) -> None:
+    target.touch()
+    call("mount", bytes(source), bytes(target), None, ctypes.c_ulong(MS_BIND), None)
+
+
+@contextlib.contextmanager
+def returning() -> Iterator[None]:
+    """Moves the calling thread back to its present network namespace afterwards."""
+    with open(CURRENT, "rb") as home:
+        try:
+            yield
+        finally:
+            call("setns", home.fileno(), CLONE_NEWNET)
+
+
+class Netns:
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        with returning():
+            call("unshare", CLONE_NEWNET)
+            bind_mount(Path(CURRENT), path)
+        self.sysctl({"ipv6/conf/default/accept_dad": 0, "ipv6/conf/default/addr_gen_mode": 1})
+
+    def delete(self) -> None:
+        """Removes the file. The namespace lives on while a socket or descriptor refers to it."""
+        call("umount2", bytes(self.path), MNT_DETACH)
+        self.path.unlink()
+
+    @contextlib.contextmanager
+    def entered(self) -> Iterator[None]:
+        """Sockets and processes that the calling thread creates meanwhile stay in this namespace."""
+        with returning(), self.path.open("rb") as there:
+            call("setns", there.fileno(), CLONE_NEWNET)
+            yield
+
+    def open(self, family: int, kind: int, protocol: int = 0) -> socket.socket:
+        with self.entered():
+            return socket.socket(family, kind, protocol)
+
+    def run(self, *command: str, text: str = "") -> str:
+        with self.entered():
+            done = subprocess.run(command, input=text, text=True, capture_output=True, timeout=60, check=False)
+        if done.returncode != 0:
+            raise RuntimeError(f"{' '.join(command)} failed in {self.path.name}: {done.stderr}{text}")
+        return done.stdout
+
+    def ip(self, commands: str) -> None:
+        self.run("ip", "-batch", "-", text=commands + "\n")
+
+    def nft(self, commands: str) -> None:
+        self.run("nft", "-f", "-", text=commands + "\n")
+
+    def sysctl(self, values: dict[str, int]) -> None:
+        with self.entered():
+            for name, value in values.items():
+                Path("/proc/sys/net", name).write_text(str(value))
+
+    def interfaces(self) -> set[str]:
+        with self.entered():
+            return {name for _, name in socket.if_nameindex()}
+
+    def listing(self) -> str:
+        """Everything that enrollment may change."""
+        commands = ["nft list ruleset", *(f"ip -{v} {what}" for v in "46" for what in ("rule", "route show table all"))]
+        return self.run("sh", "-ec", "; ".join(commands))
+
+    def has_mesh_rules(self) -> bool:
+        """Whether an nftables table of meshgate exists. This is polled, so it uses netlink and starts no program."""
+        with self.open(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as netlink:
+            netlink.send(struct.pack("=IHHII4x", 20, NFT_GETTABLE, DUMP_REQUEST, 1, 0))
+            tables = netlink.recv(65536)
+        return struct.unpack_from("=H", tables, 4)[0] == NFT_NEWTABLE and b"meshgate" in tables
+
+    def tcp_listeners(self, port: int) -> int:
+        with self.entered():
+            tables = [Path("/proc/thread-self/net", name).read_text() for name in ("tcp", "tcp6")]
+        rows = [line.split() for table in tables for line in table.splitlines()[1:]]
+        return sum(row[1].endswith(f":{port:04X}") and row[3] == "0A" for row in rows)

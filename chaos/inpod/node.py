@@ -1,0 +1,122 @@
+"""A node: its network, and the meshgate processes on it."""
+
+import json
+import signal
+import subprocess
+from pathlib import Path
+
+from inpod import client
+from inpod.client import Target
+from inpod.netns import Netns
+from inpod.wire import LINK
+
+# Peers run as this user, without any capability.
+USER = 65532
+UNPRIVILEGED = ["setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups", "--bounding-set=-all", "--inh-caps=-all"]
+# The reconciler is a process of its own on node 1, because only a pure gateway can hand over.
+RECONCILER = 3
+GATEWAY_PORT, METRICS_PORT = 8000, 15020
+
+
+class Process:
+    """A program that can be started again."""
+
+    def __init__(self, netns: Netns, log: Path, command: list[str]) -> None:
+        self.netns, self.log, self.command = netns, log, command
+        self.child: subprocess.Popen[bytes] | None = None
+
+    @property
+    def running(self) -> bool:
+        return self.child is not None and self.child.poll() is None
+
+    @property
+    def proc(self) -> Path:
+        assert self.child is not None
+        return Path(f"/proc/{self.child.pid}")
+
+    def start(self) -> None:
+        """Starts the program, or resumes it if it is stopped."""
+        if self.running:
+            self.signal(signal.SIGCONT)
+            return
+        with self.log.open("ab") as log, self.netns.entered():
+            self.child = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def signal(self, number: int) -> None:
+        if self.child is not None:
+            self.child.send_signal(number)
+
+    def kill(self) -> None:
+        if self.child is not None:
+            self.child.kill()
+            self.child.wait()
+
+    def descriptors(self) -> int:
+        return len(list((self.proc / "fd").iterdir()))
+
+    def anonymous_kib(self) -> int:
+        return int((self.proc / "smaps_rollup").read_text().split("Anonymous:")[1].split()[0])
+
+
+class Node:
+    """In directory mode the peer of node N has the addresses 127.N.0.0/16, so these are routed over the link."""
+
+    def __init__(self, folder: Path, number: int) -> None:
+        self.number, self.name, self.root = number, f"node-{number}", folder
+        self.folder = folder / self.name
+        self.pod_folder = self.folder / "netns"
+        self.pod_folder.mkdir(parents=True)
+        self.netns = Netns(self.folder / "net")
+        self.netns.sysctl({"ipv4/ip_forward": 1, "ipv6/conf/all/forwarding": 1, "ipv4/conf/all/route_localnet": 1})
+        self.addresses = (f"192.168.50.{number}", f"fd00:50::{number}")
+        # The node's end of every pod's veth.
+        self.routers = (f"10.244.{number}.1", f"fd00:244:{number}::1")
+        self.gateway = Target("http", f"127.{number}.1.1", GATEWAY_PORT)
+        self.program, self.socket = str(folder / "meshgate"), str(self.folder / "helper.sock")
+        self.helper_command = [self.program, "helper", "--socket", self.socket, "--netns-dir", str(self.pod_folder)]
+        self.helper_command += ["--state-dir", str(self.folder / "helper"), "--user", str(USER)]
+        (self.folder / "helper").mkdir()
+        self.helper = Process(self.netns, folder / f"helper-{number}.log", self.helper_command)
+        self.peer = self.new_peer()
+
+    def new_peer(self) -> Process:
+        settings = {"node": self.name, "number": self.number, "roles": ["gateway"], "seeds": [RECONCILER]}
+        settings |= {"moreAddresses": self.addresses, "ambient": {"socket": self.socket}, "accessLog": "stderr"}
+        return self.meshgate(f"peer-{self.number}", settings, "--handover")
+
+    def new_reconciler(self) -> Process:
+        return self.meshgate("reconciler", {"node": "reconciler", "number": RECONCILER, "roles": ["reconciler"]})
+
+    def meshgate(self, name: str, settings: dict[str, object], *flags: str) -> Process:
+        config = self.root / f"{name}.json"
+        folders = {key: str(self.root / key) for key in ("source", "run", "state")}
+        config.write_text(json.dumps({**settings, **folders, "threads": 2, "drainSeconds": 600}))
+        command = [*UNPRIVILEGED, self.program, "run", "--config", str(config), *flags]
+        return Process(self.netns, self.root / f"{name}.log", command)
+
+    def route_to(self, other: "Node") -> None:
+        def peers(node: Node) -> list[int]:
+            return [node.number, RECONCILER] if node.number == 1 else [node.number]
+
+        (four, six), n = other.addresses, other.number
+        self.netns.ip("\n".join([
+            "link set lo up",
+            "route del local 127.0.0.0/8 dev lo table local",
+            *(f"route add local 127.{number}.0.0/16 dev lo table local" for number in (0, *peers(self))),
+            f"address add {self.addresses[0]}/24 dev {LINK}",
+            f"address add {self.addresses[1]}/64 dev {LINK} nodad",
+            f"address add fe80::{self.number}/64 dev {LINK} nodad",
+            f"link set {LINK} up",
+            *(f"route add 127.{number}.0.0/16 via {four} src 127.{self.number}.0.1" for number in peers(other)),
+            f"route add 10.244.{n}.0/24 via {four}",
+            f"route add fd00:244:{n}::/64 via {six}",
+            *([f"route add 203.0.113.0/24 via {four}", f"route add 2001:db8::/64 via {six}"] if n == 2 else []),
+        ]))
+
+    def get(self, path: str) -> tuple[int, str]:
+        return client.get(self.netns, Target("http", f"127.{self.number}.0.1", METRICS_PORT), path)
+
+    def metric(self, name: str, *labels: str) -> float:
+        """The sum of the series that have all of these labels."""
+        series = [line.rpartition(" ") for line in self.get("/metrics")[1].splitlines()]
+        return sum(float(value) for key, _, value in series if key.split("{")[0] == name and all(map(key.count, labels)))

@@ -1,0 +1,53 @@
+"""A dual-stack pod on a point-to-point veth."""
+
+import itertools
+
+from inpod import server
+from inpod.client import Protocol, Target
+from inpod.netns import Netns
+from inpod.node import Node
+
+FAMILIES = (4, 6)
+PORTS: dict[Protocol, int] = {"http": server.HTTP, "tcp": server.TCP, "udp": server.UDP}
+SERIALS = itertools.count(1)
+
+
+class Pod:
+    def __init__(self, key: str, node: Node, addresses: tuple[str, str]) -> None:
+        self.key, self.node, self.addresses = key, node, addresses
+        self.namespace, self.name = key.split("/")
+        self.labels = {"app": self.name}
+        serial = next(SERIALS)
+        self.veth, self.mac = f"veth{serial}", f"02:00:00:00:{serial >> 8:02x}:{serial & 255:02x}"
+        self.netns = Netns(node.pod_folder / f"{self.namespace}-{self.name}-{serial}")
+        # A closed socket that still retransmits would keep the namespace of a deleted pod for minutes.
+        self.netns.sysctl({"ipv4/conf/all/rp_filter": 1, "ipv4/tcp_orphan_retries": 1})
+        node.netns.ip(f"""link add {self.veth} up type veth peer name eth0 address {self.mac} netns {self.netns.path}
+            address add {node.routers[0]}/32 dev {self.veth}
+            address add {node.routers[1]}/128 dev {self.veth} nodad
+            address add fe80::1/64 dev {self.veth} nodad
+            route replace {addresses[0]} dev {self.veth} src {node.routers[0]}
+            route replace {addresses[1]} dev {self.veth}""")
+        self.netns.ip(f"""link set lo up
+            link set eth0 up
+            address add {addresses[0]}/32 dev eth0
+            address add {addresses[1]}/128 dev eth0 nodad
+            route add {node.routers[0]} dev eth0
+            route add {node.routers[1]} dev eth0
+            route add default via {node.routers[0]}
+            route add default via {node.routers[1]}""")
+        self.server = server.Server(key, self.netns)
+
+    def __str__(self) -> str:
+        return self.key
+
+    def address(self, family: int) -> str:
+        return self.addresses[FAMILIES.index(family)]
+
+    def at(self, protocol: Protocol, family: int = 4, port: int | None = None) -> Target:
+        return Target(protocol, self.address(family), port or PORTS[protocol])
+
+    def delete(self) -> None:
+        """Leaves the veth alone. It vanishes with the namespace, which shows that nothing holds on to that."""
+        self.server.close()
+        self.netns.delete()
