@@ -84,6 +84,30 @@ ingressClass:
 mesh:
   enabled: false
 
+# The ambient mesh: the label meshgate.dev/mesh enrolls pods, and all traffic between them takes the tunnel. A helper
+# with SYS_ADMIN then runs beside each gateway. Gateways gain no capability.
+ambient:
+  enabled: false
+  # Enrolls pods even if the cluster has policies of Cilium's or Calico's own kinds, or cluster-wide network policies.
+  # Traffic in the mesh bypasses those.
+  acceptBypassedPolicies: false
+  # The folder in which the container runtime mounts the network namespaces of pods.
+  netnsDir: /var/run/netns
+  # The chained CNI plugin, which captures a new pod before it starts (docs/design/ambient-start.md). Without it, a new
+  # strict pod is unprotected until its gateway has learned its address.
+  cni:
+    enabled: true
+    # The folders from which the container runtime reads its CNI configuration and plugins.
+    confDir: /etc/cni/net.d
+    binDir: /opt/cni/bin
+  helper:
+    resources:
+      requests: {cpu: 10m, memory: 32Mi}
+      limits: {memory: 256Mi}
+    podAnnotations: {}
+    podLabels: {}
+    env: []
+
 # Lets gateways bind ports below 1024, as root with NET_BIND_SERVICE. The address modes host and pool imply it.
 lowPorts:
   enabled: false

@@ -22,6 +22,7 @@ STRING: Schema = {"type": "string"}
 WORD: Schema = {"type": "string", "pattern": r"^\S+$"}
 STRINGS: Schema = {"type": "object", "additionalProperties": STRING}
 NAME: Schema = {"type": "string", "maxLength": 253, "pattern": r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"}
+FOLDER: Schema = {"type": "string", "pattern": r"^(/[-.\w]+)+$"}
 SECONDS: Schema = {"type": "integer", "minimum": 0, "maximum": 604800}
 _OCTET = r"(25[0-5]|2[0-4][0-9]|1?[0-9]?[0-9])"
 _IPV4, _IPV6 = rf"{_OCTET}(\.{_OCTET}){{3}}", r"[0-9a-fA-F]*:[0-9a-fA-F:.]+"
@@ -89,7 +90,7 @@ NARROWER: dict[str, Schema] = {
 RESERVED = {
     "node", "roles", "number", "address", "moreAddresses", "source", "listen", "run", "state", "seeds", "ports",
     "drainLeadSeconds", "drainSeconds", "kubernetes.namespace", "kubernetes.kubeconfig", "kubernetes.trust", "kubernetes.token",
-    "kubernetes.gatewayAddresses",
+    "kubernetes.gatewayAddresses", "kubernetes.ambient", "ambient",
 }
 
 
@@ -151,6 +152,13 @@ def pod() -> Schema:
     }
 
 
+def ambient() -> Schema:
+    """Helpers run on the gateways' nodes, so they have no values for placement."""
+    helper = {key: pod()[key] for key in ("resources", "podAnnotations", "podLabels", "env")}
+    cni = every(enabled=BOOLEAN, confDir=FOLDER, binDir=FOLDER)
+    return every(enabled=BOOLEAN, acceptBypassedPolicies=BOOLEAN, netnsDir=FOLDER, cni=cni, helper=fields(helper))
+
+
 def values() -> Schema:
     crd = yaml.safe_load((MANIFESTS / "base/crds.yaml").read_text())
     spec = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
@@ -173,6 +181,7 @@ def values() -> Schema:
         "gatewayClass": fields({"create": one_of(True, False, "auto"), "name": NAME, "parameters": parameters}, "create", "name"),
         "ingressClass": fields({"create": BOOLEAN, "name": NAME, "default": BOOLEAN, "parameters": parameters}, "create", "name"),
         "mesh": switch,
+        "ambient": ambient(),
         "lowPorts": switch,
         "serviceMonitor": fields({"enabled": BOOLEAN, "interval": interval, "labels": STRINGS}, "enabled", "interval"),
         "selinux": switch,

@@ -19,9 +19,11 @@ Objects = dict[str, Any]
 KUSTOMIZE = os.environ.get("KUSTOMIZE", "kubectl kustomize").split()
 GATEWAY_API = "gateway.networking.k8s.io/v1/GatewayClass"
 GATEWAY, RECONCILER = "DaemonSet/meshgate-gateway", "Deployment/meshgate-reconciler"
+HELPER = "DaemonSet/meshgate-helper"
 
 # Each component, and the values that stand for it. A cluster's lack of CRDs stands for ingress-only.
 COMPONENTS: dict[str, dict[str, Any]] = {
+    "ambient": {"ambient": {"enabled": True}},
     "host": {"addresses": {"mode": "host"}},
     "ingress-only": {},
     "low-ports": {"lowPorts": {"enabled": True}},
@@ -116,6 +118,7 @@ class SameObjects(unittest.TestCase):
 
     def test_with_components_together(self) -> None:
         self.check("pool", "mesh", "selinux", "openshift", "service-monitor")
+        self.check("host", "mesh", "ambient", "selinux", "openshift")
 
     def test_generated_files_are_current(self) -> None:
         for file, contents in generated().items():
@@ -185,6 +188,8 @@ class Values(unittest.TestCase):
             "addresses.mode=pool": "addresses ranges",
             "addresses.ranges={10.0.0.0/24}": "addresses ranges",
             "addresses.serviceType=Node": "addresses serviceType",
+            "ambient.cni.binDir=opt/cni": "ambient cni binDir",
+            "gateway.config.ambient.socket=/run/a": "gateway config ambient",
             "mesh.enabled=yes": "mesh enabled",
             "image.architectures={x86}": "image architectures",
             "gatewayClass.parameters.service.name=web": "gatewayClass.parameters.service.name",
@@ -255,6 +260,41 @@ class Values(unittest.TestCase):
         self.assertEqual(annotations, {"ingressclass.kubernetes.io/is-default-class": "true"})
         objects = chart("--set=gatewayClass.create=false,ingressClass.create=false,crds.install=false")
         self.assertFalse({one["kind"] for one in objects.values()} & {"GatewayClass", "IngressClass", "CustomResourceDefinition"})
+
+
+class Ambient(unittest.TestCase):
+    def test_the_gateway_gains_no_privilege(self) -> None:
+        for others in ((), ("mesh",)):
+            before, after = (pod(kustomize(*more, *others))["containers"][0] for more in ((), ("ambient",)))
+            self.assertEqual(before["securityContext"], after["securityContext"])
+            self.assertCountEqual(after["env"], [*before["env"], {"name": "MESHGATE_AMBIENT", "value": "true"}])
+
+    def test_helpers_follow_the_gateways(self) -> None:
+        image = {"repository": "r.example/m", "pullSecrets": ["pull"]}
+        values = {"image": image, "gateway": {"nodeSelector": {"edge": "true"}}, **COMPONENTS["ambient"]}
+        objects = chart("--namespace=edge", values=values)
+        for field in ("nodeSelector", "affinity", "tolerations", "imagePullSecrets"):
+            self.assertEqual(pod(objects, HELPER)[field], pod(objects)[field])
+        self.assertEqual(pod(objects, HELPER)["containers"][0]["image"], "r.example/m:dev")
+        self.assertNotIn("meshgate-system", json.dumps(objects))
+
+    def test_presets_name_the_cni_folders(self) -> None:
+        for preset, expected in (
+            ("k3s", ("/var/lib/rancher/k3s/agent/etc/cni/net.d", "/var/lib/rancher/k3s/data/cni")),
+            ("gke", ("/etc/cni/net.d", "/home/kubernetes/bin")),
+        ):
+            spec = pod(chart(f"--values={CHART}/presets/{preset}.yaml", values=COMPONENTS["ambient"]), HELPER)
+            folders = {one["name"]: one["hostPath"]["path"] for one in spec["volumes"]}
+            self.assertEqual((folders["cni-conf"], folders["cni-bin"]), expected)
+
+    def test_bypassed_policies_can_be_accepted(self) -> None:
+        spec = pod(chart("--set=ambient.enabled=true,ambient.acceptBypassedPolicies=true"), RECONCILER)
+        self.assertIn({"name": "MESHGATE_ACCEPT_BYPASSED_POLICIES", "value": "true"}, spec["containers"][0]["env"])
+
+    def test_without_the_cni_plugin(self) -> None:
+        spec = pod(chart("--set=ambient.enabled=true,ambient.cni.enabled=false"), HELPER)
+        self.assertNotIn("cni", json.dumps(spec))
+        self.assertEqual(spec["containers"][0]["securityContext"]["capabilities"]["add"], ["SYS_ADMIN", "NET_ADMIN"])
 
 
 class Presets(unittest.TestCase):

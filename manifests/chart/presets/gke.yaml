@@ -4,3 +4,6 @@ parameters:
   http3: false
   service:
     loadBalancerClass: networking.gke.io/l4-regional-external
+ambient:
+  cni:
+    binDir: /home/kubernetes/bin

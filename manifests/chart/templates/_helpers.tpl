@@ -53,6 +53,13 @@ affinity:
         {{- concat (list $architecture) .always (.values.nodeRequirements | default list) | toYaml | nindent 8 }}
 {{- end }}
 
+{{/* The placement of gateways, and of the helpers that run beside them. */}}
+{{- define "meshgate.gatewayPlacement" -}}
+{{- $fargate := dict "key" "eks.amazonaws.com/compute-type" "operator" "NotIn" "values" (list "fargate") }}
+{{- $virtual := dict "key" "type" "operator" "NotIn" "values" (list "virtual-kubelet") -}}
+{{ include "meshgate.placement" (dict "image" .Values.image "values" .Values.gateway "always" (list $fargate $virtual)) }}
+{{- end }}
+
 {{/* The configuration files. The schema rejects the keys that the chart sets. */}}
 {{- define "meshgate.gatewayConfig" -}}
 {{- $own := dict "roles" (list "gateway") "run" "/run/meshgate" "state" "/var/lib/meshgate" }}

@@ -7,9 +7,7 @@
 {{- $capabilities = append $capabilities "NET_ADMIN" }}
 {{- end }}
 {{- /* Kubernetes grants capabilities only to root. */}}
-{{- $user := ternary 65532 0 (empty $capabilities) }}
-{{- $fargate := dict "key" "eks.amazonaws.com/compute-type" "operator" "NotIn" "values" (list "fargate") }}
-{{- $virtual := dict "key" "type" "operator" "NotIn" "values" (list "virtual-kubelet") -}}
+{{- $user := ternary 65532 0 (empty $capabilities) -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -33,7 +31,7 @@ spec:
       automountServiceAccountToken: false
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
-      {{- include "meshgate.placement" (dict "image" .Values.image "values" .Values.gateway "always" (list $fargate $virtual)) | nindent 6 }}
+      {{- include "meshgate.gatewayPlacement" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ add .Values.gateway.drainLeadSeconds .Values.gateway.drainSeconds 10 }}
       {{- if .Values.selinux.enabled }}
       securityContext:
@@ -70,6 +68,9 @@ spec:
         {{- include "meshgate.image" . | nindent 8 }}
         args: [run, --config=/etc/meshgate/config/gateway.yaml]
         env:
+        {{- if .Values.ambient.enabled }}
+        - {name: MESHGATE_AMBIENT, value: "true"}
+        {{- end }}
         {{- if .Values.mesh.enabled }}
         - {name: MESHGATE_CAPTURE, value: "true"}
         {{- end }}
@@ -105,6 +106,9 @@ spec:
             type: RuntimeDefault
         resources: {{- .Values.gateway.resources | default dict | toYaml | nindent 10 }}
         volumeMounts:
+        {{- if .Values.ambient.enabled }}
+        - {name: ambient, mountPath: /run/meshgate-ambient, readOnly: true}
+        {{- end }}
         - {name: config, mountPath: /etc/meshgate/config, readOnly: true}
         - {name: trust, mountPath: /etc/meshgate/trust, readOnly: true}
         - {name: token, mountPath: /var/run/secrets/meshgate, readOnly: true}
@@ -112,6 +116,10 @@ spec:
         - {name: state, mountPath: /var/lib/meshgate}
         - {name: pod, mountPath: /run/meshgate-pod}
       volumes:
+      {{- if .Values.ambient.enabled }}
+      - name: ambient
+        hostPath: {path: /run/meshgate-ambient, type: DirectoryOrCreate}
+      {{- end }}
       - name: config
         configMap:
           name: {{ include "meshgate.gatewayConfigName" . }}

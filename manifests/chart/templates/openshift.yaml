@@ -23,6 +23,9 @@ subjects:
 - kind: ServiceAccount
   name: meshgate-gateway
   namespace: {{ .Release.Namespace | quote }}
+- kind: ServiceAccount
+  name: meshgate-helper
+  namespace: {{ .Release.Namespace | quote }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

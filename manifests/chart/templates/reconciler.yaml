@@ -34,6 +34,12 @@ spec:
         {{- include "meshgate.image" . | nindent 8 }}
         args: [run, --config=/etc/meshgate/config/reconciler.yaml]
         env:
+        {{- if .Values.ambient.enabled }}
+        - {name: MESHGATE_ENROLLMENT, value: "true"}
+        {{- if .Values.ambient.acceptBypassedPolicies }}
+        - {name: MESHGATE_ACCEPT_BYPASSED_POLICIES, value: "true"}
+        {{- end }}
+        {{- end }}
         - name: MESHGATE_NODE
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         - name: MESHGATE_ADDRESS

@@ -27,6 +27,10 @@ subjects:
 - kind: ServiceAccount
   name: meshgate-gateway
   namespace: meshgate-system
+# Exists only with components/ambient.
+- kind: ServiceAccount
+  name: meshgate-helper
+  namespace: meshgate-system
 ---
 # Reconcilers run as a fixed user that is outside the namespace's range.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -1,0 +1,68 @@
+{{- /* manifests/components/ambient/rbac.yaml gives the reason for each rule. */}}
+{{- if .Values.ambient.enabled }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: meshgate-helper
+  {{- include "meshgate.metadata" . | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: meshgate-helper
+  {{- include "meshgate.metadata" . | nindent 2 }}
+rules:
+- apiGroups: [apps]
+  resources: [daemonsets]
+  resourceNames: [meshgate-helper]
+  verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: meshgate-helper
+  {{- include "meshgate.metadata" . | nindent 2 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: meshgate-helper
+subjects:
+- kind: ServiceAccount
+  name: meshgate-helper
+  namespace: {{ .Release.Namespace | quote }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: meshgate-reconciler-ambient
+  labels:
+    app.kubernetes.io/part-of: meshgate
+rules:
+- apiGroups: [cilium.io]
+  resources: [ciliumclusterwidenetworkpolicies, ciliumnetworkpolicies]
+  verbs: [list]
+- apiGroups: [crd.projectcalico.org]
+  resources: [globalnetworkpolicies, networkpolicies]
+  verbs: [list]
+- apiGroups: [policy.networking.k8s.io]
+  resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
+  verbs: [list]
+- apiGroups: [""]
+  resources: [events]
+  verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: meshgate-reconciler-ambient
+  labels:
+    app.kubernetes.io/part-of: meshgate
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: meshgate-reconciler-ambient
+subjects:
+- kind: ServiceAccount
+  name: meshgate-reconciler
+  namespace: {{ .Release.Namespace | quote }}
+{{- end }}

@@ -1,0 +1,79 @@
+{{- /* manifests/components/ambient/helper.yaml gives the reasons for these fields. */}}
+{{- if .Values.ambient.enabled }}
+{{- $ambient := .Values.ambient -}}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: meshgate-helper
+  {{- include "meshgate.metadata" . | nindent 2 }}
+    app.kubernetes.io/name: meshgate-helper
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: meshgate-helper
+  updateStrategy:
+    rollingUpdate:
+      maxSurge: 0
+      maxUnavailable: 1
+  minReadySeconds: 5
+  template:
+    metadata:
+      {{- include "meshgate.podMetadata" (dict "name" "meshgate-helper" "values" $ambient.helper) | nindent 6 }}
+    spec:
+      serviceAccountName: meshgate-helper
+      hostNetwork: true
+      {{- include "meshgate.gatewayPlacement" . | nindent 6 }}
+      containers:
+      - name: helper
+        {{- include "meshgate.image" . | nindent 8 }}
+        args:
+        - helper
+        - --socket=/run/meshgate-ambient/helper.sock
+        - --state-dir=/var/lib/meshgate-ambient
+        - --user=65532
+        - --daemonset=$(POD_NAMESPACE)/meshgate-helper
+        - --netns-dir=/var/run/netns
+        {{- if $ambient.cni.enabled }}
+        - --cni-conf-dir=/etc/cni/net.d
+        - --cni-bin-dir=/opt/cni/bin
+        {{- end }}
+        env:
+        - name: POD_NAMESPACE
+          valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        {{- with $ambient.helper.env }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        securityContext:
+          runAsUser: 0
+          runAsGroup: 65532
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities:
+            drop: [ALL]
+            add: [SYS_ADMIN, NET_ADMIN{{ if $ambient.cni.enabled }}, CHOWN, DAC_OVERRIDE{{ end }}]
+          seccompProfile:
+            type: RuntimeDefault
+          seLinuxOptions: {type: spc_t}
+        resources: {{- $ambient.helper.resources | default dict | toYaml | nindent 10 }}
+        volumeMounts:
+        - {name: socket, mountPath: /run/meshgate-ambient}
+        - {name: state, mountPath: /var/lib/meshgate-ambient}
+        - {name: netns, mountPath: /var/run/netns, mountPropagation: HostToContainer}
+        {{- if $ambient.cni.enabled }}
+        - {name: cni-conf, mountPath: /etc/cni/net.d}
+        - {name: cni-bin, mountPath: /opt/cni/bin}
+        {{- end }}
+      volumes:
+      - name: socket
+        hostPath: {path: /run/meshgate-ambient, type: DirectoryOrCreate}
+      - name: state
+        hostPath: {path: /var/lib/meshgate-ambient, type: DirectoryOrCreate}
+      - name: netns
+        hostPath: {path: {{ $ambient.netnsDir }}, type: DirectoryOrCreate}
+      {{- if $ambient.cni.enabled }}
+      - name: cni-conf
+        hostPath: {path: {{ $ambient.cni.confDir }}, type: DirectoryOrCreate}
+      - name: cni-bin
+        hostPath: {path: {{ $ambient.cni.binDir }}, type: DirectoryOrCreate}
+      {{- end }}
+{{- end }}

@@ -1,0 +1,74 @@
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: meshgate-helper
+  namespace: meshgate-system
+  labels:
+    app.kubernetes.io/part-of: meshgate
+---
+# A helper that is stopped reads its own DaemonSet, to tell an uninstall from an upgrade or a reboot.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: meshgate-helper
+  namespace: meshgate-system
+  labels:
+    app.kubernetes.io/part-of: meshgate
+rules:
+- apiGroups: [apps]
+  resources: [daemonsets]
+  resourceNames: [meshgate-helper]
+  verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: meshgate-helper
+  namespace: meshgate-system
+  labels:
+    app.kubernetes.io/part-of: meshgate
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: meshgate-helper
+subjects:
+- kind: ServiceAccount
+  name: meshgate-helper
+  namespace: meshgate-system
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: meshgate-reconciler-ambient
+  labels:
+    app.kubernetes.io/part-of: meshgate
+rules:
+# The pod network's own kinds of policy. Traffic in the mesh would bypass them, so they make reconcilers refuse enrollment.
+- apiGroups: [cilium.io]
+  resources: [ciliumclusterwidenetworkpolicies, ciliumnetworkpolicies]
+  verbs: [list]
+- apiGroups: [crd.projectcalico.org]
+  resources: [globalnetworkpolicies, networkpolicies]
+  verbs: [list]
+- apiGroups: [policy.networking.k8s.io]
+  resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
+  verbs: [list]
+# To say on a pod why it cannot be enrolled.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: meshgate-reconciler-ambient
+  labels:
+    app.kubernetes.io/part-of: meshgate
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: meshgate-reconciler-ambient
+subjects:
+- kind: ServiceAccount
+  name: meshgate-reconciler
+  namespace: meshgate-system
