@@ -1,4 +1,4 @@
-//! The `meshgate` binary: runs a peer (`run`) or a local demo of three peers (`demo`).
+//! The `meshgate` binary: runs a peer (`run`), the ambient mesh's helper (`helper`) or a local demo (`demo`).
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use meshgate_config::{Config, Overrides};
+use meshgate_control::kubernetes::daemonset;
 use meshgate_node::app;
 use rustix::process::DumpableBehavior;
 
@@ -53,6 +54,9 @@ enum Command {
         /// Capture, including clients in the host network. Same as `capture: {hostNetwork: true}`.
         #[arg(long, env = "MESHGATE_MESH_HOST_NETWORK")]
         mesh_host_network: bool,
+        /// Carry the traffic of enrolled pods. Same as `ambient: {}` in the configuration file.
+        #[arg(long, env = "MESHGATE_AMBIENT")]
+        ambient: bool,
         /// Take over the sockets of a running gateway of the same node, and hand them to the next one.
         #[arg(long, env = "MESHGATE_HANDOVER")]
         handover: bool,
@@ -66,6 +70,8 @@ enum Command {
         #[arg(long, env = "MESHGATE_STARTUP_FILE", value_name = "FILE")]
         startup_file: PathBuf,
     },
+    /// Run the privileged helper that captures traffic inside this node's enrolled pods.
+    Helper(meshgate_ambient::helper::Options),
     /// Change the owner of folders, so that an unprivileged process can keep its state in them.
     #[command(hide = true)]
     Own {
@@ -101,6 +107,7 @@ fn main() -> ExitCode {
             capture,
             mesh_fail_closed,
             mesh_host_network,
+            ambient,
             handover,
             startup_file,
         } => {
@@ -110,6 +117,7 @@ fn main() -> ExitCode {
                 capture,
                 fail_closed: mesh_fail_closed,
                 host_network: mesh_host_network,
+                ambient,
             };
             let mut options = app::RunOptions::default();
             (options.with_parent, options.handover, options.startup_file) = (with_parent, handover, startup_file);
@@ -119,6 +127,11 @@ fn main() -> ExitCode {
                 .map(|()| ExitCode::SUCCESS)
         }
         Command::Started { startup_file } => app::check_started(&startup_file).map(|()| ExitCode::SUCCESS),
+        Command::Helper(options) => {
+            // An error means that a provider is installed already.
+            let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+            meshgate_ambient::helper::run(&options, daemonset::is_deleted).map(|()| ExitCode::SUCCESS)
+        }
         Command::Own { user, folders } => app::own(user, &folders).map(|()| ExitCode::SUCCESS),
         Command::LocalRoute { ranges } => {
             meshgate_dataplane::capture::add_local_routes(&ranges).map(|()| ExitCode::SUCCESS)

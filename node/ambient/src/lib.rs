@@ -1,5 +1,11 @@
 //! The ambient mesh's hold on pods: the rules in a pod's network namespace, the privileged helper that writes them, and
 //! the peer's connection to that helper.
 
+pub mod enrollment;
+mod frame;
+pub mod helper;
 pub mod netlink;
 pub mod network;
+pub mod peer;
+pub mod prepare;
+mod protocol;

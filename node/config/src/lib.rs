@@ -12,6 +12,7 @@ use meshgate_core::sanitize::Cidr;
 use serde::{Deserialize, Serialize};
 
 mod addresses;
+mod ambient;
 mod capture;
 mod lease;
 mod listen;
@@ -20,6 +21,7 @@ mod traces;
 mod validation;
 
 pub use addresses::{GatewayAddresses, NodeAddresses, Publish, ServiceType};
+pub use ambient::Ambient;
 pub use capture::Capture;
 pub use lease::Lease;
 pub use listen::Listen;
@@ -120,9 +122,13 @@ pub struct Config {
     #[serde(default)]
     pub proxy_protocol_from: Vec<String>,
     /// Captures connections from this node's pods to Services that have routes, and applies those routes. `capture: {}`
-    /// enables it with the defaults. If unset, Service routes have no effect on this node.
+    /// enables it with the defaults. If unset, Service routes apply on this node only to pods of the ambient mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capture: Option<Capture>,
+    /// Carries the traffic of this node's pods that are enrolled in the ambient mesh. `ambient: {}` enables it with the
+    /// defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ambient: Option<Ambient>,
     /// Destination of the access log: `off`, `stdout`, `stderr` or the path of a file to append to.
     #[serde(default = "access_log_off")]
     pub access_log: String,
@@ -180,6 +186,8 @@ pub struct Overrides {
     pub fail_closed: bool,
     /// Enables `capture` and sets `capture.hostNetwork`.
     pub host_network: bool,
+    /// Enables `ambient` with its defaults if the file does not set it.
+    pub ambient: bool,
 }
 
 /// Settings for running on a cluster. Only reconcilers contact the API server.
@@ -310,6 +318,9 @@ impl Config {
             let capture = config.capture.get_or_insert_default();
             capture.fail_closed |= fail_closed;
             capture.host_network |= host_network;
+        }
+        if overrides.ambient {
+            config.ambient.get_or_insert_default();
         }
         config.check().with_context(|| format!("configuration {}", path.display()))?;
         Ok(config)
@@ -480,12 +491,14 @@ mod tests {
             node: Some("n7".to_owned()),
             addresses: addresses.clone(),
             capture: true,
+            ambient: true,
             ..Overrides::default()
         };
         let config = Config::load(&path, overrides).unwrap();
         assert_eq!((config.node.as_str(), config.base().to_string().as_str()), ("n7", "10.0.0.7"));
         assert_eq!(config.node_addresses(), addresses);
         assert_eq!(config.capture, Some(Capture::default()));
+        assert_eq!(config.ambient, Some(Ambient::default()));
     }
 
     #[test]
@@ -517,6 +530,8 @@ mod tests {
             (format!("{GOOD}capture: {{port: 0}}\n"), "capture.port"),
             (format!("{GOOD}capture: {{}}\nroles: [reconciler]\n"), "capture"),
             (format!("{GOOD}capture: {{addresses: [0.0.0.0]}}\n"), "capture.addresses[0]"),
+            (format!("{GOOD}ambient: {{}}\nroles: [reconciler]\n"), "ambient"),
+            (format!("{GOOD}ambient: {{socket: /{}}}\n", "a".repeat(107)), "ambient.socket"),
             (GOOD.replace("number: 1\n", ""), "number"),
             (GOOD.replace("source: /s\n", ""), "source"),
             (format!("{GOOD}kubernetes: {{}}\n"), "source"),

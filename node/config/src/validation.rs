@@ -56,6 +56,13 @@ impl Config {
             capture.check()?;
             ensure!(self.has(Role::Gateway), "capture: requires the role gateway");
         }
+        if let Some(ambient) = &self.ambient {
+            ambient.check()?;
+            ensure!(
+                self.has(Role::Gateway),
+                "ambient: requires the role gateway; reconcilers have `kubernetes.ambient`"
+            );
+        }
         self.traces.as_ref().map_or(Ok(()), Traces::check)?;
         ensure!(!self.roles.is_empty(), "roles: must contain gateway, reconciler or both");
         Ok(())

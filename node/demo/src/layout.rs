@@ -117,6 +117,7 @@ impl Layout {
             trusted_proxies: Vec::new(),
             proxy_protocol_from: Vec::new(),
             capture: None,
+            ambient: None,
             low_port_offset: LOW_PORT_OFFSET,
             access_log: "off".to_owned(),
             traces: None,

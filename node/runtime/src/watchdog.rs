@@ -42,7 +42,7 @@ pub struct Watch(Weak<Runtimes>);
 pub struct Heartbeat(Arc<Runtime>);
 
 /// Checks that a set of runtimes is running, for callers that must react sooner than the watchdog does.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct LivenessCheck(Vec<(Arc<Runtime>, u64)>);
 
 #[derive(Debug)]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use anyhow::Context;
+use meshgate_ambient::peer::{self, CapturedPods, FollowerDeps};
 use meshgate_config::AccessLogOutput;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::capture::{Capture, CaptureDeps, CaptureStatusHandle};
@@ -46,7 +47,9 @@ pub(super) fn start(
     tasks: &mut Tasks,
     handles: &mut Vec<JoinHandle<()>>,
 ) -> anyhow::Result<DataPlane> {
-    let proxy = base.proxy(replica, &tunnel, peers, handles)?;
+    let ambient = base.config.ambient.as_ref().map(|config| peer::open(config.socket.clone()));
+    let pods = ambient.as_ref().map(|(pods, ..)| pods.clone()).unwrap_or_default();
+    let proxy = base.proxy(replica, &tunnel, peers, pods, handles)?;
     let host = PodHost::new(Arc::clone(&proxy), head.clone());
     base.telemetry.register(|registry| host.register(registry));
     let config = base.edge_config()?;
@@ -60,7 +63,21 @@ pub(super) fn start(
     let deps = base.edge_deps(Arc::clone(&proxy), head.clone(), entrance, tasks.watchdog.clone());
     let edge = Edge::start_with_tunnel(config, deps, workers, &host).context("cannot start the edge")?;
     base.telemetry.register(|registry| edge.stats.register(registry));
-    let captured = capture.as_ref().map(Capture::report);
+    if let Some((_, connection, follower)) = ambient {
+        let deps = FollowerDeps {
+            node: base.config.node.clone(),
+            node_addresses: base.config.node_addresses(),
+            changed: head.clone(),
+            table: Arc::clone(&replica.table),
+            serving: edge.vitals.clone(),
+            handover: base.handover.clone(),
+            drain: base.drain.clone(),
+        };
+        tasks.spawn_ok("connection to the helper", connection.run(base.drain.clone()));
+        tasks.spawn_ok("enrolled pods", follower.run(deps));
+    }
+    // The ambient mesh applies routes on Services too, so the lack of `capture` is then no problem.
+    let captured = capture.as_ref().map(Capture::report).or_else(|| proxy.pods.is_enabled().then(Default::default));
     if let Some(capture) = capture {
         base.telemetry.register(|registry| capture.report().register(registry));
         let (table, drain) = (Arc::clone(&replica.table), base.drain.clone());
@@ -131,6 +148,7 @@ impl Base<'_> {
         replica: &Handles,
         tunnel: &Tunnel,
         peers: &PeerPublisher,
+        pods: CapturedPods,
         handles: &mut Vec<JoinHandle<()>>,
     ) -> anyhow::Result<Arc<ProxyContext>> {
         let (access_log, writer) = open_access_log(&self.config.access_log)?;
@@ -164,6 +182,7 @@ impl Base<'_> {
             upstream_tls: UpstreamTls::new(Some(Arc::clone(&self.keys))),
             external: ExternalHosts::new(NameServers::of_system(), peers.directory()),
             keys: Some(Arc::clone(&self.keys)),
+            pods,
         }))
     }
 

@@ -13,7 +13,7 @@ use super::expression::{Rule, nfproto, octets, push_attribute};
 use super::{dump, exchange};
 
 /// The header of every message: the table's family is `NFPROTO_INET`.
-const INET: &Nfgenmsg = &Nfgenmsg { nfgen_family: 1, version: 0, _res_id_be: 0 };
+pub(crate) const INET: &Nfgenmsg = &Nfgenmsg { nfgen_family: 1, version: 0, _res_id_be: 0 };
 
 /// `NFNL_SUBSYS_NFTABLES`.
 const SUBSYSTEM: u16 = 10;

@@ -5,6 +5,7 @@
 
 mod marks;
 mod probes;
+mod repair;
 mod routes;
 mod rules;
 mod sockets;
@@ -12,6 +13,7 @@ mod sockets;
 use std::io;
 
 pub use probes::guard_probe_ports;
+pub use repair::{restore_routes, rule_count};
 pub use routes::addresses;
 pub use sockets::{Listeners, PORT, SocketKind, listen, socket};
 

@@ -57,7 +57,7 @@ pub async fn watches(kubernetes: &Kubernetes) -> anyhow::Result<Client> {
 }
 
 async fn connect(kubernetes: &Kubernetes, silence: Duration) -> anyhow::Result<Client> {
-    let mut config = match &kubernetes.kubeconfig {
+    let config = match &kubernetes.kubeconfig {
         Some(path) => {
             let at = || format!("kubernetes.kubeconfig: {}", path.display());
             let kubeconfig = Kubeconfig::read_from(path).with_context(at)?;
@@ -66,6 +66,15 @@ async fn connect(kubernetes: &Kubernetes, silence: Duration) -> anyhow::Result<C
         None => Config::incluster()
             .context("kubernetes: not running in a pod (no service account); set `kubernetes.kubeconfig`")?,
     };
+    with_timeouts(config, silence)
+}
+
+/// A client for ordinary requests by a process that has no configuration file.
+pub(super) fn in_pod() -> anyhow::Result<Client> {
+    with_timeouts(Config::incluster().context("not running in a pod with a service account")?, RESPONSE_TIMEOUT)
+}
+
+fn with_timeouts(mut config: Config, silence: Duration) -> anyhow::Result<Client> {
     // Ignore proxy settings from the environment.
     config.proxy_url = None;
     config.connect_timeout = Some(CONNECT_TIMEOUT);

@@ -7,6 +7,7 @@ pub mod addresses;
 pub mod bootstrap;
 mod cache;
 pub mod client;
+pub mod daemonset;
 mod index;
 mod kinds;
 pub mod lease;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use http::{HeaderMap, HeaderValue, request};
+use meshgate_ambient::peer::CapturedPods;
 use meshgate_core::sanitize::{self, Canonical, Cidr};
 use meshgate_core::snapshot::Key;
 use meshgate_core::table::{Decision, RequestHead, Table};
@@ -78,6 +79,8 @@ pub struct ProxyContext {
     pub external: ExternalHosts,
     /// Private keys, including the one that encrypts session tokens.
     pub keys: Option<Arc<KeyStore>>,
+    /// This node's pods in the ambient mesh.
+    pub pods: CapturedPods,
 }
 
 /// The state of one worker thread.

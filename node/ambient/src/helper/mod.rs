@@ -1,0 +1,201 @@
+//! The helper: the only process that enters pods' network namespaces. It writes their rules, keeps their listeners
+//! open, and passes sockets to the peer. It listens on a Unix socket and on no network port.
+//!
+//! One thread changes namespaces (`manager`), one saves the state, and each client has its own (`server`).
+
+mod capture;
+mod claims;
+mod manager;
+mod namespace;
+mod placement;
+mod server;
+mod shared;
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::thread::{self, JoinHandle};
+
+use anyhow::{Context, anyhow, bail, ensure};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::signal::unix::{SignalKind, signal};
+use tracing::{error, info, warn};
+
+use crate::enrollment::Enrollment;
+use crate::network;
+use claims::Claims;
+use manager::Manager;
+use namespace::Namespaces;
+use shared::{Command, Shared};
+
+/// The options of `meshgate helper`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Options {
+    /// The Unix socket that the peer and the CNI plugin connect to.
+    #[arg(long, value_name = "PATH", default_value = "/run/meshgate-ambient/helper.sock")]
+    pub socket: PathBuf,
+    /// A folder with the files of the pods' network namespaces. Can be repeated.
+    #[arg(long = "netns-dir", value_name = "DIR", default_value = "/var/run/netns")]
+    pub netns_dirs: Vec<PathBuf>,
+    /// The folder that records which pods are enrolled. It must outlast a reboot.
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/meshgate-ambient")]
+    pub state_dir: PathBuf,
+    /// The peer's user ID, which must also be its group ID. Only this user and root may connect.
+    #[arg(long, value_name = "UID", default_value_t = 65532)]
+    pub user: u32,
+    /// Remove the rules from all pods, and exit.
+    #[arg(long)]
+    pub uninstall: bool,
+    /// The helper's own DaemonSet. On SIGTERM, uninstall if the API server says that it has been deleted.
+    #[arg(long, value_name = "NAMESPACE/NAME", value_parser = daemonset)]
+    pub daemonset: Option<(String, String)>,
+}
+
+fn daemonset(text: &str) -> Result<(String, String), &'static str> {
+    let valid = |part: &str| {
+        !part.is_empty() && part.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c))
+    };
+    let parts = text.split_once('/').filter(|(namespace, name)| valid(namespace) && valid(name));
+    parts.map(|(namespace, name)| (namespace.to_owned(), name.to_owned())).ok_or("expected NAMESPACE/NAME")
+}
+
+/// Runs the helper until SIGTERM or SIGINT. `is_deleted` is given the namespace and name of `--daemonset`.
+///
+/// # Errors
+/// The helper cannot start, or cannot uninstall.
+pub fn run(options: &Options, is_deleted: impl FnOnce(&str, &str) -> anyhow::Result<bool>) -> anyhow::Result<()> {
+    meshgate_runtime::telemetry::init_logs();
+    let _lock = lock(&options.socket)?;
+    // Each pod takes up to five descriptors. The old limit stays if this fails.
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    if options.uninstall {
+        return uninstall(options);
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let (mut terminate, mut interrupt) = runtime
+        .block_on(async { io::Result::Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)) })?;
+    let (shared, manager, saver) = start(options)?;
+    info!(socket = %options.socket.display(), "the helper is listening");
+    runtime.block_on(async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    });
+    let deleted = options.daemonset.as_ref().is_some_and(|(namespace, name)| {
+        is_deleted(namespace, name).unwrap_or_else(|error| {
+            warn!("cannot tell whether DaemonSet {namespace}/{name} was deleted, so the rules stay: {error:#}");
+            false
+        })
+    });
+    shared.command(Command::Stop { release: deleted });
+    for thread in [manager, saver] {
+        thread.join().map_err(|_| anyhow!("a thread panicked"))?;
+    }
+    if deleted { uninstall(options) } else { Ok(()) }
+}
+
+/// Ensures that no second helper works on this node.
+fn lock(socket: &Path) -> anyhow::Result<File> {
+    let path = socket.with_added_extension("lock");
+    let opened = socket.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create(&path));
+    let file = opened.with_context(|| format!("--socket: cannot create {}", path.display()))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => bail!("--socket: another helper serves {}; stop it first", socket.display()),
+        Err(TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
+    }
+}
+
+/// Returns the threads of the manager and of [`save`], which both end after [`Command::Stop`].
+fn start(options: &Options) -> anyhow::Result<(Arc<Shared>, JoinHandle<()>, JoinHandle<()>)> {
+    let namespaces = Namespaces::new(options.netns_dirs.clone())?;
+    let folder = options.state_dir.clone();
+    fs::create_dir_all(&folder).with_context(|| format!("--state-dir: cannot create {}", folder.display()))?;
+    let stored = Enrollment::read(&folder).inspect_err(|error| warn!("{error}; waiting for the peer's state")).ok();
+    let listener = server::listen(&options.socket, options.user)
+        .with_context(|| format!("--socket: cannot listen on {}", options.socket.display()))?;
+    let ((shared, commands), (changed, changes)) = (Shared::new(), sync_channel(1));
+    let manager = Manager::new(Arc::clone(&shared), namespaces, Claims::beside(&options.socket), stored, changed);
+    let manager = essential("manager", move || manager.run(&commands))?;
+    let (saved, served, user) = (Arc::clone(&shared), Arc::clone(&shared), options.user);
+    let saver = essential("saver", move || save(&saved, &changes, &folder))?;
+    // Never joined: it ends with the process.
+    essential("acceptor", move || server::accept(&listener, user, &served))?;
+    Ok((shared, manager, saver))
+}
+
+/// Starts a thread without which the helper is useless. If it panics, the process exits so that it can be restarted.
+fn essential(name: &'static str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    thread::Builder::new().name(name.to_owned()).spawn(move || {
+        if std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err() {
+            error!("the {name} thread panicked");
+            std::process::exit(1);
+        }
+    })
+}
+
+/// Keeps the enrollment file current. It has its own thread because a busy disk can take seconds.
+fn save(shared: &Shared, changes: &Receiver<()>, folder: &Path) {
+    let mut failing = false;
+    loop {
+        match changes.recv_timeout(manager::RENEW_INTERVAL) {
+            Err(RecvTimeoutError::Disconnected) => return,
+            Err(RecvTimeoutError::Timeout) if !failing => continue,
+            _ => {}
+        }
+        let written = shared.state().map_or(Ok(()), |state| Enrollment(state).write(folder));
+        if let (Err(error), false) = (&written, failing) {
+            warn!(
+                "--state-dir: cannot write to {}, so new pods may start in an outdated mode: {error}",
+                folder.display()
+            );
+        }
+        failing = written.is_err();
+    }
+}
+
+/// Removes everything that the helper has set up on this node. One failure does not stop the rest.
+fn uninstall(options: &Options) -> anyhow::Result<()> {
+    let mut failures = Vec::new();
+    let mut note = |what: &str, result: io::Result<()>| {
+        failures.extend(result.err().map(|error| format!("{what}: {error}")));
+    };
+    note("--state-dir", Enrollment::remove(&options.state_dir));
+    let mut namespaces = Namespaces::new(options.netns_dirs.clone())?;
+    note("--netns-dir", namespaces.scan());
+    for namespace in namespaces.all() {
+        note(&namespace.path.display().to_string(), namespace.enter(network::remove));
+    }
+    Claims::beside(&options.socket).keep_only([]);
+    note("the node's rules", network::guard_probe_ports(&[]));
+    ensure!(failures.is_empty(), "cannot uninstall: {}", failures.join("; "));
+    info!("removed the rules from all pods");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_daemonset_has_a_namespace_and_a_name() {
+        assert_eq!(daemonset("mesh/helper-1"), Ok(("mesh".to_owned(), "helper-1".to_owned())));
+        for text in ["helper", "/helper", "mesh/", "a/b/c", "$(NAMESPACE)/helper"] {
+            assert!(daemonset(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_one_helper_has_a_socket() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("run/helper.sock");
+        let first = lock(&socket).unwrap();
+        assert!(lock(&socket).unwrap_err().to_string().contains("another helper"));
+        drop(first);
+        lock(&socket).unwrap();
+    }
+}

@@ -1,0 +1,220 @@
+//! Serves the helper's Unix socket. Each client has its own threads, so one that stalls holds up nobody else.
+
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::net::Shutdown;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+use std::thread;
+use std::time::Duration;
+
+use meshgate_runtime::throttle::LogThrottle;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use socket2::{Domain, SockAddr, Socket, Type};
+use tracing::{debug, warn};
+
+use super::shared::{Command, Shared};
+use crate::frame::{Frame, FrameReader, FrameWriter};
+use crate::network;
+use crate::protocol::{NamespaceId, Report, Request, Response, Wanted};
+
+/// Connections of root, and as many of the peer's user.
+const MAX_CLIENTS: usize = 128;
+/// A client that takes no data for this long is disconnected.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The report is repeated this often, so that the peer notices a stalled helper.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+/// The pause after `accept` has failed.
+const ACCEPT_DELAY: Duration = Duration::from_millis(100);
+
+/// Listens at `path`, which only its owner and the group with the number `user` may connect to.
+pub(super) fn listen(path: &Path, user: u32) -> io::Result<UnixListener> {
+    if fs::symlink_metadata(path).is_ok_and(|old| old.file_type().is_socket()) {
+        fs::remove_file(path)?;
+    }
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.bind(&SockAddr::unix(path)?)?;
+    // Root stays the owner, because a peer that runs as root may lack the capability to ignore the mode.
+    fs::set_permissions(path, Permissions::from_mode(0o660))?;
+    chown(path, None, Some(user))?;
+    socket.listen(MAX_CLIENTS as i32)?;
+    Ok(socket.into())
+}
+
+/// Serves root and `user` for as long as the process runs.
+pub(super) fn accept(listener: &UnixListener, user: u32, shared: &Arc<Shared>) {
+    // Each client holds a clone of one of these, which counts them.
+    let (root_slots, user_slots, throttle) = (Arc::new(()), Arc::new(()), LogThrottle::new());
+    for (number, stream) in (0..).zip(listener.incoming()) {
+        let started = stream.inspect_err(|_| thread::sleep(ACCEPT_DELAY)).and_then(|stream| {
+            let uid = rustix::net::sockopt::socket_peercred(&stream)?.uid.as_raw();
+            let slot = match uid {
+                0 => Arc::clone(&root_slots),
+                _ if uid == user => Arc::clone(&user_slots),
+                _ => return Err(io::Error::other(format!("user {uid} is neither root nor --user"))),
+            };
+            if Arc::strong_count(&slot) > MAX_CLIENTS + 1 {
+                return Err(io::Error::other(format!("user {uid} has {MAX_CLIENTS} connections already")));
+            }
+            stream.set_write_timeout(Some(WRITE_TIMEOUT))?;
+            let client = Client { number, root: uid == 0, stream, writing: Mutex::new(()), shared: Arc::clone(shared) };
+            thread::Builder::new().name("client".to_owned()).spawn(move || {
+                client.serve();
+                drop(slot);
+            })
+        });
+        if let Some(error) = started.err().filter(|_| throttle.allow().is_some()) {
+            warn!("refused a connection: {error}");
+        }
+    }
+}
+
+struct Client {
+    number: u64,
+    root: bool,
+    stream: UnixStream,
+    writing: Mutex<()>,
+    shared: Arc<Shared>,
+}
+
+/// The part of a request that every version understands.
+#[derive(Deserialize)]
+struct Numbered {
+    id: u64,
+}
+
+impl Client {
+    fn serve(&self) {
+        thread::scope(|scope| {
+            let (mut reader, mut watching) = (FrameReader::default(), false);
+            let mut next = || -> io::Result<()> {
+                if self.handle(&reader.read(&self.stream)?)? && !std::mem::replace(&mut watching, true) {
+                    thread::Builder::new().name("reports".to_owned()).spawn_scoped(scope, move || self.report())?;
+                }
+                Ok(())
+            };
+            let error = loop {
+                if let Err(error) = next() {
+                    break error;
+                }
+            };
+            match error.kind() {
+                ErrorKind::InvalidData => warn!("disconnected a client for a malformed message: {error}"),
+                _ => debug!("a client has gone: {error}"),
+            }
+            self.close();
+        });
+    }
+
+    /// Makes both threads of this client end.
+    fn close(&self) {
+        let _ = self.stream.shutdown(Shutdown::Both);
+    }
+
+    /// Returns whether the client asks for reports.
+    fn handle(&self, frame: &Frame) -> io::Result<bool> {
+        match frame.parse() {
+            Ok(Request::Watch) => return Ok(true),
+            Ok(Request::State(state)) => self.shared.set_state(state),
+            Ok(Request::Heartbeat) => self.shared.heartbeat(self.number),
+            Ok(Request::Leaving) => self.shared.leave(self.number),
+            Ok(Request::Open { id, pod, netns, what }) => self.open(id, &pod, netns, what)?,
+            Ok(Request::Prepare { id, namespace, name, netns }) => {
+                self.done(id, self.prepare(namespace, name, netns).err())?;
+            }
+            unknown => match frame.parse::<Numbered>() {
+                Ok(Numbered { id }) => {
+                    self.done(id, Some("the helper does not know this request; upgrade it".into()))?
+                }
+                Err(_) => drop(unknown?),
+            },
+        }
+        Ok(false)
+    }
+
+    fn open(&self, id: u64, pod: &str, netns: NamespaceId, what: Wanted) -> io::Result<()> {
+        let Some(enrolled) = self.shared.enrolled(pod, netns) else {
+            return self.done(id, Some(format!("pod {pod} is not enrolled")));
+        };
+        let done = Response::Done { id, problem: None };
+        match (what, enrolled.listeners) {
+            (Wanted::Listeners, None) => self.done(id, Some(format!("pod {pod} has no listeners"))),
+            (Wanted::Listeners, Some(listeners)) => {
+                let all = listeners.tcp.iter().map(AsFd::as_fd).chain(listeners.udp.iter().map(AsFd::as_fd));
+                self.send(&done, &all.collect::<Vec<_>>())
+            }
+            (Wanted::Socket { kind, ipv6 }, _) => match enrolled.namespace.enter(|| network::socket(kind, ipv6)) {
+                Ok(socket) => self.send(&done, &[socket.as_fd()]),
+                Err(error) => self.done(id, Some(format!("cannot open a socket in pod {pod}: {error}"))),
+            },
+        }
+    }
+
+    fn prepare(&self, namespace: String, name: String, netns: NamespaceId) -> Result<(), String> {
+        if !self.root {
+            return Err("only root may prepare a pod".to_owned());
+        }
+        let (reply, outcome) = sync_channel(1);
+        self.shared.command(Command::Prepare { namespace, name, netns, reply });
+        outcome.recv().unwrap_or_else(|_| Err("the helper is stopping".to_owned()))
+    }
+
+    fn report(&self) {
+        let mut report = self.shared.next_report(None, Duration::ZERO);
+        let message = |report: Option<&Report>| report.cloned().map_or(Response::NoState, Response::Report);
+        while self.send(&message(report.as_deref()), &[]).is_ok() {
+            report = self.shared.next_report(report.as_ref(), REPORT_INTERVAL);
+        }
+        self.close();
+    }
+
+    fn done(&self, id: u64, problem: Option<String>) -> io::Result<()> {
+        self.send(&Response::Done { id, problem }, &[])
+    }
+
+    fn send(&self, response: &Response, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+        let mut writer = FrameWriter::new(response, descriptors)?;
+        let _writing = self.writing.lock();
+        // Nothing may follow a frame that was cut short.
+        writer.write(&self.stream).inspect_err(|_| self.close())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The problems with which the helper responds to the requests of a client that is not root.
+    fn problems(requests: &[Value]) -> Vec<String> {
+        let ((near, stream), (shared, _commands)) = (UnixStream::pair().unwrap(), Shared::new());
+        shared.set_enrolled(Default::default());
+        for request in requests {
+            FrameWriter::new(request, &[]).unwrap().write(&near).unwrap();
+        }
+        near.shutdown(Shutdown::Write).unwrap();
+        Client { number: 0, root: false, stream, writing: Mutex::new(()), shared }.serve();
+        let frames = std::iter::from_fn(|| FrameReader::default().read(&near).ok());
+        frames.map(|frame| frame.parse::<Value>().unwrap()["problem"].as_str().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn only_root_prepares_and_only_enrolled_pods_have_sockets() {
+        let prepare = json!({"type": "prepare", "id": 1, "namespace": "shop", "name": "cart", "netns": 1});
+        let open = json!({"type": "open", "id": 2, "pod": "shop/cart", "netns": 1, "what": "listeners"});
+        assert_eq!(problems(&[prepare, open]), ["only root may prepare a pod", "pod shop/cart is not enrolled"]);
+    }
+
+    #[test]
+    fn an_unknown_request_is_refused_and_a_malformed_one_ends_the_connection() {
+        let later = json!({"type": "open", "id": 1, "pod": "shop/cart", "netns": 1, "what": "later"});
+        let requests = [json!({"type": "later"}), later.clone(), json!({"type": "state", "pods": 1}), later];
+        assert_eq!(problems(&requests), ["the helper does not know this request; upgrade it"]);
+    }
+}

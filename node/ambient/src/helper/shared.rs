@@ -1,0 +1,149 @@
+//! What the helper's threads share. Nobody holds its lock while entering a namespace or writing to a client.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::namespace::Namespace;
+use crate::network::Listeners;
+use crate::protocol::{NamespaceId, Report, State};
+
+/// Without a heartbeat for this long, permissive pods use the plain network.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Commands that wait for the manager. Further senders block.
+const QUEUE: usize = 64;
+/// How long a restarted helper lets a request for a socket wait for the peer's state.
+const FIRST_STATE_WAIT: Duration = Duration::from_secs(1);
+
+/// Work for the manager.
+pub(super) enum Command {
+    /// The state or the heartbeat has changed.
+    Wake,
+    Prepare {
+        namespace: String,
+        name: String,
+        netns: NamespaceId,
+        reply: SyncSender<Result<(), String>>,
+    },
+    /// With `release`, peers are first told that all pods have left the mesh.
+    Stop {
+        release: bool,
+    },
+}
+
+/// An enrolled pod's namespace, from which sockets may be handed out.
+#[derive(Clone)]
+pub(super) struct Enrolled {
+    pub namespace: Arc<Namespace>,
+    pub listeners: Option<Arc<Listeners>>,
+}
+
+pub(super) struct Shared {
+    inner: Mutex<Inner>,
+    published: Condvar,
+    commands: SyncSender<Command>,
+}
+
+#[derive(Default)]
+struct Inner {
+    state: Option<Arc<State>>,
+    /// The client that sent the last heartbeat, and when.
+    heartbeat: Option<(u64, Instant)>,
+    enrolled: Option<BTreeMap<String, Enrolled>>,
+    report: Option<Arc<Report>>,
+}
+
+impl Shared {
+    pub(super) fn new() -> (Arc<Shared>, Receiver<Command>) {
+        let (commands, receiver) = sync_channel(QUEUE);
+        (Arc::new(Shared { inner: Mutex::default(), published: Condvar::new(), commands }), receiver)
+    }
+
+    /// Drops the command if the manager has stopped.
+    pub(super) fn command(&self, command: Command) {
+        let _ = self.commands.send(command);
+    }
+
+    fn wake(&self) {
+        // A full queue wakes the manager too.
+        let _ = self.commands.try_send(Command::Wake);
+    }
+
+    pub(super) fn state(&self) -> Option<Arc<State>> {
+        self.inner.lock().state.clone()
+    }
+
+    pub(super) fn set_state(&self, state: State) {
+        self.inner.lock().state = Some(Arc::new(state));
+        self.wake();
+    }
+
+    /// Whether a peer accepts captured connections.
+    pub(super) fn is_alive(&self) -> bool {
+        self.inner.lock().heartbeat.is_some_and(|(_, at)| at.elapsed() < HEARTBEAT_TIMEOUT)
+    }
+
+    pub(super) fn heartbeat(&self, client: u64) {
+        let was_alive = self.is_alive();
+        self.inner.lock().heartbeat = Some((client, Instant::now()));
+        if !was_alive {
+            self.wake();
+        }
+    }
+
+    /// Withdraws a client's heartbeat, unless another client has taken over.
+    pub(super) fn leave(&self, client: u64) {
+        if self.inner.lock().heartbeat.take_if(|(last, _)| *last == client).is_some() {
+            self.wake();
+        }
+    }
+
+    pub(super) fn set_enrolled(&self, enrolled: BTreeMap<String, Enrolled>) {
+        // Closing the old ones can take a while, so that happens after the lock is released.
+        let _old = self.inner.lock().enrolled.replace(enrolled);
+        self.published.notify_all();
+    }
+
+    /// The pod's namespace, if the pod is enrolled and still has the one that the client means.
+    pub(super) fn enrolled(&self, pod: &str, netns: NamespaceId) -> Option<Enrolled> {
+        let mut inner = self.inner.lock();
+        self.published.wait_while_for(&mut inner, |inner| inner.enrolled.is_none(), FIRST_STATE_WAIT);
+        inner.enrolled.as_ref()?.get(pod).filter(|enrolled| enrolled.namespace.id == netns).cloned()
+    }
+
+    pub(super) fn set_report(&self, report: Report) {
+        let mut inner = self.inner.lock();
+        if inner.report.as_deref() != Some(&report) {
+            inner.report = Some(Arc::new(report));
+            self.published.notify_all();
+        }
+    }
+
+    /// The report, once it is another than `seen` or `timeout` has passed.
+    pub(super) fn next_report(&self, seen: Option<&Arc<Report>>, timeout: Duration) -> Option<Arc<Report>> {
+        let mut inner = self.inner.lock();
+        let same = |inner: &mut Inner| inner.report.as_ref().map(Arc::as_ptr) == seen.map(Arc::as_ptr);
+        self.published.wait_while_for(&mut inner, same, timeout);
+        inner.report.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leaving_peer_withdraws_only_its_own_heartbeat() {
+        let (shared, _commands) = Shared::new();
+        let last = || shared.inner.lock().heartbeat.map(|(client, _)| client);
+        shared.heartbeat(1);
+        shared.heartbeat(2);
+        shared.leave(1);
+        assert_eq!(last(), Some(2));
+        shared.leave(2);
+        assert!(!shared.is_alive());
+    }
+}

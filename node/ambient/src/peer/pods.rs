@@ -1,0 +1,151 @@
+//! The pods that are captured on this node, as the data path sees them.
+
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use arc_swap::ArcSwap;
+use meshgate_core::snapshot::{Key, MeshMode};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::connection::Opener;
+use crate::network::{Listeners, SocketKind};
+use crate::protocol::{NamespaceId, Wanted};
+
+/// How long traffic waits for a pod's capture to be set up.
+const CAPTURE_WAIT: Duration = Duration::from_secs(2);
+
+/// The node's captured pods. Cheap to clone. The default never has any.
+#[derive(Clone, Debug, Default)]
+pub struct CapturedPods(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    enabled: bool,
+    view: ArcSwap<View>,
+    view_changed: watch::Sender<()>,
+    listeners: watch::Sender<Arc<Vec<Arc<PodListeners>>>>,
+}
+
+/// The pods at one moment.
+#[derive(Debug, Default)]
+pub(super) struct View {
+    pub by_address: HashMap<IpAddr, Arc<CapturedPod>>,
+    /// The addresses of enrolled pods that are not worth waiting for.
+    pub failed: HashSet<IpAddr>,
+    pub status: Vec<PodStatus>,
+    pub fallbacks: u64,
+}
+
+/// The state of an enrolled pod of this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PodStatus {
+    /// The pod.
+    pub pod: Key,
+    /// The mode that it should have.
+    pub mode: MeshMode,
+    /// Why capture is not in place, and what to do about it.
+    pub problem: Option<String>,
+}
+
+/// A pod whose traffic is captured. It outlasts restarts of the helper.
+#[derive(Debug)]
+pub struct CapturedPod {
+    /// The pod.
+    pub key: Key,
+    /// Its addresses.
+    pub addresses: Vec<IpAddr>,
+    /// Canceled when the pod has left the mesh or is gone. Its rules stay a little longer, so resets still reach it.
+    pub ended: CancellationToken,
+    pub(super) netns: NamespaceId,
+    pub(super) opener: Opener,
+}
+
+/// The sockets that get a pod's outgoing traffic.
+pub struct PodListeners {
+    /// The pod.
+    pub pod: Arc<CapturedPod>,
+    /// The sockets, which are nonblocking.
+    pub sockets: Listeners,
+    /// Canceled when the pod has ended or others take over. Accept what is queued, then drop the sockets.
+    pub closed: CancellationToken,
+}
+
+impl CapturedPods {
+    pub(super) fn enabled() -> CapturedPods {
+        CapturedPods(Arc::new(Shared { enabled: true, ..Shared::default() }))
+    }
+
+    /// Whether this peer is configured to capture pods.
+    pub fn is_enabled(&self) -> bool {
+        self.0.enabled
+    }
+
+    /// The captured pod with this address. Takes no lock.
+    pub fn get(&self, address: IpAddr) -> Option<Arc<CapturedPod>> {
+        self.0.view.load().by_address.get(&address).cloned()
+    }
+
+    /// Like [`CapturedPods::get`], but waits briefly for the pod, unless its capture has failed.
+    pub async fn wait_for(&self, address: IpAddr) -> Option<Arc<CapturedPod>> {
+        if let Some(pod) = self.get(address) {
+            return Some(pod);
+        }
+        let mut changed = self.0.view_changed.subscribe();
+        let settled = changed.wait_for(|()| {
+            let view = self.0.view.load();
+            !self.0.enabled || view.by_address.contains_key(&address) || view.failed.contains(&address)
+        });
+        // After a timeout the pod is still missing.
+        let _ = tokio::time::timeout(CAPTURE_WAIT, settled).await;
+        self.get(address)
+    }
+
+    /// The listeners that this process should accept from. A passive process has none.
+    pub fn listeners(&self) -> watch::Receiver<Arc<Vec<Arc<PodListeners>>>> {
+        self.0.listeners.subscribe()
+    }
+
+    /// The node's enrolled pods.
+    pub fn status(&self) -> Vec<PodStatus> {
+        self.0.view.load().status.clone()
+    }
+
+    /// Counts the connections of permissive pods that went plain because capture had expired.
+    pub fn fallbacks(&self) -> u64 {
+        self.0.view.load().fallbacks
+    }
+
+    pub(super) fn publish(&self, view: View, listeners: Vec<Arc<PodListeners>>) {
+        self.0.view.store(Arc::new(view));
+        self.0.view_changed.send_replace(());
+        self.0.listeners.send_if_modified(|now| {
+            let changed = !now.iter().map(Arc::as_ptr).eq(listeners.iter().map(Arc::as_ptr));
+            if changed {
+                *now = Arc::new(listeners);
+            }
+            changed
+        });
+    }
+}
+
+impl CapturedPod {
+    /// Gets a new socket in the pod's network namespace from the helper. Any thread may call it.
+    ///
+    /// # Errors
+    /// The pod has ended, the helper does not respond in time, or this process is short of descriptors.
+    pub async fn socket(&self, kind: SocketKind, ipv6: bool) -> io::Result<socket2::Socket> {
+        let mut sockets = self.opener.open(&self.key, self.netns, Wanted::Socket { kind, ipv6 }).await?;
+        let socket = sockets.pop().filter(|socket| !meshgate_runtime::limits::get().is_reserved(socket));
+        socket.ok_or_else(|| rustix::io::Errno::MFILE.into())
+    }
+}
+
+impl fmt::Debug for PodListeners {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PodListeners").field("pod", &self.pod.key).finish_non_exhaustive()
+    }
+}

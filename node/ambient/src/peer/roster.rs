@@ -1,0 +1,185 @@
+//! Keeps the captured pods and their listeners in line with the desired state and the helper's report.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meshgate_core::snapshot::{Key, Kind};
+use socket2::Type;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::connection::{Helper, Opener};
+use super::pods::{CapturedPod, CapturedPods, PodListeners, PodStatus, View};
+use crate::network::Listeners;
+use crate::protocol::{DesiredPod, Report, State, Wanted, mode_of};
+
+/// A problem is logged once it has lasted this long. Every pod has a brief one when it starts and when it ends.
+const LOG_AFTER: Duration = Duration::from_secs(3);
+const PENDING: &str = "capture is being set up";
+
+pub(super) struct Roster {
+    published: CapturedPods,
+    opener: Opener,
+    pods: BTreeMap<String, Entry>,
+    /// The last report. It stays while the helper is away.
+    report: Arc<Report>,
+    fallbacks: u64,
+    /// The pods that have a problem: since when, and whether that was logged.
+    troubled: BTreeMap<Key, (Instant, bool)>,
+}
+
+struct Entry {
+    pod: Arc<CapturedPod>,
+    /// With the helper's instance and its number for them.
+    listeners: Option<((u64, u64), Arc<PodListeners>)>,
+    /// Why the last request for listeners failed.
+    problem: Option<String>,
+}
+
+impl Entry {
+    fn close_listeners(&mut self) {
+        if let Some((_, listeners)) = self.listeners.take() {
+            listeners.closed.cancel();
+        }
+    }
+}
+
+impl Roster {
+    pub(super) fn new(published: CapturedPods, opener: Opener) -> Roster {
+        let (pods, report, troubled) = Default::default();
+        Roster { published, opener, pods, report, fallbacks: 0, troubled }
+    }
+
+    /// A process without a `state` is passive or has no table. It goes by the report alone, and holds no listeners.
+    pub(super) async fn update(&mut self, state: Option<&State>, helper: &Helper) {
+        if let Helper::Reported(report) = helper {
+            let counted = if report.instance == self.report.instance { self.report.fallbacks } else { 0 };
+            self.fallbacks += report.fallbacks.saturating_sub(counted);
+            self.report = Arc::clone(report);
+        }
+        let reported = matches!(helper, Helper::Reported(_));
+        self.end_and_add(state, reported);
+        match state {
+            Some(_) if reported => self.fetch_listeners().await,
+            Some(_) => {}
+            None => self.pods.values_mut().for_each(Entry::close_listeners),
+        }
+        let view = self.view(state, helper);
+        self.log(if state.is_some() { &view.status } else { &[] });
+        let listeners = self.pods.values().filter_map(|entry| Some(Arc::clone(&entry.listeners.as_ref()?.1)));
+        self.published.publish(view, listeners.collect());
+    }
+
+    fn end_and_add(&mut self, state: Option<&State>, reported: bool) {
+        let wanted = |name: &str, as_reported: &DesiredPod| {
+            let same = |pod: &DesiredPod| pod.rules.is_some() && pod.addresses == as_reported.addresses;
+            state.is_none_or(|state| state.pods.get(name).is_some_and(same))
+        };
+        self.pods.retain(|name, Entry { pod, .. }| {
+            let stays = self.report.pods.get(name).is_some_and(|now| {
+                now.netns == Some(pod.netns) && now.desired.addresses == pod.addresses && wanted(name, &now.desired)
+            });
+            if !stays {
+                pod.ended.cancel();
+            }
+            stays
+        });
+        for (name, now) in self.report.pods.iter().filter(|(_, now)| reported && now.problem.is_none()) {
+            if let Some(netns) = now.netns.filter(|_| !self.pods.contains_key(name) && wanted(name, &now.desired)) {
+                let (addresses, opener) = (now.desired.addresses.clone(), self.opener.clone());
+                let pod = CapturedPod { key: key(name), addresses, ended: CancellationToken::new(), netns, opener };
+                self.pods.insert(name.clone(), Entry { pod: Arc::new(pod), listeners: None, problem: None });
+            }
+        }
+    }
+
+    async fn fetch_listeners(&mut self) {
+        for (name, entry) in &mut self.pods {
+            let Some(now) = self.report.pods.get(name).filter(|now| now.problem.is_none()) else { continue };
+            let version = (self.report.instance, now.listeners);
+            if entry.listeners.as_ref().is_some_and(|(held, _)| *held == version) {
+                continue;
+            }
+            match listeners_of(&entry.pod).await {
+                Ok(listeners) => {
+                    entry.close_listeners();
+                    (entry.listeners, entry.problem) = (Some((version, Arc::new(listeners))), None);
+                }
+                Err(error) => {
+                    entry.problem = Some(format!("cannot get the pod's listeners from the helper: {error}"));
+                    if error.kind() == io::ErrorKind::TimedOut {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    fn view(&self, state: Option<&State>, helper: &Helper) -> View {
+        let mut view = View { fallbacks: self.fallbacks, ..View::default() };
+        for Entry { pod, .. } in self.pods.values() {
+            view.by_address.extend(pod.addresses.iter().map(|address| (*address, Arc::clone(pod))));
+        }
+        let enrolled: Vec<(&String, &DesiredPod)> = match state {
+            Some(state) => state.pods.iter().filter(|(_, pod)| pod.rules.is_some()).collect(),
+            None => self.report.pods.iter().map(|(name, now)| (name, &now.desired)).collect(),
+        };
+        for (name, desired) in enrolled {
+            let (now, entry) = (self.report.pods.get(name).filter(|now| now.desired == *desired), self.pods.get(name));
+            let (failure, in_place) = match (helper, now) {
+                (Helper::Unreachable(problem), _) => (Some(problem), false),
+                (Helper::Reported(_), Some(now)) => (
+                    now.problem.as_ref().or_else(|| entry?.problem.as_ref()),
+                    entry.is_some_and(|entry| entry.listeners.is_some() || state.is_none()),
+                ),
+                _ => (None, false),
+            };
+            if failure.is_some() {
+                view.failed.extend(&desired.addresses);
+            }
+            let problem = failure.cloned().or_else(|| (!in_place).then(|| PENDING.to_owned()));
+            view.status.push(PodStatus { pod: key(name), mode: mode_of(desired.rules.as_ref()), problem });
+        }
+        view
+    }
+
+    fn log(&mut self, status: &[PodStatus]) {
+        let mut before = std::mem::take(&mut self.troubled);
+        for PodStatus { pod, problem, .. } in status {
+            let (since, logged) = before.remove(pod).unwrap_or((Instant::now(), false));
+            let Some(problem) = problem else {
+                if logged {
+                    info!("pod {}/{} is captured now", pod.namespace, pod.name);
+                }
+                continue;
+            };
+            let due = !logged && since.elapsed() >= LOG_AFTER;
+            if due {
+                warn!("pod {}/{} is not captured: {problem}", pod.namespace, pod.name);
+            }
+            self.troubled.insert(pod.clone(), (since, logged || due));
+        }
+    }
+}
+
+fn key(pod: &str) -> Key {
+    let (namespace, name) = pod.split_once('/').unwrap_or(("", pod));
+    Key::new(Kind::Workload, namespace, name)
+}
+
+async fn listeners_of(pod: &Arc<CapturedPod>) -> io::Result<PodListeners> {
+    let mut sockets = Listeners { tcp: Vec::new(), udp: Vec::new() };
+    for socket in pod.opener.open(&pod.key, pod.netns, Wanted::Listeners).await? {
+        match socket.r#type()? == Type::STREAM {
+            true => sockets.tcp.push(socket.into()),
+            false => sockets.udp.push(socket.into()),
+        }
+    }
+    // They come in pairs. The kernel drops those that this process has no descriptor for.
+    if sockets.tcp.is_empty() || sockets.tcp.len() != sockets.udp.len() {
+        return Err(rustix::io::Errno::MFILE.into());
+    }
+    Ok(PodListeners { pod: Arc::clone(pod), sockets, closed: pod.ended.child_token() })
+}

@@ -1,0 +1,166 @@
+//! The messages between the helper and its clients: the peer and the CNI plugin.
+//!
+//! The three are upgraded separately. Each ignores fields and messages that it does not know, so a new field needs a
+//! default.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use meshgate_core::snapshot::MeshMode;
+use serde::{Deserialize, Serialize};
+
+use crate::network::{NodeRules, PodRules, SocketKind};
+
+/// The inode number of a network namespace. It is unique while the namespace exists.
+pub(crate) type NamespaceId = u64;
+
+/// A message to the helper. One with an `id` gets one [`Response::Done`].
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "camelCase")]
+pub(crate) enum Request {
+    /// Replaces the desired state.
+    State(State),
+    /// The sender accepts captured connections.
+    Heartbeat,
+    /// The sender has stopped accepting for good.
+    Leaving,
+    /// Asks for [`Response::Report`], now, after each change and every few seconds.
+    Watch,
+    /// Asks for something from an enrolled pod's namespace.
+    Open { id: u64, pod: String, netns: NamespaceId, what: Wanted },
+    /// Sets up the namespace of a pod that is starting. Only root may send it.
+    Prepare { id: u64, namespace: String, name: String, netns: NamespaceId },
+    #[serde(other)]
+    Unknown,
+}
+
+/// The subject of [`Request::Open`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Wanted {
+    /// The TCP listeners and UDP sockets that get captured traffic.
+    Listeners,
+    /// A new socket.
+    Socket { kind: SocketKind, ipv6: bool },
+}
+
+/// A message from the helper.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "camelCase")]
+pub(crate) enum Response {
+    /// The outcome of a request. Sockets come as the message's descriptors.
+    Done {
+        id: u64,
+        problem: Option<String>,
+    },
+    Report(Report),
+    /// Takes the place of a report until the helper has applied a state.
+    NoState,
+    #[serde(other)]
+    Unknown,
+}
+
+/// What the peer wants on its node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct State {
+    pub node: NodeRules,
+    /// The node's pods that have an address, by [`pod_name`].
+    pub pods: BTreeMap<String, DesiredPod>,
+    /// The modes of pods that are yet to start, by Kubernetes namespace.
+    pub namespaces: BTreeMap<String, NamespaceModes>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DesiredPod {
+    pub addresses: Vec<IpAddr>,
+    /// Tells a pod from an earlier one of the same name.
+    pub created: Option<i64>,
+    /// `None` if the pod is not enrolled.
+    pub rules: Option<PodRules>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NamespaceModes {
+    pub mode: Mode,
+    /// Pods without an address whose mode differs, by name.
+    pub starting: BTreeMap<String, Mode>,
+}
+
+/// A [`MeshMode`]. One from a later version counts as strict.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Mode {
+    #[default]
+    Off,
+    Permissive,
+    #[serde(other)]
+    Strict,
+}
+
+impl From<MeshMode> for Mode {
+    fn from(mode: MeshMode) -> Mode {
+        match mode {
+            MeshMode::Off => Mode::Off,
+            MeshMode::Permissive => Mode::Permissive,
+            MeshMode::Strict => Mode::Strict,
+        }
+    }
+}
+
+/// What the helper has made of the last state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    /// Differs for each start of the helper.
+    pub instance: u64,
+    /// The enrolled pods, by [`pod_name`].
+    pub pods: BTreeMap<String, PodReport>,
+    /// Connections that went plain because capture had expired, as counted by this instance.
+    pub fallbacks: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PodReport {
+    /// The part of the state that this report is about.
+    pub desired: DesiredPod,
+    pub netns: Option<NamespaceId>,
+    /// Changes when this instance replaces the pod's listeners.
+    pub listeners: u64,
+    /// Why capture is not in place.
+    pub problem: Option<String>,
+}
+
+/// A pod's name in messages.
+pub(crate) fn pod_name(namespace: &str, name: &str) -> String {
+    format!("{namespace}/{name}")
+}
+
+/// The mode of a pod with these rules.
+pub(crate) fn mode_of(rules: Option<&PodRules>) -> MeshMode {
+    match rules {
+        None => MeshMode::Off,
+        Some(rules) if rules.strict => MeshMode::Strict,
+        Some(_) => MeshMode::Permissive,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_of_a_later_version_are_understood() {
+        let parse = |json| serde_json::from_str::<Request>(json).unwrap();
+        assert!(matches!(parse(r#"{"type": "later", "id": 1}"#), Request::Unknown));
+        assert!(matches!(parse(r#"{"type": "heartbeat", "later": 1}"#), Request::Heartbeat));
+        let json = r#"{"type": "state", "later": 1, "namespaces": {"shop": {"mode": "later"}},
+                       "pods": {"shop/a": {"addresses": ["10.0.0.1"], "later": 1}}}"#;
+        let Request::State(state) = parse(json) else { panic!("not a state") };
+        assert_eq!(state.namespaces["shop"].mode, Mode::Strict);
+        assert_eq!(state.pods["shop/a"].addresses, [IpAddr::from([10, 0, 0, 1])]);
+    }
+}
