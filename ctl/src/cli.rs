@@ -40,6 +40,8 @@ pub enum Verb {
     Explain(crate::explain::Args),
     /// List the peers with their state, configuration revision and tunnel health
     Peers,
+    /// List the pods of the ambient mesh, whether they are captured, and how much they encrypt
+    Mesh(crate::mesh::Args),
     /// Verify the leader's signature and check that all peers serve the same configuration
     Verify,
     /// Show the current leader and when it was elected

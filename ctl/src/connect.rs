@@ -29,7 +29,7 @@ const CONNECT: Duration = Duration::from_secs(3);
 /// Timeout for one peer's response, after which the next peer is tried.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum response size, enough for 100,000 routes.
-const MAX_RESPONSE_SIZE: usize = 64 << 20;
+pub const MAX_RESPONSE_SIZE: usize = 64 << 20;
 /// The HTTP/2 flow-control window, large enough for several thousand routes without a window update.
 const WINDOW: u32 = 4 << 20;
 
@@ -125,6 +125,16 @@ impl Mesh {
         limit: Duration,
         ask: impl AsyncFn(AdminClient<Channel>) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
+        let client = |channel: Channel| AdminClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
+        self.call_channel(limit, async |channel| ask(client(channel)).await).await
+    }
+
+    /// Like [`Mesh::call`], for any service of the admin API.
+    pub async fn call_channel<T>(
+        &self,
+        limit: Duration,
+        ask: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+    ) -> Result<T, Failure> {
         let mut attempts = Vec::new();
         let count = self.servers.len();
         // Once kubectl has found a peer, skip the servers that have already failed.
@@ -161,7 +171,7 @@ impl Mesh {
         &self,
         server: &Server,
         limit: Duration,
-        ask: &impl AsyncFn(AdminClient<Channel>) -> Result<Response<T>, Status>,
+        ask: &impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
         let failed = |problem, silent| {
             let attempt = Attempt { server: server.to_string(), problem, timed_out: silent, retryable: true };
@@ -172,8 +182,7 @@ impl Mesh {
             Ok(Err(error)) => return failed(root_cause(&*error), false),
             Err(_) => return failed(format!("no connection within {:?}", self.connect), false),
         };
-        let client = AdminClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
-        match timeout(limit, ask(client)).await {
+        match timeout(limit, ask(channel)).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) if should_try_next_peer(&status) => failed(describe(&status), false),
             Ok(Err(status)) => Err(refusal(server, &status)),

@@ -11,6 +11,7 @@ mod human;
 mod kinds;
 mod leader;
 mod manifests;
+mod mesh;
 mod migrate;
 mod output;
 mod peers;
@@ -65,6 +66,7 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
             Verb::Routes(args) => routes::run(&mesh, &screen, args).await,
             Verb::Explain(args) => explain::run(&mesh, &screen, args).await,
             Verb::Peers => peers::run(&mesh, &screen).await,
+            Verb::Mesh(args) => mesh::run(&mesh, &screen, args).await,
             Verb::Verify => verify::run(&mesh, &screen).await,
             Verb::Leader => leader::run(&mesh, &screen).await,
             Verb::Wait(args) => wait::run(&mesh, &screen, args, cli.global.timeout).await,

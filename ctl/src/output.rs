@@ -7,6 +7,7 @@
 //! | `routes` | [`Routes`] |
 //! | `explain` | [`Explanation`] |
 //! | `peers` | [`Peers`] |
+//! | `mesh` | [`MeshPods`] |
 //! | `verify` | [`Verification`] |
 //! | `leader` | [`Leader`] |
 //! | `wait` | [`WaitReport`] |
@@ -17,6 +18,7 @@
 
 mod check;
 mod explain;
+mod mesh;
 pub mod migrate;
 mod status;
 
@@ -28,6 +30,7 @@ use serde::Serialize;
 
 pub use check::{Finding, Findings, Leader, ObjectRef, PeerDigest, Verification, WaitReport};
 pub use explain::{Explained, Explanation, PossibleReply, Tried};
+pub use mesh::{MeshPod, MeshPods};
 pub use status::{Bound, PeerVersion, Status, Version};
 
 /// Identifies a configuration snapshot. Snapshots are ordered by epoch, then by revision.

@@ -118,6 +118,7 @@ fn the_schema_of_documents() {
         "routes",
         "explain -X POST shop.example/cart",
         "peers",
+        "mesh",
         "verify",
         "leader",
         "wait hr/shop/cart",

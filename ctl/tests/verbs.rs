@@ -42,6 +42,34 @@ fn routes() {
 }
 
 #[test]
+fn mesh_pods() {
+    let fake = mesh::fake();
+    let asked = fake.asked.clone();
+    let peer = fake.serve();
+    let run = peer.run("mesh -n shop");
+    let expected = lines(&[
+        "NAMESPACE   POD      NODE     MODE     CAPTURE    ENCRYPTED   PROBLEM",
+        "shop        cart-0   node-a   strict   captured   99%         -",
+        "shop        cart-1   node-a   strict   captured   99%         -",
+        "shop        cart-2   node-b   strict   unknown    -           no response",
+    ]);
+    assert_eq!((run.code, run.stdout), (1, expected));
+    assert!(run.stderr.starts_with("node-a: unencrypted connections while no peer was serving: 4."), "{}", run.stderr);
+    assert!(asked.lock().unwrap().last().unwrap().contains(r#"namespace: "shop""#));
+    assert_eq!(peer.run("mesh -o name").stdout, "pod/shop/cart-0\npod/shop/cart-1\npod/shop/cart-2\n");
+
+    let mut healthy = mesh::fake();
+    healthy.pods.pods.truncate(1);
+    let run = healthy.serve().run("mesh -o wide --no-headers");
+    assert_eq!(run.stdout, "shop   cart-0   node-a   strict   captured   100%   cart   999   0   -\n");
+    assert_eq!(run.code, 0);
+
+    let run = Fake::default().serve().run("mesh");
+    assert_eq!((run.code, run.stdout.as_str()), (0, ""));
+    assert!(run.stderr.starts_with("No pods are enrolled."), "{}", run.stderr);
+}
+
+#[test]
 fn explain() {
     let fake = mesh::fake();
     let asked = fake.asked.clone();

@@ -17,6 +17,7 @@ pub fn fake() -> Fake {
         routes: Arc::new(Mutex::new(routes())),
         explained: explained(),
         peers: peers(),
+        pods: pods(),
         verify: verify(),
         leader: GetLeaderResponse { node: "node-c".into(), epoch: 2, since_ms: 1_760_000_000_000, rev: 18233 },
         waits: Arc::new(Mutex::new(vec![live()])),
@@ -24,6 +25,27 @@ pub fn fake() -> Fake {
         status: status(),
         ..Fake::default()
     }
+}
+
+/// Three pods of one workload. The node of the last does not respond.
+pub fn pods() -> ListPodsResponse {
+    let pod = |name: &str, node: &str, protected, plain| MeshPod {
+        namespace: "shop".into(),
+        name: name.into(),
+        service_account: "cart".into(),
+        node: node.into(),
+        mode: "strict".into(),
+        capture: "captured".into(),
+        problem: String::new(),
+        protected,
+        plain,
+    };
+    let silent = MeshPod { capture: "unknown".into(), problem: "no response".into(), ..pod("cart-2", "node-b", 0, 0) };
+    let nodes = vec![
+        MeshNode { node: "node-a".into(), problem: String::new(), fallbacks: 4 },
+        MeshNode { node: "node-b".into(), problem: "no response".into(), fallbacks: 0 },
+    ];
+    ListPodsResponse { pods: vec![pod("cart-0", "node-a", 999, 0), pod("cart-1", "node-a", 0, 1), silent], nodes }
 }
 
 pub fn routes() -> ListRoutesResponse {

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
+use meshgate_proto::admin::ambient_server::{Ambient, AmbientServer};
 use meshgate_proto::admin::*;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Runtime;
@@ -24,6 +25,7 @@ pub struct Fake {
     pub routes: Arc<Mutex<ListRoutesResponse>>,
     pub explained: ExplainResponse,
     pub peers: ListPeersResponse,
+    pub pods: ListPodsResponse,
     pub verify: VerifyResponse,
     pub leader: GetLeaderResponse,
     /// Returned in order; the last one repeats.
@@ -56,7 +58,7 @@ impl Fake {
         let runtime = Runtime::new().unwrap();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let server = tonic::transport::Server::builder().add_service(self.service());
+        let server = self.router();
         runtime.spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         Served { address, _runtime: runtime }
     }
@@ -67,13 +69,14 @@ impl Fake {
         let guard = runtime.enter();
         let listener = UnixListener::bind(path).unwrap();
         drop(guard);
-        let server = tonic::transport::Server::builder().add_service(self.service());
+        let server = self.router();
         runtime.spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
         Served { address: format!("unix:{}", path.display()), _runtime: runtime }
     }
 
-    fn service(self) -> AdminServer<Self> {
-        AdminServer::new(self).max_encoding_message_size(64 << 20)
+    fn router(self) -> tonic::transport::server::Router {
+        let admin = AdminServer::new(self.clone()).max_encoding_message_size(64 << 20);
+        tonic::transport::Server::builder().add_service(admin).add_service(AmbientServer::new(self))
     }
 }
 
@@ -123,6 +126,13 @@ pub fn run(args: &str) -> Run {
 pub fn nobody() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
+}
+
+#[tonic::async_trait]
+impl Ambient for Fake {
+    async fn list_pods(&self, q: Request<ListPodsRequest>) -> Result<Response<ListPodsResponse>, Status> {
+        self.answer(q, self.pods.clone()).await
+    }
 }
 
 #[tonic::async_trait]

@@ -3,6 +3,7 @@
 //! Responses come from this peer's own memory, so that inspection works during an outage. Calls that only the leader
 //! can serve ([`leader`]) are forwarded to it over the replication service.
 
+pub(crate) mod ambient;
 pub mod http;
 pub mod leader;
 mod peers;
@@ -41,6 +42,10 @@ pub trait DataPlaneInfo: Send + Sync {
     fn tunnel(&self, node: &NodeName) -> Option<pb::Tunnel>;
     /// Requests since the start.
     fn totals(&self) -> Totals;
+    /// This node and its enrolled pods. Empty without the ambient mesh.
+    fn enrolled_pods(&self) -> pb::ListPodsResponse {
+        pb::ListPodsResponse::default()
+    }
 }
 
 /// The data behind the admin API.

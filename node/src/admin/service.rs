@@ -8,6 +8,7 @@ use meshgate_control::status_store::resource_key;
 use meshgate_core::snapshot::{Key, Resource, SnapshotId};
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
+use meshgate_proto::admin::ambient_server::AmbientServer;
 use meshgate_replica::replicate::ForwardError;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
@@ -16,6 +17,7 @@ use prost::Message;
 use tokio::net::TcpListener;
 use tonic::{Request, Response, Status};
 
+use super::ambient::AmbientService;
 use super::leader::{FINDINGS, LeaderService, MAX_WAIT, WAIT, object_ref};
 use super::{AdminContext, head_to_proto, peers, routes};
 
@@ -44,10 +46,12 @@ pub(crate) async fn serve_shared(
     handover: Handover,
 ) -> anyhow::Result<()> {
     let accept = |()| async { Some((handover.accept(&listener).await.map(|(stream, _)| stream), ())) };
+    let ambient = AmbientServer::new(AmbientService(Arc::clone(&context))).max_encoding_message_size(MAX_MESSAGE);
     let service = AdminServer::new(Service(context)).max_encoding_message_size(MAX_MESSAGE);
     tonic::transport::Server::builder()
         .concurrency_limit_per_connection(MAX_CALLS)
         .add_service(service)
+        .add_service(ambient)
         .serve_with_incoming_shutdown(futures_util::stream::unfold((), accept), async move {
             drain.reached(Phase::Cut).await;
         })

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use meshgate_ambient::peer::CapturedPods;
 use meshgate_control::ReplicaView;
 use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers};
 use meshgate_control::source::Nodes;
@@ -26,7 +27,7 @@ use meshgate_wire::Snapshot;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::views;
+use super::{pod_report, views};
 use crate::admin::DataPlaneInfo;
 
 /// Dials the replication service of peers, by mTLS, from this node's own address.
@@ -215,6 +216,7 @@ pub(super) struct DataPath {
     pub live: watch::Receiver<edge::LiveReport>,
     pub tunnel: Tunnel,
     pub metrics: Arc<ProxyMetrics>,
+    pub pods: CapturedPods,
     /// The state of capture, if it is enabled.
     pub captured: Option<capture::CaptureStatusHandle>,
 }
@@ -260,5 +262,9 @@ impl DataPlaneInfo for DataPath {
 
     fn totals(&self) -> Totals {
         self.metrics.totals()
+    }
+
+    fn enrolled_pods(&self) -> pb::ListPodsResponse {
+        pod_report::enrolled_pods(&self.pods, &self.metrics)
     }
 }

@@ -35,9 +35,10 @@ use super::{
     RunOptions, Tasks, adapters, candidate, data_plane, discovery, node_metadata, published_state, ready, views,
     wiring, workloads,
 };
-use crate::admin::AdminContext;
+use crate::admin::ambient::PodReporter;
 use crate::admin::http::Health;
 use crate::admin::leader::{LeaderService, NeverLeads};
+use crate::admin::{AdminContext, DataPlaneInfo};
 
 /// The parts that run outside the control runtime.
 pub(super) struct Threads {
@@ -99,7 +100,7 @@ pub(super) async fn build(
         false => None,
     };
     base.maintain_membership(&cluster, &mesh.replica, leader.clone(), tasks).await?;
-    mesh.set_forward_handler(leader.clone(), members.clone(), base.ca());
+    mesh.set_forward_handler(leader.clone(), members.clone(), base.ca(), Arc::clone(&data.surroundings));
     let readiness = Arc::new(ready::Ready {
         node: base.node.clone(),
         started,
@@ -139,19 +140,21 @@ struct Replication {
 }
 
 impl Replication {
-    /// Installs the handler for forwarded calls: those for the leader, and certificate requests if this process has the
-    /// CA.
+    /// Installs the handler for forwarded calls: those for the leader, reports on this node's pods, and certificate
+    /// requests if this process has the CA.
     fn set_forward_handler(
         &self,
         leader: Option<LeaderHandle>,
         members: watch::Receiver<Arc<Members>>,
         ca: Option<MeshCa>,
+        data_plane: Arc<dyn DataPlaneInfo>,
     ) {
         let followers = self.replica.followers.clone();
         let others: Arc<dyn ForwardHandler> = match leader {
             Some(leader) => Arc::new(LeaderService { leader, followers, members }),
             None => Arc::new(NeverLeads),
         };
+        let others: Arc<dyn ForwardHandler> = Arc::new(PodReporter { data_plane, others });
         self.forward.set(match ca {
             Some(ca) => Arc::new(IssuingHandler { ca, table: Arc::clone(&self.replica.table), others }),
             None => others,

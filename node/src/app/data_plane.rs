@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use super::build::Base;
 use super::peer_directory::PeerPublisher;
-use super::{Tasks, adapters, wiring};
+use super::{Tasks, adapters, pod_report, wiring};
 use crate::admin::DataPlaneInfo;
 
 /// The data plane's interface to the rest of the process.
@@ -91,8 +91,9 @@ pub(super) fn start(
         edge.run.await;
         ended.send_replace(true);
     });
-    let (metrics, shown) = (Arc::clone(&proxy.metrics), captured.clone());
-    let surroundings = Arc::new(adapters::DataPath { live: live.clone(), tunnel, metrics, captured: shown });
+    base.telemetry.register(|registry| pod_report::register(&proxy.pods, registry));
+    let (metrics, pods, shown) = (Arc::clone(&proxy.metrics), proxy.pods.clone(), captured.clone());
+    let surroundings = Arc::new(adapters::DataPath { live: live.clone(), tunnel, metrics, pods, captured: shown });
     Ok(DataPlane { live, done, captured, surroundings })
 }
 

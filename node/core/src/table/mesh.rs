@@ -52,7 +52,8 @@ impl PodSet {
         self.iter().filter(move |(_, workload)| workload.node == node)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &Workload)> {
+    /// All pods, with their keys.
+    pub fn iter(&self) -> impl Iterator<Item = (&Key, &Workload)> {
         self.0.iter().filter_map(|(key, resource)| Some((key, workload_of(resource)?)))
     }
 }

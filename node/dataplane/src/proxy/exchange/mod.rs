@@ -311,6 +311,7 @@ impl Exchange {
             let called = self.endpoint.map(|endpoint| (endpoint, self.via == Some(Via::Local)));
             let sent = self.read.as_ref().map_or(0, |read| read.0.load(Ordering::Relaxed));
             let received = self.sent_bytes;
+            caller.sent(self.via);
             caller.finished(
                 &self.local,
                 called,

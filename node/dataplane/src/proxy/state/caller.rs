@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use meshgate_core::snapshot::{Key, Kind};
+use meshgate_core::snapshot::{Key, Kind, MeshMode};
 use meshgate_core::table::Table;
 use meshgate_identity::Account;
 use meshgate_tunnel::StreamPrincipal;
@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 
 use super::context::LocalState;
 use crate::proxy::telemetry::mesh_metrics::{MeshRequest, Pair, Side, account, account_of, gateway_name};
+use crate::proxy::telemetry::metrics::Via;
+use crate::proxy::telemetry::workload_metrics::{PodTraffic, TrafficPath};
 
 /// The `destination` label of a pod that is not known.
 const UNKNOWN: &str = "unknown";
@@ -24,6 +26,8 @@ pub struct Caller {
     service: String,
     /// The counters for each destination workload. There are few, because a Service's pods are alike.
     pairs: Mutex<Vec<Arc<Pair>>>,
+    /// The pod's totals, if it is enrolled.
+    traffic: Option<Arc<PodTraffic>>,
 }
 
 /// The service account of the local pod with the address `client`.
@@ -53,7 +57,23 @@ impl Caller {
         let of_node = || own.then(|| format!("node/{}", local.context().node));
         let source = account_of(&local.table(), client).or_else(of_node)?;
         let account = local_account(local, client);
-        Some(Arc::new(Caller { account, source, service: gateway_name(gateway), pairs: Mutex::default() }))
+        let table = local.table();
+        let traffic = match table.mesh_mode(client) {
+            MeshMode::Off => None,
+            _ => local.context().metrics.workloads.traffic_of(&table, client),
+        };
+        Some(Arc::new(Caller { account, source, service: gateway_name(gateway), pairs: Mutex::default(), traffic }))
+    }
+
+    /// Counts a request toward an enrolled pod's encrypted share, if it was sent to an endpoint.
+    pub(crate) fn sent(&self, via: Option<Via>) {
+        let (Some(traffic), Some(via)) = (&self.traffic, via) else { return };
+        traffic.count(match via {
+            Via::Local => TrafficPath::Local,
+            Via::Tunnel => TrafficPath::Tunnel,
+            Via::Direct => TrafficPath::Plain,
+            Via::Fallback => TrafficPath::Fallback,
+        });
     }
 
     /// Records a finished request. `called` is the endpoint's address, and whether it is a pod of this node.

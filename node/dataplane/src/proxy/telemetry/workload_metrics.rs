@@ -86,6 +86,10 @@ macro_rules! bounded {
             fn names(&self) -> [&str; 3] {
                 [""; 3]
             }
+
+            fn workloads(&self) -> [&str; 2] {
+                [&self.source, &self.destination]
+            }
         }
     )*};
 }

@@ -1,5 +1,6 @@
 //! Metric families with a bounded number of label sets. At the limit, series of deleted objects are removed.
 
+use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::hash::Hash;
 use std::sync::Arc;
@@ -24,6 +25,11 @@ pub(crate) trait Labels: Clone + Eq + Hash {
 
     /// The values of the gateway, route and backend labels.
     fn names(&self) -> [&str; 3];
+
+    /// The values of the labels that name workloads, if the series is to be removed with the last pod of one.
+    fn workloads(&self) -> [&str; 2] {
+        [""; 2]
+    }
 }
 
 /// A family with at most `limit` label sets, plus the overflow sets.
@@ -73,8 +79,13 @@ impl<L: Labels, M: Clone + Default> Bounded<L, M> {
         if std::mem::replace(&mut known.swept, table.head()) == table.head() {
             return;
         }
+        let pods = table.population();
+        let accounts = LazyCell::new(|| {
+            pods.iter().map(|(key, pod)| (&*key.namespace, pod.service_account.as_str())).collect::<HashSet<_>>()
+        });
         known.labels.retain(|labels| {
-            let stays = all_exist(&table, labels.names());
+            let mut workloads = labels.workloads().into_iter().filter_map(|name| name.split_once('/'));
+            let stays = all_exist(&table, labels.names()) && workloads.all(|account| accounts.contains(&account));
             if !stays {
                 self.family.remove(labels);
             }

@@ -1,0 +1,101 @@
+//! The output document of `mesh`.
+
+use std::collections::HashMap;
+
+use meshgate_proto::admin as proto;
+use serde::Serialize;
+
+use super::some;
+
+/// Output of `mesh`: the pods that are labeled for the ambient mesh.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct MeshPods {
+    /// The pods, by namespace and name.
+    pub pods: Vec<MeshPod>,
+    /// The nodes of the enrolled pods.
+    pub nodes: Vec<MeshNode>,
+}
+
+/// A labeled pod.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct MeshPod {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// Its service account. The pods of one service account are a workload.
+    pub service_account: String,
+    /// Its node.
+    pub node: String,
+    /// `permissive` or `strict`; `off` if its enrollment was refused.
+    pub mode: String,
+    /// `captured`, `failed`, `refused` or `unknown`.
+    pub capture: String,
+    /// Why it is not `captured`.
+    pub problem: Option<String>,
+    /// Its outgoing connections, flows and requests that were encrypted or stayed on its node.
+    pub protected: u64,
+    /// Those that its peer sent on unencrypted.
+    pub plain: u64,
+    /// The protected share over all pods of its workload, rounded down. `null` if they sent nothing, or if this pod is
+    /// not `captured`.
+    pub encrypted_percent: Option<u8>,
+}
+
+impl MeshPod {
+    /// Whether its own node confirms that capture is in place.
+    pub fn is_captured(&self) -> bool {
+        self.capture == "captured"
+    }
+}
+
+/// A node that was asked about its pods.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct MeshNode {
+    /// Its name.
+    pub node: String,
+    /// Why it did not report.
+    pub problem: Option<String>,
+    /// Connections of its permissive pods that were not captured, because no peer was serving.
+    pub fallbacks: u64,
+}
+
+impl From<proto::ListPodsResponse> for MeshPods {
+    fn from(response: proto::ListPodsResponse) -> Self {
+        let workload = |pod: &proto::MeshPod| (pod.namespace.clone(), pod.service_account.clone());
+        let mut totals: HashMap<(String, String), (u128, u128)> = HashMap::new();
+        for pod in &response.pods {
+            let (protected, all) = totals.entry(workload(pod)).or_default();
+            *protected += u128::from(pod.protected);
+            *all += u128::from(pod.protected) + u128::from(pod.plain);
+        }
+        let pod = |pod: proto::MeshPod| {
+            let percent = totals.get(&workload(&pod)).and_then(|&(protected, all)| (100 * protected).checked_div(all));
+            let mut pod = MeshPod {
+                namespace: pod.namespace,
+                name: pod.name,
+                service_account: pod.service_account,
+                node: pod.node,
+                mode: pod.mode,
+                capture: pod.capture,
+                problem: some(pod.problem),
+                protected: pod.protected,
+                plain: pod.plain,
+                encrypted_percent: None,
+            };
+            if pod.is_captured() {
+                pod.encrypted_percent = percent.and_then(|percent| u8::try_from(percent).ok());
+            }
+            pod
+        };
+        let node = |node: proto::MeshNode| MeshNode {
+            node: node.node,
+            problem: some(node.problem),
+            fallbacks: node.fallbacks,
+        };
+        Self {
+            pods: response.pods.into_iter().map(pod).collect(),
+            nodes: response.nodes.into_iter().map(node).collect(),
+        }
+    }
+}
