@@ -181,6 +181,7 @@ impl Base<'_> {
             retained: Arc::default(),
             used: ClientLimiter::default(),
             upstream_tls: UpstreamTls::new(Some(Arc::clone(&self.keys))),
+            unknown_addresses: Default::default(),
             external: ExternalHosts::new(NameServers::of_system(), peers.directory()),
             keys: Some(Arc::clone(&self.keys)),
             pods,

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
+use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::snapshot::{Key, Protocol};
 use meshgate_http::h1::Closing;
 use rustix::net::sockopt::{ip_original_dst, ipv6_original_dst};
@@ -24,6 +25,8 @@ pub struct BoundSocket {
     pub address: SocketAddr,
     /// The socket receives captured connections. The frontend of each is looked up by its original destination.
     pub captures: bool,
+    /// The enrolled pod in whose network namespace the socket is.
+    pub pod: Option<Arc<CapturedPod>>,
     /// Signals that the socket accepts no more connections. Open ones may finish.
     pub closing: Closing,
 }

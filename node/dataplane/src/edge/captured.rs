@@ -59,7 +59,7 @@ async fn unrouted(worker: &Arc<Worker>, accepted: Accepted, service: (Key, u16),
     drop(open);
 }
 
-fn refuse(worker: &Worker, accepted: Accepted) {
+pub(super) fn refuse(worker: &Worker, accepted: Accepted) {
     count(&worker.stats.not_captured);
     tracing::debug!(client = %accepted.client, "connection to the capture port is not for a Service");
     // Reset the connection, as a closed port would.
@@ -74,6 +74,7 @@ pub fn capture_socket(address: SocketAddr) -> BoundSocket {
         protocol: Protocol::Tcp,
         address,
         captures: true,
+        pod: None,
         closing: Closing::default(),
     }
 }

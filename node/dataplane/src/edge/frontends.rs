@@ -51,6 +51,7 @@ impl Frontends {
             protocol: bind.protocol,
             address: to,
             captures: false,
+            pod: None,
             closing: Closing::default(),
         };
         let bound = Arc::new(bound);

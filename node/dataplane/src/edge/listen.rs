@@ -14,12 +14,13 @@ use meshgate_runtime::drain::Phase;
 use meshgate_runtime::handover::{Offer, SharedSocket};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 
 use super::accept::Dispatcher;
 use super::bound::BoundSocket;
 use super::sockets::bind_udp;
 use super::worker::Shared;
-use super::{BindError, BoundListener, CaptureSockets, LiveReport, SocketStore, captured};
+use super::{BindError, BoundListener, CaptureSockets, LiveReport, SocketStore, captured, pods};
 
 /// The lowest port that needs no privilege to bind.
 const UNPRIVILEGED: u16 = 1024;
@@ -65,6 +66,8 @@ impl Listeners {
     pub async fn run(mut self, mut changed: watch::Receiver<SnapshotId>) {
         let (drain, abandoned) = (self.shared.drain.clone(), self.shared.abandoned.clone());
         let (entrances, handover) = (self.open_entrances(), self.shared.handover.clone());
+        let (stop, pods) = (CancellationToken::new(), self.shared.proxy.pods.clone());
+        let in_pods = tokio::spawn(pods::accept_in_pods(Arc::clone(&self.dispatcher), pods, stop.clone()));
         loop {
             changed.mark_unchanged();
             let active = handover.is_active();
@@ -77,7 +80,11 @@ impl Listeners {
                 () = tokio::time::sleep(RETRY_INTERVAL), if !complete => {}
             }
         }
+        stop.cancel();
         self.close(|_| true).await;
+        if let Err(error) = in_pods.await {
+            tracing::error!(%error, "accepting in pods failed");
+        }
         if !entrances.is_empty() {
             tokio::select! {
                 () = self.entrance.released.cancelled() => {}
@@ -199,7 +206,15 @@ impl Listeners {
         let bound = |address: SocketAddr| {
             let (gateway, port, protocol) = (bind.gateway.clone(), bind.port, bind.protocol);
             tracing::info!(%gateway, port, %address, "listening");
-            Arc::new(BoundSocket { gateway, port, protocol, address, captures: false, closing: Closing::default() })
+            Arc::new(BoundSocket {
+                gateway,
+                port,
+                protocol,
+                address,
+                captures: false,
+                pod: None,
+                closing: Closing::default(),
+            })
         };
         let dispatcher = Arc::clone(&self.dispatcher);
         let extra = self.shared.config.extra_addresses.contains(&address.ip());

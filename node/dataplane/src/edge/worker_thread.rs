@@ -16,6 +16,7 @@ use tokio_util::task::TaskTracker;
 use super::bound::Accepted;
 use super::captured::serve_captured;
 use super::http3::{self, Http3Socket};
+use super::pods::serve_from_pod;
 use super::serve::serve;
 use super::udp::{self, UdpListenerSocket};
 use super::worker::{Shared, Worker};
@@ -104,9 +105,10 @@ async fn run(
         while let Some(work) = incoming.recv().await {
             let worker = Arc::clone(&worker);
             match work {
-                Work::Connection(accepted) if accepted.bound.captures => {
-                    drop(connections.spawn(serve_captured(worker, accepted)));
-                }
+                Work::Connection(accepted) if accepted.bound.captures => match accepted.bound.pod.clone() {
+                    Some(pod) => drop(connections.spawn(serve_from_pod(worker, pod, accepted))),
+                    None => drop(connections.spawn(serve_captured(worker, accepted))),
+                },
                 Work::Connection(accepted) => drop(connections.spawn(serve(worker, accepted))),
                 Work::Datagrams(socket) => {
                     drop(connections.spawn(udp::serve(worker, socket, connections.clone())));

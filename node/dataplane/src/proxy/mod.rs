@@ -48,11 +48,13 @@ pub use state::context::{ConnectionInfo, ExpectedPeers, LocalState, ProxyContext
 pub use state::external_hosts::ExternalHosts;
 pub use state::limits::ClientLimiter;
 pub use state::logins::Logins;
+pub use state::unknown_addresses::UnknownAddresses;
 pub use telemetry::access_log::{self, AccessLog, AccessLogTarget};
 pub use telemetry::metrics::{self, ProxyMetrics, Totals};
 pub use telemetry::spans::Spans;
 pub use telemetry::workload_metrics::TrafficPath;
 pub use transport::dns::NameServers;
+pub use transport::inside::Inside;
 pub use transport::pool;
 pub use transport::tls::UpstreamTls;
 pub use transport::tunnel::{Remote, RemoteError};

@@ -11,3 +11,6 @@ pub(crate) const UPSTREAM_TLS_FAILED: &str = "upstream_tls_failed";
 
 /// The peer is near its memory limit, and sheds new work.
 pub(crate) const LOW_MEMORY: &str = "low_memory";
+
+/// The pod's peer is unavailable, and a strict pod at either end forbids plain text.
+pub(crate) const STRICT_NO_TUNNEL: &str = "strict_no_tunnel";

@@ -138,6 +138,7 @@ pub fn context(node: &str, table: Table, options: &Options, registry: &mut Regis
         retained: Arc::default(),
         used: Default::default(),
         upstream_tls: UpstreamTls::new(options.keys.clone()),
+        unknown_addresses: Default::default(),
         external: ExternalHosts::new(NameServers::new(options.name_servers.clone()), watch::channel(Arc::default()).1),
         keys: options.keys.clone(),
         pods: Default::default(),

@@ -17,7 +17,7 @@ use meshgate_http::{Body, BodyError};
 use meshgate_tunnel::Revoked;
 
 use super::source::Source;
-use crate::proxy::policy::authorization::{ActiveStream, Initiator, Permits, PolicyRequest, VerdictCache};
+use crate::proxy::policy::authorization::{ActiveStream, Initiator, Leg, Permits, PolicyRequest, VerdictCache};
 use crate::proxy::policy::revocation::RevocationWatch;
 use crate::proxy::state::context::ProxyContext;
 
@@ -67,7 +67,7 @@ impl InboundStream<'_> {
         let (gateway, port, node) = (Frontend::all(), to.port(), Some(Arc::clone(&context.node.0)));
         let gateways = initiator.filter(|initiator| matches!(initiator, Initiator::Gateways(_)));
         let far = gateways.or_else(|| Some(self.initiator(context, &context.table.load())));
-        ActiveStream { gateway, port, client, initiator: far, transport, to, node, request }
+        ActiveStream { gateway, port, client, initiator: far, transport, to, node, request, leg: Leg::Any }
     }
 }
 

@@ -3,4 +3,5 @@
 pub(crate) mod authorization;
 pub(crate) mod metrics;
 pub(crate) mod pod_host;
+mod pod_request;
 pub(crate) mod source;

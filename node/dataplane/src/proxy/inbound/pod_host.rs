@@ -1,44 +1,32 @@
 //! Serves tunnel streams from other peers: verifies the source, applies policies and connects to the local pod.
 
 use std::future::Future;
-use std::net::{IpAddr, SocketAddr};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
-use http::header::{TRANSFER_ENCODING, UPGRADE};
-use http::{Method, Request, Response, Uri, Version, request};
-use http_body::Body as _;
-use http_body_util::{BodyExt, Full};
-use meshgate_core::sanitize::path::{is_spelling_of, normalise_with};
-use meshgate_core::snapshot::{AppProtocol, SnapshotId, Transport};
+use meshgate_core::snapshot::{AppProtocol, MeshMode, SnapshotId, Transport};
 use meshgate_core::table::{Denial, LocalEndpointState as Known, PolicyVerdict};
-use meshgate_http::h1::Interim;
-use meshgate_http::relay::{PodStream, ResetOnDrop, Upgraded};
-use meshgate_http::replay::Replay;
-use meshgate_http::{Body, BodyError};
+use meshgate_http::relay::{PodStream, ResetOnDrop};
 use meshgate_identity::NodeName;
 use meshgate_runtime::timer::{CoarseTimer, within};
 use meshgate_tunnel::{
-    Admitted, Connected as Answer, InboundConnector, InvalidResponse, PodConnection, Revoked, StreamHeader,
-    StreamRefusal, TlsFailure, Unsent,
+    Admitted, Connected as Answer, InboundConnector, PodConnection, StreamHeader, StreamPrincipal, StreamRefusal,
 };
 use prometheus_client::registry::Registry;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::authorization::{InboundAuthorizer, InboundStream, RevocableBody};
+use super::authorization::{InboundAuthorizer, InboundStream};
 use super::metrics::InboundMetrics;
+use super::pod_request::{Checkout, Connected};
 use super::source::{Source, Sources};
-use crate::proxy::local_reply;
-use crate::proxy::policy::authorization::{Initiator, PolicyRequest};
-use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived, while_allowed};
+use crate::proxy::policy::authorization::{ActiveStream, Initiator, Leg};
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::transport::fault::Fault;
-use crate::proxy::transport::pool::{Lease, Owner, Pool, PooledBody, RequestBody, SendError, Target, connect};
+use crate::proxy::transport::inside::Inside;
+use crate::proxy::transport::pool::{Owner, Pool, Target, connect};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::{dial_udp, is_overload};
 use crate::proxy::transport::tls::UpstreamTlsConfig;
@@ -57,15 +45,15 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct PodHost(Arc<Host>);
 
-struct Host {
-    context: Arc<ProxyContext>,
+pub(super) struct Host {
+    pub context: Arc<ProxyContext>,
     applied: watch::Receiver<SnapshotId>,
-    pool: Pool,
+    pub pool: Pool,
     sources: Sources,
     metrics: InboundMetrics,
-    authorizer: Arc<InboundAuthorizer>,
+    pub authorizer: Arc<InboundAuthorizer>,
     /// The timer of the host's thread.
-    timer: CoarseTimer,
+    pub timer: CoarseTimer,
 }
 
 impl PodHost {
@@ -134,14 +122,22 @@ impl Host {
         header: StreamHeader,
     ) -> Result<Admitted<Box<dyn PodConnection>>, StreamRefusal> {
         let owner = Owner::remote(&peer, header.connection.map(|connection| connection.id), header.client);
-        let target = Target { owner: Some(owner), ..self.target(&header).await? };
+        let target = self.target(&header, Self::look_up).await?;
         let source = self.source(&peer, &header).await?;
+        let target = Target { owner: Some(owner), inside: self.inside(&source, &header), ..target };
         let (verdict, opener) = self.authorize(&source, &header, Transport::Tcp).await?;
         let lease = self.checkout(&target).await.map_err(|error| dial_refusal(&header, &error))?;
         let (host, ended) = (Arc::clone(&self), source.ended().cloned());
         let hosted = Connected { host, target, lease, verdict, initiator: opener, source, client: header.client.ip() };
         let pod = self.metrics.count(&self.context, &header, Box::new(hosted));
         Ok(Admitted { pod, ended, held: None })
+    }
+
+    /// The pod in which the connection starts, if any. Only a verified pod's address is shown to the destination.
+    fn inside(&self, source: &Source, header: &StreamHeader) -> Option<Box<Inside>> {
+        let ProxyContext { pods, table, node, .. } = &*self.context;
+        let client = matches!(source, Source::Pod(_)).then_some(header.client);
+        pods.is_enabled().then(|| Inside::destination((pods, &table.load(), &node.0), client, header.endpoint.ip()))?
     }
 
     /// Gets a connection for a request, or at least starts to.
@@ -178,35 +174,41 @@ impl Host {
     }
 
     /// Admits a connection or flow until policies deny it or its source pod changes.
-    fn admit<T>(&self, pod: T, stream: &InboundStream<'_>, opener: Option<Initiator>) -> Admitted<T> {
+    fn admit<T>(&self, pod: T, stream: &InboundStream<'_>, opener: Option<Initiator>, inside: bool) -> Admitted<T> {
         let ended = stream.source.ended().map_or_else(CancellationToken::new, CancellationToken::child_token);
-        let active = stream.describe(&self.context, opener, None);
+        let leg = if inside { Leg::IntoPod } else { Leg::Any };
+        let active = ActiveStream { leg, ..stream.describe(&self.context, opener, None) };
         let permit = self.authorizer.permits.grant(active, &self.context, ended.clone());
         Admitted { pod, ended: Some(ended), held: Some(Box::new(permit)) }
     }
 
     /// The endpoint, with the protocol options that the sender asked for.
-    async fn target(&self, header: &StreamHeader) -> Result<Target, StreamRefusal> {
-        let listed = self.find_endpoint(header, Self::look_up).await?;
+    async fn target(
+        &self,
+        header: &StreamHeader,
+        look_up: impl Fn(&Self, &StreamHeader) -> Known,
+    ) -> Result<Target, StreamRefusal> {
+        let listed = self.find_endpoint(header, look_up).await?;
         let tls = self.tls_config(header).await?;
         let proxied = header.proxied.map(|dialled| ProxiedAddresses { client: header.client, dialled });
         let max_head = self.context.max_header_bytes;
-        Ok(Target { address: header.endpoint, app: header.app.unwrap_or(listed), tls, proxied, owner: None, max_head })
+        let (address, app) = (header.endpoint, header.app.unwrap_or(listed));
+        Ok(Target { address, app, tls, proxied, owner: None, max_head, inside: None })
     }
 
     /// Looks up the endpoint. If it is not found and the sender's table is newer, waits for that table and tries again.
     async fn find_endpoint(
         &self,
         header: &StreamHeader,
-        look_up: impl Fn(&Self, SocketAddr) -> Known,
+        look_up: impl Fn(&Self, &StreamHeader) -> Known,
     ) -> Result<AppProtocol, StreamRefusal> {
-        let known = look_up(self, header.endpoint);
+        let known = look_up(self, header);
         let known = match known {
             Known::Here(app) => return Ok(app),
             _ if self.context.table.load().head() >= header.chosen_by => known,
             _ => {
                 self.catch_up(header.chosen_by).await;
-                look_up(self, header.endpoint)
+                look_up(self, header)
             }
         };
         match known {
@@ -238,12 +240,29 @@ impl Host {
         now().ok_or(StreamRefusal::NotHere).map(Some)
     }
 
-    fn look_up(&self, address: SocketAddr) -> Known {
-        self.context.table.load().hosted(&self.context.node.0, address)
+    fn look_up(&self, header: &StreamHeader) -> Known {
+        self.context.table.load().hosted(&self.context.node.0, header.endpoint)
     }
 
-    fn look_up_udp(&self, address: SocketAddr) -> Known {
-        self.context.table.load().hosted_udp(&self.context.node.0, address)
+    fn look_up_tcp(&self, header: &StreamHeader) -> Known {
+        self.look_up_enrolled(header).unwrap_or_else(|| self.look_up(header))
+    }
+
+    fn look_up_udp(&self, header: &StreamHeader) -> Known {
+        let listed = || self.context.table.load().hosted_udp(&self.context.node.0, header.endpoint);
+        self.look_up_enrolled(header).unwrap_or_else(listed)
+    }
+
+    /// One enrolled pod may dial any port of another, whether or not a Service lists it or it is terminating. Policies
+    /// are checked afterwards, against the verified source.
+    fn look_up_enrolled(&self, header: &StreamHeader) -> Option<Known> {
+        let table = self.context.table.load();
+        let (_, pod) = table.workload(header.endpoint.ip())?;
+        let is_mesh = header.speaker != StreamPrincipal::Node
+            && pod.mesh.mode != MeshMode::Off
+            && *pod.node == *self.context.node.0
+            && table.mesh_mode(header.client.ip()) != MeshMode::Off;
+        is_mesh.then(|| Known::Here(AppProtocol::default()))
     }
 }
 
@@ -255,12 +274,13 @@ impl InboundConnector for PodHost {
     fn connect_tcp(&self, peer: &NodeName, header: StreamHeader) -> Answer<PodStream<ResetOnDrop>> {
         let (host, peer) = (Arc::clone(&self.0), peer.clone());
         let connected = async move {
-            let target = host.target(&header).await?;
+            let target = host.target(&header, Host::look_up_tcp).await?;
             let source = host.source(&peer, &header).await?;
+            let target = Target { inside: host.inside(&source, &header), ..target };
             let (verdict, opener) = host.authorize(&source, &header, Transport::Tcp).await?;
             verdict.of_bytes().map_err(|denial| deny_stream(&header, denial))?;
             let pod = connect(&target, host.context.source).await.map_err(|error| dial_refusal(&header, &error))?;
-            Ok(host.admit(pod, &inbound_stream(&source, &header, Transport::Tcp), opener))
+            Ok(host.admit(pod, &inbound_stream(&source, &header, Transport::Tcp), opener, target.inside.is_some()))
         };
         connected.boxed()
     }
@@ -272,9 +292,13 @@ impl InboundConnector for PodHost {
             let source = host.source(&peer, &header).await?;
             let (verdict, opener) = host.authorize(&source, &header, Transport::Udp).await?;
             verdict.of_bytes().map_err(|denial| deny_stream(&header, denial))?;
-            let (pod, port) =
-                dial_udp(header.endpoint, host.context.source).map_err(|error| dial_refusal(&header, &error))?;
-            let admitted = host.admit(pod, &inbound_stream(&source, &header, Transport::Udp), opener);
+            let inside = host.inside(&source, &header);
+            let dialled = match &inside {
+                Some(inside) => inside.dial_udp(header.endpoint, host.context.source).await,
+                None => dial_udp(header.endpoint, host.context.source),
+            };
+            let (pod, port) = dialled.map_err(|error| dial_refusal(&header, &error))?;
+            let admitted = host.admit(pod, &inbound_stream(&source, &header, Transport::Udp), opener, inside.is_some());
             Ok(Admitted { held: Some(Box::new((admitted.held, port))), ..admitted })
         };
         connected.boxed()
@@ -300,181 +324,4 @@ fn deny_stream(header: &StreamHeader, denial: Denial) -> StreamRefusal {
     let StreamHeader { client, endpoint, .. } = header;
     tracing::debug!(%client, %endpoint, reason = denial.name(), "inbound stream denied by policy");
     StreamRefusal::Denied
-}
-
-/// A connection from the pool.
-#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
-enum Checkout {
-    Ready(Lease<'static>),
-    /// Its TLS handshake is still in progress.
-    Slow(BoxFuture<'static, std::io::Result<Lease<'static>>>),
-}
-
-/// A connection to a local pod, ready for one request.
-struct Connected {
-    host: Arc<Host>,
-    target: Target,
-    lease: Checkout,
-    /// Which requests policies allow.
-    verdict: PolicyVerdict,
-    /// The initiator, if there were policies when the stream opened.
-    initiator: Option<Initiator>,
-    source: Source,
-    client: IpAddr,
-}
-
-impl PodConnection for Connected {
-    fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>> {
-        match request.headers().contains_key(UPGRADE) {
-            true => self.send_upgrade(request).boxed(),
-            false => self.exchange(request).boxed(),
-        }
-    }
-}
-
-impl Connected {
-    /// Sends an upgrade request. The upgraded connection ends when policies deny that request.
-    async fn send_upgrade(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
-        let (host, source, client, to) = (self.host.clone(), self.source.clone(), self.client, self.target.address);
-        let opener = self.initiator.clone();
-        let described = PolicyRequest::inbound(request.method(), request.uri());
-        let mut response = self.exchange(request).await?;
-        if let Some(upgraded) = response.extensions_mut().remove::<Upgraded>() {
-            let stream = InboundStream { source: &source, client, to, transport: Transport::Tcp };
-            let active = stream.describe(&host.context, opener, Some(described));
-            let permit = host.authorizer.permits.grant(active, &host.context, CancellationToken::new());
-            response.extensions_mut().insert(upgraded.until(async move { permit.revoked().await }));
-        }
-        Ok(response)
-    }
-
-    /// Sends the request, and aborts it as soon as policies deny it.
-    async fn exchange(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
-        let Connected { host, target, lease, verdict, initiator: opener, source, client } = *self;
-        host.context.metrics.hosted();
-        let (parts, body) = request.into_parts();
-        if let Err(denial) = authorize_request(&verdict, &parts) {
-            return Ok(denied_response(denial.name()));
-        }
-        let (context, to) = (&host.context, target.address);
-        let describe = move |context: &ProxyContext, source: &Source, (method, uri): (&Method, &Uri)| {
-            let stream = InboundStream { source, client, to, transport: Transport::Tcp };
-            stream.describe(context, opener.clone(), Some(PolicyRequest::inbound(method, uri)))
-        };
-        let permit = || {
-            let active = describe(context, &source, (&parts.method, &parts.uri));
-            host.authorizer.permits.grant(active, context, CancellationToken::new())
-        };
-        let result = {
-            let sending = pin!(host.send_to_pod(&target, lease, &parts, body));
-            while_allowed(&host.timer, sending, permit).await
-        };
-        let Some(result) = result else { return Err(Revoked.into()) };
-        let response = result?;
-        if response.body().is_end_stream() || !may_be_long_lived(response.body().size_hint().exact()) {
-            return Ok(response);
-        }
-        let request::Parts { method, uri, .. } = parts;
-        let revocation = RevocationWatch::new(&host.timer, move |context| describe(context, &source, (&method, &uri)));
-        let (authorizer, context) = (Arc::clone(&host.authorizer), Arc::clone(context));
-        Ok(response.map(|body| RevocableBody { body, revocation, authorizer, context }.boxed_unsync()))
-    }
-}
-
-impl Host {
-    /// Sends a request to a pod. Retries once on a new connection if the pooled one was stale and a retry is safe.
-    async fn send_to_pod(
-        &self,
-        target: &Target,
-        lease: Checkout,
-        parts: &request::Parts,
-        body: Body,
-    ) -> Result<Response<Body>, BodyError> {
-        let interim = parts.extensions.get::<Interim>();
-        let lease = match lease {
-            Checkout::Ready(lease) => lease,
-            Checkout::Slow(dial) => dial.await.map_err(|error| mark(error.into(), true))?,
-        };
-        let lease = lease.interim(interim);
-        let into_tunnel_result = |sent, unsent| into_tunnel_result(target.address, sent, unsent);
-        if !lease.reused() {
-            return into_tunnel_result(lease.send(parts, RequestBody::Other(body)).await, true);
-        }
-        let replay = Replay::new(body, &self.context.retained);
-        let first = replay.attempt().ok_or("cannot read the request body")?;
-        let failed = match lease.send(parts, RequestBody::from(first)).await {
-            Err(failed) => failed,
-            sent => {
-                replay.forget();
-                return into_tunnel_result(sent, true);
-            }
-        };
-        let safe = parts.method.is_safe() && replay.is_empty();
-        match (may_retry(&failed, safe), replay.attempt()) {
-            (true, Some(second)) => {
-                let lease = self.pool.fresh(target).await.map_err(|error| mark(error.into(), failed.unsent))?;
-                into_tunnel_result(lease.interim(interim).send(parts, RequestBody::from(second)).await, failed.unsent)
-            }
-            _ => into_tunnel_result(Err(failed), true),
-        }
-    }
-}
-
-/// The response that tells the sending node that policies deny its request.
-fn denied_response(reason: &'static str) -> Response<Body> {
-    let (head, text) = local_reply::denied(reason).response();
-    head.map(|()| Full::new(text).map_err(|never| match never {}).boxed_unsync())
-}
-
-/// Checks a request against the verdict. The sending peer may be compromised. So if rules inspect requests, the path
-/// may differ from its normal form only in escapes, and an `h2c` upgrade is denied because the requests after it
-/// would not be inspected.
-fn authorize_request(verdict: &PolicyVerdict, parts: &request::Parts) -> Result<(), Denial> {
-    let (method, path) = (parts.method.as_str(), parts.uri.path());
-    if !matches!(verdict, PolicyVerdict::Requests(_)) {
-        return verdict.of_request(method, path);
-    }
-    // Peers of the first release leave some characters unescaped, such as braces.
-    let normal = normalise_with(path, true).ok().filter(|normal| is_spelling_of(path.as_bytes(), normal));
-    let mut protocols = parts.headers.get_all(UPGRADE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b','));
-    match normal {
-        Some(normal) if !protocols.any(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"h2c")) => {
-            verdict.of_request(method, &normal)
-        }
-        _ => Err(Denial::Authorization),
-    }
-}
-
-/// Whether a request may be retried: nothing was sent, or it is a safe request that got no response.
-fn may_retry(failed: &SendError, safe: bool) -> bool {
-    failed.unsent || failed.silent && safe
-}
-
-/// Converts the pod's result into the one for the sender. `unsent` means that no earlier attempt sent anything.
-fn into_tunnel_result(
-    endpoint: SocketAddr,
-    sent: Result<Response<PooledBody>, SendError>,
-    unsent: bool,
-) -> Result<Response<Body>, BodyError> {
-    match sent {
-        // The tunnel does not carry the HTTP version, so this faulty framing can only be detected here (RFC 9112 6.1).
-        Ok(response)
-            if response.version() == Version::HTTP_10 && response.headers().contains_key(TRANSFER_ENCODING) =>
-        {
-            let error = InvalidResponse("Transfer-Encoding in HTTP/1.0".into());
-            Fault::InvalidResponse.log(endpoint, &error);
-            Err(error.into())
-        }
-        Ok(response) => Ok(response.map(|body| body.boxed_unsync())),
-        Err(failed) => {
-            Fault::of(&failed.error).log(endpoint, &failed.error);
-            Err(mark(failed.error, unsent && failed.unsent))
-        }
-    }
-}
-
-/// Marks the error as a [`TlsFailure`] if it is one, and as [`Unsent`] if nothing reached the pod.
-fn mark(error: BodyError, unsent: bool) -> BodyError {
-    let error = if Fault::of(&error) == Fault::Tls { TlsFailure(error).into() } else { error };
-    if unsent { Unsent(error).into() } else { error }
 }

@@ -16,18 +16,19 @@ use meshgate_tunnel::{StreamHeader, StreamRefusal, UpstreamTlsTarget};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
+use super::ambient::Way;
 use super::session::{Layer4Session, SessionInfo};
 use crate::proxy::exchange::InFlight;
-use crate::proxy::policy::authorization::{ActiveStream, Permit, UNKNOWN_POD_GRACE};
-use crate::proxy::reason::{DENIED_BY_PEER, LOW_MEMORY, UPSTREAM_TLS_FAILED};
+use crate::proxy::policy::authorization::{ActiveStream, Leg, Permit, UNKNOWN_POD_GRACE};
+use crate::proxy::reason::{DENIED_BY_PEER, LOW_MEMORY, STRICT_NO_TUNNEL, UPSTREAM_TLS_FAILED};
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::fault::Fault;
+use crate::proxy::transport::inside::Inside;
 use crate::proxy::transport::pool::{Target, connect};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
-use crate::proxy::upstream::attempt::choose_via;
 use crate::proxy::upstream::forward::TABLE_POLL_INTERVAL;
 use crate::proxy::upstream::retry::ROLLOUT_GRACE;
 
@@ -63,12 +64,17 @@ impl PodConnection {
 pub(super) struct Candidate {
     pub(super) endpoint: Endpoint,
     pub(super) via: Via,
+    leg: Leg,
+    /// The enrolled pod in which the connection starts, if any.
+    pub(super) inside: Option<Box<Inside>>,
     /// The TLS configuration, if a BackendTLSPolicy applies.
     tls: Option<Arc<UpstreamTlsConfig>>,
     /// The addresses for a PROXY protocol header, if the Service wants one.
     pub(super) proxied: Option<ProxiedAddresses>,
     /// The addresses for a header of version 1. This peer sends it as the first data, also through the tunnel.
     preface: Option<ProxiedAddresses>,
+    /// Its pod is not published yet, and should be waited for.
+    is_new: bool,
     /// The revision of the table that chose the endpoint.
     head: SnapshotId,
 }
@@ -126,13 +132,9 @@ impl Layer4Session {
         }
         let (mut tried, begun) = (FailedEndpoints::default(), Instant::now());
         loop {
-            let next = match self.next_candidate(&mut tried) {
-                Err(_) if begun.elapsed() < UNKNOWN_POD_GRACE && tried.retry_unknown_pods() => {
-                    tokio::time::sleep(TABLE_POLL_INTERVAL).await;
-                    continue;
-                }
+            let next = match self.await_candidate(&mut tried, begun).await {
                 // During a rollout, a table with new endpoints may be about to arrive.
-                Err("all_refused") if begun.elapsed() < ROLLOUT_GRACE => {
+                Err("all_refused") if begun.elapsed() < ROLLOUT_GRACE && !self.is_for_address() => {
                     tokio::time::sleep(TABLE_POLL_INTERVAL).await;
                     continue;
                 }
@@ -150,13 +152,32 @@ impl Layer4Session {
         }
     }
 
+    /// Like [`Self::next_candidate`], but waits for pods that are not known yet.
+    pub(super) async fn await_candidate(
+        &mut self,
+        tried: &mut FailedEndpoints,
+        begun: Instant,
+    ) -> Result<Candidate, &'static str> {
+        loop {
+            match self.next_candidate(tried) {
+                Err(_) if begun.elapsed() < UNKNOWN_POD_GRACE && tried.retry_unknown_pods() => {}
+                next => return next,
+            }
+            tokio::time::sleep(TABLE_POLL_INTERVAL).await;
+        }
+    }
+
     /// Picks the next endpoint in the current table that policies let the client reach.
     pub(super) fn next_candidate(&mut self, tried: &mut FailedEndpoints) -> Result<Candidate, &'static str> {
         loop {
             let next = self.pick(tried).map_err(|why| tried.denied.unwrap_or(why))?;
-            let context = self.local.context();
-            match self.describe(&next.endpoint).authorize(context, &context.table.load()) {
+            let (context, stream) = (self.local.context(), self.describe(&next));
+            let table = context.table.load();
+            match stream.authorize(context, &table) {
+                _ if next.is_new => tried.unknown_pods.push(next.endpoint.address),
+                Ok(()) if !stream.suits_modes(&table) => tried.denied = Some(STRICT_NO_TUNNEL),
                 Ok(()) => {
+                    stream.audit(context, &table);
                     context.metrics.picked(next.via);
                     return Ok(next);
                 }
@@ -169,8 +190,8 @@ impl Layer4Session {
         }
     }
 
-    /// Describes a connection to `endpoint` for policy checks.
-    fn describe(&self, endpoint: &Endpoint) -> ActiveStream {
+    /// Describes a connection to a candidate for policy checks.
+    fn describe(&self, Candidate { endpoint, leg, .. }: &Candidate) -> ActiveStream {
         let SessionInfo { gateway, port, client, protocol, .. } = &self.info;
         ActiveStream {
             gateway: gateway.clone(),
@@ -181,12 +202,13 @@ impl Layer4Session {
             to: endpoint.address,
             node: endpoint.node.clone(),
             request: None,
+            leg: *leg,
         }
     }
 
     /// Registers an established connection, so that it is revoked when policies deny it.
     pub(super) fn permit(&self, next: &Candidate) -> Permit {
-        self.local.permits.grant(self.describe(&next.endpoint), self.local.context(), CancellationToken::new())
+        self.local.permits.grant(self.describe(next), self.local.context(), CancellationToken::new())
     }
 
     fn pick(&mut self, tried: &mut FailedEndpoints) -> Result<Candidate, &'static str> {
@@ -204,10 +226,11 @@ impl Layer4Session {
             }
             _ => None,
         };
+        let exclude: Vec<SocketAddr> = self.out_of_reach(port, &view.table).chain(tried.addresses.clone()).collect();
         let pick_request = PickRequest {
             now: context.clock.now(),
             entropy: rand::random(),
-            exclude: &tried.addresses,
+            exclude: &exclude,
             wanted: None,
             client: self.info.client.ip(),
             // Connections are limited for the whole process. The per-endpoint request limit does not fit them, as they
@@ -217,16 +240,18 @@ impl Layer4Session {
         };
         let picked =
             if tried.addresses.len() < MAX_ENDPOINTS_TRIED { pick(port, &pick_request) } else { Picked::Nothing };
-        let (endpoint, via) = match (picked, tried.fallback.take()) {
+        let (mut endpoint, fallback) = match (picked, tried.fallback.take()) {
             (Picked::Endpoint(endpoint), unreached) => {
                 tried.fallback = unreached;
-                (endpoint.clone(), choose_via(context, endpoint))
+                (endpoint.clone(), false)
             }
-            (_, Some(endpoint)) => (endpoint, Via::Fallback),
+            (_, Some(endpoint)) => (endpoint, true),
             (Picked::Full, None) => return Err("overloaded"),
             (Picked::Nothing, None) if tried.addresses.is_empty() => return Err("no_endpoints"),
             (Picked::Nothing, None) => return Err("all_refused"),
         };
+        let is_new = self.awaits_pod_of(&endpoint, &view.table);
+        let Way { via, leg, inside } = self.way(&mut endpoint, fallback, &view.table);
         self.record_attempt(&endpoint, via);
         let SessionInfo { client, dialled, .. } = self.info;
         let traffic = view.table.parameters(&self.info.gateway).and_then(|parameters| parameters.traffic.as_deref());
@@ -236,7 +261,7 @@ impl Layer4Session {
         // A TCP map means version 1, as in ingress-nginx. With TLS, only the pod's peer can send a header first.
         let is_version_1 = !port.proxy_protocol && tls.is_none();
         let (preface, proxied) = if is_version_1 { (proxied, None) } else { (None, proxied) };
-        Ok(Candidate { endpoint, via, tls, proxied, preface, head: view.table.head() })
+        Ok(Candidate { endpoint, via, leg, inside, tls, proxied, preface, is_new, head: view.table.head() })
     }
 
     fn port<'t>(&self, table: &'t Table) -> Option<&'t ServicePort> {
@@ -332,7 +357,8 @@ impl Layer4Session {
             }
             _ => {
                 let (address, tls, proxied) = (next.endpoint.address, next.tls.clone(), next.proxied);
-                let target = Target { address, app: AppProtocol::default(), tls, proxied, owner: None, max_head: 0 };
+                let (app, inside) = (AppProtocol::default(), next.inside.clone());
+                let target = Target { address, app, tls, proxied, owner: None, max_head: 0, inside };
                 connect(&target, context.source).await.map(PodConnection::Direct).map_err(|error| dial_failure(&error))
             }
         }

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use meshgate_http::relay::{Flow, RelayedBytes, datagrams};
@@ -104,8 +105,10 @@ impl Layer4Session {
 
     /// Picks an endpoint and opens a path to it.
     async fn find(&mut self, tried: &mut FailedEndpoints) -> Result<(FlowPath, Candidate, InFlight), &'static str> {
+        let begun = Instant::now();
         loop {
-            let next = self.next_candidate(tried)?;
+            let next =
+                if self.pod.is_some() { self.await_candidate(tried, begun).await } else { self.next_candidate(tried) }?;
             let in_flight = InFlight::new(&next.endpoint.state);
             match self.path(&next).await {
                 Ok(way) => return Ok((FlowPath { way, proxy_header: proxy_header(&next) }, next, in_flight)),
@@ -122,9 +125,14 @@ impl Layer4Session {
                 let flow = context.remote.flow(&node, self.header(next)).await;
                 flow.map(PathKind::Tunnel).map_err(|error| failure(&error))
             }
-            _ => dial_udp(next.endpoint.address, context.source)
-                .map(|(socket, _permit)| PathKind::Direct { socket, _permit })
-                .map_err(|error| dial_failure(&error)),
+            _ => {
+                let dialled = match &next.inside {
+                    Some(inside) => inside.dial_udp(next.endpoint.address, context.source).await,
+                    None => dial_udp(next.endpoint.address, context.source),
+                };
+                let (socket, _permit) = dialled.map_err(|error| dial_failure(&error))?;
+                Ok(PathKind::Direct { socket, _permit })
+            }
         }
     }
 }

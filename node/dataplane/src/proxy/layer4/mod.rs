@@ -4,6 +4,7 @@
 //! or [`Layer4Session::flow`] for datagrams. The pod is connected before any byte is sent, so another endpoint can be tried
 //! if one refuses. Metrics and the access log line are recorded when the session is dropped.
 
+mod ambient;
 mod connect;
 mod flow;
 mod session;

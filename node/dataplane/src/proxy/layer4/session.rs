@@ -3,14 +3,16 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::balance::choose_backend;
-use meshgate_core::snapshot::{BackendTarget, ExternalTarget, Key, Protocol};
+use meshgate_core::snapshot::{BackendTarget, ExternalTarget, Key, Kind, Protocol};
 use meshgate_core::table::ServicePort;
 use meshgate_http::relay::{IDLE, PlainSocket, RelayError, RelayedBytes, splice_both_ways};
 use meshgate_tunnel::{StreamIdCell, StreamPrincipal};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::ambient::traffic_path;
 use super::connect::{Established, PodConnection};
 use super::protocol_label;
 use crate::proxy::reason::REVOKED;
@@ -20,6 +22,7 @@ use crate::proxy::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of,
 use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
 use crate::proxy::telemetry::metrics::{OK, Via, backend_name};
 use crate::proxy::telemetry::stream_metrics::StreamLabels;
+use crate::proxy::telemetry::workload_metrics::WorkloadConnection;
 
 /// Describes a newly accepted connection or flow.
 #[derive(Clone, Debug)]
@@ -47,7 +50,7 @@ pub(super) struct ChosenBackend {
     pub(super) port: u16,
     /// The host outside the cluster, if the Service is of type ExternalName.
     pub(super) external: Option<Arc<ExternalTarget>>,
-    /// Its endpoints, once they are looked up.
+    /// Its endpoints once they are looked up, or the one address that an enrolled pod dialled.
     pub(super) resolved: Option<Arc<ServicePort>>,
 }
 
@@ -58,6 +61,10 @@ pub struct Layer4Session {
     pub(super) chosen: ChosenBackend,
     /// The identity that is claimed for the client towards other peers.
     pub(super) principal: StreamPrincipal,
+    /// The enrolled pod in which it was captured.
+    pub(super) pod: Option<Arc<CapturedPod>>,
+    /// The counters of that pod's workload, once it is connected.
+    counted: Option<WorkloadConnection>,
     stats: SessionStats,
 }
 
@@ -121,7 +128,7 @@ impl Layer4Session {
         };
         stats.reason = CUT;
         let principal = principal(local, &info.gateway, info.client.ip());
-        Some(Layer4Session { local: Arc::clone(local), info, chosen, principal, stats })
+        Some(Layer4Session { local: Arc::clone(local), info, chosen, principal, pod: None, counted: None, stats })
     }
 
     /// Starts a session without a route. It goes to the Service port that the client dialled; `arrived.gateway` names
@@ -129,11 +136,13 @@ impl Layer4Session {
     pub fn unrouted(local: &Arc<LocalState>, info: SessionInfo) -> Layer4Session {
         let mut stats = SessionStats::begin(local.context().clock.now());
         let (service, port) = (info.gateway.clone(), info.port);
-        stats.backend = format!("{}/{}:{port}", service.namespace, service.name);
+        if service.kind == Kind::Service {
+            stats.backend = format!("{}/{}:{port}", service.namespace, service.name);
+        }
         stats.reason = CUT;
         let principal = principal(local, &service, info.client.ip());
         let chosen = ChosenBackend { service, port, external: None, resolved: None };
-        Layer4Session { local: Arc::clone(local), info, chosen, principal, stats }
+        Layer4Session { local: Arc::clone(local), info, chosen, principal, pod: None, counted: None, stats }
     }
 
     /// Records the TLS version after TLS was terminated here.
@@ -161,7 +170,8 @@ impl Layer4Session {
                 return false;
             }
         };
-        let idle = Some((&self.local.timer, IDLE));
+        // Between pods, a connection may stay idle as long as without a mesh. TCP keepalive finds dead ones.
+        let idle = self.pod.is_none().then_some((&self.local.timer, IDLE));
         let of_pod: PlainSocket<PodConnection> = PodConnection::plain;
         let copied = tokio::select! {
             copied = splice_both_ways((client, plain), (&mut pod, of_pod), &mut self.stats.moved, idle) => Some(copied),
@@ -210,6 +220,20 @@ impl Layer4Session {
         let active = context.metrics.streams.active(protocol_label(self.info.protocol));
         active.inc();
         self.stats.active = Some(active);
+        self.counted = self.count_for_workload(OK);
+    }
+
+    fn count_for_workload(&self, reason: &'static str) -> Option<WorkloadConnection> {
+        self.pod.as_ref()?;
+        let (table, to) = (self.local.table(), self.stats.dst.unwrap_or(self.info.dialled).ip());
+        let (ends, path) = ((self.info.client.ip(), to), traffic_path(self.stats.via, to, &table));
+        Some(self.local.context().metrics.workloads.connection(
+            &table,
+            ends,
+            self.info.protocol.transport(),
+            path,
+            reason,
+        ))
     }
 
     /// The backend's name, for metrics.
@@ -225,6 +249,9 @@ impl Layer4Session {
 
 impl Drop for Layer4Session {
     fn drop(&mut self) {
+        if let Some(counted) = self.counted.take().or_else(|| self.count_for_workload(self.stats.reason)) {
+            counted.moved(self.stats.moved);
+        }
         self.stats.end(&self.local, &self.info);
     }
 }

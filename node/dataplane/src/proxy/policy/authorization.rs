@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Method, Uri, request};
-use meshgate_core::snapshot::{Key, Transport};
+use meshgate_core::snapshot::{Key, MeshMode, Transport};
 use meshgate_core::table::{Denial, Endpoint, Flow, Origin, PolicyVerdict, Table};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::proxy::origin::is_captured;
 use crate::proxy::state::context::{ConnectionInfo, ProxyContext};
+use crate::proxy::transport::inside::allows_plain_text;
 use crate::proxy::transport::socket::is_local_address;
 
 /// A cache of verdicts. It is cleared when policies change.
@@ -93,6 +94,13 @@ fn origin<'a>(context: &'a ProxyContext, table: &Table, gateway: &'a Key, client
     }
 }
 
+/// Logs and counts allowed traffic that policies in audit mode would deny.
+fn report_audit(context: &ProxyContext, table: &Table, (client, to): (IpAddr, SocketAddr), would: Result<(), Denial>) {
+    if let Some(denial) = would.err().filter(|denial| *denial != Denial::UnknownPod) {
+        context.metrics.workloads.audited(table, (client, to.ip()), to.port(), denial);
+    }
+}
+
 impl ConnectionInfo {
     /// Checks that policies let a request enter the Gateway. `path` is the path before any rewrite.
     ///
@@ -117,15 +125,18 @@ impl ConnectionInfo {
         endpoint: &Endpoint,
         parts: &request::Parts,
     ) -> Result<(), Denial> {
-        if !table.has_policies(is_captured(&self.gateway)) {
-            return Ok(());
-        }
-        let evaluate = || {
+        let flow = || {
             let origin = origin(context, table, &self.gateway, self.client.ip());
-            table.judge(&flow(context, table, origin, (endpoint.address, Transport::Tcp), endpoint.node.as_deref()))
+            flow(context, table, origin, (endpoint.address, Transport::Tcp), endpoint.node.as_deref())
         };
         let of_request = |verdict: &PolicyVerdict| verdict.of_request(parts.method.as_str(), parts.uri.path());
-        self.verdicts.with_verdict(table, Some(endpoint.address), evaluate, of_request)
+        if table.has_policies(is_captured(&self.gateway)) {
+            self.verdicts.with_verdict(table, Some(endpoint.address), || table.judge(&flow()), of_request)?;
+        }
+        if table.has_audit_policies() {
+            report_audit(context, table, (self.client.ip(), endpoint.address), of_request(&table.audit(&flow())));
+        }
+        Ok(())
     }
 }
 
@@ -155,6 +166,21 @@ pub(crate) struct ActiveStream {
     pub node: Option<Arc<str>>,
     /// The HTTP request, if one started it.
     pub request: Option<PolicyRequest>,
+    /// How this peer reaches the pod.
+    pub leg: Leg,
+}
+
+/// The ways to reach a pod that are right only for some modes of the mesh.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Leg {
+    /// Through the tunnel, or any other way that works in every mode.
+    Any,
+    /// By a socket inside the pod, which works only while the pod is enrolled.
+    IntoPod,
+    /// In plain text from this node to another.
+    Plain,
+    /// In plain text from inside the client's pod.
+    OutOfPod,
 }
 
 /// The parts of a request that policies inspect.
@@ -174,7 +200,7 @@ impl ActiveStream {
     /// # Errors
     /// Returns the denial.
     pub fn authorize(&self, context: &ProxyContext, table: &Table) -> Result<(), Denial> {
-        if !table.has_policies(is_captured(&self.gateway)) {
+        if !table.has_policies(is_captured(&self.gateway)) || self.leaves_the_mesh(table) {
             return Ok(());
         }
         let of_here = || origin(context, table, &self.gateway, self.client);
@@ -193,10 +219,36 @@ impl ActiveStream {
         }
     }
 
+    /// Reports a new connection or flow if policies in audit mode would deny it.
+    pub fn audit(&self, context: &ProxyContext, table: &Table) {
+        if table.has_audit_policies() && !self.leaves_the_mesh(table) {
+            let origin = origin(context, table, &self.gateway, self.client);
+            let verdict = table.audit(&flow(context, table, origin, (self.to, self.transport), self.node.as_deref()));
+            report_audit(context, table, (self.client, self.to), verdict.of_bytes());
+        }
+    }
+
+    /// Whether it goes from an enrolled pod to something outside the mesh. The pod network applies the policies then.
+    fn leaves_the_mesh(&self, table: &Table) -> bool {
+        self.leg == Leg::OutOfPod && table.mesh_mode(self.to.ip()) == MeshMode::Off
+    }
+
+    /// Whether the way to the pod suits the modes of both ends.
+    pub fn suits_modes(&self, table: &Table) -> bool {
+        match self.leg {
+            Leg::Any => true,
+            Leg::IntoPod => table.mesh_mode(self.to.ip()) != MeshMode::Off,
+            Leg::Plain | Leg::OutOfPod => allows_plain_text(table, self.client, self.to.ip()),
+        }
+    }
+
     /// Why the traffic must end, if it must. An unknown pod does not revoke what was already allowed; the traffic is
     /// checked again once the pod is known.
-    fn revocation_reason(&self, context: &ProxyContext, table: &Table) -> Option<Denial> {
-        self.authorize(context, table).err().filter(|denial| *denial != Denial::UnknownPod)
+    fn revocation_reason(&self, context: &ProxyContext, table: &Table) -> Option<&'static str> {
+        if !self.suits_modes(table) {
+            return Some("mesh_mode_changed");
+        }
+        self.authorize(context, table).err().filter(|denial| *denial != Denial::UnknownPod).map(Denial::name)
     }
 }
 
@@ -245,9 +297,9 @@ impl Permits {
         }
         open.policies = Arc::clone(table.judges_by());
         for (stream, revoked) in open.all.values() {
-            if let Some(denial) = stream.revocation_reason(context, &table) {
+            if let Some(reason) = stream.revocation_reason(context, &table) {
                 let (client, to) = (stream.client, stream.to);
-                tracing::debug!(%client, %to, reason = denial.name(), "policy now denies this connection; closing it");
+                tracing::debug!(%client, %to, reason, "policy now denies this connection; closing it");
                 revoked.cancel();
             }
         }

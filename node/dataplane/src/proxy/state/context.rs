@@ -26,6 +26,7 @@ use super::external_hosts::ExternalHosts;
 use super::limits::ClientLimiter;
 use super::logins::Logins;
 use super::mirrors::Mirrors;
+use super::unknown_addresses::UnknownAddresses;
 use super::view::View;
 use crate::proxy::origin::is_captured;
 use crate::proxy::policy::authorization::{ConnectionVerdicts, Permits};
@@ -75,6 +76,8 @@ pub struct ProxyContext {
     pub used: ClientLimiter,
     /// TLS configurations for connections to pods.
     pub upstream_tls: UpstreamTls,
+    /// The addresses that enrolled pods dial, but the table lacks.
+    pub unknown_addresses: UnknownAddresses,
     /// The addresses of backends outside the cluster.
     pub external: ExternalHosts,
     /// Private keys, including the one that encrypts session tokens.

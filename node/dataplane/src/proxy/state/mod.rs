@@ -11,4 +11,5 @@ pub(crate) mod limits;
 pub(crate) mod logins;
 pub(crate) mod mirrors;
 pub(crate) mod session;
+pub(crate) mod unknown_addresses;
 pub(crate) mod view;

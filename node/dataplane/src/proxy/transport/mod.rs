@@ -2,6 +2,7 @@
 
 pub(crate) mod dns;
 pub(crate) mod fault;
+pub(crate) mod inside;
 pub mod pool;
 pub(crate) mod proxy_protocol;
 pub(crate) mod socket;

@@ -38,12 +38,15 @@ pub(crate) fn is_overload(error: &io::Error) -> bool {
 
 /// Whether `address` belongs to this node. The kernel then picks it as its own source address. No packet is sent.
 pub(crate) fn is_local_address(address: IpAddr) -> bool {
-    let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0_u16; 8].into() };
-    let source = std::net::UdpSocket::bind((any, 0)).and_then(|socket| {
-        socket.connect((address, 9))?;
-        socket.local_addr()
-    });
-    source.is_ok_and(|source| source.ip() == address)
+    source_address(address).is_ok_and(|source| source == address)
+}
+
+/// The address from which the kernel would reach `to`. No packet is sent.
+pub(super) fn source_address(to: IpAddr) -> io::Result<IpAddr> {
+    let any: IpAddr = if to.is_ipv4() { [0, 0, 0, 0].into() } else { [0_u16; 8].into() };
+    let socket = std::net::UdpSocket::bind((any, 0))?;
+    socket.connect((to, 9))?;
+    Ok(socket.local_addr()?.ip())
 }
 
 /// Like [`is_local_address`], but also true for a secondary address, and if the check itself fails.
@@ -63,7 +66,18 @@ pub(crate) fn may_be_local_address(address: IpAddr) -> bool {
 /// # Errors
 /// The connection was refused or timed out, or there is no file descriptor or port for it.
 pub(super) async fn dial_tcp(address: SocketAddr, source: Option<IpAddr>, timeout: Duration) -> io::Result<TcpStream> {
-    let socket = outside_reserve(if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }, address)?;
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    connect_tcp(socket, source, address, timeout).await
+}
+
+/// Like [`dial_tcp`], with a socket that the caller has opened.
+pub(super) async fn connect_tcp(
+    socket: io::Result<TcpSocket>,
+    source: Option<IpAddr>,
+    address: SocketAddr,
+    timeout: Duration,
+) -> io::Result<TcpStream> {
+    let socket = outside_reserve(socket, address)?;
     socket.set_nodelay(true)?;
     SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
     // Keeps some ports free even when one destination uses all others. Linux before 6.3 rejects the option.
@@ -87,10 +101,18 @@ pub(super) async fn dial_tcp(address: SocketAddr, source: Option<IpAddr>, timeou
 /// # Errors
 /// There is no route to the endpoint, or no file descriptor or port for the socket.
 pub(crate) fn dial_udp(address: SocketAddr, source: Option<IpAddr>) -> io::Result<(UdpSocket, UdpPermit)> {
-    let permit = UDP_PORTS.try_acquire().map_err(|_| overload(Shortage::UdpPorts, address))?;
     let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
     let source = source.filter(|source| can_reach(*source, address.ip())).unwrap_or(any);
-    let socket = match std::net::UdpSocket::bind(SocketAddr::new(source, 0)) {
+    connect_udp(|| std::net::UdpSocket::bind(SocketAddr::new(source, 0)), address)
+}
+
+/// Like [`dial_udp`], with the socket that `open` returns.
+pub(super) fn connect_udp(
+    open: impl FnOnce() -> io::Result<std::net::UdpSocket>,
+    address: SocketAddr,
+) -> io::Result<(UdpSocket, UdpPermit)> {
+    let permit = UDP_PORTS.try_acquire().map_err(|_| overload(Shortage::UdpPorts, address))?;
+    let socket = match open() {
         Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(overload(Shortage::UdpPorts, address)),
         bound => outside_reserve(bound, address)?,
     };

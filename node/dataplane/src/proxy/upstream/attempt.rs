@@ -18,12 +18,14 @@ use meshgate_tunnel::{ClientConnection, StreamHeader, StreamIdCell, StreamRefusa
 use tokio_util::sync::CancellationToken;
 
 use crate::proxy::exchange::response_body::BodySource;
-use crate::proxy::policy::authorization::{ActiveStream, Permit, PolicyRequest};
+use crate::proxy::origin::is_captured;
+use crate::proxy::policy::authorization::{ActiveStream, Leg, Permit, PolicyRequest};
 use crate::proxy::policy::revocation::{REGISTRATION_DELAY, before_deadline};
-use crate::proxy::reason::DENIED_BY_PEER;
+use crate::proxy::reason::{DENIED_BY_PEER, STRICT_NO_TUNNEL};
 use crate::proxy::state::context::{ConnectionInfo, LocalState, ProxyContext};
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::fault::Fault;
+use crate::proxy::transport::inside::{Inside, allows_plain_text};
 use crate::proxy::transport::pool::login::{asks_for_login, logs_in};
 use crate::proxy::transport::pool::{Owner, RequestBody, SendError, Target};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
@@ -185,6 +187,22 @@ impl Sender<'_> {
                 original_path: self.original_path.to_owned(),
                 sent_path: parts.uri.path().to_owned(),
             }),
+            leg: Leg::Any,
+        }
+    }
+
+    /// The pod in which a direct connection starts, if any. Fails if the connection would break a strict pod's rule.
+    fn inside(&self, endpoint: &Endpoint) -> Result<Option<Box<Inside>>, AttemptError> {
+        let (context, client, to) = (self.local.context(), self.connection.client, endpoint.address.ip());
+        if !context.pods.is_enabled() {
+            return Ok(None);
+        }
+        let pod = is_captured(&self.connection.gateway).then_some(client);
+        match Inside::destination((&context.pods, self.table, &context.node.0), pod, to) {
+            None if self.via(endpoint) != Via::Local && !allows_plain_text(self.table, client.ip(), to) => {
+                Err(AttemptError::Refused(STRICT_NO_TUNNEL))
+            }
+            inside => Ok(inside),
         }
     }
 
@@ -198,9 +216,9 @@ impl Sender<'_> {
         let tls = self.tls.as_ref().map(|secured| Arc::clone(&secured.tls));
         let ConnectionInfo { client, dialled, .. } = *self.connection;
         let proxied = self.proxy_protocol.then_some(ProxiedAddresses { client, dialled });
-        let max_head = self.local.context().max_header_bytes;
+        let (max_head, inside) = (self.local.context().max_header_bytes, self.inside(endpoint)?);
         let owner = Some(Owner::local(self.connection.logins.id()));
-        let target = Target { address: endpoint.address, app: self.app, tls, proxied, owner, max_head };
+        let target = Target { address: endpoint.address, app: self.app, tls, proxied, owner, max_head, inside };
         let pool = &self.local.pool;
         let lease = if dial { Box::pin(pool.fresh(&target)).await } else { pool.checkout(&target).await };
         let lease = lease.map_err(|error| match is_overload(&error) {

@@ -130,7 +130,10 @@ pub(crate) async fn connect(target: &Target, source: Option<IpAddr>) -> io::Resu
 
 /// Dials the target, and sends the PROXY protocol header if it wants one.
 async fn dial_with_proxy_header(target: &Target, source: Option<IpAddr>) -> io::Result<TcpStream> {
-    let mut stream = dial_tcp(target.address, source, CONNECT_TIMEOUT).await?;
+    let mut stream = match &target.inside {
+        Some(inside) => Box::pin(inside.dial_tcp(target.address, source, CONNECT_TIMEOUT)).await?,
+        None => dial_tcp(target.address, source, CONNECT_TIMEOUT).await?,
+    };
     if let Some(ends) = target.proxied {
         // The header fits the send buffer of any new socket, so this needs no timeout.
         stream.write_all(&ends.of_connection()?).await?;

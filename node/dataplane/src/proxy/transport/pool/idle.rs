@@ -126,7 +126,7 @@ mod tests {
     async fn private_connections_displace_others_within_the_limit() {
         let pod = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = pod.local_addr().unwrap();
-        let key = |owner| PoolKey { address, tls: 0, owner: NonZeroU64::new(owner).map(Owner::local) };
+        let key = |owner| PoolKey { address, tls: 0, client: None, owner: NonZeroU64::new(owner).map(Owner::local) };
         let (mut idle, later) = (IdleConnections::default(), Instant::now() + Duration::from_secs(600));
         for owner in [0, 0, 0, 0, 0, 1, 2, 3] {
             let connection = H1::new(PodStream::Plain(tokio::net::TcpStream::connect(address).await.unwrap()));

@@ -28,6 +28,7 @@ pub use body::{PooledBody, RequestBody};
 pub use lease::{Lease, SendError};
 pub use login::Owner;
 
+use super::inside::Inside;
 use super::proxy_protocol::ProxiedAddresses;
 use super::tls::UpstreamTlsConfig;
 use idle::{IdleConnection, IdleConnections};
@@ -74,6 +75,8 @@ pub struct Target {
     pub owner: Option<Owner>,
     /// The maximum size of a response head.
     pub max_head: usize,
+    /// The enrolled pod in which the connection starts, if it does not start on the node.
+    pub inside: Option<Box<Inside>>,
 }
 
 /// Identifies interchangeable connections.
@@ -82,6 +85,8 @@ struct PoolKey {
     address: SocketAddr,
     /// The ID of the TLS configuration, or 0 for none.
     tls: u64,
+    /// The client whose address an enrolled pod sees.
+    client: Option<IpAddr>,
     /// Set for a private connection.
     owner: Option<Owner>,
 }
@@ -99,7 +104,9 @@ struct Keys {
 
 impl Target {
     fn keys(&self) -> Keys {
-        let key = PoolKey { address: self.address, tls: self.tls.as_ref().map_or(0, |tls| tls.id), owner: self.owner };
+        let (tls, client) =
+            (self.tls.as_ref().map_or(0, |tls| tls.id), self.inside.as_ref().and_then(|it| it.pool_key()));
+        let key = PoolKey { address: self.address, tls, client, owner: self.owner };
         let shared = self.proxied.is_none().then_some(PoolKey { owner: None, ..key });
         Keys { shared, private: self.owner.map(|_| key), is_private: false }
     }

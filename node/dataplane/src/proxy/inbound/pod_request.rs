@@ -1,0 +1,208 @@
+//! Sends the request of an admitted tunnel stream to the local pod, for as long as policies allow it.
+
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http::header::{TRANSFER_ENCODING, UPGRADE};
+use http::{Method, Request, Response, Uri, Version, request};
+use http_body::Body as _;
+use http_body_util::{BodyExt, Full};
+use meshgate_core::sanitize::path::{is_spelling_of, normalise_with};
+use meshgate_core::snapshot::Transport;
+use meshgate_core::table::{Denial, PolicyVerdict};
+use meshgate_http::h1::Interim;
+use meshgate_http::relay::Upgraded;
+use meshgate_http::replay::Replay;
+use meshgate_http::{Body, BodyError};
+use meshgate_tunnel::{InvalidResponse, PodConnection, Revoked, TlsFailure, Unsent};
+use tokio_util::sync::CancellationToken;
+
+use super::authorization::{InboundStream, RevocableBody};
+use super::pod_host::Host;
+use super::source::Source;
+use crate::proxy::local_reply;
+use crate::proxy::policy::authorization::{Initiator, PolicyRequest};
+use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived, while_allowed};
+use crate::proxy::state::context::ProxyContext;
+use crate::proxy::transport::fault::Fault;
+use crate::proxy::transport::pool::{Lease, PooledBody, RequestBody, SendError, Target};
+
+/// A connection from the pool.
+#[allow(clippy::large_enum_variant, reason = "the large variant is the usual one")]
+pub(super) enum Checkout {
+    Ready(Lease<'static>),
+    /// Its TLS handshake is still in progress.
+    Slow(BoxFuture<'static, std::io::Result<Lease<'static>>>),
+}
+
+/// A connection to a local pod, ready for one request.
+pub(super) struct Connected {
+    pub host: Arc<Host>,
+    pub target: Target,
+    pub lease: Checkout,
+    /// Which requests policies allow.
+    pub verdict: PolicyVerdict,
+    /// The initiator, if there were policies when the stream opened.
+    pub initiator: Option<Initiator>,
+    pub source: Source,
+    pub client: IpAddr,
+}
+
+impl PodConnection for Connected {
+    fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>> {
+        match request.headers().contains_key(UPGRADE) {
+            true => self.send_upgrade(request).boxed(),
+            false => self.exchange(request).boxed(),
+        }
+    }
+}
+
+impl Connected {
+    /// Sends an upgrade request. The upgraded connection ends when policies deny that request.
+    async fn send_upgrade(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
+        let (host, source, client, to) = (self.host.clone(), self.source.clone(), self.client, self.target.address);
+        let opener = self.initiator.clone();
+        let described = PolicyRequest::inbound(request.method(), request.uri());
+        let mut response = self.exchange(request).await?;
+        if let Some(upgraded) = response.extensions_mut().remove::<Upgraded>() {
+            let stream = InboundStream { source: &source, client, to, transport: Transport::Tcp };
+            let active = stream.describe(&host.context, opener, Some(described));
+            let permit = host.authorizer.permits.grant(active, &host.context, CancellationToken::new());
+            response.extensions_mut().insert(upgraded.until(async move { permit.revoked().await }));
+        }
+        Ok(response)
+    }
+
+    /// Sends the request, and aborts it as soon as policies deny it.
+    async fn exchange(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
+        let Connected { host, target, lease, verdict, initiator: opener, source, client } = *self;
+        host.context.metrics.hosted();
+        let (parts, body) = request.into_parts();
+        if let Err(denial) = authorize_request(&verdict, &parts) {
+            return Ok(denied_response(denial.name()));
+        }
+        let (context, to) = (&host.context, target.address);
+        let describe = move |context: &ProxyContext, source: &Source, (method, uri): (&Method, &Uri)| {
+            let stream = InboundStream { source, client, to, transport: Transport::Tcp };
+            stream.describe(context, opener.clone(), Some(PolicyRequest::inbound(method, uri)))
+        };
+        let permit = || {
+            let active = describe(context, &source, (&parts.method, &parts.uri));
+            host.authorizer.permits.grant(active, context, CancellationToken::new())
+        };
+        let result = {
+            let sending = pin!(host.send_to_pod(&target, lease, &parts, body));
+            while_allowed(&host.timer, sending, permit).await
+        };
+        let Some(result) = result else { return Err(Revoked.into()) };
+        let response = result?;
+        if response.body().is_end_stream() || !may_be_long_lived(response.body().size_hint().exact()) {
+            return Ok(response);
+        }
+        let request::Parts { method, uri, .. } = parts;
+        let revocation = RevocationWatch::new(&host.timer, move |context| describe(context, &source, (&method, &uri)));
+        let (authorizer, context) = (Arc::clone(&host.authorizer), Arc::clone(context));
+        Ok(response.map(|body| RevocableBody { body, revocation, authorizer, context }.boxed_unsync()))
+    }
+}
+
+impl Host {
+    /// Sends a request to a pod. Retries once on a new connection if the pooled one was stale and a retry is safe.
+    async fn send_to_pod(
+        &self,
+        target: &Target,
+        lease: Checkout,
+        parts: &request::Parts,
+        body: Body,
+    ) -> Result<Response<Body>, BodyError> {
+        let interim = parts.extensions.get::<Interim>();
+        let lease = match lease {
+            Checkout::Ready(lease) => lease,
+            Checkout::Slow(dial) => dial.await.map_err(|error| mark(error.into(), true))?,
+        };
+        let lease = lease.interim(interim);
+        let into_tunnel_result = |sent, unsent| into_tunnel_result(target.address, sent, unsent);
+        if !lease.reused() {
+            return into_tunnel_result(lease.send(parts, RequestBody::Other(body)).await, true);
+        }
+        let replay = Replay::new(body, &self.context.retained);
+        let first = replay.attempt().ok_or("cannot read the request body")?;
+        let failed = match lease.send(parts, RequestBody::from(first)).await {
+            Err(failed) => failed,
+            sent => {
+                replay.forget();
+                return into_tunnel_result(sent, true);
+            }
+        };
+        let safe = parts.method.is_safe() && replay.is_empty();
+        match (may_retry(&failed, safe), replay.attempt()) {
+            (true, Some(second)) => {
+                let lease = self.pool.fresh(target).await.map_err(|error| mark(error.into(), failed.unsent))?;
+                into_tunnel_result(lease.interim(interim).send(parts, RequestBody::from(second)).await, failed.unsent)
+            }
+            _ => into_tunnel_result(Err(failed), true),
+        }
+    }
+}
+
+/// The response that tells the sending node that policies deny its request.
+fn denied_response(reason: &'static str) -> Response<Body> {
+    let (head, text) = local_reply::denied(reason).response();
+    head.map(|()| Full::new(text).map_err(|never| match never {}).boxed_unsync())
+}
+
+/// Checks a request against the verdict. The sending peer may be compromised. So if rules inspect requests, the path
+/// may differ from its normal form only in escapes, and an `h2c` upgrade is denied because the requests after it
+/// would not be inspected.
+fn authorize_request(verdict: &PolicyVerdict, parts: &request::Parts) -> Result<(), Denial> {
+    let (method, path) = (parts.method.as_str(), parts.uri.path());
+    if !matches!(verdict, PolicyVerdict::Requests(_)) {
+        return verdict.of_request(method, path);
+    }
+    // Peers of the first release leave some characters unescaped, such as braces.
+    let normal = normalise_with(path, true).ok().filter(|normal| is_spelling_of(path.as_bytes(), normal));
+    let mut protocols = parts.headers.get_all(UPGRADE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b','));
+    match normal {
+        Some(normal) if !protocols.any(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"h2c")) => {
+            verdict.of_request(method, &normal)
+        }
+        _ => Err(Denial::Authorization),
+    }
+}
+
+/// Whether a request may be retried: nothing was sent, or it is a safe request that got no response.
+fn may_retry(failed: &SendError, safe: bool) -> bool {
+    failed.unsent || failed.silent && safe
+}
+
+/// Converts the pod's result into the one for the sender. `unsent` means that no earlier attempt sent anything.
+fn into_tunnel_result(
+    endpoint: SocketAddr,
+    sent: Result<Response<PooledBody>, SendError>,
+    unsent: bool,
+) -> Result<Response<Body>, BodyError> {
+    match sent {
+        // The tunnel does not carry the HTTP version, so this faulty framing can only be detected here (RFC 9112 6.1).
+        Ok(response)
+            if response.version() == Version::HTTP_10 && response.headers().contains_key(TRANSFER_ENCODING) =>
+        {
+            let error = InvalidResponse("Transfer-Encoding in HTTP/1.0".into());
+            Fault::InvalidResponse.log(endpoint, &error);
+            Err(error.into())
+        }
+        Ok(response) => Ok(response.map(|body| body.boxed_unsync())),
+        Err(failed) => {
+            Fault::of(&failed.error).log(endpoint, &failed.error);
+            Err(mark(failed.error, unsent && failed.unsent))
+        }
+    }
+}
+
+/// Marks the error as a [`TlsFailure`] if it is one, and as [`Unsent`] if nothing reached the pod.
+fn mark(error: BodyError, unsent: bool) -> BodyError {
+    let error = if Fault::of(&error) == Fault::Tls { TlsFailure(error).into() } else { error };
+    if unsent { Unsent(error).into() } else { error }
+}

@@ -1,0 +1,126 @@
+//! What is special about a connection or flow of an enrolled pod: it may go to any address, and it never starts on the
+//! node.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Instant;
+
+use meshgate_ambient::peer::CapturedPod;
+use meshgate_core::snapshot::{AppProtocol, Frontend, MeshMode, Protocol, SessionAffinity};
+use meshgate_core::table::{Endpoint, ServicePort, Table};
+
+use super::session::{Layer4Session, SessionInfo};
+use crate::proxy::origin::is_captured;
+use crate::proxy::policy::authorization::Leg;
+use crate::proxy::state::context::{LocalState, ProxyContext};
+use crate::proxy::telemetry::metrics::Via;
+use crate::proxy::telemetry::workload_metrics::TrafficPath;
+use crate::proxy::transport::inside::Inside;
+use crate::proxy::upstream::attempt::choose_via;
+use crate::proxy::upstream::forward::TABLE_POLL_INTERVAL;
+
+/// How an endpoint is reached.
+pub(super) struct Way {
+    pub via: Via,
+    pub leg: Leg,
+    pub inside: Option<Box<Inside>>,
+}
+
+impl Layer4Session {
+    /// Starts a session for a connection or flow that was captured in `pod`, and to which no routes apply.
+    pub async fn captured(
+        local: &Arc<LocalState>,
+        pod: &Arc<CapturedPod>,
+        protocol: Protocol,
+        (client, dialled): (SocketAddr, SocketAddr),
+    ) -> Layer4Session {
+        while may_be_new(local.context(), &local.table(), dialled.ip()) {
+            tokio::time::sleep(TABLE_POLL_INTERVAL).await;
+        }
+        let service = local.table().service_port_at(dialled, protocol.transport()).map(|(service, _)| service);
+        // All other addresses share one name, which keeps the metrics' labels few.
+        let (is_address, gateway) = (service.is_none(), service.unwrap_or_else(Frontend::all));
+        let info =
+            SessionInfo { gateway, port: dialled.port(), protocol, client, dialled, sni: None, tls_version: None };
+        let mut session = Layer4Session::unrouted(local, info);
+        session.chosen.resolved = is_address.then(|| Arc::new(port_of(dialled)));
+        session.pod = Some(Arc::clone(pod));
+        session
+    }
+
+    /// Whether an enrolled pod dialled an address that is not a Service's.
+    pub(super) fn is_for_address(&self) -> bool {
+        self.pod.is_some() && self.chosen.resolved.is_some()
+    }
+
+    /// Whether the endpoint's pod is not published yet, so that it may turn out to be enrolled.
+    pub(super) fn awaits_pod_of(&self, endpoint: &Endpoint, table: &Table) -> bool {
+        self.pod.is_some() && endpoint.pod.is_some() && may_be_new(self.local.context(), table, endpoint.address.ip())
+    }
+
+    /// The endpoints that `internalTrafficPolicy: Local` keeps an enrolled pod away from.
+    pub(super) fn out_of_reach<'p>(
+        &self,
+        port: &'p ServicePort,
+        table: &Table,
+    ) -> impl Iterator<Item = SocketAddr> + use<'p> {
+        let applies = self.pod.is_some() && table.keeps_traffic_local(&self.chosen.service);
+        let (endpoints, here) =
+            (if applies { &port.endpoints[..] } else { &[] }, Arc::clone(&self.local.context().node.0));
+        endpoints.iter().filter(move |endpoint| endpoint.node.as_ref() != Some(&here)).map(|endpoint| endpoint.address)
+    }
+
+    /// Decides how to reach an endpoint. With `fallback`, the peer of its node is unavailable.
+    pub(super) fn way(&self, endpoint: &mut Endpoint, fallback: bool, table: &Table) -> Way {
+        let (context, to) = (self.local.context(), endpoint.address.ip());
+        let enrolled = table.workload(to).filter(|(_, pod)| pod.mesh.mode != MeshMode::Off);
+        if let Some((key, pod)) = enrolled {
+            // A slice may be silent or wrong about the node.
+            (endpoint.pod, endpoint.node) = (Some(Arc::clone(&key.name)), Some(pod.node.as_str().into()));
+        }
+        let via = match enrolled {
+            _ if fallback => Via::Fallback,
+            None if self.pod.is_some() => Via::Direct,
+            _ => choose_via(context, endpoint),
+        };
+        let (leg, inside) = match (via, &self.pod) {
+            (Via::Tunnel, _) => (Leg::Any, None),
+            (Via::Local, _) => {
+                let client = is_captured(&self.info.gateway).then_some(self.info.client);
+                let inside = Inside::destination((&context.pods, table, &context.node.0), client, to);
+                (if inside.is_some() { Leg::IntoPod } else { Leg::Any }, inside)
+            }
+            (_, Some(pod)) => (Leg::OutOfPod, Some(Box::new(Inside::Client(Arc::clone(pod))))),
+            (_, None) => (Leg::Plain, None),
+        };
+        Way { via, leg, inside }
+    }
+}
+
+/// Whether to wait for an address to appear in the table.
+fn may_be_new(context: &ProxyContext, table: &Table, address: IpAddr) -> bool {
+    !table.is_in_cluster(address) && context.unknown_addresses.is_awaited(address, Instant::now())
+}
+
+/// A port whose only endpoint is `address`.
+fn port_of(address: SocketAddr) -> ServicePort {
+    ServicePort {
+        app: AppProtocol::default(),
+        tls: None,
+        proxy_protocol: false,
+        affinity: SessionAffinity::None,
+        endpoints: vec![Endpoint { address, node: None, pod: None, id: 0, state: Arc::default() }],
+        preferred: 1,
+        retries: Arc::default(),
+    }
+}
+
+/// The path of an enrolled pod's traffic to `to`, for the metrics.
+pub(super) fn traffic_path(via: Option<Via>, to: IpAddr, table: &Table) -> TrafficPath {
+    match via {
+        Some(Via::Tunnel) => TrafficPath::Tunnel,
+        Some(Via::Local) => TrafficPath::Local,
+        _ if table.mesh_mode(to) == MeshMode::Off => TrafficPath::Plain,
+        _ => TrafficPath::Fallback,
+    }
+}

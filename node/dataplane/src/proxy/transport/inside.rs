@@ -1,0 +1,117 @@
+//! Opens sockets inside the network namespaces of enrolled pods, and decides which dials need that.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshgate_ambient::network::SocketKind;
+use meshgate_ambient::peer::{CapturedPod, CapturedPods};
+use meshgate_core::snapshot::MeshMode;
+use meshgate_core::table::Table;
+use socket2::Socket;
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
+
+use super::socket::{UdpPermit, connect_tcp, connect_udp, dial_tcp, dial_udp, source_address};
+
+/// The timeout of a connection to something outside the mesh. It is long enough for three retransmitted SYNs.
+const OUTSIDE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pod in which a connection starts, instead of the node.
+#[derive(Clone, Debug)]
+pub enum Inside {
+    /// The destination. Nothing crosses its network interface, so a strict pod accepts the connection.
+    Destination {
+        /// The node's enrolled pods.
+        pods: CapturedPods,
+        /// The address that the pod sees. `None` is the node's.
+        client: Option<SocketAddr>,
+    },
+    /// The client. The pod network carries the connection as if there were no mesh, and applies its policies.
+    Client(Arc<CapturedPod>),
+}
+
+/// Whether traffic from `client` may cross the network to `to` in plain text.
+pub(crate) fn allows_plain_text(table: &Table, client: IpAddr, to: IpAddr) -> bool {
+    match table.mesh_mode(to) {
+        MeshMode::Off => true,
+        MeshMode::Permissive => table.mesh_mode(client) != MeshMode::Strict,
+        MeshMode::Strict => false,
+    }
+}
+
+impl Inside {
+    /// Decides how `node` dials `to` for a client. `client` is set only for a verified pod, whose address an enrolled
+    /// destination gets to see. Other traffic enters a permissive pod from the node, which needs no helper.
+    pub(crate) fn destination(
+        (pods, table, node): (&CapturedPods, &Table, &str),
+        client: Option<SocketAddr>,
+        to: IpAddr,
+    ) -> Option<Box<Inside>> {
+        if !pods.is_enabled() {
+            return None;
+        }
+        let (_, pod) = table.workload(to).filter(|(_, pod)| pod.node == node)?;
+        let client = client.filter(|client| client.is_ipv4() == to.is_ipv4());
+        let least = if client.is_some() { MeshMode::Permissive } else { MeshMode::Strict };
+        (pod.mesh.mode >= least).then(|| Box::new(Inside::Destination { pods: pods.clone(), client }))
+    }
+
+    /// Equal for the dials whose connections to one endpoint are interchangeable.
+    pub(super) fn pool_key(&self) -> Option<IpAddr> {
+        match self {
+            Inside::Destination { client, .. } => Some(client.map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.ip())),
+            Inside::Client(pod) => pod.addresses.first().copied(),
+        }
+    }
+
+    /// Opens a TCP connection. `source` is the node's address.
+    pub(super) async fn dial_tcp(
+        &self,
+        to: SocketAddr,
+        source: Option<IpAddr>,
+        timeout: Duration,
+    ) -> io::Result<TcpStream> {
+        let (socket, from, timeout) = match self {
+            Inside::Client(pod) => (pod.socket(SocketKind::TcpPlain, to.is_ipv6()).await?, None, OUTSIDE_TIMEOUT),
+            Inside::Destination { pods, client } => match inbound_socket(pods, SocketKind::TcpInbound, to).await {
+                Some(socket) => (socket, Some(seen_address(*client, source, to)?.ip()), timeout),
+                None => return dial_tcp(to, source, timeout).await,
+            },
+        };
+        connect_tcp(Ok(TcpSocket::from_std_stream(socket.into())), from, to, timeout).await
+    }
+
+    /// Opens a UDP socket that is connected to `to`. `source` is the node's address.
+    pub(crate) async fn dial_udp(&self, to: SocketAddr, source: Option<IpAddr>) -> io::Result<(UdpSocket, UdpPermit)> {
+        let socket = match self {
+            Inside::Client(pod) => pod.socket(SocketKind::UdpPlain, to.is_ipv6()).await?,
+            Inside::Destination { pods, client } => {
+                let Some(socket) = inbound_socket(pods, SocketKind::UdpInbound, to).await else {
+                    return dial_udp(to, source);
+                };
+                // The pod itself may listen on the client's port.
+                let from = seen_address(*client, source, to)?;
+                socket.bind(&from.into()).or_else(|_| socket.bind(&SocketAddr::new(from.ip(), 0).into()))?;
+                socket
+            }
+        };
+        connect_udp(|| Ok(socket.into()), to)
+    }
+}
+
+/// A socket in the pod at `to`, or `None` if the helper gives none. A dial from the node is then the best that is left:
+/// it stays on the node, and a strict pod's rules decide about it.
+async fn inbound_socket(pods: &CapturedPods, kind: SocketKind, to: SocketAddr) -> Option<Socket> {
+    let socket = pods.wait_for(to.ip()).await?.socket(kind, to.is_ipv6()).await;
+    socket.inspect_err(|error| meshgate_runtime::warn_throttled!(%to, %error, "cannot open a socket in the pod")).ok()
+}
+
+/// The source that the pod at `to` sees: the client, or else the address that a dial from the node would have.
+fn seen_address(client: Option<SocketAddr>, source: Option<IpAddr>, to: SocketAddr) -> io::Result<SocketAddr> {
+    if let Some(client) = client {
+        return Ok(client);
+    }
+    let configured = source.filter(|source| source.is_ipv4() == to.is_ipv4() && !source.is_loopback());
+    Ok(SocketAddr::new(configured.map_or_else(|| source_address(to.ip()), Ok)?, 0))
+}
