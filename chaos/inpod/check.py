@@ -1,8 +1,9 @@
 """What a check is, and how it reports: what it did, what had to hold, and what it saw."""
 
 import concurrent.futures
+import contextlib
 import dataclasses
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, TypeVar
 
 from inpod import client
@@ -74,6 +75,14 @@ class Run:
     def open(self, source: Pod, target: Target) -> Conversation:
         return Conversation(source.netns, target, self.patience)
 
+    @contextlib.contextmanager
+    def held(self, calls: list[Call]) -> Iterator["Held"]:
+        with contextlib.ExitStack() as stack:
+            held = Held(self, {call: stack.enter_context(self.open(call.source, call.target)) for call in calls})
+            if failing := held.failing():
+                raise Broken(f"new connections fail: {failing}")
+            yield held
+
     def ways(self, source: Pod, server: Pod) -> list[Call]:
         """To a Service port with a route, to one without, to the pod's address, and the last two by UDP."""
         service = self.cluster.services[server.key]
@@ -109,6 +118,27 @@ class Run:
     def becomes(self, what: str, calls: list[Call], expected: Outcome, seconds: float = 20) -> None:
         timeout = None if expected == "refused" else self.cluster.slack
         self.eventually(f"{what}: {expected}", lambda: self.problems(calls, expected, timeout)[:6], seconds)
+
+
+@dataclasses.dataclass
+class Held:
+    """Connections and flows that stay open."""
+
+    run: Run
+    conversations: dict[Call, Conversation]
+
+    def problems(self, expected: Outcome, timeout: float) -> list[str]:
+        def problem(call: Call) -> str | None:
+            self.conversations[call].socket.settimeout(timeout)
+            return self.run.problem(call, self.conversations[call].call(), expected)
+
+        return [found for found in in_parallel(problem, self.conversations) if found]
+
+    def failing(self) -> list[str]:
+        return self.problems("encrypted", self.run.patience)
+
+    def working(self) -> list[str]:
+        return self.problems("refused", self.run.silence)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -21,7 +21,7 @@ from inpod.cluster import Broken, Cluster
 
 PROGRAMS = {"unshare": "util-linux", "nsenter": "util-linux", "setpriv": "util-linux", "ip": "iproute2", "nft": "nftables"}
 # The modules of `checks`, in the order in which they run.
-TOPICS = ("enrollment",)
+TOPICS = ("enrollment", "applications", "policies", "kills", "memory")
 
 
 def arguments() -> argparse.Namespace:
