@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use meshgate_ambient::peer::PodListeners;
 use meshgate_runtime::handover::Offer;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::unix::AsyncFd;
@@ -42,12 +43,14 @@ pub struct Dispatcher {
     workers: Vec<WorkerHandle>,
     /// The limit of connections while new work is shed, and otherwise the maximum.
     ceiling: AtomicUsize,
+    /// The pods whose UDP listeners were handed to workers so far.
+    pods: AtomicUsize,
 }
 
 impl Dispatcher {
     /// Creates a dispatcher. Once it is dropped, each worker exits when its last connection ends.
     pub fn new(shared: Shared, workers: Vec<WorkerHandle>) -> Self {
-        Dispatcher { shared, workers, ceiling: AtomicUsize::new(usize::MAX) }
+        Dispatcher { shared, workers, ceiling: AtomicUsize::new(usize::MAX), pods: AtomicUsize::new(0) }
     }
 
     /// Accepts until the socket is told to close. It then empties the accept queue, because closing a socket resets the
@@ -104,6 +107,15 @@ impl Dispatcher {
             let _ = end.await;
         }
         Ok(())
+    }
+
+    /// Hands a pod's UDP listeners to the next worker in turn. Load is no guide, because most pods arrive at the start.
+    pub async fn serve_pod_datagrams(&self, listeners: &Arc<PodListeners>) {
+        let turn = self.pods.fetch_add(1, Ordering::Relaxed).checked_rem(self.workers.len());
+        if let Some(worker) = turn.and_then(|turn| self.workers.get(turn)) {
+            // The queue is closed only at shutdown.
+            let _ = worker.queue.send(Work::PodDatagrams(Arc::clone(listeners))).await;
+        }
     }
 
     /// Hands an HTTP/3 socket to the least loaded worker, and waits until the worker stops accepting on it.

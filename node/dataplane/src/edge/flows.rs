@@ -1,14 +1,16 @@
-//! Tracks the UDP flows of a socket, and expires or evicts them.
+//! Tracks the UDP flows of a socket or a pod, and expires or evicts them.
 //!
 //! As in the kernel's connection tracking, a flow that still gets replies some time after it began is established, and
 //! only an idle timeout ends it. Other flows, such as a DNS query, have a shorter timeout. They are also evicted when
-//! the flow limit is reached, longest idle first.
+//! the flow limit is reached, longest idle first. A pod's DNS flow ends soon after its last answer, because
+//! resolvers take a new port for each query.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +27,9 @@ const ESTABLISHED_AFTER: Duration = Duration::from_secs(2);
 /// Idle timeout of an established flow.
 const ESTABLISHED_IDLE: Duration = Duration::from_secs(120);
 
+/// Idle timeout of a DNS flow whose queries have all been answered.
+const ANSWERED_DNS_IDLE: Duration = Duration::from_secs(1);
+
 /// Idle timeout of any other flow.
 const IDLE: Duration = Duration::from_secs(30);
 
@@ -40,14 +45,18 @@ pub struct FlowActivity {
     began: u64,
     last_request: AtomicU64,
     answered: AtomicU64,
+    /// The queries without an answer, if this is a DNS flow.
+    open_queries: Option<AtomicI64>,
 }
 
-/// The flows of a socket, by client address.
-pub struct Flows {
-    open: HashMap<SocketAddr, Flow>,
+/// The flows of a socket or a pod. Those of a socket are keyed by client address.
+pub struct Flows<K = SocketAddr> {
+    open: HashMap<K, Flow>,
     stats: Arc<EdgeStats>,
     /// The flow limit, shared by all listeners.
     max: usize,
+    /// The limit of this set alone.
+    own_max: usize,
     /// When an eviction last failed to free enough.
     full: Option<u64>,
 }
@@ -61,12 +70,34 @@ struct Flow {
 impl FlowActivity {
     /// Records the client's first datagram.
     pub fn begin(now: u64) -> Arc<FlowActivity> {
-        Arc::new(FlowActivity { began: now, last_request: AtomicU64::new(now), answered: AtomicU64::new(0) })
+        Self::new(now, None)
+    }
+
+    /// Like [`FlowActivity::begin`], for a flow in which each datagram of the client gets one reply.
+    pub fn begin_dns(now: u64) -> Arc<FlowActivity> {
+        Self::new(now, Some(AtomicI64::new(1)))
+    }
+
+    fn new(began: u64, open_queries: Option<AtomicI64>) -> Arc<FlowActivity> {
+        Arc::new(FlowActivity { began, last_request: AtomicU64::new(began), answered: AtomicU64::new(0), open_queries })
+    }
+
+    /// Records a further datagram from the client.
+    pub fn asked(&self, now: u64) {
+        self.last_request.store(now, Ordering::Relaxed);
+        self.count_queries(1);
     }
 
     /// Records a reply from the pod.
     pub fn answered(&self, now: u64) {
         self.answered.store(now, Ordering::Relaxed);
+        self.count_queries(-1);
+    }
+
+    fn count_queries(&self, change: i64) {
+        if let Some(open) = &self.open_queries {
+            open.fetch_add(change, Ordering::Relaxed);
+        }
     }
 
     fn idle_for(&self, now: u64) -> u64 {
@@ -79,30 +110,40 @@ impl FlowActivity {
     }
 
     fn is_over(&self, now: u64) -> bool {
-        self.idle_for(now) >= nanos(if self.is_established() { ESTABLISHED_IDLE } else { IDLE })
+        let timeout = match &self.open_queries {
+            Some(open) if open.load(Ordering::Relaxed) <= 0 => ANSWERED_DNS_IDLE,
+            _ if self.is_established() => ESTABLISHED_IDLE,
+            _ => IDLE,
+        };
+        self.idle_for(now) >= nanos(timeout)
     }
 }
 
-impl Flows {
+impl<K: Copy + Ord + Hash> Flows<K> {
     /// Creates an empty set. `max` limits the flows of all listeners together.
     pub fn new(stats: Arc<EdgeStats>, max: usize) -> Self {
-        Flows { open: HashMap::new(), stats, max, full: None }
+        Flows { open: HashMap::new(), stats, max, own_max: usize::MAX, full: None }
+    }
+
+    /// Limits this set to one in `divisor` of all flows, but to no fewer than its reserved ones.
+    pub fn with_share(self, divisor: usize) -> Self {
+        Flows { own_max: (self.max / divisor).max(RESERVED_FLOWS), ..self }
+    }
+
+    /// The limit of this set alone.
+    pub fn own_max(&self) -> usize {
+        self.own_max
     }
 
     /// Returns the queue of a client's flow, if it has one, and records the client's activity.
-    pub fn of(&self, client: SocketAddr, now: u64) -> Option<&mpsc::Sender<Bytes>> {
+    pub fn of(&self, client: K, now: u64) -> Option<&mpsc::Sender<Bytes>> {
         let flow = self.open.get(&client).filter(|flow| !flow.queue.is_closed())?;
-        flow.activity.last_request.store(now, Ordering::Relaxed);
+        flow.activity.asked(now);
         Some(&flow.queue)
     }
 
     /// Adds a flow. The flow's task ends when its queue is dropped.
-    pub fn add(
-        &mut self,
-        client: SocketAddr,
-        queue: mpsc::Sender<Bytes>,
-        talk: Arc<FlowActivity>,
-    ) -> &mpsc::Sender<Bytes> {
+    pub fn add(&mut self, client: K, queue: mpsc::Sender<Bytes>, talk: Arc<FlowActivity>) -> &mpsc::Sender<Bytes> {
         let flow = Flow { queue, activity: talk, _counted: FlowCountGuard::new(Arc::clone(&self.stats)) };
         &self.open.entry(client).insert_entry(flow).into_mut().queue
     }
@@ -122,6 +163,9 @@ impl Flows {
     /// Removes flows that have ended or reached their idle timeout.
     pub fn sweep(&mut self, now: u64) {
         self.open.retain(|_, flow| !flow.queue.is_closed() && !flow.activity.is_over(now));
+        if self.open.is_empty() {
+            self.open.shrink_to_fit();
+        }
     }
 
     /// Returns whether there is no flow.
@@ -130,7 +174,8 @@ impl Flows {
     }
 
     fn is_full(&self) -> bool {
-        self.stats.flows.load(Ordering::Relaxed) >= self.max && self.open.len() >= RESERVED_FLOWS
+        let own = self.open.len();
+        own >= self.own_max || (self.stats.flows.load(Ordering::Relaxed) >= self.max && own >= RESERVED_FLOWS)
     }
 
     fn evict(&mut self, now: u64) {
@@ -245,6 +290,28 @@ mod tests {
         }
         assert!(other.flows.open.len() <= RESERVED_FLOWS);
         assert!(socket.ask(MAX, 4 * S + nanos(ESTABLISHED_IDLE)), "silence ends them");
+    }
+
+    #[test]
+    fn a_set_with_a_share_evicts_its_own_flows_and_leaves_the_rest_to_others() {
+        let stats = Arc::default();
+        let mut pod = Socket { flows: Flows::new(Arc::clone(&stats), MAX).with_share(4), queues: Vec::new() };
+        for n in 0..5 * MAX {
+            assert!(pod.ask(n, S + n as u64), "{n}");
+            assert!(stats.flows.load(Ordering::Relaxed) <= MAX / 4);
+        }
+        let mut other = Socket::new(&stats);
+        assert!((0..MAX - MAX / 4).all(|n| other.ask(n, 2 * S)) && other.has(0));
+    }
+
+    #[test]
+    fn a_dns_flow_ends_soon_after_its_last_answer() {
+        let flow = FlowActivity::begin_dns(S);
+        flow.asked(S);
+        flow.answered(S + 1);
+        assert!(!flow.is_over(6 * S), "one query is still open");
+        flow.answered(6 * S);
+        assert!(!flow.is_over(6 * S + 1) && flow.is_over(7 * S));
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod http2;
 mod http3;
 mod layer4;
 mod listen;
+mod pod_udp;
 mod pods;
 mod proxy_protocol;
 mod report;

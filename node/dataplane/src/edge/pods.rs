@@ -52,6 +52,7 @@ pub async fn accept_in_pods(dispatcher: Arc<Dispatcher>, pods: CapturedPods, sto
 
 /// Accepts on one pod's listeners, until they are closed or `stop` is cancelled.
 async fn serve_pod(dispatcher: Arc<Dispatcher>, listeners: Arc<PodListeners>, stop: CancellationToken) {
+    dispatcher.serve_pod_datagrams(&listeners).await;
     let ended = || async {
         tokio::select! {
             () = listeners.closed.cancelled() => {}

@@ -14,7 +14,7 @@ const BACKLOG: i32 = 1024;
 
 /// All clients of a UDP port share one buffer. The default of 208 KiB overflows in one burst of an HTTP/3 upload, and
 /// the client takes the loss for congestion.
-const UDP_RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
+pub(super) const UDP_RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
 
 /// Listening sockets by address. Clones share one store.
 #[derive(Clone, Debug, Default)]

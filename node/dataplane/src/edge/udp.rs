@@ -19,17 +19,18 @@ use tokio_util::task::TaskTracker;
 
 use super::bound::BoundSocket;
 use super::flows::{FlowActivity, Flows};
+use super::stats::EdgeStats;
 use super::worker::Worker;
 use crate::proxy::{Layer4Session, SessionInfo};
 
 /// Datagrams queued per flow. Further ones are dropped.
-const QUEUE: usize = 64;
+pub(super) const QUEUE: usize = 64;
 
 /// Bytes of datagrams queued in all flows of the process.
 const MAX_WAITING: usize = 64 * 1024 * 1024;
 
 /// Datagrams read in a row before yielding to other tasks.
-const BATCH: usize = 64;
+pub(super) const BATCH: usize = 64;
 
 /// Interval at which ended and idle flows are removed.
 const SWEEP: Duration = Duration::from_secs(5);
@@ -39,6 +40,16 @@ const MAX_DATAGRAM: usize = 65_535;
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; MAX_DATAGRAM].into_boxed_slice());
+}
+
+/// Lends this thread's buffer, which fits any datagram. `read` must not call this function.
+pub(super) fn with_scratch<T>(read: impl FnOnce(&mut [u8]) -> T) -> T {
+    SCRATCH.with_borrow_mut(|scratch| read(scratch))
+}
+
+/// Copies a datagram for a flow's queue. Returns `None` if the queues of the process are full.
+pub(super) fn keep(stats: &EdgeStats, datagram: &[u8]) -> Option<Bytes> {
+    stats.datagrams.keep(MAX_WAITING, datagram.to_vec())
 }
 
 /// A UDP listener's socket that is handed to a worker.
@@ -123,10 +134,9 @@ impl Listener {
 
     /// Reads up to one batch of datagrams.
     fn take(&mut self) -> io::Result<()> {
-        SCRATCH.with(|scratch| {
-            let Ok(mut scratch) = scratch.try_borrow_mut() else { return Ok(()) };
+        with_scratch(|scratch| {
             for _ in 0..BATCH {
-                match self.socket.try_recv_from(&mut scratch) {
+                match self.socket.try_recv_from(scratch) {
                     Ok((length, client)) => {
                         let datagram = scratch.get(..length).unwrap_or_default();
                         if !self.belongs_to_another_process(client, datagram) {
@@ -161,7 +171,7 @@ impl Listener {
 
     /// Queues a datagram on its flow. Returns `None` if the datagram is dropped.
     fn pass_on(&mut self, client: SocketAddr, datagram: &[u8]) -> Option<()> {
-        let datagram = self.worker.stats.datagrams.keep(MAX_WAITING, datagram.to_vec())?;
+        let datagram = keep(&self.worker.stats, datagram)?;
         let now = self.now();
         if let Some(flow) = self.flows.of(client, now) {
             return flow.try_send(datagram).ok();

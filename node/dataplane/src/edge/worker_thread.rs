@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
+use meshgate_ambient::peer::PodListeners;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::watchdog::{CHECK_INTERVAL, Heartbeat, LivenessCheck};
 use meshgate_tunnel::TunnelWorker;
@@ -16,6 +17,7 @@ use tokio_util::task::TaskTracker;
 use super::bound::Accepted;
 use super::captured::serve_captured;
 use super::http3::{self, Http3Socket};
+use super::pod_udp;
 use super::pods::serve_from_pod;
 use super::serve::serve;
 use super::udp::{self, UdpListenerSocket};
@@ -34,6 +36,8 @@ pub enum Work {
     Connection(Accepted),
     /// The socket of a UDP listener.
     Datagrams(UdpListenerSocket),
+    /// An enrolled pod's listeners, of which the worker reads those for UDP.
+    PodDatagrams(Arc<PodListeners>),
     /// An HTTP/3 socket.
     Http3(Http3Socket),
 }
@@ -112,6 +116,14 @@ async fn run(
                 Work::Connection(accepted) => drop(connections.spawn(serve(worker, accepted))),
                 Work::Datagrams(socket) => {
                     drop(connections.spawn(udp::serve(worker, socket, connections.clone())));
+                }
+                Work::PodDatagrams(listeners) => {
+                    drop(connections.spawn(pod_udp::serve(
+                        worker,
+                        listeners,
+                        shared.drain.clone(),
+                        connections.clone(),
+                    )));
                 }
                 Work::Http3(quic) => drop(connections.spawn(http3::serve(worker, quic, connections.clone()))),
             }
