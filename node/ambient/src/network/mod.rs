@@ -9,6 +9,8 @@ mod repair;
 mod routes;
 mod rules;
 mod sockets;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 
