@@ -4,6 +4,7 @@ use std::ffi::CStr;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
+use netlink_bindings::consts::NLM_F_ACK;
 use netlink_bindings::nftables::{Chained, Nfgenmsg, Request, SetFlags};
 use netlink_bindings::traits::Pusher;
 use netlink_bindings::utils::{IterableChunks, find_attr};
@@ -83,7 +84,23 @@ pub fn transaction(table: &'static CStr, fill: impl FnOnce(&mut Batch)) -> Vec<u
     batch.messages.request().op_batch_begin_do(&header);
     fill(&mut batch);
     batch.messages.request().op_batch_end_do(&header);
-    batch.messages.finalize().into_chained().into_buf()
+    let mut messages = batch.messages.finalize().into_chained().into_buf();
+    keep_one_acknowledgement(&mut messages);
+    messages
+}
+
+/// Clears `NLM_F_ACK` after the first message inside the batch. A few hundred acknowledgements would overflow the
+/// receive buffer, and the kernel reports errors without the flag too.
+fn keep_one_acknowledgement(messages: &mut [u8]) {
+    let (mut start, mut index) = (0, 0);
+    // `nlmsghdr` starts with the length, the type and the flags.
+    while let Some([a, b, c, d, _, _, flags @ ..]) = messages.get_mut(start..).and_then(<[u8]>::first_chunk_mut::<8>) {
+        if index > 1 {
+            *flags = (u16::from_ne_bytes(*flags) & !(NLM_F_ACK as u16)).to_ne_bytes();
+        }
+        start += (u32::from_ne_bytes([*a, *b, *c, *d]) as usize).next_multiple_of(4);
+        index += 1;
+    }
 }
 
 /// Commits a transaction. Blocks while another program commits one.

@@ -9,6 +9,8 @@ use lab::{Family, Lab, Namespace, ask, assert_refused, assert_reset, assert_sile
 use socket2::SockRef;
 
 use super::*;
+use crate::netlink::expression::Rule;
+use crate::netlink::nftables::transaction;
 
 /// Lists everything that `apply` changes. The kernel adds the routes of `eth0` in its own time.
 const STATE: &str = "nft list ruleset; ip -4 rule; ip -6 rule; ip route show table all | grep -v eth0";
@@ -300,4 +302,19 @@ fn the_node_refuses_to_forward_to_a_probe_port() {
         node.run(|| guard_probe_ports(&[])).unwrap();
         assert_eq!(node.shell("nft list tables"), "table inet wire\n");
     });
+}
+
+#[test]
+#[ignore = "needs root, ip and nft"]
+fn a_long_transaction_succeeds_and_an_error_at_its_end_is_reported() {
+    let pod = Namespace::new();
+    let many = PodRules { plain_tcp: Vec::from_iter(1..=500), ..strict() };
+    pod.run(|| apply(&many, &lab::node_rules(), true)).unwrap();
+    let failing = transaction(rules::TABLE, |batch| {
+        batch.flush_rules();
+        (0..500).for_each(|_| batch.add_rule(rules::CAPTURE, Rule::new().accept()));
+        batch.add_rule(c"missing", Rule::new().accept());
+    });
+    assert_eq!(pod.run(|| commit(&failing)).unwrap_err().kind(), ErrorKind::NotFound);
+    assert!(pod.shell("nft list ruleset").contains("tcp dport 500 accept"));
 }
