@@ -161,6 +161,8 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Large window of a tunnel stream", size, "tunnel/src/window.rs", "LARGE_WINDOW"),
     ("Round-trip time of a distant peer", time, "tunnel/src/peers/distant.rs", "DISTANT"),
     ("Tunnel connections with large windows", count, "tunnel/src/peers/distant.rs", "MAX_LARGE_LINKS"),
+    ("Capture of a permissive pod without renewal", time, "ambient/src/network/rules.rs", "LIFETIME"),
+    ("Waiting connections of an enrolled pod", count, "ambient/src/network/sockets.rs", "BACKLOG"),
     ("Streams on such a connection", count, "tunnel/src/window.rs", "LARGE_STREAMS"),
     ("Waiting for an unknown pod", time, "dataplane/src/proxy/policy/authorization.rs", "UNKNOWN_POD_GRACE"),
     ("Join connections from one address", count, "identity/src/join/server.rs", "MAX_CONNECTIONS_EACH"),

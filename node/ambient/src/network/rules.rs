@@ -2,6 +2,7 @@
 
 use std::ffi::CStr;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -26,8 +27,8 @@ const REFUSE: &CStr = c"refuse";
 /// Holds both address families while a permissive pod captures.
 const ALIVE: Set = Set::expiring_families(c"alive", 1);
 
-/// How long a permissive pod captures without a renewal, in milliseconds.
-const LIFETIME_MS: u64 = 10_000;
+/// How long a permissive pod captures without a renewal.
+const LIFETIME: Duration = Duration::from_secs(10);
 
 /// The prefix length that matches a single address of either family.
 const HOST: u8 = 128;
@@ -113,7 +114,7 @@ pub fn remove() -> Vec<u8> {
 fn fill_alive(batch: &mut Batch, alive: bool) {
     batch.flush_set(&ALIVE);
     if alive {
-        batch.add_families(&ALIVE, LISTENERS.map(|listener| listener.ip()), LIFETIME_MS);
+        batch.add_families(&ALIVE, LISTENERS.map(|listener| listener.ip()), LIFETIME.as_millis() as u64);
     }
 }
 
