@@ -17,6 +17,7 @@ use prometheus_client::registry::Registry;
 
 use super::mesh_metrics::account_of;
 use super::metrics::{Bounded, Labels, OK, OTHER};
+use crate::proxy::reason::DENIED_BY_PEER;
 
 /// The most label sets of each counter. Further ones are counted as `other`.
 const MAX_SERIES: usize = 2_000;
@@ -179,7 +180,7 @@ impl WorkloadMetrics {
         reason: &'static str,
     ) -> WorkloadConnection {
         let (source, destination) = (workload_name(table, ends.0), workload_name(table, ends.1));
-        if Denial::named(reason).is_some() {
+        if reason == DENIED_BY_PEER || Denial::named(reason).is_some() {
             self.denials.get(&DenialLabels { source: source.clone(), destination: destination.clone(), reason }).inc();
         }
         if reason == OK
