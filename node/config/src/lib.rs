@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
-use meshgate_core::compile::{AddressMode, Settings};
+use meshgate_core::compile::{AddressMode, AmbientMode, Settings};
 use meshgate_core::sanitize::Cidr;
 use serde::{Deserialize, Serialize};
 
@@ -223,6 +223,13 @@ pub struct Kubernetes {
     /// Serves routes whose parent is a Service. `false` leaves those routes to another mesh.
     #[serde(default = "our_mesh")]
     pub mesh: bool,
+    /// Lets the label `meshgate.dev/mesh` enroll pods in the ambient mesh. Only reconcilers use it.
+    #[serde(default)]
+    pub ambient: bool,
+    /// Enrolls pods even if the cluster has policies that only its pod network enforces, such as CiliumNetworkPolicies.
+    /// Those do not apply between enrolled pods.
+    #[serde(default)]
+    pub accept_bypassed_policies: bool,
 }
 
 /// The ports that a peer listens on, apart from those of Gateways.
@@ -374,7 +381,12 @@ impl Config {
             None => AddressMode::Loopback,
         };
         let mesh = self.kubernetes.as_ref().is_none_or(|kubernetes| kubernetes.mesh);
-        Ok(Settings { addresses, mesh, http3: self.http3, ..Settings::default() })
+        let ambient = match &self.kubernetes {
+            Some(kubernetes) if kubernetes.ambient => AmbientMode::Enabled,
+            Some(_) => AmbientMode::Disabled,
+            None => AmbientMode::WhenLabeled,
+        };
+        Ok(Settings { addresses, mesh, ambient, http3: self.http3, ..Settings::default() })
     }
 
     /// A socket address on the base address.

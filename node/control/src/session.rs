@@ -1,6 +1,7 @@
 //! The leader's main loop for one term: reads the whole source, compiles and commits it, then follows its changes.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
@@ -46,15 +47,21 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     desk.store.begin(term.epoch, term.since_ms);
     let mut source = config.source.open()?;
     *desk.waker.lock() = Some(source.wake());
-    catch_up(config, term);
+    catch_up(config, term, CATCH_UP);
     let mut trouble = LastReadError::default();
     let Some(mut batch) = first(config, term, &desk.store, source.as_mut(), &mut trouble, drain) else {
         source.leave(Batch::default());
         return Ok(());
     };
+    if source.bypassed_policies().is_some() {
+        catch_up(config, term, CATCH_UP_FOR_ENROLLMENT);
+    }
     let held = config.replica.held();
     let rev = first_rev(held.0, config.replica.newest(), desk.last_rev);
     let allocations = merge_allocations(held_allocations(&held.1), source.allocations());
+    let mut compiler = Compiler::new(config.settings.clone(), allocations);
+    let enrolled = held.1.iter().filter(|(key, _)| key.kind == Kind::NamespaceMesh);
+    compiler.resume_enrollment(enrolled.map(|(key, _)| Arc::clone(&key.name)));
     let kept = LastGood::from_first_read(&mut batch, &held.1);
     let older_until = was_for_older_peers(&held.1).then(|| Instant::now() + DISCOVERY_TIME);
     let publisher = Publisher::new(&config.mesh_id, signer.as_ref(), SnapshotId { epoch: term.epoch, rev }, held);
@@ -63,7 +70,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         term,
         store: &desk.store,
         publisher,
-        compiler: Compiler::new(config.settings.clone(), allocations),
+        compiler,
         private_keys: PrivateKeys::default(),
         first: true,
         last_good: kept,
@@ -149,13 +156,16 @@ impl ReplicaProgress {
 /// How long a new leader waits for its own replica to have what others announce.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
+/// How much longer it waits if only that state says which namespaces stay enrolled in the ambient mesh.
+const CATCH_UP_FOR_ENROLLMENT: Duration = Duration::from_secs(30);
+
 /// Poll interval during that wait.
 const CATCH_UP_POLL: Duration = Duration::from_millis(5);
 
 /// Waits until the local replica has the newest head that live peers announce, because address allocations and
 /// generations continue from it. The wait is bounded, because announcements are unverified and may be false.
-fn catch_up(config: &ReconcileConfig, term: &Term) {
-    let give_up = Instant::now() + CATCH_UP;
+fn catch_up(config: &ReconcileConfig, term: &Term, within: Duration) {
+    let give_up = Instant::now() + within;
     while config.replica.head() < config.replica.newest() && term.holds() && Instant::now() < give_up {
         std::thread::sleep(CATCH_UP_POLL);
     }
@@ -201,7 +211,7 @@ impl LeaderSession<'_> {
             let batch = if !asked.is_empty() || read_last.elapsed() >= RESCAN_INTERVAL {
                 read_last = read_at;
                 source.read(!asked.is_empty())
-            } else if changed || self.update_older_peers() {
+            } else if changed || self.update_surroundings(source) {
                 source.read_changes()
             } else {
                 continue;
@@ -237,8 +247,8 @@ impl LeaderSession<'_> {
         self.trouble.0.clear();
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
         let freed = self.last_good.release(&refused, &mut changes);
-        let other_peers = self.update_older_peers();
-        let quiet = changes.is_empty() && keys.is_empty() && freed.is_empty() && !self.first && !other_peers;
+        let is_outdated = self.update_surroundings(source);
+        let quiet = changes.is_empty() && keys.is_empty() && freed.is_empty() && !self.first && !is_outdated;
         let (gone, appeared): (Vec<_>, Vec<_>) = changes.iter().partition(|(_, object)| object.is_none());
         let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
         let (gone, appeared) = (name(gone), name(appeared));
@@ -292,6 +302,12 @@ impl LeaderSession<'_> {
             (self.older_until.is_some_and(|until| Instant::now() < until), "the previous leader published this format"),
         ];
         reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
+    }
+
+    /// Tells the compiler what it needs besides the objects. Returns whether that requires a new pass.
+    fn update_surroundings(&mut self, source: &dyn Source) -> bool {
+        let other_policies = self.compiler.set_bypassed_policies(source.bypassed_policies());
+        self.update_older_peers() || other_policies
     }
 
     /// Tells the compiler whether there are older peers. Returns whether that requires a new pass.

@@ -60,6 +60,11 @@ pub trait Source: Send {
         Allocations::new()
     }
 
+    /// The policies of the pod network that the ambient mesh would bypass, as a clause for findings.
+    fn bypassed_policies(&self) -> Option<String> {
+        None
+    }
+
     /// Adds file locations to findings, if the source has files.
     fn locate(&self, findings: &mut [Finding]);
 

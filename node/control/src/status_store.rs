@@ -250,6 +250,12 @@ impl StatusReader {
         self.read(|pages| pages.compiled.get(object).cloned())
     }
 
+    /// The compiler's findings that have one of these codes.
+    pub fn compiled_with(&self, codes: &[&str]) -> Vec<Finding> {
+        let is_wanted = |finding: &&Finding| codes.contains(&finding.code);
+        self.read(|pages| pages.compiled.values().flatten().filter(is_wanted).cloned().collect())
+    }
+
     /// The conditions of an object.
     pub fn status(&self, object: &ObjectRef) -> Option<Arc<ObjectStatus>> {
         self.read(|pages| pages.statuses.get(object).cloned())

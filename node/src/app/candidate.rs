@@ -46,7 +46,7 @@ pub(super) async fn join_election(
         let requests = api_server::client::requests(kubernetes).await?;
         let Kubernetes { namespace, .. } = kubernetes.clone();
         let watches = api_server::client::watches(kubernetes).await?;
-        let (source, reading) = api_server::start(requests.clone(), watches, kubernetes.mesh, drain.clone());
+        let (source, reading) = api_server::start_with(requests.clone(), watches, kubernetes.into(), drain.clone());
         tasks.spawn_ok("API server", reading);
         let own = node.clone();
         let is_next = Box::new(move || views::next_leader(&members.borrow()).is_none_or(|next| next == own));
@@ -108,6 +108,9 @@ pub(super) async fn start_writers(
         told,
     };
     tasks.spawn_ok("Services of Gateways", services.run(drain.clone()));
+    if kubernetes.ambient {
+        tasks.spawn_ok("events", api_server::events::run(client.clone(), leader.clone(), drain.clone()));
+    }
     let writer = StatusWriter { client, view: source.view(), leader, addresses, controller };
     tasks.spawn_ok("statuses", writer.run(peers, drain.clone()));
     Ok(())

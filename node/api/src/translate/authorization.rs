@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::check::{Checker, quote};
 use super::gateway::selector;
 use super::matches::METHODS;
+use super::mesh_annotations::{is_audited, unless_audited};
 use super::network_policy::reject_unknown_fields;
 use super::{code, decode, pattern};
 use crate::types::{
@@ -26,6 +27,7 @@ const ALL: &str = "*";
 
 pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     let own = check.object.as_ref().map(|object| Arc::clone(&object.namespace)).unwrap_or_default();
+    let audit = is_audited(&value, check);
     let read = decode::<types::AuthorizationPolicy>(value, check);
     let mut policy = match read {
         Some(object) => declared(&own, object.spec, check),
@@ -35,10 +37,13 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
             audit: false,
         },
     };
+    policy.audit = audit;
     let broken = std::mem::take(&mut check.refused).then(|| {
         policy.rules.clear();
         let why = check.errors();
-        check.error(code::DENIES, "", "cannot be enforced as written, so it allows no traffic to its targets");
+        let when = unless_audited(audit);
+        let message = format!("cannot be enforced as written, so it allows no traffic to its targets{when}");
+        check.error(code::DENIES, "", message);
         why
     });
     AuthorizationPolicy { policy, broken }

@@ -21,6 +21,7 @@ mod ingress;
 mod keypair;
 mod listener_set;
 mod matches;
+mod mesh_annotations;
 mod meta;
 mod mirror;
 mod network;
@@ -249,7 +250,7 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
         }
         ObjectKind::GatewayParameters => Spec::GatewayParameters(parameters::parameters(decode(value, check)?, check)),
         ObjectKind::Mesh => Spec::Mesh(gateway::class(decode(value, check)?, check)),
-        ObjectKind::Pod => Spec::Pod(pod::pod(decode(value, check)?, check)),
+        ObjectKind::Pod => Spec::Pod(pod::pod(value, check)?),
         ObjectKind::NetworkPolicy => Spec::NetworkPolicy(network_policy::policy(value, check)),
         ObjectKind::AuthorizationPolicy => Spec::AuthorizationPolicy(authorization::policy(value, check)),
         ObjectKind::ExperimentalListenerSet => return None,

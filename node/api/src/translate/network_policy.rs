@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::check::{Checker, quote};
 use super::gateway::selector;
+use super::mesh_annotations::{is_audited, unless_audited};
 use super::{code, decode, spelling};
 
 /// The fields of NetworkPolicy and AuthorizationPolicy, for suggestions.
@@ -95,6 +96,7 @@ pub(super) fn reject_unknown_fields(at: &str, rest: &UnknownFields, check: &mut 
 }
 
 pub(super) fn policy(value: Value, check: &mut Checker) -> NetworkPolicy {
+    let audit = is_audited(&value, check);
     let read = decode::<Object>(value, check).and_then(|object| object.spec);
     let mut policy = match read {
         Some(spec) => declared(spec, check),
@@ -102,13 +104,12 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> NetworkPolicy {
     };
     if std::mem::take(&mut check.refused) {
         policy.ingress.iter_mut().chain(&mut policy.egress).for_each(Vec::clear);
-        check.error(
-            code::DENIES,
-            "",
-            "cannot be enforced as written, so it allows no traffic for the pods that it selects",
-        );
+        let when = unless_audited(audit);
+        let message =
+            format!("cannot be enforced as written, so it allows no traffic for the pods that it selects{when}");
+        check.error(code::DENIES, "", message);
     }
-    policy
+    NetworkPolicy { audit, ..policy }
 }
 
 fn declared(spec: Spec, check: &mut Checker) -> NetworkPolicy {

@@ -1,16 +1,18 @@
-//! Translates a Pod's identity, addresses and named ports.
+//! Translates a Pod's identity, addresses and ports.
 
 use meshgate_core::intent::Pod;
 use meshgate_core::snapshot::{NamedPort, Transport};
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::check::Checker;
 use super::network::addresses;
+use super::{decode, mesh_annotations};
 
 /// The fields of a Pod that meshgate reads.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct PodObject {
+struct PodObject {
     spec: Option<PodSpec>,
     status: Option<PodStatus>,
 }
@@ -21,14 +23,38 @@ struct PodSpec {
     node_name: Option<String>,
     service_account_name: Option<String>,
     host_network: Option<bool>,
+    runtime_class_name: Option<String>,
     init_containers: Option<Vec<Container>>,
     containers: Option<Vec<Container>>,
 }
 
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 struct Container {
     ports: Option<Vec<ContainerPort>>,
+    // These are untyped, so that a mistake in a probe does not reject the pod.
+    liveness_probe: Value,
+    readiness_probe: Value,
+    startup_probe: Value,
+    lifecycle: Value,
+}
+
+impl Container {
+    /// The ports of the pod to which the kubelet connects.
+    fn probe_ports(&self) -> impl Iterator<Item = u16> {
+        let (start, stop) = (&self.lifecycle["postStart"], &self.lifecycle["preStop"]);
+        let handlers = [&self.liveness_probe, &self.readiness_probe, &self.startup_probe, start, stop];
+        let actions = handlers.into_iter().flat_map(|it| [&it["httpGet"], &it["tcpSocket"], &it["grpc"]]);
+        let to_pod = actions.filter(|action| action["host"].as_str().is_none_or(str::is_empty));
+        to_pod.filter_map(|action| self.resolve(&action["port"])).filter(|port| *port > 0)
+    }
+
+    /// The number of a port. Like the kubelet, this looks for a name only among the container's own ports.
+    fn resolve(&self, port: &Value) -> Option<u16> {
+        let Some(name) = port.as_str() else { return u16::try_from(port.as_u64()?).ok() };
+        let named = self.ports.iter().flatten().find(|port| port.name.as_deref() == Some(name));
+        named.map(|port| port.container_port).or_else(|| name.parse().ok())
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -54,19 +80,27 @@ struct PodIp {
     ip: String,
 }
 
-pub(super) fn pod(pod: PodObject, check: &mut Checker) -> Pod {
+pub(super) fn pod(value: Value, check: &mut Checker) -> Option<Pod> {
+    let plain_ports = mesh_annotations::plain_ports(&value, check);
+    let pod: PodObject = decode(value, check)?;
     let (spec, status) = (pod.spec.unwrap_or_default(), pod.status.unwrap_or_default());
-    let containers = spec.containers.into_iter().chain(spec.init_containers).flatten();
-    let ports = containers.filter_map(|container| container.ports).flatten().filter_map(named).collect();
+    let containers: Vec<Container> = spec.containers.into_iter().chain(spec.init_containers).flatten().collect();
+    let mut probe_ports: Vec<u16> = containers.iter().flat_map(Container::probe_ports).collect();
+    probe_ports.sort_unstable();
+    probe_ports.dedup();
+    let ports = containers.into_iter().filter_map(|container| container.ports).flatten().filter_map(named).collect();
     let all = status.pod_ips.map(|all| all.into_iter().map(|address| address.ip).collect());
-    Pod {
+    Some(Pod {
         addresses: addresses(["status.podIP", "status.podIPs"], status.pod_ip, all, check),
         node: spec.node_name.unwrap_or_default(),
         service_account: spec.service_account_name.filter(|name| !name.is_empty()).unwrap_or_else(|| "default".into()),
         host_network: spec.host_network.unwrap_or(false),
         ended: matches!(status.phase.as_deref(), Some("Succeeded" | "Failed")),
         ports,
-    }
+        runtime_class: spec.runtime_class_name,
+        plain_ports,
+        probe_ports,
+    })
 }
 
 fn named(port: ContainerPort) -> Option<NamedPort> {

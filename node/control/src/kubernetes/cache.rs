@@ -65,6 +65,8 @@ pub(super) struct CacheState {
     collected: Arc<Vec<Finding>>,
     pub(super) references: References,
     mesh: bool,
+    /// Whether the ambient mesh is enabled, for which pods are always watched.
+    ambient: bool,
     /// The objects that make it necessary to watch pods.
     meshing: BTreeSet<ObjectRef>,
     held_since: Option<Instant>,
@@ -96,6 +98,7 @@ impl Cache {
     pub(super) fn new(kinds: Vec<ObjectKind>, mesh: bool) -> Self {
         let state = CacheState {
             mesh,
+            ambient: false,
             session: 0,
             kinds: HashMap::new(),
             entries: HashMap::new(),
@@ -137,7 +140,7 @@ impl Cache {
     }
 
     fn notify_meshed(&self, state: &CacheState) {
-        let now = !state.meshing.is_empty();
+        let now = state.needs_pods();
         self.meshed.send_if_modified(|told| std::mem::replace(told, now) != now);
     }
 
@@ -217,7 +220,7 @@ impl Cache {
         let mut state = self.lock();
         loop {
             let complete = |kind| state.kinds.get(kind).is_some_and(|progress| progress.round >= round);
-            let matters = |kind: &&ObjectKind| !state.meshing.is_empty() || !is_meshed(**kind);
+            let matters = |kind: &&ObjectKind| state.needs_pods() || !is_meshed(**kind);
             if self.kinds.iter().filter(matters).all(complete) && state.references.is_complete() {
                 state.view.complete();
                 return Ok(true);

@@ -17,7 +17,7 @@ pub(super) enum WatchPolicy {
     Own,
     /// Watches only the objects that others refer to, each by name.
     Referenced,
-    /// Watches only while some object needs pod data
+    /// Watches only for the ambient mesh or while some object needs pod data
     /// ([`concerns_pods`](meshgate_core::intent::Object::concerns_pods)), and caches nothing more.
     Meshed,
 }

@@ -8,6 +8,8 @@ pub mod bootstrap;
 mod cache;
 pub mod client;
 pub mod daemonset;
+pub mod events;
+mod foreign_policies;
 mod index;
 mod kinds;
 pub mod lease;
@@ -22,6 +24,6 @@ mod view;
 mod watch_request;
 mod watermarks;
 
-pub use reader::start;
+pub use reader::{WatchOptions, start, start_with};
 pub use source::{KubeSource, OpenedSource};
 pub use view::{MANAGED_BY, ObjectsView, ObservedObject};

@@ -9,7 +9,7 @@ use kube::Resource;
 use kube::core::{ApiResource, DynamicResourceScope, PartialObjectMeta};
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 use serde::{Deserialize, Deserializer};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::view::MANAGED_BY;
 
@@ -21,12 +21,25 @@ const LAST_TRIGGER: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 
 /// The pod fields to keep. The others make up most of a pod's size.
 const OF_POD: [(&str, &[&str]); 2] = [
-    ("spec", &["nodeName", "serviceAccountName", "hostNetwork", CONTAINERS[0], CONTAINERS[1]]),
+    ("spec", &["nodeName", "serviceAccountName", "hostNetwork", "runtimeClassName", CONTAINERS[0], CONTAINERS[1]]),
     ("status", &["phase", "podIP", "podIPs"]),
 ];
 
-/// A pod's container lists, of which only the named ports are kept.
+/// A pod's container lists, of which only the named ports and the targets of probes are kept.
 const CONTAINERS: [&str; 2] = ["containers", "initContainers"];
+
+/// The fields on the way from a container to the port of a probe or lifecycle hook.
+const TO_PROBE_PORTS: [&str; 9] = [
+    "livenessProbe",
+    "readinessProbe",
+    "startupProbe",
+    "lifecycle",
+    "postStart",
+    "preStop",
+    "httpGet",
+    "tcpSocket",
+    "grpc",
+];
 
 /// An object without the fields that meshgate does not need.
 #[derive(Clone, Debug)]
@@ -56,7 +69,7 @@ impl Raw {
                 let fields = value.get_mut(part).and_then(Value::as_object_mut);
                 fields.into_iter().for_each(|fields| fields.retain(|name, _| kept.contains(&name.as_str())));
             }
-            value.get_mut("spec").and_then(Value::as_object_mut).into_iter().for_each(name_ports);
+            value.get_mut("spec").and_then(Value::as_object_mut).into_iter().for_each(keep_ports);
         }
         Raw { meta, value }
     }
@@ -96,20 +109,35 @@ impl Raw {
     }
 }
 
-/// Reduces a pod's containers to their named ports.
-fn name_ports(spec: &mut Map<String, Value>) {
+/// Reduces a pod's containers to their named ports and the targets of their probes.
+fn keep_ports(spec: &mut Map<String, Value>) {
     for list in CONTAINERS {
         let Some(containers) = spec.get_mut(list).and_then(Value::as_array_mut) else { continue };
         for container in containers.iter_mut() {
             let ports = container.get_mut("ports").and_then(Value::as_array_mut).map(std::mem::take);
             let named: Vec<Value> = ports.into_iter().flatten().filter(|port| port.get("name").is_some()).collect();
-            *container = if named.is_empty() { Value::Null } else { json!({"ports": named}) };
+            let mut kept = probe_targets(container.take());
+            kept.extend((!named.is_empty()).then(|| ("ports".to_owned(), Value::Array(named))));
+            *container = if kept.is_empty() { Value::Null } else { Value::Object(kept) };
         }
         containers.retain(|container| !container.is_null());
         if containers.is_empty() {
             spec.remove(list);
         }
     }
+}
+
+/// Reduces a container, or a part of it, to the ports and hosts of its probes.
+fn probe_targets(part: Value) -> Map<String, Value> {
+    let Value::Object(fields) = part else { return Map::new() };
+    let kept = fields.into_iter().filter_map(|(name, value)| {
+        if matches!(name.as_str(), "port" | "host") {
+            return Some((name, value));
+        }
+        let below = TO_PROBE_PORTS.contains(&name.as_str()).then(|| probe_targets(value))?;
+        (!below.is_empty()).then_some((name, Value::Object(below)))
+    });
+    kept.collect()
 }
 
 impl<'de> Deserialize<'de> for Raw {
@@ -155,6 +183,8 @@ impl Resource for Raw {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn service(version: &str, status: &str, port: u16) -> Raw {
@@ -201,6 +231,26 @@ mod tests {
         assert_eq!(value["status"], json!({"phase": "Running", "podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}]}));
         assert_eq!(digest, essence(pod("10.0.0.1", true)).1);
         assert_ne!(digest, essence(pod("10.0.0.2", true)).1);
+    }
+
+    #[test]
+    fn of_a_pod_everything_for_its_enrollment_is_kept() {
+        let metadata = json!({"name": "cart-1", "annotations": {"meshgate.dev/plain-ports": "9090"}});
+        let container = json!({
+            "name": "c", "env": [{"name": "port"}],
+            "livenessProbe": {"httpGet": {"path": "/", "port": "web"}, "periodSeconds": 5},
+            "readinessProbe": {"exec": {"command": ["true"]}},
+            "lifecycle": {"preStop": {"httpGet": {"host": "other", "port": 81}}},
+        });
+        let sidecar = json!({"startupProbe": {"grpc": {"port": 82}}});
+        let spec = json!({"containers": [container], "initContainers": [sidecar], "runtimeClassName": "gvisor"});
+        let raw = Raw::new(json!({"metadata": metadata, "spec": spec}));
+        let kept = json!({
+            "livenessProbe": {"httpGet": {"port": "web"}},
+            "lifecycle": {"preStop": {"httpGet": {"host": "other", "port": 81}}},
+        });
+        let spec = json!({"containers": [kept], "initContainers": [sidecar], "runtimeClassName": "gvisor"});
+        assert_eq!(raw.value, json!({"metadata": metadata, "spec": spec}));
     }
 
     #[test]

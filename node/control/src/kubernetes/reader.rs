@@ -19,6 +19,7 @@ use kube::core::{ApiResource, PartialObjectMeta};
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client, Resource};
 use meshgate_api::{Translated, translate};
+use meshgate_config::Kubernetes;
 use meshgate_core::intent::{ObjectKind, ObjectRef, Severity};
 use meshgate_runtime::drain::{Drain, Phase};
 use serde::de::DeserializeOwned;
@@ -28,6 +29,7 @@ use tracing::{debug, info};
 
 use super::cache::{Cache, CacheState};
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
+use super::foreign_policies::{self, ForeignPolicies};
 use super::kinds::{KINDS, WatchPolicy, WatchedKind};
 use super::nodes;
 use super::raw::Raw;
@@ -56,33 +58,80 @@ const WORKS_AFTER: Duration = Duration::from_secs(8);
 /// Events to process before yielding to other tasks.
 const YIELD_EVERY: usize = 32;
 
-/// Creates the Kubernetes source. Mesh routes are handled only if `mesh` is set. The returned future runs the watches
-/// while the source is open, and ends when the process drains.
+/// The features for which objects are read.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WatchOptions {
+    /// Routes with a Service parent are handled.
+    pub mesh: bool,
+    /// The ambient mesh is enabled, so pods are always watched.
+    pub ambient: bool,
+    /// Look for policies of the pod network that the ambient mesh would bypass.
+    pub foreign_policies: bool,
+}
+
+impl From<&Kubernetes> for WatchOptions {
+    fn from(config: &Kubernetes) -> Self {
+        let foreign_policies = config.ambient && !config.accept_bypassed_policies;
+        WatchOptions { mesh: config.mesh, ambient: config.ambient, foreign_policies }
+    }
+}
+
+/// Like [`start_with`], without the ambient mesh. Mesh routes are handled only if `mesh` is set.
 pub fn start(
     requests: Client,
     watches: Client,
     mesh: bool,
     drain: Drain,
 ) -> (KubeSource, impl Future<Output = ()> + Send) {
-    let cache = Arc::new(Cache::new(KINDS.iter().map(|watched| watched.kind).collect(), mesh));
-    let (names, nodes) = watch::channel(None);
-    let source = KubeSource { cache: Arc::clone(&cache), requests: requests.clone(), nodes, next: Arc::default() };
-    (source, run(cache, names, requests, watches, drain))
+    start_with(requests, watches, WatchOptions { mesh, ..WatchOptions::default() }, drain)
 }
 
-async fn run(cache: Arc<Cache>, nodes: watch::Sender<Nodes>, requests: Client, watches: Client, drain: Drain) {
+/// Creates the Kubernetes source. The returned future runs the watches while the source is open, and ends when the
+/// process drains.
+pub fn start_with(
+    requests: Client,
+    watches: Client,
+    options: WatchOptions,
+    drain: Drain,
+) -> (KubeSource, impl Future<Output = ()> + Send) {
+    let cache = Cache::new(KINDS.iter().map(|watched| watched.kind).collect(), options.mesh);
+    let cache = Arc::new(cache.with_ambient(options.ambient));
+    let (names, nodes) = watch::channel(None);
+    let (found, foreign_policies) = watch::channel(ForeignPolicies::Absent);
+    let found = options.foreign_policies.then_some(found);
+    let source = KubeSource {
+        cache: Arc::clone(&cache),
+        requests: requests.clone(),
+        nodes,
+        foreign_policies,
+        next: Arc::default(),
+    };
+    (source, run(cache, names, found, requests, watches, drain))
+}
+
+async fn run(
+    cache: Arc<Cache>,
+    nodes: watch::Sender<Nodes>,
+    policies: Option<watch::Sender<ForeignPolicies>>,
+    requests: Client,
+    watches: Client,
+    drain: Drain,
+) {
     let mut wanted = cache.wanted();
     loop {
         let now = *wanted.borrow_and_update();
         let reader = Reader { cache: &cache, session: now.session, requests: &requests, watches: &watches };
         // Nodes are not watched between sessions.
         nodes.send_replace(None);
+        if let Some(policies) = &policies {
+            policies.send_replace(ForeignPolicies::Unchecked);
+        }
         let over = async {
             // The sender lives as long as the cache.
             while wanted.changed().await.is_ok() && wanted.borrow().session == now.session {}
         };
         tokio::select! {
-            () = reader.run(cache.wanted(), &nodes), if now.session != 0 => {}
+            () = reader.run(cache.wanted(), &nodes, policies.as_ref()), if now.session != 0 => {}
             () = over => {}
             () = drain.reached(Phase::Draining) => return,
         }
@@ -109,9 +158,15 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     /// Never ends by itself.
-    async fn run(&self, wanted: watch::Receiver<WatchRequest>, nodes: &watch::Sender<Nodes>) {
+    async fn run(
+        &self,
+        wanted: watch::Receiver<WatchRequest>,
+        nodes: &watch::Sender<Nodes>,
+        policies: Option<&watch::Sender<ForeignPolicies>>,
+    ) {
         let kinds = join_all(KINDS.iter().map(|watched| self.read_wanted(watched, wanted.clone())));
-        tokio::join!(kinds, self.fetch(), self.follow_nodes(wanted, nodes));
+        let policies = join_all(policies.map(|found| foreign_policies::follow(self.requests, found)));
+        tokio::join!(kinds, self.fetch(), self.follow_nodes(wanted, nodes), policies);
     }
 
     /// Nodes are few, so they are relisted in every round instead of being verified.

@@ -15,6 +15,7 @@ use tracing::info;
 
 use super::addresses;
 use super::cache::Cache;
+use super::foreign_policies::ForeignPolicies;
 use super::kinds::KINDS;
 use super::reader::explain;
 use super::view::ObjectsView;
@@ -45,6 +46,7 @@ pub struct KubeSource {
     pub(super) cache: Arc<Cache>,
     pub(super) requests: Client,
     pub(super) nodes: watch::Receiver<Nodes>,
+    pub(super) foreign_policies: watch::Receiver<ForeignPolicies>,
     /// Watches that are running for a future term: started by the standby, or left over from the last term.
     pub(super) next: NextSource,
 }
@@ -106,7 +108,8 @@ impl KubeSource {
     fn begin(&self) -> OpenedSource {
         let (wanted, cache, next) = (self.cache.begin(), Arc::clone(&self.cache), Arc::downgrade(&self.next));
         let now = Instant::now();
-        OpenedSource { cache, wanted, opened: now, followed: now, after: String::new(), read: Batch::default(), next }
+        let (after, read, foreign_policies) = (String::new(), Batch::default(), self.foreign_policies.clone());
+        OpenedSource { cache, wanted, opened: now, followed: now, after, read, foreign_policies, next }
     }
 
     /// Starts the watches on the standby.
@@ -170,6 +173,7 @@ pub struct OpenedSource {
     after: String,
     /// The objects that earlier terms already took from the cache.
     read: Batch,
+    foreign_policies: watch::Receiver<ForeignPolicies>,
     next: Weak<Mutex<Option<OpenedSource>>>,
 }
 
@@ -190,6 +194,10 @@ impl Source for OpenedSource {
     fn first(&mut self, within: Duration) -> anyhow::Result<Option<Batch>> {
         let complete = self.cache.wait_complete(self.wanted.round, within, ERROR_GRACE);
         if !complete.map_err(|trouble| anyhow!(trouble))? {
+            return Ok(None);
+        }
+        if *self.foreign_policies.borrow() == ForeignPolicies::Unchecked {
+            std::thread::sleep(within.min(QUIET));
             return Ok(None);
         }
         if !self.after.is_empty() {
@@ -240,6 +248,16 @@ impl Source for OpenedSource {
 
     fn allocations(&self) -> Allocations {
         addresses::allocations(&self.cache.view())
+    }
+
+    fn bypassed_policies(&self) -> Option<String> {
+        let found = self.foreign_policies.borrow().clone();
+        match found {
+            ForeignPolicies::Absent => None,
+            ForeignPolicies::Present(policies) => Some(policies),
+            // The watches have stopped, because the term is ending.
+            ForeignPolicies::Unchecked => Some("the cluster may have policies of its pod network".to_owned()),
+        }
     }
 
     /// Keeps the watches running until another process is known to be the leader. A lapsed lease may be reacquired at

@@ -25,7 +25,8 @@ impl Drop for Watching {
 pub async fn watching(config: &Kubernetes) -> Watching {
     let (control, drain) = drain::channel();
     let requests = client::requests(config).await.unwrap();
-    let (source, reading) = kubernetes::start(requests, client::watches(config).await.unwrap(), config.mesh, drain);
+    let (source, reading) =
+        kubernetes::start_with(requests, client::watches(config).await.unwrap(), config.into(), drain);
     Watching { source, _drain: control, task: tokio::spawn(reading) }
 }
 

@@ -65,6 +65,19 @@ pub struct Settings {
     pub mesh: bool,
     /// Whether each HTTPS listener also binds its port number on UDP, for HTTP/3.
     pub http3: bool,
+    /// Whether labels enroll pods in the ambient mesh.
+    pub ambient: AmbientMode,
+}
+
+/// Whether the label [`MeshMode::LABEL`](crate::snapshot::MeshMode::LABEL) enrolls pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AmbientMode {
+    /// It has no effect.
+    Disabled,
+    /// It does. Pods, namespaces and NetworkPolicies are published from the time that any object has the label.
+    WhenLabeled,
+    /// It does. Pods, namespaces and NetworkPolicies are always published.
+    Enabled,
 }
 
 /// The `controllerName` of meshgate's GatewayClasses.
@@ -86,6 +99,7 @@ impl Default for Settings {
             sealing_key: None,
             mesh: true,
             http3: false,
+            ambient: AmbientMode::WhenLabeled,
         }
     }
 }

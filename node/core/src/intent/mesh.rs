@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::{Object, ObjectKind, ParentRef, Spec};
-use crate::snapshot::NamedPort;
+use crate::snapshot::{NamedPort, Transport};
 
 impl ParentRef {
     /// Returns whether the parent is a Service. The route then applies to the Service's clients in the cluster
@@ -43,4 +43,10 @@ pub struct Pod {
     pub ended: bool,
     /// The named ports of its containers.
     pub ports: Vec<NamedPort>,
+    /// `spec.runtimeClassName`.
+    pub runtime_class: Option<String>,
+    /// The annotation `meshgate.dev/plain-ports`; sorted.
+    pub plain_ports: Vec<(Transport, u16)>,
+    /// The TCP ports of its containers' probes and lifecycle hooks; sorted.
+    pub probe_ports: Vec<u16>,
 }

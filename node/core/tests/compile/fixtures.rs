@@ -18,7 +18,7 @@ pub fn settings() -> Settings {
         addresses: AddressMode::Loopback,
         sealing_key: None,
         mesh: true,
-        http3: false,
+        ..Settings::default()
     }
 }
 

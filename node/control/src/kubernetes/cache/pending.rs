@@ -11,6 +11,12 @@ use super::{Cache, CacheState};
 use crate::kubernetes::kinds::{KINDS, WatchPolicy, is_meshed};
 
 impl Cache {
+    /// Sets whether the ambient mesh is enabled.
+    pub(in crate::kubernetes) fn with_ambient(mut self, ambient: bool) -> Self {
+        self.state.get_mut().ambient = ambient;
+        self
+    }
+
     /// Whether exactly one change is pending.
     pub(in crate::kubernetes) fn has_one_change(&self) -> bool {
         let state = self.lock();
@@ -33,6 +39,11 @@ pub(super) fn note_change<T>(
 }
 
 impl CacheState {
+    /// Whether pods and NetworkPolicies must be watched.
+    pub(super) fn needs_pods(&self) -> bool {
+        self.ambient || !self.meshing.is_empty()
+    }
+
     /// Takes the changes since the last call.
     pub(super) fn take(&mut self) -> Batch {
         self.taken = true;
@@ -76,7 +87,7 @@ impl CacheState {
     fn may_capture(&self) -> bool {
         let read = |kind: &ObjectKind| self.kinds.get(kind).is_some_and(|progress| progress.round > 0);
         let meshed = || KINDS.iter().filter(|watched| watched.keep == WatchPolicy::Meshed);
-        self.meshing.is_empty() || meshed().all(|watched| read(&watched.kind))
+        !self.needs_pods() || meshed().all(|watched| read(&watched.kind))
     }
 
     /// Takes the changes that need not wait.

@@ -172,10 +172,28 @@ codes! {
     /// `System`, or use `caCertificateRefs`.
     POLICY_AUTHORITIES = "MG0353", Error;
     /// An AuthorizationPolicy for pods applies only to traffic through Gateways, because no Service has routes. To
-    /// check calls from other pods as well, attach an HTTPRoute or GRPCRoute to the Service that they call.
+    /// check calls from other pods as well, enroll the pods in the ambient mesh, or attach an HTTPRoute or GRPCRoute to
+    /// the Service that they call.
     POLICY_UNSEEN = "MG0354", Warning;
     /// A BackendTLSPolicy targets a Service or port name that does not exist. Create it or correct `targetRefs`.
     POLICY_TARGET_NOT_FOUND = "MG0359", Error;
+    /// The label `meshgate.dev/mesh` of a namespace or pod has an unknown value, so `strict` applies. Use `permissive`,
+    /// `strict` or `"off"`, which needs its quotes in YAML.
+    MESH_MODE_UNKNOWN = "MG0370", Error;
+    /// A label selects a pod for the ambient mesh, but the pod uses the host network or a sandboxed runtime class, so
+    /// it is not enrolled and its traffic is not protected. Label the pod `meshgate.dev/mesh: "off"` to accept that.
+    POD_NOT_ENROLLABLE = "MG0371", Error;
+    /// A namespace or pod is not enrolled, because the cluster has policies that only its pod network enforces, such as
+    /// CiliumNetworkPolicies. They would not apply between enrolled pods. Replace them with NetworkPolicies, or set
+    /// `kubernetes.acceptBypassedPolicies` on the reconcilers.
+    ENROLLMENT_BLOCKED = "MG0372", Error;
+    /// A namespace stays enrolled although the cluster now has policies that only its pod network enforces. They do not
+    /// apply between enrolled pods. Replace them with NetworkPolicies, or set `kubernetes.acceptBypassedPolicies` on
+    /// the reconcilers.
+    POLICIES_BYPASSED = "MG0373", Warning;
+    /// The label `meshgate.dev/mesh` has no effect, because the reconcilers do not have `kubernetes.ambient` set.
+    /// Install the ambient mesh, or remove the label.
+    AMBIENT_OFF = "MG0374", Warning;
     /// An Ingress names no class and there is no default IngressClass, so nothing serves it. Set `ingressClassName`, or
     /// mark a class as the default.
     NO_INGRESS_CLASS = "MG0401", Warning;

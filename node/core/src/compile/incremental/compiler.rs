@@ -3,11 +3,13 @@
 mod full;
 mod ingress_classes;
 mod ingresses;
+mod mesh;
 pub(crate) mod serving;
 mod shared;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::mesh::{MeshFeatures, OF_MESH};
 use self::shared::ClassAddresses;
 use super::children::Children;
 use super::dirty::Dirty;
@@ -22,7 +24,7 @@ use crate::compile::matching::hosts::HostSets;
 use crate::compile::matching::regexes::RegexValidator;
 use crate::compile::objects::{certificates, convert};
 use crate::compile::policy::ancestors::ServiceAncestors;
-use crate::compile::policy::authorization;
+use crate::compile::policy::enrollment::Enrollments;
 use crate::compile::route::frontends::Frontends;
 use crate::compile::route::routes::{self, RouteOutput};
 use crate::compile::route::shadowing::ShadowIndex;
@@ -57,6 +59,7 @@ pub struct Compiler {
     frontends: Frontends,
     /// The features in use that need pod information.
     mesh_features: MeshFeatures,
+    enrollments: Enrollments,
     reports: Reports,
     attached: AttachedRoutes,
     regexes: RegexValidator,
@@ -75,25 +78,6 @@ struct Delta {
     affected: BTreeSet<Key>,
 }
 
-/// The kinds that are compiled last, because their resources or statuses depend on [`MeshFeatures`].
-const OF_MESH: [ObjectKind; 4] =
-    [ObjectKind::Pod, ObjectKind::Namespace, ObjectKind::NetworkPolicy, ObjectKind::AuthorizationPolicy];
-
-/// The features in use that need information about pods, their labels and their namespaces' labels.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct MeshFeatures {
-    /// Connections to Services with routes are captured, so peers must evaluate NetworkPolicies.
-    captures: bool,
-    /// There are AuthorizationPolicies.
-    authorizes: bool,
-}
-
-impl MeshFeatures {
-    fn pods(self) -> bool {
-        self.captures || self.authorizes
-    }
-}
-
 /// A compiled route or Ingress.
 type CompiledUnit = (Option<Resource>, RouteOutput);
 
@@ -103,6 +87,7 @@ impl Compiler {
         let mut world = World::default();
         world.objects.mesh = settings.mesh;
         Compiler {
+            enrollments: Enrollments::new(settings.ambient),
             settings,
             allocations,
             class_addresses: None,
@@ -239,30 +224,7 @@ impl Compiler {
         &self.allocations
     }
 
-    /// Compiles the Service frontends that changed, and the `changed` pods, namespaces and policies. If the need for
-    /// one of these kinds has changed, all of its objects are compiled.
-    fn compile_mesh(&mut self, mut changed: BTreeSet<ObjectRef>, delta: &mut Delta) {
-        for (key, resource) in self.frontends.take_changes() {
-            self.put(delta, key, resource);
-        }
-        let authorizes = self.world.objects.of(ObjectKind::AuthorizationPolicy).next().is_some();
-        let matters = MeshFeatures { captures: !self.frontends.is_empty(), authorizes };
-        let before = std::mem::replace(&mut self.mesh_features, matters);
-        let of_pods = before.pods() != matters.pods();
-        let of_captures = before.captures != matters.captures;
-        let other = |kind: &ObjectKind| if *kind == ObjectKind::Pod { of_pods } else { of_captures };
-        for kind in OF_MESH.into_iter().filter(other) {
-            changed.extend(self.world.objects.of(kind).map(|object| object.meta.object.clone()));
-        }
-        for name in changed {
-            self.compile_alone(&name, delta);
-            if name.kind == ObjectKind::AuthorizationPolicy {
-                self.report_policy(&name);
-            }
-        }
-    }
-
-    /// Compiles an object that maps directly to a resource, or refreshes the published parts of a Secret or ConfigMap.
+    /// Compiles a Service or EndpointSlice, or refreshes the published parts of a Secret or ConfigMap.
     fn compile_alone(&mut self, name: &ObjectRef, delta: &mut Delta) {
         if matches!(name.kind, ObjectKind::Secret | ObjectKind::ConfigMap) {
             for key in certificates::keys(name) {
@@ -273,15 +235,7 @@ impl Compiler {
             }
             return;
         }
-        let kind = match name.kind {
-            ObjectKind::Service => Kind::Service,
-            ObjectKind::Pod => Kind::Workload,
-            ObjectKind::Namespace => Kind::Namespace,
-            ObjectKind::NetworkPolicy => Kind::NetworkPolicy,
-            ObjectKind::AuthorizationPolicy => Kind::AuthorizationPolicy,
-            _ => Kind::Endpoints,
-        };
-        let MeshFeatures { captures, .. } = self.mesh_features;
+        let kind = if name.kind == ObjectKind::Service { Kind::Service } else { Kind::Endpoints };
         let key = Key { kind, namespace: name.namespace.clone(), name: name.name.clone() };
         let policies = &self.world.policies;
         let spoken = |port: &ServicePort| (policies.app(&key, port), policies.of(&key, port));
@@ -289,10 +243,6 @@ impl Compiler {
         let resource = object.and_then(|object| match &object.spec {
             Spec::Service(service) => Some(convert::service(service, spoken)),
             Spec::EndpointSlice(slice) => convert::slice(&object.meta, slice),
-            Spec::Pod(pod) if self.mesh_features.pods() => convert::workload(&object.meta, pod),
-            Spec::Namespace if captures => Some(Resource::Namespace(object.meta.labels.iter().collect())),
-            Spec::NetworkPolicy(policy) if captures => Some(Resource::NetworkPolicy(policy.clone())),
-            Spec::AuthorizationPolicy(policy) => Some(Resource::AuthorizationPolicy(policy.policy.clone())),
             _ => None,
         });
         self.put(delta, key, resource);
@@ -415,18 +365,6 @@ impl Compiler {
         let (objects, refusals) = self.world.objects.into_all();
         let objects = objects.map(|object| (object.meta.object.clone(), Some(object)));
         (objects.collect(), refusals.into_iter().map(|(name, refusal)| (name, Some(refusal))).collect())
-    }
-
-    /// Records the status and findings of an AuthorizationPolicy.
-    fn report_policy(&mut self, name: &ObjectRef) {
-        let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
-        let said = object.and_then(|object| authorization::evaluate(object, !self.frontends.is_empty()));
-        let (status, finding) = said.unzip();
-        let findings: Vec<Finding> = finding.flatten().into_iter().collect();
-        self.findings.remove(name);
-        self.findings.extend((!findings.is_empty()).then(|| (name.clone(), findings.clone())));
-        self.reports.set_findings(name, findings);
-        self.set_status(name, status);
     }
 
     /// Updates `attachedRoutes` in the statuses of Gateways and ListenerSets.

@@ -49,7 +49,7 @@ pub(crate) fn is_tls(name: Option<&str>) -> bool {
 }
 
 /// Converts a running pod. A host-network pod gets no addresses, because they belong to its node.
-pub(crate) fn workload(meta: &Meta, pod: &Pod) -> Option<Resource> {
+pub(crate) fn workload(meta: &Meta, pod: &Pod, mesh: snapshot::PodMesh) -> Option<Resource> {
     let counts = !pod.ended && (pod.host_network || !pod.addresses.is_empty());
     counts.then(|| {
         Resource::Workload(snapshot::Workload {
@@ -59,7 +59,7 @@ pub(crate) fn workload(meta: &Meta, pod: &Pod) -> Option<Resource> {
             created: meta.created,
             labels: meta.labels.iter().collect(),
             ports: pod.ports.clone(),
-            mesh: snapshot::PodMesh::default(),
+            mesh,
         })
     })
 }

@@ -9,16 +9,43 @@ use crate::snapshot::{AuthorizationTarget, Key, Kind};
 const FOR_PODS: &str = "applies to traffic through Gateways and to Services with routes; traffic to pod addresses, \
     node addresses or other Services does not pass through meshgate";
 
-/// Returns a policy's status and finding. `captures` is true if connections to any Service are captured.
-pub(crate) fn evaluate(object: &Object, captures: bool) -> Option<(ObjectStatus, Option<Finding>)> {
+/// The same for a cluster with the ambient mesh.
+const FOR_ENROLLED: &str = "applies to traffic through Gateways, to Services with routes and between enrolled pods; \
+    only a strict pod refuses traffic that does not pass through meshgate";
+
+/// The status message of a policy in audit mode.
+const AUDITED: &str = "is in audit mode: it is not enforced, and peers report what it would deny";
+
+/// The traffic to pods that passes through peers. Each variant includes those before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Coverage {
+    /// Traffic through Gateways.
+    #[default]
+    Gateways,
+    /// Connections to Services with routes.
+    Services,
+    /// Traffic between pods in the ambient mesh.
+    EnrolledPods,
+}
+
+/// Returns a policy's status and finding.
+pub(crate) fn evaluate(object: &Object, coverage: Coverage) -> Option<(ObjectStatus, Option<Finding>)> {
     let Object { meta, spec: Spec::AuthorizationPolicy(declared) } = object else { return None };
     let for_pods = matches!(declared.policy.target, AuthorizationTarget::Pods(_));
     let (accepted, finding) = match &declared.broken {
+        Some(why) if declared.policy.audit => (
+            condition_false("", ACCEPTED, "Invalid", format!("{why}; without audit mode it would deny all requests")),
+            None,
+        ),
         Some(why) => (
             condition_false("", ACCEPTED, "Invalid", format!("{why}; all requests are denied until this is fixed")),
             None,
         ),
-        None if for_pods && !captures => {
+        None if declared.policy.audit => (condition_true_with("", ACCEPTED, "Accepted", AUDITED), None),
+        None if for_pods && coverage == Coverage::EnrolledPods => {
+            (condition_true_with("", ACCEPTED, "Accepted", FOR_ENROLLED), None)
+        }
+        None if for_pods && coverage == Coverage::Gateways => {
             let message = "applies only to traffic through Gateways: no Service has routes, so traffic between pods \
                 is not checked";
             let finding = codes::POLICY_UNSEEN.at(&meta.object, "spec.targetRefs", message);

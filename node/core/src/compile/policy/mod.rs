@@ -3,3 +3,4 @@
 pub(crate) mod ancestors;
 pub(crate) mod authorization;
 pub(crate) mod backend_tls;
+pub(crate) mod enrollment;

@@ -38,7 +38,11 @@ impl Compiler {
         self.add_certificates(&mut next);
         let made_here = |kind| {
             let alone = matches!(kind, Kind::Service | Kind::Endpoints | Kind::Frontend | Kind::Workload);
-            !alone && !matches!(kind, Kind::Namespace | Kind::NetworkPolicy | Kind::AuthorizationPolicy)
+            !alone
+                && !matches!(
+                    kind,
+                    Kind::Namespace | Kind::NamespaceMesh | Kind::NetworkPolicy | Kind::AuthorizationPolicy
+                )
         };
         let gone: Vec<Key> =
             self.resources.keys().filter(|key| made_here(key.kind) && !next.contains_key(*key)).cloned().collect();
@@ -58,7 +62,7 @@ impl Compiler {
     /// Records the findings of all AuthorizationPolicies and returns their statuses. Nothing else depends on them.
     fn report_policies(&mut self) -> Vec<ObjectStatus> {
         let all = self.world.objects.of(ObjectKind::AuthorizationPolicy);
-        let said = all.filter_map(|object| authorization::evaluate(object, !self.frontends.is_empty()));
+        let said = all.filter_map(|object| authorization::evaluate(object, self.coverage()));
         let (statuses, findings): (Vec<_>, Vec<_>) = said.unzip();
         self.add_findings(findings.into_iter().flatten());
         statuses
@@ -145,6 +149,8 @@ impl Compiler {
         let units: BTreeSet<Key> = self.units.keys().cloned().collect();
         let of_units: BTreeSet<ObjectRef> = units.iter().filter_map(made_from).collect();
         let known = self.reports.objects().chain(self.findings.keys());
+        // Pods and namespaces are not part of a full compilation.
+        let known = known.filter(|object| !matches!(object.kind, ObjectKind::Pod | ObjectKind::Namespace));
         let others: BTreeSet<ObjectRef> = known.filter(|object| !of_units.contains(*object)).cloned().collect();
         units.iter().for_each(|key| self.report_route(key));
         for object in &others {

@@ -1,0 +1,155 @@
+//! Compiles pods, namespaces and policies. They come last, because they are published only while a feature needs them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Compiler, Delta};
+use crate::compile::objects::convert;
+use crate::compile::policy::authorization::{self, Coverage};
+use crate::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
+use crate::snapshot::{Key, Kind, Resource};
+
+/// The kinds whose resources or statuses depend on [`MeshFeatures`].
+pub(super) const OF_MESH: [ObjectKind; 4] =
+    [ObjectKind::Pod, ObjectKind::Namespace, ObjectKind::NetworkPolicy, ObjectKind::AuthorizationPolicy];
+
+/// The features in use that need information about pods, their labels and their namespaces' labels.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct MeshFeatures {
+    /// The traffic between pods that peers see, and for which they evaluate NetworkPolicies.
+    coverage: Coverage,
+    /// There are AuthorizationPolicies.
+    authorizes: bool,
+}
+
+impl MeshFeatures {
+    fn captures(self) -> bool {
+        self.coverage != Coverage::Gateways
+    }
+
+    fn pods(self) -> bool {
+        self.captures() || self.authorizes
+    }
+}
+
+impl Compiler {
+    /// Continues with the namespaces for which the previous leader published a [`Kind::NamespaceMesh`]. They stay
+    /// enrolled if there are [bypassed policies](Self::set_bypassed_policies). Call it before the first change.
+    pub fn resume_enrollment(&mut self, namespaces: impl IntoIterator<Item = Arc<str>>) {
+        self.enrollments.resume(namespaces);
+    }
+
+    /// Reports policies of the pod network that the ambient mesh would bypass, as a clause such as "the cluster has
+    /// CiliumNetworkPolicies". While there are any, no further namespace is enrolled. Returns true if this is a change,
+    /// which takes effect at the next [`Self::apply`].
+    pub fn set_bypassed_policies(&mut self, policies: Option<String>) -> bool {
+        self.enrollments.set_bypassed(policies)
+    }
+
+    /// The traffic that peers see.
+    pub(super) fn coverage(&self) -> Coverage {
+        match (self.enrollments.is_in_use(), self.frontends.is_empty()) {
+            (true, _) => Coverage::EnrolledPods,
+            (false, false) => Coverage::Services,
+            (false, true) => Coverage::Gateways,
+        }
+    }
+
+    /// Compiles the Service frontends that changed, and the `changed` pods, namespaces and policies. If the need for
+    /// one of these kinds has changed, all of its objects are compiled.
+    pub(super) fn compile_mesh(&mut self, mut changed: BTreeSet<ObjectRef>, delta: &mut Delta) {
+        for (key, resource) in self.frontends.take_changes() {
+            self.put(delta, key, resource);
+        }
+        let objects = &self.world.objects;
+        for object in changed.iter().filter_map(|name| objects.get(name.kind, &name.namespace, &name.name)) {
+            self.enrollments.note_labels(&object.meta);
+        }
+        let authorizes = objects.of(ObjectKind::AuthorizationPolicy).next().is_some();
+        let now = MeshFeatures { coverage: self.coverage(), authorizes };
+        let before = std::mem::replace(&mut self.mesh_features, now);
+        let is_outdated = self.enrollments.take_outdated();
+        let differs = |kind: &ObjectKind| match kind {
+            ObjectKind::Pod => is_outdated || before.pods() != now.pods(),
+            ObjectKind::Namespace => is_outdated || before.captures() != now.captures(),
+            _ => before.coverage != now.coverage,
+        };
+        for kind in OF_MESH.into_iter().filter(differs) {
+            changed.extend(objects.of(kind).map(|object| object.meta.object.clone()));
+        }
+        let namespaces: Vec<ObjectRef> = changed.extract_if(.., |name| name.kind == ObjectKind::Namespace).collect();
+        for name in &namespaces {
+            self.compile_namespace(name, &mut changed, delta);
+        }
+        for name in &changed {
+            match name.kind {
+                ObjectKind::Pod => self.compile_pod(name, delta),
+                _ => self.compile_policy(name, delta),
+            }
+        }
+        let objects = &self.world.objects;
+        for (name, mesh) in self.enrollments.take_changes(|name| objects.namespace_labels(name).is_some()) {
+            self.put(delta, Key::new(Kind::NamespaceMesh, "", &name), mesh.map(Resource::NamespaceMesh));
+        }
+    }
+
+    /// Compiles a namespace, and adds its pods to `changed` if its mode changed.
+    fn compile_namespace(&mut self, name: &ObjectRef, changed: &mut BTreeSet<ObjectRef>, delta: &mut Delta) {
+        let objects = &self.world.objects;
+        let object = objects.get(name.kind, &name.namespace, &name.name);
+        let (findings, has_new_mode) = self.enrollments.put_namespace(&name.name, object);
+        if has_new_mode {
+            changed.extend(objects.in_namespace(ObjectKind::Pod, &name.name).map(|pod| pod.meta.object.clone()));
+        }
+        let object = object.filter(|_| self.mesh_features.captures());
+        let resource = object.map(|object| Resource::Namespace(object.meta.labels.iter().collect()));
+        self.reports.set_findings(name, findings);
+        self.put(delta, key(Kind::Namespace, name), resource);
+    }
+
+    fn compile_pod(&mut self, name: &ObjectRef, delta: &mut Delta) {
+        let pod = match self.world.objects.get(name.kind, &name.namespace, &name.name) {
+            Some(Object { meta, spec: Spec::Pod(pod) }) => Some((meta, pod)),
+            _ => None,
+        };
+        let (mesh, findings) = self.enrollments.put_pod(name, pod);
+        let pod = pod.filter(|_| self.mesh_features.pods());
+        let resource = pod.and_then(|(meta, pod)| convert::workload(meta, pod, mesh));
+        self.reports.set_findings(name, findings);
+        self.put(delta, key(Kind::Workload, name), resource);
+    }
+
+    /// Compiles a NetworkPolicy or an AuthorizationPolicy.
+    fn compile_policy(&mut self, name: &ObjectRef, delta: &mut Delta) {
+        let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
+        let resource = object.and_then(|object| match &object.spec {
+            Spec::NetworkPolicy(policy) if self.mesh_features.captures() => {
+                Some(Resource::NetworkPolicy(policy.clone()))
+            }
+            Spec::AuthorizationPolicy(policy) => Some(Resource::AuthorizationPolicy(policy.policy.clone())),
+            _ => None,
+        });
+        if name.kind == ObjectKind::NetworkPolicy {
+            self.put(delta, key(Kind::NetworkPolicy, name), resource);
+        } else {
+            self.put(delta, key(Kind::AuthorizationPolicy, name), resource);
+            self.report_policy(name);
+        }
+    }
+
+    /// Records the status and findings of an AuthorizationPolicy.
+    fn report_policy(&mut self, name: &ObjectRef) {
+        let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
+        let said = object.and_then(|object| authorization::evaluate(object, self.coverage()));
+        let (status, finding) = said.unzip();
+        let findings: Vec<Finding> = finding.flatten().into_iter().collect();
+        self.findings.remove(name);
+        self.findings.extend((!findings.is_empty()).then(|| (name.clone(), findings.clone())));
+        self.reports.set_findings(name, findings);
+        self.set_status(name, status);
+    }
+}
+
+fn key(kind: Kind, name: &ObjectRef) -> Key {
+    Key { kind, namespace: Arc::clone(&name.namespace), name: Arc::clone(&name.name) }
+}
