@@ -57,6 +57,13 @@ enum Command {
         /// Carry the traffic of enrolled pods. Same as `ambient: {}` in the configuration file.
         #[arg(long, env = "MESHGATE_AMBIENT")]
         ambient: bool,
+        /// Let labels enroll pods in the ambient mesh. Same as `kubernetes: {ambient: true}`.
+        #[arg(long, env = "MESHGATE_ENROLLMENT")]
+        enrollment: bool,
+        /// Enroll pods although that bypasses policies of the pod network. Same as
+        /// `kubernetes: {acceptBypassedPolicies: true}`.
+        #[arg(long, env = "MESHGATE_ACCEPT_BYPASSED_POLICIES")]
+        accept_bypassed_policies: bool,
         /// Take over the sockets of a running gateway of the same node, and hand them to the next one.
         #[arg(long, env = "MESHGATE_HANDOVER")]
         handover: bool,
@@ -108,6 +115,8 @@ fn main() -> ExitCode {
             mesh_fail_closed,
             mesh_host_network,
             ambient,
+            enrollment,
+            accept_bypassed_policies,
             handover,
             startup_file,
         } => {
@@ -118,6 +127,8 @@ fn main() -> ExitCode {
                 fail_closed: mesh_fail_closed,
                 host_network: mesh_host_network,
                 ambient,
+                enrollment,
+                accept_bypassed_policies,
             };
             let mut options = app::RunOptions::default();
             (options.with_parent, options.handover, options.startup_file) = (with_parent, handover, startup_file);

@@ -188,6 +188,10 @@ pub struct Overrides {
     pub host_network: bool,
     /// Enables `ambient` with its defaults if the file does not set it.
     pub ambient: bool,
+    /// Sets `kubernetes.ambient`, on a cluster.
+    pub enrollment: bool,
+    /// Sets `kubernetes.acceptBypassedPolicies`, on a cluster.
+    pub accept_bypassed_policies: bool,
 }
 
 /// Settings for running on a cluster. Only reconcilers contact the API server.
@@ -329,6 +333,10 @@ impl Config {
         if overrides.ambient {
             config.ambient.get_or_insert_default();
         }
+        if let Some(kubernetes) = &mut config.kubernetes {
+            kubernetes.ambient |= overrides.enrollment;
+            kubernetes.accept_bypassed_policies |= overrides.accept_bypassed_policies;
+        }
         config.check().with_context(|| format!("configuration {}", path.display()))?;
         Ok(config)
     }
@@ -458,6 +466,13 @@ mod tests {
     fn config_of(addresses: &str) -> GatewayAddresses {
         let addresses = format!("kubernetes: {{gatewayAddresses: {addresses}}}");
         parse(&ON_A_CLUSTER.replace("kubernetes: {}", &addresses)).unwrap().kubernetes.unwrap().gateway_addresses
+    }
+
+    #[test]
+    fn on_a_cluster_labels_enroll_pods_only_if_that_is_enabled() {
+        let mode = |text: &str| parse(text).unwrap().compile_settings().unwrap().ambient;
+        assert_eq!([mode(GOOD), mode(ON_A_CLUSTER)], [AmbientMode::WhenLabeled, AmbientMode::Disabled]);
+        assert_eq!(mode(&ON_A_CLUSTER.replace("kubernetes: {}", "kubernetes: {ambient: true}")), AmbientMode::Enabled);
     }
 
     #[test]
