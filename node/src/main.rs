@@ -79,6 +79,9 @@ enum Command {
     },
     /// Run the privileged helper that captures traffic inside this node's enrolled pods.
     Helper(meshgate_ambient::helper::Options),
+    /// Serve one call of the container runtime, as the CNI plugin that the helper installs.
+    #[command(hide = true)]
+    Cni,
     /// Change the owner of folders, so that an unprivileged process can keep its state in them.
     #[command(hide = true)]
     Own {
@@ -143,6 +146,7 @@ fn main() -> ExitCode {
             let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
             meshgate_ambient::helper::run(&options, daemonset::is_deleted).map(|()| ExitCode::SUCCESS)
         }
+        Command::Cni => Ok(meshgate_ambient::cni::run()),
         Command::Own { user, folders } => app::own(user, &folders).map(|()| ExitCode::SUCCESS),
         Command::LocalRoute { ranges } => {
             meshgate_dataplane::capture::add_local_routes(&ranges).map(|()| ExitCode::SUCCESS)

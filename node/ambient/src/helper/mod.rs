@@ -24,7 +24,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
 use crate::enrollment::Enrollment;
-use crate::network;
+use crate::{cni, network};
 use claims::Claims;
 use manager::Manager;
 use namespace::Namespaces;
@@ -51,6 +51,9 @@ pub struct Options {
     /// The helper's own DaemonSet. On SIGTERM, uninstall if the API server says that it has been deleted.
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = daemonset)]
     pub daemonset: Option<(String, String)>,
+    /// Where to install the CNI plugin.
+    #[command(flatten)]
+    pub cni: cni::Options,
 }
 
 fn daemonset(text: &str) -> Result<(String, String), &'static str> {
@@ -79,12 +82,18 @@ pub fn run(options: &Options, is_deleted: impl FnOnce(&str, &str) -> anyhow::Res
         .block_on(async { io::Result::Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)) })?;
     let (shared, manager, saver) = start(options)?;
     info!(socket = %options.socket.display(), "the helper is listening");
+    // Running pods need the helper even without the plugin.
+    let installation = options.cni.install(&options.socket, &options.state_dir).unwrap_or_else(|error| {
+        error!("cannot install the CNI plugin: {error:#}");
+        None
+    });
     runtime.block_on(async {
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
     });
+    drop(installation);
     let deleted = options.daemonset.as_ref().is_some_and(|(namespace, name)| {
         is_deleted(namespace, name).unwrap_or_else(|error| {
             warn!("cannot tell whether DaemonSet {namespace}/{name} was deleted, so the rules stay: {error:#}");
@@ -164,6 +173,7 @@ fn uninstall(options: &Options) -> anyhow::Result<()> {
     let mut note = |what: &str, result: io::Result<()>| {
         failures.extend(result.err().map(|error| format!("{what}: {error}")));
     };
+    note("the CNI plugin", options.cni.uninstall().map_err(|error| io::Error::other(format!("{error:#}"))));
     note("--state-dir", Enrollment::remove(&options.state_dir));
     let mut namespaces = Namespaces::new(options.netns_dirs.clone())?;
     note("--netns-dir", namespaces.scan());
