@@ -1,6 +1,9 @@
 //! Routing of connections to Services, from the manifests on, following the official mesh conformance suite.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+#[path = "mesh/ambient.rs"]
+mod ambient;
+
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -14,6 +14,7 @@ mod addresses;
 mod authorities;
 mod denied;
 mod election;
+mod enrollment;
 mod faults;
 mod lapse;
 mod parameters;

@@ -6,6 +6,7 @@ mod addresses;
 mod any;
 mod backend_tls;
 mod canaries;
+mod enrollment;
 mod fixtures;
 mod gateways;
 mod grpc;

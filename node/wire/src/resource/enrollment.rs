@@ -61,3 +61,41 @@ pub(super) fn namespace(message: pb::NamespaceMesh) -> Decoded<NamespaceMesh> {
     let starting = message.starting.into_iter().map(|pod| (pod.name, mode(pod.mode))).collect();
     Ok(NamespaceMesh { mode: mode(message.mode), starting })
 }
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::snapshot::{AuthorizationPolicy, AuthorizationTarget, Kind, NetworkPolicy, Resource, Workload};
+
+    use super::*;
+    use crate::{decode, encode};
+
+    #[test]
+    fn enrollment_and_audit_mode_round_trip() {
+        let plain_ports = vec![(Transport::Tcp, 9090), (Transport::Udp, 8125)];
+        let strict = PodMesh { mode: MeshMode::Strict, plain_ports, probe_ports: vec![8081], refused: None };
+        let refused = PodMesh { refused: Some("it uses the host network".to_owned()), ..PodMesh::default() };
+        let workload = |mesh| (Kind::Workload, Resource::Workload(Workload { mesh, ..Workload::default() }));
+        let shop = NamespaceMesh { mode: MeshMode::Permissive, starting: vec![("cart".to_owned(), MeshMode::Off)] };
+        let target = AuthorizationTarget::Gateways(vec!["web".to_owned()]);
+        let authorization = AuthorizationPolicy { target, rules: Vec::new(), audit: true };
+        for (kind, resource) in [
+            workload(strict),
+            workload(refused),
+            (Kind::NamespaceMesh, Resource::NamespaceMesh(shop)),
+            (Kind::NetworkPolicy, Resource::NetworkPolicy(NetworkPolicy { audit: true, ..NetworkPolicy::default() })),
+            (Kind::AuthorizationPolicy, Resource::AuthorizationPolicy(authorization)),
+        ] {
+            assert_eq!(decode(kind, &encode(&resource)), Ok(resource));
+        }
+    }
+
+    #[test]
+    fn a_pod_outside_the_mesh_has_no_new_field() {
+        assert_eq!(pod_to_proto(&PodMesh::default()), None);
+    }
+
+    #[test]
+    fn an_unknown_mode_is_strict() {
+        assert_eq!(pod(pb::PodMesh { mode: 7, ..pb::PodMesh::default() }).unwrap().mode, MeshMode::Strict);
+    }
+}

@@ -10,7 +10,7 @@ use prost::Message;
 use super::*;
 use crate::examples;
 
-const KINDS: [Kind; 13] = [
+const KINDS: [Kind; 14] = [
     Kind::Gateway,
     Kind::HttpRoute,
     Kind::Ingress,
@@ -23,6 +23,7 @@ const KINDS: [Kind; 13] = [
     Kind::NetworkPolicy,
     Kind::AuthorizationPolicy,
     Kind::Workload,
+    Kind::NamespaceMesh,
     Kind::Other(99),
 ];
 

@@ -1,0 +1,89 @@
+//! Enrollment in the ambient mesh: the check for policies of the pod network, and Events.
+
+use meshgate_config::Kubernetes;
+use meshgate_control::ReplicaView as _;
+use meshgate_control::kubernetes::events;
+use meshgate_core::compile::{AmbientMode, Settings};
+use meshgate_core::snapshot::{Key, Kind, MeshMode, PodMesh, Resource};
+use meshgate_runtime::drain;
+use meshgate_wire::{Snapshot, decode};
+use serde_json::{Value, json};
+
+use crate::seen::watching;
+use crate::server::{Objects, Server};
+use crate::session::{Applied, lead_with};
+
+/// Creates a strict namespace with a running pod `cart`.
+async fn strict_namespace(server: &Server, prefix: &str) -> Objects {
+    let objects = server.namespace(prefix).await;
+    let labels = json!({"metadata": {"labels": {MeshMode::LABEL: "strict"}}});
+    objects.send("PATCH", &format!("/api/v1/namespaces/{}", objects.namespace), labels).await.unwrap();
+    let container = json!({"name": "c", "image": "none", "readinessProbe": {"tcpSocket": {"port": 8081}}});
+    objects.create("pods", "cart", json!({"spec": {"nodeName": "n1", "containers": [container]}})).await;
+    objects.merge("pods", "cart/status", json!({"status": {"podIP": "10.1.0.1"}})).await;
+    objects
+}
+
+fn cart(snapshot: &Snapshot, objects: &Objects) -> Option<PodMesh> {
+    let leaf = snapshot.get(&Key::new(Kind::Workload, &objects.namespace, "cart"))?;
+    let Ok(Resource::Workload(pod)) = decode(Kind::Workload, &leaf.value) else { panic!("not a pod") };
+    Some(pod.mesh)
+}
+
+async fn add_cilium_policy(objects: &Objects) {
+    let any = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let spec = json!({
+        "group": "cilium.io", "scope": "Namespaced",
+        "names": {"kind": "CiliumNetworkPolicy", "plural": "ciliumnetworkpolicies"},
+        "versions": [{"name": "v2", "served": true, "storage": true, "schema": any}],
+    });
+    let crd = json!({"metadata": {"name": "ciliumnetworkpolicies.cilium.io"}, "spec": spec});
+    objects.put("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd).await;
+    let policy = json!({"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "deny"}});
+    objects.put(&format!("/apis/cilium.io/v2/namespaces/{}/ciliumnetworkpolicies", objects.namespace), policy).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn policies_of_the_pod_network_stop_new_enrollment_until_they_are_accepted() {
+    // The policy concerns the whole cluster.
+    let server = Server::separate("enrollment");
+    let config = Kubernetes { ambient: true, ..server.config(server.port) };
+    let settings = || Settings { ambient: AmbientMode::Enabled, ..Settings::default() };
+    let strict = Some(PodMesh { mode: MeshMode::Strict, probe_ports: vec![8081], ..PodMesh::default() });
+    let (old, applied) = (strict_namespace(&server, "old").await, Applied::default());
+    let first = watching(&config).await;
+    let leading = lead_with(settings(), &first.source, 1, &applied);
+    leading.until(&applied, "the strict pod", |snapshot| cart(snapshot, &old) == strict).await;
+    leading.end().await;
+
+    add_cilium_policy(&old).await;
+    let new = strict_namespace(&server, "new").await;
+    let second = watching(&config).await;
+    let leading = lead_with(settings(), &second.source, 2, &applied);
+    leading.until(&applied, "the new pod", |snapshot| cart(snapshot, &new).is_some()).await;
+    assert_eq!(cart(&applied.held().1, &old), strict);
+    assert!(cart(&applied.held().1, &new).unwrap().refused.unwrap().contains("ciliumnetworkpolicies.cilium.io"));
+
+    let (_control, drain) = drain::channel();
+    let writer = tokio::spawn(events::run(new.client.clone(), leading.leader.clone(), drain));
+    let path = format!("/api/v1/namespaces/{}/events", new.namespace);
+    let mut event = Value::Null;
+    for _ in 0..300 {
+        let list: Value = serde_json::from_str(&new.send("GET", &path, Value::Null).await.unwrap()).unwrap();
+        event = list["items"][0].clone();
+        if !event.is_null() {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+    assert_eq!(event["reason"], "NotEnrolled");
+    assert_eq!(event["involvedObject"]["uid"], new.read("pods", "cart").await["metadata"]["uid"]);
+    writer.abort();
+    leading.end().await;
+
+    let third = watching(&Kubernetes { accept_bypassed_policies: true, ..config }).await;
+    let leading = lead_with(settings(), &third.source, 3, &applied);
+    leading.until(&applied, "the accepted pod", |snapshot| cart(snapshot, &new) == strict).await;
+    leading.end().await;
+}

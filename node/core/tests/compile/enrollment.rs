@@ -1,0 +1,224 @@
+//! Enrollment in the ambient mesh.
+
+use std::net::IpAddr;
+
+use meshgate_core::compile::{Allocations, AmbientMode, Settings};
+use meshgate_core::intent::*;
+use meshgate_core::snapshot::MeshMode::{Off, Permissive, Strict};
+use meshgate_core::snapshot::{Kind, MeshMode, NamespaceMesh, PodMesh, Resource, Transport};
+
+use crate::fixtures::*;
+
+const CILIUM: &str = "the cluster has ciliumnetworkpolicies.cilium.io";
+
+fn labeled(mut object: Object, mode: &str) -> Object {
+    object.meta.labels.insert(MeshMode::LABEL.to_owned(), mode.to_owned());
+    object
+}
+
+fn space(name: &str, mode: &str) -> Object {
+    namespace(name, &[(MeshMode::LABEL, mode)])
+}
+
+fn pod_with(name: &str, change: impl FnOnce(&mut Pod)) -> Object {
+    let mut pod = Pod { addresses: vec![IpAddr::from([10, 0, 0, 1])], node: "n1".to_owned(), ..Pod::default() };
+    change(&mut pod);
+    object(ObjectKind::Pod, name, Spec::Pod(pod))
+}
+
+fn pod(name: &str) -> Object {
+    pod_with(name, |_| {})
+}
+
+fn starting(name: &str) -> Object {
+    pod_with(name, |pod| pod.addresses.clear())
+}
+
+fn cluster(ambient: AmbientMode, objects: &[Object]) -> World {
+    World::set(Settings { ambient, ..settings() }, Allocations::new(), objects.iter().cloned().map(put).collect())
+}
+
+fn mesh(world: &World, pod: &str) -> PodMesh {
+    let Some(Resource::Workload(workload)) = world.get(Kind::Workload, pod) else { panic!("{pod} is not published") };
+    workload.mesh.clone()
+}
+
+fn of_namespace(world: &World, name: &str) -> Option<NamespaceMesh> {
+    match world.get(Kind::NamespaceMesh, &format!("/{name}"))? {
+        Resource::NamespaceMesh(mesh) => Some(mesh.clone()),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Findings as `code object`.
+fn findings(world: &World) -> Vec<String> {
+    world.findings().iter().map(|line| line.rsplit_once(' ').expect("a field").0.to_owned()).collect()
+}
+
+#[test]
+fn the_label_of_a_pod_wins_over_that_of_its_namespace() {
+    let names = ["a/plain", "a/off", "a/soft", "b/plain", "b/hard"];
+    let objects = [
+        space("a", "strict"),
+        namespace("b", &[]),
+        pod("a/plain"),
+        labeled(pod("a/off"), "off"),
+        labeled(pod("a/soft"), "permissive"),
+        pod("b/plain"),
+        labeled(pod("b/hard"), "strict"),
+    ];
+    let mut world = cluster(AmbientMode::Enabled, &objects);
+    assert_eq!(names.map(|name| mesh(&world, name).mode), [Strict, Off, Permissive, Off, Strict]);
+    assert!(world.findings().is_empty());
+    world.apply(vec![put(namespace("a", &[])), put(space("b", "permissive"))]);
+    assert_eq!(names.map(|name| mesh(&world, name).mode), [Off, Off, Permissive, Permissive, Strict]);
+}
+
+#[test]
+fn only_an_enrolled_pod_has_plain_ports_and_probe_ports() {
+    let (plain_ports, probe_ports) = (vec![(Transport::Udp, 8125)], vec![8081]);
+    let cart =
+        pod_with("a/cart", |pod| (pod.plain_ports, pod.probe_ports) = (plain_ports.clone(), probe_ports.clone()));
+    let mut world = cluster(AmbientMode::Enabled, &[cart]);
+    assert_eq!(mesh(&world, "a/cart"), PodMesh::default());
+    world.apply(vec![put(space("a", "strict"))]);
+    assert_eq!(mesh(&world, "a/cart"), PodMesh { mode: Strict, plain_ports, probe_ports, refused: None });
+}
+
+#[test]
+fn a_change_visits_only_the_pods_that_it_concerns() {
+    let mut objects: Vec<Object> = (0..200).map(|n| pod(&format!("a/p{n}"))).collect();
+    objects.extend([space("a", "strict"), namespace("b", &[]), pod("b/p")]);
+    let mut world = cluster(AmbientMode::Enabled, &objects);
+    let other_label = namespace("a", &[(MeshMode::LABEL, "strict"), ("team", "red")]);
+    for change in [pod("a/new"), space("b", "strict"), other_label] {
+        let before = world.compiler.effort();
+        world.apply(vec![put(change)]);
+        assert!(world.compiler.effort() - before < 10);
+    }
+}
+
+#[test]
+fn an_unknown_mode_is_strict() {
+    let objects = [space("a", "enabled"), pod("a/p"), labeled(pod("b/p"), "false")];
+    let mut world = cluster(AmbientMode::Enabled, &objects);
+    assert_eq!(["a/p", "b/p"].map(|name| mesh(&world, name).mode), [Strict, Strict]);
+    assert_eq!(findings(&world), ["MG0370 Namespace a", "MG0370 Pod b/p"]);
+    // A full compilation keeps what is known about pods and namespaces.
+    world.compiler.serve_older_peers(true);
+    world.apply(Vec::new());
+    assert!(world.last.resources.is_empty() && world.last.findings.is_empty(), "{:?}", world.last);
+    world.apply(objects.iter().map(gone).collect());
+    assert_eq!((world.findings().len(), world.keys().count()), (0, 0));
+}
+
+#[test]
+fn a_pod_that_cannot_be_captured_is_refused() {
+    let runs_in = |name: &str, class: &str| pod_with(name, |pod| pod.runtime_class = Some(class.to_owned()));
+    let objects = [
+        space("a", "strict"),
+        pod_with("a/host", |pod| pod.host_network = true),
+        labeled(pod_with("a/exempt", |pod| pod.host_network = true), "off"),
+        runs_in("a/kata", "kata-qemu"),
+        runs_in("a/sandbox", "gvisor"),
+        runs_in("a/gpu", "nvidia"),
+    ];
+    let world = cluster(AmbientMode::Enabled, &objects);
+    assert_eq!(findings(&world), ["MG0371 Pod a/host", "MG0371 Pod a/kata", "MG0371 Pod a/sandbox"]);
+    let refused = Some("it uses the host network".to_owned());
+    assert_eq!(mesh(&world, "a/host"), PodMesh { refused, ..PodMesh::default() });
+    assert_eq!(["a/kata", "a/sandbox", "a/gpu"].map(|name| mesh(&world, name).mode), [Off, Off, Strict]);
+}
+
+#[test]
+fn a_namespace_lists_the_starting_pods_that_differ_from_it() {
+    let objects = [
+        space("a", "strict"),
+        starting("a/same"),
+        labeled(starting("a/off"), "off"),
+        labeled(starting("b/hard"), "strict"),
+        labeled(starting("c/off"), "off"),
+    ];
+    let mut world = cluster(AmbientMode::Enabled, &objects);
+    let with = |mode, pod: &str, own| Some(NamespaceMesh { mode, starting: vec![(pod.to_owned(), own)] });
+    let expected = [with(Strict, "off", Off), with(Off, "hard", Strict), None];
+    assert_eq!(["a", "b", "c"].map(|name| of_namespace(&world, name)), expected);
+    world.apply(vec![put(labeled(pod("a/off"), "off")), gone(&starting("b/hard"))]);
+    let expected = [Some(NamespaceMesh { mode: Strict, starting: Vec::new() }), None];
+    assert_eq!(["a", "b"].map(|name| of_namespace(&world, name)), expected);
+}
+
+#[test]
+fn of_too_many_starting_pods_the_scheduled_ones_are_listed() {
+    let unscheduled = |n| pod_with(&format!("a/p{n}"), |pod| (pod.addresses, pod.node) = Default::default());
+    let pods = (0..1100).map(unscheduled).chain([starting("a/z")]);
+    let objects: Vec<Object> = pods.map(|pod| labeled(pod, "strict")).collect();
+    let mesh = of_namespace(&cluster(AmbientMode::Enabled, &objects), "a").unwrap();
+    assert_eq!((mesh.starting.len(), mesh.mode_of("z")), (1000, Strict));
+    assert!(mesh.starting.is_sorted());
+}
+
+#[test]
+fn the_setting_decides_what_is_published() {
+    let policy = object(ObjectKind::NetworkPolicy, "a/deny", Spec::NetworkPolicy(Default::default()));
+    let objects = [namespace("a", &[]), pod("a/p"), policy];
+    assert_eq!(cluster(AmbientMode::Enabled, &objects).keys().count(), 3);
+
+    let mut disabled = cluster(AmbientMode::Disabled, &objects);
+    disabled.apply(vec![put(space("a", "strict"))]);
+    assert_eq!((disabled.keys().count(), findings(&disabled)), (0, vec!["MG0374 Namespace a".to_owned()]));
+
+    let mut directory = cluster(AmbientMode::WhenLabeled, &objects);
+    assert_eq!(directory.keys().count(), 0);
+    directory.apply(vec![put(space("a", "strict"))]);
+    assert_eq!((directory.keys().count(), mesh(&directory, "a/p").mode), (4, Strict));
+    // Its node must learn that the pod has left the mesh.
+    directory.apply(vec![put(namespace("a", &[]))]);
+    assert_eq!((directory.keys().count(), mesh(&directory, "a/p").mode), (3, Off));
+}
+
+#[test]
+fn bypassed_policies_refuse_new_namespaces_and_leave_enrolled_ones_protected() {
+    let objects = [space("a", "strict"), pod("a/p"), namespace("b", &[]), labeled(pod("b/p"), "strict")];
+    let mut world = cluster(AmbientMode::Enabled, &objects);
+    assert!(world.compiler.set_bypassed_policies(Some(CILIUM.to_owned())));
+    world.apply(vec![put(space("c", "strict")), put(pod("c/p")), put(pod("a/new")), gone(&pod("b/p"))]);
+    assert!(!world.compiler.set_bypassed_policies(Some(CILIUM.to_owned())));
+    world.apply(vec![put(labeled(pod("b/next"), "strict"))]);
+    let names = ["a/p", "a/new", "b/next", "c/p"];
+    assert_eq!(names.map(|name| mesh(&world, name).mode), [Strict, Strict, Strict, Off]);
+    assert!(mesh(&world, "c/p").refused.unwrap().starts_with(CILIUM));
+    assert_eq!(of_namespace(&world, "c"), None);
+    let expected = ["MG0372 Namespace c", "MG0372 Pod c/p", "MG0373 Namespace a", "MG0373 Namespace b"];
+    assert_eq!(findings(&world), expected);
+
+    // The next leader continues from the published namespaces.
+    let mut next = cluster(AmbientMode::Enabled, &[]);
+    let published = world.keys().filter(|key| key.kind == Kind::NamespaceMesh).map(|key| key.name.clone());
+    next.compiler.resume_enrollment(published.chain(["deleted".into()]));
+    next.compiler.set_bypassed_policies(Some(CILIUM.to_owned()));
+    let resources = world.compiler.resources().clone();
+    next.apply(world.compiler.into_objects().0);
+    assert_eq!(*next.compiler.resources(), resources);
+    assert_eq!(findings(&next), expected);
+
+    assert!(next.compiler.set_bypassed_policies(None));
+    next.apply(Vec::new());
+    assert_eq!((mesh(&next, "c/p").mode, next.findings().len()), (Strict, 0));
+}
+
+#[test]
+fn a_namespace_that_is_created_again_is_new() {
+    let mut world = cluster(AmbientMode::Enabled, &[space("a", "strict")]);
+    world.compiler.set_bypassed_policies(Some(CILIUM.to_owned()));
+    world.apply(vec![gone(&space("a", "strict"))]);
+    world.apply(vec![put(space("a", "strict"))]);
+    assert_eq!(findings(&world), ["MG0372 Namespace a"]);
+}
+
+#[test]
+fn a_policy_for_pods_needs_no_routes() {
+    let world = cluster(AmbientMode::Enabled, &[authorization("a/all", &[], None)]);
+    assert_eq!(world.condition(ObjectKind::AuthorizationPolicy, "a/all", "", "Accepted"), "True Accepted");
+    assert!(world.findings().is_empty());
+}
