@@ -18,7 +18,7 @@ fn minimal_file(mode: &str) -> Value {
         addresses["ranges"] = json!([]);
     }
     json!({
-        "run": "", "state": "", "ports": {}, "listen": {}, "capture": {}, "traces": {"endpoint": ""},
+        "run": "", "state": "", "ports": {}, "listen": {}, "capture": {}, "ambient": {}, "traces": {"endpoint": ""},
         "kubernetes": {"gatewayAddresses": addresses, "publish": {}, "lease": {}},
     })
 }
@@ -65,9 +65,8 @@ fn type_name(rust_type: &str) -> String {
             "PathBuf" => "path",
             "IpAddr" => "IP address",
             "SocketAddr" => "IP address and port",
-            "Kubernetes" | "Ports" | "Listen" | "Capture" | "Traces" | "GatewayAddresses" | "Publish" | "Lease" => {
-                "section"
-            }
+            "Kubernetes" | "Ports" | "Listen" | "Capture" | "Ambient" | "Traces" | "GatewayAddresses" | "Publish"
+            | "Lease" => "section",
             other => panic!("name the type {other} here; if it is a section, add its table to the page too"),
         },
     };
@@ -111,12 +110,13 @@ fn the_page_matches_the_keys_flags_and_variables() {
         ("publish", "struct Publish {", "/kubernetes/publish"),
         ("lease", "struct Lease {", "/kubernetes/lease"),
         ("capture", "struct Capture {", "/capture"),
+        ("ambient", "struct Ambient {", "/ambient"),
         ("traces", "struct Traces {", "/traces"),
     ] {
         page.fill(name, &keys(&code, opening, &minimal_file("service"), pointer));
     }
     page.fill("address modes", &address_modes(&code));
-    for subcommand in ["run", "demo"] {
+    for subcommand in ["run", "helper", "demo"] {
         page.fill(subcommand, &help(env!("CARGO_BIN_EXE_meshgate"), Some(subcommand)));
     }
     page.assert_current();

@@ -40,3 +40,32 @@ fn rules(mesh: &PodMesh) -> Option<PodRules> {
         probe_ports: mesh.probe_ports.clone(),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use meshgate_core::snapshot::{Kind, Resource, SnapshotId};
+
+    use super::*;
+
+    #[test]
+    fn the_state_has_this_nodes_pods_that_still_own_an_address() {
+        let pod = |name, node: &str, host, created, mode| {
+            let mesh = PodMesh { mode, plain_ports: vec![(Transport::Udp, 8125)], ..PodMesh::default() };
+            let (addresses, node, created) = (vec![IpAddr::from([10, 0, 0, host])], node.to_owned(), Some(created));
+            let workload = Workload { addresses, node, created, mesh, ..Workload::default() };
+            (Key::new(Kind::Workload, "shop", name), Some(Arc::new(Resource::Workload(workload))))
+        };
+        let pods = [
+            pod("old", "n1", 1, 1, MeshMode::Permissive),
+            pod("new", "n1", 1, 2, MeshMode::Strict),
+            pod("plain", "n1", 2, 1, MeshMode::Off),
+            pod("far", "n2", 3, 1, MeshMode::Strict),
+        ];
+        let (table, _) = Table::default().update(SnapshotId { epoch: 1, rev: 1 }, &pods);
+        let rules = Vec::from_iter(state(&table, "n1", &[]).pods.into_iter().map(|(name, pod)| (name, pod.rules)));
+        let strict = PodRules { strict: true, plain_udp: vec![8125], ..PodRules::default() };
+        assert_eq!(rules, [("shop/new".to_owned(), Some(strict)), ("shop/plain".to_owned(), None)]);
+    }
+}

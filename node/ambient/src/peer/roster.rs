@@ -183,3 +183,110 @@ async fn listeners_of(pod: &Arc<CapturedPod>) -> io::Result<PodListeners> {
     }
     Ok(PodListeners { pod: Arc::clone(pod), sockets, closed: pod.ended.child_token() })
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
+    use std::os::fd::AsFd;
+    use std::os::unix::net::UnixListener;
+
+    use meshgate_runtime::drain;
+
+    use super::*;
+    use crate::frame::{FrameReader, FrameWriter};
+    use crate::network::PodRules;
+    use crate::peer::Connection;
+    use crate::protocol::{PodReport, Request, Response};
+
+    const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+
+    fn state(enrolled: bool) -> State {
+        let pod = DesiredPod { addresses: vec![ADDRESS], created: None, rules: enrolled.then(PodRules::default) };
+        State { pods: [("shop/cart".to_owned(), pod)].into(), ..State::default() }
+    }
+
+    fn reported(instance: u64, netns: u64, problem: Option<&str>) -> Helper {
+        let (desired, problem) = (state(true).pods["shop/cart"].clone(), problem.map(str::to_owned));
+        let pod = PodReport { desired, netns: Some(netns), listeners: 1, problem };
+        Helper::Reported(Arc::new(Report { instance, pods: [("shop/cart".to_owned(), pod)].into(), fallbacks: 3 }))
+    }
+
+    /// A roster whose helper hands out listeners on loopback.
+    fn roster() -> (Roster, CapturedPods) {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("helper.sock");
+        let listener = UnixListener::bind(&path).unwrap();
+        std::thread::spawn(move || {
+            let (stream, _) = listener.accept().unwrap();
+            while let Ok(frame) = FrameReader::default().read(&stream) {
+                let Request::Open { id, .. } = frame.parse().unwrap() else { continue };
+                let (tcp, udp) = (TcpListener::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+                let done = Response::Done { id, problem: None };
+                FrameWriter::new(&done, &[tcp.as_fd(), udp.as_fd()]).unwrap().write(&stream).unwrap();
+            }
+            drop(folder);
+        });
+        let ((connection, channels), pods) = (Connection::new(path), CapturedPods::enabled());
+        tokio::spawn(async move {
+            let (_control, drain) = drain::channel();
+            connection.run(drain).await;
+        });
+        (Roster::new(pods.clone(), channels.opener), pods)
+    }
+
+    fn listeners(pods: &CapturedPods) -> Option<Arc<PodListeners>> {
+        pods.listeners().borrow().first().cloned()
+    }
+
+    #[tokio::test]
+    async fn a_pod_outlasts_a_restart_of_the_helper_and_gets_new_listeners() {
+        let ((mut roster, pods), state) = (roster(), state(true));
+        roster.update(Some(&state), &reported(1, 7, None)).await;
+        let (pod, first) = (pods.get(ADDRESS).unwrap(), listeners(&pods).unwrap());
+        assert_eq!(pods.status()[0].problem, None);
+        roster.update(Some(&state), &Helper::Unreachable("gone".to_owned())).await;
+        assert_eq!(pods.status()[0].problem.as_deref(), Some("gone"));
+        roster.update(Some(&state), &Helper::Awaited).await;
+        assert!(!first.closed.is_cancelled());
+        roster.update(Some(&state), &reported(2, 7, None)).await;
+        assert!(Arc::ptr_eq(&pod, &pods.get(ADDRESS).unwrap()) && !pod.ended.is_cancelled());
+        assert!(first.closed.is_cancelled() && !listeners(&pods).unwrap().closed.is_cancelled());
+        assert_eq!(pods.fallbacks(), 6);
+    }
+
+    #[tokio::test]
+    async fn a_passive_process_keeps_its_pods_and_can_take_over_again() {
+        let ((mut roster, pods), state, helper) = (roster(), state(true), reported(1, 7, None));
+        roster.update(Some(&state), &helper).await;
+        let (pod, first) = (pods.get(ADDRESS).unwrap(), listeners(&pods).unwrap());
+        roster.update(None, &helper).await;
+        assert!(first.closed.is_cancelled() && listeners(&pods).is_none() && !pod.ended.is_cancelled());
+        roster.update(Some(&state), &helper).await;
+        assert!(Arc::ptr_eq(&listeners(&pods).unwrap().pod, &pod));
+        assert_eq!(pods.fallbacks(), 3);
+    }
+
+    #[tokio::test]
+    async fn a_pod_ends_with_its_namespace_or_its_label() {
+        let (mut roster, pods) = roster();
+        roster.update(Some(&state(true)), &reported(1, 7, None)).await;
+        let first = listeners(&pods).unwrap();
+        roster.update(Some(&state(true)), &reported(1, 8, None)).await;
+        let second = pods.get(ADDRESS).unwrap();
+        assert!(first.pod.ended.is_cancelled() && first.closed.is_cancelled() && !second.ended.is_cancelled());
+        roster.update(Some(&state(false)), &reported(1, 8, None)).await;
+        assert!(second.ended.is_cancelled() && pods.get(ADDRESS).is_none() && pods.status().is_empty());
+    }
+
+    #[tokio::test]
+    async fn traffic_waits_for_a_pod_unless_its_capture_has_failed() {
+        let ((mut roster, pods), state) = (roster(), state(true));
+        let is_settled = async || tokio::time::timeout(Duration::ZERO, pods.wait_for(ADDRESS)).await.is_ok();
+        roster.update(Some(&state), &Helper::Awaited).await;
+        assert!(!is_settled().await);
+        assert_eq!(pods.status()[0].problem.as_deref(), Some(PENDING));
+        roster.update(Some(&state), &reported(1, 7, Some("port taken"))).await;
+        assert!(is_settled().await && pods.get(ADDRESS).is_none());
+        assert_eq!(pods.status()[0].problem.as_deref(), Some("port taken"));
+    }
+}
