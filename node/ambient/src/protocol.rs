@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use meshgate_core::snapshot::MeshMode;
+use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use crate::network::{NodeRules, PodRules, SocketKind};
@@ -18,8 +19,8 @@ pub(crate) type NamespaceId = u64;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "camelCase")]
 pub(crate) enum Request {
-    /// Replaces the desired state.
-    State(State),
+    /// Replaces the desired state, unless a later one has overtaken it on another connection. `sent` is from [`now`].
+    State { sent: u64, state: State },
     /// The sender accepts captured connections.
     Heartbeat,
     /// The sender has stopped accepting for good.
@@ -134,6 +135,12 @@ pub(crate) struct PodReport {
     pub problem: Option<String>,
 }
 
+/// Microseconds on the node's monotonic clock, which all its processes share.
+pub(crate) fn now() -> u64 {
+    let time = clock_gettime(ClockId::Monotonic);
+    (time.tv_sec * 1_000_000 + time.tv_nsec / 1000) as u64
+}
+
 /// A pod's name in messages.
 pub(crate) fn pod_name(namespace: &str, name: &str) -> String {
     format!("{namespace}/{name}")
@@ -157,9 +164,9 @@ mod tests {
         let parse = |json| serde_json::from_str::<Request>(json).unwrap();
         assert!(matches!(parse(r#"{"type": "later", "id": 1}"#), Request::Unknown));
         assert!(matches!(parse(r#"{"type": "heartbeat", "later": 1}"#), Request::Heartbeat));
-        let json = r#"{"type": "state", "later": 1, "namespaces": {"shop": {"mode": "later"}},
-                       "pods": {"shop/a": {"addresses": ["10.0.0.1"], "later": 1}}}"#;
-        let Request::State(state) = parse(json) else { panic!("not a state") };
+        let json = r#"{"type": "state", "sent": 1, "state": {"later": 1, "namespaces": {"shop": {"mode": "later"}},
+                       "pods": {"shop/a": {"addresses": ["10.0.0.1"], "later": 1}}}}"#;
+        let Request::State { state, .. } = parse(json) else { panic!("not a state") };
         assert_eq!(state.namespaces["shop"].mode, Mode::Strict);
         assert_eq!(state.pods["shop/a"].addresses, [IpAddr::from([10, 0, 0, 1])]);
     }

@@ -120,7 +120,7 @@ impl Client {
     fn handle(&self, frame: &Frame) -> io::Result<bool> {
         match frame.parse() {
             Ok(Request::Watch) => return Ok(true),
-            Ok(Request::State(state)) => self.shared.set_state(state),
+            Ok(Request::State { sent, state }) => self.shared.set_state(state, sent),
             Ok(Request::Heartbeat) => self.shared.heartbeat(self.number),
             Ok(Request::Leaving) => self.shared.leave(self.number),
             Ok(Request::Open { id, pod, netns, what }) => self.open(id, &pod, netns, what)?,

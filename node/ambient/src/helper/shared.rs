@@ -9,7 +9,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::namespace::Namespace;
 use crate::network::Listeners;
-use crate::protocol::{NamespaceId, Report, State};
+use crate::protocol::{NamespaceId, Report, State, now};
 
 /// Without a heartbeat for this long, permissive pods use the plain network.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,6 +50,7 @@ pub(super) struct Shared {
 #[derive(Default)]
 struct Inner {
     state: Option<Arc<State>>,
+    state_sent: u64,
     /// The client that sent the last heartbeat, and when.
     heartbeat: Option<(u64, Instant)>,
     enrolled: Option<BTreeMap<String, Enrolled>>,
@@ -76,9 +77,14 @@ impl Shared {
         self.inner.lock().state.clone()
     }
 
-    pub(super) fn set_state(&self, state: State) {
-        self.inner.lock().state = Some(Arc::new(state));
-        self.wake();
+    /// After a handover, or a stall of the helper, states from several connections can arrive in any order.
+    pub(super) fn set_state(&self, state: State, sent: u64) {
+        let mut inner = self.inner.lock();
+        if sent >= inner.state_sent {
+            // A time in the future would lock out all later states.
+            (inner.state, inner.state_sent) = (Some(Arc::new(state)), sent.min(now()));
+            self.wake();
+        }
     }
 
     /// Whether a peer accepts captured connections.
@@ -134,6 +140,18 @@ impl Shared {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_overtaken_state_is_ignored() {
+        let (shared, _commands) = Shared::new();
+        let state = |name: &str| State { pods: [(name.to_owned(), Default::default())].into(), ..State::default() };
+        shared.set_state(state("new"), 2);
+        shared.set_state(state("old"), 1);
+        assert_eq!(shared.state().as_deref(), Some(&state("new")));
+        shared.set_state(state("future"), u64::MAX);
+        shared.set_state(state("present"), now());
+        assert_eq!(shared.state().as_deref(), Some(&state("present")));
+    }
 
     #[test]
     fn a_leaving_peer_withdraws_only_its_own_heartbeat() {

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::frame::{FrameReader, FrameWriter};
-use crate::protocol::{NamespaceId, Report, Request, Response, State, Wanted, pod_name};
+use crate::protocol::{NamespaceId, Report, Request, Response, State, Wanted, now, pod_name};
 
 /// How long the helper may take to hand out a socket.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -164,7 +164,9 @@ impl Outgoing {
             let request = tokio::select! {
                 biased;
                 Ok(()) = self.accepting.changed() => self.accepting.borrow_and_update().message(),
-                Ok(()) = self.state.changed() => self.state.borrow_and_update().as_deref().cloned().map(Request::State),
+                Ok(()) = self.state.changed() => {
+                    self.state.borrow_and_update().as_deref().cloned().map(|state| Request::State { sent: now(), state })
+                }
                 Some(Open { pod, netns, what, reply }) = self.opens.recv() => (!reply.is_closed()).then(|| {
                     id += 1;
                     pending.lock().insert(id, reply);
