@@ -294,7 +294,7 @@ class Ambient(unittest.TestCase):
     def test_without_the_cni_plugin(self) -> None:
         spec = pod(chart("--set=ambient.enabled=true,ambient.cni.enabled=false"), HELPER)
         self.assertNotIn("cni", json.dumps(spec))
-        self.assertEqual(spec["containers"][0]["securityContext"]["capabilities"]["add"], ["SYS_ADMIN", "NET_ADMIN"])
+        self.assertEqual(spec["containers"][0]["securityContext"]["capabilities"]["add"], ["SYS_ADMIN", "NET_ADMIN", "NET_RAW"])
 
 
 class Presets(unittest.TestCase):

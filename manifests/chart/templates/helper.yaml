@@ -50,7 +50,7 @@ spec:
           readOnlyRootFilesystem: true
           capabilities:
             drop: [ALL]
-            add: [SYS_ADMIN, NET_ADMIN{{ if $ambient.cni.enabled }}, CHOWN, DAC_OVERRIDE{{ end }}]
+            add: [SYS_ADMIN, NET_ADMIN, NET_RAW{{ if $ambient.cni.enabled }}, CHOWN, DAC_OVERRIDE{{ end }}]
           seccompProfile:
             type: RuntimeDefault
           seLinuxOptions: {type: spc_t}

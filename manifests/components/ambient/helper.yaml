@@ -69,6 +69,8 @@ spec:
             - SYS_ADMIN
             # To write its rules and routes, and to make transparent sockets.
             - NET_ADMIN
+            # To open the raw socket for UDP replies from a port that the gateway cannot bind.
+            - NET_RAW
             # To keep the owner of the CNI configuration file.
             - CHOWN
             # To write to the CNI folders, which some installers give to another user.
