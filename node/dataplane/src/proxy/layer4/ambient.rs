@@ -58,16 +58,18 @@ impl Layer4Session {
         self.pod.is_some() && endpoint.pod.is_some() && may_be_new(self.local.context(), table, endpoint.address.ip())
     }
 
-    /// The endpoints that `internalTrafficPolicy: Local` keeps an enrolled pod away from.
-    pub(super) fn out_of_reach<'p>(
-        &self,
-        port: &'p ServicePort,
-        table: &Table,
-    ) -> impl Iterator<Item = SocketAddr> + use<'p> {
-        let applies = self.pod.is_some() && table.keeps_traffic_local(&self.chosen.service);
-        let (endpoints, here) =
-            (if applies { &port.endpoints[..] } else { &[] }, Arc::clone(&self.local.context().node.0));
-        endpoints.iter().filter(move |endpoint| endpoint.node.as_ref() != Some(&here)).map(|endpoint| endpoint.address)
+    /// The endpoints that kube-proxy would not offer an enrolled pod: those of the other IP family, and with
+    /// `internalTrafficPolicy: Local` those on other nodes.
+    pub(super) fn out_of_reach(&self, port: &ServicePort, table: &Table) -> Vec<SocketAddr> {
+        if self.pod.is_none() {
+            return Vec::new();
+        }
+        let (is_local, here) = (table.keeps_traffic_local(&self.chosen.service), &self.local.context().node.0);
+        let is_out = |endpoint: &&Endpoint| {
+            endpoint.address.is_ipv4() != self.info.dialled.is_ipv4()
+                || is_local && endpoint.node.as_ref() != Some(here)
+        };
+        port.endpoints.iter().filter(is_out).map(|endpoint| endpoint.address).collect()
     }
 
     /// Decides how to reach an endpoint. With `fallback`, the peer of its node is unavailable.

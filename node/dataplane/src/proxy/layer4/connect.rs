@@ -226,7 +226,8 @@ impl Layer4Session {
             }
             _ => None,
         };
-        let exclude: Vec<SocketAddr> = self.out_of_reach(port, &view.table).chain(tried.addresses.clone()).collect();
+        let mut exclude = self.out_of_reach(port, &view.table);
+        exclude.extend(&tried.addresses);
         let pick_request = PickRequest {
             now: context.clock.now(),
             entropy: rand::random(),

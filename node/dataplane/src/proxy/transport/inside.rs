@@ -52,7 +52,12 @@ impl Inside {
             return None;
         }
         let (_, pod) = table.workload(to).filter(|(_, pod)| pod.node == node)?;
-        let client = client.filter(|client| client.is_ipv4() == to.is_ipv4());
+        // A route may lead to an endpoint of the other IP family.
+        let client = client.and_then(|client| {
+            let others = table.workload(client.ip()).into_iter().flat_map(|(_, pod)| pod.addresses.iter().copied());
+            let address = std::iter::once(client.ip()).chain(others).find(|it| it.is_ipv4() == to.is_ipv4())?;
+            Some(SocketAddr::new(address, client.port()))
+        });
         let least = if client.is_some() { MeshMode::Permissive } else { MeshMode::Strict };
         (pod.mesh.mode >= least).then(|| Box::new(Inside::Destination { pods: pods.clone(), client }))
     }
