@@ -94,6 +94,11 @@ fn origin<'a>(context: &'a ProxyContext, table: &Table, gateway: &'a Key, client
     }
 }
 
+/// The verdict of the policies for a Gateway, if those in audit mode were enforced too.
+fn audit_entering(table: &Table, gateway: &Key, port: u16) -> PolicyVerdict {
+    if is_captured(gateway) { PolicyVerdict::Allowed } else { table.audit_entering(gateway, port) }
+}
+
 /// Logs and counts allowed traffic that policies in audit mode would deny.
 fn report_audit(context: &ProxyContext, table: &Table, (client, to): (IpAddr, SocketAddr), would: Result<(), Denial>) {
     if let Some(denial) = would.err().filter(|denial| *denial != Denial::UnknownPod) {
@@ -123,7 +128,7 @@ impl ConnectionInfo {
         context: &ProxyContext,
         table: &Table,
         endpoint: &Endpoint,
-        parts: &request::Parts,
+        (parts, original_path): (&request::Parts, &str),
     ) -> Result<(), Denial> {
         let flow = || {
             let origin = origin(context, table, &self.gateway, self.client.ip());
@@ -134,7 +139,10 @@ impl ConnectionInfo {
             self.verdicts.with_verdict(table, Some(endpoint.address), || table.judge(&flow()), of_request)?;
         }
         if table.has_audit_policies() {
-            report_audit(context, table, (self.client.ip(), endpoint.address), of_request(&table.audit(&flow())));
+            let enters =
+                audit_entering(table, &self.gateway, self.port).of_request(parts.method.as_str(), original_path);
+            let would = enters.and_then(|()| of_request(&table.audit(&flow())));
+            report_audit(context, table, (self.client.ip(), endpoint.address), would);
         }
         Ok(())
     }
@@ -224,7 +232,8 @@ impl ActiveStream {
         if table.has_audit_policies() && !self.leaves_the_mesh(table) {
             let origin = origin(context, table, &self.gateway, self.client);
             let verdict = table.audit(&flow(context, table, origin, (self.to, self.transport), self.node.as_deref()));
-            report_audit(context, table, (self.client, self.to), verdict.of_bytes());
+            let would = audit_entering(table, &self.gateway, self.port).of_bytes().and_then(|()| verdict.of_bytes());
+            report_audit(context, table, (self.client, self.to), would);
         }
     }
 

@@ -138,7 +138,8 @@ impl Sender<'_> {
         parts: &request::Parts,
         body: AttemptBody,
     ) -> AttemptResult {
-        let authorized = self.connection.authorize_endpoint(self.local.context(), self.table, endpoint, parts);
+        let authorized =
+            self.connection.authorize_endpoint(self.local.context(), self.table, endpoint, (parts, self.original_path));
         authorized.map_err(|denial| match denial {
             Denial::UnknownPod => AttemptError::UnknownPod,
             denial => AttemptError::Denied(denial.name()),
