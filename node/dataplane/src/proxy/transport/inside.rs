@@ -13,6 +13,7 @@ use socket2::Socket;
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 
 use super::socket::{UdpPermit, connect_tcp, connect_udp, dial_tcp, dial_udp, source_address};
+use super::udp_ends::UdpEnds;
 
 /// The timeout of a connection to something outside the mesh. It is long enough for three retransmitted SYNs.
 const OUTSIDE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -89,19 +90,24 @@ impl Inside {
 
     /// Opens a UDP socket that is connected to `to`. `source` is the node's address.
     pub(crate) async fn dial_udp(&self, to: SocketAddr, source: Option<IpAddr>) -> io::Result<(UdpSocket, UdpPermit)> {
-        let socket = match self {
-            Inside::Client(pod) => pod.socket(SocketKind::UdpPlain, to.is_ipv6()).await?,
+        let (socket, ends) = match self {
+            Inside::Client(pod) => (pod.socket(SocketKind::UdpPlain, to.is_ipv6()).await?, None),
             Inside::Destination { pods, client } => {
                 let Some(socket) = inbound_socket(pods, SocketKind::UdpInbound, to).await else {
                     return dial_udp(to, source);
                 };
                 // The pod itself may listen on the client's port.
                 let from = seen_address(*client, source, to)?;
-                socket.bind(&from.into()).or_else(|_| socket.bind(&SocketAddr::new(from.ip(), 0).into()))?;
-                socket
+                let ends = UdpEnds::claim(from, to).filter(|_| from.port() != 0 && socket.bind(&from.into()).is_ok());
+                if ends.is_none() {
+                    // With SO_REUSEADDR the kernel may pick a port that another flow has.
+                    socket.set_reuse_address(false)?;
+                    socket.bind(&SocketAddr::new(from.ip(), 0).into())?;
+                }
+                (socket, ends)
             }
         };
-        connect_udp(|| Ok(socket.into()), to)
+        connect_udp(|| Ok(socket.into()), to, ends)
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod inside;
 pub mod pool;
 pub(crate) mod proxy_protocol;
 pub(crate) mod socket;
+mod udp_ends;
 pub(crate) mod tls;
 pub(crate) mod tunnel;
 pub(crate) mod upgrade;

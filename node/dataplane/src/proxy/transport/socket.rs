@@ -12,6 +12,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::udp_ends::UdpEnds;
 use crate::proxy::telemetry::shortage::Shortage;
 
 /// Narrows the range of ephemeral ports for one socket. The value has the upper bound in its high 16 bits.
@@ -29,7 +30,10 @@ const KEEPALIVE: TcpKeepalive =
 static UDP_PORTS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(limits::get().udp_sockets));
 
 /// Counts a UDP socket against the limit until dropped.
-pub(crate) type UdpPermit = SemaphorePermit<'static>;
+pub(crate) struct UdpPermit {
+    _port: SemaphorePermit<'static>,
+    _ends: Option<UdpEnds>,
+}
 
 /// Returns whether a dial failed because this peer is at a limit. That says nothing about the endpoint's health.
 pub(crate) fn is_overload(error: &io::Error) -> bool {
@@ -103,13 +107,14 @@ pub(super) async fn connect_tcp(
 pub(crate) fn dial_udp(address: SocketAddr, source: Option<IpAddr>) -> io::Result<(UdpSocket, UdpPermit)> {
     let any: IpAddr = if address.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
     let source = source.filter(|source| can_reach(*source, address.ip())).unwrap_or(any);
-    connect_udp(|| std::net::UdpSocket::bind(SocketAddr::new(source, 0)), address)
+    connect_udp(|| std::net::UdpSocket::bind(SocketAddr::new(source, 0)), address, None)
 }
 
-/// Like [`dial_udp`], with the socket that `open` returns.
+/// Like [`dial_udp`], with the socket that `open` returns. The permit keeps `ends`.
 pub(super) fn connect_udp(
     open: impl FnOnce() -> io::Result<std::net::UdpSocket>,
     address: SocketAddr,
+    ends: Option<UdpEnds>,
 ) -> io::Result<(UdpSocket, UdpPermit)> {
     let permit = UDP_PORTS.try_acquire().map_err(|_| overload(Shortage::UdpPorts, address))?;
     let socket = match open() {
@@ -118,7 +123,7 @@ pub(super) fn connect_udp(
     };
     socket.connect(address)?;
     socket.set_nonblocking(true)?;
-    Ok((UdpSocket::from_std(socket)?, permit))
+    Ok((UdpSocket::from_std(socket)?, UdpPermit { _port: permit, _ends: ends }))
 }
 
 /// Passes a new socket on, unless its descriptor is one of the reserve.
