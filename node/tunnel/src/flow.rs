@@ -4,6 +4,7 @@
 //! number. A payload that does not fit in a packet is sent as a frame on the stream.
 
 use std::borrow::BorrowMut;
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
@@ -26,6 +27,10 @@ const MAX_WAITING: usize = 16 * 1024 * 1024;
 const HEADER: usize = 8;
 /// The largest UDP datagram.
 const MAX_DATAGRAM: usize = 65_535;
+
+thread_local! {
+    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; MAX_DATAGRAM].into_boxed_slice());
+}
 
 /// Demultiplexes the QUIC datagrams of one connection to their flows.
 #[derive(Clone, Default)]
@@ -120,7 +125,6 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> FlowEnd<W, T> {
 
     /// Relays datagrams to and from the pod until the stream ends or the pod's socket fails. Returns the metric label.
     pub(super) async fn serve(mut self, pod: UdpSocket) -> &'static str {
-        let mut buffer = vec![0; MAX_DATAGRAM];
         loop {
             let went = tokio::select! {
                 taken = self.take() => match taken {
@@ -131,8 +135,8 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> FlowEnd<W, T> {
                     // The sender closed the flow.
                     Err(_) => return "flow",
                 },
-                ready = datagrams(&pod) => match ready.and_then(|()| pod.try_recv(&mut buffer)) {
-                    Ok(length) => self.put(Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default())).await,
+                ready = datagrams(&pod) => match ready.and_then(|()| try_receive(&pod)) {
+                    Ok(datagram) => self.put(datagram).await,
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
                     Err(_) => return "flow_refused",
                 },
@@ -142,6 +146,14 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> FlowEnd<W, T> {
             }
         }
     }
+}
+
+/// Reads a datagram through this thread's buffer, so that a flow needs none of its own.
+fn try_receive(socket: &UdpSocket) -> io::Result<Bytes> {
+    SCRATCH.with_borrow_mut(|scratch| {
+        let length = socket.try_recv(scratch)?;
+        Ok(Bytes::copy_from_slice(scratch.get(..length).unwrap_or_default()))
+    })
 }
 
 impl<W: BorrowMut<FrameWriter> + Send, T: Send> Flow for FlowEnd<W, T> {
