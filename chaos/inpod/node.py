@@ -13,6 +13,8 @@ from inpod.wire import LINK
 # Peers run as this user, without any capability.
 USER = 65532
 UNPRIVILEGED = ["setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups", "--bounding-set=-all", "--inh-caps=-all"]
+# Helpers have only the capabilities that the manifests give them.
+HELPER = ["setpriv", "--bounding-set=-all,+sys_admin,+net_admin,+net_raw,+chown,+dac_override", "--inh-caps=-all"]
 # The reconciler is a process of its own on node 1, because only a pure gateway can hand over.
 RECONCILER = 3
 GATEWAY_PORT, METRICS_PORT = 8000, 15020
@@ -73,7 +75,7 @@ class Node:
         self.routers = (f"10.244.{number}.1", f"fd00:244:{number}::1")
         self.gateway = Target("http", f"127.{number}.1.1", GATEWAY_PORT)
         self.program, self.socket = str(folder / "meshgate"), str(self.folder / "helper.sock")
-        self.helper_command = [self.program, "helper", "--socket", self.socket, "--netns-dir", str(self.pod_folder)]
+        self.helper_command = [*HELPER, self.program, "helper", "--socket", self.socket, "--netns-dir", str(self.pod_folder)]
         self.helper_command += ["--state-dir", str(self.folder / "helper"), "--user", str(USER)]
         (self.folder / "helper").mkdir()
         self.helper = Process(self.netns, folder / f"helper-{number}.log", self.helper_command)

@@ -1,6 +1,8 @@
 """A dual-stack pod on a point-to-point veth."""
 
 import itertools
+import json
+import subprocess
 
 from inpod import server
 from inpod.client import Protocol, Target
@@ -46,6 +48,18 @@ class Pod:
 
     def at(self, protocol: Protocol, family: int = 4, port: int | None = None) -> Target:
         return Target(protocol, self.address(family), port or PORTS[protocol])
+
+    def run_plugin(self) -> str:
+        """Calls meshgate's CNI plugin, as the runtime does before the pod's programs start. Returns its error, if any."""
+        node = self.node
+        config = {"cniVersion": "1.0.0", "prevResult": {}, "socket": node.socket, "stateDir": str(node.folder / "helper")}
+        names = f"K8S_POD_NAMESPACE={self.namespace};K8S_POD_NAME={self.name}"
+        variables = {"CNI_COMMAND": "ADD", "CNI_ARGS": names, "CNI_NETNS": str(self.netns.path)}
+        with node.netns.entered():
+            done = subprocess.run(
+                [node.program, "cni"], input=json.dumps(config), env=variables, text=True, capture_output=True, timeout=60, check=False
+            )
+        return "" if done.returncode == 0 else done.stdout.strip() + done.stderr.strip()
 
     def delete(self) -> None:
         """Leaves the veth alone. It vanishes with the namespace, which shows that nothing holds on to that."""

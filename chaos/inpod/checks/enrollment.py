@@ -1,6 +1,7 @@
 """Setting and removing the label."""
 
 import difflib
+import threading
 
 from inpod.check import Call, Outcome, Run, check, direct
 from inpod.objects import LABEL
@@ -87,6 +88,30 @@ def unknown_label(run: Run) -> None:
     run.did("labeled the pod shop/far `enabled`")
     run.expect("from outside the mesh", direct(run.pods["legacy/client"], far), "refused")
     run.expect("from an enrolled pod", direct(run.pods["open/client"], far), "encrypted")
+
+
+@check()
+def new_pod(run: Run) -> None:
+    """A new pod is protected from its first packet, before the peers know it."""
+    cluster, node = run.cluster, run.cluster.nodes[0]
+    for namespace in ("vault", "open"):
+        pod = cluster.add_pod(f"{namespace}/new", node)
+        run.did(f"created {pod}, and ran the CNI plugin")
+        run.equal("the plugin succeeds", pod.run_plugin() or "no error", "no error")
+        if namespace == "vault":
+            run.expect("plain calls to it", direct(run.pods["legacy/client"], pod), "refused")
+        calls = run.ways(pod, run.pods["open/far"])
+        # A datagram may be lost meanwhile, but must not leave in plain text.
+        run.problems([call for call in calls if call.target.protocol == "udp"], "refused", 0.1)
+        later = threading.Timer(0.3, cluster.publish)
+        later.start()
+        run.expect("connections opened before its object exists", [call for call in calls if call.target.protocol != "udp"], "encrypted")
+        later.join()
+        run.equal("its plain packets", run.wire.sent_by({*pod.addresses}), [])
+    node.helper.kill()
+    run.did("killed the helper, and created three more pods")
+    started = [name for name in ("vault", "open", "legacy") if not cluster.add_pod(f"{name}/late", node).run_plugin()]
+    run.equal("the plugin lets all but the strict one start", started, ["open", "legacy"])
 
 
 @check()
