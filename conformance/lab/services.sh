@@ -44,7 +44,7 @@ start_kube_proxy() { # MACHINE NODE : NODE's object gives it addresses and zone
 
 start_containerd() { # NODE
   local number=${1#node} etc=$state/$1/var/lib/$prefix
-  mkdir -p "$etc/net.d"
+  mkdir -p "$etc/net.d" "$etc/cni-bin"
   cat > "$etc/containerd.toml" <<TOML
 version = 3
 root = "/var/lib/containerd"
@@ -56,7 +56,7 @@ path = "/var/lib/containerd/opt" # not /opt, which is the host's
 [plugins."io.containerd.cri.v1.images".pinned_images]
 sandbox = "$pause_image"
 [plugins."io.containerd.cri.v1.runtime".cni]
-bin_dirs = ["$bin"]
+bin_dirs = ["/var/lib/$prefix/cni-bin", "$bin"] # the first is the node's own, for plugins that pods install
 conf_dir = "/var/lib/$prefix/net.d"
 [plugins."io.containerd.cri.v1.runtime"]
 restrict_oom_score_adj = true # this root may lack CAP_SYS_RESOURCE; runc then fails to start any pod
@@ -79,15 +79,18 @@ TOML
   if dual; then
     routes+=', {"dst": "::/0"}' ranges+=", [{\"subnet\": \"$(pod_cidr6 "$number")\"}]"
   fi
-  cat > "$etc/net.d/10-pods.conflist" <<JSON
+  cat > "$etc/10-pods.conflist" <<JSON
 {"cniVersion": "1.0.0", "name": "pods", "plugins": [{$plugin, "ipMasq": false, "mtu": 1500,
   "ipam": {"type": "host-local", "dataDir": "/run/cni-addresses", "routes": [$routes], "ranges": [$ranges]}}]}
 JSON
+  # What a pod has added to the configuration survives a reboot.
+  [[ -e $etc/net.d/10-pods.conflist ]] || cp "$etc/10-pods.conflist" "$etc/net.d/"
   start_service "$1" containerd containerd --config /var/lib/$prefix/containerd.toml
 }
 start_kubelet() { # NODE
   local number=${1#node} etc=$state/$1/var/lib/$prefix root
   for root in $(cgroup_roots); do mkdir -p "$root/$prefix/$1/pods"; done
+  mkdir -p "$etc/static-pods"
   echo "search $domain" > "$etc/resolv.conf"
   cat > "$etc/kubelet.yaml" <<YAML
 apiVersion: kubelet.config.k8s.io/v1beta1
@@ -109,6 +112,7 @@ failSwapOn: false
 evictionHard: {memory.available: 1Mi, nodefs.available: 1Mi, nodefs.inodesFree: "1", imagefs.available: 1Mi}
 imageGCHighThresholdPercent: 100
 volumePluginDir: /var/lib/$prefix/volume-plugins # not below /usr, which is the host's
+staticPodPath: /var/lib/$prefix/static-pods
 registerNode: true
 nodeStatusUpdateFrequency: 5s
 YAML
