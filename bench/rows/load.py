@@ -37,10 +37,10 @@ def checked(turn: Turn, failed: int, received: int, workload: Workload, said: st
     return turn
 
 
-def wrk(address: Address, workload: Workload, seconds: int, folder: Path) -> Turn:
-    """Sends HTTP/1.1 requests as fast as they are served."""
+def wrk(address: Address, workload: Workload, seconds: int, folder: Path, setup: str = "") -> Turn:
+    """Sends HTTP/1.1 requests as fast as they are served. `setup` is Lua that changes the request."""
     script = folder / "summary.lua"
-    script.write_text(WRK_SUMMARY)
+    script.write_text(setup + WRK_SUMMARY)
     said = output(["wrk", "-t1", f"-c{workload.connections}", f"-d{seconds}s", "--timeout=10s", "-s", script,
                    "-H", f"Host: {HOST}", f"http://{address[0]}:{address[1]}{workload.path}"], seconds + 30)
     requests, received, failed, duration, median = (int(float(word)) for word in said.partition("summary\t")[2].split())
