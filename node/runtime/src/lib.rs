@@ -4,7 +4,6 @@
 pub mod conn_limit;
 pub mod coop;
 pub mod drain;
-pub mod future;
 pub mod handover;
 pub mod limits;
 pub mod memory;

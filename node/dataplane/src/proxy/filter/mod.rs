@@ -72,12 +72,7 @@ macro_rules! pipeline {
             $visibility async fn $part(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
                 $(
                     $($name::$step(request).await?;)?
-                    $($(
-                        // Most lists are empty, and then need no future.
-                        if !request.$list().is_empty() {
-                            $name(request.$list(), request).await?;
-                        }
-                    )+)?
+                    $($($name(request.$list(), request).await?;)+)?
                 )+
                 Ok(())
             }
