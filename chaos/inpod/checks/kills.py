@@ -122,7 +122,10 @@ def lose_peer(run: Run, number: signal.Signals) -> None:
 
 def lose_helper(run: Run, number: signal.Signals) -> None:
     node = run.cluster.nodes[0]
-    with scene(run) as made, run.held(made.lasting_calls()) as held:
+    with scene(run) as made, run.held([
+        # A permissive pod falls back with each datagram, also in an open flow.
+        call for call in made.lasting_calls() if call.target.protocol != "udp" or call.source in made.strict
+    ]) as held:
         node.helper.signal(number)
         run.did(f"sent {number.name} to the helper of node 1")
         run.becomes("permissive pods on that node", made.permissive_calls(0), "plain")
