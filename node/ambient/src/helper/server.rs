@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::net::Shutdown;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -52,7 +52,7 @@ pub(super) fn accept(listener: &UnixListener, user: u32, shared: &Arc<Shared>) {
     let (root_slots, user_slots, throttle) = (Arc::new(()), Arc::new(()), LogThrottle::new());
     for (number, stream) in (0..).zip(listener.incoming()) {
         let started = stream.inspect_err(|_| thread::sleep(ACCEPT_DELAY)).and_then(|stream| {
-            let uid = rustix::net::sockopt::socket_peercred(&stream)?.uid.as_raw();
+            let uid = user_of(stream.as_fd())?;
             let slot = match uid {
                 0 => Arc::clone(&root_slots),
                 _ if uid == user => Arc::clone(&user_slots),
@@ -71,6 +71,18 @@ pub(super) fn accept(listener: &UnixListener, user: u32, shared: &Arc<Shared>) {
         if let Some(error) = started.err().filter(|_| throttle.allow().is_some()) {
             warn!("refused a connection: {error}");
         }
+    }
+}
+
+/// The user at the other end of a Unix socket.
+#[expect(unsafe_code, reason = "rustix cannot represent the process ID 0, which a client in another container has")]
+fn user_of(socket: BorrowedFd<'_>) -> io::Result<u32> {
+    let mut peer = libc::ucred { pid: 0, uid: u32::MAX, gid: u32::MAX };
+    let (value, mut length) = ((&raw mut peer).cast(), size_of::<libc::ucred>() as libc::socklen_t);
+    // SAFETY: the borrow keeps the descriptor open, and the kernel writes at most `length` bytes to `peer`.
+    match unsafe { libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_PEERCRED, value, &raw mut length) } {
+        0 => Ok(peer.uid),
+        _ => Err(io::Error::last_os_error()),
     }
 }
 
@@ -202,6 +214,15 @@ mod tests {
         Client { number: 0, root: false, stream, writing: Mutex::new(()), shared }.serve();
         let frames = std::iter::from_fn(|| FrameReader::default().read(&near).ok());
         frames.map(|frame| frame.parse::<Value>().unwrap()["problem"].as_str().unwrap().to_owned()).collect()
+    }
+
+    #[test]
+    fn the_user_is_read_even_without_a_process_id() {
+        let (connected, _other) = UnixStream::pair().unwrap();
+        assert_eq!(user_of(connected.as_fd()).unwrap(), rustix::process::geteuid().as_raw());
+        // The kernel reports the process ID 0 for it, as for a client in another PID namespace.
+        let unconnected = Socket::new(Domain::UNIX, Type::STREAM, None).unwrap();
+        assert_eq!(user_of(unconnected.as_fd()).unwrap(), u32::MAX);
     }
 
     #[test]
