@@ -183,7 +183,7 @@ def churn(run: Run) -> None:
             run.becomes("to and from the new pods", calls, "encrypted")
 
 
-@check()
+@check(short=False)
 def upgrade(run: Run) -> None:
     """Each peer hands over to a successor under open connections, and no call fails."""
     with scene(run, run.patience) as made, contextlib.ExitStack() as replaced:
