@@ -45,6 +45,7 @@ start_kube_proxy() { # MACHINE NODE : NODE's object gives it addresses and zone
 start_containerd() { # NODE
   local number=${1#node} etc=$state/$1/var/lib/$prefix
   mkdir -p "$etc/net.d" "$etc/cni-bin"
+  ln -sf "$bin/ptp" "$bin/bridge" "$etc/cni-bin/" # meshgate's helper looks for the pod network's plugin there
   cat > "$etc/containerd.toml" <<TOML
 version = 3
 root = "/var/lib/containerd"

@@ -88,6 +88,10 @@ impl Installer {
         loop {
             if let Err(error) = self.install_program() {
                 error!("cannot install the CNI plugin in {}: {error:#}", self.bin_dir.display());
+                if program::is_installed(&self.bin_dir) {
+                    // The earlier version still protects new pods, as long as it is configured.
+                    ChangeLog::default().record(self.add_entry(), &self.conf_dir);
+                }
                 if sleep(RETRY_INTERVAL) {
                     continue;
                 }
@@ -127,6 +131,14 @@ impl Installer {
         ensure!(is_list(path), "it configures a single plugin, and only a .conflist can have a chain");
         let old = fs::read_to_string(path)?;
         conflist::check_versions(&old)?;
+        // An entry for a plugin that the runtime cannot find would stop every pod.
+        let list: Value = serde_json::from_str(&old)?;
+        let network = list["plugins"][0]["type"].as_str().context("its first plugin has no `type`")?;
+        ensure!(
+            fs::symlink_metadata(self.bin_dir.join(network)).is_ok(),
+            "its plugin {network:?} is not in {}, so the container runtime seems to use another folder of plugins",
+            self.bin_dir.display()
+        );
         let new = conflist::with_plugin(&old, &self.entry)?;
         if new != old {
             files::edit(path, &old, &new)?;
@@ -200,7 +212,8 @@ mod tests {
 
     fn installer(root: &Path, program: Program) -> Installer {
         let (conf_dir, bin_dir) = (root.join("net.d"), root.join("bin"));
-        fs::create_dir_all(&conf_dir).unwrap();
+        [&conf_dir, &bin_dir].iter().for_each(|folder| fs::create_dir_all(folder).unwrap());
+        ["flannel", "calico"].iter().for_each(|network| fs::write(bin_dir.join(network), "").unwrap());
         Installer { program, conf_dir, bin_dir, entry: json!({"type": NAME}) }
     }
 
@@ -241,7 +254,7 @@ mod tests {
         options.uninstall().unwrap();
         options.uninstall().unwrap();
         assert_eq!([first, second, third].map(|path| fs::read_to_string(path).unwrap()), [FLANNEL; 3]);
-        assert_eq!([&conf_dir, &bin_dir].map(|folder| fs::read_dir(folder).unwrap().count()), [5, 1]);
+        assert_eq!([&conf_dir, &bin_dir].map(|folder| fs::read_dir(folder).unwrap().count()), [5, 3]);
         assert_eq!(fs::read_to_string(bin_dir.join(NAME)).unwrap(), "#!/bin/true\n");
     }
 
@@ -255,6 +268,15 @@ mod tests {
             assert!(installer.add_entry().unwrap_err().to_string().contains(name));
             assert_eq!([first, second].map(|path| fs::read_to_string(path).unwrap()), [text, FLANNEL]);
         }
+    }
+
+    #[test]
+    fn no_entry_is_added_for_a_folder_that_the_runtime_does_not_use() {
+        let root = tempfile::tempdir().unwrap();
+        let installer = installer(root.path(), working(root.path(), 1));
+        let path = configure(&installer, "10-a.conflist", &FLANNEL.replace("flannel", "elsewhere"));
+        assert!(format!("{:#}", installer.add_entry().unwrap_err()).contains("another folder of plugins"));
+        assert!(!has_plugin(&path));
     }
 
     #[test]

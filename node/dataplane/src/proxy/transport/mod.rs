@@ -6,9 +6,9 @@ pub(crate) mod inside;
 pub mod pool;
 pub(crate) mod proxy_protocol;
 pub(crate) mod socket;
-mod udp_ends;
 pub(crate) mod tls;
 pub(crate) mod tunnel;
+mod udp_ends;
 pub(crate) mod upgrade;
 pub(crate) mod verifier;
 
