@@ -191,13 +191,13 @@ impl Peer {
         usable().count() < MAX_LINKS && usable().all(|link| link.streams.load(Ordering::Relaxed) >= GROW_AT)
     }
 
-    /// Whether UDP seems blocked for a class: no UDP connection is healthy, and one is going silent or a dial has
-    /// failed or is late.
+    /// Whether UDP seems blocked for a class: no UDP connection is healthy, and one is going silent, a dial has
+    /// failed or is late, or the last streams took TCP.
     fn udp_seems_blocked(&self, class: Class) -> bool {
         let links = self.links.load();
         let by_udp = || links.iter().filter(|link| (link.class, link.underlay) == (class, Underlay::Udp));
         let well = by_udp().any(|link| link.usable() && !link.is_suspect());
-        let doubtful = by_udp().next().is_some();
+        let doubtful = by_udp().next().is_some() || self.on_tcp.load(Ordering::Relaxed);
         !well && (doubtful || self.udp_dial_is_failing())
     }
 

@@ -95,9 +95,9 @@ impl Peer {
         self.links.load().iter().map(|link| link.streams.load(Ordering::Relaxed)).sum()
     }
 
-    /// Whether any shard has a stream to the peer, or has opened one within the last minute.
+    /// Whether any shard has had a stream to the peer within the last minute.
     pub(super) fn is_in_use(&self) -> bool {
-        let is_used = |pool: &Peer| pool.demand.is_recent() || pool.streams() > 0;
+        let is_used = |pool: &Peer| pool.demand.is_recent() || pool.links.load().iter().any(|link| !link.is_idle());
         is_used(self) || self.workers().any(|pool| is_used(pool))
     }
 
