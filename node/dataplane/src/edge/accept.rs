@@ -53,6 +53,11 @@ impl Dispatcher {
         Dispatcher { shared, workers, ceiling: AtomicUsize::new(usize::MAX), pods: AtomicUsize::new(0) }
     }
 
+    /// The most connections that the edge holds.
+    pub fn max_connections(&self) -> usize {
+        self.shared.config.max_connections
+    }
+
     /// Accepts until the socket is told to close. It then empties the accept queue, because closing a socket resets the
     /// connections that are queued on it. A passive process leaves the queue to the active one.
     pub async fn accept(self: Arc<Self>, listener: TcpListener, bound: Arc<BoundSocket>) -> io::Result<()> {

@@ -9,6 +9,7 @@ use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::snapshot::{Key, Protocol};
 use meshgate_http::h1::Closing;
 use rustix::net::sockopt::{ip_original_dst, ipv6_original_dst};
+use tokio::sync::Semaphore;
 
 use super::stats::OpenConnection;
 
@@ -26,9 +27,18 @@ pub struct BoundSocket {
     /// The socket receives captured connections. The frontend of each is looked up by its original destination.
     pub captures: bool,
     /// The enrolled pod in whose network namespace the socket is.
-    pub pod: Option<Arc<CapturedPod>>,
+    pub pod: Option<Arc<PodEntrance>>,
     /// Signals that the socket accepts no more connections. Open ones may finish.
     pub closing: Closing,
+}
+
+/// An enrolled pod, as the source of connections.
+#[derive(Debug)]
+pub struct PodEntrance {
+    /// The pod.
+    pub pod: Arc<CapturedPod>,
+    /// One permit for each further connection that it may open.
+    pub room: Semaphore,
 }
 
 impl BoundSocket {

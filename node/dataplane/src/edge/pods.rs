@@ -8,18 +8,22 @@ use std::sync::Arc;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use meshgate_ambient::peer::{CapturedPod, CapturedPods, PodListeners};
+use meshgate_ambient::peer::{CapturedPods, PodListeners};
 use meshgate_core::snapshot::Protocol;
 use meshgate_http::relay::ResetOnDrop;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::accept::Dispatcher;
-use super::bound::{Accepted, BoundSocket, original_destination};
+use super::bound::{Accepted, BoundSocket, PodEntrance, original_destination};
 use super::captured::{capture_socket, refuse};
 use super::serve;
 use super::stats::count;
 use super::worker::Worker;
 use crate::proxy::Layer4Session;
+
+/// A pod may have one in this many of the process's connections.
+const POD_SHARE: usize = 2;
 
 /// Accepts in every enrolled pod of this node, until `stop` is cancelled.
 pub async fn accept_in_pods(dispatcher: Arc<Dispatcher>, pods: CapturedPods, stop: CancellationToken) {
@@ -59,9 +63,11 @@ async fn serve_pod(dispatcher: Arc<Dispatcher>, listeners: Arc<PodListeners>, st
             () = stop.cancelled() => {}
         }
     };
+    let room = Semaphore::new((dispatcher.max_connections() / POD_SHARE).min(Semaphore::MAX_PERMITS));
+    let entrance = Arc::new(PodEntrance { pod: Arc::clone(&listeners.pod), room });
     let mut accepting = Vec::new();
     for listener in &listeners.sockets.tcp {
-        accepting.push(accept_tcp(&dispatcher, &listeners.pod, listener, ended()));
+        accepting.push(accept_tcp(&dispatcher, &entrance, listener, ended()));
     }
     for error in join_all(accepting).await.into_iter().filter_map(Result::err) {
         tracing::error!(pod = %listeners.pod.key, %error, "cannot accept the pod's connections");
@@ -70,7 +76,7 @@ async fn serve_pod(dispatcher: Arc<Dispatcher>, listeners: Arc<PodListeners>, st
 
 async fn accept_tcp(
     dispatcher: &Arc<Dispatcher>,
-    pod: &Arc<CapturedPod>,
+    pod: &Arc<PodEntrance>,
     listener: &TcpListener,
     ended: impl Future<Output = ()>,
 ) -> io::Result<()> {
@@ -83,8 +89,10 @@ async fn accept_tcp(
     tokio::try_join!(Arc::clone(dispatcher).accept(listener.try_clone()?, Arc::clone(&bound)), close).map(drop)
 }
 
-/// Serves a connection that was captured in `pod`, until it ends or the pod leaves the mesh.
-pub async fn serve_from_pod(worker: Arc<Worker>, pod: Arc<CapturedPod>, accepted: Accepted) {
+/// Serves a connection that was captured in a pod, until it ends or the pod leaves the mesh.
+pub async fn serve_from_pod(worker: Arc<Worker>, entrance: Arc<PodEntrance>, accepted: Accepted) {
+    let pod = &entrance.pod;
+    let Ok(_permit) = entrance.room.try_acquire() else { return count(&worker.stats.over_limit) };
     // The address is the client's identity from here on, and a pod with NET_RAW can forge it.
     let is_own = pod.addresses.contains(&accepted.client.ip());
     let Some(to) = original_destination(&accepted.stream, accepted.bound.address).filter(|_| is_own) else {
@@ -98,7 +106,7 @@ pub async fn serve_from_pod(worker: Arc<Worker>, pod: Arc<CapturedPod>, accepted
         let Accepted { stream, client, open: _open, .. } = accepted;
         let Ok(mut stream) = serve::prepare(stream).map(ResetOnDrop::new) else { return };
         // Nothing is read first, so the server may speak first.
-        let session = Layer4Session::captured(&worker.local, &pod, Protocol::Tcp, (client, to)).await;
+        let session = Layer4Session::captured(&worker.local, pod, Protocol::Tcp, (client, to)).await;
         if Box::pin(session.splice(&mut stream, |it| Some(it.socket()))).await {
             stream.ended();
         }

@@ -13,6 +13,7 @@ use super::session::{Layer4Session, SessionInfo};
 use crate::proxy::origin::is_captured;
 use crate::proxy::policy::authorization::Leg;
 use crate::proxy::state::context::{LocalState, ProxyContext};
+use crate::proxy::state::unknown_addresses::UNKNOWN_ADDRESS_WAIT;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::telemetry::workload_metrics::TrafficPath;
 use crate::proxy::transport::inside::Inside;
@@ -34,7 +35,9 @@ impl Layer4Session {
         protocol: Protocol,
         (client, dialled): (SocketAddr, SocketAddr),
     ) -> Layer4Session {
-        while may_be_new(local.context(), &local.table(), dialled.ip()) {
+        // A scan can make the address be forgotten, and so awaited again and again.
+        let until = Instant::now() + UNKNOWN_ADDRESS_WAIT;
+        while Instant::now() < until && may_be_new(local.context(), &local.table(), dialled.ip()) {
             tokio::time::sleep(TABLE_POLL_INTERVAL).await;
         }
         let service = local.table().service_port_at(dialled, protocol.transport()).map(|(service, _)| service);

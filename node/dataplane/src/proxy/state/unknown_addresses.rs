@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// How long connections wait for an unknown address to appear in the table.
-const UNKNOWN_ADDRESS_WAIT: Duration = Duration::from_millis(500);
+pub(crate) const UNKNOWN_ADDRESS_WAIT: Duration = Duration::from_millis(500);
 /// An address that was not dialled for this long is waited for again.
 const REMEMBERED_FOR: Duration = Duration::from_secs(600);
 /// The most addresses that are remembered.

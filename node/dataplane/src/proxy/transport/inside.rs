@@ -35,8 +35,9 @@ pub enum Inside {
 /// Whether traffic from `client` may cross the network to `to` in plain text.
 pub(crate) fn allows_plain_text(table: &Table, client: IpAddr, to: IpAddr) -> bool {
     match table.mesh_mode(to) {
-        MeshMode::Off => true,
-        MeshMode::Permissive => table.mesh_mode(client) != MeshMode::Strict,
+        MeshMode::Off if table.workload(to).is_some() || !table.is_in_cluster(to) => true,
+        // kube-proxy may lead a cluster IP to an enrolled pod.
+        MeshMode::Off | MeshMode::Permissive => table.mesh_mode(client) != MeshMode::Strict,
         MeshMode::Strict => false,
     }
 }
