@@ -1,6 +1,7 @@
 """NetworkPolicies, AuthorizationPolicies and strict mode."""
 
 import dataclasses
+import itertools
 from collections.abc import Callable
 
 from inpod import client, objects, server
@@ -102,6 +103,25 @@ def authorization(run: Run) -> None:
     enforce(run, *(objects.authorization_policy(run.pods[key], allowed) for key in ("open/near", "open/far")))
     run.did("allowed only the service account of vault/client to call open/near and open/far")
     reachability(run, "by service account", lambda call: call.source is allowed)
+
+
+@check()
+def denials(run: Run) -> None:
+    """Each denied connection and routed request is counted once, by source and destination workload."""
+    source, allowed = run.pods["open/client"], run.pods["vault/client"]
+    servers = [run.pods["open/near"], run.pods["open/far"]]
+
+    def counted(pod: Pod) -> float:
+        labels = (f'source="{source}"', f'destination="{pod}"')
+        return sum(node.metric("meshgate_workload_denials_total", *labels) for node in run.cluster.nodes)
+
+    enforce(run, *(objects.authorization_policy(pod, allowed) for pod in servers))
+    run.did("allowed only the service account of vault/client to call open/near and open/far")
+    for pod, protocol in itertools.product(servers, ("http", "tcp")):
+        before, calls = counted(pod), [call for call in run.ways(source, pod) if call.target.protocol == protocol]
+        found = in_parallel(lambda call: client.call(source.netns, call.target, run.patience).error, calls)
+        run.must(f"{protocol.upper()} to {pod} is denied", all(found), found)
+        run.equal("counted denials", counted(pod) - before, len(calls))
 
 
 @check()

@@ -253,6 +253,16 @@ impl Exchange {
         // If the body is dropped before its end, `Exchange::record_client_gone` changes the reason.
     }
 
+    /// Counts the recorded response by workload, if it tells an enrolled pod that a policy denies its request.
+    fn count_denial(&self) {
+        if let (Some(caller), Some(endpoint)) = (&self.connection.caller, self.endpoint)
+            && caller.is_enrolled()
+        {
+            let ends = (self.connection.client.ip(), endpoint);
+            self.local.context().metrics.workloads.count_denial(&self.local.table(), ends, self.reason);
+        }
+    }
+
     /// The reason of the response that was recorded last.
     pub fn reason(&self) -> &'static str {
         self.reason

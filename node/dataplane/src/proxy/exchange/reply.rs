@@ -18,6 +18,7 @@ pub(crate) fn send_local_reply(
     reply: &LocalReply,
 ) -> Response<ResponseBody> {
     exchange.record_response(reply.status, reply.reason, reply.is_failure());
+    exchange.count_denial();
     let (mut head, text) = reply.response();
     let text = if exchange.omit_body { Bytes::new() } else { text };
     if context.debug_headers

@@ -65,6 +65,11 @@ impl Caller {
         Some(Arc::new(Caller { account, source, service: gateway_name(gateway), pairs: Mutex::default(), traffic }))
     }
 
+    /// Whether the client is an enrolled pod.
+    pub(crate) fn is_enrolled(&self) -> bool {
+        self.traffic.is_some()
+    }
+
     /// Counts a request toward an enrolled pod's encrypted share, if it was sent to an endpoint.
     pub(crate) fn sent(&self, via: Option<Via>) {
         let (Some(traffic), Some(via)) = (&self.traffic, via) else { return };

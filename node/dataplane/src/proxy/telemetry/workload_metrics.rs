@@ -162,7 +162,7 @@ impl WorkloadMetrics {
         registry.register("meshgate_workload_connections", help, metrics.connections.family());
         let help = "Bytes that enrolled pods sent and received on finished TCP connections and UDP flows";
         registry.register("meshgate_workload_bytes", help, metrics.bytes.family());
-        let help = "TCP connections and UDP flows of enrolled pods that a policy denied";
+        let help = "TCP connections, UDP flows and routed requests of enrolled pods that a policy denied";
         registry.register("meshgate_workload_denials", help, metrics.denials.family());
         let help = "Traffic that was allowed, but that a policy in audit mode would deny";
         registry.register("meshgate_workload_audit_denials", help, metrics.audited.family());
@@ -180,9 +180,7 @@ impl WorkloadMetrics {
         reason: &'static str,
     ) -> WorkloadConnection {
         let (source, destination) = (workload_name(table, ends.0), workload_name(table, ends.1));
-        if reason == DENIED_BY_PEER || Denial::named(reason).is_some() {
-            self.denials.get(&DenialLabels { source: source.clone(), destination: destination.clone(), reason }).inc();
-        }
+        self.count_denial(table, ends, reason);
         if reason == OK
             && let Some(traffic) = self.traffic_of(table, ends.0)
         {
@@ -195,6 +193,14 @@ impl WorkloadMetrics {
         let labels = ConnectionLabels { source, destination, protocol, path: path.name(), reason };
         self.connections.get(&labels).inc();
         WorkloadConnection { bytes: Arc::clone(&self.bytes), labels }
+    }
+
+    /// Counts a connection, flow or request between `ends` that ended with `reason`, if that is a policy's denial.
+    pub(crate) fn count_denial(&self, table: &Table, ends: (IpAddr, IpAddr), reason: &'static str) {
+        if reason == DENIED_BY_PEER || Denial::named(reason).is_some() {
+            let (source, destination) = (workload_name(table, ends.0), workload_name(table, ends.1));
+            self.denials.get(&DenialLabels { source, destination, reason }).inc();
+        }
     }
 
     /// Counts and logs traffic between `ends` to `port` that a policy in audit mode would deny. Each pair of workloads
